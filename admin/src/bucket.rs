@@ -45,8 +45,8 @@ pub struct Rules {
     /// The number of copies of each object, at most one for each member.
     pub replicas: usize,
     /// With `keep`, concurrent writes are kept until a later write replaces them. With `last-write-wins`, only one is
-    /// kept. Counters, sets and maps have `merge`.
-    #[schemars(extend("enum" = ["keep", "last-write-wins", "merge"]))]
+    /// kept. Counters, sets and maps have `merge`. Strict keys and locks have `none`.
+    #[schemars(extend("enum" = ["keep", "last-write-wins", "merge", "none"]))]
     pub siblings: &'static str,
 }
 
@@ -101,10 +101,11 @@ impl BucketReport {
         });
         let (replicas, mode) = (layout.replicas_of(bucket).get(), layout.rules(bucket).mode);
         let feed = registers.and_then(|registers| registers.get(AnySetting::FEED));
+        let of_type = if bucket.is_strict() { "none" } else { "merge" };
         BucketReport {
             bucket: NamedBucket::of(bucket),
             own_rules: layout.buckets().contains_key(bucket),
-            rules: Rules { replicas, siblings: if bucket.is_typed() { "merge" } else { mode.flag() } },
+            rules: Rules { replicas, siblings: if bucket.is_typed() { of_type } else { mode.flag() } },
             feed: feed.is_some_and(|register| register.text.as_deref() == Some("on")),
             settings: settings.collect(),
         }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use schemars::JsonSchema;
 use serde::Serialize;
-use starling_core::name::{BucketName, ObjectKey};
+use starling_core::name::{BucketName, BucketType, ObjectKey};
 
 use crate::blob::Blob;
 
@@ -13,7 +13,7 @@ use crate::blob::Blob;
 pub struct NamedBucket {
     #[serde(rename = "bucket")]
     pub name: String,
-    /// `counters`, `sets` or `maps`; absent for a bucket of plain values.
+    /// `counters`, `sets`, `maps`, `strict` or `locks`; absent for a bucket of plain values.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bucket_type: Option<&'static str>,
 }
@@ -37,8 +37,12 @@ impl fmt::Display for NamedBucket {
 }
 
 /// A command for a key that can be pasted into a shell: `starling get carts alice`, or `starling maps get carts alice`.
+/// For a lock, the command is always `starling lock show`.
 pub fn key_command(verb: &str, key: &ObjectKey) -> String {
     let (bucket, key) = (key.bucket(), Blob(key.key().clone()).shell_word());
+    if bucket.bucket_type() == BucketType::Locks {
+        return format!("starling lock show {key} --bucket {}", Blob::of_text(bucket.as_str()).shell_word());
+    }
     let verb = if bucket.is_typed() { format!("{} {verb}", bucket.bucket_type()) } else { verb.to_owned() };
     format!("starling {verb} {} {key}", Blob::of_text(bucket.as_str()).shell_word())
 }

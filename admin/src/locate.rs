@@ -29,7 +29,7 @@ pub struct LocateReport {
     /// The number of all partitions.
     pub partitions: u32,
     /// What happens to concurrent writes.
-    #[schemars(extend("enum" = ["siblings", "last_write_wins", "counter", "set", "map"]))]
+    #[schemars(extend("enum" = ["siblings", "last_write_wins", "counter", "set", "map", "strict"]))]
     pub mode: &'static str,
     /// In order of preference: primaries, then fallbacks.
     pub replicas: Vec<Replica>,
@@ -114,13 +114,14 @@ impl LocateReport {
         let preference = &location.preference;
         let primaries = preference.primaries().iter().map(|node| replica(node, "primary"));
         let fallbacks = preference.fallbacks().iter().map(|node| replica(node, "fallback"));
+        let unmerged = if key.bucket().is_strict() { ValueKind::Strict } else { location.mode.into() };
         LocateReport {
             bucket: NamedBucket::of(key.bucket()),
             key: Blob(key.key().clone()),
             token: location.token.to_string(),
             partition: preference.partition().0,
             partitions: layout.partitions().get(),
-            mode: DataType::of(key.bucket().bucket_type()).map_or(location.mode.into(), ValueKind::Typed).name(),
+            mode: DataType::of(key.bucket().bucket_type()).map_or(unmerged, ValueKind::Typed).name(),
             replicas: primaries.chain(fallbacks).collect(),
         }
     }

@@ -34,6 +34,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
+use crate::commands::lock::watchdog;
 use crate::dispatch::mistakes::refuse;
 use crate::dispatch::{Cli, Command};
 use crate::output::{Failure, Format, Out, listen_for_ctrl_c};
@@ -54,6 +55,9 @@ unsafe extern "C" {
 }
 
 fn main() -> ExitCode {
+    if env::args_os().next().is_some_and(|name| name == watchdog::NAME) {
+        return watchdog::main();
+    }
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {

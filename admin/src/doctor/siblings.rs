@@ -44,7 +44,10 @@ pub fn refused_writes(probes: &[NodeProbe], viewer: Viewer<'_>) -> Vec<Problem> 
 fn problem(bucket: &BucketName, Refusals { latest, count, first }: &Refusals, viewer: Viewer<'_>) -> Problem {
     let key = latest.key.as_ref().filter(|key| viewer.may_see(key));
     let (why, advice) = match latest.limit {
-        _ if bucket.is_typed() => ("a key is full", how_to_shrink(key)),
+        _ if bucket.is_strict() => {
+            ("a value is too large", "write smaller values, or raise `max_object_size`".to_owned())
+        }
+        _ if bucket.is_mergeable() => ("a key is full", how_to_shrink(key)),
         KeyLimit::Siblings => ("a key has too many siblings", how_to_resolve(bucket, key)),
         KeyLimit::Bytes => ("the siblings of a key are too large together", how_to_resolve(bucket, key)),
     };

@@ -6,7 +6,7 @@ use futures::future::try_join_all;
 use starling_client::{Client, Error, ErrorKind};
 use starling_core::name::{BucketName, BucketType};
 
-/// The buckets of all types that have keys or tombstones.
+/// The buckets of all types that have keys or tombstones, except locks.
 ///
 /// # Errors
 /// Too few nodes are up for a complete list.
@@ -18,8 +18,13 @@ pub async fn list_buckets(client: &Client) -> Result<BTreeSet<BucketName>, Error
             listed => listed,
         }
     };
-    let lists: Vec<_> = BucketType::ALL.iter().copied().map(list).collect();
+    let lists: Vec<_> = BucketType::ALL.iter().copied().filter(|of| is_backed_up(*of)).map(list).collect();
     Ok(try_join_all(lists).await?.into_iter().flatten().collect())
+}
+
+/// A restored lock would give an old holder its lock back.
+pub(crate) fn is_backed_up(bucket_type: BucketType) -> bool {
+    bucket_type != BucketType::Locks
 }
 
 /// The buckets of all types that have the name of this bucket.

@@ -21,6 +21,7 @@ use starling_core::name::BucketName;
 use starling_core::settings::{AnySetting, BucketSettings};
 use starling_core::wall::WallTime;
 
+use crate::bucket_types::is_backed_up;
 use crate::catalog::Catalog;
 use crate::checkpoint::{Checkpoint, MAX_CHECKPOINT_AGE};
 use crate::data_file::{DataFile, Record};
@@ -201,8 +202,10 @@ impl Backup {
         let with_settings = settings.buckets().map(|(bucket, _)| bucket).filter(has_settings);
         let layout = self.client.layout();
         let existing = listed.iter().chain(with_settings).chain(layout.buckets().keys());
-        let mut buckets: BTreeSet<BucketName> =
-            existing.filter(|bucket| self.scope.includes(bucket)).cloned().collect();
+        let mut buckets: BTreeSet<BucketName> = existing
+            .filter(|bucket| is_backed_up(bucket.bucket_type()) && self.scope.includes(bucket))
+            .cloned()
+            .collect();
         // A name without any bucket is backed up as an empty plain bucket, so that a restore finds the name.
         for name in self.scope.buckets.iter().flatten() {
             if !with_each_type(name).any(|bucket| buckets.contains(&bucket)) {

@@ -181,9 +181,14 @@ async fn stage_or_set(SetArgs { bucket, rules, settings }: SetArgs, global: &Glo
     if bucket.is_typed() && (rules.replicas.is_some() || rules.siblings.is_some() || settings.max_siblings.is_some()) {
         let of_type = bucket.bucket_type();
         return Err(Failure::usage(format!("--replicas, --siblings and --max-siblings do not apply to {of_type}"))
-            .hint(format!("leave them out: {of_type} merge by themselves, and have as many replicas as the cluster")));
+            .hint("leave them out: such a bucket has no siblings, and has as many replicas as the cluster"));
     }
     let (levels, changes) = (settings.levels(), settings.changes());
+    if bucket.is_strict()
+        && [Setting::R, Setting::W].into_iter().any(|quorum| changes.get(quorum.name()).is_some_and(Option::is_some))
+    {
+        return Err(Failure::usage("quorums do not apply to strict keys and locks, which always need a majority"));
+    }
     if changes.is_empty() {
         let member = MemberConnection::open(global, STATUS_LIMIT).await?;
         let rules = rules.applied_to(member.layout.rules(&bucket));

@@ -10,7 +10,7 @@ use futures::{StreamExt as _, stream};
 use starling_admin::blob::Blob;
 use starling_admin::bucket_names::NamedBucket;
 use starling_admin::units::{millis, plural};
-use starling_client::{Bucket, Delete, Many};
+use starling_client::{Bucket, ClientError, Delete, Many};
 
 use crate::args::{BucketArg, Global, WriteQuorum, bytes_parser, parse_duration};
 use crate::commands::other_types;
@@ -172,6 +172,8 @@ async fn delete(args: &DeleteAllArgs, session: &Session, round: Vec<(Bytes, Dele
     while let Some((outcome, key)) = outcomes.next().await {
         match outcome {
             Ok(_) => report.deleted += 1,
+            // A strict key was written since the scan, and its new value stays.
+            Err(ClientError::ConditionNotMet(_)) => {}
             Err(error) => {
                 let Failure { kind, message, .. } = session.failure(error, Intent::Write(None));
                 note_failure(&mut report.failures, NotDeleted { key: Blob(key), kind, message });

@@ -22,7 +22,9 @@ pub async fn note_key(key: &ObjectKey, session: &Session, out: &Out) {
     let Some(client) = client_for_hints(session, out) else { return };
     let look = async |bucket: BucketName| {
         let (bucket_type, other) = (bucket.bucket_type(), ObjectKey::new(bucket.clone(), key.key().clone()).ok()?);
-        let is_found = client.bucket_named(bucket).get(key.key().clone()).await.ok()?.is_found();
+        let get = client.bucket_named(bucket).get(key.key().clone());
+        let get = if other.bucket().is_strict() { get.stale() } else { get };
+        let is_found = get.await.ok()?.is_found();
         is_found.then(|| format!("the type `{bucket_type}` has this key: `{}`", key_command("get", &other)))
     };
     join_all(namesakes(key.bucket()).map(look)).await.into_iter().flatten().for_each(|note| out.note(note));

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use bytes::Bytes;
 use clap::{ArgGroup, Args};
 use starling_admin::units::size;
-use starling_client::{Context, MAX_PAYLOAD_BYTES, Metadata, Stored};
+use starling_client::{Context, MAX_PAYLOAD_BYTES, Metadata, Put, Stored};
 use starling_core::metadata::CONTENT_TYPE;
 use starling_core::name::{BucketType, ObjectKey};
 use starling_core::quorum::Level;
@@ -41,7 +41,7 @@ an earlier command, a value that has expired since then would come back without 
 
 With --if-absent and --if-context, exit code 6 says that the condition was not met and nothing was written. Of several \
 writers at the same time, only one succeeds, unless a failure hides the first primary of the key from some nodes. Then several \
-may succeed: no value is lost, and the key has siblings.";
+may succeed: no value is lost, and the key has siblings. The conditions of `starling strict put` are always exact.";
 
 /// Write a value
 #[derive(Debug, Args)]
@@ -49,21 +49,13 @@ may succeed: no value is lost, and the key has siblings.";
     after_help = EXAMPLES,
     // clap's generated usage would put the value before the bucket.
     override_usage = "starling put [OPTIONS] <BUCKET> <KEY> <VALUE|-|--file FILE>",
-    group = ArgGroup::new("what").required(true),
     group = ArgGroup::new("reads"),
 )]
 pub struct PutArgs {
     #[command(flatten)]
     place: KeyArgs,
-    /// The value, or `-` for standard input
-    #[arg(group = "what", value_parser = bytes_parser(), allow_negative_numbers = true)]
-    value: Option<Bytes>,
-    /// Read the value from a file
-    #[arg(long, value_name = "FILE", group = "what")]
-    file: Option<PathBuf>,
-    /// The media type that HTTP clients get with the value [default: application/octet-stream]
-    #[arg(long, value_name = "TYPE", value_parser = parse_content_type)]
-    content_type: Option<Metadata>,
+    #[command(flatten)]
+    value: ValueArgs,
     /// Overwrite exactly what the read with this context returned
     #[arg(long)]
     context: Option<Context>,
@@ -76,17 +68,37 @@ pub struct PutArgs {
     /// Write only if the key was not written since the read with this context
     #[arg(long, value_name = "CONTEXT", conflicts_with = "context", group = "reads")]
     if_context: Option<Context>,
+    #[command(flatten)]
+    expiry: ExpiryArgs,
+    /// Replicas that have to answer the read of --resolve, --if-absent or --if-context
+    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true, requires = "reads")]
+    r: Level,
+    #[command(flatten)]
+    write: WriteArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("what").required(true))]
+pub struct ValueArgs {
+    /// The value, or `-` for standard input
+    #[arg(group = "what", value_parser = bytes_parser(), allow_negative_numbers = true)]
+    value: Option<Bytes>,
+    /// Read the value from a file
+    #[arg(long, value_name = "FILE", group = "what")]
+    file: Option<PathBuf>,
+    /// The media type that HTTP clients get with the value [default: application/octet-stream]
+    #[arg(long, value_name = "TYPE", value_parser = parse_content_type)]
+    content_type: Option<Metadata>,
+}
+
+#[derive(Debug, Args)]
+pub struct ExpiryArgs {
     /// The TTL, such as 30m or 7days; `never` for no expiry, even if the bucket has a TTL
     #[arg(long, value_name = "DURATION", value_parser = parse_ttl)]
     ttl: Option<Ttl>,
     /// Keep the expiry time of the key's current value
     #[arg(long, conflicts_with = "ttl")]
     keep_ttl: bool,
-    /// Replicas that have to answer the read of --resolve, --if-absent or --if-context
-    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true, requires = "reads")]
-    r: Level,
-    #[command(flatten)]
-    write: WriteArgs,
 }
 
 fn parse_content_type(text: &str) -> Result<Metadata, String> {
@@ -96,7 +108,7 @@ fn parse_content_type(text: &str) -> Result<Metadata, String> {
 
 pub async fn run(args: PutArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let key = args.place.object(BucketType::Default)?;
-    let value = read_value(&args)?;
+    let value = args.value.read()?;
     let session = Session::open(global, args.write.timeout.timeout).await?;
     session.check_write(key.bucket(), args.write.quorum.w, args.write.quorum.pw)?;
     session.check_read(key.bucket(), args.r, Level::Default)?;
@@ -112,9 +124,7 @@ async fn write(args: &PutArgs, key: &ObjectKey, value: Bytes, session: &Session)
     let bucket = session.bucket(key.bucket());
     let mut put =
         bucket.put(key.key().clone(), value).context(context).r(args.r).w(args.write.quorum.w).pw(args.write.quorum.pw);
-    if let Some(metadata) = args.content_type.clone() {
-        put = put.metadata(metadata);
-    }
+    put = args.expiry.applied_to(put.metadata(args.value.metadata()));
     if args.if_absent {
         put = put.if_absent();
     }
@@ -124,12 +134,6 @@ async fn write(args: &PutArgs, key: &ObjectKey, value: Bytes, session: &Session)
     if let Some(request) = args.write.request {
         put = put.request(request);
     }
-    put = match args.ttl {
-        None if args.keep_ttl => put.keep_ttl(),
-        None => put,
-        Some(Ttl::Never) => put.for_good(),
-        Some(Ttl::After(ttl)) => put.ttl(ttl),
-    };
     let request = put.request_id();
     put.await.map_err(|error| session.failure(error, Intent::Write(Some(request))))
 }
@@ -140,12 +144,29 @@ async fn read_context(args: &PutArgs, key: &ObjectKey, session: &Session) -> Res
     Ok(fetched.context())
 }
 
-fn read_value(args: &PutArgs) -> Result<Bytes, Failure> {
-    match (&args.value, &args.file) {
-        (_, Some(path)) => read_file(path),
-        (Some(dash), None) if dash.as_ref() == b"-" => bounded(io::stdin().lock(), "standard input"),
-        (Some(value), None) => Ok(value.clone()),
-        (None, None) => Err(Failure::usage("no value: give one, or --file FILE, or `-` for standard input")),
+impl ValueArgs {
+    pub fn read(&self) -> Result<Bytes, Failure> {
+        match (&self.value, &self.file) {
+            (_, Some(path)) => read_file(path),
+            (Some(dash), None) if dash.as_ref() == b"-" => bounded(io::stdin().lock(), "standard input"),
+            (Some(value), None) => Ok(value.clone()),
+            (None, None) => Err(Failure::usage("no value: give one, or --file FILE, or `-` for standard input")),
+        }
+    }
+
+    pub fn metadata(&self) -> Metadata {
+        self.content_type.clone().unwrap_or_default()
+    }
+}
+
+impl ExpiryArgs {
+    pub fn applied_to(&self, put: Put) -> Put {
+        match self.ttl {
+            None if self.keep_ttl => put.keep_ttl(),
+            None => put,
+            Some(Ttl::Never) => put.for_good(),
+            Some(Ttl::After(ttl)) => put.ttl(ttl),
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use crate::output::{Failure, Format, Out, shortened};
 pub const WITH_KEYS: [&str; 4] = ["get", "put", "delete", "locate"];
 
 /// Commands whose subcommands all begin with a bucket and a key. Each is named after its bucket type.
-pub const TYPED: [&str; 3] = ["counters", "sets", "maps"];
+pub const TYPED: [&str; 4] = ["counters", "sets", "maps", "strict"];
 
 /// Prints why a command line cannot be parsed. clap also returns help and version as errors; they exit with 0.
 pub fn refuse(error: clap::Error, words: &[String], format: Format) -> ExitCode {

@@ -16,7 +16,7 @@ use crate::args::Global;
 use crate::commands::datatype::{counters, maps, sets};
 use crate::commands::{
     access, backup, bench, bucket, buckets, certs, chaos, cluster, delete, delete_all, doctor, export, get, import,
-    keys, local, locate, node, put, repair, report, tombstones, watch,
+    keys, local, locate, lock, node, put, repair, report, strict, tombstones, watch,
 };
 use crate::output::{Failure, Out};
 
@@ -34,8 +34,8 @@ The addresses come from --node, else from STARLING_NODES (separated by commas), 
 for logging in have variables too (STARLING_CERTS_DIR for --certs-dir), and a table [login] in that file (certs_dir = \"…\").
 
 Exit codes: 0 done, 1 failed, 2 usage, 3 not found, 4 quorum not met or outcome unknown, 5 unreachable or \
-overloaded, and nothing was done, 6 condition not met, and nothing was done, 7 authentication failed or permission denied, \
-8 the cursor of `watch` has expired.";
+overloaded, and nothing was done, 6 condition not met or lock held, and nothing was done, 7 authentication failed or permission denied, \
+8 the cursor of `watch` has expired, 9 lock lost.";
 
 const SHELL_EXAMPLES: &str = "\
 Examples:
@@ -71,6 +71,8 @@ pub enum Command {
     Counters(counters::CountersArgs),
     Sets(sets::SetsArgs),
     Maps(maps::MapsArgs),
+    Strict(strict::StrictArgs),
+    Lock(lock::LockArgs),
     DeleteAll(delete_all::DeleteAllArgs),
     Keys(keys::KeysArgs),
     Watch(watch::WatchArgs),
@@ -124,6 +126,8 @@ pub async fn run(cli: Cli, out: &Out) -> Result<ExitCode, Failure> {
         Command::Counters(args) => counters::run(args, &global, out).await,
         Command::Sets(args) => sets::run(args, &global, out).await,
         Command::Maps(args) => maps::run(args, &global, out).await,
+        Command::Strict(args) => strict::run(args, &global, out).await,
+        Command::Lock(args) => lock::run(args, &global, out).await,
         Command::DeleteAll(args) => delete_all::run(args, &global, out).await,
         Command::Keys(args) => keys::run(args, &global, out).await,
         Command::Watch(args) => watch::run(args, &global, out).await,

@@ -12,6 +12,7 @@ use starling_core::ids::RequestId;
 use starling_core::report::{Outcome, ReplicaReport, Role};
 use starling_import::ImportError;
 use starling_local::{InvalidShape, LocalError, PortBusy, PortHolder};
+use starling_proto::strict::{PARTITION_CLOSED, REQUEST_FORGOTTEN};
 use starling_security::SecurityError;
 
 use crate::output::explain::{self, ReplicaResult};
@@ -54,6 +55,12 @@ pub enum Kind {
     Unreachable,
     /// The changes after the cursor of `watch` are no longer known. Watch again from `start`.
     CursorExpired,
+    /// The sum of `strict add` would be outside its bounds, and nothing was added.
+    OutOfBounds,
+    /// The lock has another holder.
+    LockHeld,
+    /// The token no longer holds the lock. `lock run` has stopped its command.
+    LockLost,
     /// The user has not confirmed the command.
     #[schemars(skip)]
     Declined,
@@ -70,9 +77,10 @@ impl Kind {
             Kind::Usage => 2,
             Kind::QuorumNotMet | Kind::OutcomeUnknown | Kind::IncrementUnknown | Kind::Incomplete => UNDECIDED,
             Kind::NoCluster | Kind::Unreachable => 5,
-            Kind::ConditionNotMet => 6,
+            Kind::ConditionNotMet | Kind::OutOfBounds | Kind::LockHeld => 6,
             Kind::Denied => 7,
             Kind::CursorExpired => 8,
+            Kind::LockLost => 9,
         }
     }
 
@@ -189,6 +197,27 @@ impl Failure {
             ErrorKind::IncrementUnknown => Failure { kind: Kind::IncrementUnknown, ..failure }.hint(advice),
             ErrorKind::Unsupported => failure.hint(advice),
             _ => failure,
+        }
+    }
+
+    /// Like [`Failure::from_error`], for a strict key or a lock.
+    pub fn from_strict(error: starling_client::Error, intent: Intent, names: &Names) -> Failure {
+        let (kind, advice) = (error.kind(), error.advice());
+        let has_own_advice = matches!(error.code(), Some(PARTITION_CLOSED | REQUEST_FORGOTTEN));
+        let failure = Failure::from_error(error, intent, names);
+        match kind {
+            ErrorKind::OutOfBounds => Failure { kind: Kind::OutOfBounds, ..failure }.hint(advice),
+            ErrorKind::LockHeld => Failure { kind: Kind::LockHeld, ..failure }
+                .hint("`starling lock show` names the holder, and --wait waits longer"),
+            ErrorKind::LockLost => Failure { kind: Kind::LockLost, ..failure }.hint(advice),
+            ErrorKind::ConditionNotMet => {
+                failure.hint("nothing was written: read the key again with `starling strict get`, then decide")
+            }
+            _ if has_own_advice => failure.hint(advice),
+            _ => failure.hint_for(
+                Kind::QuorumNotMet,
+                "the key needs a majority of its primaries: `starling cluster status` shows which nodes are down",
+            ),
         }
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::blob::Blob;
+use starling_admin::bucket_names::NamedBucket;
 use starling_admin::names::Names;
 use starling_admin::units::{moment, plural, size};
 use starling_client::Fetched;
@@ -18,7 +19,8 @@ use crate::report::shows_context;
 /// A command takes only one of `--replica` and `--explain`. The second example has both, to show all fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct GetReport {
-    pub bucket: String,
+    #[serde(flatten)]
+    pub bucket: NamedBucket,
     pub key: Blob,
     /// The key has at least one value. Otherwise the exit code is 3.
     pub found: bool,
@@ -66,7 +68,7 @@ impl GetReport {
             metadata: fields_of(&fetched.metadata(index)),
         });
         GetReport {
-            bucket: key.bucket().to_string(),
+            bucket: NamedBucket::of(key.bucket()),
             key: Blob(key.key().clone()),
             found: fetched.is_found(),
             deleted: fetched.is_deleted(),
@@ -145,7 +147,7 @@ pub mod tests {
             metadata: BTreeMap::new(),
         };
         GetReport {
-            bucket: "carts".to_owned(),
+            bucket: NamedBucket::plain("carts"),
             key: Blob("alice".into()),
             found: !values.is_empty(),
             deleted: values.is_empty(),

@@ -32,7 +32,7 @@ pub struct ImportReport {
     pub repeated: u64,
     /// With `--replace` or `--type`: records whose key already had this value.
     pub unchanged: u64,
-    /// Without `--replace`: counters, sets and maps that had another value, and were left alone.
+    /// Without `--replace`: counters, sets, maps and strict keys that had another value, and were left alone.
     pub kept: u64,
     /// Values of an export that have expired since, and were left out.
     pub expired: u64,

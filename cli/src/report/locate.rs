@@ -15,23 +15,31 @@ fn holding(replica: &Replica, is_typed: bool) -> Cell {
     }
 }
 
-/// `n1/3fa2:7`: the node, the beginning of the history's id, and the number of writes.
-fn clock(replica: &Replica) -> Cell {
+/// `n1/3fa2:7`: the node, the beginning of the history's id, and the number of writes. The clock of a strict key is a ballot.
+fn clock(replica: &Replica, is_strict: bool) -> Cell {
     let entry = |ClockEntry { node, directory, birth, counter }: &ClockEntry| {
         format!("{}/{}:{counter}", node.as_deref().unwrap_or(&directory[..4]), &birth[..4])
     };
-    let clock = replica.clock.iter().map(entry).collect::<Vec<_>>().join(" ");
+    let clock = match replica.clock.first() {
+        Some(ballot) if is_strict => format!("{:x}", ballot.counter),
+        Some(_) | None => replica.clock.iter().map(entry).collect::<Vec<_>>().join(" "),
+    };
     if replica.behind == Some(true) { Tone::Warn.cell(format!("{clock} (behind)")) } else { clock.into() }
 }
 
 impl Report for LocateReport {
     fn show(&self, page: &mut Page) {
         let is_typed = self.bucket.bucket_type.is_some();
+        let conflicts = match self.mode {
+            "strict" => "none, because a majority orders the writes".to_owned(),
+            mode if is_typed => format!("merged as a {mode}"),
+            mode => mode.replace('_', " "),
+        };
         page.facts(&[
             ("key", format!("{}/{}", self.bucket, self.key.line())),
             ("token", self.token.clone()),
             ("partition", format!("{} of {}", self.partition, self.partitions)),
-            ("conflicts", if is_typed { format!("merged as a {}", self.mode) } else { self.mode.replace('_', " ") }),
+            ("conflicts", conflicts),
         ]);
         page.blank();
         Table::of(&self.replicas)
@@ -44,7 +52,9 @@ impl Report for LocateReport {
                 None => Tone::Faint.cell("?"),
             })
             .left("holds", |replica| holding(replica, is_typed))
-            .left("clock", clock)
+            .left(if self.mode == "strict" { "ballot" } else { "clock" }, |replica| {
+                clock(replica, self.mode == "strict")
+            })
             .show(page);
     }
 }

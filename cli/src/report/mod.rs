@@ -39,6 +39,7 @@ pub mod repair;
 pub mod restore;
 pub mod ring;
 pub mod state;
+pub mod strict;
 pub mod tombstones;
 pub mod top;
 pub mod trace;

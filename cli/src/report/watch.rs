@@ -137,7 +137,7 @@ pub mod tests {
 
     pub fn change(values: &[&'static str]) -> ChangeLine {
         let GetReport { bucket, key, found, deleted, siblings, context, .. } = report(values);
-        ChangeLine { kind: "change", bucket: NamedBucket::plain(&bucket), key, found, deleted, siblings, context }
+        ChangeLine { kind: "change", bucket, key, found, deleted, siblings, context }
     }
 
     pub fn markers() -> [MarkerLine; 3] {

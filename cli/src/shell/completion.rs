@@ -221,7 +221,11 @@ fn wanted(before: &[String], word: &str) -> Wanted {
 fn type_among(words: &[String]) -> BucketType {
     let apart = words.iter().skip_while(|word| *word != "--type").nth(1).or(words.first()).map(String::as_str);
     let joined = words.iter().find_map(|word| word.strip_prefix("--type="));
-    joined.or(apart).and_then(|name| name.parse().ok()).unwrap_or_default()
+    joined
+        .or(apart)
+        .map(|name| if name == "lock" { "locks" } else { name })
+        .and_then(|name| name.parse().ok())
+        .unwrap_or_default()
 }
 
 /// Whether the next argument has one of these names. `others`: the number of arguments before it.

@@ -150,6 +150,11 @@ impl Shell {
         };
         let cli = self.with_defaults(cli);
         let out = Out::new(cli.global.output);
+        if matches!(&cli.command, Command::Lock(args) if args.takes_signals()) {
+            return out.exit_with(
+                &Failure::usage("`lock run` works only outside this shell").hint("use `lock acquire` here"),
+            );
+        }
         let (hint, is_watch) = (cli.command.interrupt_hint(), matches!(cli.command, Command::Watch(_)));
         // Boxed because the future is large.
         let done = Box::pin(dispatch::run(cli, &out));

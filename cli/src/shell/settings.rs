@@ -17,7 +17,10 @@ const OPTIONS: [(&str, &[&str]); 5] = [
     ("pr", &["get", "export"]),
     ("pw", &["put", "delete", "delete-all", "import"]),
     ("r", &["get", "put", "delete", "export"]),
-    ("timeout", &["get", "put", "delete", "delete-all", "keys", "watch", "buckets", "locate", "import", "export"]),
+    (
+        "timeout",
+        &["get", "put", "delete", "delete-all", "keys", "watch", "buckets", "locate", "import", "export", "lock"],
+    ),
     ("w", &["put", "delete", "delete-all", "import"]),
 ];
 

@@ -81,15 +81,19 @@ impl KeyWriter {
         records.retain(|record| self.replaces || !record.siblings.is_empty());
         let (mut outage, mut first_counts, mut refusals) = (Outage::default(), None, Refusals::default());
         let mut states = vec![KeyState { is_begun, first_context: None }; records.len()];
-        let mut retries_refusals = self.bucket.name().is_typed();
+        let mut retries_refusals = self.bucket.name().is_mergeable();
         loop {
             let attempt = async {
                 let Writes { puts, deletes, counts } = self.compare(&records, &mut states).await?;
-                let counts = *first_counts.get_or_insert(counts);
+                let mut counts = *first_counts.get_or_insert(counts);
                 if !self.is_dry_run {
                     let failures = Many::from(puts).await.into_iter().filter_map(Result::err).map(Error::from);
-                    let (refused, failed): (Vec<Error>, Vec<Error>) =
+                    let (refused, mut failed): (Vec<Error>, Vec<Error>) =
                         failures.partition(|error| error.kind() == ErrorKind::Invalid);
+                    // These strict keys have got a value since the read.
+                    let taken =
+                        failed.extract_if(.., |error| error.kind() == ErrorKind::ConditionNotMet).count() as u64;
+                    (counts.created, counts.kept) = (counts.created.saturating_sub(taken), counts.kept + taken);
                     failed.into_iter().next().map_or(Ok(()), Err)?;
                     refusals = Refusals { values: refused.len() as u64, example: refused.into_iter().next() };
                     Many::from(deletes).await.into_iter().try_for_each(|stored| stored.map(drop))?;
@@ -124,8 +128,9 @@ impl KeyWriter {
         let mut found = std::pin::pin!(gets.outcomes());
         for (record, KeyState { is_begun, first_context }) in records.iter().zip(states) {
             let live = found.next().await.expect("each get has an outcome")?;
-            let mut context = live.context();
-            if self.bucket.name().is_typed() {
+            // A context would make the write of a strict key conditional.
+            let mut context = live.context().filter(|_| !self.bucket.name().is_strict());
+            if self.bucket.name().is_mergeable() {
                 // A retry keeps its context, and so its request id. Otherwise a counter could add up both puts. If tombstone GC
                 // has removed the key meanwhile, the first context is no longer valid.
                 context = context.and(first_context.get_or_insert_with(|| live.context()).clone());
@@ -163,9 +168,15 @@ impl KeyWriter {
         let Sibling { value, expires, metadata } = record.siblings[at].clone();
         let write: (&Bytes, usize, Option<&Bytes>) = (&record.key, at, context.as_ref().map(Context::as_bytes));
         // Concurrent puts of a counter add up. So two runs that find a typed key in the same state make the same request.
-        let seed = if self.bucket.name().is_typed() { xxh3_64(&value) } else { self.run };
+        let seed = if self.bucket.name().is_mergeable() { xxh3_64(&value) } else { self.run };
         let request = RequestId(xxh3_128_with_seed(&codec::encode(&write), seed));
-        let put = self.bucket.put(record.key.clone(), value).metadata(metadata).context(context).request(request);
+        let put = self.bucket.put(record.key.clone(), value).metadata(metadata);
+        // A strict write keeps the dated id that the client gives it.
+        let put = match self.bucket.name().is_strict() {
+            true if self.replaces => put,
+            true => put.if_absent(),
+            false => put.context(context).request(request),
+        };
         match expires {
             Some(expires) => put.ttl(now().until(expires).clamp(Lifetime::LEAST, Lifetime::MOST)),
             None => put.for_good(),

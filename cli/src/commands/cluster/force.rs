@@ -17,6 +17,7 @@ use crate::connect::admin::AdminSession;
 use crate::output::{Failure, Intent, Kind, Out};
 use crate::report::force::{ForcePlanReport, ForceReport};
 use crate::report::impact::Impact;
+use crate::report::strict::HOW_TO_REOPEN;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -25,7 +26,9 @@ Examples:
 
 Use this only if half of the members or more are lost for good, with their disks: no majority can agree on a change then. The \
 other members continue as a new cluster with the data that they have; data that only the lost members had is lost. If one of \
-them may come back, wait: the others serve data meanwhile. If less than half are lost, use `remove`.";
+them may come back, wait: the others serve data meanwhile. If less than half are lost, use `remove`.
+
+Strict keys and locks that have lost most of their replicas stay closed until `reopen-strict`.";
 
 /// Remove permanently lost members when no majority is left: this cannot be undone
 #[derive(Debug, Args)]
@@ -75,7 +78,9 @@ pub async fn run(args: ForceArgs, global: &Global, out: &Out) -> Result<(), Fail
         gave_up: dead,
         settled: args.wait.limit().is_some(),
         took_ms: millis(began.elapsed()),
-    })
+    })?;
+    out.note(HOW_TO_REOPEN);
+    Ok(())
 }
 
 /// Asks the user to confirm `command` by typing the cluster's id.

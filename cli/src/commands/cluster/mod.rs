@@ -5,6 +5,7 @@ mod changes;
 mod force;
 mod init;
 mod keys;
+mod reopen;
 mod restore;
 mod transfers;
 mod wait;
@@ -70,6 +71,7 @@ enum ClusterCommand {
     Remove(changes::Members),
     ForceRemove(force::ForceArgs),
     RestoreCopies(restore::RestoreArgs),
+    ReopenStrict(reopen::ReopenArgs),
     /// Stage the replacement of a member with a new node of the same weight
     #[command(after_help = "Examples:\n  starling cluster replace n3 n6\n  starling cluster commit --wait\n\n\
                             A member that is up leaves; one that is down is removed as dead.")]
@@ -137,6 +139,7 @@ pub async fn run(args: ClusterArgs, global: &Global, out: &Out) -> Result<ExitCo
         ClusterCommand::Remove(members) => changes::run_stage(members.remove(), global, out).await?,
         ClusterCommand::ForceRemove(args) => force::run(args, global, out).await?,
         ClusterCommand::RestoreCopies(args) => restore::run(args, global, out).await?,
+        ClusterCommand::ReopenStrict(args) => out.print(&reopen::run(args, global, out).await?)?,
         ClusterCommand::Replace(args) => changes::run_replace(args, global, out).await?,
         ClusterCommand::Rename(args) => changes::run_stage(args.changes(), global, out).await?,
         ClusterCommand::Weight(args) => changes::run_stage(args.changes(), global, out).await?,

@@ -12,6 +12,7 @@ use crate::commands::cluster::force::confirm;
 use crate::connect::admin::AdminSession;
 use crate::output::{Failure, Intent, Kind, Out};
 use crate::report::restore::RestoreReport;
+use crate::report::strict::HOW_TO_REOPEN;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -20,7 +21,9 @@ Examples:
   starling cluster restore-copies --without n5
 
 First stop the original nodes for good, and start every node on the copy of its directory. Most copies refuse to serve, because \
-the original nodes may still run. This command lets them continue as a new cluster, with all data that any of them has.";
+the original nodes may still run. This command lets them continue as a new cluster, with all data that any of them has.
+
+Strict keys and locks stay closed until `reopen-strict`.";
 
 /// Form a new cluster from nodes that were all started on copies of their data directories
 #[derive(Debug, Args)]
@@ -60,5 +63,7 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<(), Fa
         cluster_before: before.to_string(),
         members: restored.members.iter().map(ToString::to_string).collect(),
         without: without.iter().map(ToString::to_string).collect(),
-    })
+    })?;
+    out.note(HOW_TO_REOPEN);
+    Ok(())
 }

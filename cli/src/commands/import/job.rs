@@ -47,7 +47,7 @@ pub enum Outcome {
     Repeated,
     /// The key already had this value.
     Unchanged,
-    /// A counter, a set or a map has another value, and keeps it.
+    /// A counter, a set, a map or a strict key has another value, and keeps it.
     Kept,
     /// The record is from an export, and has expired.
     Expired,
@@ -158,7 +158,7 @@ impl Worker {
             if self.stop.load(Ordering::Relaxed) {
                 return doubt.map(given_up);
             }
-            typed_read.take_if(|_| doubt.is_none());
+            typed_read.take_if(|_| doubt.is_none() || self.bucket.name().is_strict());
             match self.attempt(content, attempt == 1, &mut typed_read).await {
                 Ok(Attempt::Done(outcome)) => return Some(outcome),
                 Ok(Attempt::Mismatch(problem, message)) => {
@@ -170,7 +170,9 @@ impl Worker {
                     pause *= 2;
                 }
                 // Tombstone GC may have removed a typed key since the read, so that the put's context was refused.
-                Err(failure) if attempt == 1 && failure.kind == Kind::Refused && self.bucket.name().is_typed() => {}
+                Err(failure) if attempt == 1 && failure.kind == Kind::Refused && self.bucket.name().is_mergeable() => {}
+                // A strict key was written since the read.
+                Err(failure) if attempt < ATTEMPTS && failure.kind == Kind::ConditionNotMet => {}
                 Err(failure) => return Some(given_up(doubt.unwrap_or(failure))),
             }
         }
@@ -261,13 +263,18 @@ impl Worker {
         let Content { key, value, expiry, metadata } = content;
         let request = request_id(self.bucket.name().as_str(), key, (value, metadata), after.as_ref());
         let put = || {
-            let put = self.bucket.put(key.clone(), value.clone()).metadata(metadata.clone()).request(request);
+            let put = self.bucket.put(key.clone(), value.clone()).metadata(metadata.clone());
+            // A strict key could take a fixed id for a retry of an earlier import. The condition makes a repetition harmless.
+            let put = match self.bucket.name().is_strict() {
+                true => put.if_unchanged(context.clone()),
+                false => put.context(context.clone()).request(request),
+            };
             let put = match expiry {
                 Expiry::BucketDefault => put,
                 Expiry::Never => put.for_good(),
                 Expiry::At(until) => put.ttl(self.clock.now().until(*until).max(Lifetime::LEAST)),
             };
-            put.context(context.clone()).w(w).pw(pw).timeout(self.timeout)
+            put.w(w).pw(pw).timeout(self.timeout)
         };
         self.send(put).await.map_err(|error| self.failure(error, Intent::Write(None)))
     }

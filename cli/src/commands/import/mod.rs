@@ -68,7 +68,7 @@ An export is restored with all siblings and expiry times. Values that are still 
 out. --key and --replace do not apply.
 
 An export of counters, sets or maps needs its --type. A key that has another value keeps it, so nothing counts twice. \
---replace gives such a key the exported value.
+--replace gives such a key the exported value. The same holds for --type strict, which also takes JSON and CSV files.
 
 If the key of a record exists, the record becomes a sibling; --replace overwrites the old values instead. Importing the same \
 record again changes nothing, up to 8 later writes that replace values of its key. But a record that was deleted since is \
@@ -143,9 +143,12 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
         columns: args.columns.as_deref(),
     };
     let bucket = args.bucket.name();
-    let expects_export = bucket.is_typed() && args.format.is_none();
+    if bucket.bucket_type() == BucketType::Locks {
+        return Err(Failure::usage("locks cannot be imported, because an old holder would get its lock back"));
+    }
+    let expects_export = bucket.is_mergeable() && args.format.is_none();
     let input = match ImportFile::open(&args.file, options) {
-        // Advice about `--key` would mislead, because a typed bucket accepts only exports.
+        // Advice about `--key` would mislead, because counters, sets and maps accept only exports.
         Err(ImportError::NoKeyField { .. }) if expects_export => {
             return Err(not_an_export_of(bucket.bucket_type(), &file));
         }
@@ -156,7 +159,9 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
         return Err(not_an_export_of(bucket.bucket_type(), &file));
     }
     let source = input.records()?;
-    check_type(&file, source.bucket_type(), bucket.bucket_type())?;
+    if format == RecordFormat::Export || !bucket.is_strict() {
+        check_type(&file, source.bucket_type(), bucket.bucket_type())?;
+    }
     if format == RecordFormat::Export && args.replace && !bucket.is_typed() {
         return Err(Failure::usage("--replace would let each sibling of a key overwrite the one before")
             .hint("import the export into an empty bucket, or without --replace"));

@@ -23,8 +23,8 @@ use crate::output::{ErrorReport, Failure, Kind};
 use crate::report::get::GetReport;
 use crate::report::{
     access, apply, backup, bench, bucket, certs, chaos, cluster, datatype, delete_all, doctor, export, force, get,
-    history, import, listing, local, locate, node, plan, repair, restore, tombstones, top, trace, transfers, verify,
-    watch, write,
+    history, import, listing, local, locate, node, plan, repair, restore, strict, tombstones, top, trace, transfers,
+    verify, watch, write,
 };
 
 const GENERATED: &str =
@@ -34,8 +34,8 @@ const EXPORT_FILE: &str = "\
 The file has a JSON value on each line, and every later version can read it. First comes `export`, with the number of the \
 `format`, 1. Then comes an `entry` for each value, in ascending order of the keys. Last comes `end`, with the totals. A file \
 without `end` is incomplete. A value is `base64` if it is not text, or has many control characters. An entry has `metadata` as \
-in `get`, if its value has any. An export of counters, sets or maps has the `format` 2, and a `bucket_type` in its first \
-line. Each of its values is JSON text, like the `value` of `counters get`, `sets get` or `maps get`.";
+in `get`, if its value has any. An export with `--type` has the `format` 2, and a `bucket_type` in its first \
+line. A counter, a set or a map is JSON text, like the `value` of `counters get`, `sets get` or `maps get`.";
 
 #[test]
 fn the_json_reference_is_current() {
@@ -73,6 +73,9 @@ fn data() -> Vec<Section> {
         Section::of("get", &get::tests::report(&["3 apples"])).and(&explained_read()),
         Section::of("put, delete", &write::tests::report(1)),
         Section::of("counters, sets, maps", &counter).and(&set).and(&map),
+        Section::of("strict add", &strict::tests::sum()),
+        Section::of("lock acquire, renew, release", &strict::tests::acquired()),
+        Section::of("lock show", &strict::tests::held_by("pid 4711 on web-1")),
         Section::of("delete-all", &delete_all::tests::dry()).and(&delete_all::tests::done()),
         Section::of("Replicas", &a_write()[2]),
         Section::of("Traces", &trace::tests::report()),
@@ -105,6 +108,7 @@ fn administration() -> Vec<Section> {
         Section::of("cluster force-remove", &force::tests::plan()),
         Section::of("cluster force-remove --cluster", &force::tests::done()),
         Section::of("cluster restore-copies", &restore::tests::report()),
+        Section::of("cluster reopen-strict", &strict::tests::reopened()),
         Section::of("cluster history", &history::tests::report()),
         Section::of("cluster transfers", &transfers::tests::report()),
         Section::of("bucket list", &bucket::tests::all()),

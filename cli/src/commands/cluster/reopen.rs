@@ -1,0 +1,80 @@
+//! `starling cluster reopen-strict`.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use starling_admin::survey::Replies;
+use starling_admin::units::plural;
+use starling_client::ControlClient;
+use starling_client::ring_change::COMMIT_TIMEOUT;
+use starling_core::ids::ClusterId;
+use starling_core::token::Partition;
+use starling_proto::control::call;
+
+use crate::args::Global;
+use crate::commands::cluster::force::confirm;
+use crate::connect::admin::{AdminSession, require_answer};
+use crate::output::{Failure, Kind, Out};
+use crate::report::strict::ReopenReport;
+
+const EXAMPLES: &str = "\
+Examples:
+  starling cluster reopen-strict              show what is closed, then ask
+  starling cluster reopen-strict --cluster 3f0c5a1b2e4d6f78
+
+A partition is closed for strict keys and locks when most of its primaries have lost their data, also after `force-remove` and \
+`restore-copies`. Reopening it accepts that acknowledged writes may be lost. First stop all holders of locks. Every member has \
+to be up, and to have finished copying its data.";
+
+/// Serve strict keys and locks again after a majority of their replicas was lost
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct ReopenArgs {
+    /// The cluster's id, as `status` shows it; skips the confirmation
+    #[arg(long, value_name = "CLUSTER")]
+    cluster: Option<ClusterId>,
+}
+
+pub async fn run(args: ReopenArgs, global: &Global, out: &Out) -> Result<ReopenReport, Failure> {
+    let session = AdminSession::open(global).await?;
+    let cluster = session.layout()?.cluster();
+    if let Some(other) = args.cluster.filter(|named| *named != cluster) {
+        return Err(Failure::new(Kind::Refused, format!("nothing was done: this is cluster {cluster}, not {other}")));
+    }
+    let ask = |node: ControlClient| async move { node.ask(call::closed_partitions(), COMMIT_TIMEOUT).await };
+    let closed = combine(session.call_each(session.members()?, ask).await, "nothing was done")?;
+    if args.cluster.is_none() {
+        if closed.partitions.is_empty() {
+            return Ok(closed);
+        }
+        out.warn(format!(
+            "{} closed on {}: strict keys may return to older values, and a lock may get a second holder",
+            plural(closed.partitions.len(), "partition"),
+            closed.nodes.join(", ")
+        ));
+        confirm(cluster, "starling cluster reopen-strict", out)?;
+    }
+    let reopen = |node: ControlClient| async move { node.try_ask(call::reopen_partitions(), COMMIT_TIMEOUT).await };
+    combine(session.call_each(session.members()?, reopen).await, "not all members have reopened their partitions")
+}
+
+/// Fails with the words `otherwise`, unless all members have answered.
+fn combine(
+    Replies { mut answers, silent, .. }: Replies<Vec<Partition>>,
+    otherwise: &str,
+) -> Result<ReopenReport, Failure> {
+    if let Err(denied @ Failure { kind: Kind::Denied, .. }) = require_answer(&answers, &silent) {
+        return Err(denied);
+    }
+    if !silent.is_empty() {
+        let reasons: Vec<String> = silent.iter().map(|silent| format!("{}: {}", silent.node, silent.reason)).collect();
+        return Err(Failure::new(Kind::Incomplete, format!("{otherwise}: {}", reasons.join("; ")))
+            .hint("repeat the command when all members are up, and `starling cluster transfers` shows no copies"));
+    }
+    answers.retain(|(_, partitions)| !partitions.is_empty());
+    let partitions: BTreeSet<u16> = answers.iter().flat_map(|(_, all)| all).map(|partition| partition.0).collect();
+    Ok(ReopenReport {
+        partitions: Vec::from_iter(partitions),
+        nodes: answers.into_iter().map(|(node, _)| node).collect(),
+    })
+}

@@ -1,0 +1,230 @@
+//! `starling strict`. Its commands have no quorum options, because each request needs a majority.
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use starling_client::Context;
+use starling_core::ids::RequestId;
+use starling_core::name::{BucketType, ObjectKey};
+
+use crate::args::{Global, KeyArgs, Timeout, Ttl, parse_ttl};
+use crate::commands::other_types;
+use crate::commands::put::{ExpiryArgs, ValueArgs};
+use crate::commands::trace::traced;
+use crate::connect::session::Session;
+use crate::output::{Failure, Intent, NOT_FOUND, Out};
+use crate::report::get::GetReport;
+use crate::report::strict::SumReport;
+use crate::report::trace::Traced;
+use crate::report::write::WriteReport;
+
+const EXAMPLES: &str = "\
+Examples:
+  starling strict put names alice 'user 17' --if-absent
+  starling strict get names alice -o json | jq -r .context
+  starling strict put names alice 'user 18' --if-context AQIDBA
+  starling strict delete names alice --if-context AQIDBA
+  starling strict add stock figs -3 --min 0
+
+Each command needs a majority of the key's primaries. After exit code 6, a condition or a bound was not met, and nothing was \
+written. If the outcome is unknown, the error has an id with which --request repeats the write safely.";
+
+/// Read and write linearizable keys: compare-and-set, and exact numbers
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct StrictArgs {
+    #[command(subcommand)]
+    command: StrictCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum StrictCommand {
+    /// Print the current value of a key
+    #[command(after_help = "Examples:\n  starling strict get names alice\n  starling strict get stock figs --stale")]
+    Get(GetArgs),
+    /// Write a value; without a condition, it replaces any other
+    #[command(after_help = EXAMPLES, override_usage = "starling strict put [OPTIONS] <BUCKET> <KEY> <VALUE|-|--file FILE>")]
+    Put(PutArgs),
+    /// Delete a key
+    #[command(after_help = "Examples:\n  starling strict delete names alice --if-context AQIDBA")]
+    Delete(WriteArgs),
+    /// Add to a number exactly once, and print the sum; a missing key counts as 0
+    #[command(
+        after_help = "Examples:\n  starling strict add stock figs 10\n  starling strict add stock figs -3 --min 0"
+    )]
+    Add(AddArgs),
+}
+
+#[derive(Debug, Args)]
+struct RequestArgs {
+    #[command(flatten)]
+    place: KeyArgs,
+    #[command(flatten)]
+    timeout: Timeout,
+    /// Print the steps of the request on all nodes, with their times
+    #[arg(long)]
+    trace: bool,
+}
+
+#[derive(Debug, Args)]
+struct GetArgs {
+    #[command(flatten)]
+    common: RequestArgs,
+    /// Read only one replica, whose value may be old or undecided
+    #[arg(long)]
+    stale: bool,
+    /// Print only the bytes of the value
+    #[arg(long, conflicts_with_all = ["explain", "trace"])]
+    raw: bool,
+    /// Print what each replica answered, and the context
+    #[arg(long)]
+    explain: bool,
+}
+
+#[derive(Debug, Args)]
+struct WriteArgs {
+    #[command(flatten)]
+    common: RequestArgs,
+    /// Only if the key was not written since the read with this context
+    #[arg(long, value_name = "CONTEXT", alias = "context")]
+    if_context: Option<Context>,
+    /// Print the result of each replica, and the context
+    #[arg(long)]
+    explain: bool,
+    /// Retry a write whose outcome is unknown, with the id from its error; the write is applied only once
+    #[arg(long, value_name = "ID")]
+    request: Option<RequestId>,
+}
+
+#[derive(Debug, Args)]
+struct PutArgs {
+    #[command(flatten)]
+    write: WriteArgs,
+    #[command(flatten)]
+    value: ValueArgs,
+    /// Only if the key has no value
+    #[arg(long, conflicts_with = "if_context")]
+    if_absent: bool,
+    #[command(flatten)]
+    expiry: ExpiryArgs,
+}
+
+#[derive(Debug, Args)]
+struct AddArgs {
+    #[command(flatten)]
+    common: RequestArgs,
+    /// A positive or negative integer of 64 bits
+    #[arg(value_name = "NUMBER", default_value_t = 1, allow_negative_numbers = true)]
+    by: i64,
+    /// Refuse a smaller sum, with exit code 6
+    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
+    min: Option<i64>,
+    /// Refuse a larger sum, with exit code 6
+    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
+    max: Option<i64>,
+    /// The TTL of a key that has no value yet, such as 30m, or `never`; a key with a value keeps its expiry time
+    #[arg(long, value_name = "DURATION", value_parser = parse_ttl)]
+    ttl: Option<Ttl>,
+    /// Retry an addition whose outcome is unknown, with the id from its error; it counts only once
+    #[arg(long, value_name = "ID")]
+    request: Option<RequestId>,
+}
+
+pub async fn run(args: StrictArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
+    match args.command {
+        StrictCommand::Get(args) => return get(args, global, out).await,
+        StrictCommand::Put(args) => put(args, global, out).await?,
+        StrictCommand::Delete(args) => delete(args, global, out).await?,
+        StrictCommand::Add(args) => add(args, global, out).await?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn get(args: GetArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
+    let (key, session) = args.common.open(global).await?;
+    let send = async |session: &Session| {
+        let get = session.bucket(key.bucket()).get(key.key().clone());
+        let get = if args.stale { get.stale() } else { get };
+        get.send().await.map_err(|error| Failure::from_strict(error, Intent::Read, &session.names))
+    };
+    let (fetched, trace) = traced(args.common.trace, &session, out, send).await?;
+    let report = GetReport::new(&key, &fetched, None, args.explain.then_some(&session.names));
+    match fetched.siblings().first() {
+        None if !(out.is_json() || args.explain || args.common.trace) => out.note(report.not_found()),
+        Some(only) if args.raw && !out.is_json() => out.raw(&only.value)?,
+        Some(_) | None => out.print(&Traced { report, trace })?,
+    }
+    if fetched.is_found() {
+        return Ok(ExitCode::SUCCESS);
+    }
+    other_types::note_key(&key, &session, out).await;
+    Ok(NOT_FOUND.into())
+}
+
+async fn put(PutArgs { write, value, if_absent, expiry }: PutArgs, global: &Global, out: &Out) -> Result<(), Failure> {
+    let bytes = value.read()?;
+    let (key, session) = write.common.open(global).await?;
+    let send = async |session: &Session| {
+        let put = session.bucket(key.bucket()).put(key.key().clone(), bytes).metadata(value.metadata());
+        let mut put = expiry.applied_to(if if_absent { put.if_absent() } else { put.context(write.if_context) });
+        if let Some(id) = write.request {
+            put = put.request(id);
+        }
+        let intent = Intent::Write(Some(put.request_id()));
+        put.send().await.map_err(|error| Failure::from_strict(error, intent, &session.names))
+    };
+    let (stored, trace) = traced(write.common.trace, &session, out, send).await?;
+    out.print(&Traced {
+        report: WriteReport::new("put", &key, &stored, write.explain.then_some(&session.names)),
+        trace,
+    })
+}
+
+async fn delete(args: WriteArgs, global: &Global, out: &Out) -> Result<(), Failure> {
+    let (key, session) = args.common.open(global).await?;
+    let send = async |session: &Session| {
+        let mut delete = session.bucket(key.bucket()).delete(key.key().clone()).context(args.if_context);
+        if let Some(id) = args.request {
+            delete = delete.request(id);
+        }
+        let intent = Intent::Write(Some(delete.request_id()));
+        delete.send().await.map_err(|error| Failure::from_strict(error, intent, &session.names))
+    };
+    let (stored, trace) = traced(args.common.trace, &session, out, send).await?;
+    out.print(&Traced {
+        report: WriteReport::new("delete", &key, &stored, args.explain.then_some(&session.names)),
+        trace,
+    })
+}
+
+async fn add(args: AddArgs, global: &Global, out: &Out) -> Result<(), Failure> {
+    let (key, session) = args.common.open(global).await?;
+    let send = async |session: &Session| {
+        let add = session.bucket(key.bucket()).add(key.key().clone(), args.by);
+        let mut add = match args.ttl {
+            None => add,
+            Some(Ttl::Never) => add.for_good(),
+            Some(Ttl::After(ttl)) => add.ttl(ttl),
+        };
+        if let Some(min) = args.min {
+            add = add.min(min);
+        }
+        if let Some(max) = args.max {
+            add = add.max(max);
+        }
+        if let Some(id) = args.request {
+            add = add.request(id);
+        }
+        let id = add.request_id();
+        let sum = add.await.map_err(|error| Failure::from_strict(error, Intent::Write(Some(id)), &session.names))?;
+        Ok(SumReport::new(&key, sum, id))
+    };
+    let (report, trace) = traced(args.common.trace, &session, out, send).await?;
+    out.print(&Traced { report, trace })
+}
+
+impl RequestArgs {
+    async fn open(&self, global: &Global) -> Result<(ObjectKey, Session), Failure> {
+        Ok((self.place.object(BucketType::Strict)?, Session::open(global, self.timeout.timeout).await?))
+    }
+}
