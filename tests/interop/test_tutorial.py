@@ -1,10 +1,11 @@
-"""The tutorial's programs in four languages print what it says."""
+"""The tutorial's programs in four languages print what it says, and the guide to strict buckets works as typed."""
 
 import re
 import shutil
 import subprocess
 import sys
 import textwrap
+from pathlib import Path
 
 import pytest
 
@@ -61,3 +62,19 @@ def test_the_rust_lines_are_those_of_the_example():
 
 def test_the_rust_example_prints_the_same(cluster, tmp_path):
     check(cluster, "rust", [PROGRAMS / "examples" / "siblings", cluster.addresses[0]], tmp_path)
+
+
+def test_the_lines_of_the_stock_are_those_of_the_shop() -> None:
+    stock = (ROOT / "docs" / "guide" / "tutorial.md").read_text().split("```rust\n")[-1].split("```")[0]
+    assert textwrap.indent(stock, "    ") in (ROOT / "client" / "examples" / "shop.rs").read_text()
+
+
+@pytest.mark.skipif(not shutil.which("jq"), reason="jq is not installed")
+@pytest.mark.parametrize(("page", "start"), [("tutorial.md", "starling strict"), ("strict.md", "")])
+def test_the_strict_commands_have_the_exit_codes_of_their_comments(
+    cluster: Cluster, tmp_path: Path, page: str, start: str
+) -> None:
+    lines = re.findall(rf"^    ({start}.+)$", (ROOT / "docs" / "guide" / page).read_text(), re.MULTILINE)
+    assert lines
+    script = "".join(f"{line}\n[ $? = {6 if 'exit code 6' in line else 0} ] || exit 1\n" for line in lines)
+    subprocess.run(["sh", "-xc", script], cwd=tmp_path, env=cluster.env, timeout=600, check=True)
