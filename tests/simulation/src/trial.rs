@@ -10,13 +10,14 @@ use crate::arguments::{SingleRun, Trial};
 use crate::campaign::{jobs, run_on_threads, run_seeds};
 
 /// Deliberate faults that need coincidences too rare for the simulator, each with the test that finds it instead.
-const FOUND_BY_OTHER_TESTS: [(Fault, &str); 9] = [
+const FOUND_BY_OTHER_TESTS: [(Fault, &str); 10] = [
     (Fault::ForgetSilentForward, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetRoundsOver, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetfulAcceptor, "core/tests/deliberate_faults.rs"),
     (Fault::PullTooEarly, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetBindingAnswer, "core/tests/deliberate_faults.rs"),
     (Fault::MergeWithoutValues, "core/tests/deliberate_faults.rs"),
+    (Fault::PrepareAcrossGc, "core/tests/deliberate_faults.rs"),
     (Fault::WriteOfOldEpoch, "storage/tests/store/ring_change.rs"),
     (Fault::CountUnrecordedRun, "node/tests/in_memory.rs"),
     (Fault::BulkReadOwnCopy, "node/tests/coordinator/bulk_reads.rs"),
@@ -38,7 +39,7 @@ const SLOW_TO_FIND: [Fault; 10] = [
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 24] = [
+const KNOWN_SEEDS: [(Fault, u64); 32] = [
     (Fault::ReadBeforeSync, 25),
     (Fault::MintAfterRestore, 35),
     (Fault::BatchFromOneBase, 80),
@@ -63,6 +64,14 @@ const KNOWN_SEEDS: [(Fault, u64); 24] = [
     (Fault::FeedSkipsUnread, 79),
     (Fault::FeedSkipsReaped, 10),
     (Fault::FeedForgetsDeparted, 22),
+    (Fault::MajorityInOneLayout, 5),
+    (Fault::RestartEpochs, 5),
+    (Fault::CountCopyAsVote, 2),
+    (Fault::CollectUnchosen, 4),
+    (Fault::VoteWhileRebuilding, 2),
+    (Fault::DamagedIsAbsent, 6),
+    (Fault::NeverClose, 2),
+    (Fault::TakeLockEarly, 2),
 ];
 
 /// The distance between the first seeds of two searches.

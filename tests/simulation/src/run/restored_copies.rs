@@ -28,7 +28,7 @@ impl Simulation {
             .confirm_restoration()
             .or_else(|| self.wait_until_none(|run| run.unrestored_member().or_else(|| run.rebuilding_node())))
             .or_else(|| self.reopen_partitions())
-            .or_else(|| self.check_strict_keys());
+            .or_else(|| self.use_strict_keys());
         // The directories that were replaced here excuse nothing in the history.
         self.disk_losses = earlier_losses;
         failure

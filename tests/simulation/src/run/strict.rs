@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use starling_checker::{Answer, Call, Expected, Session};
 use starling_client::{Client, ClientOptions, ControlClient};
 use starling_core::name::ObjectKey;
+use starling_core::token::Token;
 use starling_proto::control::call;
 use starling_recorder::StrictSession;
 
@@ -59,6 +61,21 @@ impl Simulation {
 
     pub(super) fn check_strict_keys(&mut self) -> Option<String> {
         self.scenario.strict?;
+        self.deliver_late_prepares();
+        self.use_strict_keys()
+    }
+
+    /// A refusal is immediate, and changes nothing.
+    fn deliver_late_prepares(&self) {
+        for (host, store) in self.servers.iter().filter_map(|server| Some((server.host, server.store()?))) {
+            lock(&self.witness).check_late_prepares(host, |key, ballot| {
+                let promise = store.promise_ballot(workload::partition_of(key), Token::of(key), ballot);
+                matches!(promise.now_or_never(), Some(Err(_)))
+            });
+        }
+    }
+
+    pub(super) fn use_strict_keys(&mut self) -> Option<String> {
         let (scenario, log) = (Arc::clone(&self.scenario), self.strict_log.clone());
         self.run_operator("reads and writes all strict keys", |network| use_all_keys(network, scenario, log))
     }

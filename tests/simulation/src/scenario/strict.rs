@@ -31,8 +31,14 @@ impl Scenario {
         if rng.random_bool(0.3) {
             self.add_short_crashes(rng);
         }
+        let allows_damage =
+            !self.faults.iter().any(|ScheduledFault { fault, .. }| fault.loses_data() || fault.is_permanent());
+        if allows_damage && rng.random_bool(0.3) {
+            let damage = damaged_record(HostId(rng.random_range(0..self.members)), rng);
+            self.add(self.any_start(self.load / 3, rng), Duration::ZERO, damage);
+        }
         // A majority of the members has to remain, to register the new disks.
-        self.strict = Some(if self.members >= 5 && rng.random_bool(0.15) {
+        self.strict = Some(if self.members >= 5 && rng.random_bool(0.2) {
             self.add_two_lost_disks(rng);
             StrictRun::TwoLostDisks
         } else if self.changes_ring() && rng.random_bool(0.15) {
@@ -70,10 +76,10 @@ impl Scenario {
         let start = self.any_start(step * 6, rng);
         self.add(start, step, InjectedFault::Kill { node: stale });
         self.add(start + step, step / 4, InjectedFault::DiskWipe { node: first });
-        let delay = if rng.random_bool(0.5) { Duration::ZERO } else { step.mul_f64(rng.random_range(0.0..3.0)) };
+        let delay = if rng.random_bool(0.6) { Duration::ZERO } else { step.mul_f64(rng.random_range(0.0..3.0)) };
         let loss = match rng.random_range(0..4) {
             0 => InjectedFault::DeadMember { node: second, replacement: None },
-            1 => InjectedFault::DamagedRecord { node: second, position: rng.random_range(0.0..1.0) },
+            1 => damaged_record(second, rng),
             _ => InjectedFault::DiskWipe { node: second },
         };
         self.add(start + step + delay, step / 4, loss);
@@ -88,12 +94,14 @@ impl Scenario {
     }
 }
 
+fn damaged_record(node: HostId, rng: &mut SimRng) -> InjectedFault {
+    InjectedFault::DamagedRecord { node, position: rng.random_range(0.0..1.0) }
+}
+
 fn adapt(fault: &mut InjectedFault, rng: &mut SimRng) {
     *fault = match *fault {
         // Peers cannot detect the copy of a running directory, so it would excuse the rest of the run.
-        InjectedFault::DiskRollback { node, stopped: false } => {
-            InjectedFault::DamagedRecord { node, position: rng.random_range(0.0..1.0) }
-        }
+        InjectedFault::DiskRollback { node, stopped: false } => damaged_record(node, rng),
         InjectedFault::ReplicaCountChange { bucket: workload::CARTS, replicas } => {
             InjectedFault::ReplicaCountChange { bucket: workload::STRICT, replicas }
         }

@@ -43,6 +43,21 @@ impl StrictKeys {
 }
 
 impl Witness {
+    /// Repeats the node's last promised or removed ballot of each key as a prepare, unless a record forbids that ballot.
+    /// Messages of a run are hardly ever delayed beyond a restart or tombstone GC, but an acceptor must not rely on that.
+    pub fn check_late_prepares(&mut self, host: HostId, refuses: impl Fn(&ObjectKey, Ballot) -> bool) {
+        let floors: Vec<_> =
+            self.strict.rounds.iter().map(|(key, rounds)| (key.clone(), rounds.floor(host.0))).collect();
+        let name = self.names.host(host);
+        for (key, floor) in floors {
+            if floor > self.disk(host).record(&key).map(|record| Ballot::of(&record.object)).unwrap_or_default() {
+                self.require(Invariant::PromisesKept, &key, refuses(&key, floor), || {
+                    format!("{name} promises {}, which it has promised or removed before", names::ballot(floor))
+                });
+            }
+        }
+    }
+
     /// Checks an object on a disk or in a message.
     pub(super) fn check_strict_object(&mut self, key: &ObjectKey, object: &Object) {
         let ballot = Ballot::of(object);
