@@ -57,6 +57,7 @@ mod size_limits;
 mod slow_links;
 mod smoke;
 mod streaming;
+mod strict;
 mod tombstone_gc;
 mod traces;
 mod typed_commands;

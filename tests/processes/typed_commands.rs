@@ -4,36 +4,36 @@ use serde_json::{Value, json};
 use starling_tests::{Cluster, PATIENT_NODES, Starling, eventually, text};
 
 /// The CLI, for commands whose words have no spaces.
-struct Cli(Starling);
+pub struct Cli(pub Starling);
 
 impl Cli {
-    async fn with_nodes(nodes: usize) -> (Cluster, Cli) {
+    pub async fn with_nodes(nodes: usize) -> (Cluster, Cli) {
         let cluster = Cluster::start_with_flags(nodes, &PATIENT_NODES).await;
         let cli = Cli(Starling::of(&cluster));
         (cluster, cli)
     }
 
-    fn json(&self, code: i32, line: &str) -> Value {
+    pub fn json(&self, code: i32, line: &str) -> Value {
         self.0.json(code, &words(line))
     }
 
-    fn value(&self, line: &str) -> Value {
+    pub fn value(&self, line: &str) -> Value {
         self.json(0, line)["value"].take()
     }
 
-    fn text(&self, code: i32, line: &str) -> String {
+    pub fn text(&self, code: i32, line: &str) -> String {
         let output = self.0.run(&words(line));
         assert_eq!(output.code, Some(code), "{line}: {}", output.stderr);
         output.text()
     }
 
-    fn refuses(&self, code: i32, line: &str, expected: &str) {
+    pub fn refuses(&self, code: i32, line: &str, expected: &str) {
         let error = self.0.error(code, &words(line)).to_string();
         assert!(error.contains(expected), "{line}: {error}");
     }
 
     /// A hint is left out if the cluster is slow.
-    async fn hints(&self, line: &str, expected: &str) {
+    pub async fn hints(&self, line: &str, expected: &str) {
         eventually(line, || async {
             let notes = self.0.run(&words(line)).stderr;
             if notes.contains(expected) { Ok(()) } else { Err(notes) }
@@ -42,7 +42,7 @@ impl Cli {
     }
 
     /// Returns the path of the export.
-    fn export(&self, bucket: &str, bucket_type: &str) -> String {
+    pub fn export(&self, bucket: &str, bucket_type: &str) -> String {
         self.0.file(&format!("{bucket_type}.jsonl"), &self.text(0, &format!("export {bucket} --type {bucket_type}")))
     }
 }

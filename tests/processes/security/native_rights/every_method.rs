@@ -16,7 +16,7 @@ use starling_proto::compat::control::{ControlServiceRequest, ControlServiceRespo
 use starling_proto::compat::data::{DataServiceRequest as OldData, DataServiceResponse as OldDataResponse};
 use starling_proto::compat::peer::{PeerServiceRequest as OldPeer, PeerServiceResponse as OldPeerResponse};
 use starling_proto::control::{ControlRequest, ControlResponse};
-use starling_proto::data::{DataServiceRequest as Data, DataServiceResponse};
+use starling_proto::data::{DataServiceRequest as Data, DataServiceResponse, PutRequest};
 use starling_proto::hello::{Class, Hello, HelloError, HelloRefused, NodeIdentity, ProtocolRange};
 use starling_proto::login::{Denied, DeniedKind};
 use starling_proto::network::{Network, Tcp, dial};
@@ -94,14 +94,17 @@ impl Right {
     }
 
     fn of_data(request: &Data) -> Right {
+        let reads = |put: &PutRequest| {
+            put.condition.is_some() || put.options.operation.is_some() || put.options.precondition.is_some()
+        };
         match request {
             Data::Buckets { .. } | Data::Layout { .. } => Right::Login,
             Data::Get { .. } | Data::Locate { .. } => Right::Read,
-            Data::Put { request } if request.condition.is_some() => Right::ReadAndWrite,
+            Data::Put { request } if reads(request) => Right::ReadAndWrite,
             Data::Put { .. } => Right::Write,
             Data::Keys { .. } => Right::List,
             Data::GetMany { .. } => Right::Read,
-            Data::PutMany { request } if request.body.iter().any(|put| put.condition.is_some()) => Right::ReadAndWrite,
+            Data::PutMany { request } if request.body.iter().any(reads) => Right::ReadAndWrite,
             Data::PutMany { .. } => Right::Write,
             Data::Scan { request } if request.contents == ScanContents::default() => Right::List,
             Data::Scan { .. } | Data::Feed { .. } => Right::ListAndRead,
@@ -135,7 +138,7 @@ impl Right {
             "status" | "cluster" | "log" | "plan" | "transition" | "transfers" | "repair_progress"
             | "rebuild_progress" | "tombstones" | "metrics" | "probe_peers" | "peer_health" | "refused_writes"
             | "process_usage" | "displaced_nodes" | "http_address" | "busiest_keys" | "spans" | "problems"
-            | "keyrings" | "bucket_refusals" => Right::Metrics,
+            | "keyrings" | "bucket_refusals" | "closed_partitions" => Right::Metrics,
             "init"
             | "stage"
             | "unstage"
@@ -150,7 +153,8 @@ impl Right {
             | "silence_connections"
             | "take_place"
             | "start_as_new_node"
-            | "restore_copies" => Right::Operate,
+            | "restore_copies"
+            | "reopen_partitions" => Right::Operate,
             "accounts" | "export_accounts" | "change_access" => Right::Admin,
             "candidate" | "adopt" | "register" | "register_confirmed" | "collected_since" | "prepare_restored"
             | "exchange_security" => Right::Node,

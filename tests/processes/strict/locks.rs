@@ -1,0 +1,116 @@
+//! The guard of a lock, and `starling lock`.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process};
+use starling_client::ErrorKind;
+use starling_tests::{Cluster, Process, blocking, eventually};
+
+use crate::typed_commands::Cli;
+
+/// A `lock run` of the lock `job`. Its command exits with 42 at SIGTERM, and has a child that ignores SIGTERM.
+struct Holder {
+    cli: Process,
+    token: u64,
+    grandchild: u64,
+}
+
+impl Holder {
+    fn start(cli: &Cli, duration: &str) -> Holder {
+        let script = "trap '' TERM; sleep 300 & trap 'exit 42' TERM; echo $STARLING_LOCK_TOKEN $!; wait";
+        let mut command = cli.0.command(&["lock", "run", "job", "--duration", duration, "--", "sh", "-c", script]);
+        let mut cli = Process(command.stdout(Stdio::piped()).spawn().unwrap());
+        let line = blocking(|| BufReader::new(cli.0.stdout.take().unwrap()).lines().next().unwrap().unwrap());
+        let (token, grandchild) = line.split_once(' ').unwrap();
+        Holder { cli, token: token.parse().unwrap(), grandchild: grandchild.parse().unwrap() }
+    }
+
+    fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.cli.0), signal).unwrap();
+    }
+
+    fn is_working(&self) -> bool {
+        std::fs::read_to_string(format!("/proc/{}/stat", self.grandchild)).is_ok_and(|stat| !stat.contains(") Z "))
+    }
+
+    async fn exit_code(mut self) -> Option<i32> {
+        eventually("the group ends", || async { (!self.is_working()).then_some(()).ok_or_else(String::new) }).await;
+        blocking(|| self.cli.0.wait().unwrap().code())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_token_of_the_holder_renews_and_releases_a_lock() {
+    let (_cluster, cli) = Cli::with_nodes(1).await;
+    cli.json(3, "lock show job");
+    let token: u64 = cli.text(0, "lock acquire job --holder alice --duration 1h").trim().parse().unwrap();
+    cli.refuses(6, "lock acquire job --wait 300ms", "lock_held");
+    cli.refuses(9, &format!("lock release job {}", token - 1), "lock_lost");
+    cli.json(0, &format!("lock renew job {token}"));
+    cli.json(1, "delete-all locks --type locks -y");
+    let shown = cli.json(0, "lock show job");
+    assert!(shown["holder"] == "alice" && shown["token"] == token && shown["renewals"] == 1, "{shown}");
+    for _ in 0..2 {
+        cli.json(0, &format!("lock release job {token}"));
+    }
+    cli.refuses(9, &format!("lock renew job {token}"), "lock_lost");
+    assert_eq!(cli.json(0, "delete-all locks --type locks -y")["deleted"], 1);
+    cli.refuses(1, "lock acquire job --duration 2h", "refused");
+    assert!(cli.json(0, "lock acquire job")["token"].as_u64().unwrap() > token);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lock_run_passes_on_signals_and_the_exit_code_and_releases_the_lock() {
+    let (_cluster, cli) = Cli::with_nodes(1).await;
+    let holder = Holder::start(&cli, "1h");
+    assert_eq!(cli.json(0, "lock show job")["token"], holder.token);
+    assert_eq!(cli.text(6, "lock run job --wait 0s -- echo twice"), "");
+    holder.signal(Signal::TERM);
+    assert_eq!(holder.exit_code().await, Some(42));
+    assert_eq!(cli.0.run(&["lock", "run", "job", "--", "sh", "-c", "kill -9 $$"]).code, Some(137));
+    cli.text(1, "lock run job -- ./no-such-command");
+    cli.json(3, "lock show job");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_command_of_a_killed_or_paused_holder_ends_before_a_rival_gets_the_lock() {
+    let (_cluster, cli) = Cli::with_nodes(1).await;
+    for (signal, code) in [(Signal::KILL, None), (Signal::STOP, Some(9))] {
+        let holder = Holder::start(&cli, "4s");
+        assert!(holder.is_working());
+        holder.signal(signal);
+        let token = cli.text(0, "lock run job -- printenv STARLING_LOCK_TOKEN");
+        assert!(!holder.is_working() && token.trim().parse::<u64>().unwrap() > holder.token);
+        holder.signal(Signal::CONT);
+        assert_eq!(holder.exit_code().await, code);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_outlasts_the_duration_and_is_stopped_when_renewals_fail() {
+    let (mut cluster, cli) = Cli::with_nodes(1).await;
+    let holder = Holder::start(&cli, "6s");
+    cli.refuses(6, "lock acquire job --wait 8s", "lock_held");
+    assert!(holder.is_working());
+    cluster.pause(1);
+    assert_eq!(holder.exit_code().await, Some(9));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_guard_releases_its_lock_when_dropped_and_reports_a_loss() {
+    let mut cluster = Cluster::start(1).await;
+    let locks = cluster.patient_client().await.locks("locks").unwrap();
+    let lock = |seconds| locks.lock("job").duration(Duration::from_secs(seconds));
+    drop(lock(3600).await.unwrap());
+    let refused = lock(3).await.unwrap();
+    locks.release("job", refused.token()).await.unwrap();
+    refused.lost().await;
+    let cut_off = lock(3).await.unwrap();
+    assert_eq!(refused.release().await.unwrap_err().kind(), ErrorKind::LockLost);
+    cluster.kill(1);
+    let killed = Instant::now();
+    cut_off.lost().await;
+    assert!(cut_off.valid_until() <= Instant::now().min(killed + Duration::from_secs(3)));
+}
