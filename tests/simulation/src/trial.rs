@@ -40,13 +40,13 @@ const SLOW_TO_FIND: [Fault; 10] = [
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
 const KNOWN_SEEDS: [(Fault, u64); 32] = [
-    (Fault::ReadBeforeSync, 25),
+    (Fault::ReadBeforeSync, 33),
     (Fault::MintAfterRestore, 35),
     (Fault::BatchFromOneBase, 80),
-    (Fault::DropMarkerUnseen, 74),
-    (Fault::NeverRetry, 4),
+    (Fault::DropMarkerUnseen, 89),
+    (Fault::NeverRetry, 11),
     (Fault::WallStampOnly, 5),
-    (Fault::NeverWaitForRepair, 26),
+    (Fault::NeverWaitForRepair, 28),
     (Fault::CountRebuilding, 5),
     (Fault::SwitchBeforeCopied, 8),
     (Fault::WriteToOneLayout, 5),
@@ -62,7 +62,7 @@ const KNOWN_SEEDS: [(Fault, u64); 32] = [
     (Fault::ScanOwnCopy, 30),
     (Fault::FeedSkipsTrimmed, 23),
     (Fault::FeedSkipsUnread, 79),
-    (Fault::FeedSkipsReaped, 10),
+    (Fault::FeedSkipsReaped, 21),
     (Fault::FeedForgetsDeparted, 22),
     (Fault::MajorityInOneLayout, 5),
     (Fault::RestartEpochs, 5),

@@ -109,14 +109,25 @@ async fn check(
 async fn check_listings(client: &Client, expected: &ExpectedListings) -> Result<(), String> {
     for (name, keys) in &expected.keys {
         let bucket = client.bucket_named(workload::bucket_name(name));
-        match bucket.keys().await {
-            Ok(page) if page.keys == *keys => {}
-            Ok(page) => return Err(format!("the listing of {name} is {:?} instead of {keys:?}", page.keys)),
+        match list_all(&bucket).await {
+            Ok(listed) if listed == *keys => {}
+            Ok(listed) => return Err(format!("the listing of {name} is {listed:?} instead of {keys:?}")),
             Err(ClientError::Incomplete(_)) if !expected.no_node_away => {}
             Err(error) => return Err(format!("{name} cannot be listed: {error}")),
         }
     }
     Ok(())
+}
+
+/// A page ends early if its node is short of time.
+async fn list_all(bucket: &Bucket) -> Result<Vec<Bytes>, ClientError> {
+    let mut page = bucket.keys().await?;
+    let mut keys = page.keys;
+    while let Some(last) = page.next {
+        page = bucket.keys().after(last).await?;
+        keys.extend(page.keys);
+    }
+    Ok(keys)
 }
 
 async fn check_scan(
