@@ -55,5 +55,7 @@ pub fn authorize_feed(security: &Security, caller: &Caller, bucket: &BucketName)
 
 /// Whether the outcome of a write tells the writer what the key holds.
 fn reveals_content(put: &PutRequest) -> bool {
-    put.condition.is_some() || put.options.precondition.is_some() || put.options.operation.is_some()
+    // The context of a strict write is a condition.
+    let is_conditional = put.condition.is_some() || (put.context.is_some() && put.key.bucket().is_strict());
+    is_conditional || put.options.precondition.is_some() || put.options.operation.is_some()
 }
