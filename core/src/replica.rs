@@ -33,7 +33,7 @@ use crate::object::{GcReason, Object, Sibling, Value};
 use crate::options::Options as _;
 use crate::report::{Refusal, Role};
 use crate::ring::{Epoch, Ring};
-use crate::strict::{Ballot, Declined, Vote};
+use crate::strict::{Ballot, Declined, Register, Version, Vote};
 use crate::token::Partition;
 use crate::tombstone_gc::{
     ExpiryCutoff, GcFence, GcFences, GcRole, RoundId, agrees, can_write, is_guarded, may_mark, takes_in,
@@ -394,7 +394,10 @@ impl Replica {
         if vote.ballot < highest {
             return Ok(Err(Declined::Overtaken(highest)));
         }
-        self.store_unconfirmed(batch, proposal, || !proposal.siblings().iter().all(Sibling::is_removal))?;
+        // A full disk still takes a write-back of the value that it holds, because a read may need that round.
+        let version = |object: &Object| Register::value_of(object).map(Version::of);
+        let adds_value = version(proposal).is_some() && version(proposal) != version(&self.record.object);
+        self.store_unconfirmed(batch, proposal, || adds_value)?;
         (self.record.options.vote, self.has_changed) = (Some(vote), true);
         Ok(Ok(()))
     }

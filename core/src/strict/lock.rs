@@ -51,6 +51,11 @@ impl Lock {
         }
     }
 
+    /// A grant at this time gets a higher token, even without this record.
+    pub(super) fn time_after_token(&self) -> WallTime {
+        WallTime(self.token / 1000 + 1)
+    }
+
     pub(super) fn renew(self, token: u64) -> Option<Lock> {
         (self.holder.is_some() && self.token == token).then(|| Lock { renewals: self.renewals + 1, ..self })
     }

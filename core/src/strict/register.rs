@@ -75,7 +75,8 @@ impl Register {
         }
         let outcome = match self.value_after(write) {
             Ok((value, number)) => {
-                self.current = sibling(write.request, value, self.moment.now);
+                let written = self.time_of(&value);
+                self.current = sibling(write.request, value, written);
                 Outcome::Done { version: Version::of(&self.current), number }
             }
             Err(refusal) => refusal,
@@ -112,6 +113,15 @@ impl Register {
         object
     }
 
+    /// The tombstone of a lock is dated after the last token. So the next token is higher, even if a slower clock grants it.
+    fn time_of(&self, value: &Value) -> WallTime {
+        let deletes_lock = self.bucket_type == BucketType::Locks && *value == Value::Tombstone;
+        if !deletes_lock {
+            return self.moment.now;
+        }
+        self.moment.now.max(self.current.stamp.wall()).max(Lock::of(&self.current).time_after_token())
+    }
+
     fn expire(&mut self) {
         if let Some(until) = self.current.value.until().filter(|until| *until <= self.moment.now) {
             (self.current, self.has_changed) = (tombstone(until), true);
@@ -145,7 +155,7 @@ impl Register {
             }
             Operation::Acquire { .. } if self.is_locked() => return Err(Outcome::LockHeld),
             Operation::Acquire { holder, duration } => {
-                Lock::of(&self.current).grant(holder, *duration, self.moment.now)
+                Lock::of(&self.current).grant(holder, *duration, self.moment.now.max(self.current.stamp.wall()))
             }
             Operation::Renew { token } => Lock::of(&self.current).renew(*token).ok_or(Outcome::LockLost)?,
             Operation::Release { token } => Lock::of(&self.current).release(*token).ok_or(Outcome::LockLost)?,

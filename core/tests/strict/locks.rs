@@ -44,3 +44,14 @@ fn a_rival_waits_for_a_whole_lease_after_each_renewal() {
     assert_eq!(acquire(&mut key, 3), Err(Outcome::LockHeld), "a second rival in the same round");
     assert_eq!(key.apply(&call(4, Operation::Renew { token })), Outcome::LockLost);
 }
+
+#[test]
+fn tokens_rise_across_a_delete_even_if_the_next_proposer_has_a_slower_clock() {
+    let mut key = Key::new(Locks);
+    let token = acquire(&mut key, 1).unwrap();
+    key.moment.now = NOW.before(ms(800));
+    key.number(&call(2, Operation::Release { token })).unwrap();
+    key.apply(&delete(3));
+    key.apply(&delete(4));
+    assert!(acquire(&mut key, 5).unwrap() > token);
+}
