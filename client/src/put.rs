@@ -151,7 +151,8 @@ impl PendingWrite {
     async fn send(self) -> Result<Stored, Error> {
         let timeout = self.timeout;
         let (client, put) = self.into_request()?;
-        if put.key.bucket().is_strict() {
+        // Only a dated id makes the refusal of a retry final. A write with any other id is retried like a plain write.
+        if put.key.bucket().is_strict() && put.request_id.date().is_some() {
             return Box::pin(send_strict(client, put, timeout)).await;
         }
         let (context, request) = (client.request(target_of(&put), Access::Write, timeout), put.request_id);
