@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use starling_client::{ClientError, ErrorKind};
 use starling_core::condition::{Condition, ConditionNotMet};
+use starling_core::ids::RequestId;
 use starling_proto::data::RequestError;
 
 use crate::bulk::{Answer, Call, cluster};
@@ -52,4 +53,11 @@ async fn more_requests_than_the_retry_budget_overtake_a_silent_node_which_is_the
     healed.set(()).unwrap();
     let next = bucket.put("k", "v").await.unwrap();
     assert_eq!((stored[0].attempts(), next.attempts(), next.via()), (2, 1, stored[0].via()));
+}
+
+#[tokio::test]
+async fn a_verdict_after_an_unanswered_attempt_is_not_definite_for_an_id_without_a_date() {
+    let cluster = cluster(2, PATIENCE, |number, call| not_met(call).filter(|_| number > 0)).await;
+    let error = cluster.client.strict("b").unwrap().put("k", "v").request(RequestId(7)).send().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::OutcomeUnknown);
 }

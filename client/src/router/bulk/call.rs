@@ -30,6 +30,10 @@ pub(super) trait BulkRequest: Clone + Send + Sync + 'static {
     const ACCESS: Access;
 
     fn key(&self) -> &ObjectKey;
+    /// Whether this is a strict write with a dated id, whose refusal is final even after an unanswered attempt.
+    fn is_dated_strict_write(&self) -> bool {
+        false
+    }
     /// Records that a node may get another copy of this request.
     fn mark_repeated(&mut self) {}
     /// The bytes of the key, the value and the context.
@@ -49,6 +53,10 @@ pub(super) trait BulkRequest: Clone + Send + Sync + 'static {
 impl BulkRequest for PutRequest {
     type Reply = PutReply;
     const ACCESS: Access = Access::Write;
+
+    fn is_dated_strict_write(&self) -> bool {
+        self.key.bucket().is_strict() && self.request_id.date().is_some()
+    }
 
     fn key(&self) -> &ObjectKey {
         &self.key

@@ -74,8 +74,7 @@ impl<Q: BulkRequest> Entry<Q> {
         let mut retry = match self.retrying.take() {
             Some(retrying) => retrying.retry,
             None => {
-                let is_strict_write = Q::ACCESS == Access::Write && self.request.key().bucket().is_strict();
-                let access = if is_strict_write { Access::StrictWrite } else { Q::ACCESS };
+                let access = if self.request.is_dated_strict_write() { Access::StrictWrite } else { Q::ACCESS };
                 let mut retry = Retry::new(access, self.deadline, self.client.patience);
                 retry.begin_round_with(address, began, self.candidates());
                 retry
