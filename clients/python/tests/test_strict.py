@@ -168,3 +168,9 @@ def test_an_async_guard_renews_notices_a_loss_and_is_released_by_a_cancellation(
             assert (await locks.show(name)).holder is None and len(asyncio.all_tasks()) == 1
 
     asyncio.run(use())
+
+
+def test_a_duration_as_text_is_refused_before_the_lock_is_taken(client):
+    with pytest.raises(InvalidRequest, match="number of seconds"), client.locks().lock("text", duration="5m"):
+        pass
+    assert client.locks().show("text") is None

@@ -66,6 +66,8 @@ class Lease:
 
 
 def acquire(operations: Operations, name: Key, holder: str | None, duration: float, wait: float) -> Steps[Lease]:
+    if not isinstance(duration, (int, float)):
+        raise InvalidRequest("duration is a number of seconds, from 1 to 3,600")
     if not wait >= 0:
         raise InvalidRequest("wait is a number of seconds, from 0 to math.inf")
     holder = f"{socket.gethostname()}:{os.getpid()}" if holder is None else holder
