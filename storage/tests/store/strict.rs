@@ -11,13 +11,15 @@ use starling_core::strict::{
     Attempt, Ballot, Change, Declined, Moment, Operation, Precondition, Register, Vote, Write,
 };
 use starling_core::token::Token;
+use starling_core::tombstone_gc::{ExpiryCutoff, Round};
 use starling_core::transition::Pull;
 use starling_storage::{Engine, MemoryDisk, MemoryEngine, Space, Store, StoreError, inspect};
 
 use crate::driven;
 use crate::record_formats::fixture;
-use crate::support::machine::MemoryMachine;
+use crate::support::machine::{Machine as _, MemoryMachine};
 use crate::support::{EPOCH, NOW, US, block_on, layout, open, open_as_it_is, primaries, queue, successor};
+use crate::tombstone_gc::{end, mark_by, round};
 
 const BALLOT: Ballot = Ballot(1 << 44 | 5);
 const MOMENT: Moment = Moment { now: NOW, retry_window: Duration::from_secs(10), lapsed: None };
@@ -45,6 +47,16 @@ async fn promise(store: &Store, ballot: Ballot) -> Result<(), Declined> {
     store.promise_ballot(layout().partition_of(&our_lock()), Token::of(&our_lock()), ballot).await
 }
 
+/// Accepts a tombstone with [`BALLOT`], and marks it in a GC round.
+fn mark_tombstone(store: &Store) -> Round {
+    let tombstone = Register::open(BucketType::Locks, &Object::default(), MOMENT).unwrap().into_object(BALLOT);
+    let round = round(1, &our_lock(), &tombstone);
+    block_on(store.accept_proposal(EPOCH, our_lock(), tombstone, Vote { ballot: BALLOT, needed: 2 })).unwrap().unwrap();
+    store.promise_gc(&round).unwrap();
+    assert!(mark_by(ExpiryCutoff::By(NOW), store, &round, &our_lock()));
+    round
+}
+
 #[test]
 fn a_promise_waits_for_a_proposal_that_is_being_synced() {
     let (store, mut writers) = driven::open(&MemoryMachine::default());
@@ -63,6 +75,31 @@ fn a_promise_leaves_no_record_and_survives_a_restart() {
     let store = open_as_it_is(&machine);
     assert!(matches!(block_on(accept(&store, BALLOT)), Ok(Err(Declined::Overtaken(_)))));
     assert!(store.is_empty().unwrap());
+}
+
+#[test]
+fn a_key_that_is_created_again_over_its_marked_tombstone_is_kept() {
+    let machine = MemoryMachine::default();
+    let store = open(machine.engine());
+    let round = mark_tombstone(&store);
+    assert_eq!(block_on(accept(&store, BALLOT.plus(2))), Ok(Ok(())));
+    assert!(!end(&store, &round, &our_lock()));
+    assert!(Register::value_of(&store.get(&our_lock()).unwrap().unwrap()).is_some());
+}
+
+/// Another primary may still have the tombstone, which would outrank a new value with a lower ballot.
+#[test]
+fn ballots_below_a_removed_tombstone_are_refused_even_after_a_restart() {
+    let assert_refuses = |store: &Store| {
+        assert!(matches!(block_on(accept(store, Ballot(BALLOT.0 - 1))), Ok(Err(Declined::Overtaken(_)))));
+        assert!(store.get(&our_lock()).unwrap().is_none());
+    };
+    let machine = MemoryMachine::default();
+    let store = open(machine.engine());
+    assert!(end(&store, &mark_tombstone(&store), &our_lock()));
+    assert_refuses(&store);
+    drop(store);
+    assert_refuses(&open_as_it_is(&machine));
 }
 
 #[test]

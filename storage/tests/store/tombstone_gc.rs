@@ -46,7 +46,7 @@ fn here(key: &ObjectKey) -> Partition {
     layout().partition_of(key)
 }
 
-fn round(number: u64, key: &ObjectKey, tombstone: &Object) -> Round {
+pub fn round(number: u64, key: &ObjectKey, tombstone: &Object) -> Round {
     let id = RoundId { epoch: EPOCH, partition: here(key), number };
     Round { id, tombstones: BTreeMap::from([(key.clone(), tombstone.clone())]) }
 }
@@ -79,11 +79,11 @@ fn mark(store: &Store, round: &Round, key: &ObjectKey) -> bool {
     mark_by(ExpiryCutoff::Unknown, store, round, key)
 }
 
-fn mark_by(expired: ExpiryCutoff, store: &Store, round: &Round, key: &ObjectKey) -> bool {
+pub fn mark_by(expired: ExpiryCutoff, store: &Store, round: &Round, key: &ObjectKey) -> bool {
     block_on(store.mark_for_gc(round.id, key.clone(), round.tombstones[key].clone(), expired)).unwrap()
 }
 
-fn end(store: &Store, round: &Round, key: &ObjectKey) -> bool {
+pub fn end(store: &Store, round: &Round, key: &ObjectKey) -> bool {
     store.note_round_over(round.id).unwrap();
     let is_gone = block_on(store.delete_marked(round.id, key.clone())).unwrap();
     store.end_gc_promise(round.id).unwrap();
