@@ -1,4 +1,4 @@
-//! Strict keys while nodes fail, join, or are too old.
+//! Strict keys while nodes fail, fill up, join, or are too old.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -6,9 +6,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use starling_client::{Bucket, ErrorKind};
 use starling_core::change::Change;
-use starling_tests::{Cluster, eventually, previous_release, text};
+use starling_tests::{Cluster, PATIENT_NODES, eventually, previous_release, text};
 
 use super::read;
+use super::recovery::store;
 use crate::typed_commands::Cli;
 
 /// Adds 1, and repeats the request with its id until it is answered.
@@ -31,8 +32,10 @@ async fn each_addition_counts_once_while_nodes_fail_and_the_ring_changes() {
     let (sums, is_over) = (RefCell::new(vec![Vec::new(); KEYS]), Cell::new(false));
     let adder = async |key: usize| {
         while !is_over.get() {
-            let sum = add_once(&bucket, key).await;
-            sums.borrow_mut()[key].push(sum);
+            // The rivals wait for each other, so that a fast rival cannot push out the receipt of a slow rival.
+            let pair = join_all([add_once(&bucket, key), add_once(&bucket, key)]).await;
+            sums.borrow_mut()[key].extend(pair);
+            // The pause only limits the load.
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
@@ -56,7 +59,7 @@ async fn each_addition_counts_once_while_nodes_fail_and_the_ring_changes() {
         progress().await;
         is_over.set(true);
     };
-    tokio::join!(join_all((0..2 * KEYS).map(|client| adder(client % KEYS))), faults);
+    tokio::join!(join_all((0..KEYS).map(adder)), faults);
     for (key, mut sums) in sums.take().into_iter().enumerate() {
         sums.sort_unstable();
         assert_eq!(sums, Vec::from_iter(1..=sums.len() as i64));
@@ -78,6 +81,33 @@ async fn without_a_majority_only_stale_reads_are_answered() {
     cluster.restart(3).await;
     let repeat = error.get("request").map(|id| format!(" --request {}", text(id))).unwrap_or_default();
     assert_eq!(cli.value(&format!("strict add b 0{repeat}")), 2);
+}
+
+/// A reserve larger than any disk makes all disks full.
+#[tokio::test(flavor = "multi_thread")]
+async fn full_disks_serve_reads_and_deletes_and_new_values_need_a_majority_with_space() {
+    let (mut cluster, cli) = Cli::with_nodes(3).await;
+    store(&cluster).await;
+    cluster.set_flags(&[&PATIENT_NODES[..], &["--disk-reserve", "1000TiB"]].concat());
+    for index in 1..=3 {
+        cluster.stop(index);
+        cluster.restart(index).await;
+    }
+    let bucket = cluster.patient_client().await.strict("b").unwrap();
+    assert_eq!(read(&bucket, "k").await, ["5"]);
+    cli.refuses(4, "strict add b k", "disk full");
+    // The failed round has left promises, so this read has to write the value back.
+    assert_eq!(read(&bucket, "k").await, ["5"]);
+    cli.json(0, "strict delete b k");
+    assert!(read(&bucket, "k").await.is_empty());
+
+    cluster.set_flags(&PATIENT_NODES);
+    for index in 1..=2 {
+        cli.refuses(4, "strict add b k", "disk full");
+        cluster.stop(index);
+        cluster.restart(index).await;
+    }
+    assert_eq!(add_once(&bucket, 0).await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,7 +10,7 @@ use crate::network_partition::wait_seen;
 use crate::typed_commands::Cli;
 
 /// Stores 5 on all primaries of the key `k`, and returns these primaries.
-async fn store(cluster: &Cluster) -> Vec<usize> {
+pub async fn store(cluster: &Cluster) -> Vec<usize> {
     let client = cluster.patient_client().await;
     let bucket = client.strict("b").unwrap();
     bucket.add("k", 5).await.unwrap();
