@@ -133,10 +133,14 @@ impl StrictSession {
             Call::Put { value, expected, has_ttl } => {
                 let ttl = self.workload.0.options.ttl.filter(|_| has_ttl);
                 let put = ttl.into_iter().fold(bucket.put(name, value.to_string()).timeout(timeout), Put::ttl);
-                let put = match (expected, self.context(key, expected)) {
-                    (Expected::Anything, _) => put,
-                    (Expected::Absent, None) => put.if_absent(),
-                    (Expected::Absent | Expected::Value(_), context) => put.if_unchanged(context),
+                let (context, was_absent) =
+                    (self.context(key, expected), matches!(self.seen.get(key), Some((None, _))));
+                let put = match expected {
+                    Expected::Anything => put,
+                    Expected::Absent if !was_absent => put.if_absent(),
+                    // A context alone must be a condition too, even if it comes from the read of a missing key.
+                    Expected::Absent | Expected::Value(_) if value % 2 == 0 => put.context(context),
+                    Expected::Absent | Expected::Value(_) => put.if_unchanged(context),
                 };
                 self.seen.insert(key.clone(), (Some(value), put.send().await?.context()));
                 Ok(Answer::Done)
@@ -162,7 +166,7 @@ impl StrictSession {
         }
     }
 
-    /// The context that expresses a condition. The context of a deleted key means *absent*.
+    /// The context that expresses a condition. The context of a missing or deleted key means *absent*.
     fn context(&self, key: &ObjectKey, expected: Expected) -> Option<Context> {
         let (seen, context) = self.seen.get(key).cloned().unwrap_or_default();
         match expected {
