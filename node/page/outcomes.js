@@ -13,6 +13,7 @@ const REFUSALS = [
   "quorum_not_met",
   "upgrade_needed",
   "partition_closed",
+  "request_misdated",
 ];
 
 /**

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hyper::{HeaderMap, StatusCode};
-use starling_core::name::ObjectKey;
+use starling_core::name::{BucketName, ObjectKey};
 use starling_core::quorum::Level;
 use starling_core::report::ReplicaReport;
 use starling_core::settings::BucketSettings;
@@ -83,6 +83,11 @@ impl Api {
 
     pub fn error(&self, error: RequestError) -> HttpError {
         HttpError::of(&self.node, error)
+    }
+
+    /// [`Api::error`] for a key of this bucket.
+    pub fn error_in(&self, bucket: &BucketName, error: RequestError) -> HttpError {
+        if bucket.is_strict() { HttpError::of_strict(&self.node, error) } else { self.error(error) }
     }
 
     /// Strict keys ignore the quorums of their bucket. Otherwise a bucket's `r=one` would make all reads stale.

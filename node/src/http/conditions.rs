@@ -7,7 +7,7 @@ use hyper::header::{HeaderName, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_U
 use starling_core::strict::{Precondition, Version};
 
 use crate::http::error::HttpError;
-use crate::http::headers::{single, utf8};
+use crate::http::headers::{IF_NOT_MODIFIED, VCLOCK, single, utf8};
 
 /// The most tags in one header of a strict write. Together, both headers fit into a [`Precondition`].
 const MAX_EXACT_TAGS: usize = 32;
@@ -164,6 +164,12 @@ impl Tags {
             Tags::Listed(tags) => tags.iter().any(|tag| as_strong(tag) == present),
         }
     }
+}
+
+/// Whether a header makes the write of a strict key conditional.
+pub fn has_strict_condition(headers: &HeaderMap) -> Result<bool, HttpError> {
+    let has_context = headers.contains_key(VCLOCK) || headers.contains_key(IF_NOT_MODIFIED);
+    Ok(has_context || Preconditions::of(headers)?.restrict_a_write())
 }
 
 /// The entity tag of a strict value.

@@ -12,7 +12,9 @@ use starling_core::report::ReplicaReport;
 use starling_proto::data::{Effect, RequestError, UPGRADE_NEEDED};
 use starling_proto::feed::{CURSOR_EXPIRED, FEED_OFF};
 use starling_proto::login::{Denied, DeniedKind};
-use starling_proto::strict::{LOCK_HELD, LOCK_LOST, NOT_A_NUMBER, OUT_OF_BOUNDS, PARTITION_CLOSED, REQUEST_FORGOTTEN};
+use starling_proto::strict::{
+    LOCK_HELD, LOCK_LOST, NOT_A_NUMBER, OUT_OF_BOUNDS, PARTITION_CLOSED, REQUEST_FORGOTTEN, REQUEST_MISDATED,
+};
 
 use crate::http::headers::IDEMPOTENCY_KEY;
 use crate::http::transport::Channel;
@@ -26,7 +28,7 @@ pub const ERROR_KIND: HeaderName = HeaderName::from_static("x-starling-error");
 /// The authentication schemes that a 401 offers. A browser prompts its user for the first scheme.
 const CHALLENGES: [&str; 2] = [r#"Basic realm="Starling", charset="UTF-8""#, r#"Bearer realm="Starling""#];
 /// The kinds of [`RequestError::Other`] that clients see in `X-Starling-Error`, with their statuses.
-const NAMED_KINDS: [(&str, StatusCode); 9] = [
+const NAMED_KINDS: [(&str, StatusCode); 10] = [
     (CURSOR_EXPIRED, StatusCode::GONE),
     (FEED_OFF, StatusCode::CONFLICT),
     (UPGRADE_NEEDED, StatusCode::CONFLICT),
@@ -35,6 +37,7 @@ const NAMED_KINDS: [(&str, StatusCode); 9] = [
     (LOCK_HELD, StatusCode::CONFLICT),
     (LOCK_LOST, StatusCode::CONFLICT),
     (PARTITION_CLOSED, StatusCode::SERVICE_UNAVAILABLE),
+    (REQUEST_MISDATED, StatusCode::BAD_REQUEST),
     // A 503 would invite a retry, which would get the same answer.
     (REQUEST_FORGOTTEN, StatusCode::CONFLICT),
 ];
@@ -178,6 +181,28 @@ impl HttpError {
         let mut error = HttpError::new(status, outcome, message.trim_end());
         error.0.replicas = replicas;
         error
+    }
+
+    /// Like [`HttpError::of`], for a strict key or a lock. Their quorum is fixed, and a write can miss it like a read.
+    pub fn of_strict(node: &Node, error: RequestError) -> HttpError {
+        let RequestError::ReadQuorumNotMet { quorum, counted, replicas } = &error else {
+            return HttpError::of(node, error);
+        };
+        let message = format!(
+            "no majority of the key's primaries: got {}, wanted {}\n{}\n\
+             Nothing was done: try again. `starling cluster status` shows which nodes are down.",
+            counted.primaries,
+            quorum.replicas(),
+            describe_legs(&node.cluster, replicas)
+        );
+        let mut error = HttpError::of(node, error);
+        error.0.message = message;
+        error
+    }
+
+    /// An empty context usually comes from an unset variable. Without a context, a strict write would overwrite any value.
+    pub fn empty_strict_context() -> HttpError {
+        HttpError::invalid("the context is empty: send the context of a read, or leave it out to overwrite any value")
     }
 
     pub fn condition_not_met(reason: impl Display) -> HttpError {

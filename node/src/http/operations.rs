@@ -26,10 +26,10 @@ use starling_proto::strict::LOCK_HELD;
 use crate::http::attempt::Attempt;
 use crate::http::body::Limit;
 use crate::http::call::Call;
-use crate::http::conditions::Preconditions;
+use crate::http::conditions::has_strict_condition;
 use crate::http::error::HttpError;
 use crate::http::guard::Authorized;
-use crate::http::headers::{IDEMPOTENCY_KEY, IF_NOT_MODIFIED, VCLOCK};
+use crate::http::headers::IDEMPOTENCY_KEY;
 use crate::http::parameters::{TTL_SYNTAX, parse_lifetime, parse_ttl, timeout, wait};
 use crate::http::target::{Query, key_of};
 use crate::http::write::with_retry_advice;
@@ -117,7 +117,9 @@ impl HttpOperation {
         let (ttl, timeout) = (query.parsed("ttl", TTL_SYNTAX, parse_ttl)?, timeout(&mut query)?);
         let call = HttpOperation { api, who, head, key, ttl: ttl.unwrap_or(Ttl::BucketDefault), timeout };
         call.authorize()?;
-        call.check_unconditional()?;
+        if has_strict_condition(&call.head.headers)? {
+            return Err(HttpError::invalid("this resource takes no condition and no context: leave the header out"));
+        }
         // If a body were ignored, a bound in it would be ignored too.
         let has_body = |_| HttpError::invalid("this resource takes no body: put the arguments into the URL").closing();
         call.api.incoming.receive(body, Limit { bytes: 0, name: "no body" }).await.map_err(has_body)?;
@@ -127,15 +129,6 @@ impl HttpOperation {
     fn authorize(&self) -> Result<(), HttpError> {
         self.api.authorize(&self.who, &Need::Write(self.key.bucket().clone()))?;
         self.api.authorize(&self.who, &Need::Read(self.key.bucket().clone()))
-    }
-
-    fn check_unconditional(&self) -> Result<(), HttpError> {
-        let headers = &self.head.headers;
-        let has_context = headers.contains_key(VCLOCK) || headers.contains_key(IF_NOT_MODIFIED);
-        if has_context || Preconditions::of(headers)?.restrict_a_write() {
-            return Err(HttpError::invalid("this resource takes no condition and no context: leave the header out"));
-        }
-        Ok(())
     }
 
     fn query(&self) -> Query<'_> {
@@ -158,7 +151,9 @@ impl HttpOperation {
         let call = Call { verb: Verb::Update, level: Level::Default, key: Some(key), trace, timeout };
         let work = |request| async move {
             let written = Arc::clone(&api.node.coordinator).put(request, put, None).await;
-            written.map(|written| (written.options.number, written.replicas)).map_err(|error| api.error(error))
+            written
+                .map(|written| (written.options.number, written.replicas))
+                .map_err(|error| api.error_in(key.bucket(), error))
         };
         api.call(call, work).await.map_err(|error| with_retry_advice(error, attempt.id))
     }

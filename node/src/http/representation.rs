@@ -30,6 +30,7 @@ use crate::http::error::HttpError;
 use crate::http::headers::{self, DELETED, EXPIRES_AT, VCLOCK, context_value, value_of};
 use crate::http::target::path_of;
 use crate::services::coordinator::get::Found;
+use crate::services::coordinator::response::has_context;
 
 /// The end of the year 9999, which is the latest date that HTTP can express.
 const LAST_SECOND: u64 = 253_402_300_799;
@@ -107,9 +108,9 @@ impl Snapshot {
         self.values().is_empty() && !self.object().siblings().iter().any(|sibling| self.time.doubts(sibling))
     }
 
-    /// The context that covers the values that a reader sees. `None` if the key was never written.
+    /// The context that covers the values that a reader sees. `None` if the key was never written, unless it is strict.
     pub fn context(&self) -> Option<Bytes> {
-        (!self.object().is_unwritten())
+        has_context(&self.key, self.object())
             .then(|| self.found.context(&self.key, self.kind.context(self.object(), &self.time)))
     }
 
@@ -120,12 +121,10 @@ impl Snapshot {
 
     /// The 404 of a key without a value.
     pub fn not_found(&self) -> HttpError {
-        match self.context() {
-            Some(context) => {
-                HttpError::not_found().with_header(DELETED, TRUE).with_header(VCLOCK, context_value(&context))
-            }
-            None => HttpError::not_found(),
-        }
+        let Some(context) = self.context() else { return HttpError::not_found() };
+        let error = HttpError::not_found();
+        let error = if self.object().is_unwritten() { error } else { error.with_header(DELETED, TRUE) };
+        error.with_header(VCLOCK, context_value(&context))
     }
 
     /// Responds with 200 for a single value, and with 300 for several.

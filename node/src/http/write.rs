@@ -143,6 +143,9 @@ impl<'a> HttpWrite<'a> {
             ));
         }
         let context = headers::context(headers, &if is_if_not_modified { IF_NOT_MODIFIED } else { VCLOCK })?;
+        if key.bucket().is_strict() && !is_if_not_modified && context.is_none() && headers.contains_key(VCLOCK) {
+            return Err(HttpError::empty_strict_context());
+        }
         Ok(HttpWrite { key, attempt, parameters, context, is_if_not_modified, preconditions, headers })
     }
 
@@ -276,7 +279,7 @@ impl<'a> HttpWrite<'a> {
 
     fn error_for(&self, api: &Api, who: &Authorized, error: RequestError) -> HttpError {
         let may_read = api.node.security.may_read(&who.caller, self.key.bucket());
-        api.error(if may_read { error } else { without_read_results(error) })
+        api.error_in(self.key.bucket(), if may_read { error } else { without_read_results(error) })
     }
 
     /// Builds the parts of the put that do not depend on what the key holds.

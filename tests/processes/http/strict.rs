@@ -1,14 +1,17 @@
 //! Strict keys and locks.
 
+use std::time::{Duration, SystemTime};
+
 use futures::future::join_all;
 use serde_json::json;
-use starling_tests::{Cluster, Http, PATIENT_NODES, Reply};
+use starling_tests::{Cluster, Http, PATIENT_NODES, Reply, eventually};
 
 use super::VCLOCK;
 
 const BUCKET: &str = "/types/strict/buckets/stock";
 const FIGS: &str = "/types/strict/buckets/stock/keys/figs";
 const ADD: &str = "/v1/add?bucket=stock&key=figs";
+const PUT_MANY: &str = "/v1/put-many?type=strict&bucket=stock";
 const LOCK: &str = "/types/locks/buckets/locks/keys/job";
 const ID: &str = "Idempotency-Key";
 
@@ -60,6 +63,51 @@ async fn each_condition_is_exact_or_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_was_never_written_has_a_context_and_is_not_deleted() {
+    let cluster = Cluster::start_with_flags(1, &PATIENT_NODES).await;
+    let http = cluster.http(1);
+    let missing = http.get(FIGS).await.expect(404);
+    assert!(!missing.headers.contains_key("X-Riak-Deleted"), "{missing:?}");
+    let many = http.send("POST", "/v1/get-many?type=strict&bucket=stock", &[], r#"{"keys":["figs"]}"#).await.json();
+    assert_eq!(many["results"][0]["context"], missing.header(VCLOCK));
+    assert_eq!(many["results"][0]["deleted"], false);
+    for status in [204, 409] {
+        http.send("PUT", FIGS, &[(VCLOCK, missing.header(VCLOCK))], "3").await.expect(status);
+    }
+    http.delete(FIGS).await.expect(204);
+    assert_eq!(http.get(FIGS).await.expect(404).header("X-Riak-Deleted"), "true");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_context_or_a_misplaced_condition_overwrites_nothing() {
+    let cluster = Cluster::start_with_flags(1, &PATIENT_NODES).await;
+    let http = cluster.http(1);
+    http.put(FIGS, "3").await.expect(204);
+    for method in ["PUT", "DELETE"] {
+        http.send(method, FIGS, &[(VCLOCK, "")], "").await.expect_saying(400, "the context is empty");
+    }
+    let many = http.send("POST", PUT_MANY, &[], r#"{"writes":[{"key":"figs","value":"4","context":""}]}"#).await;
+    assert_eq!(many.expect(200).json()["results"][0]["error"]["status"], 400);
+    let writes = r#"{"writes":[{"key":"figs","value":"4"}]}"#;
+    http.send("POST", PUT_MANY, &[("If-None-Match", "*")], writes).await.expect_saying(400, "each write");
+    assert_eq!(http.get(FIGS).await.expect(200).text(), "3");
+    http.send("PUT", "/buckets/stock/keys/figs", &[(VCLOCK, "")], "plain").await.expect(204);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_attempt_whose_date_is_an_hour_off_is_refused_as_misdated() {
+    let cluster = Cluster::start_with_flags(1, &PATIENT_NODES).await;
+    let (http, hour) = (cluster.http(1), Duration::from_secs(3600));
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap();
+    for date in [now.saturating_sub(hour), now + hour] {
+        let id = format!("57a1d0c5{:012x}000000000001", date.as_millis());
+        let refused = add(http, "by=1", &[(ID, id.as_str()), ("X-Starling-First-Attempt", "true")]).await;
+        assert_eq!(refused.expect_saying(400, "clock").header("X-Starling-Error"), "request_misdated");
+    }
+    http.get(FIGS).await.expect(404);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn one_of_many_writers_wins_and_a_retry_gets_its_first_result_after_later_writes() {
     let cluster = Cluster::start_with_flags(3, &PATIENT_NODES).await;
     let http = cluster.http(1);
@@ -94,6 +142,11 @@ async fn without_a_majority_only_an_explicit_stale_read_is_answered() {
     let many = many.await;
     assert!(many.status == 503 || many.json()["results"][0]["error"]["status"] == 503, "{many:?}");
     http.put(&format!("{FIGS}?w=1&timeout=1000"), "4").await.expect(503);
+    eventually("a write names the missing majority", || async {
+        let reply = http.put(&format!("{FIGS}?timeout=1000"), "4").await.expect(503);
+        if reply.text().starts_with("no majority") { Ok(()) } else { Err(format!("{reply:?}")) }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -147,7 +200,9 @@ async fn a_waiting_rival_takes_over_a_lock_that_is_not_renewed() {
     lock(http, "renew", &token).await.expect(204);
     let shown = json!({ "holder": "bob", "token": second["token"], "duration_ms": 3_600_000, "renewals": 1 });
     assert_eq!(http.get(LOCK).await.expect(200).json(), shown);
-    lock(http, "release", &token).await.expect(204);
+    for _ in 0..2 {
+        lock(http, "release", &token).await.expect(204);
+    }
     http.delete(LOCK).await.expect(204);
 }
 

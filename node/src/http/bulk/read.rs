@@ -75,7 +75,7 @@ async fn read(
             context: reply.context.map(context_text),
             deleted: reply.deleted,
         });
-        Some(KeyResult::new(name, fetched.map_err(|error| api.error(error))))
+        Some(KeyResult::new(name, fetched.map_err(|error| api.error_in(bucket, error))))
     });
     Ok(Results { results: results.collect() })
 }

@@ -22,6 +22,7 @@ use crate::http::bulk::any_key_of;
 use crate::http::bulk::input::{Capped, Fields, TextOrBlob, receive};
 use crate::http::bulk::output::{KeyResult, Results, context_text, respond};
 use crate::http::call::Call;
+use crate::http::conditions::has_strict_condition;
 use crate::http::error::HttpError;
 use crate::http::guard::Authorized;
 use crate::http::parameters::{Parameters, TTL_SYNTAX, parse_ttl};
@@ -98,6 +99,11 @@ pub async fn put_many(
     let (bucket, parameters) = (query.bucket()?, Parameters::of(query)?);
     let (Writes { writes }, _share) = receive(&api, body, EXAMPLE).await?;
     let writes = writes.of_request()?;
+    if bucket.is_strict() && has_strict_condition(&head.headers)? {
+        return Err(HttpError::invalid(
+            "a bulk write takes no condition or context in a header: put it into each write",
+        ));
+    }
     let attempt = Attempt::of(&api, &bucket, &head.headers)?;
     if writes.iter().any(|write| write.condition.is_some() || (bucket.is_strict() && write.context.is_some())) {
         api.authorize(&who, &Need::Read(bucket.clone()))?;
@@ -163,6 +169,10 @@ impl BulkWrite<'_> {
         };
         let context = headers::decode_context(write.context.as_deref().unwrap_or_default())
             .map_err(|_| HttpError::invalid("the context is not base64: copy it from the result of a read"))?;
+        let is_empty = write.context.is_some() && context.is_none();
+        if is_empty && self.bucket.is_strict() && !matches!(write.condition, Some(If::Unchanged)) {
+            return Err(HttpError::empty_strict_context());
+        }
         let id = write.idempotency_key.as_deref().map(headers::request_id_of).transpose()?;
         let attempt = id.map_or(self.attempt, Attempt::with_id);
         let condition = write.condition.map(|condition| match condition {
@@ -183,7 +193,7 @@ impl BulkWrite<'_> {
 
     fn failed(&self, put: &PutRequest, error: RequestError) -> HttpError {
         self.api.node.security.audit_context(&self.who.caller, &put.key, put.context.as_ref());
-        let error = self.api.error(if self.may_read { error } else { without_read_results(error) });
+        let error = self.api.error_in(&self.bucket, if self.may_read { error } else { without_read_results(error) });
         with_retry_advice(error, put.request_id)
     }
 }
