@@ -175,7 +175,8 @@ async fn delete(args: &DeleteAllArgs, session: &Session, round: Vec<(Bytes, Dele
             // A strict key was written since the scan, and its new value stays.
             Err(ClientError::ConditionNotMet(_)) => {}
             Err(error) => {
-                let Failure { kind, message, .. } = session.failure(error, Intent::Write(None));
+                let Failure { kind, message, .. } =
+                    Failure::in_bucket(&args.bucket.name(), error, Intent::Write(None), &session.names);
                 note_failure(&mut report.failures, NotDeleted { key: Blob(key), kind, message });
                 stop.store(report.failures.len() >= MOST_FAILED, Ordering::Relaxed);
             }

@@ -15,6 +15,7 @@ pub mod doctor;
 pub mod export;
 pub mod get;
 pub mod import;
+mod key_request;
 pub mod keys;
 pub mod local;
 pub mod locate;

@@ -5,9 +5,11 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use starling_client::Context;
 use starling_core::ids::RequestId;
-use starling_core::name::{BucketType, ObjectKey};
+use starling_core::name::BucketType;
+use starling_core::strict::Operation;
 
-use crate::args::{Global, KeyArgs, Timeout, Ttl, parse_ttl};
+use crate::args::{Global, Ttl, parse_ttl};
+use crate::commands::key_request::KeyRequest;
 use crate::commands::other_types;
 use crate::commands::put::{ExpiryArgs, ValueArgs};
 use crate::commands::trace::traced;
@@ -45,7 +47,7 @@ enum StrictCommand {
     /// Write a value; without a condition, it replaces any other
     #[command(after_help = EXAMPLES, override_usage = "starling strict put [OPTIONS] <BUCKET> <KEY> <VALUE|-|--file FILE>")]
     Put(PutArgs),
-    /// Delete a key
+    /// Delete a key; a missing key is no error
     #[command(after_help = "Examples:\n  starling strict delete names alice --if-context AQIDBA")]
     Delete(WriteArgs),
     /// Add to a number exactly once, and print the sum; a missing key counts as 0
@@ -56,20 +58,9 @@ enum StrictCommand {
 }
 
 #[derive(Debug, Args)]
-struct RequestArgs {
-    #[command(flatten)]
-    place: KeyArgs,
-    #[command(flatten)]
-    timeout: Timeout,
-    /// Print the steps of the request on all nodes, with their times
-    #[arg(long)]
-    trace: bool,
-}
-
-#[derive(Debug, Args)]
 struct GetArgs {
     #[command(flatten)]
-    common: RequestArgs,
+    common: KeyRequest,
     /// Read only one replica, whose value may be old or undecided
     #[arg(long)]
     stale: bool,
@@ -84,9 +75,9 @@ struct GetArgs {
 #[derive(Debug, Args)]
 struct WriteArgs {
     #[command(flatten)]
-    common: RequestArgs,
+    common: KeyRequest,
     /// Only if the key was not written since the read with this context
-    #[arg(long, value_name = "CONTEXT", alias = "context")]
+    #[arg(long, value_name = "CONTEXT", alias = "context", value_parser = parse_context)]
     if_context: Option<Context>,
     /// Print the result of each replica, and the context
     #[arg(long)]
@@ -112,7 +103,7 @@ struct PutArgs {
 #[derive(Debug, Args)]
 struct AddArgs {
     #[command(flatten)]
-    common: RequestArgs,
+    common: KeyRequest,
     /// A positive or negative integer of 64 bits
     #[arg(value_name = "NUMBER", default_value_t = 1, allow_negative_numbers = true)]
     by: i64,
@@ -141,7 +132,7 @@ pub async fn run(args: StrictArgs, global: &Global, out: &Out) -> Result<ExitCod
 }
 
 async fn get(args: GetArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
-    let (key, session) = args.common.open(global).await?;
+    let (key, session) = args.common.open(BucketType::Strict, global).await?;
     let send = async |session: &Session| {
         let get = session.bucket(key.bucket()).get(key.key().clone());
         let get = if args.stale { get.stale() } else { get };
@@ -163,7 +154,7 @@ async fn get(args: GetArgs, global: &Global, out: &Out) -> Result<ExitCode, Fail
 
 async fn put(PutArgs { write, value, if_absent, expiry }: PutArgs, global: &Global, out: &Out) -> Result<(), Failure> {
     let bytes = value.read()?;
-    let (key, session) = write.common.open(global).await?;
+    let (key, session) = write.common.open(BucketType::Strict, global).await?;
     let send = async |session: &Session| {
         let put = session.bucket(key.bucket()).put(key.key().clone(), bytes).metadata(value.metadata());
         let mut put = expiry.applied_to(if if_absent { put.if_absent() } else { put.context(write.if_context) });
@@ -181,7 +172,7 @@ async fn put(PutArgs { write, value, if_absent, expiry }: PutArgs, global: &Glob
 }
 
 async fn delete(args: WriteArgs, global: &Global, out: &Out) -> Result<(), Failure> {
-    let (key, session) = args.common.open(global).await?;
+    let (key, session) = args.common.open(BucketType::Strict, global).await?;
     let send = async |session: &Session| {
         let mut delete = session.bucket(key.bucket()).delete(key.key().clone()).context(args.if_context);
         if let Some(id) = args.request {
@@ -198,7 +189,8 @@ async fn delete(args: WriteArgs, global: &Global, out: &Out) -> Result<(), Failu
 }
 
 async fn add(args: AddArgs, global: &Global, out: &Out) -> Result<(), Failure> {
-    let (key, session) = args.common.open(global).await?;
+    Operation::Add { by: args.by, min: args.min, max: args.max }.check(BucketType::Strict)?;
+    let (key, session) = args.common.open(BucketType::Strict, global).await?;
     let send = async |session: &Session| {
         let add = session.bucket(key.bucket()).add(key.key().clone(), args.by);
         let mut add = match args.ttl {
@@ -223,8 +215,9 @@ async fn add(args: AddArgs, global: &Global, out: &Out) -> Result<(), Failure> {
     out.print(&Traced { report, trace })
 }
 
-impl RequestArgs {
-    async fn open(&self, global: &Global) -> Result<(ObjectKey, Session), Failure> {
-        Ok((self.place.object(BucketType::Strict)?, Session::open(global, self.timeout.timeout).await?))
+fn parse_context(text: &str) -> Result<Context, String> {
+    if text.is_empty() {
+        return Err("the context is empty: `starling strict get -o json` prints one, also for a missing key".to_owned());
     }
+    text.parse::<Context>().map_err(|error| error.to_string())
 }

@@ -9,7 +9,9 @@ use starling_admin::names::Names;
 use starling_backup::BackupError;
 use starling_client::{ClientError, ErrorKind};
 use starling_core::ids::RequestId;
+use starling_core::name::BucketName;
 use starling_core::report::{Outcome, ReplicaReport, Role};
+use starling_core::strict::InvalidOperation;
 use starling_import::ImportError;
 use starling_local::{InvalidShape, LocalError, PortBusy, PortHolder};
 use starling_proto::strict::{PARTITION_CLOSED, REQUEST_FORGOTTEN};
@@ -41,7 +43,7 @@ pub enum Kind {
     Failed,
     /// A node reports an internal error.
     Internal,
-    /// Too few replicas answered a read.
+    /// Too few replicas answered a read, or a strict write that did nothing.
     QuorumNotMet,
     /// The write may survive or not.
     OutcomeUnknown,
@@ -202,6 +204,13 @@ impl Failure {
 
     /// Like [`Failure::from_error`], for a strict key or a lock.
     pub fn from_strict(error: starling_client::Error, intent: Intent, names: &Names) -> Failure {
+        if let ClientError::ReadQuorumNotMet { quorum, counted, .. } = error.details() {
+            let (answered, wanted) = (counted.primaries, quorum.replicas());
+            let message = format!("nothing was done: no majority: {answered} of {wanted} primaries answered");
+            return Failure { message, ..Failure::from_error(error, intent, names) }.hint(
+                "the key needs a majority of its primaries: `starling cluster status` shows which nodes are down",
+            );
+        }
         let (kind, advice) = (error.kind(), error.advice());
         let has_own_advice = matches!(error.code(), Some(PARTITION_CLOSED | REQUEST_FORGOTTEN));
         let failure = Failure::from_error(error, intent, names);
@@ -214,10 +223,16 @@ impl Failure {
                 failure.hint("nothing was written: read the key again with `starling strict get`, then decide")
             }
             _ if has_own_advice => failure.hint(advice),
-            _ => failure.hint_for(
-                Kind::QuorumNotMet,
-                "the key needs a majority of its primaries: `starling cluster status` shows which nodes are down",
-            ),
+            _ => failure,
+        }
+    }
+
+    /// Like [`Failure::from_client`], for a key of a bucket that may be strict.
+    pub fn in_bucket(bucket: &BucketName, error: ClientError, intent: Intent, names: &Names) -> Failure {
+        if bucket.is_strict() {
+            Failure::from_strict(error.into(), intent, names)
+        } else {
+            Failure::from_client(error, intent, names)
         }
     }
 
@@ -323,6 +338,12 @@ impl From<SecurityError> for Failure {
     fn from(error: SecurityError) -> Failure {
         let kind = if matches!(error, SecurityError::Invalid(_)) { Kind::Usage } else { Kind::Failed };
         Failure::new(kind, error.to_string())
+    }
+}
+
+impl From<InvalidOperation> for Failure {
+    fn from(error: InvalidOperation) -> Failure {
+        Failure::usage(error.to_string())
     }
 }
 

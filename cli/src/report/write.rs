@@ -7,7 +7,7 @@ use starling_admin::bucket_names::{NamedBucket, how_to_overwrite};
 use starling_admin::names::Names;
 use starling_admin::units::{moment, plural};
 use starling_client::Stored;
-use starling_core::name::ObjectKey;
+use starling_core::name::{BucketType, ObjectKey};
 use starling_core::quorum::Tally;
 use starling_proto::data::Expiry;
 
@@ -82,7 +82,10 @@ impl WriteReport {
 
 impl Report for WriteReport {
     fn show(&self, page: &mut Page) {
+        let is_strict = self.bucket.bucket_type == Some(BucketType::Strict.as_str());
         let verb = match (self.done, self.repeated) {
+            // The reply does not say whether the key had a value, and users expect exact answers about strict keys.
+            ("delete", false) if is_strict => "deleted or already missing",
             ("delete", false) => "deleted",
             ("delete", true) => "already deleted by an earlier attempt",
             (_, false) => "stored",

@@ -1,4 +1,4 @@
-//! Strict keys in the CLI and the client, on a healthy cluster.
+//! Strict keys in the CLI and the client.
 
 use std::time::Duration;
 
@@ -32,6 +32,29 @@ async fn puts_and_deletes_obey_their_conditions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_context_of_a_missing_key_lets_only_one_writer_create_it() {
+    let (_cluster, cli) = Cli::with_nodes(1).await;
+    let missing = cli.json(3, "strict get names bob");
+    assert_eq!(missing["deleted"], false);
+    let create = format!("strict put names bob one --if-context={}", text(&missing["context"]));
+    cli.json(0, &create);
+    cli.refuses(6, &create, "condition_not_met");
+    cli.refuses(2, "strict put names bob two --context=", "the context is empty");
+    cli.refuses(2, "strict delete names bob --if-context=", "the context is empty");
+    assert_eq!(cli.text(0, "strict get names bob --raw"), "one");
+    assert!(cli.text(0, "strict delete names nobody").starts_with("deleted or already missing"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_without_a_majority_is_not_reported_as_a_read() {
+    let (mut cluster, cli) = Cli::with_nodes(3).await;
+    cli.json(0, "strict put names bob one");
+    cluster.kill(2);
+    cluster.kill(3);
+    cli.hints("strict put names bob two", "nothing was done: no majority").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_addition_counts_once_and_stays_within_its_bounds() {
     let (_cluster, cli) = Cli::with_nodes(1).await;
     let first = cli.json(0, "strict add stock figs 5");
@@ -41,6 +64,7 @@ async fn an_addition_counts_once_and_stays_within_its_bounds() {
         cli.refuses(6, &format!("strict add stock figs {refused}"), "out_of_bounds");
     }
     assert_eq!(cli.text(0, "strict get stock figs --raw"), "2");
+    cli.refuses(2, "strict add stock figs --min 5 --max 2", "lower bound");
     cli.json(0, "strict put stock figs many");
     cli.refuses(1, "strict add stock figs", "refused");
 }

@@ -57,7 +57,9 @@ async fn only_the_token_of_the_holder_renews_and_releases_a_lock() {
     }
     cli.refuses(9, &format!("lock renew job {token}"), "lock_lost");
     assert_eq!(cli.json(0, "delete-all locks --type locks -y")["deleted"], 1);
-    cli.refuses(1, "lock acquire job --duration 2h", "refused");
+    cli.refuses(2, "lock acquire job --duration 2h", "from 1 s to 3600 s");
+    cli.refuses(2, "lock acquire job --holder=", "1 to 256 bytes");
+    assert_eq!(cli.text(2, "lock run job --duration 10ms -- echo ran"), "");
     assert!(cli.json(0, "lock acquire job")["token"].as_u64().unwrap() > token);
 }
 

@@ -15,7 +15,8 @@ use starling_core::datatype::TypedValue;
 use starling_core::name::{BucketType, ObjectKey};
 use starling_core::quorum::Level;
 
-use crate::args::{Global, KeyArgs, ReadQuorum, Timeout, Ttl, WriteQuorum, parse_ttl};
+use crate::args::{Global, ReadQuorum, Ttl, WriteQuorum, parse_ttl};
+use crate::commands::key_request::KeyRequest;
 use crate::commands::other_types;
 use crate::commands::trace::traced;
 use crate::connect::session::Session;
@@ -56,15 +57,10 @@ struct UpdateArgs {
 #[derive(Debug, Args)]
 struct RequestArgs {
     #[command(flatten)]
-    place: KeyArgs,
-    #[command(flatten)]
-    timeout: Timeout,
+    common: KeyRequest,
     /// Print the result of each replica, and the context
     #[arg(long)]
     explain: bool,
-    /// Print the steps of the request on all nodes, with their times
-    #[arg(long)]
-    trace: bool,
 }
 
 #[derive(Debug, Args)]
@@ -87,13 +83,13 @@ struct RemovalArgs {
 impl<T: Mergeable> Type<T> {
     async fn get(&self, args: ReadArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
         let ReadArgs { request, quorum: ReadQuorum { r, pr }, wait_repair } = args;
-        let (key, session) = (request.place.object(self.name)?, Session::open(global, request.timeout.timeout).await?);
+        let (key, session) = request.common.open(self.name, global).await?;
         session.check_read(key.bucket(), r, pr)?;
         let send = async |session: &Session| {
             let get = self.bucket(&key, session)?.get(key.key().clone()).r(r).pr(pr).wait_for_repair(wait_repair);
             get.await.map_err(|error| Failure::from_error(error, Intent::Read, &session.names))
         };
-        let (read, trace) = traced(request.trace, &session, out, send).await?;
+        let (read, trace) = traced(request.common.trace, &session, out, send).await?;
         let (value, names) = ((self.value)(read.value), request.explain.then_some(&session.names));
         print(&Traced { report: TypedReport::of_get(&key, value, &read.fetched, names), trace }, out)?;
         if read.fetched.is_found() {
@@ -112,14 +108,14 @@ impl<T: Mergeable> Type<T> {
         global: &Global,
         out: &Out,
     ) -> Result<ExitCode, Failure> {
-        let (key, session) = (request.place.object(self.name)?, Session::open(global, request.timeout.timeout).await?);
+        let (key, session) = request.common.open(self.name, global).await?;
         session.check_write(key.bucket(), w, pw)?;
         session.check_read(key.bucket(), r, Level::Default)?;
         let send = async |session: &Session| {
             let update = changes(self.bucket(&key, session)?, key.key().clone()).context(context).r(r).w(w).pw(pw);
             update.await.map_err(|error| Failure::from_error(error, Intent::Write(None), &session.names))
         };
-        let (updated, trace) = traced(request.trace, &session, out, send).await?;
+        let (updated, trace) = traced(request.common.trace, &session, out, send).await?;
         let (value, names) = (updated.value.map(self.value), request.explain.then_some(&session.names));
         print(&Traced { report: TypedReport::of_update(&key, value, &updated.stored, names), trace }, out)?;
         Ok(ExitCode::SUCCESS)

@@ -303,7 +303,7 @@ impl Worker {
     }
 
     fn failure(&self, error: ClientError, intent: Intent) -> Failure {
-        Failure::from_client(error, intent, &self.names)
+        Failure::in_bucket(self.bucket.name(), error, intent, &self.names)
     }
 }
 

@@ -12,7 +12,8 @@ use clap::{Args, Subcommand};
 use starling_admin::blob::Blob;
 use starling_admin::names::Names;
 use starling_client::{Error, LockGuard, Locks};
-use starling_core::name::BucketName;
+use starling_core::name::{BucketName, BucketType};
+use starling_core::strict::Operation;
 
 use crate::args::{Global, key_parser, parse_duration};
 use crate::connect::session::Session;
@@ -166,8 +167,10 @@ impl NameArgs {
 
 impl AcquireArgs {
     async fn guard(&self, global: &Global) -> Result<LockGuard, Failure> {
+        let holder = self.holder.clone().unwrap_or_else(this_process);
+        Operation::Acquire { holder: holder.clone(), duration: self.duration }.check(BucketType::Locks)?;
         let (locks, names) = self.lock.open(global).await?;
-        let acquire = locks.lock(self.lock.name.clone()).holder(self.holder.clone().unwrap_or_else(this_process));
+        let acquire = locks.lock(self.lock.name.clone()).holder(holder);
         acquire.duration(self.duration).wait(self.wait).await.map_err(|error| failure(error, &names))
     }
 }
