@@ -55,12 +55,21 @@ export function nameBytes(name) {
 
 /** @param {import("./index.js").WriteOptions} options */
 export function writeHeaders({ context, ifUnchanged, idempotencyKey }, isStrict = false) {
+  if (isStrict) checkStrictContext(context);
   return {
     [IDEMPOTENCY_KEY]: idempotencyKey ?? randomUUID().replaceAll("-", ""),
     ...(isStrict && strictIdentity(idempotencyKey)),
     "x-riak-if-not-modified": ifUnchanged ? (context ?? "") : undefined,
     [CONTEXT]: ifUnchanged || context === "" ? undefined : context,
   };
+}
+
+/**
+ * An empty context usually comes from an unset variable. Without a context, the write would overwrite any value.
+ * @param {string | undefined} context
+ */
+export function checkStrictContext(context) {
+  if (context === "") throw new InvalidRequest("the context is empty: pass the context of a read, or leave it out");
 }
 
 /**

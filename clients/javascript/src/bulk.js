@@ -2,7 +2,7 @@
 
 import { randomUUID } from "node:crypto";
 
-import { nameBytes, partitionParameters, refuse, secondsOf, valueHeaders } from "./arguments.js";
+import { checkStrictContext, nameBytes, partitionParameters, refuse, secondsOf, valueHeaders } from "./arguments.js";
 import { sendInBatches } from "./batches.js";
 import { Misunderstood } from "./check.js";
 import { InvalidRequest } from "./errors.js";
@@ -121,6 +121,7 @@ function refuseOlderNode(node, { status }) {
  */
 function itemOf(bucket, write, shared, isStrict) {
   const { key: name, delete: isDelete, context, ifUnchanged, idempotencyKey: given, ...rest } = write;
+  if (isStrict) checkStrictContext(context);
   const [key, idempotencyKey] = [nameBytes(name), given ?? (isStrict ? undefined : randomUUID().replaceAll("-", ""))];
   const options = { context, ifUnchanged, idempotencyKey, ...shared };
   const condition = ifUnchanged ? "unchanged" : undefined;

@@ -6,16 +6,23 @@ import { hostname } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { nameBytes, refuse, secondsOf } from "./arguments.js";
-import { InvalidRequest, LockHeld, LockLost, OutcomeUnknown, Unavailable } from "./errors.js";
+import { InvalidRequest, LockHeld, LockLost, OutcomeUnknown, RequestForgotten, Unavailable } from "./errors.js";
 import { operate } from "./strict.js";
 
 const MAX_RENEWAL_TIMEOUT = 5000;
 const pause = () => 25 + Math.random() * 225;
+/** Leaves time for a second renewal. Behind a load balancer, a paused node takes the whole timeout of the first. */
+const renewalTimeout = (/** @type {number} */ duration) => Math.min(duration / 3, MAX_RENEWAL_TIMEOUT);
 
 /**
  * @typedef {import("./index.js").Key} Key
  * @typedef {import("./bulk.js").Options} Options
  * @typedef {{ locks: Locks, name: Key, token: number, duration: number }} Grant
+ * @typedef {object} Claim A request that may have got the lock. The next try continues it, because a new one would wait
+ * for its lease.
+ * @property {number} sent The time before the first attempt.
+ * @property {string} [idempotencyKey]
+ * @property {number} [token]
  */
 
 export class Locks {
@@ -49,13 +56,17 @@ export class Locks {
   async lock(name, { holder = `${hostname()}:${process.pid}`, duration = 15_000, wait = 60_000, ...unknown } = {}) {
     refuse(unknown);
     if (typeof wait !== "number" || !(wait >= 0)) throw new InvalidRequest("wait is milliseconds, from 0 to Infinity");
+    /** @type {Claim} */
+    let claim = { sent: 0 };
     for (const end = performance.now() + wait; ; ) {
       try {
-        return await this.#lockOnce(nameBytes(name), holder, duration);
+        return await this.#lockOnce(nameBytes(name), holder, duration, claim);
       } catch (error) {
         const left = end - performance.now();
         const mayPass = [LockHeld, LockLost, Unavailable, OutcomeUnknown].some((kind) => error instanceof kind);
         if (!mayPass || left <= 0) throw error;
+        if ([LockHeld, LockLost, RequestForgotten].some((kind) => error instanceof kind)) claim = { sent: 0 };
+        else if (error instanceof OutcomeUnknown && !claim.token) claim.idempotencyKey = error.idempotencyKey;
         await sleep(Math.min(pause(), left));
       }
     }
@@ -100,14 +111,18 @@ export class Locks {
    * @param {Key} name
    * @param {string} holder
    * @param {number} duration
+   * @param {Claim} claim
    */
-  async #lockOnce(name, holder, duration) {
-    let sent = performance.now();
-    const token = await this.tryAcquire(name, holder, duration);
+  async #lockOnce(name, holder, duration, claim) {
+    const { idempotencyKey, token: granted } = claim;
+    if (!idempotencyKey && !granted) claim.sent = performance.now();
+    const token = granted ?? (await this.tryAcquire(name, holder, duration, { idempotencyKey }));
+    Object.assign(claim, { token });
+    let { sent } = claim;
     // A failover may have used up most of the duration.
     if (performance.now() - sent > duration / 3) {
       sent = performance.now();
-      await this.renew(name, token);
+      await this.renew(name, token, { timeout: renewalTimeout(duration) });
     }
     const guard = new LockGuard({ locks: this, name, token, duration }, sent);
     if (!guard.isHeld) throw new LockLost("the lock ran out before the answer arrived: raise the duration");
@@ -159,9 +174,10 @@ class LockGuard {
     while (this.isHeld) {
       try {
         const due = this.#until - (duration * 2) / 3 - performance.now();
-        await sleep(Math.max(due, pause()), undefined, { signal: this.signal });
+        await sleep(Math.max(due, Math.min(pause(), duration / 20)), undefined, { signal: this.signal });
         const sent = performance.now();
-        if (this.isHeld) await locks.renew(name, token, { timeout: Math.min(this.#until - sent, MAX_RENEWAL_TIMEOUT) });
+        const timeout = Math.min(this.#until - sent, renewalTimeout(duration));
+        if (this.isHeld) await locks.renew(name, token, { timeout });
         if (this.isHeld) this.#countFrom(sent);
       } catch (error) {
         this.#failure = error;

@@ -55,6 +55,7 @@ const REFUSALS = [
   ["lock_held", LockHeld],
   ["lock_lost", LockLost],
   ["partition_closed", Unavailable],
+  ["request_misdated", InvalidRequest],
 ];
 export const FINAL_ERRORS = new Map([
   ...REFUSALS,

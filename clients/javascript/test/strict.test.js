@@ -25,6 +25,16 @@ function lossy(name, attempts = []) {
   return new Client(urls, { ...patient, fetch: lose }).strict(name);
 }
 
+/** A client with one address, whose first answers become errors of these kinds. It awaits `before` for each request. */
+function failing(kinds, before = () => {}) {
+  const replace = async (url, request) => {
+    await before(url, request);
+    const [answer, kind] = [await fetch(url, request), kinds.shift()];
+    return kind ? new Response(await answer.text(), { status: 500, headers: { "x-starling-error": kind } }) : answer;
+  };
+  return new Client(urls[0], { ...patient, fetch: replace });
+}
+
 test("a context is a condition, and a write without one overwrites", async (t) => {
   const users = client.strict(t.name);
   const { context } = await users.put("k", "a", { ifAbsent: true });
@@ -109,4 +119,61 @@ test("a holder whose renewal hangs gives up before a rival takes over", async (t
     await guard.release();
     assert.ok((await locks.show(t.name)).holder);
   });
+});
+
+test("the context of a missing key lets only one writer create the key", async (t) => {
+  const users = client.strict(t.name);
+  const reads = { single: await users.get("single"), bulk: (await users.getMany(["bulk"]))[0] };
+  for (const [key, { context }] of Object.entries(reads)) {
+    await users.put(key, "first", { context });
+    await assert.rejects(users.put(key, "second", { context }), ConditionNotMet);
+    assert.ok((await users.putMany([{ key, value: "second", context }]))[0] instanceof ConditionNotMet);
+  }
+  assert.ok((await users.update("updated", (value) => value ?? "first")).context);
+});
+
+test("an empty context is refused only for a strict key", async (t) => {
+  const [users, context] = [client.strict(t.name), ""];
+  await assert.rejects(users.put("k", "v", { context }), InvalidRequest);
+  await assert.rejects(users.delete("k", { context }), InvalidRequest);
+  await assert.rejects(users.putMany([{ key: "k", value: "v", context }]), InvalidRequest);
+  await client.bucket(t.name).put("k", "v", { context });
+});
+
+test("a misdated write is invalid, and is not repeated", async (t) => {
+  await assert.rejects(failing(["request_misdated"]).strict(t.name).add("k"), InvalidRequest);
+});
+
+test("a lock does not wait for its own lease after an unknown outcome", async (t) => {
+  let calls = 0;
+  const unlucky = failing(["internal", "partition_closed"], () => calls++);
+  assert.equal(await unlucky.locks().withLock(t.name, () => calls, { duration: 600_000 }), 3);
+});
+
+test("a lease counts from the first attempt, and a late grant survives a failed renewal", async (t) => {
+  const [calls, now] = [[], performance.now.bind(performance)];
+  // The holder's clock jumps beyond a third of the duration during the first request.
+  t.mock.method(performance, "now", () => now() + (calls.length > 0 ? 45_000 : 0));
+  const unlucky = failing(["internal", undefined, "internal"], (url) => calls.push(url.match(/lock\/(\w+)/)[1]));
+  const before = await unlucky.locks().withLock(t.name, () => calls.join(), { duration: 120_000, wait: 105_000 });
+  assert.equal(before, "acquire,acquire,renew,renew");
+});
+
+test("a lock takes a new id once its request is refused or forgotten", async (t) => {
+  for (const kind of [undefined, "request_forgotten"]) {
+    const [token, ids] = [await locks.tryAcquire(t.name, "rival", 600_000), []];
+    const note = (url, { headers }) =>
+      ids.push(new Headers(headers).get("idempotency-key")) === 3 && locks.release(t.name, token);
+    const check = () => assert.deepEqual(ids.map((id) => id === ids[0]), [true, true, false]);
+    await failing(["internal", kind], note).locks().withLock(t.name, check, { duration: 600_000 });
+  }
+});
+
+test("a renewal that hangs at the only address is repeated within the lease", async (t) => {
+  let renewals = 0;
+  const hang = (url, { signal }) => url.includes("lock/renew") && ++renewals === 1 && once(signal, "abort");
+  const work = async ({ signal }) => {
+    while ((await locks.show(t.name)).renewals <= 1) await sleep(100, undefined, { signal });
+  };
+  await failing([], hang).locks().withLock(t.name, work, { duration: 7000 });
 });

@@ -3,7 +3,10 @@
 import asyncio
 import re
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from types import SimpleNamespace
 
 import pytest
 
@@ -174,3 +177,85 @@ def test_a_duration_as_text_is_refused_before_the_lock_is_taken(client):
     with pytest.raises(InvalidRequest, match="number of seconds"), client.locks().lock("text", duration="5m"):
         pass
     assert client.locks().show("text") is None
+
+
+def test_the_context_of_a_missing_key_lets_only_one_writer_create_the_key(client, name):
+    users = client.strict(name)
+    for key, read in [("single", users.get("single")), ("bulk", users.get_many(["bulk"])[0])]:
+        users.put(key, "first", context=read.context)
+        with pytest.raises(ConditionNotMet):
+            users.put(key, "second", context=read.context)
+        assert isinstance(users.put_many([Put(key, "second", context=read.context)])[0], ConditionNotMet)
+    assert users.update("updated", lambda value: value or "first").context
+
+
+def test_an_empty_context_is_refused_only_for_a_strict_key(proxied, proxy, name):
+    users = proxied.strict(name)
+    with pytest.raises(InvalidRequest, match="context is empty"):
+        users.put("k", "v", context="")
+    with pytest.raises(InvalidRequest, match="context is empty"):
+        users.delete("k", context="")
+    with pytest.raises(InvalidRequest, match="context is empty"):
+        users.put_many([Put("k", "v", context="")])
+    assert proxy.methods == []
+    proxied.bucket(name).put("k", "v", context="")
+
+
+def fail(proxy, *kinds):
+    """Replaces the next answers with errors of these kinds. None lets an answer pass."""
+    remaining = iter(kinds)
+
+    def replace(answer):
+        if kind := next(remaining, None):
+            answer.line, answer.headers = 500, {"x-starling-error": kind}
+
+    proxy.change_answer = replace
+
+
+def test_a_misdated_write_is_invalid_and_is_not_repeated(proxied, proxy, name):
+    fail(proxy, "request_misdated")
+    with pytest.raises(InvalidRequest):
+        proxied.strict(name).add("k")
+    assert proxy.methods == ["POST"]
+
+
+def test_a_lock_does_not_wait_for_its_own_lease_after_an_unknown_outcome(proxied, proxy, name):
+    fail(proxy, "internal", "partition_closed")
+    with proxied.locks().lock(name, duration=600) as lock:
+        assert lock.is_held and len(proxy.methods) == 3
+
+
+def test_a_lease_counts_from_the_first_attempt_and_a_late_grant_survives_a_failed_renewal(
+    proxied, proxy, name, monkeypatch
+):
+    # The holder's clock jumps beyond the duration during the first request.
+    clock = SimpleNamespace(monotonic=lambda: time.monotonic() + (700 if proxy.methods else 0))
+    monkeypatch.setattr("starling._lease.time", clock)
+    fail(proxy, "internal", None, "internal")
+    calls = []
+    proxy.change_request = lambda request: calls.append(re.search(r"lock/(\w+)", request.line)[1])
+    with proxied.locks().lock(name, duration=600, wait=760):
+        assert calls == ["acquire", "acquire", "renew", "renew"]
+
+
+@pytest.mark.parametrize("kind", [None, "request_forgotten"])
+def test_a_lock_takes_a_new_id_once_its_request_is_refused_or_forgotten(client, proxied, proxy, name, kind):
+    token, ids = client.locks().try_acquire(name, "rival", 600), []
+
+    def note(request):
+        ids.append(request.headers["idempotency-key"])
+        if len(ids) == 3:
+            client.locks().release(name, token)
+
+    proxy.change_request = note
+    fail(proxy, "internal", kind)
+    with proxied.locks().lock(name, duration=600):
+        assert len(ids) == 3 and ids[0] == ids[1] != ids[2]
+
+
+def test_a_renewal_that_hangs_at_the_only_address_is_repeated_within_the_lease(client, proxied, proxy, name):
+    first, healed = threading.Lock(), threading.Event()
+    with ExitStack() as stack, proxied.locks().lock(name, duration=7) as lock:
+        stack.callback(healed.set)
+        proxy.change_request = lambda _: first.acquire(blocking=False) and healed.wait(WAIT_LIMIT)
+        eventually("the lock is renewed", lambda: lock.check() or client.locks().show(name).renewals > 1)

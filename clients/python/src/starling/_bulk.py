@@ -17,7 +17,16 @@ from typing import Any, Generic, TypeVar
 from starling._errors import InvalidRequest, OutcomeUnknown, StarlingError, Unavailable
 from starling._integrity import Unexpected
 from starling._objects import Fetched, Written, bytes_of, json_siblings_of, key_bytes, moment_of
-from starling._operations import Key, Operations, Quorum, Ttl, seconds_of, strict_identity, value_headers
+from starling._operations import (
+    Key,
+    Operations,
+    Quorum,
+    Ttl,
+    check_strict_context,
+    seconds_of,
+    strict_identity,
+    value_headers,
+)
 from starling._retry import FINAL_ERRORS, IDEMPOTENCY_KEY, NOT_APPLIED, Request, error_of
 from starling._steps import Failure, Response, Steps
 
@@ -240,6 +249,8 @@ def _write_of(write: object) -> Put | Delete:
 
 
 def _item_of(operations: Operations, write: Put | Delete, shared: Mapping[str, Any]) -> _Item[Written]:
+    if operations.is_strict:
+        check_strict_context(write.context)
     key = key_bytes(write.key)
     identity = uuid.uuid4().hex if write.idempotency_key is None and not operations.is_strict else write.idempotency_key
     arguments: dict[str, Any] = vars(write) | {"idempotency_key": identity, **shared}

@@ -8,8 +8,17 @@ import random
 import socket
 import time
 from contextlib import suppress
+from dataclasses import dataclass
 
-from starling._errors import InvalidRequest, LockHeld, LockLost, OutcomeUnknown, StarlingError, Unavailable
+from starling._errors import (
+    InvalidRequest,
+    LockHeld,
+    LockLost,
+    OutcomeUnknown,
+    RequestForgotten,
+    StarlingError,
+    Unavailable,
+)
 from starling._operations import Key, Operations
 from starling._steps import Sleep, Steps
 from starling._strict_operations import release, renew, try_acquire
@@ -32,7 +41,7 @@ class Lease:
         return 0.0 if self._has_ended else left
 
     def until_renewal(self) -> float:
-        return max(self.left() - self._duration * 2 / 3, _pause())
+        return max(self.left() - self._duration * 2 / 3, min(_pause(), self._duration / 20))
 
     def lost(self) -> LockLost:
         error = LockLost("the lock is no longer held: stop the work that it protects")
@@ -43,8 +52,9 @@ class Lease:
         sent, left = time.monotonic(), self.left()
         if not left:
             return
+        timeout = min(left, _renewal_timeout(self._duration))
         try:
-            yield from renew(self._operations, self._name, self.token, timeout=min(left, MAX_RENEWAL_TIMEOUT))
+            yield from renew(self._operations, self._name, self.token, timeout=timeout)
         except LockLost as error:
             self._failure, self._has_ended = error, True
         except Exception as error:
@@ -71,27 +81,49 @@ def acquire(operations: Operations, name: Key, holder: str | None, duration: flo
     if not wait >= 0:
         raise InvalidRequest("wait is a number of seconds, from 0 to math.inf")
     holder = f"{socket.gethostname()}:{os.getpid()}" if holder is None else holder
-    end = time.monotonic() + wait
+    end, claim = time.monotonic() + wait, _Claim()
     while True:
         try:
-            return (yield from _acquire_once(operations, name, holder, duration))
-        except (LockHeld, LockLost, Unavailable, OutcomeUnknown):
+            return (yield from _acquire_once(operations, name, holder, duration, claim))
+        except (LockHeld, LockLost, Unavailable, OutcomeUnknown) as error:
             if (left := end - time.monotonic()) <= 0:
                 raise
+            if isinstance(error, LockHeld | LockLost | RequestForgotten):
+                claim = _Claim()
+            elif isinstance(error, OutcomeUnknown) and claim.token is None:
+                claim.idempotency_key = error.idempotency_key
         yield Sleep(min(_pause(), left))
 
 
-def _acquire_once(operations: Operations, name: Key, holder: str, duration: float) -> Steps[Lease]:
-    sent = time.monotonic()
-    token = yield from try_acquire(operations, name, holder, duration)
+@dataclass
+class _Claim:
+    """A request that may have got the lock. The next try continues it, because a new one would wait for its lease."""
+
+    sent: float = 0.0
+    """The time before the first attempt."""
+    idempotency_key: str | None = None
+    token: int | None = None
+
+
+def _acquire_once(operations: Operations, name: Key, holder: str, duration: float, claim: _Claim) -> Steps[Lease]:
+    if claim.token is None:
+        if claim.idempotency_key is None:
+            claim.sent = time.monotonic()
+        claim.token = yield from try_acquire(operations, name, holder, duration, idempotency_key=claim.idempotency_key)
+    sent = claim.sent
     # A failover may have used up most of the duration.
     if time.monotonic() - sent > duration / 3:
         sent = time.monotonic()
-        yield from renew(operations, name, token)
-    lease = Lease(operations, name, token, duration, sent)
+        yield from renew(operations, name, claim.token, timeout=_renewal_timeout(duration))
+    lease = Lease(operations, name, claim.token, duration, sent)
     if not lease.left():
         raise LockLost("the lock ran out before the answer arrived: raise the duration")
     return lease
+
+
+def _renewal_timeout(duration: float) -> float:
+    """Leaves time for a second renewal. Behind a load balancer, a paused node takes the whole timeout of the first."""
+    return min(duration / 3, MAX_RENEWAL_TIMEOUT)
 
 
 def _pause() -> float:

@@ -48,7 +48,7 @@ class Fetched:
     siblings: Sequence[Sibling]
     """Empty if the key has no value."""
     context: str | None
-    """A write with this context replaces exactly these siblings. A deleted key has a context too."""
+    """A write with this context replaces exactly these siblings. A deleted key and any strict key have one too."""
     _resolve: Resolve | None = field(default=None, repr=False, compare=False)
 
     @property
@@ -101,7 +101,7 @@ def fetched_of(response: Response, resolve: Resolve | None) -> Fetched:
 
 
 def context_of(response: Response) -> str | None:
-    """The context in the response to a read. Only a key that was never written has no context."""
+    """The context in the response to a read. Only a key that was never written may have no context."""
     expect_status(response, 200, 300, 304, 404)
     context = response.headers.get(CONTEXT)
     if not context and (response.status != 404 or DELETED in response.headers):

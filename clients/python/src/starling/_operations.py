@@ -225,6 +225,7 @@ def write_headers(
     context: str | None, if_unchanged: bool, idempotency_key: str | None, is_strict: bool = False
 ) -> dict[str, str]:
     if is_strict:
+        check_strict_context(context)
         headers = strict_identity(idempotency_key)
     else:
         headers = {IDEMPOTENCY_KEY: uuid.uuid4().hex if idempotency_key is None else idempotency_key}
@@ -233,6 +234,12 @@ def write_headers(
     elif context:
         headers[CONTEXT] = context
     return headers
+
+
+def check_strict_context(context: str | None) -> None:
+    """An empty context usually comes from an unset variable. Without a context, the write would overwrite any value."""
+    if context is not None and not context:
+        raise InvalidRequest("the context is empty: pass the context of a read, or leave it out")
 
 
 def strict_identity(idempotency_key: str | None) -> dict[str, str]:

@@ -75,13 +75,23 @@ FINAL_ERRORS: dict[str, type[StarlingError]] = {
     "invalid": InvalidRequest,
     "partition_closed": Unavailable,
     "request_forgotten": RequestForgotten,
+    "request_misdated": InvalidRequest,
     "denied": Denied,
     "unexpected": UnexpectedAnswer,
     "cursor_expired": CursorExpired,
     "feed_off": InvalidRequest,
     "upgrade_needed": InvalidRequest,
 }
-REFUSALS = {"invalid", "partition_closed", "denied", "unavailable", "overloaded", "quorum_not_met", "upgrade_needed"}
+REFUSALS = {
+    "invalid",
+    "partition_closed",
+    "request_misdated",
+    "denied",
+    "unavailable",
+    "overloaded",
+    "quorum_not_met",
+    "upgrade_needed",
+}
 UNSENT = {"unreachable", "untrusted", "busy"}
 NOT_APPLIED = {*REFUSALS, *VERDICTS, *UNSENT}
 # A confirmation may overtake its increment, so it is repeated like a request that has missed its quorum.
