@@ -8,6 +8,9 @@
 //! first attempt can only repeat a retry that has overtaken it. So first attempts are compared only with the dropped
 //! receipts of retries, which are rare and are kept longer.
 //!
+//! If a key dropped a receipt with a future date, it would refuse the clients whose clocks are right. So such receipts are
+//! never dropped, and a client whose clock is ahead gets only a part of the room.
+//!
 //! Tombstone GC removes all this memory. So a request must be younger than the [`retry_window`], and a tombstone stays until
 //! its requests are older than that window.
 
@@ -25,6 +28,9 @@ use crate::wall::WallTime;
 /// The most receipts of a key. Those with the earliest dates are dropped first. The receipts of retries are passed over, as
 /// long as they take at most half of the room.
 pub const MAX_RECEIPTS: usize = 512;
+
+/// The most receipts with a future date. They fit beside the receipts of retries. Further writes with such a date are refused.
+const MAX_POSTDATED: usize = MAX_RECEIPTS / 4;
 
 /// How far the date of a request may be from the cluster's time.
 pub fn retry_window(reap_after: Duration) -> Duration {
@@ -65,7 +71,8 @@ impl Receipts {
             Attempt::Proposed | Attempt::Retry => (self.dropped, Outcome::Forgotten),
         };
         let window = moment.now.before(moment.retry_window)..=moment.now.after(moment.retry_window);
-        (Some(write.date) <= dropped || !window.contains(&write.date)).then_some(refusal)
+        let is_new = Some(write.date) > dropped && window.contains(&write.date);
+        (!is_new || !self.has_room_for(write.date, moment)).then_some(refusal)
     }
 
     pub fn add(&mut self, write: &Write, outcome: Outcome) {
@@ -96,6 +103,11 @@ impl Receipts {
     pub fn are_obsolete(&self, moment: &Moment) -> bool {
         let latest = self.dropped.max(self.kept.last().map(|receipt| receipt.date));
         latest < Some(moment.now.before(moment.retry_window + 2 * CLOCK_PRECISION))
+    }
+
+    fn has_room_for(&self, date: WallTime, moment: &Moment) -> bool {
+        let present = moment.now.after(CLOCK_PRECISION);
+        date <= present || self.kept.iter().filter(|receipt| receipt.date > present).count() < MAX_POSTDATED
     }
 }
 

@@ -28,10 +28,10 @@ fn retry(write: Write) -> Write {
 
 /// Makes the key drop its earlier receipts.
 fn flood(key: &mut Key, attempt: Attempt) {
-    for number in 1..=MAX_RECEIPTS as u64 {
+    for _ in 0..MAX_RECEIPTS {
         let request = u128::from(Ballot::of(&key.object).0) + 1000;
-        key.number(&Write { date: NOW.after(ms(1000 + Ballot::of(&key.object).0 + number)), attempt, ..add(request) })
-            .unwrap();
+        key.moment.now = key.moment.now.after(ms(2));
+        key.number(&Write { date: key.moment.now, attempt, ..add(request) }).unwrap();
     }
 }
 
@@ -102,6 +102,21 @@ fn a_delayed_first_attempt_never_repeats_its_retry() {
         key.apply(&retry(add(1)));
         flood(&mut key, others);
         assert_eq!(key.number(&add(1)), expected);
+    }
+}
+
+#[test]
+fn a_client_whose_clock_is_ahead_is_refused_before_it_harms_other_clients() {
+    for (attempt, refusal) in [(Attempt::First, Outcome::Misdated), (Attempt::Retry, Outcome::Forgotten)] {
+        let mut key = Key::new(Strict);
+        let ahead =
+            |number: u64| Write { date: NOW.after(ms(8000 + number)), attempt, ..add(u128::from(number) + 9000) };
+        let sums: Vec<_> = (0..600).map(|number| key.number(&ahead(number))).collect();
+        flood(&mut key, Attempt::Retry);
+        let [first, retried] = [add(1), retry(add(2))].map(|write| Write { date: key.moment.now, ..write });
+        assert_eq!([key.number(&first), key.number(&retried)], [Ok(641), Ok(642)]);
+        assert_eq!(sums[127..=128], [Ok(128), Err(refusal)]);
+        assert_eq!(key.number(&retry(ahead(0))), Ok(1));
     }
 }
 

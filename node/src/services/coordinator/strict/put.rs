@@ -89,7 +89,8 @@ impl Coordinator {
             Outcome::Misdated => refused(
                 REQUEST_MISDATED,
                 &format!(
-                    "the date in the request id is too far from the cluster's time (the limit is {window} s): check the client's clock"
+                    "the date in the request id is too far from the cluster's time (the limit is {window} s, and \
+                     less for a key that is written often): check the client's clock"
                 ),
             ),
             Outcome::Forgotten => RequestError::other(
