@@ -63,7 +63,7 @@ impl Fetched {
         self.reply.siblings.get(sibling).map(|sibling| sibling.metadata.clone()).unwrap_or_default()
     }
 
-    /// The context for the next write of this key. None if the key was never written.
+    /// The context for the next write of this key. None if the key was never written, except in a strict bucket.
     pub fn context(&self) -> Option<Context> {
         let longest_lived =
             self.reply.siblings.iter().map(|sibling| sibling.expires).max_by_key(|until| (until.is_none(), *until));

@@ -116,7 +116,7 @@ pub struct GetReply {
     /// The live siblings; empty if the key is absent or deleted.
     pub siblings: Vec<SiblingView>,
     /// Covers everything that was read, except values that have expired only according to a wall clock that was not yet
-    /// compared with peers. None if the key was never written.
+    /// compared with peers. None if the key was never written, except in a strict bucket.
     pub context: Option<Bytes>,
     /// The key has no value because it was deleted or has expired.
     pub deleted: bool,

@@ -34,11 +34,16 @@ pub fn reply_to_get(
     let kind = ValueKind::of(ring.read(), key);
     Ok(GetReply {
         siblings: views(kind, object, &object.present(kind, time.now), time.now),
-        context: (!object.is_unwritten()).then(|| signer.sign(key, context_of(ring, key, kind.context(object, time)))),
+        context: has_context(key, object).then(|| signer.sign(key, context_of(ring, key, kind.context(object, time)))),
         deleted: object.is_deleted(kind, time.now),
         clock: object.clock().clone(),
         ..GetReply::default()
     })
+}
+
+/// Whether a read returns a context. A missing strict key has one, because a write without a context would overwrite.
+pub fn has_context(key: &ObjectKey, object: &Object) -> bool {
+    !object.is_unwritten() || key.bucket().is_strict()
 }
 
 /// The siblings that a client gets for the `live` siblings of an object.
