@@ -135,10 +135,14 @@ impl Acquire {
             None => (put, Instant::now()),
         };
         let id = put.request_id();
-        let result = put.send().await;
+        let result = self.acquire(put, since).await;
         let is_open = result.as_ref().is_err_and(|error| error.kind().is_temporary() && error.code().is_none());
         *unknown = is_open.then_some((id, since));
-        let token = result?.number()?;
+        result
+    }
+
+    async fn acquire(&self, put: Put, since: Instant) -> Result<(u64, Instant), Error> {
+        let token = put.send().await?.number()?;
         if since.elapsed() < self.duration / 3 {
             return Ok((token, since));
         }

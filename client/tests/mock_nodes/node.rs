@@ -17,7 +17,7 @@ use starling_proto::connection::{MAX_MESSAGE_BYTES, ReceiveBudget, channel, driv
 use starling_proto::control::ClusterView;
 use starling_proto::data::{
     BucketsRequest, DataService, Expiry, GetReply, GetRequest, KeysPage, KeysRequest, LocateRequest, Location,
-    PutReply, PutRequest, RequestError, WithOptions,
+    PutReply, PutReplyOptions, PutRequest, RequestError, WithOptions,
 };
 use starling_proto::feed::{FeedPage, FeedRequest};
 use starling_proto::hello::{self, Class, Features, NodeIdentity, ServerHello};
@@ -247,7 +247,7 @@ impl DataService for MockNode {
             quorum: Quorum::of_write(Level::All, Level::All, ReplicaCount::DEFAULT).unwrap(),
             acknowledged: Tally { primaries: 3, fallbacks: 0 },
             replicas: Vec::new(),
-            options: Default::default(),
+            options: PutReplyOptions { number: Some(1), ..PutReplyOptions::default() },
         };
         Ok(results.into_iter().map(|result| result.map(reply)).collect::<Vec<_>>().into())
     }

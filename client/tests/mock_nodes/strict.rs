@@ -61,3 +61,20 @@ async fn a_verdict_after_an_unanswered_attempt_is_not_definite_for_an_id_without
     let error = cluster.client.strict("b").unwrap().put("k", "v").request(RequestId(7)).send().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::OutcomeUnknown);
 }
+
+#[tokio::test]
+async fn a_late_grant_whose_renewal_fails_is_asked_for_again_with_the_same_id() {
+    const LEASE: Duration = Duration::from_secs(1);
+    let granted = OnceLock::new();
+    let script = move |_, call: &Call| {
+        if granted.set(call.ids[0]).is_ok() {
+            // The grant takes so long that the client has to renew the lock at once.
+            std::thread::sleep(LEASE / 2);
+            return Some(Ok(vec![Ok(())]));
+        }
+        (granted.get() == Some(&call.ids[0])).then(|| Err(RequestError::Invalid("the same id".to_owned())))
+    };
+    let cluster = cluster(1, PATIENCE, script).await;
+    let error = cluster.client.locks("b").unwrap().lock("k").duration(LEASE).await.err().unwrap();
+    assert!(error.to_string().contains("the same id"), "{error}");
+}
