@@ -217,7 +217,9 @@ async fn add(args: AddArgs, global: &Global, out: &Out) -> Result<(), Failure> {
 
 fn parse_context(text: &str) -> Result<Context, String> {
     if text.is_empty() {
-        return Err("the context is empty: `starling strict get -o json` prints one, also for a missing key".to_owned());
+        return Err(
+            "the context is empty: `starling strict get -o json` prints the context, even of a missing key".to_owned()
+        );
     }
     text.parse::<Context>().map_err(|error| error.to_string())
 }

@@ -43,7 +43,7 @@ pub enum Kind {
     Failed,
     /// A node reports an internal error.
     Internal,
-    /// Too few replicas answered a read, or a strict write that did nothing.
+    /// Too few replicas answered a read or a strict write. Nothing was written.
     QuorumNotMet,
     /// The write may survive or not.
     OutcomeUnknown,

@@ -84,7 +84,7 @@ impl Report for WriteReport {
     fn show(&self, page: &mut Page) {
         let is_strict = self.bucket.bucket_type == Some(BucketType::Strict.as_str());
         let verb = match (self.done, self.repeated) {
-            // The reply does not say whether the key had a value, and users expect exact answers about strict keys.
+            // "Deleted" alone would imply that the strict key had a value. The reply does not say whether it did.
             ("delete", false) if is_strict => "deleted or already missing",
             ("delete", false) => "deleted",
             ("delete", true) => "already deleted by an earlier attempt",

@@ -63,7 +63,7 @@ async fn a_verdict_after_an_unanswered_attempt_is_not_definite_for_an_id_without
 }
 
 #[tokio::test]
-async fn a_late_grant_whose_renewal_fails_is_asked_for_again_with_the_same_id() {
+async fn an_acquire_is_retried_with_the_same_id_if_renewing_a_late_grant_fails() {
     const LEASE: Duration = Duration::from_secs(1);
     let granted = OnceLock::new();
     let script = move |_, call: &Call| {

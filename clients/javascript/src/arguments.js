@@ -65,7 +65,7 @@ export function writeHeaders({ context, ifUnchanged, idempotencyKey }, isStrict 
 }
 
 /**
- * An empty context usually comes from an unset variable. Without a context, the write would overwrite any value.
+ * A strict write refuses an empty context. Otherwise an unset variable would make it overwrite any value.
  * @param {string | undefined} context
  */
 export function checkStrictContext(context) {

@@ -402,7 +402,7 @@ export interface UpdateOptions extends ValueOptions {
 export interface Fetched {
   /** Empty if the key has no value. */
   readonly siblings: readonly Sibling[];
-  /** A write with this context replaces exactly these siblings. A deleted key and any strict key have one too. */
+  /** A write with this context replaces exactly these siblings. Deleted keys and strict keys always have a context. */
   readonly context: string | undefined;
   /** The only value, or the merge of all siblings. Throws {@link UnresolvedSiblings} if nothing can merge them. */
   readonly value: Uint8Array | undefined;

@@ -11,15 +11,15 @@ import { operate } from "./strict.js";
 
 const MAX_RENEWAL_TIMEOUT = 5000;
 const pause = () => 25 + Math.random() * 225;
-/** Leaves time for a second renewal. Behind a load balancer, a paused node takes the whole timeout of the first. */
+/** Two renewals must fit into a lease, because a load balancer can send the first renewal to a paused node. */
 const renewalTimeout = (/** @type {number} */ duration) => Math.min(duration / 3, MAX_RENEWAL_TIMEOUT);
 
 /**
  * @typedef {import("./index.js").Key} Key
  * @typedef {import("./bulk.js").Options} Options
  * @typedef {{ locks: Locks, name: Key, token: number, duration: number }} Grant
- * @typedef {object} Claim A request that may have got the lock. The next try continues it, because a new one would wait
- * for its lease.
+ * @typedef {object} Claim An acquire that may have been granted. Reusing its id or token keeps the client from
+ * awaiting its own lease.
  * @property {number} sent The time before the first attempt.
  * @property {string} [idempotencyKey]
  * @property {number} [token]

@@ -159,7 +159,7 @@ test("a lease counts from the first attempt, and a late grant survives a failed 
   assert.equal(before, "acquire,acquire,renew,renew");
 });
 
-test("a lock takes a new id once its request is refused or forgotten", async (t) => {
+test("an acquire uses a new id after lock_held or request_forgotten", async (t) => {
   for (const kind of [undefined, "request_forgotten"]) {
     const [token, ids] = [await locks.tryAcquire(t.name, "rival", 600_000), []];
     const note = (url, { headers }) =>

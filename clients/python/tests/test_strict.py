@@ -239,7 +239,7 @@ def test_a_lease_counts_from_the_first_attempt_and_a_late_grant_survives_a_faile
 
 
 @pytest.mark.parametrize("kind", [None, "request_forgotten"])
-def test_a_lock_takes_a_new_id_once_its_request_is_refused_or_forgotten(client, proxied, proxy, name, kind):
+def test_an_acquire_uses_a_new_id_after_lock_held_or_request_forgotten(client, proxied, proxy, name, kind):
     token, ids = client.locks().try_acquire(name, "rival", 600), []
 
     def note(request):

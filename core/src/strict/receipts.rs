@@ -8,8 +8,8 @@
 //! first attempt can only repeat a retry that has overtaken it. So first attempts are compared only with the dropped
 //! receipts of retries, which are rare and are kept longer.
 //!
-//! If a key dropped a receipt with a future date, it would refuse the clients whose clocks are right. So such receipts are
-//! never dropped, and a client whose clock is ahead gets only a part of the room.
+//! If a key dropped a receipt with a future date, it would refuse the clients whose clocks are right. So a key takes only
+//! `MAX_POSTDATED` receipts that are dated more than a second ahead, and never has to drop them for lack of room.
 //!
 //! Tombstone GC removes all this memory. So a request must be younger than the [`retry_window`], and a tombstone stays until
 //! its requests are older than that window.
@@ -29,7 +29,8 @@ use crate::wall::WallTime;
 /// long as they take at most half of the room.
 pub const MAX_RECEIPTS: usize = 512;
 
-/// The most receipts with a future date. They fit beside the receipts of retries. Further writes with such a date are refused.
+/// The most receipts of a key that are dated more than [`CLOCK_PRECISION`] ahead. Further postdated writes are refused. This
+/// limit plus the half that is kept for retries stays below [`MAX_RECEIPTS`].
 const MAX_POSTDATED: usize = MAX_RECEIPTS / 4;
 
 /// How far the date of a request may be from the cluster's time.
@@ -106,8 +107,9 @@ impl Receipts {
     }
 
     fn has_room_for(&self, date: WallTime, moment: &Moment) -> bool {
-        let present = moment.now.after(CLOCK_PRECISION);
-        date <= present || self.kept.iter().filter(|receipt| receipt.date > present).count() < MAX_POSTDATED
+        let postdated_after = moment.now.after(CLOCK_PRECISION);
+        date <= postdated_after
+            || self.kept.iter().filter(|receipt| receipt.date > postdated_after).count() < MAX_POSTDATED
     }
 }
 

@@ -183,7 +183,8 @@ impl HttpError {
         error
     }
 
-    /// Like [`HttpError::of`], for a strict key or a lock. Their quorum is fixed, and a write can miss it like a read.
+    /// Like [`HttpError::of`], for a strict key or a lock. A missed read quorum is reported as "no majority", because
+    /// strict writes get that error too, and the caller cannot lower the quorum.
     pub fn of_strict(node: &Node, error: RequestError) -> HttpError {
         let RequestError::ReadQuorumNotMet { quorum, counted, replicas } = &error else {
             return HttpError::of(node, error);
@@ -200,7 +201,7 @@ impl HttpError {
         error
     }
 
-    /// An empty context usually comes from an unset variable. Without a context, a strict write would overwrite any value.
+    /// A strict write refuses an empty context. Otherwise an unset variable would make it overwrite any value.
     pub fn empty_strict_context() -> HttpError {
         HttpError::invalid("the context is empty: send the context of a read, or leave it out to overwrite any value")
     }

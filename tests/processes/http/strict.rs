@@ -63,7 +63,7 @@ async fn each_condition_is_exact_or_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_that_was_never_written_has_a_context_and_is_not_deleted() {
+async fn an_unwritten_key_has_a_context_and_is_not_reported_as_deleted() {
     let cluster = Cluster::start_with_flags(1, &PATIENT_NODES).await;
     let http = cluster.http(1);
     let missing = http.get(FIGS).await.expect(404);

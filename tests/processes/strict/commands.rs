@@ -46,7 +46,7 @@ async fn the_context_of_a_missing_key_lets_only_one_writer_create_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_without_a_majority_is_not_reported_as_a_read() {
+async fn the_error_of_a_write_names_the_missing_majority() {
     let (mut cluster, cli) = Cli::with_nodes(3).await;
     cli.json(0, "strict put names bob one");
     cluster.kill(2);

@@ -85,7 +85,7 @@ async fn without_a_majority_only_stale_reads_are_answered() {
 
 /// A reserve larger than any disk makes all disks full.
 #[tokio::test(flavor = "multi_thread")]
-async fn full_disks_serve_reads_and_deletes_and_new_values_need_a_majority_with_space() {
+async fn full_disks_serve_reads_and_deletes_but_new_values_need_a_majority_with_space() {
     let (mut cluster, cli) = Cli::with_nodes(3).await;
     store(&cluster).await;
     cluster.set_flags(&[&PATIENT_NODES[..], &["--disk-reserve", "1000TiB"]].concat());

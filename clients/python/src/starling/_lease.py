@@ -97,7 +97,7 @@ def acquire(operations: Operations, name: Key, holder: str | None, duration: flo
 
 @dataclass
 class _Claim:
-    """A request that may have got the lock. The next try continues it, because a new one would wait for its lease."""
+    """An acquire that may have been granted. Reusing its id or token keeps the client from awaiting its own lease."""
 
     sent: float = 0.0
     """The time before the first attempt."""
@@ -122,7 +122,7 @@ def _acquire_once(operations: Operations, name: Key, holder: str, duration: floa
 
 
 def _renewal_timeout(duration: float) -> float:
-    """Leaves time for a second renewal. Behind a load balancer, a paused node takes the whole timeout of the first."""
+    """Two renewals must fit into a lease, because a load balancer can send the first renewal to a paused node."""
     return min(duration / 3, MAX_RENEWAL_TIMEOUT)
 
 

@@ -48,7 +48,7 @@ class Fetched:
     siblings: Sequence[Sibling]
     """Empty if the key has no value."""
     context: str | None
-    """A write with this context replaces exactly these siblings. A deleted key and any strict key have one too."""
+    """A write with this context replaces exactly these siblings. Deleted keys and strict keys always have a context."""
     _resolve: Resolve | None = field(default=None, repr=False, compare=False)
 
     @property

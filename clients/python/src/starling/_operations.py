@@ -237,7 +237,7 @@ def write_headers(
 
 
 def check_strict_context(context: str | None) -> None:
-    """An empty context usually comes from an unset variable. Without a context, the write would overwrite any value."""
+    """A strict write refuses an empty context. Otherwise an unset variable would make it overwrite any value."""
     if context is not None and not context:
         raise InvalidRequest("the context is empty: pass the context of a read, or leave it out")
 

@@ -41,7 +41,7 @@ pub fn reply_to_get(
     })
 }
 
-/// Whether a read returns a context. A missing strict key has one, because a write without a context would overwrite.
+/// Whether a read returns a context. A missing strict key has a context, so that the write after the read is conditional.
 pub fn has_context(key: &ObjectKey, object: &Object) -> bool {
     !object.is_unwritten() || key.bucket().is_strict()
 }
