@@ -237,7 +237,8 @@ impl ClientError {
             }
             ClientError::Overloaded { .. } => "nothing was done; try again later, with fewer concurrent requests",
             ClientError::ReadQuorumNotMet { .. } => {
-                "nothing was done; try again when more replicas are up, or request fewer with `r` and `pr`"
+                "nothing was done; try again when more replicas are up; unless the key is strict, you can request fewer with \
+                 `r` and `pr`"
             }
             ClientError::WriteQuorumNotMet { .. } | ClientError::OutcomeUnknown { .. } => {
                 "the write may have happened; repeat it with the same request id"

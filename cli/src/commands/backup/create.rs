@@ -131,7 +131,10 @@ impl<'a> Job<'a> {
         let Some(wanted) = args.buckets() else { return };
         let Ok(listed) = list_buckets(&self.cluster.client).await else { return };
         for bucket in wanted.iter().filter(|name| !with_each_type(name).any(|bucket| listed.contains(&bucket))) {
-            self.warn(&format!("the bucket {bucket} has no keys: compare its name with `starling buckets`"));
+            self.warn(&format!(
+                "the bucket {bucket} has no keys, or only locks, which are never backed up: compare its name with \
+                 `starling buckets`"
+            ));
         }
     }
 
