@@ -2,8 +2,9 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { syncBuiltinESMExports } from "node:module";
 import { test } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
+import timers from "node:timers/promises";
 
 import { Client, ConditionNotMet, InvalidRequest, LockHeld, LockLost } from "../src/index.js";
 import { OutOfBounds, OutcomeUnknown, RequestForgotten } from "../src/index.js";
@@ -14,6 +15,8 @@ const urls = process.env.TEST_CLUSTER_URLS.split(",");
 const patient = { timeout: 60_000, patience: 60_000 };
 const client = new Client(urls, patient);
 const locks = client.locks();
+// `fakeClock` does not replace this copy, so polling does not advance the clock.
+const sleep = timers.setTimeout;
 
 /** A bucket that loses every other answer, beginning with the first. `attempts` gets the headers of all requests. */
 function lossy(name, attempts = []) {
@@ -33,6 +36,29 @@ function failing(kinds, before = () => {}) {
     return kind ? new Response(await answer.text(), { status: 500, headers: { "x-starling-error": kind } }) : answer;
   };
   return new Client(urls[0], { ...patient, fetch: replace });
+}
+
+/**
+ * The client's clock. It advances by the client's own sleeps, so a stall does not use up a lease.
+ * The nodes need no fake clock, because they end a lease only when a rival asks for the lock.
+ */
+function fakeClock(t) {
+  const [clock, realTimeout] = [{ now: performance.now() }, setTimeout];
+  t.mock.method(performance, "now", () => clock.now);
+  // A timer polls the clock until it is due. Unlike `t.mock.timers`, this keeps the real timers that `fetch` reuses.
+  t.mock.method(globalThis, "setTimeout", (callback, delay = 0, ...values) => {
+    const due = clock.now + delay;
+    const poll = () => (performance.now() < due ? timer.refresh() : callback(...values));
+    const timer = realTimeout(poll, Math.min(delay, 500));
+    return timer;
+  });
+  t.mock.method(timers, "setTimeout", (delay, ...rest) => sleep(delay, ...rest).then(() => (clock.now += delay)));
+  syncBuiltinESMExports();
+  t.after(() => {
+    t.mock.restoreAll();
+    syncBuiltinESMExports();
+  });
+  return clock;
 }
 
 test("a context is a condition, and a write without one overwrites", async (t) => {
@@ -100,8 +126,11 @@ test("holders take turns with rising tokens", async (t) => {
 });
 
 test("a guard renews beyond its duration, and notices a refused renewal", async (t) => {
+  const clock = fakeClock(t);
   const work = async ({ token, signal }) => {
-    while ((await locks.show(t.name)).renewals <= 3) await sleep(100, undefined, { signal });
+    const end = clock.now + 4000;
+    while ((await locks.show(t.name)).renewals <= 3 || clock.now <= end) await sleep(100, undefined, { signal });
+    signal.throwIfAborted();
     await Promise.all([once(signal, "abort"), locks.release(t.name, token)]);
   };
   const isRefusal = (error) => error instanceof LockLost && error.cause instanceof LockLost;
@@ -109,16 +138,20 @@ test("a guard renews beyond its duration, and notices a refused renewal", async 
 });
 
 test("a holder whose renewal hangs gives up before a rival takes over", async (t) => {
+  // This test compares the real clocks of the holder and the node. A stall cannot change which lease ends first.
   let delay = 0;
   const slow = (url, request) => sleep(delay, undefined, { signal: request.signal }).then(() => fetch(url, request));
   const guard = await new Client(urls, { ...patient, fetch: slow }).locks().lock(t.name, { duration: 2000 });
   delay = 600_000;
-  await locks.withLock(t.name, async (rival) => {
+  const work = async (rival) => {
+    // After a stall, the rival's answer can be handled before an overdue timer. Let overdue timers run.
+    await sleep(0);
     assert.ok(guard.signal.aborted && rival.token > guard.token);
     delay = 0;
     await guard.release();
     assert.ok((await locks.show(t.name)).holder);
-  });
+  };
+  await locks.withLock(t.name, work, { duration: 600_000 });
 });
 
 test("the context of a missing key lets only one writer create the key", async (t) => {
@@ -151,11 +184,15 @@ test("a lock does not wait for its own lease after an unknown outcome", async (t
 });
 
 test("a lease counts from the first attempt, and a late grant survives a failed renewal", async (t) => {
-  const [calls, now] = [[], performance.now.bind(performance)];
+  const [calls, now] = [[], performance.now()];
   // The holder's clock jumps beyond a third of the duration during the first request.
-  t.mock.method(performance, "now", () => now() + (calls.length > 0 ? 45_000 : 0));
+  t.mock.method(performance, "now", () => now + (calls.length > 0 ? 45_000 : 0));
   const unlucky = failing(["internal", undefined, "internal"], (url) => calls.push(url.match(/lock\/(\w+)/)[1]));
-  const before = await unlucky.locks().withLock(t.name, () => calls.join(), { duration: 120_000, wait: 105_000 });
+  const holder = unlucky.locks();
+  // Drop the short timeout of renewals, because a renewal that timed out at the node would add a call.
+  const renew = holder.renew.bind(holder);
+  holder.renew = (name, token) => renew(name, token);
+  const before = await holder.withLock(t.name, () => calls.join(), { duration: 120_000, wait: 105_000 });
   assert.equal(before, "acquire,acquire,renew,renew");
 });
 
@@ -170,8 +207,14 @@ test("an acquire uses a new id after lock_held or request_forgotten", async (t) 
 });
 
 test("a renewal that hangs at the only address is repeated within the lease", async (t) => {
+  const clock = fakeClock(t);
   let renewals = 0;
-  const hang = (url, { signal }) => url.includes("lock/renew") && ++renewals === 1 && once(signal, "abort");
+  const hang = async (url, { signal }) => {
+    if (!url.includes("lock/renew") || ++renewals > 1) return;
+    // The hang costs the holder its whole timeout. The request names 90 % of that timeout. 1 ms covers rounding.
+    clock.now += Number(new URL(url).searchParams.get("timeout")) / 0.9 + 1;
+    await once(signal, "abort");
+  };
   const work = async ({ signal }) => {
     while ((await locks.show(t.name)).renewals <= 1) await sleep(100, undefined, { signal });
   };

@@ -25,6 +25,7 @@ from starling import (
     RequestForgotten,
     Unavailable,
 )
+from starling._lease import Lease
 
 # Long timeouts, so that a busy machine does not fail a test.
 PATIENT = {"timeout": 60, "patience": 60}
@@ -53,6 +54,24 @@ def attempts(proxy):
 
     proxy.change_request, proxy.change_answer = lambda request: seen.append(request.headers), lose
     return seen
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    """The holder's clock. It advances by the pauses between renewals, so a stall does not use up a lease.
+
+    The node needs no fake clock, because it ends a lease only when a rival asks for the lock.
+    """
+    clock, until_renewal = SimpleNamespace(now=0.0, monotonic=lambda: clock.now), Lease.until_renewal
+
+    def pause(lease):
+        seconds = until_renewal(lease)
+        clock.now += seconds
+        return seconds
+
+    monkeypatch.setattr("starling._lease.time", clock)
+    monkeypatch.setattr(Lease, "until_renewal", pause)
+    return clock
 
 
 def test_a_context_is_a_condition_and_a_write_without_one_overwrites(client, name):
@@ -126,17 +145,19 @@ def test_holders_take_turns_with_rising_tokens(client, name):
     assert tokens == sorted(tokens) and len(set(tokens)) == 4
 
 
-def test_a_guard_renews_beyond_its_duration_and_an_error_releases_it(client, name):
+def test_a_guard_renews_beyond_its_duration_and_an_error_releases_it(client, name, clock):
     locks = client.locks()
     assert locks.show(name) is None
     with pytest.raises(KeyError), locks.lock(name, holder="me", duration=4) as lock:
         eventually("the lock is renewed", lambda: lock.check() or locks.show(name).renewals > 3)
+        eventually("the duration has passed", lambda: lock.check() or clock.now > 4)
         assert not lock.wait_lost(0.01) and locks.show(name).holder == "me"
         raise KeyError
     assert not lock.is_held and locks.show(name).holder is None
 
 
 def test_a_holder_whose_renewal_hangs_gives_up_before_a_rival_takes_over(client, proxied, proxy, name):
+    # This test compares the real clocks of the holder and the node. A stall cannot change which lease ends first.
     healed = threading.Event()
     with pytest.raises(LockLost), proxied.locks().lock(name, duration=2) as lock:
         proxy.change_request = lambda _: healed.wait(WAIT_LIMIT)
@@ -146,6 +167,7 @@ def test_a_holder_whose_renewal_hangs_gives_up_before_a_rival_takes_over(client,
     assert not was_held and lock.wait_lost() and rival.token > lock.token
 
 
+@pytest.mark.usefixtures("clock")
 def test_an_async_guard_renews_notices_a_loss_and_is_released_by_a_cancellation(node, name):
     async def hold(locks, held):
         async with locks.lock(name, duration=600) as lock:
@@ -231,6 +253,8 @@ def test_a_lease_counts_from_the_first_attempt_and_a_late_grant_survives_a_faile
     # The holder's clock jumps beyond the duration during the first request.
     clock = SimpleNamespace(monotonic=lambda: time.monotonic() + (700 if proxy.methods else 0))
     monkeypatch.setattr("starling._lease.time", clock)
+    # A renewal that timed out would add a call.
+    monkeypatch.setattr("starling._lease.MAX_RENEWAL_TIMEOUT", WAIT_LIMIT)
     fail(proxy, "internal", None, "internal")
     calls = []
     proxy.change_request = lambda request: calls.append(re.search(r"lock/(\w+)", request.line)[1])
@@ -253,9 +277,16 @@ def test_an_acquire_uses_a_new_id_after_lock_held_or_request_forgotten(client, p
         assert len(ids) == 3 and ids[0] == ids[1] != ids[2]
 
 
-def test_a_renewal_that_hangs_at_the_only_address_is_repeated_within_the_lease(client, proxied, proxy, name):
+def test_a_renewal_that_hangs_at_the_only_address_is_repeated_within_the_lease(client, proxied, proxy, name, clock):
     first, healed = threading.Lock(), threading.Event()
+
+    def hang(request):
+        if "lock/renew" in request.line and first.acquire(blocking=False):
+            # The hang costs the holder its whole timeout. The request names 90 % of that timeout, in milliseconds.
+            clock.now += int(re.search(r"timeout=(\d+)", request.line)[1]) / 900
+            healed.wait(WAIT_LIMIT)
+
+    proxy.change_request = hang
     with ExitStack() as stack, proxied.locks().lock(name, duration=7) as lock:
         stack.callback(healed.set)
-        proxy.change_request = lambda _: first.acquire(blocking=False) and healed.wait(WAIT_LIMIT)
         eventually("the lock is renewed", lambda: lock.check() or client.locks().show(name).renewals > 1)
