@@ -206,7 +206,7 @@ impl Failure {
     pub fn from_strict(error: starling_client::Error, intent: Intent, names: &Names) -> Failure {
         if let ClientError::ReadQuorumNotMet { quorum, counted, .. } = error.details() {
             let (answered, wanted) = (counted.primaries, quorum.replicas());
-            let message = format!("nothing was done: no majority: {answered} of {wanted} primaries answered");
+            let message = format!("nothing was done: no majority: {wanted} primaries must answer, and {answered} did");
             return Failure { message, ..Failure::from_error(error, intent, names) }.hint(
                 "the key needs a majority of its primaries: `starling cluster status` shows which nodes are down",
             );

@@ -52,7 +52,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 const RECORD_EVERY: Duration = Duration::from_secs(60);
 /// With `--follow`, the text shows a point that lacks the writes of this long before it was closed.
 const NOTABLE_LAG: Duration = Duration::from_secs(60);
-/// With `--follow`, a point that makes no progress for this long gets a note. The library waits out an outage in silence.
+/// A point that makes no progress for this long gets a note. The library waits out an outage in silence.
 const NOTABLE_STALL: Duration = Duration::from_secs(30);
 
 /// Back up the cluster while it serves: everything at first, and later only the changes
@@ -175,11 +175,7 @@ impl<'a> Job<'a> {
         let (mut next_record, mut may_record) = (Instant::now(), true);
         loop {
             let (began, is_first) = (Instant::now(), !self.has_point);
-            let (progress, out) = (self.progress.clone(), self.out);
-            let point = tokio::select! {
-                point = self.next_point() => point?,
-                () = warn_of_stalls(&progress, out) => unreachable!("stalls are reported until the point ends"),
-            };
+            let point = self.next_point().await?;
             let lags = point.complete_through.until(point.closed) >= NOTABLE_LAG;
             let is_trouble = lags || !point.rescanned.is_empty() || began.elapsed() >= NOTABLE_STALL;
             if self.out.is_json() || is_first || point.is_full || is_trouble {
@@ -194,6 +190,14 @@ impl<'a> Job<'a> {
     }
 
     async fn next_point(&mut self) -> Result<Point, Failure> {
+        let (progress, out) = (self.progress.clone(), self.out);
+        tokio::select! {
+            point = self.attempt_with_retries() => point,
+            () = warn_of_stalls(&progress, out) => unreachable!("stalls are reported until the point ends"),
+        }
+    }
+
+    async fn attempt_with_retries(&mut self) -> Result<Point, Failure> {
         let retry_for = if self.follows { FOLLOW_RETRY_FOR } else { RETRY_FOR };
         let (mut failures, mut first_failure) = (0, None::<Instant>);
         loop {

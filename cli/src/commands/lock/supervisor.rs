@@ -24,8 +24,11 @@ pub async fn run(command: &[OsString], guard: LockGuard, duration: Duration, out
     let ended = supervise(command, &guard, duration).await;
     let released = guard.release().await;
     let Some(status) = ended.map_err(|error| Failure::io(format_args!("run {}", command[0].display()), &error))? else {
-        return Err(Failure::new(Kind::LockLost, "the lock was not renewed in time, so the command was stopped")
-            .hint("`starling cluster status` shows which nodes are up; a longer --duration outlasts longer outages"));
+        return Err(Failure::new(
+            Kind::LockLost,
+            "the command was stopped, because the lock was released, taken over, or not renewed in time",
+        )
+        .hint("`starling lock show` names the present holder; a longer --duration outlasts longer outages"));
     };
     if let Err(error) = released {
         out.warn(format!("the command has ended, but the release of the lock has failed: {error}"));
