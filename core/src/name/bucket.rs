@@ -122,7 +122,8 @@ impl fmt::Debug for BucketName {
 impl Serialize for BucketName {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if self.is_typed() {
-            return serializer.collect_str(&format_args!("{}{END_OF_TYPE}{}", self.bucket_type, self.name));
+            return serializer
+                .serialize_str(&[self.bucket_type.as_str(), END_OF_TYPE.encode_utf8(&mut [0]), &self.name].concat());
         }
         serializer.serialize_str(&self.name)
     }

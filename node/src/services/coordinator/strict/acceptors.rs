@@ -111,7 +111,9 @@ impl<'a> Acceptors<'a> {
         let read =
             StrictRead { epoch: request.ring.epoch(), key: self.key.clone(), prepare, known: Ballot::of(&self.known) };
         unasked.retain(|acceptor| survey.replies().iter().all(|(by, _)| by != acceptor));
-        unasked.sort_by_key(|acceptor| (!node.is_responsive(*acceptor), *acceptor != node.cluster.id()));
+        // This node comes first, and then the next higher ids. So the calls for many keys go to the same peer and share their
+        // system calls, while all nodes still get the same load.
+        unasked.sort_by_key(|acceptor| (!node.is_responsive(*acceptor), acceptor.0.wrapping_sub(node.cluster.id().0)));
         let links = unasked.iter().filter_map(|acceptor| node.cluster.links.get(*acceptor, Class::Peer));
         let patience = links.map(|link| link.reads.slow_after()).min().unwrap_or(Latency::LEAST);
         let (mut calls, mut pending, mut is_late) = (FuturesUnordered::new(), Vec::new(), false);

@@ -105,7 +105,10 @@ impl Coordinator {
         let mut acceptors = Acceptors::of(self, request, key).await;
         self.admission.enlarge(&mut admitted, acceptors.known.weight())?;
         let chosen = acceptors.read().await;
-        if let Some(object) = chosen.filter(|object| !Register::has_expired(object, self.cluster.expiry_time().now)) {
+        let has_ttl = |object: &Object| Register::value_of(object).is_some_and(|live| live.value.until().is_some());
+        let has_expired =
+            |object: &Object| has_ttl(object) && Register::has_expired(object, self.cluster.expiry_time().now);
+        if let Some(object) = chosen.filter(|object| !has_expired(object)) {
             return Ok((object, acceptors.replicas));
         }
         drop((acceptors, admitted));
