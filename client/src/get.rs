@@ -168,9 +168,7 @@ impl Get {
             async move { node.get(context, get).await }
         };
         let Reply { answer, via, .. } = match is_strict {
-            true => {
-                Box::pin(client.router.call_hedged(&context, 0, move |node, context, _| call(node, context))).await?
-            }
+            true => client.router.call_hedged(&context, 0, move |node, context, _| call(node, context)).await?,
             false => client.router.call(&context, call).await?,
         };
         Ok(Fetched::new(answer, via))

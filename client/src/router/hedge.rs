@@ -121,7 +121,7 @@ impl Router {
                     may_hedge = false;
                     is_first.store(false, Ordering::Relaxed);
                     let hedge = Box::pin(attempt(other, live_since, request.deadline.min(until + delay)));
-                    self.race(&address, first, hedge, delay, &mut retry).await
+                    Box::pin(self.race(&address, first, hedge, delay, &mut retry)).await
                 }
             };
             match result {

@@ -52,9 +52,9 @@ trait Behaviour {
         None
     }
 
-    /// The context for a reader who has seen `seen`.
-    fn context(&self, _: &Object, seen: CausalContext, _: WallTime) -> CausalContext {
-        seen
+    /// The context of a read at this time.
+    fn context(&self, object: &Object, time: &ExpiryTime) -> CausalContext {
+        object.seen_at(time)
     }
 }
 
@@ -88,7 +88,7 @@ impl ValueKind {
 
     /// The context of a read at this time. A typed object needs its values for this, so an outline is not enough.
     pub fn context(self, object: &Object, time: &ExpiryTime) -> CausalContext {
-        self.behaviour().context(object, object.seen_at(time), time.now)
+        self.behaviour().context(object, time)
     }
 
     pub(crate) fn superseded(self, object: &Object, seen: CausalContext) -> CausalContext {

@@ -1,6 +1,7 @@
 //! What a reader sees of a strict key or a lock. [`crate::strict`] has the rules for writes.
 
 use super::Behaviour;
+use crate::expiry::ExpiryTime;
 use crate::object::{CausalContext, Object, Sibling};
 use crate::strict::{Register, Version};
 use crate::wall::WallTime;
@@ -29,7 +30,7 @@ impl Behaviour for Strict {
         Register::value_of(object).map(|value| Sibling { dot: Version::of(value).dot(), ..value.clone() })
     }
 
-    fn context(&self, object: &Object, _: CausalContext, _: WallTime) -> CausalContext {
+    fn context(&self, object: &Object, _: &ExpiryTime) -> CausalContext {
         Register::value_of(object).map_or(Version::ABSENT, Version::of).context()
     }
 }

@@ -2,6 +2,7 @@
 
 use super::Behaviour;
 use crate::datatype::{self, DataType};
+use crate::expiry::ExpiryTime;
 use crate::metadata::Metadata;
 use crate::object::{CausalContext, Object, Sibling, Value};
 use crate::wall::WallTime;
@@ -34,7 +35,7 @@ impl Behaviour for DataType {
         Some(Sibling { value_hash: value.hash(), value, ..*latest })
     }
 
-    fn context(&self, object: &Object, seen: CausalContext, now: WallTime) -> CausalContext {
-        CausalContext { totals: datatype::seen_totals(object, now), ..seen.clock.into() }
+    fn context(&self, object: &Object, time: &ExpiryTime) -> CausalContext {
+        CausalContext { totals: datatype::seen_totals(object, time.now), ..object.seen_at(time).clock.into() }
     }
 }

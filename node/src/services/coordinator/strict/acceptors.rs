@@ -177,7 +177,9 @@ impl Coordinator {
         let (leg, key) = (self.telemetry.leg(request.trace, LegCall::Read, to), read.key.clone());
         let limit = self.time_for_call(request, 0);
         let reply = if to == self.cluster.id() {
-            timeout(limit, self.cluster.store.strict_read(&request.ring, read)).await.unwrap_or(Err(NO_ANSWER))
+            Box::pin(timeout(limit, self.cluster.store.strict_read(&request.ring, read)))
+                .await
+                .unwrap_or(Err(NO_ANSWER))
         } else {
             self.cluster
                 .links
