@@ -79,6 +79,7 @@ impl LogEntry {
             LogDecree::End(version) => Decree::End(version),
             LogDecree::Register { node, directory } => Decree::Register { node, directory },
             LogDecree::Emptied(node) => Decree::Emptied(node),
+            LogDecree::Regions(_) => return None,
             LogDecree::Force { layout, dead } => Decree::Force { layout, dead },
         };
         Some(Entry { epoch: self.epoch, parent: self.parent, decree })

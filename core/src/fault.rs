@@ -193,6 +193,24 @@ faults! {
     NeverClose = "never-close",
     /// R29: a rival gets a lock after half of the lease.
     TakeLockEarly = "take-lock-early",
+    /// R30: a fallback, a former primary or a rebuilding primary sends its own copy to another region.
+    ShipAnyCopy = "ship-any-copy",
+    /// R30: a node uses a new ticket without asking whether its own region has removed it.
+    ShipAfterRemoval = "ship-after-removal",
+    /// R31: an object from another region is stored although its ticket has an old fence.
+    IgnoreTicket = "ignore-ticket",
+    /// R32: a region removes tombstones without asking the other regions.
+    GcWithoutSurvey = "gc-without-survey",
+    /// R32: a region agrees to a removal if only a majority of its primaries has the tombstone.
+    SurveyOfQuorum = "survey-of-quorum",
+    /// R32: each region is asked only once.
+    SurveyOnce = "survey-once",
+    /// R32: a region that holds nothing does not raise its fence.
+    SurveyWithoutFence = "survey-without-fence",
+    /// R33: a tombstone that is due for GC is copied to a region that holds nothing.
+    CopyDueTombstone = "copy-due-tombstone",
+    /// A write that should wait for other regions does not.
+    NeverWaitForRegions = "never-wait-for-regions",
 }
 
 impl fmt::Display for Fault {

@@ -21,7 +21,7 @@
 //! - which values have expired: [`expiry`]; deletion of tombstones and expired values: [`tombstone_gc`], with the clocks
 //!   of [`wall`];
 //! - linearizable keys and locks: [`strict`];
-//! - the change feed: [`feed`];
+//! - the change feed: [`feed`]; replication between clusters: [`region`];
 //! - how messages and records gain fields: [`options`](mod@options);
 //! - settings of buckets: [`settings`]; the rate of background work: [`pacing`];
 //! - users, roles and tokens: [`access`]; the keys that seal gossip and sign contexts: [`keyring`].
@@ -58,6 +58,7 @@ pub mod preference;
 pub mod put;
 pub mod quorum;
 pub mod rebuild;
+pub mod region;
 pub mod replacement;
 pub mod replica;
 pub mod report;

@@ -99,6 +99,10 @@ checked_string! {
     Zone, is_label, InvalidName, InvalidName::Label
 }
 checked_string! {
+    /// The name under which a region has linked another region.
+    RegionName, is_label, InvalidName, InvalidName::Label
+}
+checked_string! {
     /// The name of a person or a program that authenticates. Most email addresses are valid names.
     UserName, is_user, InvalidUserName, |_| InvalidUserName
 }

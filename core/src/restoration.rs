@@ -107,8 +107,11 @@ pub fn log_of_copies(
     let first = ring.read().refounded(cluster, |node| ring.directory_of(node));
     let mut log = vec![Ring::first_entry(first.clone())];
     let mut restored = Ring::first(first)?;
-    for (node, directory) in padding(ring, directories).chain(directories.clone()) {
-        let entry = restored.entry(LogDecree::Register { node, directory });
+    let registrations = padding(ring, directories).chain(directories.clone());
+    let registrations = registrations.map(|(node, directory)| LogDecree::Register { node, directory });
+    let unlinked = Some(ring.mesh().without_links()).filter(|mesh| !mesh.former.is_empty());
+    for decree in registrations.chain(unlinked.map(LogDecree::Regions)) {
+        let entry = restored.entry(decree);
         restored = restored.after(&entry)?;
         log.push(entry);
     }

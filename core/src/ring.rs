@@ -46,6 +46,7 @@ use crate::layout::{Layout, LayoutVersion, Member};
 use crate::name::{NodeName, ObjectKey};
 use crate::paxos::{Ballot, Exclusion};
 use crate::preference::{Preference, Primaries};
+use crate::region::Mesh;
 use crate::token::Partition;
 
 /// The length of the log, from 1.
@@ -85,6 +86,8 @@ pub enum LogDecree {
     /// Like [`LogDecree::Begin`], but agreed to by all survivors after a majority was lost. The layout has a new cluster
     /// id, so a lost member that comes back is not taken for a member.
     Force { layout: Layout, dead: BTreeSet<NodeId> },
+    /// Replaces the links to other regions.
+    Regions(Mesh),
 }
 
 impl LogDecree {
@@ -92,7 +95,11 @@ impl LogDecree {
     pub fn layout(&self) -> Option<&Layout> {
         match self {
             LogDecree::Begin { layout, .. } | LogDecree::Force { layout, .. } => Some(layout),
-            LogDecree::Switch(_) | LogDecree::End(_) | LogDecree::Register { .. } | LogDecree::Emptied(_) => None,
+            LogDecree::Switch(_)
+            | LogDecree::End(_)
+            | LogDecree::Register { .. }
+            | LogDecree::Emptied(_)
+            | LogDecree::Regions(_) => None,
         }
     }
 }
@@ -105,7 +112,8 @@ impl Exclusion for LogDecree {
             | LogDecree::Switch(_)
             | LogDecree::End(_)
             | LogDecree::Register { .. }
-            | LogDecree::Emptied(_) => None,
+            | LogDecree::Emptied(_)
+            | LogDecree::Regions(_) => None,
         }
     }
 }
@@ -234,6 +242,7 @@ pub struct Ring {
     retired: BTreeSet<DirectoryId>,
     /// The nodes that have had each name, the latest one last.
     name_holders: BTreeMap<NodeName, Vec<NodeId>>,
+    mesh: Mesh,
 }
 
 impl Ring {
@@ -261,6 +270,7 @@ impl Ring {
             departed: BTreeMap::new(),
             handing_off: BTreeMap::new(),
             retired: BTreeSet::new(),
+            mesh: Mesh::default(),
         })
     }
 
@@ -307,6 +317,7 @@ impl Ring {
             LogDecree::End(version) => next.end(*version)?,
             LogDecree::Register { node, directory } => next.register(*node, *directory)?,
             LogDecree::Emptied(node) => next.emptied(*node)?,
+            LogDecree::Regions(mesh) => next.mesh = mesh.clone(),
         }
         Ok(next)
     }
@@ -331,6 +342,16 @@ impl Ring {
     /// Whether this is the cluster's id, or one that it had before it continued without a majority.
     pub fn is_or_was_cluster(&self, cluster: ClusterId) -> bool {
         cluster == self.cluster() || self.former.contains(&cluster)
+    }
+
+    /// The links to other regions.
+    pub fn mesh(&self) -> &Mesh {
+        &self.mesh
+    }
+
+    /// The origins of this cluster and of the regions that it has linked.
+    pub fn regions(&self) -> BTreeSet<ClusterId> {
+        self.mesh.links.values().map(|link| link.id.origin).chain([self.origin()]).collect()
     }
 
     pub fn phase(&self) -> Phase {

@@ -165,7 +165,7 @@ impl GcPromise {
 }
 
 /// The role of a member for a key of a round.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GcRole {
     Primary,
     /// A primary that is rebuilding its data and may lack a version of the key (R8).

@@ -44,7 +44,7 @@ fn clock(birth: u64, counter: u64) -> Clock {
 
 /// A change in the first history of a key.
 fn changed(number: u8, counter: u64) -> LogItem {
-    LogItem::Changed { key: key(number), clock: clock(1, counter) }
+    LogItem::Changed { key: key(number), clock: clock(1, counter), author: None }
 }
 
 fn copied(source: DirectoryId, up_to: LogPosition) -> LogItem {
@@ -314,7 +314,7 @@ fn a_delete_that_was_reaped_before_the_reader_came_is_one_event() {
 
 #[test]
 fn a_reaped_delete_and_a_new_value_between_two_polls_are_one_event() {
-    let new_value = LogItem::Changed { key: key(1), clock: clock(2, 1) };
+    let new_value = LogItem::Changed { key: key(1), clock: clock(2, 1), author: None };
     assert_eq!(events_after_reaping(vec![changed(1, 2), new_value], &clock(2, 1)), [key(1)]);
 }
 
@@ -403,7 +403,11 @@ impl Model {
         let mut pages = Vec::new();
         for ((directory, log), limit) in self.logs.iter().zip(page_items).filter(|(_, limit)| *limit > 0) {
             let from = self.passed(*directory);
-            let items = log[from..].iter().take(limit).cloned().map(|(key, clock)| LogItem::Changed { key, clock });
+            let items = log[from..].iter().take(limit).cloned().map(|(key, clock)| LogItem::Changed {
+                key,
+                clock,
+                author: None,
+            });
             pages.push((*directory, LogPage { is_last: from + limit >= log.len(), ..page(from as u64, items) }));
         }
         pages

@@ -184,6 +184,8 @@ starling_core::options! {
         required 4 => pub precondition: Option<Box<Precondition>>,
         /// No earlier attempt with this [dated](RequestId::dated) request id can have reached a node.
         optional 5 => pub first_attempt: bool,
+        /// The write waits until this many regions have it durably, including this region. Leave it out for one region.
+        required 6 => pub regions: Option<u8>,
     }
 }
 
@@ -246,6 +248,8 @@ starling_core::options! {
         optional 1 => pub updated: Option<Bytes>,
         /// The result of an [`Operation`]: the sum, or the token of the lock.
         optional 2 => pub number: Option<i64>,
+        /// The clock after a write that waits for other regions. Only the node that has forwarded the write gets it.
+        optional 3 => pub clock: Option<Box<Clock>>,
     }
 }
 

@@ -70,13 +70,16 @@ impl Features {
     pub const DATA_TYPES: Features = Features(1 << 24);
     /// The node has the bucket types `strict` and `locks`.
     pub const STRICT: Features = Features(1 << 25);
+    /// The node can read links to [other regions](crate::region) in the layout log.
+    pub const REGIONS: Features = Features(1 << 26);
     /// All features of this build.
     pub const ALL: Features = Features(
         compat::releases::PREVIOUS_FEATURES.0
             | Features::BULK.0
             | Features::FEED.0
             | Features::DATA_TYPES.0
-            | Features::STRICT.0,
+            | Features::STRICT.0
+            | Features::REGIONS.0,
     );
 
     pub fn include(self, others: Features) -> bool {

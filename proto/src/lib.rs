@@ -45,6 +45,7 @@ pub mod names;
 pub mod network;
 pub mod peer;
 pub mod problems;
+pub mod region;
 pub mod scan;
 pub mod strict;
 pub mod trace;

@@ -15,11 +15,12 @@ use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
 use starling_core::options::NoOptions;
 use starling_core::paxos::Ballot;
+use starling_core::region::Holding;
 use starling_core::report::{Refusal, Role};
 use starling_core::ring::{Epoch, LogDecree};
 use starling_core::strict::{Declined, Held};
 use starling_core::token::Partition;
-use starling_core::tombstone_gc::{GcFence, Round, RoundId};
+use starling_core::tombstone_gc::{GcFence, GcRole, Round, RoundId};
 use starling_core::transition::Progress;
 use starling_core::tree::{Answer, Branch, ReplicationClass, Sum};
 
@@ -29,6 +30,7 @@ use crate::data::{PutReply, PutRequest, RequestError, WithOptions};
 use crate::feed::{LogEnd, LogEndReply, ReadLog};
 use crate::hello::Class;
 use crate::network::ByteStream;
+use crate::region::Inspect;
 use crate::strict::{Decided, Propose, StrictAccept, StrictRead};
 
 #[tarpc::service]
@@ -84,6 +86,12 @@ pub trait PeerService {
     async fn strict_propose(request: WithOptions<Propose>) -> Reply<Decided, RequestError>;
     /// Whether the node has no vote on the strict keys of a partition, because it may lack chosen states.
     async fn abstains(request: WithOptions<(Epoch, Partition)>) -> Reply<bool>;
+    /// The sums of the linked buckets in some branches. None for a partition that the node is rebuilding.
+    async fn linked_sums(request: WithOptions<(Epoch, Vec<Branch>)>) -> Reply<Vec<Option<Sum>>>;
+    /// Raises the GC fence of a partition whose rounds the node leads. Refused during a round.
+    async fn raise_fence(request: WithOptions<(Epoch, Partition)>) -> Reply<GcFence>;
+    /// The node's role for each key of a survey, and what the node holds.
+    async fn inspect(request: WithOptions<Inspect>) -> Reply<Vec<(GcRole, Holding)>>;
 }
 
 /// The result of a call, followed by the options of the reply.

@@ -430,7 +430,8 @@ fn a_stored_change_log_is_read() {
         Selection { bucket: "b".parse().unwrap(), prefix: "".into(), first: Partition(0), last: Partition(7) };
     let at = |number| LogPosition { run: 1, number };
     let read = |number| store.read_log(&selection, at(number), 9).unwrap().map(|page| page.items);
-    let changed = LogItem::Changed { key: key("b", "k"), clock: Peer::with(201, 3, "").object.clock().clone() };
+    let changed =
+        LogItem::Changed { key: key("b", "k"), clock: Peer::with(201, 3, "").object.clock().clone(), author: None };
     let up_to = LogPosition { run: 4, number: 5 };
     let copied = LogItem::Copied { partition: Partition(2), source: DirectoryId(102), up_to };
     assert_eq!(read(8), Ok(vec![(at(9), changed), (at(10), copied)]));

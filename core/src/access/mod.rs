@@ -33,7 +33,7 @@ pub use self::change::{
     AccessChange, InvalidChange, MAX_GRANTS_OF_ROLE, MAX_REMEMBERED, MAX_ROLES, MAX_ROLES_OF_USER,
     MAX_TOKEN_LABEL_BYTES, MAX_TOKENS, MAX_USERS,
 };
-pub use self::permission::{BucketPattern, InvalidGrant, Permission};
+pub use self::permission::{BucketPattern, InvalidGrant, InvalidPattern, Permission};
 pub use self::register::MAX_HISTORY;
 use self::register::Register;
 pub use self::rights::{Need, Rights};

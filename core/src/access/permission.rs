@@ -32,7 +32,8 @@ pub enum Permission {
 }
 
 /// The buckets to which a permission applies.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
 pub struct BucketPattern {
     /// Never contains `*`. It is empty only in the pattern that matches all buckets.
     text: String,
@@ -90,6 +91,33 @@ impl BucketPattern {
         let (text, is_prefix) = pattern.strip_suffix('*').map_or((pattern, false), |prefix| (prefix, true));
         let is_valid = pattern == "*" || (!text.contains('*') && text.parse::<BucketName>().is_ok());
         is_valid.then(|| BucketPattern { text: text.to_owned(), is_prefix })
+    }
+}
+
+/// Text that is not a [`BucketPattern`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("use the name of a bucket (`carts`), the start of a name (`shop-*`), or `*` for all buckets")]
+pub struct InvalidPattern;
+
+impl FromStr for BucketPattern {
+    type Err = InvalidPattern;
+
+    fn from_str(text: &str) -> Result<BucketPattern, InvalidPattern> {
+        BucketPattern::parse(text).ok_or(InvalidPattern)
+    }
+}
+
+impl TryFrom<String> for BucketPattern {
+    type Error = InvalidPattern;
+
+    fn try_from(text: String) -> Result<BucketPattern, InvalidPattern> {
+        text.parse()
+    }
+}
+
+impl From<BucketPattern> for String {
+    fn from(pattern: BucketPattern) -> String {
+        pattern.to_string()
     }
 }
 

@@ -35,8 +35,9 @@ impl LogPosition {
 /// An item of a change log. The position of a variant is its tag on disk, so add new variants at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LogItem {
-    /// The node's copy of the key has changed, and now has this clock.
-    Changed { key: ObjectKey, clock: Clock },
+    /// The node's copy of the key has changed, and now has this clock. Only a linked bucket has an
+    /// [author](crate::region::author_of).
+    Changed { key: ObjectKey, clock: Clock, author: Option<DirectoryId> },
     /// Records of the partition were copied from `source`. That directory has logged their changes before `up_to`.
     Copied { partition: Partition, source: DirectoryId, up_to: LogPosition },
 }

@@ -93,7 +93,7 @@ impl<'a> Round<'a> {
             for (after, item) in page.items {
                 match item {
                     LogItem::Copied { source, up_to, .. } => cursor.note_copy(source, up_to),
-                    LogItem::Changed { key, clock } => {
+                    LogItem::Changed { key, clock, .. } => {
                         is_complete = self.deliver(directory, key, &clock, &mut advanced.events);
                     }
                 }
@@ -137,7 +137,7 @@ impl<'a> Round<'a> {
 
     fn undelivered<'i>(&self, item: &'i LogItem) -> Option<(&'i ObjectKey, &'i Clock)> {
         match item {
-            LogItem::Changed { key, clock } => (!self.delivered.covers(key, clock)).then_some((key, clock)),
+            LogItem::Changed { key, clock, .. } => (!self.delivered.covers(key, clock)).then_some((key, clock)),
             LogItem::Copied { .. } => None,
         }
     }

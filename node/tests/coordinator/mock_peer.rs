@@ -95,7 +95,7 @@ impl MockPeer {
     }
 
     pub fn log(&self, key: &ObjectKey, object: &Object) {
-        self.script().log.push(LogItem::Changed { key: key.clone(), clock: object.clock().clone() });
+        self.script().log.push(LogItem::Changed { key: key.clone(), clock: object.clock().clone(), author: None });
     }
 
     pub fn copy_of(&self, key: &ObjectKey) -> Option<Object> {

@@ -21,10 +21,14 @@ use starling_core::access::{Accounts, Need, Permission};
 use starling_core::change::Change;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::layout::{BucketRules, Layout, LayoutChecksum, LayoutVersion, Member};
-use starling_core::name::{BucketName, NodeName};
+use starling_core::name::{BucketName, NodeName, RegionName};
+use starling_core::region::{
+    Findings, Holding, Inventory, LinkChange, LinkRequest, Patterns, Question, RegionId, Undelivered,
+};
 use starling_core::ring::{Epoch, LogEntry};
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
+use starling_core::tree::{Branch, Sum};
 
 use super::Requirement::{CertifiedNode, Peer};
 use super::dispatch::calls;
@@ -33,6 +37,7 @@ use crate::access::{
     AccessCommand, AccessError, AccessReply, ExportedAccounts, KeySummaries, OidcLogin, SecurityOffer, WhoamiReply,
 };
 use crate::problems::NodeProblem;
+use crate::region::{Heartbeat, Packed, RegionError, RegionsStatus, Shipment, TailPage, TailRequest};
 use crate::trace::Span;
 
 calls! {
@@ -175,6 +180,47 @@ calls! {
     31 => fn prepare_restored(log: Vec<LogEntry>) -> Result<(), ControlError> {
         needs: Peer, audit: "restore the cluster from copies"
     }
+
+    // The links to other regions. A link copies data out of the cluster, so only an administrator may create one.
+
+    /// This node's part of each link.
+    54 => fn regions() -> RegionsStatus { needs: Metrics }
+    /// Links another region, or updates the link. Data flows once that region has linked this region too. Safe to repeat.
+    55 => fn link_region(request: LinkRequest) -> Result<(), ControlError> {
+        needs: Admin,
+        audit: format!("link region {} at {:?} for {}", request.name, request.addresses, list(&request.buckets.0))
+    }
+    /// Pauses or resumes a link, or changes its bandwidth limit.
+    56 => fn change_link(name: RegionName, change: LinkChange) -> Result<(), ControlError> {
+        needs: Operate, audit: format!("change the link to {name}: {change:?}")
+    }
+    /// Removes a link for good.
+    57 => fn unlink_region(name: RegionName) -> Result<(), ControlError> {
+        needs: Admin, audit: format!("unlink region {name}")
+    }
+    /// Lists or sends what this node has not shipped to a region that has unlinked this region.
+    58 => fn region_tail(tail: TailRequest) -> Result<TailPage, ControlError> {
+        needs: Admin, audit: format!("send the unshipped writes to {}", tail.name), if tail.sends
+    }
+
+    // Calls from other regions. The handlers check the permission `replicate` for the linked buckets.
+
+    /// What this region holds of these buckets.
+    59 => fn link_inventory(buckets: Patterns) -> Result<Inventory, RegionError> { needs: Login }
+    /// `known` is the checksum of the terms that the caller has.
+    60 => fn link_heartbeat(from: RegionId, known: Option<u64>) -> Result<Heartbeat, RegionError> { needs: Login }
+    /// Stores each object on a majority of its primaries.
+    61 => fn link_ship(from: RegionId, shipment: Shipment) -> Result<Vec<Result<(), Undelivered>>, RegionError> {
+        needs: Login
+    }
+    /// What this region holds of each `(ObjectKey, Clock)`.
+    62 => fn link_offer(from: RegionId, versions: Packed) -> Result<Vec<Holding>, RegionError> { needs: Login }
+    /// The sum of the linked buckets in each branch. None if no primary of the branch has answered.
+    63 => fn link_sums(from: RegionId, branches: Vec<Branch>) -> Result<Vec<Option<Sum>>, RegionError> { needs: Login }
+    /// Asks all members about some tombstones (R32).
+    64 => fn link_survey(from: RegionId, question: Question) -> Result<Findings, RegionError> { needs: Login }
+    /// How many partitions this region has sent in full, for this revision of the caller's link.
+    65 => fn link_filled(from: RegionId, revision: Epoch) -> Result<u32, RegionError> { needs: Login }
 
     // Injected faults. A node that was not started with `--chaos` refuses these calls.
 

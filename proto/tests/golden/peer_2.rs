@@ -94,7 +94,7 @@ fn feed_calls() -> Vec<(&'static str, Request, Response)> {
     let selection = Selection { bucket: bucket(), prefix: bytes("k"), first: Partition(3), last: Partition(5) };
     // No log of a new cluster has this position, so a node answers `await_log` at once, as the test of permissions needs.
     let read = ReadLog { epoch: Epoch(1), selection, from: position(6), limit: 7 };
-    let items = vec![(position(8), LogItem::Changed { key: key(), clock: clock() })];
+    let items = vec![(position(8), LogItem::Changed { key: key(), clock: clock(), author: None })];
     let page = LogPage { items, next: position(9), is_last: true, age: Duration::from_millis(1_500) };
     vec![
         ("LogEnd", Request::LogEnd { request: ask.into() }, Response::LogEnd(Ok(end).into())),
@@ -106,7 +106,7 @@ fn feed_calls() -> Vec<(&'static str, Request, Response)> {
 fn add_feed_enums(table: &mut Table) {
     table.heading("LogItem");
     every!(table, LogItem {
-        Changed => LogItem::Changed { key: key(), clock: clock() },
+        Changed => LogItem::Changed { key: key(), clock: clock(), author: None },
         Copied => LogItem::Copied { partition: Partition(3), source: DirectoryId(2), up_to: position(9) },
     });
     table.heading("LogGap");

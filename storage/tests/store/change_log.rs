@@ -115,7 +115,7 @@ fn a_merge_that_changes_nothing_and_a_bulk_copy_log_no_key(machine: &dyn Machine
     block_on(store.copy(EPOCH, moved.clone(), object.clone())).unwrap();
     assert!(stored(&store, &rebuilt).is_some() && stored(&store, &moved).is_some());
     let expected = [
-        (from.plus(1), LogItem::Changed { key: merged, clock: object.clock().clone() }),
+        (from.plus(1), LogItem::Changed { key: merged, clock: object.clock().clone(), author: None }),
         (from.plus(2), LogItem::Copied { partition, source, up_to }),
     ];
     assert_eq!(read(&store, from).unwrap().items, expected);

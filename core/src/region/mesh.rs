@@ -1,0 +1,253 @@
+//! The links of one region. They change by an entry of the layout log, so a new link ends all GC rounds that did not
+//! know of it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::Mismatch;
+use crate::access::BucketPattern;
+use crate::ids::ClusterId;
+use crate::name::{BucketName, RegionName};
+use crate::ring::{Epoch, Ring};
+
+/// The most regions in a mesh, including this region.
+pub const MAX_REGIONS: usize = 5;
+pub const MAX_PATTERNS: usize = 64;
+/// The most addresses of one link.
+pub const MAX_ADDRESSES: usize = 16;
+/// The lowest bandwidth limit, in bytes per second.
+pub const MIN_RATE: u64 = 64 << 10;
+const MAX_ADDRESS_BYTES: usize = 260;
+
+/// The identity of a region. Its name is no identity, because each region chooses its own names for the others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegionId {
+    /// Never changes ([`Ring::origin`]).
+    pub origin: ClusterId,
+    /// Changes with a forced removal. The removed members keep the old id, and may still hold deleted values.
+    pub cluster: ClusterId,
+}
+
+/// A selection of buckets. It never includes strict buckets or locks.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Patterns(pub BTreeSet<BucketPattern>);
+
+/// The links of a region. All links replicate the same buckets.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Mesh {
+    /// Empty if there is no link.
+    pub buckets: Patterns,
+    pub links: BTreeMap<RegionName, RegionLink>,
+    /// The origins of the regions that were unlinked, with the buckets that they had replicated.
+    pub former: BTreeMap<ClusterId, Patterns>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegionLink {
+    pub id: RegionId,
+    /// Nodes of the other region, or its load balancer, as `host:port`.
+    pub addresses: Vec<String>,
+    /// The epoch in which the link was last requested. Earlier comparisons do not count as a fill.
+    pub revision: Epoch,
+    /// The bytes per second that all nodes together may send.
+    pub rate: Option<u64>,
+    pub is_paused: bool,
+    /// The buckets that this region refuses until the other region has filled them.
+    pub filling: BTreeSet<BucketName>,
+}
+
+/// An operator's request to create a link, or to give it other addresses or more buckets.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkRequest {
+    pub name: RegionName,
+    pub addresses: Vec<String>,
+    /// These are added to the buckets that are already linked.
+    pub buckets: Patterns,
+    /// None keeps the present limit.
+    pub rate: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LinkChange {
+    /// Stops sending and receiving.
+    Pause,
+    Resume,
+    /// Sets or removes the bandwidth limit.
+    Limit(Option<u64>),
+}
+
+/// How a region regards a region that calls it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LinkStanding {
+    /// With the link's [revision](RegionLink::revision).
+    Linked(Epoch),
+    Paused,
+    /// The caller may only send the tail of its change logs.
+    Unlinked,
+    Unknown,
+}
+
+/// Why the links were not changed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LinkError {
+    #[error("no region is linked as `{0}`: `starling region status` lists the links")]
+    Unknown(RegionName),
+    #[error("a link needs 1 to {MAX_ADDRESSES} addresses as HOST:PORT, each of at most {MAX_ADDRESS_BYTES} bytes")]
+    Addresses,
+    #[error("a link needs 1 to {MAX_PATTERNS} bucket names or patterns, such as `carts*`")]
+    Patterns,
+    #[error("the bandwidth limit must be at least {} KiB/s", MIN_RATE >> 10)]
+    Rate,
+    #[error("at most {MAX_REGIONS} regions can be linked")]
+    TooMany,
+    #[error("the address belongs to this cluster: name a node of the other region")]
+    Itself,
+    #[error("the cluster at this address is already linked as `{0}`")]
+    OtherName(RegionName),
+    #[error("`{0}` is the name of another cluster: if that cluster is gone, run `starling region unlink {0}` first")]
+    OtherCluster(RegionName),
+    #[error(transparent)]
+    Mismatch(#[from] Mismatch),
+    #[error(
+        "one of the two regions was unlinked earlier, and may hold values that were deleted since: send its last writes \
+         with `starling region tail`, empty it, and link it again"
+    )]
+    Outdated,
+    #[error(
+        "the bucket {} was restored from a backup and has keys in both regions, so a link would duplicate its values: \
+         empty the bucket in one region first", .0.label()
+    )]
+    Restored(BucketName),
+}
+
+impl RegionId {
+    pub fn of(ring: &Ring) -> RegionId {
+        RegionId { origin: ring.origin(), cluster: ring.cluster() }
+    }
+}
+
+impl Patterns {
+    pub fn include(&self, bucket: &BucketName) -> bool {
+        self.0.iter().any(|pattern| pattern.matches(bucket)) && !bucket.is_strict()
+    }
+}
+
+impl Mesh {
+    /// The link that still has to fill this bucket.
+    pub fn filler_of(&self, bucket: &BucketName) -> Option<&RegionName> {
+        self.links.iter().find(|(_, link)| link.filling.contains(bucket)).map(|(name, _)| name)
+    }
+
+    /// The buckets that are or were replicated with the region of this origin.
+    pub fn shared_with(&self, origin: ClusterId) -> Option<&Patterns> {
+        self.link_to(origin).map(|_| &self.buckets).or_else(|| self.former.get(&origin))
+    }
+
+    pub fn link_to(&self, origin: ClusterId) -> Option<(&RegionName, &RegionLink)> {
+        self.links.iter().find(|(_, link)| link.id.origin == origin)
+    }
+
+    pub fn standing_of(&self, caller: RegionId) -> LinkStanding {
+        match self.links.values().find(|link| link.id == caller) {
+            Some(link) if link.is_paused => LinkStanding::Paused,
+            Some(link) => LinkStanding::Linked(link.revision),
+            None if self.former.contains_key(&caller.origin) => LinkStanding::Unlinked,
+            None => LinkStanding::Unknown,
+        }
+    }
+
+    /// The buckets that are linked after this request.
+    ///
+    /// # Errors
+    /// The request exceeds a limit.
+    pub fn buckets_after(&self, request: &LinkRequest) -> Result<Patterns, LinkError> {
+        if !(1..=MAX_ADDRESSES).contains(&request.addresses.len()) || !request.addresses.iter().all(|at| is_address(at))
+        {
+            return Err(LinkError::Addresses);
+        }
+        if !self.links.contains_key(&request.name) && self.links.len() + 1 >= MAX_REGIONS {
+            return Err(LinkError::TooMany);
+        }
+        check_rate(request.rate)?;
+        let all = &self.buckets.0 | &request.buckets.0;
+        if (1..=MAX_PATTERNS).contains(&all.len()) { Ok(Patterns(all)) } else { Err(LinkError::Patterns) }
+    }
+
+    /// The mesh with the requested link. [`Inventory::admit`](super::Inventory::admit) returns `filling`.
+    ///
+    /// # Errors
+    /// The request exceeds a limit, or its name does not fit the region `id`.
+    pub fn linked(
+        mut self,
+        request: LinkRequest,
+        id: RegionId,
+        revision: Epoch,
+        mut filling: BTreeSet<BucketName>,
+    ) -> Result<Mesh, LinkError> {
+        self.buckets = self.buckets_after(&request)?;
+        let LinkRequest { name, addresses, mut rate, .. } = request;
+        let mut is_paused = false;
+        if let Some(before) = self.links.remove(&name) {
+            if before.id.origin != id.origin {
+                return Err(LinkError::OtherCluster(name));
+            }
+            (rate, is_paused) = (rate.or(before.rate), before.is_paused);
+            filling.extend(before.filling);
+        }
+        if let Some((other, _)) = self.link_to(id.origin) {
+            return Err(LinkError::OtherName(other.clone()));
+        }
+        self.former.remove(&id.origin);
+        self.links.insert(name, RegionLink { id, addresses, revision, rate, is_paused, filling });
+        Ok(self)
+    }
+
+    /// # Errors
+    /// There is no such link, or the limit is too low.
+    pub fn changed(mut self, name: &RegionName, change: LinkChange) -> Result<Mesh, LinkError> {
+        let link = self.links.get_mut(name).ok_or_else(|| LinkError::Unknown(name.clone()))?;
+        match change {
+            LinkChange::Pause => link.is_paused = true,
+            LinkChange::Resume => link.is_paused = false,
+            LinkChange::Limit(rate) => link.rate = check_rate(rate)?,
+        }
+        Ok(self)
+    }
+
+    /// The mesh after a region has sent all its partitions. A bucket needs only one complete source.
+    #[must_use]
+    pub fn filled_by(mut self, name: &RegionName) -> Mesh {
+        let filled = self.links.get(name).map(|link| link.filling.clone()).unwrap_or_default();
+        self.links.values_mut().for_each(|link| link.filling = &link.filling - &filled);
+        self
+    }
+
+    /// # Errors
+    /// There is no such link.
+    pub fn unlinked(mut self, name: &RegionName) -> Result<Mesh, LinkError> {
+        let link = self.links.remove(name).ok_or_else(|| LinkError::Unknown(name.clone()))?;
+        self.former.insert(link.id.origin, self.buckets.clone());
+        match self.links.values_mut().next() {
+            Some(other) => other.filling.extend(link.filling),
+            None => self.buckets = Patterns::default(),
+        }
+        Ok(self)
+    }
+
+    /// The mesh of a cluster that is restored from old copies. Those copies may hold values that were deleted since.
+    #[must_use]
+    pub fn without_links(&self) -> Mesh {
+        let links = self.links.values().map(|link| (link.id.origin, self.buckets.clone()));
+        Mesh { former: self.former.clone().into_iter().chain(links).collect(), ..Mesh::default() }
+    }
+}
+
+fn is_address(address: &str) -> bool {
+    let has_port = address.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
+    has_port && address.len() <= MAX_ADDRESS_BYTES && address.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
+fn check_rate(rate: Option<u64>) -> Result<Option<u64>, LinkError> {
+    if rate.is_some_and(|rate| rate < MIN_RATE) { Err(LinkError::Rate) } else { Ok(rate) }
+}

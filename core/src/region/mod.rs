@@ -1,0 +1,33 @@
+//! Regions: separate clusters that replicate some buckets to each other over *links*.
+//!
+//! Each region has its own ring and quorums. Dots are unique everywhere, so a link only has to move whole objects, and
+//! [`Object::merge`](crate::object::Object::merge) does the rest.
+//!
+//! - `mesh.rs` has the links of a region, which are part of its ring. `profile.rs` checks that two regions fit together.
+//! - `shipping.rs` decides what a node sends. `backlog.rs` tracks what the node has not sent yet.
+//! - `comparison.rs` finds what the change logs have missed.
+//! - `survey.rs` decides when a tombstone may be removed.
+//!
+//! Four rules keep deleted values from coming back:
+//!
+//! 1. Only the copy of a complete primary crosses a link (R30, [`may_ship`] and [`is_current`]).
+//! 2. Each object carries the receiver's GC fence from before the object was read (R31, [`Ticket`]).
+//! 3. A tombstone is removed only after two surveys have found no older version in any region (R32, [`Survey`]).
+//! 4. A tombstone that is due for GC is not copied to a region that holds nothing (R33, [`is_wanted`]).
+
+mod backlog;
+mod comparison;
+mod mesh;
+mod profile;
+mod shipping;
+mod survey;
+
+pub use self::backlog::{Lane, MAX_SET_ASIDE, SetAside};
+pub use self::comparison::Descent;
+pub use self::mesh::{
+    LinkChange, LinkError, LinkRequest, LinkStanding, MAX_ADDRESSES, MAX_PATTERNS, MAX_REGIONS, MIN_RATE, Mesh,
+    Patterns, RegionId, RegionLink,
+};
+pub use self::profile::{Inventory, Mismatch, Profile};
+pub use self::shipping::{Duty, Ticket, Undelivered, author_of, delivery, is_current, is_due, is_wanted, may_ship};
+pub use self::survey::{Findings, Holding, Question, Survey};
