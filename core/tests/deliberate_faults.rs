@@ -93,6 +93,7 @@ fn the_models_notice_deliberate_faults() {
         println!("{fault}: {}", violation(fault, gc_model::scenarios(), gc_model::Scenario::run));
     }
     the_model_of_strict_keys_notices_its_faults();
+    the_model_of_regions_notices_its_faults();
 }
 
 fn the_model_of_strict_keys_notices_its_faults() {
@@ -113,5 +114,25 @@ fn the_model_of_strict_keys_notices_its_faults() {
     for (fault, scenario) in faults {
         switch_on(fault);
         println!("{fault}: {}", scenario.check().expect_err(fault.name()));
+    }
+}
+
+fn the_model_of_regions_notices_its_faults() {
+    use support::region_model::scenarios;
+    let faults = [
+        (Fault::ShipAnyCopy, scenarios::old_hint(), "value returns"),
+        (Fault::ShipAfterRemoval, scenarios::removed_node(), "value returns"),
+        (Fault::IgnoreTicket, scenarios::empty_regions(&[1]), "value returns"),
+        (Fault::GcWithoutSurvey, scenarios::empty_regions(&[1]), "value returns"),
+        (Fault::SurveyOfQuorum, scenarios::empty_regions(&[3]), "value returns"),
+        (Fault::SurveyOnce, scenarios::empty_regions(&[1, 1]), "value returns"),
+        (Fault::SurveyWithoutFence, scenarios::empty_regions(&[1]), "value returns"),
+        (Fault::CopyDueTombstone, scenarios::empty_regions(&[1]), "tombstones stay"),
+    ];
+    for (fault, world, expected) in faults {
+        switch_on(fault);
+        let violation = world.check().expect_err(fault.name());
+        assert!(violation.contains(expected), "{fault}: {violation}");
+        println!("{fault}: {violation}");
     }
 }

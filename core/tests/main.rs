@@ -17,6 +17,7 @@ mod paxos;
 mod placement;
 mod put_machine;
 mod rebuild;
+mod region;
 mod replacement;
 mod replica;
 mod restoration;

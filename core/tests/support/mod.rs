@@ -10,6 +10,7 @@ pub mod network;
 pub mod paxos_model;
 pub mod put_model;
 pub mod reachable;
+pub mod region_model;
 pub mod replica;
 pub mod ring_model;
 pub mod rings;
