@@ -21,6 +21,7 @@ use tarpc::RequestName as _;
 use crate::access;
 use crate::control::{change, changes, faults, init, registration, silenced};
 use crate::examples::{bucket, layout, text};
+use crate::region;
 use crate::table::{Table, every};
 
 #[test]
@@ -45,6 +46,8 @@ fn the_control_calls_have_not_changed() {
     calls.add(&call::start_as_new_node(), &Ok(()));
     calls.add(&call::closed_partitions(), &vec![Partition(3)]);
     calls.add(&call::reopen_partitions(), &Ok(vec![Partition(3)]));
+    region::add_operator_calls(&mut calls);
+    region::add_link_calls(&mut calls);
 
     let mut table = calls.into_table();
     table.heading("Impact");
@@ -62,6 +65,7 @@ fn the_control_calls_have_not_changed() {
         Unavailable => OverwriteError::Unavailable(text()),
         Invalid => OverwriteError::Invalid(text()),
     });
+    region::add_control_parts(&mut table);
     table.compare("control.golden");
 }
 
@@ -116,10 +120,10 @@ fn calls_of_protocol_1(calls: &mut Examples) {
 
 /// A request and a response for each call, in the order of their numbers.
 #[derive(Default)]
-struct Examples(Vec<(ControlRequest, ControlResponse)>);
+pub struct Examples(Vec<(ControlRequest, ControlResponse)>);
 
 impl Examples {
-    fn add<R: Serialize>(&mut self, call: &Call<R>, reply: &R) {
+    pub fn add<R: Serialize>(&mut self, call: &Call<R>, reply: &R) {
         self.0.push((call.request().clone(), ControlResponse::new(&(reply, NoOptions {}))));
     }
 

@@ -16,6 +16,7 @@ mod examples;
 mod hello;
 mod peer;
 mod peer_2;
+mod region;
 mod strict;
 mod table;
 

@@ -27,6 +27,7 @@ use starling_proto::{call_within, compat};
 use tarpc::client::stub::Stub as _;
 
 use crate::examples::{bucket, bytes, clock, conditional, key, object, put, written};
+use crate::region;
 use crate::strict;
 use crate::table::{Table, every, example};
 
@@ -125,8 +126,9 @@ fn position(number: u64) -> LogPosition {
 fn the_peer_service_has_not_changed() {
     let (calls, bulk, feed, mut table) = (calls(), bulk_calls(), feed_calls(), Table::default());
     let (methods, variants) = calls.split_at(calls.len() - 2);
-    let of_strict_keys = strict::calls();
-    let methods = methods.iter().chain(&bulk).chain(&feed).chain(&of_strict_keys).collect::<Vec<_>>();
+    let (of_strict_keys, of_regions) = (strict::calls(), region::peer_calls());
+    let methods =
+        methods.iter().chain(&bulk).chain(&feed).chain(&of_strict_keys).chain(&of_regions).collect::<Vec<_>>();
     let variants: Vec<_> = variants.iter().collect();
     for (heading, calls) in [("peer", &methods), ("peer, with a digest or a condition", &variants)] {
         table.heading(&format!("{heading}: requests"));
@@ -137,6 +139,7 @@ fn the_peer_service_has_not_changed() {
     add_feed_enums(&mut table);
     strict::add_commands(&mut table);
     strict::add_answers(&mut table);
+    region::add_peer_parts(&mut table);
     table.compare("peer.golden");
     let beyond = codec::decode::<Request>(&[u8::try_from(methods.len()).unwrap()], 1, "a request").unwrap_err();
     assert!(beyond.reason().to_string().contains("variant index"), "a method has no example: {beyond:?}");
