@@ -131,7 +131,7 @@ impl Permission {
             Permission::Metrics => Grant::Metrics,
             Permission::Operate => Grant::Operate,
             Permission::Admin => Grant::Admin,
-            Permission::Unknown(_) => return None,
+            Permission::Replicate(_) | Permission::Unknown(_) => return None,
         })
     }
 }

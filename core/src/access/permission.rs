@@ -26,6 +26,8 @@ pub enum Permission {
     Operate,
     /// Allows managing users, roles, tokens and keys. Includes every other permission.
     Admin,
+    /// Allows another region to replicate these buckets over a link. Allows no request of a client.
+    Replicate(BucketPattern),
     /// The text of a permission that only a later build has. It allows nothing. A client can get it in a node's answer, but
     /// parsing never returns it, and a node keeps it out of its roles.
     Unknown(String),
@@ -42,8 +44,8 @@ pub struct BucketPattern {
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{0}` is not a grant: use metrics, operate, admin, or one of read, write, list and settings with a bucket \
-     (`read:carts`), the start of a name (`read:shop-*`) or all buckets (`read:*`)"
+    "`{0}` is not a grant: use metrics, operate, admin, or one of read, write, list, settings and replicate with a \
+     bucket (`read:carts`), the start of a name (`read:shop-*`) or all buckets (`read:*`)"
 )]
 pub struct InvalidGrant(pub(crate) String);
 
@@ -60,6 +62,7 @@ impl Permission {
             (Permission::Read(own), Permission::Read(other))
             | (Permission::Write(own), Permission::Write(other))
             | (Permission::List(own), Permission::List(other))
+            | (Permission::Replicate(own), Permission::Replicate(other))
             | (Permission::Settings(own), Permission::Settings(other)) => own.includes(other),
             _ => self == other,
         }
@@ -132,6 +135,7 @@ impl FromStr for Permission {
             ("write", _) => buckets.map(Permission::Write),
             ("list", _) => buckets.map(Permission::List),
             ("settings", _) => buckets.map(Permission::Settings),
+            ("replicate", _) => buckets.map(Permission::Replicate),
             ("metrics", None) => Some(Permission::Metrics),
             ("operate", None) => Some(Permission::Operate),
             ("admin", None) => Some(Permission::Admin),
@@ -168,6 +172,7 @@ impl fmt::Display for Permission {
             Permission::Metrics => f.write_str("metrics"),
             Permission::Operate => f.write_str("operate"),
             Permission::Admin => f.write_str("admin"),
+            Permission::Replicate(buckets) => write!(f, "replicate:{buckets}"),
             Permission::Unknown(text) => f.write_str(text),
         }
     }

@@ -5,6 +5,7 @@ use std::fmt;
 
 use super::permission::{BucketPattern, Permission};
 use crate::name::{BucketName, RoleName};
+use crate::region::Patterns;
 
 /// The permission that a request needs. It is displayed as the end of the sentence "alice may not …".
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,6 +58,14 @@ impl Rights {
         self.is_user && (*need == Need::Login || self.grants.iter().any(|grant| meets(grant, need)))
     }
 
+    /// Whether the caller may replicate all these buckets. Without any pattern, the caller must be allowed to replicate
+    /// some bucket.
+    pub fn may_replicate(&self, buckets: &Patterns) -> bool {
+        let is_granted = |needed: Permission| self.grants.iter().any(|grant| grant.includes(&needed));
+        self.grants.iter().any(|grant| matches!(grant, Permission::Replicate(_) | Permission::Admin))
+            && buckets.0.iter().cloned().map(Permission::Replicate).all(is_granted)
+    }
+
     /// Whether the caller may see that the bucket exists, and may see its settings. A caller who can read metrics sees
     /// all buckets, because metrics contain their names.
     pub fn sees(&self, bucket: &BucketName) -> bool {
@@ -66,7 +75,7 @@ impl Rights {
             | Permission::List(buckets)
             | Permission::Settings(buckets) => buckets.matches(bucket),
             Permission::Metrics | Permission::Operate | Permission::Admin => true,
-            Permission::Unknown(_) => false,
+            Permission::Replicate(_) | Permission::Unknown(_) => false,
         })
     }
 

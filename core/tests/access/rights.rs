@@ -5,6 +5,7 @@ use starling_core::codec;
 use starling_core::ids::DirectoryId;
 use starling_core::layout::{BucketRules, Layout, NextLayout};
 use starling_core::name::{BucketName, MAX_USER_BYTES, UserName};
+use starling_core::region::Patterns;
 use starling_core::settings::{Changes, Settings};
 
 use super::{NOW, add_user, after, name, set, shop, try_at};
@@ -27,6 +28,7 @@ fn each_grant_allows_its_own_needs_only() {
         ("metrics", "im"),
         ("operate", "imo"),
         ("admin", "irwlsmoa"),
+        ("replicate", "i"),
         ("read:cart", "i"),
         ("read:carts2", "i"),
         ("read:arts*", "i"),
@@ -37,6 +39,31 @@ fn each_grant_allows_its_own_needs_only() {
         assert_eq!(allowed(&rights, "carts"), expected, "{grant}");
         assert_eq!(rights.sees(&name("carts")), expected != "i", "{grant}");
     }
+}
+
+#[test]
+fn replication_needs_a_permission_that_includes_each_pattern() {
+    for (grants, patterns, expected) in [
+        ("replicate:carts*", "carts carts* carts-eu*", true),
+        ("replicate:carts replicate:stock", "carts stock", true),
+        ("replicate:carts", "", true),
+        ("admin", "*", true),
+        ("replicate:carts", "carts*", false),
+        ("replicate:carts*", "cart*", false),
+        ("replicate:carts* write", "carts stock", false),
+        ("read write list settings operate", "", false),
+    ] {
+        let rights = Rights::of_user(grants.split_whitespace().map(name::<Permission>));
+        let buckets = Patterns(patterns.split_whitespace().map(|pattern| pattern.parse().unwrap()).collect());
+        assert_eq!(rights.may_replicate(&buckets), expected, "{grants} for {patterns}");
+    }
+}
+
+#[test]
+fn the_permission_to_replicate_is_hidden_from_released_clients() {
+    let permission = name::<Permission>("replicate:carts*");
+    assert_eq!(permission.to_string(), "replicate:carts*");
+    assert_eq!(permission.view(), None);
 }
 
 #[test]

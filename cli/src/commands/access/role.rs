@@ -21,7 +21,8 @@ Examples:
 
 read, write, list and settings are granted for a bucket (read:carts), for all buckets with a prefix (read:shop-*), or for all \
 (read). metrics shows the state of the nodes. operate includes it, and changes the ring, drains and repairs. admin includes \
-everything, and manages users. The roles reader, writer, operator and admin are built in.";
+everything, and manages users. replicate (replicate:carts*) is for the user of a linked region, and allows nothing else. \
+The roles reader, writer, operator and admin are built in.";
 
 /// Create, list and remove roles: named sets of permissions
 #[derive(Debug, Args)]

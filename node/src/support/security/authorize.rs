@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use starling_core::access::{Need, Rights};
 use starling_core::name::{BucketName, ObjectKey};
+use starling_core::region::{MAX_PATTERNS, Patterns};
 use starling_proto::login::{Denied, DeniedKind};
 
 use crate::config::TlsMode;
@@ -35,6 +36,27 @@ impl Security {
             (name, _) => Err(forbidden(name, need)),
         });
         self.audit_denial(caller, call, verdict)
+    }
+
+    /// Admits another region to these buckets.
+    ///
+    /// # Errors
+    /// [`Denied`]. Only a caller who may replicate some bucket learns the patterns from the error.
+    pub fn authorize_replication(&self, caller: &Caller, buckets: &Patterns) -> Result<(), Denied> {
+        let verdict = self.present_rights(caller).and_then(|rights| {
+            if rights.may_replicate(buckets) {
+                return Ok(());
+            }
+            let needed = if rights.may_replicate(&Patterns::default()) {
+                let grants = buckets.0.iter().take(MAX_PATTERNS).map(|pattern| format!("`replicate:{pattern}`"));
+                Vec::from_iter(grants).join(", ")
+            } else {
+                "`replicate:BUCKET`".to_owned()
+            };
+            let what = format!("replicate the linked buckets: grant {needed} with `starling role set`");
+            Err(forbidden(caller.name(), what))
+        });
+        self.audit_denial(caller, "replicate", verdict)
     }
 
     /// Admits only nodes. While the cluster accepts plain text, any caller without TLS counts as a node.
