@@ -14,7 +14,9 @@ use crate::codec;
 use crate::datatype::SeenTotal;
 use crate::fault::{self, Fault};
 use crate::ids::ClusterId;
+use crate::name::ObjectKey;
 use crate::object::CausalContext;
+use crate::region::Mesh;
 use crate::request::RequestRing;
 use crate::token::Token;
 
@@ -90,6 +92,17 @@ impl Context {
         }
     }
 
+    /// Like [`Context::seen_of`], but also accepts the context of a region that shares or shared the key's bucket.
+    ///
+    /// # Errors
+    /// [`InvalidContext::OtherCluster`] or [`InvalidContext::OtherKey`].
+    pub fn seen_in_mesh(self, own: ClusterId, mesh: &Mesh, key: &ObjectKey) -> Result<CausalContext, InvalidContext> {
+        let is_shared =
+            self.cluster != own && mesh.shared_with(self.cluster).is_some_and(|shared| shared.include(key.bucket()));
+        let cluster = if is_shared { self.cluster } else { own };
+        self.seen_of(cluster, Token::of(key))
+    }
+
     /// Returns what the writer has seen. The context must have been read from this cluster and this key.
     ///
     /// # Errors
@@ -116,6 +129,7 @@ mod tests {
     use crate::clock::History;
     use crate::hlc::Hlc;
     use crate::ids::{Birth, DirectoryId, RequestId};
+    use crate::region::Patterns;
     use crate::request::{RequestTrace, ValueHash};
 
     fn clock() -> Clock {
@@ -142,6 +156,19 @@ mod tests {
         assert!(decoded.clone().seen_of(ClusterId(3), Token(4)).is_ok());
         assert!(matches!(decoded.clone().seen_of(ClusterId(3), Token(5)), Err(InvalidContext::OtherKey)));
         assert!(matches!(decoded.seen_of(ClusterId(9), Token(4)), Err(InvalidContext::OtherCluster)));
+    }
+
+    #[test]
+    fn a_context_of_another_region_is_valid_only_in_the_shared_buckets() {
+        let shared = Patterns(["carts*".parse().unwrap()].into());
+        let mesh = Mesh { former: [(ClusterId(2), shared)].into(), ..Mesh::default() };
+        for (origin, bucket, is_valid) in
+            [(1, "stock", true), (2, "carts", true), (2, "stock", false), (3, "carts", false)]
+        {
+            let key = ObjectKey::new(bucket.parse().unwrap(), Bytes::from("k")).unwrap();
+            let context = Context::new(ClusterId(origin), Token::of(&key), clock().into());
+            assert_eq!(context.seen_in_mesh(ClusterId(1), &mesh, &key).is_ok(), is_valid, "{bucket} of {origin}");
+        }
     }
 
     #[test]

@@ -185,6 +185,13 @@ impl fmt::Debug for ClientTls {
     }
 }
 
+impl ClientFiles {
+    /// Reads the files once. Blocks on the disk.
+    pub(crate) fn load(&self) -> Result<Arc<ClientConfig>, SecurityError> {
+        Ok(Contents::read(self)?.load()?.config)
+    }
+}
+
 impl Credentials {
     fn dialer<'a>(&'a self, address: &'a str) -> Dialer<'a> {
         let config = Arc::clone(&self.config);

@@ -144,6 +144,12 @@ impl Folder {
         }
     }
 
+    /// The users that have a certificate here.
+    pub(crate) fn users(&self) -> Result<Vec<UserName>, SecurityError> {
+        let user_of = |stem: Stem| if let Stem::Client(user) = stem { Some(user) } else { None };
+        Ok(self.stems()?.into_iter().filter_map(user_of).collect())
+    }
+
     fn check_absent(&self, stem: &Stem) -> Result<(), SecurityError> {
         let (certificate, key) = (self.certificate_path(stem), self.key_path(stem));
         if certificate.exists() {

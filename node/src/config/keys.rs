@@ -86,6 +86,8 @@ pub const KEYS: &[Key] = &[
     )
     .with_details("See [A separate certificate for HTTPS](security.md#a-separate-certificate-for-https)"),
     unset("https_key_file", "The private key of the HTTPS certificate (PEM)"),
+    unset("region_certs_dir", "The certificates for links to other regions; by default `regions` in `certs_dir`")
+.with_details("It has one directory for each link. See [Link regions](../guide/security.md#link-regions)"),
     unset(
         "audit_file",
         "Where a node with TLS records administrative actions and refusals [default: DATA_DIR/audit.log]",

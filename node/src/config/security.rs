@@ -27,6 +27,8 @@ pub struct SecurityConfig {
     pub is_automatic: bool,
     /// None if TLS is off.
     pub files: Option<NodeFiles>,
+    /// Has a directory of certificates for each linked region.
+    pub region_certs_dir: Option<PathBuf>,
     pub audit_file: PathBuf,
     /// How long a formerly open node accepts unsigned contexts after it starts to require TLS.
     pub unsigned_contexts_for: Duration,
@@ -88,6 +90,7 @@ impl Reader<'_> {
             mode,
             is_automatic: chosen == Some("auto"),
             files: name.filter(|_| mode != TlsMode::Off).and_then(|name| self.tls_files(name)),
+            region_certs_dir: self.path("region_certs_dir").or_else(|| Some(self.path("certs_dir")?.join("regions"))),
             audit_file: self.path("audit_file").unwrap_or_else(|| data_dir.join("audit.log")),
             unsigned_contexts_for: self.any_duration("unsigned_contexts_for"),
             oidc: self.oidc(mode),
@@ -202,6 +205,13 @@ mod tests {
     fn the_setting_of_a_file_overrides_the_folder() {
         let files = read(&[("certs_dir", "c"), ("tls_key_file", "k.pem")]).unwrap().files.unwrap();
         assert_eq!((files.certificate, files.key), ("c/node-n1.crt".into(), "k.pem".into()));
+    }
+
+    #[test]
+    fn the_certificates_of_regions_are_in_certs_dir_by_default() {
+        let directory = |pairs: &[(&str, &str)]| read(pairs).unwrap().region_certs_dir;
+        assert_eq!(directory(&[("certs_dir", "c")]), Some("c/regions".into()));
+        assert_eq!(directory(&[("certs_dir", "c"), ("region_certs_dir", "r")]), Some("r".into()));
     }
 
     #[test]

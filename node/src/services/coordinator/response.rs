@@ -70,14 +70,15 @@ pub fn context_of(ring: &Ring, key: &ObjectKey, seen: CausalContext) -> Bytes {
 /// What the writer had seen, according to its context. Empty if the put has no context.
 ///
 /// # Errors
-/// [`RequestError::Invalid`] if the context is damaged, or from another key or cluster (R5).
+/// [`RequestError::Invalid`] if the context is damaged, from another key, or from a cluster that has never shared the
+/// bucket (R5).
 pub fn seen_by_writer(ring: &Ring, put: &PutRequest) -> Result<CausalContext, RequestError> {
     let invalid = |error: InvalidContext| RequestError::Invalid(error.to_string());
     match &put.context {
         None => Ok(CausalContext::default()),
         Some(bytes) => {
             let context = Context::decode(without_signature(bytes)).map_err(invalid)?;
-            context.seen_of(ring.origin(), Token::of(&put.key)).map_err(invalid)
+            context.seen_in_mesh(ring.origin(), ring.mesh(), &put.key).map_err(invalid)
         }
     }
 }

@@ -6,7 +6,7 @@
 //!
 //! Users, roles and the cluster's keys are one replicated state (`store.rs`). Any node takes a change (`changes.rs`), and the nodes
 //! merge their states over mutual TLS (`sync.rs`). After a start or a pause, a node has to sync first (`catch_up.rs`). The
-//! keys seal gossip and sign contexts (`contexts.rs`).
+//! keys seal gossip and sign contexts (`contexts.rs`). `regions.rs` has what the links to other regions need.
 //!
 //! A node without TLS has a [`Security`] too, which lets everybody do everything.
 
@@ -22,6 +22,8 @@ mod contexts;
 mod oidc;
 mod parts;
 mod passwords;
+mod region_keys;
+mod regions;
 mod store;
 mod sync;
 mod throttle;
@@ -53,7 +55,9 @@ pub struct Security {
     cluster: Arc<Cluster>,
     /// None if TLS is off.
     tls_state: Option<TlsState>,
+    below_tls: Arc<dyn Network>,
     all_rights: Arc<Rights>,
+    signer: ContextSigner,
     refusals: RefusalCounts,
 }
 
@@ -67,15 +71,18 @@ struct TlsState {
 impl Security {
     /// `network` is the plain network, which TLS wraps.
     pub fn new(cluster: Arc<Cluster>, parts: Option<SecurityParts>, network: Arc<dyn Network>) -> Arc<Security> {
+        let signer = ContextSigner::new(&cluster, parts.as_ref());
         let tls_state = parts.map(|parts| TlsState {
-            sync: SecuritySync::new(cluster.clone(), &parts, network),
+            sync: SecuritySync::new(cluster.clone(), &parts, Arc::clone(&network)),
             reloader: CertificateReloader::new(Arc::clone(&parts.tls), parts.environment.clone()),
             parts,
         });
         Arc::new(Security {
             cluster,
             tls_state,
+            below_tls: network,
             all_rights: Arc::new(Rights::all()),
+            signer,
             refusals: RefusalCounts::default(),
         })
     }
@@ -136,8 +143,7 @@ impl Security {
     }
 
     pub fn signer(&self) -> ContextSigner {
-        let store = self.tls_state.as_ref().map(|tls_state| Arc::clone(&tls_state.parts.store));
-        ContextSigner::new(store, &self.cluster.config.security)
+        self.signer.clone()
     }
 
     /// # Errors

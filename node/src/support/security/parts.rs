@@ -14,12 +14,14 @@ use crate::support::security::audit::AuditLog;
 #[cfg(feature = "http")]
 use crate::support::security::oidc::Verifier;
 use crate::support::security::passwords::Passwords;
+use crate::support::security::region_keys::{RegionKeyStore, RegionKeys};
 use crate::support::security::store::{SecurityFile, SecurityStore};
 
 pub struct SecurityParts {
     pub(super) tls: Arc<NodeTls>,
     pub(super) seal: Arc<Seal>,
     pub(super) store: Arc<SecurityStore>,
+    pub(super) region_keys: Arc<RegionKeyStore>,
     pub(super) audit: Arc<AuditLog>,
     pub(super) passwords: Arc<Passwords>,
     #[cfg(feature = "http")]
@@ -47,6 +49,7 @@ impl SecurityParts {
         let audit = AuditLog::open(audit_file, config.name.clone(), environment.clone());
         Ok(SecurityParts {
             store: SecurityStore::new(path, file, Arc::clone(&seal), environment.clone()),
+            region_keys: RegionKeyStore::open(config.data_dir.join(RegionKeys::FILE), environment.clone())?,
             audit: audit.with_context(|| format!("cannot open the audit log {} (audit_file)", audit_file.display()))?,
             passwords: Passwords::new(environment.clone()),
             #[cfg(feature = "http")]
@@ -64,6 +67,7 @@ impl SecurityParts {
     /// As for [`SecurityParts::load`].
     pub fn check(config: &Config) -> anyhow::Result<()> {
         SecurityFile::read(&config.data_dir.join(SecurityFile::NAME))?;
+        RegionKeys::read(&config.data_dir.join(RegionKeys::FILE))?;
         #[cfg(feature = "http")]
         config.security.oidc.clone().map(Verifier::new).transpose().map_err(anyhow::Error::msg)?;
         Ok(())

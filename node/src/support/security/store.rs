@@ -150,6 +150,11 @@ impl SecurityStore {
         self.current.load_full()
     }
 
+    /// Like [`SecurityStore::current`], but does not touch the reference count that all threads share.
+    pub fn with_current<T>(&self, read: impl FnOnce(&Current) -> T) -> T {
+        read(&self.current.load())
+    }
+
     pub fn now(&self) -> WallTime {
         self.environment.wall.now()
     }
