@@ -333,6 +333,12 @@ impl Settings {
         })
     }
 
+    /// The buckets into which a backup was restored.
+    pub fn restored_buckets(&self) -> impl Iterator<Item = &BucketName> {
+        self.buckets()
+            .filter_map(|(bucket, registers)| registers.get(AnySetting::RESTORED)?.text.is_some().then_some(bucket))
+    }
+
     /// Makes a change that is later than everything these settings contain.
     ///
     /// # Errors
@@ -365,7 +371,7 @@ impl Settings {
         if changes.is_empty() {
             return Ok(());
         }
-        self.check_room(bucket, changes.iter().any(|(_, text)| text.is_some()))?;
+        self.check_room(bucket, changes.iter().any(|(name, text)| takes_room(name, text.as_deref())))?;
         let registers = self.0.entry(bucket.clone()).or_default();
         for (name, text) in changes {
             let known = registers.get(name).map(|register| register.version.at);
@@ -377,7 +383,8 @@ impl Settings {
     }
 
     fn check_room(&self, bucket: &BucketName, sets_something: bool) -> Result<(), InvalidSetting> {
-        let has_some = |registers: &Registers| registers.values().any(|register| register.text.is_some());
+        let has_some =
+            |registers: &Registers| registers.iter().any(|(name, register)| takes_room(name, register.text.as_deref()));
         let others = self.0.iter().filter(|(other, registers)| *other != bucket && has_some(registers)).count();
         if sets_something && others >= MAX_BUCKETS {
             return Err(InvalidSetting::TooManyBuckets);
@@ -404,4 +411,9 @@ impl Settings {
     pub fn checksum(&self) -> SettingsChecksum {
         if self.0.is_empty() { SettingsChecksum(0) } else { SettingsChecksum(xxh3_64(&codec::encode(self))) }
     }
+}
+
+/// Whether a setting makes its bucket count towards [`MAX_BUCKETS`]. The mark of a restore does not, because it is never cleared.
+fn takes_room(name: &str, text: Option<&str>) -> bool {
+    text.is_some() && name != AnySetting::RESTORED
 }

@@ -57,6 +57,11 @@ pub enum BackupError {
          again: {example}"
     )]
     Refused { values: u64, example: starling_client::Error },
+    #[error(
+        "the bucket {} is linked to other regions, where a restore would duplicate or overwrite values: restore into a bucket \
+         that is not linked with `--into`, or run `starling region unlink` first", .0.label()
+    )]
+    Linked(BucketName),
     #[error("cannot keep the progress in {}: {source}", path.display())]
     Checkpoint { path: PathBuf, source: io::Error },
 }

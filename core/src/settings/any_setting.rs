@@ -19,6 +19,8 @@ pub enum AnySetting {
     /// The time through which the bucket's last backup is complete, in milliseconds since 1970. Backups set it, and reports do
     /// not list it.
     LastBackup,
+    /// When a backup was last restored into the bucket, in milliseconds since 1970. Restores set it, and reports do not list it.
+    Restored,
 }
 
 /// Why a change of [`AnySetting`] was rejected.
@@ -31,6 +33,8 @@ pub enum SettingError {
     Feed(String),
     #[error("last_backup={0} is not a number of milliseconds")]
     LastBackup(String),
+    #[error("restored={0} is not a number of milliseconds")]
+    Restored(String),
 }
 
 impl AnySetting {
@@ -38,6 +42,13 @@ impl AnySetting {
     pub const FEED: &str = "feed";
     /// The name of [`AnySetting::LastBackup`].
     pub const LAST_BACKUP: &str = "last_backup";
+    /// The name of [`AnySetting::Restored`].
+    pub const RESTORED: &str = "restored";
+
+    /// Whether backups and restores keep this setting for themselves, so that reports leave it out.
+    pub fn is_hidden(name: &str) -> bool {
+        name == AnySetting::LAST_BACKUP || name == AnySetting::RESTORED
+    }
 
     /// # Errors
     /// [`SettingError`] if the setting cannot have this value.
@@ -48,6 +59,8 @@ impl AnySetting {
             AnySetting::Feed => Err(SettingError::Feed(text.to_owned())),
             AnySetting::LastBackup if text.parse::<u64>().is_ok() => Ok(()),
             AnySetting::LastBackup => Err(SettingError::LastBackup(text.to_owned())),
+            AnySetting::Restored if text.parse::<u64>().is_ok() => Ok(()),
+            AnySetting::Restored => Err(SettingError::Restored(text.to_owned())),
         }
     }
 }
@@ -59,6 +72,7 @@ impl FromStr for AnySetting {
         Ok(match name {
             AnySetting::FEED => AnySetting::Feed,
             AnySetting::LAST_BACKUP => AnySetting::LastBackup,
+            AnySetting::RESTORED => AnySetting::Restored,
             _ => AnySetting::Basic(name.parse()?),
         })
     }

@@ -123,9 +123,9 @@ impl SavedBucket {
     }
 }
 
-/// A backup sets the feed and its own time, so these two settings say nothing about what the operator wanted.
+/// Backups and restores set the feed and the hidden settings, so these say nothing about what the operator wanted.
 fn is_saved(setting: &str) -> bool {
-    setting != AnySetting::FEED && setting != AnySetting::LAST_BACKUP
+    setting != AnySetting::FEED && !AnySetting::is_hidden(setting)
 }
 
 /// Nothing is staged, so an operator's staged changes are neither committed nor lost. If several workers propose the same

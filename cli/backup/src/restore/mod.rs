@@ -8,6 +8,7 @@
 
 mod keys;
 mod plan;
+mod regions;
 
 use std::collections::{BTreeSet, HashSet};
 use std::ops::RangeInclusive;

@@ -98,6 +98,7 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCo
         checkpoint: checkpoint.clone(),
     };
     let restore = Restore::plan(cluster.client.clone(), target, options, progress.clone()).await?;
+    restore.check_unlinked(&cluster.control(0).await?).await?;
     let definitions = restore.definitions().await?;
     let users = definitions.iter().find(|definitions| definitions.user_count().is_some()).filter(|_| args.users);
     if args.users && users.is_none() {
@@ -151,6 +152,7 @@ async fn restore_definitions(
     users: Option<&Definitions>,
 ) -> Result<Vec<String>, BackupError> {
     let (control, mut notes) = (cluster.control(0).await?, Vec::new());
+    restore.mark_buckets(&control).await?;
     let replaces_settings = args.replaces_settings();
     // A bucket that has keys is in use. A restored TTL or sibling mode would change what its next writes do.
     let in_use = if replaces_settings { BTreeSet::new() } else { list_buckets(&cluster.client).await? };
