@@ -13,6 +13,7 @@ mod migration;
 mod mounted_secrets;
 mod native_rights;
 mod oidc;
+mod regions;
 mod renewal;
 mod replication;
 mod shared_certificate;

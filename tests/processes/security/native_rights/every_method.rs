@@ -9,18 +9,21 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use starling_core::codec;
+use starling_core::region::{LinkRequest, Patterns};
 use starling_proto::access::AccessRequest;
 use starling_proto::call_within;
 use starling_proto::calls::client::{self, Caller};
 use starling_proto::compat::control::{ControlServiceRequest, ControlServiceResponse};
 use starling_proto::compat::data::{DataServiceRequest as OldData, DataServiceResponse as OldDataResponse};
 use starling_proto::compat::peer::{PeerServiceRequest as OldPeer, PeerServiceResponse as OldPeerResponse};
+use starling_proto::control::call::{link_inventory, link_region};
 use starling_proto::control::{ControlRequest, ControlResponse};
 use starling_proto::data::{DataServiceRequest as Data, DataServiceResponse, PutRequest};
 use starling_proto::hello::{Class, Hello, HelloError, HelloRefused, NodeIdentity, ProtocolRange};
 use starling_proto::login::{Denied, DeniedKind};
 use starling_proto::network::{Network, Tcp, dial};
 use starling_proto::peer::{PeerServiceRequest as Peer, PeerServiceResponse};
+use starling_proto::region::RegionError;
 use starling_proto::scan::ScanContents;
 use starling_security::{NodeTls, PlainText};
 use starling_tests::{Admission, Cluster, eventually};
@@ -28,6 +31,7 @@ use tarpc::RequestName;
 use tarpc::client::stub::Stub as _;
 
 use crate::security::WITHIN;
+use crate::security::regions::add_link_user;
 
 const GOLDEN: &str = include_str!("../../../../proto/tests/wire.golden");
 const DATA_GOLDEN: &str = include_str!("../../../../proto/tests/data.golden");
@@ -47,6 +51,8 @@ enum Right {
     Metrics,
     Operate,
     Admin,
+    /// The handler checks this permission, and puts a refusal into its reply.
+    Replicate,
     Node,
 }
 
@@ -72,6 +78,8 @@ const USERS: [(&str, &[&str]); 17] = [
 ];
 /// A removed user, who was an administrator when it connected.
 const REMOVED: &str = "removed";
+/// The user of a linked region, who may replicate all buckets.
+const REGION: &str = "only-replicate";
 /// A caller with the certificate of a node.
 const NODE: &str = "node";
 
@@ -89,6 +97,7 @@ impl Right {
             Right::Metrics => ("only-metrics", &["no-metrics"]),
             Right::Operate => ("only-operate", &["no-operate"]),
             Right::Admin => ("only-admin", &["no-admin"]),
+            Right::Replicate => (REGION, &[]),
             Right::Node => (NODE, &["root", "only-admin"]),
         }
     }
@@ -138,7 +147,7 @@ impl Right {
             "status" | "cluster" | "log" | "plan" | "transition" | "transfers" | "repair_progress"
             | "rebuild_progress" | "tombstones" | "metrics" | "probe_peers" | "peer_health" | "refused_writes"
             | "process_usage" | "displaced_nodes" | "http_address" | "busiest_keys" | "spans" | "problems"
-            | "keyrings" | "bucket_refusals" | "closed_partitions" => Right::Metrics,
+            | "keyrings" | "bucket_refusals" | "closed_partitions" | "regions" => Right::Metrics,
             "init"
             | "stage"
             | "unstage"
@@ -154,8 +163,13 @@ impl Right {
             | "take_place"
             | "start_as_new_node"
             | "restore_copies"
+            | "change_link"
             | "reopen_partitions" => Right::Operate,
-            "accounts" | "export_accounts" | "change_access" => Right::Admin,
+            "accounts" | "export_accounts" | "change_access" | "link_region" | "unlink_region" | "region_tail" => {
+                Right::Admin
+            }
+            "link_inventory" | "link_heartbeat" | "link_ship" | "link_offer" | "link_sums" | "link_survey"
+            | "link_filled" => Right::Replicate,
             "candidate" | "adopt" | "register" | "register_confirmed" | "collected_since" | "prepare_restored"
             | "exchange_security" => Right::Node,
             other => panic!("add the permission that `{other}` needs"),
@@ -177,9 +191,32 @@ async fn each_data_method_of_protocol_1_needs_its_right_and_no_other() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_method_of_the_control_service_needs_its_right_and_no_other() {
-    let examples = rows(CONTROL_GOLDEN, "[requests]");
+    let examples = Vec::from_iter(rows(CONTROL_GOLDEN, "[requests]").into_iter().map(without_link_address));
     assert_eq!(examples.len(), starling_proto::control::call::NAMES.len());
     check_service::<ControlRequest, ControlResponse>(Class::Control, 2, &examples, Right::of_control).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_call_of_a_link_needs_the_permission_to_replicate() {
+    let cluster = Cluster::start_secure(1).await;
+    cluster.add_user("no-replicate", &["read", "write", "list", "settings", "operate"], None).await;
+    add_link_user(&cluster, REGION, "*").await;
+    let hello = Hello::of_client(Class::Control, None);
+    let mut requests =
+        Vec::from_iter(rows(CONTROL_GOLDEN, "[requests]").iter().map(|row| decode::<ControlRequest>(row)));
+    requests.retain(|request| Right::of_control(request) == Right::Replicate);
+    assert!(!requests.is_empty());
+    for user in ["no-replicate", REGION] {
+        let caller = open::<ControlRequest, ControlResponse>(&cluster, &cluster.tls_of(user), &hello).await;
+        for request in &requests {
+            let ask =
+                || async { caller.call(call_within(WITHIN), request.clone()).await.map_err(|error| error.to_string()) };
+            // All these calls encode an error in the same way.
+            let reply = link_inventory(Patterns::default()).reply(&eventually("the node answers", ask).await);
+            let is_denied = matches!(reply, Ok(Err(RegionError::Denied(_))));
+            assert_eq!(is_denied, user != REGION, "{} by {user}: {reply:?}", request.name());
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -229,7 +266,9 @@ where
         let request = decode::<Req>(example);
         let refused = call(&callers[REMOVED], example).await;
         assert!(refused.is_err(), "{} is answered for a removed user", request.name());
-        for user in right_of(&request).callers().1 {
+        let right = right_of(&request);
+        let region = (!matches!(right, Right::Login | Right::Replicate)).then_some(REGION);
+        for user in right.callers().1.iter().copied().chain(region) {
             let denied = call(&callers[user], example).await.expect_err(request.name());
             assert_eq!(denied.kind, DeniedKind::Forbidden, "{}: {denied}", request.name());
             assert!(denied.message.starts_with(&format!("permission denied: {user} may not ")), "{denied}");
@@ -252,6 +291,8 @@ where
         callers.insert(user, open(cluster, &cluster.tls_of(user), hello).await);
     }
     cluster.change_access(AccessRequest::RemoveUser(REMOVED.parse().unwrap())).await;
+    add_link_user(cluster, REGION, "*").await;
+    callers.insert(REGION, open(cluster, &cluster.tls_of(REGION), hello).await);
     callers.insert("root", open(cluster, &cluster.tls_of("root"), hello).await);
     callers.insert(NODE, open(cluster, &*network_of_node(cluster, 1), hello).await);
     callers
@@ -291,6 +332,17 @@ fn examples<Req: DeserializeOwned>(heading: &str) -> Vec<Vec<u8>> {
         "{heading} lacks a method: {beyond:?}"
     );
     examples
+}
+
+/// The node would dial the address in the example of `link_region`, which is not a node of this test.
+fn without_link_address(example: Vec<u8>) -> Vec<u8> {
+    let name = "us".parse().unwrap();
+    let link = link_region(LinkRequest { name, addresses: Vec::new(), buckets: Patterns::default(), rate: None });
+    if decode::<ControlRequest>(&example).name() == link.request().name() {
+        codec::encode(link.request())
+    } else {
+        example
+    }
 }
 
 fn rows(golden: &str, heading: &str) -> Vec<Vec<u8>> {
