@@ -16,6 +16,7 @@ OPTIONS = (
 )
 EXISTING = "tls.source=existing,tls.existing.ca=ca,tls.existing.nodes=nodes,tls.existing.root=root"
 SECURE = [f"tls.enabled=true,{source}" for source in ["tls.source=generated", "tls.source=cert-manager", EXISTING]]
+LINK = "regions.buckets={carts*,old stock},regions.links.us.address=us.example:7401"
 
 needs_helm = pytest.mark.skipif(not shutil.which("helm"), reason="helm is not installed (conda-forge: kubernetes-helm)")
 
@@ -39,6 +40,10 @@ def pod_of(found):
     spec = found.get("spec", {})
     spec = spec.get("jobTemplate", {}).get("spec", spec)
     return spec if found["kind"] == "Pod" else spec.get("template", {}).get("spec")
+
+
+def link_jobs(objects):
+    return {name: found for (kind, name), found in objects.items() if kind == "Job" and "-link-" in name}
 
 
 def nodes_of(objects):
@@ -71,6 +76,45 @@ def test_the_pods_mount_only_what_the_release_makes_and_never_the_key_of_a_ca(tl
     mounted = {reference["name"] for source in sources for reference in source.values()}
     assert mounted <= made
     assert mounted - {"shop-starling-ca"} == {"shop-starling-nodes", "shop-starling-root"}
+
+
+@needs_helm
+@pytest.mark.parametrize(("tls", "kind"), [(SECURE[0], "Secret"), (SECURE[1], "Certificate")])
+def test_a_link_gets_a_service_a_certificate_and_the_secret_of_the_other_region(tls, kind):
+    objects = render(f"replicas=1,{tls},{LINK},regions.service.type=LoadBalancer")
+    service = objects["Service", "shop-starling-link"]["spec"]
+    assert (service["type"], [port["port"] for port in service["ports"]]) == ("LoadBalancer", [7401])
+    assert (kind, "shop-starling-for-us") in objects
+    mounting = [key for key, found in objects.items() if "shop-starling-from-us" in json.dumps(found)]
+    assert mounting == [("StatefulSet", "shop-starling")]
+    secret = nodes_of(objects)["template"]["spec"]["volumes"][0]["projected"]["sources"][-1]["secret"]
+    files = ["nodes-authority.crt", "client-link.crt", "client-link.key"]
+    assert secret["optional"] and [item["path"] for item in secret["items"]] == [f"regions/us/{file}" for file in files]
+
+
+@needs_helm
+def test_the_job_of_a_link_adds_the_user_and_retries_until_the_other_region_answers():
+    (job,) = link_jobs(render(f"{SECURE[2]},{LINK}")).values()
+    assert "annotations" not in job["metadata"], "a hook would block upgrades while the other region is down"
+    mocks = """
+        sleep() { is_up=yes; }
+        starling() { printf '%s|' "$@"; echo; case $2 in grant) false ;; link) [ "$is_up" ] ;; esac; }
+    """
+    script = mocks + pod_of(job)["containers"][0]["command"][2]
+    assert subprocess.run(["sh", "-ec", script], capture_output=True, text=True, check=True).stdout.splitlines() == [
+        "role|set|region-us|replicate:carts*|replicate:old stock|",
+        "user|grant|region-us|region-us|",
+        "user|add|region-us|--role|region-us|",
+        *["region|link|us|--to=us.example:7401|--bucket=carts*|--bucket=old stock|"] * 2,
+    ]
+
+
+@needs_helm
+def test_the_address_of_a_link_starts_a_new_job_and_changes_no_pod():
+    prepared, linked = (render(f"{SECURE[2]},{LINK}{more}") for more in [",regions.links.us.address=", ""])
+    assert nodes_of(prepared) == nodes_of(linked)
+    assert len(link_jobs(prepared) | link_jobs(linked)) == 2
+    assert "region link" not in json.dumps(link_jobs(prepared))
 
 
 @needs_helm
@@ -114,6 +158,10 @@ def test_the_monitoring_objects_hold_the_rules_and_the_dashboard():
         ("replicas=0", "replicas"),
         ("settings.data_dir=/tmp", "data_dir"),
         ("backup.target=/mnt/backups", "target"),
+        ("regions.links.us.address=us.example:7401", "regions.links needs regions.buckets"),
+        (f"{LINK},regions.links.us.address=us.example", "address"),
+        (f"{LINK},regions.service.type=LoadBalancer", "require TLS"),
+        (f"{LINK},regions.service.type=NodePort,{SECURE[1]},settings.tls=prefer", "require TLS"),
         ("backup.continuous=true", "backup.continuous needs backup.target"),
         ("tls.enabled=true,tls.source=existing", "needs tls.existing.ca"),
     ],

@@ -56,6 +56,17 @@ backup:
   keep: 14d
   flags: [] # For `starling backup create`, such as [--encrypt-to, age1…].
 
+# Links to the releases in other regions.
+regions:
+  buckets: [] # Names or patterns, such as [carts*]. Use the same list in all regions, and only add to it.
+  # The other regions, such as `us: { address: "us.example.com:7401" }`. An empty address only prepares the link.
+  links: {}
+  # The Service through which the other regions connect. Any type but ClusterIP needs TLS.
+  service:
+    type: ClusterIP
+    annotations: {}
+    sourceRanges: [] # The CIDRs that a LoadBalancer admits.
+
 # An idle pod with the CLI, for imports and restores. It authenticates as the user root, and has the credentials of the backup.
 cli:
   enabled: false

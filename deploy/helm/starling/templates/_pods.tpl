@@ -66,6 +66,16 @@ projected:
           - { key: tls.crt, path: nodes-shared.crt }
           - { key: tls.key, path: nodes-shared.key }
         {{- end }}
+    {{- /* A node must start before the secret of another region has been copied. */}}
+    {{- range $region, $_ := (.root.Values.regions).links }}
+    - secret:
+        name: {{ $name }}-from-{{ $region }}
+        optional: true
+        items:
+          - { key: nodes.crt, path: regions/{{ $region }}/nodes-authority.crt }
+          - { key: tls.crt, path: regions/{{ $region }}/client-link.crt }
+          - { key: tls.key, path: regions/{{ $region }}/client-link.key }
+    {{- end }}
     {{- end }}
 {{- end }}
 

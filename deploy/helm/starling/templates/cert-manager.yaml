@@ -47,17 +47,23 @@ spec:
   usages: [digital signature, server auth, client auth]
   privateKey: { algorithm: ECDSA }
   issuerRef: { name: {{ $name }}-nodes-ca }
+{{- $users := dict "-root" "root" }}
+{{- range $region, $_ := (.Values.regions).links }}
+{{- $_ := set $users (print "-for-" $region) (print "region-" $region) }}
+{{- end }}
+{{- range $suffix, $user := $users }}
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
-  {{- include "starling.metadata" (list . "-root") | nindent 2 }}
+  {{- include "starling.metadata" (list $ $suffix) | nindent 2 }}
 spec:
-  secretName: {{ $name }}-root
+  secretName: {{ $name }}{{ $suffix }}
   secretTemplate: { labels: {{ $labels }} }
   duration: {{ $duration }}
-  commonName: root
+  commonName: {{ $user }}
   usages: [digital signature, client auth]
   privateKey: { algorithm: ECDSA }
   issuerRef: { name: {{ $name }}-clients-ca }
+{{- end }}
 {{- end }}

@@ -7,7 +7,12 @@ missing. Each node has its own certificate, because Helm cannot write the URI th
 {{- $days := int .Values.tls.validDays }}
 {{- $generation := .Values.tls.generation | int | toString | b64enc }}
 {{- $stored := dict }}
-{{- range list "ca-keys" "nodes" "root" }}
+{{- /* The user of each secret that holds a client certificate. */}}
+{{- $users := dict "root" "root" }}
+{{- range $region, $_ := (.Values.regions).links }}
+{{- $_ := set $users (print "for-" $region) (print "region-" $region) }}
+{{- end }}
+{{- range keys $users | concat (list "ca-keys" "nodes") }}
 {{- $_ := lookup "v1" "Secret" $.Release.Namespace (print $name "-" .) | dig "data" dict | set $stored . }}
 {{- end }}
 
@@ -16,7 +21,9 @@ missing. Each node has its own certificate, because Helm cannot write the URI th
 {{- if ne (get $keys "generation") $generation }}
 {{- $_ := set $keys "generation" $generation }}
 {{- $_ := set $stored "nodes" dict }}
-{{- $_ := set $stored "root" dict }}
+{{- range keys $users }}
+{{- $_ := set $stored . dict }}
+{{- end }}
 {{- end }}
 {{- $authorities := dict }}
 {{- range list "nodes" "clients" }}
@@ -36,9 +43,11 @@ missing. Each node has its own certificate, because Helm cannot write the URI th
 {{- $_ := set $stored.nodes (print "node-" $node ".key") (b64enc $new.Key) }}
 {{- end }}
 {{- end }}
-{{- if not $stored.root }}
-{{- $new := genSignedCert "root" nil nil $days $authorities.clients }}
-{{- $_ := set $stored "root" (dict "tls.crt" (b64enc $new.Cert) "tls.key" (b64enc $new.Key)) }}
+{{- range $suffix, $user := $users }}
+{{- if not (get $stored $suffix) }}
+{{- $new := genSignedCert $user nil nil $days $authorities.clients }}
+{{- $_ := set $stored $suffix (dict "tls.crt" (b64enc $new.Cert) "tls.key" (b64enc $new.Key)) }}
+{{- end }}
 {{- end }}
 
 {{- range $suffix, $data := $stored }}
