@@ -25,6 +25,7 @@ pub mod names;
 pub mod network;
 pub mod node_info;
 pub mod probe;
+pub mod regions;
 pub mod ring;
 pub mod ring_change;
 pub mod security;
@@ -53,6 +54,7 @@ pub fn catalog() -> Vec<Entry> {
         Entry::surveyed::<node_info::InfoReport>(),
         Entry::surveyed::<hints::HintsReport>(),
         Entry::surveyed::<tombstones::TombstonesReport>(),
+        Entry::surveyed::<regions::RegionsReport>(),
         Entry::surveyed::<top::TopReport>(),
         Entry::surveyed::<busiest_keys::BusiestKeysReport>(),
         Entry::of_one_node::<ring::RingsReport>(),

@@ -11,6 +11,7 @@ mod hosts;
 mod network;
 mod nodes;
 mod probe;
+mod regions;
 mod reported;
 mod requests;
 mod security;
@@ -51,7 +52,7 @@ pub struct DoctorReport {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Finding {
     /// `nodes`, `state`, `network`, `requests`, `siblings`, `gossip`, `clocks`, `disks`, `limits`, `restart`, `versions`,
-    /// `zones`, `backups` or `security`.
+    /// `zones`, `backups` or `security`. A cluster with links also has `regions`.
     pub check: &'static str,
     pub verdict: Verdict,
     /// What was found, for people. A key is named only to a user with the permission `list` on its bucket.
@@ -190,7 +191,8 @@ fn diagnose(examination: &Examination, viewer: Viewer<'_>) -> Vec<Finding> {
         let index = checks.iter().position(|(name, ..)| *name == check).unwrap_or(0);
         checks[index].1.push(problem);
     }
-    checks.into_iter().flat_map(|(check, problems, fine)| findings(check, problems, fine)).collect()
+    let found = checks.into_iter().flat_map(|(check, problems, fine)| findings(check, problems, fine));
+    found.chain(regions::link_findings(probes, layout)).collect()
 }
 
 fn findings(check: &'static str, problems: Vec<Problem>, fine: String) -> Vec<Finding> {

@@ -6,10 +6,12 @@ use std::time::Duration;
 use starling_core::ids::NodeId;
 use starling_proto::control::{BucketRefusals, NodeStanding, NodeStatus, PeerHealth, PeerProbe, PeerView, call};
 use starling_proto::problems::NodeProblem;
+use starling_proto::region::RegionsStatus;
 
 use crate::identity::ClusterIds;
 use crate::network::connect;
 use crate::probe::{Answer, NodeStats, STATUS_LIMIT, reason, stats_of};
+use crate::regions::ask_regions;
 
 /// A node connects to 32 others at once, and needs up to five seconds for each.
 const REACH_LIMIT: Duration = Duration::from_secs(60);
@@ -28,6 +30,7 @@ pub struct NodeProbe {
     pub refused_writes: Vec<BucketRefusals>,
     /// The problems that the node finds in itself.
     pub problems: Result<Vec<NodeProblem>, String>,
+    pub regions: Result<RegionsStatus, String>,
     /// None unless the node belongs to `starling local`.
     pub process: Option<LocalProcess>,
     /// Another node answers at its address. `answer` says which one.
@@ -50,11 +53,12 @@ impl NodeProbe {
             Ok(control) => control,
             Err(error) => return NodeProbe::unanswered(peer, reason(error)),
         };
-        let (answer, reached, health, refused_writes) = tokio::join!(
+        let (answer, reached, health, refused_writes, regions) = tokio::join!(
             stats_of(&control),
             control.probe_peers(REACH_LIMIT),
             control.peer_health(STATUS_LIMIT),
-            control.ask(call::bucket_refusals(), STATUS_LIMIT)
+            control.ask(call::bucket_refusals(), STATUS_LIMIT),
+            ask_regions(&control)
         );
         if let Some(other) = answer.as_ref().ok().and_then(|stats| ids.check(peer, &stats.status).err()) {
             // The other node has a probe of its own, so its answers are dropped here.
@@ -70,6 +74,7 @@ impl NodeProbe {
             health: health.unwrap_or_default(),
             refused_writes: refused_writes.unwrap_or_default(),
             problems: problems.map_err(reason),
+            regions: regions.map_err(|error| reason(error.into_details())),
             process: None,
             is_other_node: false,
         }
@@ -83,6 +88,7 @@ impl NodeProbe {
             health: BTreeMap::new(),
             refused_writes: Vec::new(),
             problems: Ok(Vec::new()),
+            regions: Ok(RegionsStatus::default()),
             process: None,
             is_other_node: false,
         }

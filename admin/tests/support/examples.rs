@@ -10,6 +10,7 @@ use starling_admin::ring_change::RingChange;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId, Run};
 use starling_core::layout::{FirstLayout, Layout, LayoutVersion, Member};
 use starling_core::quorum::ReplicaCount;
+use starling_core::region::{Patterns, RegionId, RegionLink};
 use starling_core::ring::{Epoch, Phase};
 use starling_core::token::PartitionCount;
 use starling_core::transition::WaitReason;
@@ -18,6 +19,7 @@ use starling_proto::control::{
     CopyProgress, HintBacklog, HintsFor, NodeMetrics, NodeStanding, NodeStatus, PeerView, RebuildProgress, Transfers,
     Transition, Usage,
 };
+use starling_proto::region::{LinkStatus, RegionsStatus};
 
 /// Five members in three zones, 8 partitions.
 pub fn layout() -> Layout {
@@ -147,4 +149,37 @@ pub fn dual() -> RingChange {
     let views: Vec<_> = peers.iter().map(|(peer, _)| peer.clone()).collect();
     let transition = transition(Phase::Dual, &[(2, WaitReason::NoAnswer), (4, WaitReason::NotCopied)]);
     RingChange::new(transition, &peers, Names::of_peers(&views))
+}
+
+/// A node with a drained link to `us`, after a change.
+pub fn regions(change: impl FnOnce(&mut LinkStatus)) -> RegionsStatus {
+    let link = RegionLink {
+        id: RegionId { origin: ClusterId(0xc5), cluster: ClusterId(0xc5) },
+        addresses: vec!["us1.example.com:7401".to_owned()],
+        revision: Epoch(2),
+        rate: None,
+        is_paused: false,
+        filling: [].into(),
+    };
+    let mut status = LinkStatus {
+        name: "us".parse().unwrap(),
+        link,
+        problem: None,
+        mismatches: Vec::new(),
+        round_trip: Some(Duration::from_millis(80)),
+        clock_offset_millis: Some(0),
+        unshipped: 0,
+        unconfirmed: 0,
+        lag: Duration::ZERO,
+        set_aside: 0,
+        set_aside_because: None,
+        uncompared: 0,
+        compared: None,
+        filled: None,
+        sent_bytes: 1 << 20,
+        sent_objects: 900,
+        options: Default::default(),
+    };
+    change(&mut status);
+    RegionsStatus { buckets: Patterns(["carts*".parse().unwrap()].into()), partitions: 8, links: vec![status] }
 }
