@@ -24,6 +24,7 @@ pub mod node;
 mod other_types;
 pub mod put;
 mod refresh;
+pub mod region;
 pub mod repair;
 pub mod report;
 pub mod strict;

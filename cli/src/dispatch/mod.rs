@@ -16,7 +16,7 @@ use crate::args::Global;
 use crate::commands::datatype::{counters, maps, sets};
 use crate::commands::{
     access, backup, bench, bucket, buckets, certs, chaos, cluster, delete, delete_all, doctor, export, get, import,
-    keys, local, locate, lock, node, put, repair, report, strict, tombstones, watch,
+    keys, local, locate, lock, node, put, region, repair, report, strict, tombstones, watch,
 };
 use crate::output::{Failure, Out};
 
@@ -86,6 +86,7 @@ pub enum Command {
     Repair(repair::RepairArgs),
     Tombstones(tombstones::TombstonesArgs),
     Cluster(cluster::ClusterArgs),
+    Region(region::RegionArgs),
     Node(node::NodeArgs),
     Doctor(doctor::DoctorArgs),
     Report(report::ReportArgs),
@@ -142,6 +143,7 @@ pub async fn run(cli: Cli, out: &Out) -> Result<ExitCode, Failure> {
         Command::Restore(args) => Box::pin(backup::restore::run(args, &global, out)).await,
         Command::Locate(args) => locate::run(args, &global, out).await,
         Command::Cluster(args) => cluster::run(args, &global, out).await,
+        Command::Region(args) => Box::pin(region::run(args, &global, out)).await,
         Command::Node(args) => node::run(args, &global, out).await,
         Command::Doctor(args) => doctor::run(args, &global, out).await,
         Command::Report(args) => report::run(args, &global, out).await,

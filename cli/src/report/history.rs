@@ -3,7 +3,10 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::names::{Names, natural};
+use starling_admin::units::size;
 use starling_core::layout::{Layout, Member};
+use starling_core::name::RegionName;
+use starling_core::region::{Mesh, RegionLink};
 use starling_core::ring::{LogDecree, LogEntry};
 
 use crate::output::{Page, Report, Table, Tone};
@@ -22,9 +25,9 @@ pub struct HistoryEntry {
     pub epoch: u64,
     /// `begin`: writes also go to a new layout. `switch`: reads use the new layout. `end`: the previous layout is no
     /// longer used. `register`: a member has another data directory. `emptied`: a node that has left holds no data any
-    /// more. `force`: like `begin`, after a removal by force.
+    /// more. `force`: like `begin`, after a removal by force. `regions`: the links to other regions change.
     pub decree: &'static str,
-    /// The version of the layout; `null` for `register` and `emptied`.
+    /// The version of the layout; `null` for `register`, `emptied` and `regions`.
     pub version: Option<u64>,
     /// A description of the entry.
     pub what: Vec<String>,
@@ -34,13 +37,16 @@ pub struct HistoryEntry {
 
 impl HistoryReport {
     pub fn new(seen_by: String, log: &[LogEntry]) -> HistoryReport {
-        let (mut newest, mut names) = (None, Names::default());
+        let (mut newest, mut mesh, mut names) = (None, Mesh::default(), Names::default());
         let mut entries = Vec::with_capacity(log.len());
         for entry in log {
             names.add_decree(&entry.decree);
-            entries.push(HistoryEntry::new(entry, newest, &names));
+            entries.push(HistoryEntry::new(entry, newest, &mesh, &names));
             if let LogDecree::Begin { layout, .. } | LogDecree::Force { layout, .. } = &entry.decree {
                 newest = Some(layout);
+            }
+            if let LogDecree::Regions(next) = &entry.decree {
+                mesh.clone_from(next);
             }
         }
         HistoryReport { seen_by, entries }
@@ -48,7 +54,7 @@ impl HistoryReport {
 }
 
 impl HistoryEntry {
-    fn new(entry: &LogEntry, before: Option<&Layout>, names: &Names) -> HistoryEntry {
+    fn new(entry: &LogEntry, before: Option<&Layout>, mesh: &Mesh, names: &Names) -> HistoryEntry {
         let (decree, version, what) = match &entry.decree {
             LogDecree::Begin { layout, dead } => {
                 let mut what = before.map_or_else(|| vec![beginning(layout)], |before| differences(before, layout));
@@ -71,6 +77,7 @@ impl HistoryEntry {
             LogDecree::Emptied(node) => {
                 ("emptied", None, vec![format!("{} has left, and holds nothing any more", names.node(*node))])
             }
+            LogDecree::Regions(after) => ("regions", None, mesh_differences(mesh, after)),
             _ => ("other", None, Vec::new()),
         };
         let version = version.map(|version| version.0);
@@ -109,6 +116,32 @@ fn differences(before: &Layout, after: &Layout) -> Vec<String> {
     differences
 }
 
+fn mesh_differences(before: &Mesh, after: &Mesh) -> Vec<String> {
+    let gone = before.links.keys().filter(|name| !after.links.contains_key(*name));
+    let gone = gone.map(|name| format!("{name} is unlinked"));
+    let changed = after.links.iter().flat_map(|(name, link)| link_differences(name, before.links.get(name), link));
+    let added = after.buckets.0.difference(&before.buckets.0).map(|pattern| format!("{pattern} is replicated"));
+    gone.chain(changed).chain(added).collect()
+}
+
+fn link_differences(name: &RegionName, before: Option<&RegionLink>, after: &RegionLink) -> Vec<String> {
+    let mut differences = Vec::new();
+    if before.is_none_or(|before| before.revision != after.revision) {
+        differences.push(format!("{name} is linked at {}", after.addresses.join(",")));
+    }
+    if before.is_some_and(|before| before.is_paused != after.is_paused) {
+        differences.push(format!("the link to {name} is {}", if after.is_paused { "paused" } else { "resumed" }));
+    }
+    if before.and_then(|before| before.rate) != after.rate {
+        let limit = after.rate.map_or_else(|| "no limit".to_owned(), |rate| format!("a limit of {}/s", size(rate)));
+        differences.push(format!("the link to {name} has {limit}"));
+    }
+    if before.is_none_or(|before| before.filling.is_empty()) != after.filling.is_empty() {
+        differences.push(format!("the fill from {name} {}", if after.filling.is_empty() { "ends" } else { "begins" }));
+    }
+    differences
+}
+
 impl Report for HistoryReport {
     fn show(&self, page: &mut Page) {
         let tone = |entry: &HistoryEntry| if entry.decree == "begin" { Tone::Good } else { Tone::Faint };
@@ -123,7 +156,7 @@ impl Report for HistoryReport {
 
 #[cfg(test)]
 pub mod tests {
-    use crate::examples::layout;
+    use crate::examples::{layout, regions};
     use starling_core::ids::{ClusterId, DirectoryId, NodeId};
     use starling_core::layout::LayoutVersion;
     use starling_core::ring::Ring;
@@ -177,6 +210,27 @@ entry  layout  decree    what
         assert_eq!((report.entries[1].decree, report.entries[1].version), ("force", Some(2)));
         assert_eq!(report.entries[1].what[0], "removal without a majority: the cluster continues as 00000000000000c2");
         assert_eq!(report.entries[1].what[3], "n5 is removed with its data");
+    }
+
+    #[test]
+    fn each_change_of_a_link_is_described() {
+        let statuses = [
+            regions(|part| part.link.filling = ["carts".parse().unwrap()].into()),
+            regions(|part| (part.link.is_paused, part.link.rate) = (true, Some(1 << 20))),
+            Default::default(),
+        ];
+        let decrees = statuses.map(|status| {
+            let links = status.links.into_iter().map(|part| (part.name, part.link)).collect();
+            LogDecree::Regions(Mesh { buckets: status.buckets, links, ..Mesh::default() })
+        });
+        let report = HistoryReport::new("n1".to_owned(), &log(decrees));
+        let described: Vec<String> = report.entries[1..].iter().map(|entry| entry.what.join(", ")).collect();
+        let expected = [
+            "us is linked at us1.example.com:7401, the fill from us begins, carts* is replicated",
+            "the link to us is paused, the link to us has a limit of 1.0 MiB/s, the fill from us ends",
+            "us is unlinked",
+        ];
+        assert_eq!(described, expected);
     }
 
     #[test]

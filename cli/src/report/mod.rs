@@ -35,6 +35,8 @@ pub mod plan;
 pub mod protection;
 #[cfg(test)]
 mod reference;
+pub mod region;
+pub mod region_tail;
 pub mod repair;
 pub mod restore;
 pub mod ring;

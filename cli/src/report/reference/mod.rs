@@ -23,8 +23,8 @@ use crate::output::{ErrorReport, Failure, Kind};
 use crate::report::get::GetReport;
 use crate::report::{
     access, apply, backup, bench, bucket, certs, chaos, cluster, datatype, delete_all, doctor, export, force, get,
-    history, import, listing, local, locate, node, plan, repair, restore, strict, tombstones, top, trace, transfers,
-    verify, watch, write,
+    history, import, listing, local, locate, node, plan, region, region_tail, repair, restore, strict, tombstones, top,
+    trace, transfers, verify, watch, write,
 };
 
 const GENERATED: &str =
@@ -111,6 +111,9 @@ fn administration() -> Vec<Section> {
         Section::of("cluster reopen-strict", &strict::tests::reopened()),
         Section::of("cluster history", &history::tests::report()),
         Section::of("cluster transfers", &transfers::tests::report()),
+        Section::of("region status", &region::tests::status()),
+        Section::of("region link, pause, resume, limit, unlink", &region::tests::linked()),
+        Section::of("region tail", &region_tail::tests::report()),
         Section::of("bucket list", &bucket::tests::all()),
         Section::of("bucket show", &bucket::tests::one("carts")),
         Section::of("bucket overwrite", &bucket::tests::overwriting()),
