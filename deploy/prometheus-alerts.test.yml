@@ -412,3 +412,45 @@ tests:
         exp_samples:
           - { labels: '{alertname="StarlingBackupOld"}', value: 1 }
       - { expr: *firing, eval_time: 45m, exp_samples: [] }
+
+  - name: a link is down if no node can ship, and a paused link only fires after an hour
+    interval: 1m
+    input_series:
+      - { series: 'starling_link_up{job="starling", instance="a", link="us"}', values: 0x20 1x50 }
+      - { series: 'starling_link_lag_seconds{job="starling", instance="a", link="us"}', values: 0+60x20 0x50 }
+      - { series: 'starling_link_paused{job="starling", instance="a", link="us"}', values: 0x70 }
+      - { series: 'starling_link_up{job="starling", instance="a", link="eu"}', values: 0x70 }
+      - { series: 'starling_link_up{job="starling", instance="b", link="eu"}', values: 1x70 }
+      - { series: 'starling_link_up{job="starling", instance="a", link="asia"}', values: 0x70 }
+      - { series: 'starling_link_lag_seconds{job="starling", instance="a", link="asia"}', values: 0+60x70 }
+      - { series: 'starling_link_paused{job="starling", instance="a", link="asia"}', values: 1x70 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 4m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="StarlingLinkDown", link="us"}', value: 1 }
+          - { labels: '{alertname="StarlingLinkLagging", link="us"}', value: 1 }
+      - expr: *firing
+        eval_time: 61m
+        exp_samples:
+          - { labels: '{alertname="StarlingLinkPaused", link="asia"}', value: 1 }
+
+  - name: undelivered keys, mismatches and the clock of a region fire, but not the clock of one node
+    interval: 1m
+    input_series:
+      - { series: 'starling_link_set_aside_keys{job="starling", instance="a", link="us"}', values: 1x20 }
+      - { series: 'starling_link_set_aside_keys{job="starling", instance="a", link="eu"}', values: 1x5 0x15 }
+      - { series: 'starling_link_mismatches{job="starling", instance="a", link="us"}', values: 1x20 }
+      - { series: 'starling_link_clock_offset_seconds{job="starling", instance="a", link="us"}', values: -2x20 }
+      - { series: 'starling_link_clock_offset_seconds{job="starling", instance="a", link="eu"}', values: 9x20 }
+      - { series: 'starling_link_clock_offset_seconds{job="starling", instance="b", link="eu"}', values: 0x20 }
+      - { series: 'starling_link_clock_offset_seconds{job="starling", instance="c", link="eu"}', values: 0x20 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 4m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 16m
+        exp_samples:
+          - { labels: '{alertname="StarlingLinkKeysSetAside", link="us"}', value: 1 }
+          - { labels: '{alertname="StarlingLinkMismatch", link="us"}', value: 1 }
+          - { labels: '{alertname="StarlingLinkClockSkew", link="us"}', value: 1 }

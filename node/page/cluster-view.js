@@ -9,6 +9,7 @@ import { isAtRisk, isDown, verdictOf } from "./health.js";
 import { hints } from "./hints.js";
 import { may } from "./login.js";
 import { nodeDetails, nodeTable } from "./nodes.js";
+import { regions } from "./regions.js";
 import { membersOf } from "./ring-model.js";
 import { ringLegend, ringPicture } from "./ring.js";
 import { clusterLink } from "./route.js";
@@ -17,7 +18,7 @@ import { isMoving, transfers } from "./transfers.js";
 import { empty, icon, notice, sentence } from "./widgets.js";
 
 /** The last answer for each resource under `/v1/`: `{value}` or `{error}`. */
-const reports = { cluster: {}, ring: {}, transfers: {}, hints: {}, top: {}, "busiest-keys": {} };
+const reports = { cluster: {}, ring: {}, transfers: {}, regions: {}, hints: {}, top: {}, "busiest-keys": {} };
 /** Remarks that a card shows too. Those on hints come and go, which would make the page jump. */
 const REPEATED_REMARK = /^([\d,]+ hints? for |layout \d+ is coming)/;
 
@@ -53,6 +54,7 @@ export async function refresh(round, signal) {
   await load("ring");
   // The status does not show every transfer, such as the last copies of a node that has left.
   if (round % 5 === 0 || status.coming !== null || isMoving(reports.transfers.value)) await load("transfers");
+  if (round % 5 === 0 || reports.regions.value?.links.length > 0) await load("regions");
   if (status.kept.length > 0) await load("hints");
   await load("busiest-keys");
   await load("top");
@@ -68,6 +70,7 @@ function draw() {
   render(byId("nodes"), status && nodeTable(status, reports.top, members, selected));
   render(byId("node-details"), status && nodeDetails(status, reports.top.value, ring, selected));
   render(byId("transfers"), hasCluster && transfers(reports.transfers, members));
+  render(byId("regions"), hasCluster && regions(reports.regions.value));
   render(byId("hints"), hasCluster && hints(status.kept, reports.hints.value, members));
   render(byId("busiest-keys"), hasCluster && busiestKeys(reports["busiest-keys"], byId("busiest-keys")));
   drawDoctor(hasCluster);

@@ -28,7 +28,10 @@ METRIC = r"\b(?:starling|process)_\w+"
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
-    with Cluster(5) as cluster:
+    """A cluster with a link, so that the series of links exist."""
+    with Cluster(5) as cluster, Cluster(1) as other:
+        cluster.run("region", "link", "us", "--to", other.addresses[0], "--bucket", "carts")
+        other.run("region", "link", "eu", "--to", cluster.addresses[0], "--bucket", "carts")
         yield cluster
 
 
@@ -41,6 +44,7 @@ def prometheus(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> It
         cluster.kill(5)
         for expression in [
             "starling_member_down_seconds",
+            "starling_link_round_trip_seconds and starling_link_clock_offset_seconds",
             "starling_hints_pending_by_target",
             'rate(starling_requests_total{outcome="quorum_not_met"}[5m]) > 0',
         ]:

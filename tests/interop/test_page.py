@@ -12,7 +12,7 @@ import httpx
 import pytest
 from playwright.sync_api import Browser, Locator, Page, expect
 
-from cluster import WAIT_LIMIT, Cluster, eventually
+from cluster import ROOT, WAIT_LIMIT, Cluster, eventually
 
 MARKUP = '<img src=x onerror="window.ran=1"><script>window.ran=1</script>'
 CONTROLS = {"button", "link", "combobox", "searchbox", "textbox", "radio", "progressbar", "image", "table"}
@@ -573,3 +573,19 @@ def test_the_page_says_that_its_data_is_stale_while_its_node_is_gone(page: Page,
         cluster.start(2)
     expect(page.locator("#connection")).to_contain_text("Live")
     expect(page.locator("#stale")).to_be_empty()
+
+
+def test_regions_are_shown_only_if_there_are_links(page: Page, cluster: Cluster) -> None:
+    """Takes the report from the manual, which another test compares with the program."""
+    with page.expect_response("**/v1/regions") as answer, page.expect_response("**/v1/top"):
+        page.goto(cluster.urls[0])
+    assert answer.value.ok
+    card = page.locator("#regions")
+    expect(card).to_be_hidden()
+
+    section = (ROOT / "docs" / "reference" / "json.md").read_text().split("\n## region status\n")[1]
+    example = section.split("```json")[1].split("```")[0]
+    page.route("**/v1/regions", lambda route: route.fulfill(body=example, content_type="application/json"))
+    page.reload()
+    for text in ["degraded", "1,234 writes unshipped", "75 s behind", "n2 cannot ship", "37%", "n3 did not answer"]:
+        expect(card).to_contain_text(text)

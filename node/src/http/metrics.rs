@@ -13,6 +13,7 @@ use prometheus::{CounterVec, GaugeVec, Opts, TEXT_FORMAT, TextEncoder};
 use starling_core::ring::Phase;
 use starling_proto::BUILD;
 use starling_proto::conditions::Protection;
+use starling_proto::region::LinkStatus;
 
 use crate::http::{Api, response};
 use crate::node::Node;
@@ -47,6 +48,7 @@ pub async fn scrape(State(api): State<Arc<Api>>) -> Response {
     scrape.hints(node);
     scrape.store(node);
     scrape.feed(node);
+    scrape.links(&node.regions.status().links);
     scrape.backups(node);
     scrape.security(node);
     drop(tokio::time::timeout(DISK_TIMEOUT, scrape.disk(node)).await);
@@ -211,6 +213,49 @@ impl Scrape {
         self.gauge("starling_feed_consumers", "Consumers that wait for a page", node.feed.consumers() as f64);
     }
 
+    /// The label is `link`, because many sites give their scrape targets a label `region`.
+    fn links(&mut self, links: &[LinkStatus]) {
+        let mut gauge = |name: &str, help: &str, value: fn(&LinkStatus) -> Option<f64>| {
+            let series = links.iter().filter_map(|link| Some(([link.name.as_str()], value(link)?)));
+            self.gauges(name, help, ["link"], series);
+        };
+        gauge("starling_link_up", "1 if this node has no problem with the link", |link| {
+            Some(f64::from(link.problem.is_none()))
+        });
+        gauge("starling_link_paused", "1 while this region has paused the link", |link| {
+            Some(f64::from(link.link.is_paused))
+        });
+        gauge("starling_link_lag_seconds", "How long the oldest change has waited", |link| {
+            Some(link.lag.as_secs_f64())
+        });
+        gauge("starling_link_unshipped_writes", "Own writes that are not acknowledged", |link| {
+            Some(link.unshipped as f64)
+        });
+        gauge("starling_link_unconfirmed_writes", "Copies whose arrival is not checked", |link| {
+            Some(link.unconfirmed as f64)
+        });
+        gauge("starling_link_set_aside_keys", "Keys that could not be delivered", |link| Some(link.set_aside as f64));
+        gauge("starling_link_uncompared_partitions", "Partitions left to compare", |link| {
+            Some(f64::from(link.uncompared))
+        });
+        gauge("starling_link_filling_buckets", "Buckets that are refused until filled", |link| {
+            Some(link.link.filling.len() as f64)
+        });
+        gauge("starling_link_mismatches", "Differences that an operator has to fix", |link| {
+            Some(link.mismatches.len() as f64)
+        });
+        gauge("starling_link_round_trip_seconds", "Round trip to the other region", |link| {
+            link.round_trip.as_ref().map(Duration::as_secs_f64)
+        });
+        gauge("starling_link_clock_offset_seconds", "How far the other region's clock is ahead", |link| {
+            link.clock_offset_millis.map(|millis| millis as f64 / 1e3)
+        });
+        let bytes = links.iter().map(|link| ([link.name.as_str()], link.sent_bytes as f64));
+        self.counters_by("starling_link_sent_bytes_total", "Bytes sent, after compression", ["link"], bytes);
+        let objects = links.iter().map(|link| ([link.name.as_str()], link.sent_objects as f64));
+        self.counters_by("starling_link_sent_objects_total", "Objects sent", ["link"], objects);
+    }
+
     /// Without a backup the age is NaN, because 0 would look like a fresh backup.
     fn backups(&mut self, node: &Node) {
         let store = &node.cluster.store;
@@ -297,12 +342,12 @@ impl Scrape {
         self.0.extend(family.collect());
     }
 
-    fn counters_by<const N: usize>(
+    fn counters_by<'a, const N: usize>(
         &mut self,
         name: &str,
         help: &str,
         labels: [&str; N],
-        series: impl IntoIterator<Item = ([&'static str; N], f64)>,
+        series: impl IntoIterator<Item = ([&'a str; N], f64)>,
     ) {
         let family = CounterVec::new(Opts::new(name, help), &labels).expect("the names are valid");
         series.into_iter().for_each(|(values, value)| family.with_label_values(&values).inc_by(value));

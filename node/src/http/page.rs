@@ -42,6 +42,7 @@ const FILES: &[(&str, &str)] = files![
     "objects.js",
     "os-errors.js",
     "outcomes.js",
+    "regions.js",
     "replicas.js",
     "ring-model.js",
     "ring.css",

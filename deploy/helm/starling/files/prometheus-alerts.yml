@@ -208,6 +208,64 @@ groups:
             A bucket has had no backup for {{ $value | humanizeDuration }}. Run `starling doctor` for its name, and find
             out why `starling backup create` has not run. If the bucket needs no more backups, turn its feed off.
 
+  - name: starling-regions
+    rules:
+      - alert: StarlingLinkDown
+        expr: |
+          max by (job, link) (starling_link_up) == 0
+            unless max by (job, link) (starling_link_paused) == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: >-
+            No node can ship to the region {{ $labels.link }}, so that region lacks all new writes. Run `starling region
+            status` for the reason.
+
+      - alert: StarlingLinkLagging
+        expr: |
+          max by (job, link) (starling_link_lag_seconds) > 60
+            unless max by (job, link) (starling_link_paused) == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            The region {{ $labels.link }} is {{ $value | humanizeDuration }} behind. Run `starling region status`, and
+            check the bandwidth of the link.
+
+      - alert: StarlingLinkPaused
+        expr: max by (job, link) (starling_link_paused) == 1
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            The link to {{ $labels.link }} is still paused. Run `starling region resume`.
+
+      - alert: StarlingLinkKeysSetAside
+        expr: max by (job, link) (starling_link_set_aside_keys) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            Some keys cannot be delivered to {{ $labels.link }}. Run `starling region status` for the bucket and the
+            reason.
+
+      - alert: StarlingLinkMismatch
+        expr: max by (job, link) (starling_link_mismatches) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            The region {{ $labels.link }} has other linked buckets, sibling modes or links. Run `starling doctor`.
+
+      - alert: StarlingLinkClockSkew
+        expr: abs(quantile by (job, link) (0.5, starling_link_clock_offset_seconds)) > 0.5
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            The clocks of this region and of {{ $labels.link }} differ. Synchronise them, because expiry and
+            last-write-wins depend on them.
+
   - name: starling-security
     rules:
       # A node judges its certificates relative to their lifetimes. The second part covers older builds, which only
