@@ -5,6 +5,7 @@ use std::time::Duration;
 use starling_core::report::{Outcome, Refusal, ReplicaReport, Role};
 use starling_proto::data::{Effect, OtherError, RequestError};
 use starling_proto::login::{Denied, DeniedKind};
+use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
 use starling_proto::strict::PARTITION_CLOSED;
 
 use crate::denial::permission_denied;
@@ -87,6 +88,11 @@ pub(crate) fn classify(error: RequestError, address: &str) -> (AttemptError, Opt
 /// An error of a kind that this client does not know.
 fn classify_other(OtherError { kind, message, effect, .. }: OtherError, address: &str) -> AttemptError {
     let details = match effect {
+        // Each node is asked only once, because filling takes longer than a request.
+        Effect::TryElsewhere if kind == BUCKET_FILLING => {
+            let tried = vec![Attempt { address: address.to_owned(), reason: message }];
+            return AttemptError::Fault(Error::with_code(ClientError::Unavailable { tried }, kind));
+        }
         Effect::TryElsewhere => return AttemptError::NotDone(message),
         Effect::NothingDone if kind == PARTITION_CLOSED => {
             ClientError::Unavailable { tried: vec![Attempt { address: address.to_owned(), reason: message }] }
@@ -94,7 +100,11 @@ fn classify_other(OtherError { kind, message, effect, .. }: OtherError, address:
         Effect::NothingDone => ClientError::Invalid(message),
         Effect::OutcomeUnknown => {
             let tried = vec![Attempt { address: address.to_owned(), reason: message }];
-            ClientError::OutcomeUnknown { reason: "the request may have been carried out".to_owned(), tried }
+            let reason = match kind.as_str() {
+                REGIONS_NOT_MET => "too few regions have confirmed the write",
+                _ => "the request may have been carried out",
+            };
+            ClientError::OutcomeUnknown { reason: reason.to_owned(), tried }
         }
     };
     AttemptError::Final(Error::with_code(details, kind))

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use starling_core::access::BucketPattern;
 use starling_proto::names::NamedNetwork;
 use starling_proto::network::Network;
 use starling_security::ClientTls;
 
 use crate::client::Client;
-use crate::error::Error;
+use crate::error::{ClientError, Error, invalid};
+use crate::failover::{Endpoint, Failover};
 use crate::router::Router;
 
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,11 +32,20 @@ pub struct ClientBuilder {
     network: Option<Arc<dyn Network>>,
     timeout: Duration,
     patience: Duration,
+    failover_buckets: Vec<String>,
+    failover_regions: Vec<Endpoint>,
 }
 
 impl ClientBuilder {
     pub(crate) fn new(seeds: Vec<String>) -> ClientBuilder {
-        ClientBuilder { seeds, network: None, timeout: DEFAULT_TIMEOUT, patience: DEFAULT_PATIENCE }
+        ClientBuilder {
+            seeds,
+            network: None,
+            timeout: DEFAULT_TIMEOUT,
+            patience: DEFAULT_PATIENCE,
+            failover_buckets: Vec::new(),
+            failover_regions: Vec::new(),
+        }
     }
 
     /// The time limit for a request, including all retries. 5 s by default.
@@ -61,13 +72,52 @@ impl ClientBuilder {
         ClientBuilder { network: Some(network), ..self }
     }
 
+    /// Lets gets, puts, deletes and updates of these buckets go to other regions while this builder's region is lost.
+    ///
+    /// `buckets` are names, or patterns such as `carts*`. They must be linked in all regions, which the client does not check.
+    /// `regions` are in the order of preference. Only their seeds and their [TLS](ClientBuilder::tls) or network count.
+    ///
+    /// Strict keys, locks, listings, scans, watches and administration never fail over. Neither does an increment that may
+    /// have been applied. After a change of the region, a read may miss the latest writes.
+    pub fn failover<S: Into<String>>(
+        self,
+        buckets: impl IntoIterator<Item = S>,
+        regions: impl IntoIterator<Item = ClientBuilder>,
+    ) -> ClientBuilder {
+        let failover_buckets = buckets.into_iter().map(Into::into).collect();
+        let failover_regions = regions.into_iter().map(|region| region.endpoint()).collect();
+        ClientBuilder { failover_buckets, failover_regions, ..self }
+    }
+
     /// # Errors
     /// [`Unavailable`](crate::ErrorKind::Unavailable) if no seed answers, or no seed belongs to a cluster yet.
     /// [`Denied`](crate::ErrorKind::Denied) if the TLS handshake or the login fails.
+    /// [`Invalid`](crate::ErrorKind::Invalid) if the arguments of [`ClientBuilder::failover`] are not valid.
     pub async fn connect(self) -> Result<Client, Error> {
-        let ClientBuilder { seeds, network, timeout, patience } = self;
-        let network = network.unwrap_or_else(|| Arc::new(NamedNetwork::tcp()));
-        let router = Arc::new(Router::connect(network, seeds, timeout).await?);
-        Ok(Client { router, timeout, patience, trace: None })
+        let first = self.endpoint();
+        let ClientBuilder { timeout, patience, failover_buckets, failover_regions: mut regions, .. } = self;
+        if regions.is_empty() {
+            let router = Arc::new(Router::connect(first.network, first.seeds, timeout).await?);
+            return Ok(Client { router, failover: None, timeout, patience, trace: None });
+        }
+        regions.insert(0, first);
+        if failover_buckets.is_empty() || regions.iter().any(|region| region.seeds.is_empty()) {
+            return Err(invalid("failover needs at least one bucket, and a seed for each region").into());
+        }
+        let buckets = patterns_of(&failover_buckets)?;
+        let failover = Arc::new(Failover::connect(regions, buckets, timeout).await?);
+        Ok(Client { router: failover.first_router(), failover: Some(failover), timeout, patience, trace: None })
     }
+
+    fn endpoint(&self) -> Endpoint {
+        let network = self.network.clone().unwrap_or_else(|| Arc::new(NamedNetwork::tcp()));
+        Endpoint { network, seeds: self.seeds.clone() }
+    }
+}
+
+fn patterns_of(texts: &[String]) -> Result<Vec<BucketPattern>, ClientError> {
+    let parse = |text: &String| {
+        text.parse::<BucketPattern>().map_err(|error| invalid(format!("`{text}` cannot fail over: {error}")))
+    };
+    texts.iter().map(parse).collect()
 }

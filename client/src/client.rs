@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use starling_core::layout::Layout;
 use starling_core::name::{BucketName, BucketType, ObjectKey};
-use starling_proto::data::{BucketsRequest, GetRequest, LocateRequest, Location};
+use starling_proto::data::{BucketsRequest, GetRequest, LocateRequest, Location, PutRequest};
 use starling_proto::deadline_in;
 use starling_proto::network::Network;
 use starling_proto::trace::Trace;
@@ -17,14 +17,17 @@ use crate::builder::ClientBuilder;
 use crate::connection::Connection;
 use crate::control::ControlClient;
 use crate::error::{ClientError, Error, invalid};
+use crate::failover::Failover;
 use crate::get::Fetched;
 use crate::retry::Access;
-use crate::router::{Reply, RequestContext, Router, Target};
+use crate::router::{Reply, RequestContext, Router, Target, long_patience};
 
 /// A client of one cluster. Cloning it is cheap, and the clones share connections.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) router: Arc<Router>,
+    /// None for a client of one region. Otherwise `router` belongs to the first region.
+    pub(crate) failover: Option<Arc<Failover>>,
     pub(crate) timeout: Duration,
     pub(crate) patience: Duration,
     /// None if each request has a trace of its own.
@@ -132,7 +135,8 @@ impl Client {
         self.router.network()
     }
 
-    /// The layout that the client currently uses to find nodes.
+    /// The layout that the client currently uses to find nodes. With [failover](ClientBuilder::failover), this is the layout of
+    /// the first region, or of another region if the first has never answered.
     pub fn layout(&self) -> Arc<Layout> {
         self.router.layout()
     }
@@ -176,8 +180,17 @@ impl Client {
             access,
             deadline: deadline_in(timeout),
             patience: self.patience,
+            waits_for_regions: false,
             trace: self.trace.unwrap_or_else(Trace::random),
         }
+    }
+
+    pub(crate) fn write_request(&self, target: Target, put: &PutRequest, timeout: Duration) -> RequestContext {
+        let mut request = self.request(target, Access::Write, timeout);
+        if put.options.regions.is_some() {
+            (request.waits_for_regions, request.patience) = (true, long_patience(self.patience, timeout));
+        }
+        request
     }
 
     fn read_request(&self, target: Target) -> RequestContext {

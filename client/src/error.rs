@@ -10,6 +10,7 @@ use starling_core::quorum::{Quorum, Tally};
 use starling_core::report::ReplicaReport;
 use starling_proto::data::UPGRADE_NEEDED;
 use starling_proto::feed::CURSOR_EXPIRED;
+use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
 use starling_proto::strict::{LOCK_HELD, LOCK_LOST, NOT_A_NUMBER, OUT_OF_BOUNDS, PARTITION_CLOSED, REQUEST_FORGOTTEN};
 
 /// Why a request failed. Unlike [`ClientError`], this type can gain kinds and data in later releases.
@@ -108,6 +109,10 @@ impl Error {
             _ => match self.code() {
                 Some(PARTITION_CLOSED) => "nothing was done; `starling doctor` says how to reopen the partition",
                 Some(REQUEST_FORGOTTEN) => "the write may have happened; read the key, and check this machine's clock",
+                Some(REGIONS_NOT_MET) => {
+                    "the write is durable in its own region; repeat it with the same request id to wait again"
+                }
+                Some(BUCKET_FILLING) => "nothing was done; use another region until this region has copied the bucket",
                 _ => self.details.advice(),
             },
         }

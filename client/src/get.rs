@@ -19,6 +19,7 @@ use crate::client::Client;
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::error::{ClientError, Error, invalid};
+use crate::failover::RequestKind;
 use crate::many::KeyedRequest;
 use crate::retry::Access;
 use crate::router::bulk::Batcher;
@@ -153,6 +154,7 @@ impl Get {
     /// [`Error`], which distinguishes more kinds of failure than the [`ClientError`] that `.await` returns.
     pub async fn send(mut self) -> Result<Fetched, Error> {
         match self.batcher.take() {
+            batcher if self.bucket.fails_over() => self.send_with_failover(batcher).await,
             Some(batcher) => self.send_through(batcher).await,
             None => self.send_alone().await,
         }
@@ -181,6 +183,18 @@ impl Get {
         Ok(Fetched::new(answer, via))
     }
 
+    fn send_with_failover(self, batcher: Option<Batcher>) -> BoxFuture<'static, Result<Fetched, Error>> {
+        let Get { bucket, key, r, pr, wait_for_repair, timeout, .. } = self;
+        let send = move |bucket: Bucket, timeout: Duration| {
+            let get = Get { bucket, key: key.clone(), r, pr, wait_for_repair, timeout, batcher: None };
+            match batcher.clone() {
+                Some(batcher) => get.send_through(batcher).boxed(),
+                None => get.send_alone().boxed(),
+            }
+        };
+        bucket.fail_over(RequestKind::Read, timeout, send).map_ok(|(fetched, _)| fetched).boxed()
+    }
+
     fn into_request(self) -> Result<(Client, GetRequest), ClientError> {
         let Get { bucket, key, r, pr, wait_for_repair, .. } = self;
         let key = ObjectKey::new(bucket.name, key).map_err(invalid)?;
@@ -206,6 +220,9 @@ impl IntoFuture for Get {
     fn into_future(mut self) -> Self::IntoFuture {
         // Boxed separately, because the future of a batched request is much smaller.
         match self.batcher.take() {
+            batcher if self.bucket.fails_over() => {
+                self.send_with_failover(batcher).map_err(Error::into_details).boxed()
+            }
             Some(batcher) => self.send_through(batcher).map_err(Error::into_details).boxed(),
             None => self.send_alone().map_err(Error::into_details).boxed(),
         }

@@ -17,7 +17,7 @@
 //! The client gets the layout of the cluster from any node and sends each request to a primary of its key. If a node is
 //! down, refuses or does not answer, it tries the next one. All of this happens under one deadline per request, and a
 //! budget limits retries. Each write has a request id, so a repeated write happens once. [`Client::builder`] sets the
-//! time limits.
+//! time limits, and the [regions to fail over to](ClientBuilder::failover).
 //!
 //! The counters, sets and maps of [`datatype`] need no merge in the application. [`Client::strict`] offers linearizable
 //! keys, and [`Client::locks`] offers locks.
@@ -82,7 +82,7 @@
 //! # The code
 //!
 //! Where to read next: [`Client`], then `router.rs` for how a node is chosen, and `retry.rs` for when
-//! another one is tried. `many.rs` and `router/bulk/` send many requests in one call.
+//! another one is tried. `many.rs` and `router/bulk/` send many requests in one call. `failover.rs` chooses the region.
 //!
 //! Not in this crate: a cache, and merging siblings, which only the application can do.
 
@@ -98,6 +98,7 @@ mod control;
 pub mod datatype;
 mod denial;
 mod error;
+mod failover;
 mod first_answer;
 mod get;
 mod keys;

@@ -24,6 +24,7 @@ use crate::client::Client;
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::error::{ClientError, Error, invalid};
+use crate::failover::RequestKind;
 use crate::many::KeyedRequest;
 use crate::retry::Access;
 use crate::router::bulk::Batcher;
@@ -44,6 +45,11 @@ pub struct Stored {
 impl Stored {
     pub(crate) fn new(Reply { answer, via, uncertain }: Reply<PutReply>, request: RequestId) -> Stored {
         Stored { reply: answer, via, request, attempts: uncertain.saturating_add(1) }
+    }
+
+    /// Counts the attempts in other regions that may have carried out the write.
+    pub(crate) fn after_uncertain(self, attempts: u32) -> Stored {
+        Stored { attempts: self.attempts.saturating_add(attempts), ..self }
     }
 
     /// The number of siblings after the write, at its coordinator. It is above 1 if another client wrote concurrently.
@@ -106,6 +112,7 @@ impl Stored {
 }
 
 /// What a put and a delete have in common.
+#[derive(Clone)]
 struct PendingWrite {
     bucket: Bucket,
     key: Bytes,
@@ -155,7 +162,7 @@ impl PendingWrite {
         if put.key.bucket().is_strict() && put.request_id.date().is_some() {
             return Box::pin(send_strict(client, put, timeout)).await;
         }
-        let (context, request) = (client.request(target_of(&put), Access::Write, timeout), put.request_id);
+        let (context, request) = (client.write_request(target_of(&put), &put, timeout), put.request_id);
         let call = move |node: Connection, context| {
             let put = put.clone();
             async move { node.put(context, put).await }
@@ -167,6 +174,21 @@ impl PendingWrite {
         let (timeout, request) = (self.timeout, self.request_id());
         let (client, put) = self.into_request()?;
         Ok(Stored::new(batcher.put(client, put, timeout).await?, request))
+    }
+
+    fn send_with_failover(self, batcher: Option<Batcher>) -> BoxFuture<'static, Result<Stored, Error>> {
+        // The put of a whole counter adds to what its context has not seen.
+        let may_add = self.bucket.name.is_mergeable() && self.value != Value::Tombstone;
+        let kind = if may_add { RequestKind::Increment } else { RequestKind::Write };
+        let (bucket, timeout) = (self.bucket.clone(), self.timeout);
+        let send = move |bucket: Bucket, timeout: Duration| {
+            let write = PendingWrite { bucket, timeout, ..self.clone() };
+            match batcher.clone() {
+                Some(batcher) => write.send_through(batcher).boxed(),
+                None => write.send().boxed(),
+            }
+        };
+        bucket.fail_over(kind, timeout, send).map_ok(|(stored, uncertain)| stored.after_uncertain(uncertain)).boxed()
     }
 
     fn into_request(self) -> Result<(Client, PutRequest), ClientError> {
@@ -194,7 +216,12 @@ async fn send_strict(client: Client, put: PutRequest, timeout: Duration) -> Resu
 
 fn target_of(put: &PutRequest) -> Target {
     let reads_first = (put.is_delete() && put.context.is_none()) || put.condition.is_some() || put.ttl == Ttl::Keep;
-    if reads_first { Target::Key(put.key.clone()) } else { Target::Coordinator(put.key.clone()) }
+    // The wait for other regions must not make the coordinator count as slow.
+    if reads_first || put.options.regions.is_some() {
+        Target::Key(put.key.clone())
+    } else {
+        Target::Coordinator(put.key.clone())
+    }
 }
 
 /// A request that does not fit into a message is refused here, because no retry could help.
@@ -230,6 +257,15 @@ macro_rules! write_options {
                 self
             }
 
+            /// How many regions must have the write durably, including the region that takes it. The default is 1.
+            ///
+            /// The node waits for about half of the timeout. The error then has the [code](Error::code) `regions_not_met`:
+            /// the write is durable in its own region, and will still be shipped.
+            pub fn regions(mut self, regions: u8) -> $name {
+                self.0.options.regions = (regions != 1).then_some(regions);
+                self
+            }
+
             /// Sets the id of this write, which is random by default. To repeat an earlier write safely, use its id.
             pub fn request(mut self, request: RequestId) -> $name {
                 self.0.request = request.into();
@@ -254,6 +290,7 @@ macro_rules! write_options {
             /// [`Error`], which distinguishes more kinds of failure than the [`ClientError`] that `.await` returns.
             pub async fn send(mut self) -> Result<Stored, Error> {
                 match self.0.batcher.take() {
+                    batcher if self.0.bucket.fails_over() => self.0.send_with_failover(batcher).await,
                     Some(batcher) => self.0.send_through(batcher).await,
                     None => self.0.send().await,
                 }
@@ -278,6 +315,9 @@ macro_rules! write_options {
             fn into_future(mut self) -> Self::IntoFuture {
                 // Boxed separately, because the future of a batched request is much smaller.
                 match self.0.batcher.take() {
+                    batcher if self.0.bucket.fails_over() => {
+                        self.0.send_with_failover(batcher).map_err(Error::into_details).boxed()
+                    }
                     Some(batcher) => self.0.send_through(batcher).map_err(Error::into_details).boxed(),
                     None => self.0.send().map_err(Error::into_details).boxed(),
                 }
@@ -300,6 +340,10 @@ impl Put {
     pub(crate) fn into_request(self, value: Bytes) -> Result<(Client, PutRequest, Duration), ClientError> {
         let timeout = self.0.timeout;
         PendingWrite { value: Value::live(value), ..self.0 }.into_request().map(|(client, put)| (client, put, timeout))
+    }
+
+    pub(crate) fn bucket(&self) -> &Bucket {
+        &self.0.bucket
     }
 
     pub(crate) fn operation(mut self, operation: Operation) -> Put {

@@ -20,6 +20,7 @@ mod refresh;
 mod slow_nodes;
 
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -33,7 +34,7 @@ use starling_proto::data::RequestError;
 use starling_proto::hello::HelloError;
 use starling_proto::network::Network;
 use starling_proto::trace::Trace;
-use starling_proto::{CallContext, RpcError, call_within, deadline_in};
+use starling_proto::{CallContext, MAX_TIMEOUT, RpcError, call_within, deadline_in};
 
 use crate::attempt::{AttemptError, PENALTY, classify, classify_denial, is_unreached_primary, overloaded};
 use crate::cluster_map::ClusterMap;
@@ -64,14 +65,18 @@ pub(crate) struct RequestContext {
     pub deadline: Instant,
     /// How long the first attempt waits for an answer before another node is tried.
     pub patience: Duration,
+    /// The node holds its answer back while other regions lack the write. Each call then ends with its attempt, so that the
+    /// node reports the missing regions before it counts as silent.
+    pub waits_for_regions: bool,
     /// All nodes log the request under this id.
     pub trace: Trace,
 }
 
 impl RequestContext {
-    /// The context of a call that begins now.
-    fn call(&self) -> CallContext {
-        self.trace.call_within(self.deadline.saturating_duration_since(Instant::now()))
+    /// The context of a call that begins now, in an attempt that waits until this time.
+    fn call(&self, until: Instant) -> CallContext {
+        let deadline = if self.waits_for_regions { until } else { self.deadline };
+        self.trace.call_within(deadline.saturating_duration_since(Instant::now()))
     }
 }
 
@@ -86,6 +91,8 @@ pub(crate) struct Reply<T> {
 pub(crate) struct Router {
     seeds: Vec<String>,
     map: ArcSwap<ClusterMap>,
+    /// False while `map` is that of another region. Requests then go to the seeds, because any node serves any key.
+    has_own_map: AtomicBool,
     pool: ConnectionPool,
     avoided: Mutex<AvoidedNodes>,
     slow_coordinators: Mutex<SlowNodes>,
@@ -110,9 +117,20 @@ impl Router {
     ) -> Result<Router, ClientError> {
         let (pool, deadline) = (ConnectionPool::new(network), deadline_in(timeout));
         let layout = first_answer(seeds.clone(), deadline, |seed| fetch_layout(&pool, seed, None, timeout)).await?;
-        Ok(Router {
+        Ok(Router::new(pool, seeds, layout))
+    }
+
+    /// A router for a region that has not answered yet. `stand_in` is the layout of a linked region, which has the same partitions.
+    pub fn unconnected(network: Arc<dyn Network>, seeds: Vec<String>, stand_in: Arc<Layout>) -> Router {
+        let router = Router::new(ConnectionPool::new(network), seeds, Arc::unwrap_or_clone(stand_in));
+        Router { has_own_map: AtomicBool::new(false), ..router }
+    }
+
+    fn new(pool: ConnectionPool, seeds: Vec<String>, layout: Layout) -> Router {
+        Router {
             seeds,
             map: ArcSwap::from_pointee(ClusterMap::new(layout)),
+            has_own_map: AtomicBool::new(true),
             pool,
             avoided: Mutex::default(),
             slow_coordinators: Mutex::default(),
@@ -122,7 +140,7 @@ impl Router {
             addresses_checked: Mutex::default(),
             refreshed_for_new_replica: tokio::sync::Mutex::default(),
             view_denied: Mutex::default(),
-        })
+        }
     }
 
     pub fn network(&self) -> &dyn Network {
@@ -133,10 +151,24 @@ impl Router {
         Arc::clone(self.map.load().layout())
     }
 
+    fn has_own_map(&self) -> bool {
+        self.has_own_map.load(Ordering::Acquire)
+    }
+
+    /// The cluster to which a dialled node has to belong, if it is known.
+    fn cluster(&self) -> Option<ClusterId> {
+        self.has_own_map().then(|| self.layout().cluster())
+    }
+
     /// The address of a member given by name. An address is returned as it is.
     pub fn address_of(&self, node: &str) -> Result<String, ClientError> {
         if node.contains(':') {
             return Ok(node.to_owned());
+        }
+        if !self.has_own_map() {
+            return Err(invalid(format!(
+                "the members of the first region are not known yet: give the address of `{node}`"
+            )));
         }
         let map = self.map.load();
         let layout = map.layout();
@@ -218,7 +250,7 @@ impl Router {
         let timed_out = |at: Instant| AttemptError::Unknown(no_answer_within(at.saturating_duration_since(began)));
         let call_over = |connection: Connection| async move {
             let _permit = connection.in_flight.acquire().await;
-            call(Arc::clone(&connection), request.call()).await
+            call(Arc::clone(&connection), request.call(until)).await
         };
         let is_doubtful = live_since.is_some_and(|then| !connection.has_answered_since(then.into()));
         let answer = async {
@@ -226,7 +258,7 @@ impl Router {
                 return call_over(Arc::clone(&connection)).await;
             }
             let again = async {
-                match self.pool.another(address, Some(self.layout().cluster()), &connection).await {
+                match self.pool.another(address, self.cluster(), &connection).await {
                     Some(other) => call_over(other).await,
                     None => std::future::pending().await,
                 }
@@ -254,7 +286,7 @@ impl Router {
     }
 
     async fn dial(&self, address: &str, until: Instant) -> Result<Connection, AttemptError> {
-        let connection = self.pool.get(address, Some(self.layout().cluster()));
+        let connection = self.pool.get(address, self.cluster());
         let error = match tokio::time::timeout_at(until.into(), connection).await {
             Ok(Ok(connection)) => return Ok(connection),
             Ok(Err(error @ HelloError::Unreachable(_))) => AttemptError::Unreachable(error.to_string()),
@@ -349,6 +381,7 @@ impl Router {
         let mut addresses = match target {
             // The name was valid when the request began. A newer layout may not contain the member any more.
             Target::Node(node) => return self.address_of(node).into_iter().collect(),
+            _ if !self.has_own_map() => self.seeds.clone(),
             Target::Key(key) => self.map.load().preferred(key),
             Target::Coordinator(key) => self.coordinators_of(key),
             Target::AnyNode => {
@@ -389,6 +422,11 @@ impl Router {
     fn avoid(&self, address: &str, time: Duration) {
         lock(&self.avoided).refused(address, Instant::now() + time);
     }
+}
+
+/// The patience for a node that is worth waiting for. It leaves half of the time for another node.
+pub(crate) fn long_patience(patience: Duration, timeout: Duration) -> Duration {
+    patience.max(timeout.min(MAX_TIMEOUT) / 2)
 }
 
 /// Any user may ask for the layout. The answer omits the rules of buckets for which the user has no permission.

@@ -5,17 +5,18 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use futures::{FutureExt as _, TryFutureExt as _};
 use starling_core::datatype::{FieldType, Map, Update, UpdateAttempt};
 use starling_core::ids::RequestId;
 use starling_core::quorum::Level;
+use starling_proto::data::PutRequest;
 
 use super::Mergeable;
 use crate::connection::Connection;
-use crate::retry::Access;
-use crate::router::Target;
-use crate::{Bucket, Context, Error, Put, Stored};
+use crate::failover::RequestKind;
+use crate::router::{Target, long_patience};
+use crate::{Bucket, Client, Context, Error, Put, Stored};
 
 /// An update of a typed key. Set its options, and send it with `.await`.
 ///
@@ -68,6 +69,11 @@ impl<T> TypedUpdate<T> {
     /// See [`Put::pw`].
     pub fn pw(self, pw: Level) -> TypedUpdate<T> {
         TypedUpdate { put: self.put.pw(pw), ..self }
+    }
+
+    /// See [`Put::regions`].
+    pub fn regions(self, regions: u8) -> TypedUpdate<T> {
+        TypedUpdate { put: self.put.regions(regions), ..self }
     }
 
     /// How many replicas have to answer the read before a removal.
@@ -158,12 +164,38 @@ impl<T: Mergeable> IntoFuture for TypedUpdate<T> {
 }
 
 async fn send(put: Put, update: Update) -> Result<Stored, Error> {
+    let with_failover = put.bucket().fails_over().then(|| put.bucket().clone());
     let (client, put, timeout) = put.into_request(update.encode())?;
-    let (id, has_increments) = (put.request_id, update.has_increments());
-    let mut request = client.request(Target::Key(put.key.clone()), Access::Write, timeout);
+    let has_increments = update.has_increments();
+    let stored = match with_failover {
+        Some(bucket) => send_with_failover(bucket, put, has_increments, timeout).await,
+        None => send_in_region(client, put, has_increments, timeout).await,
+    };
+    if has_increments { stored.map_err(Error::of_increment) } else { stored }
+}
+
+fn send_with_failover(
+    bucket: Bucket,
+    put: PutRequest,
+    has_increments: bool,
+    timeout: Duration,
+) -> BoxFuture<'static, Result<Stored, Error>> {
+    let kind = if has_increments { RequestKind::Increment } else { RequestKind::Write };
+    let send =
+        move |bucket: Bucket, timeout: Duration| send_in_region(bucket.client, put.clone(), has_increments, timeout);
+    bucket.fail_over(kind, timeout, send).map_ok(|(stored, uncertain)| stored.after_uncertain(uncertain)).boxed()
+}
+
+async fn send_in_region(
+    client: Client,
+    put: PutRequest,
+    has_increments: bool,
+    timeout: Duration,
+) -> Result<Stored, Error> {
+    let (id, mut request) = (put.request_id, client.write_request(Target::Key(put.key.clone()), &put, timeout));
     if has_increments {
         // Another node can only confirm the increment, so a slow node is worth waiting for.
-        request.patience = request.patience.max(timeout / 2);
+        request.patience = long_patience(request.patience, timeout);
     }
     let call = move |node: Connection, context, uncertain: u32| {
         let mut put = put.clone();
@@ -171,9 +203,5 @@ async fn send(put: Put, update: Update) -> Result<Stored, Error> {
         put.options.update = Some(if may_have_counted { UpdateAttempt::Confirm } else { UpdateAttempt::Apply });
         async move { node.put(context, put).await }
     };
-    match client.router.call_with_uncertain(&request, call).await {
-        Ok(reply) => Ok(Stored::new(reply, id)),
-        Err(error) if has_increments => Err(error.of_increment()),
-        Err(error) => Err(error),
-    }
+    Ok(Stored::new(client.router.call_with_uncertain(&request, call).await?, id))
 }

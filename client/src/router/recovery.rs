@@ -26,8 +26,7 @@ impl Router {
     }
 
     async fn is_back(&self, address: &str) -> bool {
-        let cluster = Some(self.layout().cluster());
-        let answer = fetch_layout(&self.pool, address.to_owned(), cluster, DIAL_TIMEOUT);
+        let answer = fetch_layout(&self.pool, address.to_owned(), self.cluster(), DIAL_TIMEOUT);
         matches!(tokio::time::timeout(DIAL_TIMEOUT, answer).await, Ok(Ok(_)))
     }
 

@@ -9,6 +9,7 @@
 //! only the layout, from the data service.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use starling_core::layout::Layout;
@@ -37,6 +38,13 @@ impl Router {
     pub(super) async fn refresh_map(&self, deadline: Instant) {
         let deadline = deadline.min(Instant::now() + REFRESH_TIMEOUT);
         let mut nodes = self.ranked(&Target::AnyNode);
+        if !self.has_own_map() {
+            let ask = |seed: String| fetch_layout(&self.pool, seed, None, REFRESH_TIMEOUT);
+            if let Ok(layout) = first_answer(nodes, deadline, ask).await {
+                self.use_first_layout(layout);
+            }
+            return;
+        }
         let other_seeds: Vec<String> = self.seeds.iter().filter(|seed| !nodes.contains(seed)).cloned().collect();
         nodes.extend(other_seeds);
         let ask = |address: String| async move {
@@ -98,10 +106,19 @@ impl Router {
     }
 
     async fn use_layout(&self, layout: &Layout, address: &str) {
+        if !self.has_own_map() {
+            self.use_first_layout(layout.clone());
+            return;
+        }
         let ours = self.layout().cluster();
         if layout.cluster() == ours || self.pool.belongs_to(address, ours).await {
             self.update_map(|map| map.with_layout(layout));
         }
+    }
+
+    fn use_first_layout(&self, layout: Layout) {
+        self.map.store(Arc::new(ClusterMap::new(layout)));
+        self.has_own_map.store(true, Ordering::Release);
     }
 
     /// Also forgets failures at addresses that no member has any more.

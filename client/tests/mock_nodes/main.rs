@@ -6,6 +6,7 @@ mod control;
 mod denials;
 mod failover;
 mod node;
+mod regions;
 mod ring;
 mod ring_change;
 mod strict;

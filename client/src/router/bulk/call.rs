@@ -34,11 +34,14 @@ pub(super) trait BulkRequest: Clone + Send + Sync + 'static {
     fn is_dated_strict_write(&self) -> bool {
         false
     }
+    fn waits_for_regions(&self) -> bool {
+        false
+    }
     /// Records that a node may get another copy of this request.
     fn mark_repeated(&mut self) {}
     /// The bytes of the key, the value and the context.
     fn bytes(&self) -> usize;
-    /// Whether both requests need the same permissions, and wait for the same number of replicas.
+    /// Whether both requests need the same permissions, and wait for the same number of replicas and regions.
     fn has_same_needs(&self, other: &Self) -> bool;
     /// The bytes of the values in a reply.
     fn bytes_of(reply: &Self::Reply) -> usize;
@@ -62,6 +65,10 @@ impl BulkRequest for PutRequest {
         &self.key
     }
 
+    fn waits_for_regions(&self) -> bool {
+        self.options.regions.is_some()
+    }
+
     fn mark_repeated(&mut self) {
         self.options.first_attempt = false;
     }
@@ -74,7 +81,7 @@ impl BulkRequest for PutRequest {
         // A condition needs the permission to read.
         let is_conditional =
             |put: &PutRequest| put.condition.is_some() || (put.context.is_some() && put.key.bucket().is_strict());
-        let needs = |put: &PutRequest| (is_conditional(put), put.w, put.pw, put.r);
+        let needs = |put: &PutRequest| (is_conditional(put), put.w, put.pw, put.r, put.options.regions);
         needs(self) == needs(other)
     }
 
@@ -139,7 +146,9 @@ impl<Q: BulkRequest> Batch<Q> {
         let trace = client.trace.unwrap_or_else(Trace::random);
         // With the target `Coordinator`, the time of this call would be compared with the times of single writes.
         let target = Target::AnyNode;
-        let request = RequestContext { target, access: Q::ACCESS, deadline, patience: first.patience, trace };
+        let waits_for_regions = first.request.waits_for_regions();
+        let request =
+            RequestContext { target, access: Q::ACCESS, deadline, patience: first.patience, waits_for_regions, trace };
         let live_since = self.entries.iter().filter_map(|entry| entry.live_since).max();
         let until = self.began + patience(first.patience, self.time_left(), self.entries.len());
         let call = |node: Connection, context: CallContext| {

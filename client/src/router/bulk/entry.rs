@@ -11,7 +11,7 @@ use crate::attempt::AttemptError;
 use crate::client::Client;
 use crate::error::Error;
 use crate::retry::{Access, Retry, RetryBudget, Step};
-use crate::router::{Reply, Target};
+use crate::router::{Reply, Target, long_patience};
 
 type Answer<T> = Result<Reply<T>, Error>;
 
@@ -37,7 +37,14 @@ struct Retrying {
 
 impl<Q: BulkRequest> Entry<Q> {
     /// The deadline starts now.
-    pub fn new(client: Client, request: Q, timeout: Duration) -> (Box<Entry<Q>>, oneshot::Receiver<Answer<Q::Reply>>) {
+    pub fn new(
+        mut client: Client,
+        request: Q,
+        timeout: Duration,
+    ) -> (Box<Entry<Q>>, oneshot::Receiver<Answer<Q::Reply>>) {
+        if request.waits_for_regions() {
+            client.patience = long_patience(client.patience, timeout);
+        }
         let (answer, answered) = oneshot::channel();
         let (deadline, patience) = (deadline_in(timeout), client.patience);
         let entry = Entry { request, client, deadline, patience, live_since: None, timeout, retrying: None, answer };

@@ -1,0 +1,138 @@
+//! How the client fails over between regions.
+
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use starling_client::{Client, ClientBuilder, ErrorKind};
+use starling_core::ids::RequestId;
+use starling_proto::data::{Effect, RequestError};
+use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
+
+use crate::bulk::{Answer, Call};
+use crate::node::{Behaviour, MockNode, layout, listener, member, view};
+
+/// A silent region takes half of this time.
+const TIMEOUT: Duration = Duration::from_secs(4);
+const SERVES: Mode = Some(Ok(()));
+const SILENT: Mode = None;
+
+/// The answer for each key.
+type Mode = Option<Result<(), RequestError>>;
+
+/// A region of one node.
+#[derive(Clone)]
+struct Region {
+    address: String,
+    mode: Arc<Mutex<Mode>>,
+    writes: Arc<Mutex<Vec<RequestId>>>,
+}
+
+impl Region {
+    async fn start(mode: Mode) -> Region {
+        Region::start_with(mode, Behaviour::Answers).await
+    }
+
+    async fn start_with(mode: Mode, behaviour: Behaviour) -> Region {
+        let (listener, address) = listener().await;
+        let node = MockNode::new(view(layout(vec![member(1, address.clone())])));
+        let region = Region { address, mode: Arc::new(Mutex::new(mode)), writes: Arc::default() };
+        let shared = region.clone();
+        let script = move |call: Call| shared.answer(call);
+        tokio::spawn(MockNode { behaviour, script: Some(Arc::new(script)), ..node }.serve(listener));
+        region
+    }
+
+    fn answer(&self, call: Call) -> Answer {
+        self.writes.lock().unwrap().extend(call.ids);
+        let result = self.mode.lock().unwrap().clone()?;
+        Some(Ok(vec![result; call.keys.len()]))
+    }
+
+    fn writes(&self) -> Vec<RequestId> {
+        self.writes.lock().unwrap().clone()
+    }
+
+    fn builder(&self) -> ClientBuilder {
+        Client::builder([self.address.clone()]).timeout(TIMEOUT)
+    }
+}
+
+async fn client(first: &Region, second: &Region) -> Client {
+    first.builder().failover(["carts*"], [second.builder()]).connect().await.unwrap()
+}
+
+fn fails(kind: &str, effect: Effect) -> Mode {
+    Some(Err(RequestError::other(kind, effect, kind.to_owned())))
+}
+
+#[tokio::test]
+async fn a_silent_region_delays_one_request_and_is_used_again_when_it_answers() {
+    let (eu, us) = (Region::start(SILENT).await, Region::start(SERVES).await);
+    let carts = client(&eu, &us).await.bucket("carts").unwrap();
+    let stored = carts.put("k", "v").await.unwrap();
+    assert_eq!((stored.via(), stored.attempts()), (us.address.as_str(), 2));
+    for stored in carts.put_many([("a", "v"), ("b", "v")]).await {
+        assert_eq!(stored.unwrap().via(), us.address);
+    }
+    assert!(eu.writes().iter().all(|id| *id == stored.request()));
+
+    *eu.mode.lock().unwrap() = SERVES;
+    let began = Instant::now();
+    while carts.get("k").await.unwrap().via() != eu.address {
+        assert!(began.elapsed() < Duration::from_secs(90), "the client has not returned");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_client_starts_without_its_first_region_and_moves_only_the_named_plain_buckets() {
+    let (eu, us) = (Region::start_with(SILENT, Behaviour::IsFrozen).await, Region::start(SERVES).await);
+    let client = client(&eu, &us).await;
+    let hasty = client.with_timeout(Duration::from_millis(100));
+    hasty.bucket("local").unwrap().put("k", "v").await.unwrap_err();
+    hasty.strict("carts").unwrap().put("k", "v").await.unwrap_err();
+    let stored = client.bucket("carts-2").unwrap().put("k", "v").await.unwrap();
+    assert_eq!(us.writes(), [stored.request()]);
+}
+
+#[tokio::test]
+async fn an_unanswered_increment_stays_in_its_region_and_the_next_one_moves() {
+    let (eu, us) = (Region::start(SILENT).await, Region::start(SERVES).await);
+    let counters = client(&eu, &us).await.counters("carts").unwrap();
+    assert_eq!(counters.add("k", 1).await.unwrap_err().kind(), ErrorKind::IncrementUnknown);
+    let updated = counters.add("k", 1).await.unwrap();
+    assert_eq!(us.writes(), [updated.stored.request()]);
+}
+
+#[tokio::test]
+async fn a_refusal_in_the_second_region_leaves_an_unanswered_write_unknown() {
+    let (eu, us) = (Region::start(SILENT).await, Region::start(fails("no", Effect::NothingDone)).await);
+    let error = client(&eu, &us).await.bucket("carts").unwrap().put("k", "v").send().await.unwrap_err();
+    assert_eq!((error.kind(), us.writes().len()), (ErrorKind::DeadlinePassed, 1));
+}
+
+#[tokio::test]
+async fn a_bucket_that_is_being_filled_fails_over_or_reports_its_code() {
+    let (eu, us) = (Region::start(fails(BUCKET_FILLING, Effect::TryElsewhere)).await, Region::start(SERVES).await);
+    let client = client(&eu, &us).await;
+    assert_eq!(client.bucket("carts").unwrap().get("k").await.unwrap().via(), us.address);
+    let error = client.bucket("other").unwrap().get("k").send().await.unwrap_err();
+    assert_eq!((error.kind(), error.code()), (ErrorKind::Unavailable, Some(BUCKET_FILLING)));
+}
+
+#[tokio::test]
+async fn a_write_that_misses_its_regions_is_not_repeated() {
+    let (eu, us) = (Region::start(fails(REGIONS_NOT_MET, Effect::OutcomeUnknown)).await, Region::start(SERVES).await);
+    let error = client(&eu, &us).await.bucket("carts").unwrap().put("k", "v").regions(2).send().await.unwrap_err();
+    assert_eq!((error.kind(), error.code()), (ErrorKind::OutcomeUnknown, Some(REGIONS_NOT_MET)));
+    assert_eq!((eu.writes().len(), us.writes().len()), (1, 0));
+}
+
+#[tokio::test]
+async fn failover_needs_valid_bucket_patterns() {
+    let eu = Region::start(SERVES).await;
+    for patterns in [vec![], vec!["a*b"]] {
+        let connected = eu.builder().failover(patterns, [eu.builder()]).connect().await;
+        assert_eq!(connected.err().map(|error| error.kind()), Some(ErrorKind::Invalid));
+    }
+}
