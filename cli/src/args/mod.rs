@@ -20,6 +20,7 @@ use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser}
 use starling_core::ids::RequestId;
 use starling_core::name::{BucketName, BucketType, InvalidName, MAX_KEY_BYTES, ObjectKey};
 use starling_core::quorum::Level;
+use starling_core::region::MAX_REGIONS;
 
 pub use self::config_file::xdg_dir;
 pub use self::login::LoginOptions;
@@ -109,11 +110,20 @@ pub struct WriteQuorum {
     pub pw: Level,
 }
 
+#[derive(Debug, Clone, Args)]
+pub struct RegionQuorum {
+    /// Regions that have to store a write, including this region
+    #[arg(long = "regions", id = "regions", value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=MAX_REGIONS as i64))]
+    pub count: u8,
+}
+
 /// The options of put and delete.
 #[derive(Debug, Args)]
 pub struct WriteArgs {
     #[command(flatten)]
     pub quorum: WriteQuorum,
+    #[command(flatten)]
+    pub regions: RegionQuorum,
     #[command(flatten)]
     pub timeout: Timeout,
     /// Print the result of each replica

@@ -55,10 +55,10 @@ pub async fn run(args: DeleteArgs, bucket_type: BucketType, global: &Global, out
 async fn delete(args: &DeleteArgs, key: &ObjectKey, session: &Session) -> Result<Stored, Failure> {
     let bucket = session.bucket(key.bucket());
     let delete = bucket.delete(key.key().clone()).context(args.context.clone()).r(args.r);
-    let mut delete = delete.w(args.write.quorum.w).pw(args.write.quorum.pw);
+    let mut delete = delete.w(args.write.quorum.w).pw(args.write.quorum.pw).regions(args.write.regions.count);
     if let Some(request) = args.write.request {
         delete = delete.request(request);
     }
     let request = delete.request_id();
-    delete.await.map_err(|error| session.failure(error, Intent::Write(Some(request))))
+    delete.send().await.map_err(|error| Failure::from_error(error, Intent::Write(Some(request)), &session.names))
 }

@@ -124,7 +124,7 @@ async fn write(args: &PutArgs, key: &ObjectKey, value: Bytes, session: &Session)
     let bucket = session.bucket(key.bucket());
     let mut put =
         bucket.put(key.key().clone(), value).context(context).r(args.r).w(args.write.quorum.w).pw(args.write.quorum.pw);
-    put = args.expiry.applied_to(put.metadata(args.value.metadata()));
+    put = args.expiry.applied_to(put.metadata(args.value.metadata())).regions(args.write.regions.count);
     if args.if_absent {
         put = put.if_absent();
     }
@@ -135,7 +135,7 @@ async fn write(args: &PutArgs, key: &ObjectKey, value: Bytes, session: &Session)
         put = put.request(request);
     }
     let request = put.request_id();
-    put.await.map_err(|error| session.failure(error, Intent::Write(Some(request))))
+    put.send().await.map_err(|error| Failure::from_error(error, Intent::Write(Some(request)), &session.names))
 }
 
 async fn read_context(args: &PutArgs, key: &ObjectKey, session: &Session) -> Result<Option<Context>, Failure> {

@@ -14,6 +14,7 @@ use starling_core::report::{Outcome, ReplicaReport, Role};
 use starling_core::strict::InvalidOperation;
 use starling_import::ImportError;
 use starling_local::{InvalidShape, LocalError, PortBusy, PortHolder};
+use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
 use starling_proto::strict::{PARTITION_CLOSED, REQUEST_FORGOTTEN};
 use starling_security::SecurityError;
 
@@ -194,7 +195,9 @@ impl Failure {
     /// Like [`Failure::from_client`], with the kinds that [`ClientError`] lacks.
     pub fn from_error(error: starling_client::Error, intent: Intent, names: &Names) -> Failure {
         let (kind, advice) = (error.kind(), error.advice());
-        let failure = Failure::from_client(error.into_details(), intent, names);
+        let region_hint = region_hint(&error, intent);
+        let mut failure = Failure::from_client(error.into_details(), intent, names);
+        failure.hint = region_hint.or(failure.hint);
         match kind {
             ErrorKind::IncrementUnknown => Failure { kind: Kind::IncrementUnknown, ..failure }.hint(advice),
             ErrorKind::Unsupported => failure.hint(advice),
@@ -314,6 +317,18 @@ impl Report for ErrorReport<'_> {
             page.next(hint);
         }
     }
+}
+
+fn region_hint(error: &starling_client::Error, intent: Intent) -> Option<String> {
+    let hint = match (error.code()?, intent) {
+        (REGIONS_NOT_MET, Intent::Write(Some(id))) => {
+            format!("the write is durable in this region, and the same command with --request {id} waits again")
+        }
+        (REGIONS_NOT_MET, _) => "the write is durable in this region".to_owned(),
+        (BUCKET_FILLING, _) => error.advice().to_owned(),
+        _ => return None,
+    };
+    Some(format!("{hint}; `starling region status` shows the links"))
 }
 
 fn after_a_missed_read(counted: usize, replicas: &[ReplicaReport]) -> &'static str {

@@ -12,6 +12,7 @@ use starling_core::report::ReplicaReport;
 use starling_proto::data::{Effect, RequestError, UPGRADE_NEEDED};
 use starling_proto::feed::{CURSOR_EXPIRED, FEED_OFF};
 use starling_proto::login::{Denied, DeniedKind};
+use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
 use starling_proto::strict::{
     LOCK_HELD, LOCK_LOST, NOT_A_NUMBER, OUT_OF_BOUNDS, PARTITION_CLOSED, REQUEST_FORGOTTEN, REQUEST_MISDATED,
 };
@@ -28,7 +29,7 @@ pub const ERROR_KIND: HeaderName = HeaderName::from_static("x-starling-error");
 /// The authentication schemes that a 401 offers. A browser prompts its user for the first scheme.
 const CHALLENGES: [&str; 2] = [r#"Basic realm="Starling", charset="UTF-8""#, r#"Bearer realm="Starling""#];
 /// The kinds of [`RequestError::Other`] that clients see in `X-Starling-Error`, with their statuses.
-const NAMED_KINDS: [(&str, StatusCode); 10] = [
+const NAMED_KINDS: [(&str, StatusCode); 12] = [
     (CURSOR_EXPIRED, StatusCode::GONE),
     (FEED_OFF, StatusCode::CONFLICT),
     (UPGRADE_NEEDED, StatusCode::CONFLICT),
@@ -37,6 +38,8 @@ const NAMED_KINDS: [(&str, StatusCode); 10] = [
     (LOCK_HELD, StatusCode::CONFLICT),
     (LOCK_LOST, StatusCode::CONFLICT),
     (PARTITION_CLOSED, StatusCode::SERVICE_UNAVAILABLE),
+    (BUCKET_FILLING, StatusCode::SERVICE_UNAVAILABLE),
+    (REGIONS_NOT_MET, StatusCode::SERVICE_UNAVAILABLE),
     (REQUEST_MISDATED, StatusCode::BAD_REQUEST),
     // A 503 would invite a retry, which would get the same answer.
     (REQUEST_FORGOTTEN, StatusCode::CONFLICT),

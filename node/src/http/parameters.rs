@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use starling_core::quorum::{Level, Quorum, ReplicaCount};
+use starling_core::region::MAX_REGIONS;
 use starling_core::settings::BucketSettings;
 use starling_core::token::Partition;
 use starling_core::wall::Lifetime;
@@ -12,7 +13,7 @@ use crate::http::error::HttpError;
 use crate::http::target::Query;
 
 const KNOWN: &str =
-    "r, pr, w, pw, dw, rw, node_confirms, notfound_ok, basic_quorum, timeout, vtag, returnbody, asis and ttl";
+    "r, pr, w, pw, dw, rw, regions, node_confirms, notfound_ok, basic_quorum, timeout, vtag, returnbody, asis and ttl";
 pub const TTL_SYNTAX: &str =
     "never, keep, default, a number of seconds, or a duration such as 30m, from 1ms to 100years";
 
@@ -24,6 +25,8 @@ pub struct Parameters {
     pub pr: Level,
     pub w: Level,
     pub pw: Level,
+    /// None for one region.
+    pub regions: Option<u8>,
     dw: Level,
     rw: Level,
     node_confirms: Level,
@@ -57,6 +60,7 @@ impl Parameters {
             pr,
             w,
             pw,
+            regions: regions(&mut query)?,
             dw,
             rw,
             node_confirms,
@@ -142,6 +146,13 @@ impl Defaults {
             Level::All => self.replicas.get(),
         }
     }
+}
+
+fn regions(query: &mut Query<'_>) -> Result<Option<u8>, HttpError> {
+    let regions = query.parsed("regions", "a number of regions from 1 to 5", |text| {
+        text.parse::<u8>().ok().filter(|regions| (1..=MAX_REGIONS).contains(&usize::from(*regions)))
+    })?;
+    Ok(regions.filter(|regions| *regions > 1))
 }
 
 pub fn timeout(query: &mut Query<'_>) -> Result<Option<Duration>, HttpError> {
@@ -235,6 +246,13 @@ mod tests {
         assert_eq!(second("notfound_ok=false", Level::Default), Some(Level::All));
         assert_eq!(second("notfound_ok=false&basic_quorum=true", Level::One), Some(Level::Quorum));
         assert_eq!(second("notfound_ok=false&basic_quorum=true", Level::Default), None);
+    }
+
+    #[test]
+    fn regions_are_a_number_from_one_to_five_and_one_needs_no_option() {
+        let parsed = |text: &str| regions(&mut Query::of(&format!("/?regions={text}").parse().unwrap())).ok();
+        assert_eq!(["1", "2", "5"].map(parsed), [Some(None), Some(Some(2)), Some(Some(5))]);
+        assert_eq!(["0", "6", "all"].map(parsed), [None; 3]);
     }
 
     #[test]

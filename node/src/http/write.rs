@@ -27,6 +27,7 @@ use starling_core::object::Value;
 use starling_core::quorum::Level;
 use starling_core::strict::{Precondition, Version};
 use starling_proto::data::{Expiry, PutReply, PutRequest, RequestError, Ttl};
+use starling_proto::region::REGIONS_NOT_MET;
 use starling_proto::strict::REQUEST_FORGOTTEN;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -293,7 +294,9 @@ impl<'a> HttpWrite<'a> {
             Some(Tags::Listed(_)) | None => self.is_if_not_modified.then_some(Condition::Unchanged),
         };
         let (context, ttl) = (self.context.clone(), parameters.ttl);
-        Ok(PutRequest { context, w, pw, r, ttl, condition, ..self.attempt.put(self.key.clone(), value) })
+        let mut put = self.attempt.put(self.key.clone(), value);
+        put.options.regions = parameters.regions;
+        Ok(PutRequest { context, w, pw, r, ttl, condition, ..put })
     }
 
     /// Whether this module has to read the key itself. The coordinator's own read before a write has no `pr`.
@@ -318,7 +321,8 @@ impl<'a> HttpWrite<'a> {
             return Ok(());
         }
         self.preconditions.check_write(snapshot.validators(&snapshot.values()).as_ref())?;
-        if is_delete && snapshot.is_certainly_absent() {
+        // A delete that waits for other regions is always written, because those regions may still have the value.
+        if is_delete && put.options.regions.is_none() && snapshot.is_certainly_absent() {
             // Answer 404 only if the read covers the client's context. Otherwise the read has missed a write that the
             // client has seen.
             let seen = seen_by_writer(&request.ring, put).map_err(|error| api.error(error))?;
@@ -360,7 +364,10 @@ pub fn with_retry_advice(error: HttpError, id: RequestId) -> HttpError {
     if error.outcome() != Outcome::Unknown || error.kind() == REQUEST_FORGOTTEN {
         return error;
     }
-    let advice = format!("The write may survive or not. It is safe to repeat it with Idempotency-Key: {id}");
+    let advice = match error.kind() {
+        REGIONS_NOT_MET => format!("To wait again, repeat the write with Idempotency-Key: {id}"),
+        _ => format!("The write may survive or not. It is safe to repeat it with Idempotency-Key: {id}"),
+    };
     error.with_advice(&advice).with_header(IDEMPOTENCY_KEY, value_of(id.to_string()))
 }
 

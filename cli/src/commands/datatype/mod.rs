@@ -15,7 +15,7 @@ use starling_core::datatype::TypedValue;
 use starling_core::name::{BucketType, ObjectKey};
 use starling_core::quorum::Level;
 
-use crate::args::{Global, ReadQuorum, Ttl, WriteQuorum, parse_ttl};
+use crate::args::{Global, ReadQuorum, RegionQuorum, Ttl, WriteQuorum, parse_ttl};
 use crate::commands::key_request::KeyRequest;
 use crate::commands::other_types;
 use crate::commands::trace::traced;
@@ -52,6 +52,8 @@ struct UpdateArgs {
     request: RequestArgs,
     #[command(flatten)]
     quorum: WriteQuorum,
+    #[command(flatten)]
+    regions: RegionQuorum,
 }
 
 #[derive(Debug, Args)]
@@ -102,7 +104,7 @@ impl<T: Mergeable> Type<T> {
     /// `changes` begins the update of a key.
     async fn update(
         &self,
-        UpdateArgs { request, quorum: WriteQuorum { w, pw } }: UpdateArgs,
+        UpdateArgs { request, quorum: WriteQuorum { w, pw }, regions }: UpdateArgs,
         RemovalArgs { context, r }: RemovalArgs,
         changes: impl FnOnce(TypedBucket<T>, Bytes) -> TypedUpdate<T>,
         global: &Global,
@@ -113,6 +115,7 @@ impl<T: Mergeable> Type<T> {
         session.check_read(key.bucket(), r, Level::Default)?;
         let send = async |session: &Session| {
             let update = changes(self.bucket(&key, session)?, key.key().clone()).context(context).r(r).w(w).pw(pw);
+            let update = update.regions(regions.count);
             update.await.map_err(|error| Failure::from_error(error, Intent::Write(None), &session.names))
         };
         let (updated, trace) = traced(request.common.trace, &session, out, send).await?;

@@ -32,7 +32,8 @@ use crate::http::{Answer, Api, headers};
 use crate::services::coordinator::{Request, without_read_results};
 use crate::support::telemetry::labels::{Outcome, Verb};
 
-const PARAMETERS: [&str; 10] = ["bucket", "type", "w", "pw", "dw", "r", "rw", "node_confirms", "ttl", "timeout"];
+const PARAMETERS: [&str; 11] =
+    ["bucket", "type", "w", "pw", "dw", "r", "rw", "regions", "node_confirms", "ttl", "timeout"];
 const EXAMPLE: &str = r#"{"writes":[{"key":"alice","value":"figs"},{"key":"bob","delete":true}]}. A write may also have context, condition, ttl and idempotency_key, which are strings, and metadata"#;
 
 #[derive(Deserialize)]
@@ -179,7 +180,9 @@ impl BulkWrite<'_> {
             If::Absent => Condition::Absent,
             If::Unchanged => Condition::Unchanged,
         });
-        Ok(PutRequest { context, w, pw: self.parameters.pw, r, ttl, condition, ..attempt.put(key, value) })
+        let mut put = attempt.put(key, value);
+        put.options.regions = self.parameters.regions;
+        Ok(PutRequest { context, w, pw: self.parameters.pw, r, ttl, condition, ..put })
     }
 
     fn written(&self, put: &PutRequest, reply: PutReply) -> Written {

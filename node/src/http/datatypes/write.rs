@@ -158,6 +158,7 @@ impl<'a> HttpUpdate<'a> {
         let value = Value::new(input.update.encode(), None, Metadata::default());
         let mut put = PutRequest { context, w, pw, r, ttl, ..PutRequest::new(self.key.clone(), value, self.id) };
         put.options.update = Some(self.attempt);
+        put.options.regions = self.parameters.regions;
         let written = Arc::clone(&api.node.coordinator).put(request, put, None).await.map_err(failed)?;
         let response = if may_read { self.respond(api, &written) } else { StatusCode::NO_CONTENT.into_response() };
         Ok((response, written.replicas))

@@ -1,0 +1,79 @@
+//! Writes that wait for other regions, and clients that fail over.
+
+use std::time::Duration;
+
+use starling_client::{Client, ErrorKind};
+use starling_tests::{Cluster, Starling, eventually, text, texts};
+
+use super::{drained, linked_pair};
+
+async fn client_of(first: &Cluster, second: &Cluster) -> Client {
+    let builder = |cluster: &Cluster| Client::builder(cluster.addresses().to_vec()).network(cluster.network());
+    builder(first).failover(["carts*"], [builder(second)]).connect().await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_leaves_a_killed_region_with_its_context_and_returns_after_the_restart() {
+    let (mut eu, us) = linked_pair((1, 1)).await;
+    let carts = client_of(&eu, &us).await.bucket("carts").unwrap();
+    let figs = carts.put("alice", "figs").regions(2).timeout(Duration::from_secs(60)).await.unwrap();
+    assert_eq!(figs.via(), eu.address(1));
+
+    eu.kill_all();
+    assert_eq!(texts(&carts.get("alice").await.unwrap()), ["figs"]);
+    let milk = carts.put("alice", "milk").context(figs.context()).await.unwrap();
+    assert_eq!((milk.via(), milk.siblings()), (us.address(1), 1));
+    let late = client_of(&eu, &us).await;
+    let (late_carts, strict) = (late.bucket("carts").unwrap(), late.strict("carts").unwrap());
+    assert_eq!(texts(&late_carts.get("alice").await.unwrap()), ["milk"]);
+    let refused = strict.get("alice").timeout(Duration::from_millis(100)).send().await.unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::Unavailable);
+
+    eu.restart_all().await;
+    drained(&us).await;
+    let first = eu.address(1);
+    for bucket in [&carts, &late_carts] {
+        let read = eventually("the client has returned", || async move {
+            let read = bucket.get("alice").await.map_err(|error| error.to_string())?;
+            if read.via() == first { Ok(read) } else { Err(format!("{} has answered", read.via())) }
+        });
+        assert_eq!(texts(&read.await), ["milk"]);
+    }
+    assert_eq!(strict.get("alice").await.unwrap().via(), first);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_kind_of_write_reports_a_missing_region_and_is_durable_in_its_own() {
+    let (eu, mut us) = linked_pair((1, 1)).await;
+    let (http, client) = (eu.http(1), eu.client().await.with_timeout(Duration::from_secs(2)));
+    http.put("/buckets/carts/keys/a?regions=2", "figs").await.expect(204);
+    assert_eq!(us.http(1).get("/buckets/carts/keys/a").await.expect(200).text(), "figs");
+    http.put("/buckets/carts/keys/a?regions=3", "figs").await.expect(400);
+    http.put("/buckets/local/keys/a?regions=2", "figs").await.expect(400);
+
+    us.kill_all();
+    let (carts, counters) = (client.bucket("carts").unwrap(), client.counters("carts").unwrap());
+    let json = [("Content-Type", "application/json")];
+    let writes = r#"{"writes":[{"key":"b","value":"figs"}]}"#;
+    let (delete, bulk, update, put, many, increment) = tokio::join!(
+        http.delete("/buckets/carts/keys/a?regions=2&timeout=2000"),
+        http.send("POST", "/v1/put-many?bucket=carts&regions=2&timeout=2000", &json, writes),
+        http.send("POST", "/types/sets/buckets/carts/datatypes/a?regions=2&timeout=2000", &json, r#"{"add":"figs"}"#),
+        carts.put("c", "figs").regions(2).send(),
+        carts.put_many([("d", "figs"), ("e", "figs")]).each(|put| put.regions(2)).into_future(),
+        counters.add("a", 1).regions(2).into_future(),
+    );
+    for reply in [delete, update] {
+        assert_eq!(reply.expect(503).header("X-Starling-Error"), "regions_not_met");
+    }
+    assert_eq!(bulk.expect(200).json()["results"][0]["error"]["kind"], "regions_not_met");
+    assert_eq!(put.unwrap_err().code(), Some("regions_not_met"));
+    assert!(many.into_iter().all(|put| put.unwrap_err().to_string().contains("too few regions")));
+    let increment = increment.unwrap_err();
+    assert_eq!((increment.kind(), increment.code()), (ErrorKind::IncrementUnknown, Some("regions_not_met")));
+    let error = Starling::of(&eu).error(4, &["put", "carts", "f", "figs", "--regions", "2", "--timeout", "2s"]);
+    assert!(text(&error["hint"]).contains("starling region status"), "{error}");
+    for read in carts.get_many(["b", "c", "d", "e", "f"]).await {
+        assert_eq!(texts(&read.unwrap()), ["figs"]);
+    }
+}
