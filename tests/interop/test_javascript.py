@@ -16,7 +16,7 @@ def run(*command, env=None):
 
 
 def test_the_client_follows_the_rules_for_retries():
-    run("node", "--test", "--test-reporter=spec", "test/retries.test.js")
+    run("node", "--test", "--test-reporter=spec", "test/retries.test.js", "test/regions.test.js")
 
 
 def test_the_client_copes_with_slow_links_and_bursts_and_renews_its_credentials():

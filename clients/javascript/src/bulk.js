@@ -78,10 +78,10 @@ export function getMany({ router, type, name, resolve, bucket }, keys, { r, pr, 
  * @param {Iterable<Options>} writes
  * @param {Options} options
  */
-export function putMany({ router, type, name, bucket }, writes, { w, pw, timeout, ...unknown }) {
+export function putMany({ router, type, name, bucket }, writes, { w, pw, regions, timeout, ...unknown }) {
   refuse(unknown);
-  const items = Array.from(writes, (write) => itemOf(bucket, write, { w, pw, timeout }, type === "strict"));
-  const route = { path: "/v1/put-many", listName: "writes", query: { type, bucket: name, w, pw }, timeout };
+  const items = Array.from(writes, (write) => itemOf(bucket, write, { w, pw, regions, timeout }, type === "strict"));
+  const route = { path: "/v1/put-many", listName: "writes", query: { type, bucket: name, w, pw, regions }, timeout };
   return sendInBatches(router, route, items);
 }
 

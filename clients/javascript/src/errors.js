@@ -61,6 +61,10 @@ export class RequestForgotten extends OutcomeUnknown {
   name = "RequestForgotten";
 }
 
+export class RegionsNotMet extends OutcomeUnknown {
+  name = "RegionsNotMet";
+}
+
 export class IncrementUnknown extends StarlingError {
   name = "IncrementUnknown";
 }

@@ -67,6 +67,10 @@ export interface ClientOptions {
   traceparent?: () => string | undefined;
   /** Your own `fetch`, for a proxy. It excludes the certificate files. */
   fetch?: typeof fetch;
+  /** Clients of other regions, in the order of preference. Each has its own credentials. */
+  failover?: readonly Client[];
+  /** The linked buckets that may use those regions: names, or patterns such as `carts*`. */
+  failoverBuckets?: string | readonly string[];
 }
 
 export interface Bucket {
@@ -339,7 +343,7 @@ export interface ScanBoundary {
   readonly type: "reset" | "scanned";
 }
 
-export type BulkWriteOptions = Pick<WriteOptions, "w" | "pw" | "timeout">;
+export type BulkWriteOptions = Pick<WriteOptions, "w" | "pw" | "regions" | "timeout">;
 
 export interface Put extends Omit<PutOptions, keyof BulkWriteOptions> {
   key: Key;
@@ -370,6 +374,8 @@ export interface WriteOptions {
   ifUnchanged?: boolean;
   w?: Quorum;
   pw?: Quorum;
+  /** How many regions must have the write durably, including the region that takes it. Default: 1. */
+  regions?: number;
   /** Writes with the same one happen once. Default: random. */
   idempotencyKey?: string;
   /** The timeout in milliseconds. It overrides the client's timeout. */
@@ -394,6 +400,8 @@ export interface PutOptions extends WriteOptions, ValueOptions {
 export interface UpdateOptions extends ValueOptions {
   r?: Quorum;
   w?: Quorum;
+  /** How many regions must have the write durably, including the region that takes it. Default: 1. */
+  regions?: number;
   /** The timeout in milliseconds, for all reads and writes of the update together. */
   timeout?: number;
 }
@@ -463,6 +471,8 @@ export class OutcomeUnknown extends StarlingError {
 }
 /** A strict key no longer knows whether it has applied this write. Read the key, because no retry can tell. */
 export class RequestForgotten extends OutcomeUnknown {}
+/** The write is durable in its own region, but too few others have confirmed it. Repeat it to wait again. */
+export class RegionsNotMet extends OutcomeUnknown {}
 /**
  * An update with an increment was applied once or not at all. Repeating it may count the increment twice.
  *

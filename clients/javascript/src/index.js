@@ -8,6 +8,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { nameBytes, refuse, secondsOf, valueHeaders, writeHeaders } from "./arguments.js";
 import { getMany, putMany, scan } from "./bulk.js";
 import { ConditionNotMet, InvalidRequest, Unavailable } from "./errors.js";
+import { Failover } from "./failover.js";
 import { Locks } from "./locks.js";
 import { bytesOf } from "./objects.js";
 import { bucketsOf, contextOf, expectStatus, fetchedOf, pageOf, wasDeleted, writtenOf } from "./objects.js";
@@ -22,14 +23,21 @@ export * from "./errors.js";
 const BUCKET_TYPES = ["default", "counters", "sets", "maps", "strict", "locks"];
 
 export class Client {
+  /** The router of this client's own region. */
+  #region;
   #router;
 
   constructor(nodes, { timeout, patience, traceparent, fetch, authorityFile, certificateFile, keyFile, ...rest } = {}) {
-    const { user, password, passwordFile, token, tokenFile, ...unknown } = rest;
+    const { user, password, passwordFile, token, tokenFile, failover = [], failoverBuckets = [], ...unknown } = rest;
     refuse(unknown);
     const login = { user, password, passwordFile, token, tokenFile };
     const security = new Security({ authorityFile, certificateFile, keyFile, fetch }, login);
-    this.#router = new Router(nodes, security, { timeout, patience, traceparent });
+    if (!Array.isArray(failover) || !failover.every((other) => other instanceof Client)) {
+      throw new TypeError("`failover` is an array with one Client for each other region");
+    }
+    this.#region = new Router(nodes, security, { timeout, patience, traceparent });
+    const routers = [this, ...failover].map((client) => client.#region);
+    this.#router = failover.length > 0 ? new Failover(routers, failoverBuckets) : this.#region;
   }
 
   bucket(name, { resolve, ...unknown } = {}) {
@@ -92,7 +100,7 @@ class Bucket {
 
   async put(key, value, options = {}) {
     const { context, ifAbsent, ifUnchanged, idempotencyKey, contentType, contentEncoding, metadata, ...rest } = options;
-    const { ttl, w, pw, timeout, ...unknown } = rest;
+    const { ttl, w, pw, regions, timeout, ...unknown } = rest;
     refuse(unknown);
     const headers = {
       ...writeHeaders({ context, ifUnchanged, idempotencyKey }, this.#isStrict),
@@ -100,11 +108,11 @@ class Bucket {
       "if-none-match": ifAbsent ? "*" : undefined,
       "content-encoding": contentEncoding,
     };
-    const request = this.#request("PUT", key, { w, pw, ttl: secondsOf(ttl) }, headers, bytesOf(value));
+    const request = this.#request("PUT", key, { w, pw, regions, ttl: secondsOf(ttl) }, headers, bytesOf(value));
     return this.#router.send(request, this.#router.deadline(timeout), writtenOf);
   }
 
-  async update(key, change, { ttl = "keep", contentType, metadata, r, w, timeout, ...unknown } = {}) {
+  async update(key, change, { ttl = "keep", contentType, metadata, r, w, regions, timeout, ...unknown } = {}) {
     refuse(unknown);
     const deadline = this.#router.deadline(timeout);
     for (let conflicts = 1; ; conflicts++) {
@@ -122,7 +130,7 @@ class Bucket {
         // Otherwise a value that expires meanwhile would be written again, without its expiry.
         "if-match": read.siblings.length > 0 ? "*" : undefined,
       };
-      const request = this.#request("PUT", key, { r, w, ttl: secondsOf(ttl) }, headers, bytesOf(value));
+      const request = this.#request("PUT", key, { r, w, regions, ttl: secondsOf(ttl) }, headers, bytesOf(value));
       try {
         return await this.#router.send(request, deadline, writtenOf);
       } catch (error) {
@@ -134,7 +142,7 @@ class Bucket {
     }
   }
 
-  async delete(key, { context, ifUnchanged, idempotencyKey, w, pw, timeout, ...unknown } = {}) {
+  async delete(key, { context, ifUnchanged, idempotencyKey, w, pw, regions, timeout, ...unknown } = {}) {
     refuse(unknown);
     const deadline = this.#router.deadline(timeout);
     if (!context && !ifUnchanged && !this.#isStrict) {
@@ -145,7 +153,7 @@ class Bucket {
       if (!context) return false;
     }
     const headers = writeHeaders({ context, ifUnchanged, idempotencyKey }, this.#isStrict);
-    const request = this.#request("DELETE", key, { w, pw }, headers);
+    const request = this.#request("DELETE", key, { w, pw, regions }, headers);
     return this.#router.send(request, deadline, wasDeleted);
   }
 

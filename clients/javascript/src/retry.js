@@ -10,6 +10,7 @@
 // - Once an attempt of a write may have been applied, a later refusal does not mean that nothing was written.
 // - After such an attempt, an increment is only sent with `confirm=true`, which never applies it. A confirmation can
 //   fail, so the node that has received the increment gets half of the remaining time to answer.
+// - A write that waits for other regions also gets half of the remaining time, and its node is told to answer by then.
 // - A strict key recognises the retry of a dated id, so its verdict is definite even after an unanswered attempt.
 // - A long poll waits only at the node that answered the previous poll, and the wait counts against neither the
 //   patience nor the deadline. Other attempts ask for an answer at once, so that a silent node is left sooner.
@@ -19,7 +20,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { VERDICTS, attempt } from "./attempt.js";
 import { ConditionNotMet, CursorExpired, Denied, InvalidRequest, OutcomeUnknown } from "./errors.js";
 import { IncrementUnknown, QuorumNotMet, Unavailable, UnexpectedAnswer } from "./errors.js";
-import { LockHeld, LockLost, OutOfBounds, RequestForgotten } from "./errors.js";
+import { LockHeld, LockLost, OutOfBounds, RegionsNotMet, RequestForgotten } from "./errors.js";
 import { bytesOf } from "./objects.js";
 import { QUEUED, Slots, uncountedSlot } from "./slots.js";
 import { Watchdog } from "./watchdog.js";
@@ -60,16 +61,18 @@ const REFUSALS = [
 export const FINAL_ERRORS = new Map([
   ...REFUSALS,
   ["misunderstood", UnexpectedAnswer],
+  ["regions_not_met", RegionsNotMet],
   ["request_forgotten", RequestForgotten],
 ]);
 const UNSENT = ["unreachable", "untrusted", "queued"];
-const NOT_APPLIED = [...REFUSALS.map(([kind]) => kind), ...UNSENT, "unavailable", "overloaded", "quorum_not_met"];
+const TRY_ELSEWHERE = ["unavailable", "overloaded", "quorum_not_met", "bucket_filling"];
+const NOT_APPLIED = [...REFUSALS.map(([kind]) => kind), ...UNSENT, ...TRY_ELSEWHERE];
 /** A confirmation may overtake its increment, so it is repeated like a request that has missed its quorum. */
 const MISSED_QUORUMS = ["quorum_not_met", "outcome_unknown", "increment_unknown", "unconfirmed"];
 const NODE_FAILURES = ["unreachable", "untrusted", "silent", "disconnected", "unavailable", "overloaded"];
 
 export const mayBeApplied = ({ kind, isUnsent = false }) => !isUnsent && !NOT_APPLIED.includes(kind);
-const isMissedQuorum = ({ kind }) => MISSED_QUORUMS.includes(kind);
+export const isMissedQuorum = ({ kind }) => MISSED_QUORUMS.includes(kind);
 
 /** The nodes of a client, and which of them have failed recently. */
 export class Router {
@@ -108,6 +111,7 @@ export class Router {
   async send({ method, path, query, headers, body, poll = undefined, ...traits }, deadline, interpret, onFailure) {
     const encoded = encodeHeaders({ ...headers, traceparent: this.#options.traceparent?.() ?? undefined });
     const request = { method, path, query: encodeQuery(query), headers: encoded, body, interpret, poll, ...traits };
+    if (query.regions > 1) request.waitsForRegions = true;
     const [failures, pauses] = [[], backOff()];
     const isStrict = headers?.[FIRST_ATTEMPT] !== undefined;
     const write = { idempotencyKey: headers?.[IDEMPOTENCY_KEY], hasIncrement: traits.hasIncrement, isStrict };
@@ -118,7 +122,10 @@ export class Router {
       // A request that begins just before its deadline would blame the node, or end with an unknown outcome.
       const maxQueued = deadline.left() - deadline.patience;
       const slot = wait > 0 ? uncountedSlot(poll.node) : await this.#slots.take(candidates, maxQueued);
-      if (!slot) throw errorOf([...failures, QUEUED], write);
+      if (!slot) {
+        traits.onQueued?.();
+        throw errorOf([...failures, QUEUED], write);
+      }
       if (traits.hasIncrement && failures.some(mayBeApplied)) request.query = `${encodeQuery(query)}&confirm=true`;
       const { result, failure } = await this.#attempt(slot, { ...request, wait }, authorization, patience, deadline);
       if (poll) poll.node = failure ? undefined : slot.node;
@@ -136,25 +143,28 @@ export class Router {
       failures.push({ node: slot.node, ...failure });
       if (failure.kind === "silent") patience *= 2;
       const pause = pauseAfter(failures, this.#nodes.length, pauses);
-      if (pause >= deadline.left()) break;
+      if (pause >= deadline.left() || (pause > 0 && traits.isProbe)) break;
       if (pause > 0) await sleep(pause, undefined, { signal: poll?.signal });
     }
     throw errorOf(failures, write);
   }
 
   /** Frees the slot only after noting a failure, so that no waiting request is sent to the failed node. */
-  async #attempt(slot, { path, query, poll, wait, ...request }, authorization, patience, deadline) {
+  async #attempt(slot, { path, query, poll, wait, waitsForRegions, ...request }, authorization, patience, deadline) {
     const { node, noteConnected, free } = slot;
     const left = Math.max(deadline.left(), 1);
     // The node of a poll waits for every member of the cluster, even a silent one, so the answer may be late.
     if (poll) patience = Math.max(patience, (left * 2) / 3);
-    const watchdog = new Watchdog(this.#nodes.length === 1 ? left : patience, left, wait);
+    if (waitsForRegions) patience = Math.max(patience, left / 2);
+    if (this.#nodes.length === 1) patience = left;
+    const nodeTime = waitsForRegions ? Math.min(patience, left) : left;
+    const watchdog = new Watchdog(patience, left, wait);
     poll?.signal?.addEventListener("abort", watchdog.cancel);
     let outcome;
     try {
       poll?.signal?.throwIfAborted();
       // The node gives up a little earlier, so that its answer can name the replicas that are to blame.
-      const timeLimit = poll ? `wait=${Math.round(wait)}` : `timeout=${Math.ceil(left * 0.9)}`;
+      const timeLimit = poll ? `wait=${Math.round(wait)}` : `timeout=${Math.ceil(nodeTime * 0.9)}`;
       const url = `${node}${path}?${query}&${timeLimit}`;
       const headers = authorization ? [...request.headers, ["authorization", authorization]] : request.headers;
       const body = typeof request.body === "function" ? request.body() : request.body;
@@ -245,7 +255,7 @@ function pauseAfter(failures, nodes, pauses) {
   if (FINAL_ERRORS.has(last.kind) || failures.filter(isMissedQuorum).length >= MAX_MISSED_QUORUMS) return Infinity;
   if (failures.length % nodes > 0) return isMissedQuorum(last) ? pauses.next().value : 0;
   const round = failures.slice(-nodes);
-  if (round.every(({ kind }) => kind === "internal" || kind === "untrusted")) return Infinity;
+  if (round.every(({ kind }) => ["internal", "untrusted", "bucket_filling"].includes(kind))) return Infinity;
   const asked = round.map(({ retryAfter }) => retryAfter).filter(Boolean);
   // Never earlier than an overloaded node has asked for, and not all clients at once.
   return Math.max(pauses.next().value, asked.length > 0 ? Math.min(...asked) * (1 + Math.random()) : 0);
@@ -262,6 +272,10 @@ export function errorOf(failures, write) {
   if (last?.kind === "request_forgotten") {
     const message = `outcome unknown: the write may have been applied. Read the key.${lines}`;
     return new RequestForgotten(message, idempotencyKey);
+  }
+  if (last?.kind === "regions_not_met") {
+    const message = `the write is durable in its own region, but not yet in enough others.${lines}`;
+    return new RegionsNotMet(message, idempotencyKey);
   }
   const isDefinite = isStrict && VERDICTS.includes(last?.kind) && DATED_ID.test(idempotencyKey);
   if (idempotencyKey !== undefined && !isDefinite && failures.some(mayBeApplied)) {

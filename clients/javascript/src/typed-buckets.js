@@ -47,7 +47,7 @@ class TypedBucket {
    * @param {Key} key
    * @param {Options} options
    */
-  async delete(key, { context, idempotencyKey, w, pw, timeout, ...unknown } = {}) {
+  async delete(key, { context, idempotencyKey, w, pw, regions, timeout, ...unknown } = {}) {
     refuse(unknown);
     const deadline = this.#target.router.deadline(timeout);
     // Without a context, an attempt that waits in a paused node would delete later updates.
@@ -55,7 +55,7 @@ class TypedBucket {
     if (!seen) return false;
     const fits = seen.length <= MAX_CONTEXT_HEADER;
     const request = {
-      ...this.#request("DELETE", key, { w, pw }),
+      ...this.#request("DELETE", key, { w, pw, regions }),
       headers: writeHeaders({ context: fits ? seen : undefined, idempotencyKey }),
       body: fits ? undefined : bytesOf(JSON.stringify({ context: seen })),
     };
@@ -84,14 +84,14 @@ class TypedBucket {
    */
   [SEND](key, { body, hasIncrement }, options) {
     if (typeof options !== "object") throw new TypeError("the options are an object: pass several elements as a list");
-    const { context, ttl, r, w, pw, idempotencyKey, timeout, ...unknown } = options;
+    const { context, ttl, r, w, pw, regions, idempotencyKey, timeout, ...unknown } = options;
     refuse(unknown);
     if (hasIncrement && idempotencyKey !== undefined) {
       throw new InvalidRequest("an idempotencyKey does not make it safe to repeat an increment: leave it out");
     }
     const { router } = this.#target;
     const request = {
-      ...this.#request("POST", key, { returnbody: "true", ttl: secondsOf(ttl), r, w, pw }),
+      ...this.#request("POST", key, { returnbody: "true", ttl: secondsOf(ttl), r, w, pw, regions }),
       headers: { ...writeHeaders({ idempotencyKey }), "content-type": "application/json" },
       body: bytesOf(stringifyExactly(context ? { ...body, context } : body)),
       hasIncrement,

@@ -4,6 +4,7 @@
 which `Client` and `AsyncClient` carry out. The client does not know the ring, because any node serves any key.
 `_connections` speaks HTTP, and `_integrity` and `_objects` decide whether an answer can be used.
 The `_typed` modules add counters, sets and maps. `_strict_operations`, `_lease` and `_locks` add exact sums and locks.
+`_failover` chooses among regions.
 """
 
 from starling._buckets import AsyncBucket, AsyncStrictBucket, Bucket, StrictBucket
@@ -20,6 +21,7 @@ from starling._errors import (
     OutcomeUnknown,
     OutOfBounds,
     QuorumNotMet,
+    RegionsNotMet,
     RequestForgotten,
     StarlingError,
     Unavailable,
@@ -66,6 +68,7 @@ __all__ = [
     "OutcomeUnknown",
     "Put",
     "QuorumNotMet",
+    "RegionsNotMet",
     "RequestForgotten",
     "Resolve",
     "ScanBoundary",

@@ -96,15 +96,18 @@ def put_many(
     *,
     w: Quorum | None = None,
     pw: Quorum | None = None,
+    regions: int | None = None,
     timeout: float | None = None,
 ) -> Steps[list[Written | StarlingError]]:
     """Puts and deletes any number of keys. Returns the result or the error of each write, in order.
 
     The writes are not atomic. Writes of the same key are sent one after another. `timeout` is for each batch.
     """
-    shared = {"w": w, "pw": pw, "timeout": timeout}
+    shared = {"w": w, "pw": pw, "regions": regions, "timeout": timeout}
     items = [_item_of(operations, _write_of(write), shared) for write in writes]
-    return (yield from _run(operations, "/v1/put-many", "writes", {"w": w, "pw": pw}, items, timeout))
+    return (
+        yield from _run(operations, "/v1/put-many", "writes", {"w": w, "pw": pw, "regions": regions}, items, timeout)
+    )
 
 
 @dataclass(slots=True)

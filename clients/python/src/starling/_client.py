@@ -11,6 +11,7 @@ import httpx
 from starling._buckets import AsyncBucket, AsyncStrictBucket, Bucket, StrictBucket
 from starling._connections import Pool
 from starling._errors import InvalidRequest
+from starling._failover import Failover
 from starling._files import File
 from starling._locks import AsyncLocks, Locks
 from starling._objects import Resolve
@@ -48,6 +49,8 @@ class Client:
         patience: The seconds without any progress after which the client fails over to another node.
         traceparent: Returns the W3C `traceparent` for the request that is about to be sent.
         http: Your own httpx client, for a proxy. It excludes the certificate files, and is closed with this client.
+        failover: Clients of other regions, in the order of preference. They are closed with this client.
+        failover_buckets: The linked buckets that may use those regions: names, or patterns such as `carts*`.
     """
 
     def __init__(
@@ -66,6 +69,8 @@ class Client:
         patience: float = 1.0,
         traceparent: Callable[[], str | None] | None = None,
         http: httpx.Client | None = None,
+        failover: Sequence["Client"] = (),
+        failover_buckets: str | Sequence[str] = (),
     ) -> None:
         security = Security(
             authority_file=authority_file,
@@ -78,8 +83,10 @@ class Client:
             token_file=token_file,
             has_own_http=http is not None,
         )
-        self._router = Router(nodes, security, timeout, patience, traceparent)
-        self._pool = Pool(self._router.nodes, security)
+        self._region: Router = Router(nodes, security, timeout, patience, traceparent)
+        self._router = _router_of(self, failover, failover_buckets)
+        self._others = {node: other for other in failover for node in other._region.nodes}
+        self._pool = Pool(self._region.nodes, security)
         self._own = BlockingHttp(http) if http else None
 
     def bucket(self, name: str, *, resolve: Resolve | None = None) -> Bucket:
@@ -114,6 +121,8 @@ class Client:
         self._pool.close()
         if self._own:
             self._own.http.close()
+        for other in set(self._others.values()):
+            other.close()
 
     def __enter__(self) -> "Client":
         return self
@@ -135,7 +144,8 @@ class Client:
                     step.token.close()
                 raise InvalidRequest("`Client` cannot await the `token` function: use a plain one, or `AsyncClient`")
             else:
-                answer = self._own.send(step) if self._own else run_blocking(self._pool.exchange(step))
+                client = self._others.get(step.node, self)
+                answer = client._own.send(step) if client._own else run_blocking(client._pool.exchange(step))
 
 
 class AsyncClient:
@@ -160,6 +170,8 @@ class AsyncClient:
         patience: float = 1.0,
         traceparent: Callable[[], str | None] | None = None,
         http: httpx.AsyncClient | None = None,
+        failover: Sequence["AsyncClient"] = (),
+        failover_buckets: str | Sequence[str] = (),
     ) -> None:
         security = Security(
             authority_file=authority_file,
@@ -172,8 +184,10 @@ class AsyncClient:
             token_file=token_file,
             has_own_http=http is not None,
         )
-        self._router = Router(nodes, security, timeout, patience, traceparent)
-        self._pool = Pool(self._router.nodes, security)
+        self._region: Router = Router(nodes, security, timeout, patience, traceparent)
+        self._router = _router_of(self, failover, failover_buckets)
+        self._others = {node: other for other in failover for node in other._region.nodes}
+        self._pool = Pool(self._region.nodes, security)
         self._own = AsyncHttp(http) if http else None
         self._slots = SlotsOfNodes(MAX_HTTPX_REQUESTS if http else MAX_REQUESTS)
 
@@ -209,6 +223,8 @@ class AsyncClient:
         self._pool.close()
         if self._own:
             await self._own.http.aclose()
+        for other in set(self._others.values()):
+            await other.aclose()
 
     async def __aenter__(self) -> "AsyncClient":
         return self
@@ -228,7 +244,7 @@ class AsyncClient:
             elif isinstance(step, AwaitToken):
                 answer = await within(step.seconds, step.token, otherwise=step)
             else:
-                answer = await self._send(step)
+                answer = await self._others.get(step.node, self)._send(step)
 
     async def _send(self, step: Send) -> Response | Failure:
         if step.is_long_poll:
@@ -247,3 +263,12 @@ class AsyncClient:
 
     def _exchange(self, step: Send) -> Awaitable[Response | Failure]:
         return self._own.send(step) if self._own else run_async(self._pool.exchange(step))
+
+
+def _router_of(
+    first: Client | AsyncClient, others: Sequence[Client | AsyncClient], buckets: str | Sequence[str]
+) -> Router | Failover:
+    kind = Client if isinstance(first, Client) else AsyncClient
+    if not isinstance(others, Sequence) or not all(isinstance(other, kind) for other in others):
+        raise TypeError(f"`failover` is a list with one {kind.__name__} for each other region")
+    return Failover([first._region, *(other._region for other in others)], buckets) if others else first._region

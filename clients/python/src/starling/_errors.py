@@ -65,6 +65,10 @@ class RequestForgotten(OutcomeUnknown):
     """A strict key no longer knows whether it has applied this write. Read the key, because no retry can tell."""
 
 
+class RegionsNotMet(OutcomeUnknown):
+    """The write is durable in its own region, but too few others have confirmed it. Repeat it to wait again."""
+
+
 class IncrementUnknown(StarlingError):
     """An update with an increment was applied once or not at all. Repeating it may count the increment twice.
 

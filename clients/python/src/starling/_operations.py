@@ -12,6 +12,7 @@ from typing import Literal, get_args
 from urllib.parse import quote
 
 from starling._errors import ConditionNotMet, InvalidRequest, Unavailable
+from starling._failover import Failover
 from starling._objects import (
     CONTEXT,
     METADATA_PREFIX,
@@ -50,7 +51,7 @@ JSON_CONTENT = {"content-type": "application/json"}
 
 @dataclass(frozen=True)
 class Operations:
-    router: Router
+    router: Router | Failover
     bucket: str
     resolve: Resolve | None = None
     type: BucketType | None = None
@@ -93,6 +94,7 @@ class Operations:
         metadata: Mapping[str, str] | None = None,
         w: Quorum | None = None,
         pw: Quorum | None = None,
+        regions: int | None = None,
         idempotency_key: str | None = None,
         timeout: float | None = None,
     ) -> Steps[Written]:
@@ -100,6 +102,7 @@ class Operations:
 
         `if_unchanged` requires that the key was not written since `context` was read (if None: was never written).
         `content_encoding` says how the caller has compressed the value. Times are in seconds.
+        `regions` waits until that many regions have the write durably, including the region that takes it.
         """
         headers = write_headers(context, if_unchanged, idempotency_key, self.is_strict)
         headers |= value_headers(value, content_type, metadata)
@@ -107,7 +110,8 @@ class Operations:
             headers["if-none-match"] = "*"
         if content_encoding:
             headers["content-encoding"] = content_encoding
-        request = self._request("PUT", key, {"w": w, "pw": pw, "ttl": seconds_of(ttl)}, headers, bytes_of(value))
+        query = {"w": w, "pw": pw, "regions": regions, "ttl": seconds_of(ttl)}
+        request = self._request("PUT", key, query, headers, bytes_of(value))
         return (yield from self.router.send(request, self.router.deadline(timeout), written_of))
 
     def update(
@@ -120,6 +124,7 @@ class Operations:
         metadata: Mapping[str, str] | None = None,
         r: Quorum | None = None,
         w: Quorum | None = None,
+        regions: int | None = None,
         timeout: float | None = None,
     ) -> Steps[Written]:
         """Reads the key, resolves its siblings, and writes `change(value)` if the key is still unchanged.
@@ -143,7 +148,8 @@ class Operations:
                 # Require that the key still has a value. Otherwise a value that expires meanwhile would be written
                 # again without its expiry.
                 headers["if-match"] = "*"
-            request = self._request("PUT", key, {"r": r, "w": w, "ttl": seconds_of(ttl)}, headers, bytes_of(value))
+            query = {"r": r, "w": w, "regions": regions, "ttl": seconds_of(ttl)}
+            request = self._request("PUT", key, query, headers, bytes_of(value))
             try:
                 return (yield from self.router.send(request, deadline, written_of))
             except ConditionNotMet:
@@ -161,6 +167,7 @@ class Operations:
         if_unchanged: bool = False,
         w: Quorum | None = None,
         pw: Quorum | None = None,
+        regions: int | None = None,
         idempotency_key: str | None = None,
         timeout: float | None = None,
     ) -> Steps[bool]:
@@ -174,7 +181,7 @@ class Operations:
             if context is None:
                 return False
         headers = write_headers(context, if_unchanged, idempotency_key, self.is_strict)
-        request = self._request("DELETE", key, {"w": w, "pw": pw}, headers)
+        request = self._request("DELETE", key, {"w": w, "pw": pw, "regions": regions}, headers)
         return (yield from self.router.send(request, deadline, has_deleted))
 
     def ensure_overwriting(self, ttl: float | timedelta | None = None, *, timeout: float = 30.0) -> Steps[None]:
@@ -214,7 +221,7 @@ class Operations:
         return Request(method, OBJECT_PATH, {**self.bucket_query, "key": key_bytes(key), **query}, headers, body)
 
 
-def list_buckets(router: Router, type: BucketType) -> Steps[list[str]]:
+def list_buckets(router: Router | Failover, type: BucketType) -> Steps[list[str]]:
     if type not in get_args(BucketType):
         raise InvalidRequest("a bucket type is default, counters, sets, maps, strict or locks")
     path = "/buckets" if type == "default" else f"/types/{type}/buckets"

@@ -9,6 +9,7 @@
 - Once an attempt of a write may have been applied, a later refusal does not mean that nothing was written.
 - After such an attempt, an increment is only sent with `confirm=true`, which never applies it. A confirmation can fail,
   so the node that has received the increment gets half of the remaining time to answer.
+- A write that waits for other regions also gets half of the remaining time, and its node is told to answer by then.
 - A strict key recognises the retry of a dated id, so its verdict is definite even after an unanswered attempt.
 - A long poll waits only at the node that answered the previous poll, and the wait counts against neither the patience
   nor the deadline. Other attempts ask for an answer at once, so that a silent node is left sooner.
@@ -36,6 +37,7 @@ from starling._errors import (
     OutcomeUnknown,
     OutOfBounds,
     QuorumNotMet,
+    RegionsNotMet,
     RequestForgotten,
     StarlingError,
     Unavailable,
@@ -74,6 +76,7 @@ FINAL_ERRORS: dict[str, type[StarlingError]] = {
     **VERDICTS,
     "invalid": InvalidRequest,
     "partition_closed": Unavailable,
+    "regions_not_met": RegionsNotMet,
     "request_forgotten": RequestForgotten,
     "request_misdated": InvalidRequest,
     "denied": Denied,
@@ -85,6 +88,7 @@ FINAL_ERRORS: dict[str, type[StarlingError]] = {
 REFUSALS = {
     "invalid",
     "partition_closed",
+    "bucket_filling",
     "request_misdated",
     "denied",
     "unavailable",
@@ -127,6 +131,8 @@ class Request:
     has_increment: bool = False
     feature: str | None = None
     """What a node lacks if it does not know the path."""
+    is_probe: bool = False
+    """The request ends at its first pause."""
 
     @property
     def is_strict(self) -> bool:
@@ -173,22 +179,25 @@ class Router:
         tried: list[tuple[str, Failure]] = []
         while (left := deadline.left()) > 0:
             node, held = (poll.node, poll.wait) if poll and poll.node else (self._choose(tried), 0.0)
-            if request.has_increment and _may_be_applied(tried):
+            if request.has_increment and may_be_applied(tried):
                 query["confirm"] = b"true"
             encoded = "&".join(f"{name}={quote_from_bytes(value, safe='')}" for name, value in query.items())
             attempt_id = new_id()
-            # Give the node 90 % of the remaining time, so that its own timeout arrives and names the slow replicas.
-            time_limit = f"wait={round(held * 1000)}" if poll else f"timeout={max(1, int(left * 900))}"
+            wait = left if len(self.nodes) == 1 else min(left, patience)
+            node_time, answer_patience = left, _answer_patience(request, wait, left)
+            if query.get("regions", b"1") != b"1":
+                node_time = answer_patience = max(answer_patience, left / 2)
+            # Give the node 90 % of its time, so that its own timeout arrives and names the slow replicas.
+            time_limit = f"wait={round(held * 1000)}" if poll else f"timeout={max(1, int(node_time * 900))}"
             target = f"{request.path}?{encoded}&{time_limit}"
             checked = [*headers, *own_headers, (CHECK.encode(), check_of(attempt_id, query, request.headers))]
-            wait = left if len(self.nodes) == 1 else min(left, patience)
             # Stop queueing well before the deadline. A later attempt would wrongly blame the node, and leave a write's
             # outcome unknown.
-            waits = (wait, held + _answer_patience(request, wait, left), left - deadline.patience)
+            waits = (wait, held + answer_patience, left - deadline.patience)
             until = deadline.at + held
             answer = yield Send(node, request.method, target, checked, request.body, *waits, until, held > 0)
-            if request.method == "DELETE" and not request.is_strict and _may_be_applied(tried):
-                parse = _as_deleted(parse)
+            if request.method == "DELETE" and not request.is_strict and may_be_applied(tried):
+                parse = as_deleted(parse)
             failure = answer if isinstance(answer, Failure) else _outcome_of(answer, request, attempt_id, parse)
             if poll:
                 poll.node = None if isinstance(failure, Failure) else node
@@ -209,7 +218,7 @@ class Router:
             if failure.kind == "busy" and deadline.left() <= deadline.patience:
                 break
             pause = _pause_after([failure for _, failure in tried], len(self.nodes), pauses)
-            if pause is None or pause >= deadline.left():
+            if pause is None or pause >= deadline.left() or (pause and request.is_probe):
                 break
             if pause:
                 yield Sleep(pause)
@@ -294,11 +303,11 @@ def _answer_patience(request: Request, patience: float, left: float) -> float:
     return max(patience, min(patience + len(request.body or b"") // UPLOAD_RATE, left * 2 / 3))
 
 
-def _may_be_applied(tried: list[tuple[str, Failure]]) -> bool:
+def may_be_applied(tried: list[tuple[str, Failure]]) -> bool:
     return any(failure.kind not in NOT_APPLIED for _, failure in tried)
 
 
-def _as_deleted(parse: Callable[[Response], T]) -> Callable[[Response], T]:
+def as_deleted(parse: Callable[[Response], T]) -> Callable[[Response], T]:
     """Treats a delete that finds no value as a success, if an earlier attempt may have been applied."""
     return lambda response: parse(Response(204, {}, b"") if response.status == 404 else response)
 
@@ -348,7 +357,7 @@ def _pause_after(failures: list[Failure], nodes: int, pauses: Iterator[float]) -
     if len(failures) % nodes:
         return next(pauses) if last in MISSED_QUORUMS else 0.0
     this_round = failures[-nodes:]
-    if all(failure.kind in {"internal", "untrusted"} for failure in this_round):
+    if all(failure.kind in {"internal", "untrusted", "bucket_filling"} for failure in this_round):
         return None
     asked = min((failure.retry_after for failure in this_round if failure.retry_after), default=0.0)
     # Wait at least as long as an overloaded node has asked, with jitter so that clients do not all retry at once.
@@ -361,14 +370,17 @@ def error_of(
     """The error after these attempts. `key` is the idempotency key of a write, and None for a read."""
     failures = [failure for _, failure in tried]
     lines = "".join(dict.fromkeys(f"\n  {node}: {failure.reason}" for node, failure in tried))
-    if has_increment and _may_be_applied(tried):
+    if has_increment and may_be_applied(tried):
         return IncrementUnknown(f"the increment may have counted, and repeating it may count it twice.{lines}")
+    if failures and failures[-1].kind == "regions_not_met":
+        # A bulk request has no key of its own. Its caller gets only the errors of the single writes.
+        return RegionsNotMet(f"the write is durable in its own region, but not yet in enough others.{lines}", key or "")
     if is_strict and key and failures:
         if failures[-1].kind in VERDICTS and re.fullmatch(DATED + "[0-9a-f]{24}", key):
             return VERDICTS[failures[-1].kind](failures[-1].reason)
         if failures[-1].kind == "request_forgotten":
             return RequestForgotten(f"outcome unknown: the write may have been applied. Read the key.{lines}", key)
-    if key is not None and _may_be_applied(tried):
+    if key is not None and may_be_applied(tried):
         advice = f"Read the key, or repeat the same write with idempotency_key={key!r}."
         return OutcomeUnknown(f"outcome unknown: the write may have been applied. {advice}{lines}", key)
     if not failures:

@@ -33,13 +33,14 @@ def increment(
     ttl: Ttl | None = None,
     w: Quorum | None = None,
     pw: Quorum | None = None,
+    regions: int | None = None,
     timeout: float | None = None,
 ) -> Steps[Updated[int]]:
     """Adds a positive or negative number, and returns the new value. `ttl` applies only if the key has no value.
 
     The increment has counted exactly once if the call returns, and at most once after `IncrementUnknown`.
     """
-    query = {"ttl": seconds_of(ttl), "w": w, "pw": pw}
+    query = {"ttl": seconds_of(ttl), "w": w, "pw": pw, "regions": regions}
     return _send(operations, COUNTER, key, {"increment": _amount(by)}, query, None, timeout, has_increment=True)
 
 
@@ -51,11 +52,12 @@ def add_elements(
     ttl: Ttl | None = None,
     w: Quorum | None = None,
     pw: Quorum | None = None,
+    regions: int | None = None,
     idempotency_key: str | None = None,
     timeout: float | None = None,
 ) -> Steps[Updated[frozenset[str]]]:
     """Adds one string or several. `ttl` applies only if the key has no value."""
-    query = {"ttl": seconds_of(ttl), "w": w, "pw": pw}
+    query = {"ttl": seconds_of(ttl), "w": w, "pw": pw, "regions": regions}
     return _send(operations, SET, key, {"add_all": _strings(elements)}, query, idempotency_key, timeout)
 
 
@@ -68,6 +70,7 @@ def remove_elements(
     r: Quorum | None = None,
     w: Quorum | None = None,
     pw: Quorum | None = None,
+    regions: int | None = None,
     idempotency_key: str | None = None,
     timeout: float | None = None,
 ) -> Steps[Updated[frozenset[str]]]:
@@ -76,7 +79,7 @@ def remove_elements(
     An addition that `context` has not seen survives. Without a context, the node reads the key first.
     """
     update = {"remove_all": _strings(elements), "context": context}
-    return _send(operations, SET, key, update, {"r": r, "w": w, "pw": pw}, idempotency_key, timeout)
+    return _send(operations, SET, key, update, {"r": r, "w": w, "pw": pw, "regions": regions}, idempotency_key, timeout)
 
 
 def update_map(
@@ -95,6 +98,7 @@ def update_map(
     r: Quorum | None = None,
     w: Quorum | None = None,
     pw: Quorum | None = None,
+    regions: int | None = None,
     idempotency_key: str | None = None,
     timeout: float | None = None,
 ) -> Steps[Updated[Map]]:
@@ -128,7 +132,7 @@ def update_map(
     removed = [f"{name}_{field_type}" for name in _strings(remove) for field_type in FIELD_TYPES]
     removed += [f"{name}_flag" for name in _strings(disable)]
     update = {"update": fields, "remove": removed, "context": context}
-    query = {"ttl": seconds_of(ttl), "r": r, "w": w, "pw": pw}
+    query = {"ttl": seconds_of(ttl), "r": r, "w": w, "pw": pw, "regions": regions}
     return _send(operations, MAP, key, update, query, idempotency_key, timeout, has_increment=bool(add))
 
 
@@ -139,6 +143,7 @@ def delete(
     context: str | None = None,
     w: Quorum | None = None,
     pw: Quorum | None = None,
+    regions: int | None = None,
     idempotency_key: str | None = None,
     timeout: float | None = None,
 ) -> Steps[bool]:
@@ -150,7 +155,7 @@ def delete(
         if context is None:
             return False
     fits = len(context) <= MAX_CONTEXT_HEADER
-    request = _request(operations, "DELETE", key, {"w": w, "pw": pw})
+    request = _request(operations, "DELETE", key, {"w": w, "pw": pw, "regions": regions})
     request.headers = write_headers(context if fits else None, if_unchanged=False, idempotency_key=idempotency_key)
     request.body = None if fits else json.dumps({"context": context}).encode()
     return (yield from router.send(request, deadline, has_deleted))

@@ -1,0 +1,133 @@
+// Sends a request to another region if the preferred region is lost.
+//
+// Each region has its own Router, and gets half of a request's remaining time. The last region gets the rest. A region
+// in which no node serves is lost: requests try it last, until it answers a read in the background.
+
+import { InvalidRequest, StarlingError } from "./errors.js";
+import { FINAL_ERRORS, IDEMPOTENCY_KEY, errorOf, isMissedQuorum, mayBeApplied } from "./retry.js";
+import { QUEUED } from "./slots.js";
+
+// All times are in milliseconds.
+const PROBE_INTERVAL = 1000;
+const PROBE_TIMEOUT = 2000;
+/** The key that a probe reads. It need not exist. */
+const PROBE_KEY = "starling-probe";
+/** Only these resources fail over. The others have cursors, or change one region. */
+const PATHS = ["/v1/object", "/v1/datatype", "/v1/get-many", "/v1/put-many"];
+const OUTAGES = ["unreachable", "silent", "disconnected", "unavailable", "bucket_filling"];
+
+/**
+ * @typedef {import("./retry.js").Router} Router
+ * @typedef {import("./attempt.js").Failure} Failure
+ * @typedef {{ left: () => number, patience: number }} Deadline
+ * @typedef {(node: string, failure: Failure) => void} OnFailure
+ * @typedef {{ type?: string, bucket: Uint8Array, nextProbe: number }} Lost It names the bucket that has failed.
+ * @typedef {{ router: Router, lost?: Lost }} Region
+ */
+
+/** Takes the place of the Router in a client with several regions. */
+export class Failover {
+  /** @type {Region[]} */
+  #regions;
+  #patterns;
+
+  /**
+   * @param {Router[]} routers
+   * @param {string | string[]} buckets
+   */
+  constructor(routers, buckets) {
+    this.#regions = routers.map((router) => ({ router }));
+    this.#patterns = [buckets].flat();
+    const areValid = this.#patterns.every((text) => typeof text === "string" && /^([^*]+|[^*]*\*)$/.test(text));
+    if (this.#patterns.length === 0 || !areValid) {
+      throw new InvalidRequest("failoverBuckets names the linked buckets, such as `carts`, `shop-*` or `*`");
+    }
+  }
+
+  /** @param {number} [timeout] */
+  deadline(timeout) {
+    return this.#regions[0].router.deadline(timeout);
+  }
+
+  /**
+   * See Router.send.
+   * @param {any} request
+   * @param {Deadline} deadline
+   * @param {unknown} interpret
+   * @param {OnFailure} [onFailure]
+   */
+  async send(request, deadline, interpret, onFailure) {
+    if (!this.#covers(request)) return this.#regions[0].router.send(request, deadline, interpret, onFailure);
+    this.#regions.forEach(probeInBackground);
+    const { method, query, headers, hasIncrement } = request;
+    const failures = /** @type {(Failure & { node: string })[]} */ ([]);
+    /** @type {OnFailure} */
+    const record = (node, failure) => {
+      onFailure?.(node, failure);
+      failures.push({ node, ...failure });
+    };
+    const onQueued = () => failures.push(QUEUED);
+    for (let regions = this.#regions; regions.length > 0 && deadline.left() > 0; ) {
+      const [region, earlier] = [regions.find(({ lost }) => !lost) ?? regions[0], failures.length];
+      const share = partOf(deadline, deadline.left() / Math.min(regions.length, 2));
+      try {
+        const result = await region.router.send({ ...request, onQueued }, share, interpret, record);
+        region.lost = undefined;
+        return method === "DELETE" ? result || failures.some(mayBeApplied) : result;
+      } catch (error) {
+        if (!(error instanceof StarlingError) || failures.length === 0) throw error;
+      }
+      const health = healthOf(failures.slice(earlier));
+      // The requests ahead in the queue find out whether the region is lost.
+      if (health === "notAsked" && failures.length > earlier && deadline.left() > deadline.patience) continue;
+      if (health === "lost") {
+        region.lost ??= { type: query.type, bucket: query.bucket, nextProbe: performance.now() + PROBE_INTERVAL };
+      }
+      if (health === "serving" || health === "notAsked" || (hasIncrement && failures.some(mayBeApplied))) break;
+      regions = regions.filter((other) => other !== region);
+    }
+    throw errorOf(failures, { idempotencyKey: headers?.[IDEMPOTENCY_KEY], hasIncrement });
+  }
+
+  /** @param {{ path: string, query: { type?: string, bucket: Uint8Array } }} request */
+  #covers({ path, query }) {
+    if (!PATHS.includes(path) || query.type === "strict" || query.type === "locks") return false;
+    const name = Buffer.from(query.bucket).toString();
+    return this.#patterns.some((text) => (text.endsWith("*") ? name.startsWith(text.slice(0, -1)) : name === text));
+  }
+}
+
+/** @param {Region} region */
+function probeInBackground(region) {
+  const { router, lost } = region;
+  if (!lost || performance.now() < lost.nextProbe) return;
+  lost.nextProbe = performance.now() + PROBE_INTERVAL;
+  const query = { type: lost.type, bucket: lost.bucket, key: PROBE_KEY };
+  const path = lost.type ? "/v1/datatype" : "/v1/object";
+  const read = { method: "GET", path, query, headers: {}, body: undefined, isProbe: true };
+  const noteBack = () => (region.lost = undefined);
+  /** @type {OnFailure} A user who may only write gets 403. */
+  const noteFailure = (_, { status }) => status === 403 && noteBack();
+  router.send(read, router.deadline(PROBE_TIMEOUT), noteBack, noteFailure).catch(() => {});
+}
+
+/**
+ * @param {Deadline} deadline
+ * @param {number} time
+ * @returns {Deadline}
+ */
+function partOf({ patience }, time) {
+  const at = performance.now() + time;
+  return { left: () => at - performance.now(), patience: Math.min(patience, time / 3) };
+}
+
+/**
+ * What the failures of one request say about their region. Overload must not spread to other regions.
+ * @param {Failure[]} failures
+ */
+function healthOf(failures) {
+  if (failures.every(({ kind }) => kind === QUEUED.kind)) return "notAsked";
+  if (failures.some(({ kind }) => FINAL_ERRORS.has(kind) || kind === "overloaded")) return "serving";
+  if (failures.some(isMissedQuorum)) return "missedQuorum";
+  return failures.some(({ kind }) => OUTAGES.includes(kind)) ? "lost" : "serving";
+}

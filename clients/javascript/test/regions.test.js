@@ -1,0 +1,87 @@
+// Failover and writes that wait for regions, against scripted regions.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { describe, it } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { Client, IncrementUnknown, InvalidRequest, OutcomeUnknown, RegionsNotMet, Unavailable } from "../src/index.js";
+
+function region(name, mode, options) {
+  const state = { mode, writes: [], requests: 0 };
+  async function fetch(url, { method, headers, signal }) {
+    assert.equal(new Headers(headers).get("authorization"), `Bearer ${name}`);
+    state.requests++;
+    if (method !== "GET") state.writes.push(new URL(url).searchParams);
+    if (state.mode === "down") throw new TypeError("failed", { cause: { syscall: "connect", code: "ECONNREFUSED" } });
+    if (state.mode === "silent") throw await once(signal, "abort");
+    const error = (status, kind) => new Response(kind, { status, headers: { "x-starling-error": kind } });
+    if (state.mode !== "serves") return error(503, state.mode);
+    if (url.includes("put-many")) return Response.json({ results: [{ sibling_count: 1 }] });
+    return method === "GET" ? error(404, "not_found") : new Response(null, { status: 204 });
+  }
+  return Object.assign(state, { client: new Client(`${name}.invalid`, { fetch, token: name, ...options }) });
+}
+
+function regions(first, second = "serves") {
+  const us = region("us", second);
+  const eu = region("eu", first, { failover: [us.client], failoverBuckets: "carts*" });
+  return { eu, us, client: eu.client, carts: eu.client.bucket("carts") };
+}
+
+describe("regions", { concurrency: true, timeout: 90_000 }, () => {
+  for (const mode of ["down", "silent", "bucket_filling"]) {
+    it(`a lost region is only probed until it is back: ${mode}`, async () => {
+      const { eu, us, carts } = regions(mode);
+      await carts.put("k", "v");
+      eu.writes = [];
+      await carts.put("k", "v");
+      assert.deepEqual([eu.writes.length, us.writes.length], [0, 2]);
+      for (eu.mode = "serves"; eu.writes.length === 0; await sleep(50)) await carts.put("k", "v");
+    });
+  }
+
+  it("requests that queue for a silent region fail over too", async () => {
+    const { us, carts } = regions("silent");
+    await Promise.all(Array.from({ length: 140 }, () => carts.put("k", "v")));
+    assert.equal(us.writes.length, 140);
+  });
+
+  it("only the keys of the named plain buckets fail over", async () => {
+    const { us, client, carts } = regions("bucket_filling");
+    assert.equal((await carts.putMany([{ key: "k", value: "v" }]))[0].siblingCount, 1);
+    await assert.rejects(client.bucket("local").get("k"), Unavailable);
+    await assert.rejects(client.strict("carts").get("k"), Unavailable);
+    await assert.rejects(client.locks("carts").tryAcquire("k", "me", 10_000), Unavailable);
+    await assert.rejects(carts.scan().next(), Unavailable);
+    await assert.rejects(carts.watch({ retryFor: 0 }).next(), Unavailable);
+    await assert.rejects(carts.ensureOverwriting(), Unavailable);
+    assert.equal(us.requests, 1);
+  });
+
+  it("an unanswered increment stays in its region, and the next one moves", async () => {
+    const { us, client } = regions("silent");
+    await assert.rejects(client.counters("carts").add("k"), IncrementUnknown);
+    await client.counters("carts").add("k");
+    assert.equal(us.requests, 1);
+  });
+
+  it("a refusal in the second region leaves an unanswered write unknown", async () => {
+    await assert.rejects(regions("silent", "invalid").carts.put("k", "v"), OutcomeUnknown);
+  });
+
+  it("a write that misses its regions is not repeated", async () => {
+    const { eu, us, client, carts } = regions("regions_not_met");
+    await assert.rejects(carts.put("k", "v", { regions: 2 }), RegionsNotMet);
+    await assert.rejects(client.sets("carts").add("k", "v", { regions: 2 }), RegionsNotMet);
+    assert.ok((await carts.putMany([{ key: "k", value: "v" }], { regions: 2 }))[0] instanceof RegionsNotMet);
+    assert.deepEqual([eu.writes.map((query) => query.get("regions")), us.requests], [["2", "2", "2"], 0]);
+  });
+
+  it("failover needs clients and valid patterns", () => {
+    const failover = [region("us").client];
+    assert.throws(() => region("eu", "serves", { failover }), InvalidRequest);
+    assert.throws(() => region("eu", "serves", { failover, failoverBuckets: "a*b" }), InvalidRequest);
+    assert.throws(() => region("eu", "serves", { failover: ["us.invalid"], failoverBuckets: "*" }), TypeError);
+  });
+});

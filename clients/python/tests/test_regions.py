@@ -1,0 +1,142 @@
+"""Failover and writes that wait for regions, with scripted regions and a fake clock."""
+
+import asyncio
+import json
+import time
+
+import httpx
+import pytest
+
+from starling import AsyncClient, Client, IncrementUnknown, InvalidRequest, OutcomeUnknown, RegionsNotMet, StarlingError
+
+
+def answer(status, kind=None, body=""):
+    headers = {"x-starling-error": kind} if kind else {}
+    return httpx.Response(status, headers=headers, stream=httpx.ByteStream(body.encode()))
+
+
+class Region:
+    def __init__(self, name):
+        self.name, self.mode, self.requests = name, "serves", []
+
+    def client(self, kind=Client, http=httpx.Client, **options):
+        nodes = [f"{self.name}{number}.invalid" for number in range(3)]
+        return kind(nodes, token=self.name, http=http(transport=httpx.MockTransport(self.handle)), **options)
+
+    def handle(self, request):
+        assert request.headers["authorization"] == f"Bearer {self.name}"
+        self.requests.append(request)
+        if self.mode == "down":
+            raise httpx.ConnectError("refused")
+        if self.mode == "silent":
+            time.sleep(request.extensions["timeout"]["read"])
+            raise httpx.ReadTimeout("silent")
+        if request.url.path == "/v1/put-many":
+            written = {"context": None, "sibling_count": 1, "expires_at": None}
+            result = written if self.mode == "serves" else {"error": {"kind": self.mode, "message": "no"}}
+            return answer(200, body=json.dumps({"results": [result]}))
+        if self.mode != "serves":
+            return answer(503, self.mode)
+        return answer(404, "not_found") if request.method == "GET" else answer(204)
+
+
+@pytest.fixture
+def regions(monkeypatch):
+    slept = []
+    monkeypatch.setattr(time, "monotonic", lambda: sum(slept))
+    monkeypatch.setattr(time, "sleep", slept.append)
+    eu, us = Region("eu"), Region("us")
+    with eu.client(failover=[us.client()], failover_buckets="carts*") as client:
+        yield eu, us, client
+
+
+@pytest.mark.parametrize("mode", ["down", "silent", "unavailable", "bucket_filling"])
+def test_a_lost_region_is_only_probed_until_it_is_back(regions, mode):
+    eu, us, client = regions
+    eu.mode, carts = mode, client.bucket("carts")
+    carts.put("k", "v")
+    assert len({request.headers["idempotency-key"] for request in eu.requests + us.requests}) == 1
+    eu.requests.clear()
+    carts.put("k", "v")
+    assert not eu.requests
+    time.sleep(6)
+    carts.put("k", "v")
+    assert {request.method for request in eu.requests} == {"GET"}
+    eu.mode = "serves"
+    time.sleep(6)
+    carts.put("k", "v")
+    assert (eu.requests[-1].method, len(us.requests)) == ("PUT", 3)
+
+
+def test_only_the_keys_of_the_named_plain_buckets_fail_over(regions):
+    eu, us, client = regions
+    eu.mode, carts = "down", client.bucket("carts")
+    assert carts.put_many([("k", "v")])[0].sibling_count == 1
+    for call in [
+        lambda: client.bucket("local").get("k"),
+        lambda: client.strict("carts").get("k"),
+        lambda: client.locks("carts").try_acquire("k", "me", 10),
+        lambda: next(carts.scan()),
+        lambda: next(carts.watch(retry_for=0)),
+        carts.ensure_overwriting,
+    ]:
+        with pytest.raises(StarlingError, match="eu0"):
+            call()
+    assert len(us.requests) == 1
+
+
+def test_an_unanswered_increment_stays_in_its_region_and_the_next_one_moves(regions):
+    eu, us, client = regions
+    eu.mode = "silent"
+    with pytest.raises(IncrementUnknown):
+        client.counters("carts").add("k")
+    client.counters("carts").add("k")
+    assert len(us.requests) == 1
+
+
+def test_a_refusal_in_the_second_region_leaves_an_unanswered_write_unknown(regions):
+    eu, us, client = regions
+    eu.mode, us.mode = "silent", "invalid"
+    with pytest.raises(OutcomeUnknown):
+        client.bucket("carts").put("k", "v")
+
+
+def test_a_missed_quorum_moves_one_request_and_overload_moves_none(regions):
+    eu, us, client = regions
+    eu.mode = "quorum_not_met"
+    client.bucket("carts").get("k")
+    eu.mode = "overloaded"
+    with pytest.raises(StarlingError):
+        client.bucket("carts").get("k")
+    assert len(us.requests) == 1
+
+
+def test_a_write_that_misses_its_regions_is_not_repeated(regions):
+    eu, us, client = regions
+    eu.mode, carts = "regions_not_met", client.bucket("carts")
+    for write in [carts.put, client.sets("carts").add]:
+        with pytest.raises(RegionsNotMet):
+            write("k", "v", regions=2)
+    (error,) = carts.put_many([("k", "v")], regions=2)
+    assert isinstance(error, RegionsNotMet)
+    assert error.idempotency_key
+    assert ([request.url.params["regions"] for request in eu.requests], us.requests) == (["2"] * 3, [])
+    assert int(eu.requests[0].url.params["timeout"]) < 1000 * eu.requests[0].extensions["timeout"]["read"]
+
+
+def test_the_async_client_fails_over():
+    eu, us, kinds = Region("eu"), Region("us"), (AsyncClient, httpx.AsyncClient)
+    eu.mode = "bucket_filling"
+
+    async def put():
+        async with eu.client(*kinds, failover=[us.client(*kinds)], failover_buckets="*") as client:
+            await client.bucket("carts").put("k", "v")
+
+    asyncio.run(put())
+    assert len(us.requests) == 1
+
+
+@pytest.mark.parametrize(("other", "buckets"), [("us", []), ("us", "a*b"), ("eu", "*")])
+def test_failover_needs_valid_patterns_and_distinct_regions(other, buckets):
+    with pytest.raises(InvalidRequest):
+        Region("eu").client(failover=[Region(other).client()], failover_buckets=buckets)
