@@ -45,6 +45,9 @@ pub struct SingleRun {
     /// one seed of eight]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub strict: Option<bool>,
+    /// Run two or three linked regions, without strict keys [default: if the deliberate fault needs regions]
+    #[arg(long)]
+    pub regions: bool,
     #[command(flatten)]
     pub reduction: Reduction,
     /// Print a summary as one line of JSON
@@ -87,6 +90,9 @@ pub struct Campaign {
     /// Use strict keys and locks in every seed
     #[arg(long)]
     pub strict: bool,
+    /// Run two or three linked regions in every seed
+    #[arg(long, conflicts_with = "strict")]
+    pub regions: bool,
     /// Number of parallel runs [default: number of cores]
     #[arg(long)]
     pub jobs: Option<usize>,
@@ -103,6 +109,9 @@ pub struct Twice {
     /// The first seed
     #[arg(long, default_value_t = 1)]
     pub first: u64,
+    /// Run two or three linked regions in every seed
+    #[arg(long)]
+    pub regions: bool,
 }
 
 #[derive(Args, Clone)]

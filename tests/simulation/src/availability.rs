@@ -55,7 +55,7 @@ impl Expectation {
             return Some(Expectation::Rejection);
         }
         let may_exceed_siblings = scenario.max_siblings < 100 && matches!(operation.kind, OperationKind::Write { .. });
-        if may_exceed_siblings || scenario.link_quality.loss > 0.0 {
+        if may_exceed_siblings || operation.mode == RequestMode::AcrossRegions || scenario.link_quality.loss > 0.0 {
             return None;
         }
         let mut faulty = faulty_nodes(scenario, operation.session, operation.invoked..=operation.ended)?.into_iter();
@@ -170,10 +170,13 @@ fn affected_nodes(scenario: &Scenario, fault: &InjectedFault) -> Option<BTreeSet
         }
         // A DNS outage affects no node, because nodes fall back to their peers' last known addresses.
         InjectedFault::NameOutage { .. } | InjectedFault::SettingChange { .. } => Some(BTreeSet::new()),
+        // A region serves without the other regions.
+        InjectedFault::WanCut { .. } | InjectedFault::LateShipments { .. } => Some(BTreeSet::new()),
         // During a change of the ring, clients may ask nodes that are not members.
         InjectedFault::ConnectionResets { .. }
         | InjectedFault::MembershipChange { .. }
         | InjectedFault::DeadMember { .. }
+        | InjectedFault::ExpelledMember { .. }
         | InjectedFault::ReplicaCountChange { .. }
         | InjectedFault::WeightChange { .. } => None,
     }
@@ -267,6 +270,7 @@ mod tests {
             active_operations: 10,
             keys: Vec::new(),
             strict: None,
+            region: None,
             max_siblings: 100,
             expiring_puts: 0.2,
             has_names: false,

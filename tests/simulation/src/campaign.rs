@@ -25,7 +25,11 @@ pub fn run(arguments: &Campaign) -> anyhow::Result<bool> {
     let seeds: Vec<u64> =
         (arguments.first..arguments.first + arguments.seeds).filter(|seed| !known.contains(seed)).collect();
     let began = Instant::now();
-    let template = SingleRun { strict: arguments.strict.then_some(true), ..SingleRun::of(0, arguments.fault) };
+    let template = SingleRun {
+        strict: arguments.strict.then_some(true),
+        regions: arguments.regions,
+        ..SingleRun::of(0, arguments.fault)
+    };
     let new = run_seeds(&seeds, &template, jobs(arguments.jobs), false, |summary| log.add(summary))?;
     print!("{}", Report { done: &log.done, new_runs: new.len(), took: began.elapsed() });
     let failed = log.done.iter().filter(|summary| !summary.passed).min_by_key(|summary| summary.seed);
@@ -36,7 +40,9 @@ pub fn run(arguments: &Campaign) -> anyhow::Result<bool> {
     if let Some(fault) = arguments.fault {
         println!("\nno seed has found the fault {fault}");
     }
-    let is_required = |name: &str| !arguments.strict || name.contains("strict key");
+    let is_required = |name: &str| {
+        if template.has_regions() { name.contains("region") } else { !arguments.strict || name.contains("strict key") }
+    };
     let is_untested = |count: &TestCount| count.tested == count.excused;
     let untested = total_tests(&log.done).into_iter().find(|(name, count)| is_required(name) && is_untested(count));
     match untested {
@@ -56,7 +62,8 @@ pub fn run_twice(arguments: &Twice) -> anyhow::Result<bool> {
     let seeds: Vec<u64> = (arguments.first..arguments.first + arguments.seeds).collect();
     let twice: Vec<u64> = seeds.iter().flat_map(|seed| [*seed, *seed]).collect();
     let mut runs: BTreeMap<u64, Vec<Summary>> = BTreeMap::new();
-    for summary in run_seeds(&twice, &SingleRun::of(0, None), jobs(None), false, |_| Ok(()))? {
+    let template = SingleRun { regions: arguments.regions, ..SingleRun::of(0, None) };
+    for summary in run_seeds(&twice, &template, jobs(None), false, |_| Ok(()))? {
         runs.entry(summary.seed).or_default().push(summary);
     }
     let is_same = |twice: &[Summary]| matches!(twice, [first, second] if first == second && !first.crashed);
@@ -75,7 +82,7 @@ fn show_failure(failed: &Summary, template: SingleRun) -> anyhow::Result<()> {
     println!("looking for a smaller run that fails …");
     let shrunk = shrink(failed, &SingleRun { seed: failed.seed, ..template })?;
     let Summary { clients, operations, injected_faults, key, .. } = &shrunk.summary;
-    let SingleRun { seed, reduction, fault, strict, .. } = &shrunk.single;
+    let SingleRun { seed, reduction, fault, strict, regions, .. } = &shrunk.single;
     if *reduction == Reduction::default() {
         println!("no smaller run fails");
     } else {
@@ -86,8 +93,8 @@ fn show_failure(failed: &Summary, template: SingleRun) -> anyhow::Result<()> {
     }
     let key = key.as_ref().map(|key| format!(" KEY={key}")).unwrap_or_default();
     let fault = fault.map(|fault| format!(" FAULT={fault}")).unwrap_or_default();
-    let smaller =
-        strict.map(|_| "--strict".to_owned()).into_iter().chain(reduction.flags()).collect::<Vec<_>>().join(" ");
+    let kind = strict.map(|_| "--strict").or(regions.then_some("--regions"));
+    let smaller = kind.map(str::to_owned).into_iter().chain(reduction.flags()).collect::<Vec<_>>().join(" ");
     println!("to print its transcript:\n\n  make simulate SEED={seed} TRACE=1{key}{fault} SMALLER=\"{smaller}\"\n");
     Ok(())
 }

@@ -98,7 +98,13 @@ impl MessageDescriber<'_> {
                     format!("forwards: put {}, request {}", self.keys(), names::request(write.request))
                 }
             }),
+            PeerServiceRequest::Inspect { request } => {
+                let fence = if request.body.fence.is_some() { ", with a raised fence" } else { "" };
+                Some(format!("surveys {}{fence}", self.keys()))
+            }
             PeerServiceRequest::List { .. }
+            | PeerServiceRequest::LinkedSums { .. }
+            | PeerServiceRequest::RaiseFence { .. }
             | PeerServiceRequest::Abstains { .. }
             | PeerServiceRequest::Buckets { .. }
             | PeerServiceRequest::Clock { .. }
@@ -163,7 +169,13 @@ impl MessageDescriber<'_> {
                 Ok(Decision::Write(applied)) => format!("decided {keys}: {:?}", applied.outcome),
                 Err(error) => format!("{keys}: {error}"),
             },
+            PeerServiceResponse::Inspect(reply) => match &reply.body {
+                Ok(holdings) => format!("holds {holdings:?} of {keys}"),
+                Err(error) => format!("refuses the survey of {keys}: {error}"),
+            },
             PeerServiceResponse::List(_)
+            | PeerServiceResponse::LinkedSums(_)
+            | PeerServiceResponse::RaiseFence(_)
             | PeerServiceResponse::Abstains(_)
             | PeerServiceResponse::Buckets(_)
             | PeerServiceResponse::Clock(_)

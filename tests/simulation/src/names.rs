@@ -1,7 +1,7 @@
 //! Short names for hosts, ids, clocks and objects, as the transcript prints them. `docs/reference/simulator.md` explains the notation.
 
 use std::collections::BTreeMap;
-use std::sync::{PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock};
 
 use rand::RngExt as _;
 use starling_core::clock::{Clock, Dot, History};
@@ -19,6 +19,9 @@ use crate::scenario::Scenario;
 /// For a value longer than this, only its length is printed.
 const MAX_PRINTED_BYTES: usize = 64;
 
+/// All regions share these names, because dots cross the links.
+pub type DirectoryNames = Arc<RwLock<BTreeMap<DirectoryId, String>>>;
+
 pub struct Names {
     /// The identity of each node at the start.
     initial: Vec<Identity>,
@@ -26,11 +29,12 @@ pub struct Names {
     after_wipe: Vec<Identity>,
     clients: usize,
     nodes: BTreeMap<NodeId, String>,
-    directories: RwLock<BTreeMap<DirectoryId, String>>,
+    region: Option<usize>,
+    directories: DirectoryNames,
 }
 
 impl Names {
-    pub fn new(scenario: &Scenario) -> Names {
+    pub fn new(scenario: &Scenario, directories: DirectoryNames) -> Names {
         let mut rng = rng_for(scenario.seed, "identities");
         let mut identity = |index: usize| Identity {
             name: format!("n{}", index + 1).parse().expect("a valid name"),
@@ -39,14 +43,20 @@ impl Names {
         };
         let initial: Vec<Identity> = (0..scenario.nodes).map(&mut identity).collect();
         let after_wipe: Vec<Identity> = (0..scenario.nodes).map(&mut identity).collect();
-        let (mut nodes, mut directories) = (BTreeMap::new(), BTreeMap::new());
+        let (mut nodes, region) = (BTreeMap::new(), scenario.region_number());
         for (identities, suffix) in [(&initial, ""), (&after_wipe, "'")] {
             for Identity { name, node, directory } in identities {
                 nodes.insert(*node, format!("{name}{suffix}"));
-                directories.insert(*directory, format!("{name}{suffix}"));
+                let name = qualified(region, format!("{name}{suffix}"));
+                directories.write().unwrap_or_else(PoisonError::into_inner).insert(*directory, name);
             }
         }
-        Names { initial, after_wipe, clients: scenario.clients, nodes, directories: RwLock::new(directories) }
+        Names { initial, after_wipe, clients: scenario.clients, nodes, region, directories }
+    }
+
+    /// None in a run without regions.
+    pub fn region(&self) -> Option<usize> {
+        self.region
     }
 
     pub fn initial_identities(&self) -> &[Identity] {
@@ -77,7 +87,7 @@ impl Names {
     /// Names a directory that a node has created during the run.
     pub fn add_directory(&self, identity: &Identity) {
         let mut directories = self.directories.write().unwrap_or_else(PoisonError::into_inner);
-        directories.insert(identity.directory, format!("{}''", identity.name));
+        directories.insert(identity.directory, qualified(self.region, format!("{}''", identity.name)));
     }
 
     pub fn history(&self, history: &History) -> String {
@@ -115,8 +125,23 @@ impl Names {
     }
 }
 
-/// `n1` for a node, `c1` for a client, `op` for the operator.
+pub fn region(number: usize) -> &'static str {
+    ["a", "b", "c"][number]
+}
+
+/// Makes a name unique among all regions, as in `b.n1`.
+pub fn qualified(number: Option<usize>, name: String) -> String {
+    match number {
+        Some(number) => format!("{}.{name}", region(number)),
+        None => name,
+    }
+}
+
+/// `n1` for a node, `c1` for a client, `op` for the operator, `b.1` for a host of another region.
 pub fn host(host: HostId, nodes: usize, clients: usize) -> String {
+    if host.region().is_some() {
+        return qualified(host.region(), (host.local().0 + 1).to_string());
+    }
     match host.0.checked_sub(nodes) {
         None => format!("n{}", host.0 + 1),
         Some(client) if client < clients => format!("c{}", client + 1),

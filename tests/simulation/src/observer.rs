@@ -84,6 +84,9 @@ fn requested_keys(body: &Body) -> Option<Vec<String>> {
         Body::PeerRequest(PeerServiceRequest::Offer { request }) => {
             request.body.hints.iter().map(|(key, _)| names::key(key)).collect()
         }
+        Body::PeerRequest(PeerServiceRequest::Inspect { request }) => {
+            request.body.tombstones.iter().map(|(key, _)| names::key(key)).collect()
+        }
         Body::PeerRequest(PeerServiceRequest::Fetch { request }) => request.body.keys.iter().map(names::key).collect(),
         Body::ClientRequest(DataServiceRequest::Get { request }) => vec![names::key(&request.key)],
         Body::ClientRequest(DataServiceRequest::Put { request }) => vec![names::key(&request.key)],
@@ -130,4 +133,44 @@ impl NetworkObserver for MessageObserver {
         self.incidents.insert((link, incident), time::now());
         self.transcript.print_unless_filtered(|| self.link(link), || text.to_owned());
     }
+}
+
+/// Passes each connection to the observer of the region that accepts the connection.
+pub struct RegionObservers {
+    observers: Vec<MessageObserver>,
+    regions: BTreeMap<u64, usize>,
+}
+
+impl RegionObservers {
+    pub fn new(observers: Vec<MessageObserver>) -> RegionObservers {
+        RegionObservers { observers, regions: BTreeMap::new() }
+    }
+}
+
+impl NetworkObserver for RegionObservers {
+    fn connection_opened(&mut self, connection: u64, from: HostId, to: HostId) {
+        let (region, (from, to)) = seen_by_receiver((from, to));
+        self.regions.insert(connection, region);
+        self.observers[region].connection_opened(connection, from, to);
+    }
+
+    fn bytes_sent(&mut self, connection: u64, from_dialer: bool, bytes: &[u8]) {
+        self.observers[self.regions[&connection]].bytes_sent(connection, from_dialer, bytes);
+    }
+
+    fn datagram_sent(&mut self, datagram: &[u8], is_lost: bool) {
+        // Datagrams count only in the fingerprint, which all regions share.
+        self.observers[0].datagram_sent(datagram, is_lost);
+    }
+
+    fn link_incident(&mut self, link: Link, incident: LinkIncident) {
+        let (region, link) = seen_by_receiver(link);
+        self.observers[region].link_incident(link, incident);
+    }
+}
+
+/// The receiver's region, and the link with local ids for the hosts of that region.
+fn seen_by_receiver((from, to): Link) -> (usize, Link) {
+    let from = if from.region() == to.region() { from.local() } else { from };
+    (to.region().expect("the network reports public ids"), (from, to.local()))
 }

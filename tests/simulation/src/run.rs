@@ -1,11 +1,14 @@
 //! One run: create the cluster, inject faults while clients work, heal everything, and check the result.
 //! [`Simulation::run`] has these steps in order.
+//!
+//! In a run with regions, each region is a [`Simulation`] and takes the same steps (`regions.rs`).
 
 mod cluster_setup;
 mod consumers;
 mod convergence;
 mod faults;
 mod final_checks;
+mod regions;
 mod restored_copies;
 mod ring_changes;
 mod strict;
@@ -27,15 +30,17 @@ use crate::kernel::network::{HostId, Network, NetworkHandle};
 use crate::kernel::rng::{self, rng_for};
 use crate::kernel::time::{self, SimTime, TICK};
 use crate::name_service::NameService;
-use crate::names::Names;
-use crate::observer::MessageObserver;
+use crate::names::{DirectoryNames, Names};
+use crate::observer::{MessageObserver, RegionObservers};
 use crate::panics;
 use crate::scenario::Scenario;
 use crate::server::Server;
 use crate::transcript::Transcript;
-use crate::verdict::{RunOutcome, Verdict};
-use crate::witness::{Invariant, RollbackDetection, Witness};
-use crate::workload::{ConsumerCopy, OperationLog, StrictClient, StrictLog, TypedClient, TypedLog, WorkloadClient};
+use crate::verdict::{Evidence, RunOutcome, Verdict};
+use crate::witness::{Invariant, Ledger, RollbackDetection, Witness};
+use crate::workload::{
+    ConsumerCopy, OperationLog, StrictClient, StrictLog, TypedClient, TypedContexts, TypedLog, WorkloadClient,
+};
 
 pub use cluster_setup::buckets;
 use supervision::Supervision;
@@ -59,6 +64,7 @@ pub struct Simulation {
     shared: Arc<Mutex<SharedState>>,
     operations: OperationLog,
     typed_log: TypedLog,
+    typed_contexts: TypedContexts,
     strict_log: StrictLog,
     witness: Arc<Mutex<Witness>>,
     transcript: Transcript,
@@ -74,6 +80,15 @@ pub struct Simulation {
     /// Members that are lost for good. At the end of the run, their machines start as new nodes.
     dead_members: BTreeSet<usize>,
     final_checks_passed: bool,
+    /// The other regions. They advance with each tick of this region, and their own lists are empty.
+    others: Vec<Simulation>,
+}
+
+/// What watches and prints one cluster.
+struct Watchers {
+    names: Arc<Names>,
+    witness: Arc<Mutex<Witness>>,
+    transcript: Transcript,
 }
 
 /// Shared with the tasks of the clients and the operator.
@@ -111,16 +126,57 @@ pub struct DiskLoss {
     pub detection: RollbackDetection,
 }
 
+impl Watchers {
+    fn of_each(scenarios: &[Scenario], transcript: &Transcript) -> Vec<Watchers> {
+        let directories = DirectoryNames::default();
+        let names: Vec<Arc<Names>> =
+            scenarios.iter().map(|scenario| Arc::new(Names::new(scenario, Arc::clone(&directories)))).collect();
+        let ledger = Arc::new(Mutex::new(Ledger::new(Arc::clone(&names[0]))));
+        let each = scenarios.iter().zip(names).map(|(scenario, names)| {
+            let transcript = transcript.of_region(scenario.region_number());
+            let witness =
+                Witness::new(Arc::clone(&names), Arc::clone(&ledger), scenario.clock_errors(), transcript.clone());
+            Watchers { names, witness: Arc::new(Mutex::new(witness)), transcript }
+        });
+        each.collect()
+    }
+
+    fn observer(&self) -> MessageObserver {
+        MessageObserver::new(Arc::clone(&self.names), Arc::clone(&self.witness), self.transcript.clone())
+    }
+}
+
 impl Simulation {
-    pub fn new(scenario: Scenario, transcript: Transcript) -> Simulation {
+    /// Takes the scenario of a single cluster, or one scenario for each region.
+    pub fn new(scenarios: &[Scenario], transcript: &Transcript) -> Simulation {
+        let first = &scenarios[0];
         panics::install_hook();
-        rng::seed_system_rng(scenario.seed);
+        rng::seed_system_rng(first.seed);
         time::start_simulation();
-        let names = Arc::new(Names::new(&scenario));
-        let witness =
-            Arc::new(Mutex::new(Witness::new(Arc::clone(&names), scenario.clock_errors(), transcript.clone())));
-        let observer = MessageObserver::new(Arc::clone(&names), Arc::clone(&witness), transcript.clone());
-        let network = Network::new(scenario.host_count(), rng_for(scenario.seed, "network"), Box::new(observer));
+        let (watchers, rng) = (Watchers::of_each(scenarios, transcript), rng_for(first.seed, "network"));
+        let networks = match &first.region {
+            None => vec![Network::new(first.host_count(), rng, Box::new(watchers[0].observer()))],
+            Some(region) => {
+                let observers = RegionObservers::new(watchers.iter().map(Watchers::observer).collect());
+                Network::of_regions(scenarios.len(), region.wan, rng, Box::new(observers))
+            }
+        };
+        let contexts = TypedContexts::default();
+        let mut clusters = scenarios.iter().zip(watchers).zip(networks).map(|((scenario, watchers), network)| {
+            Simulation::of_cluster(scenario.clone(), watchers, network, Arc::clone(&contexts))
+        });
+        let mut simulation = clusters.next().expect("a run has a cluster");
+        simulation.others = clusters.collect();
+        simulation
+    }
+
+    fn of_cluster(
+        scenario: Scenario,
+        watchers: Watchers,
+        network: Network,
+        typed_contexts: TypedContexts,
+    ) -> Simulation {
+        let Watchers { names, witness, transcript } = watchers;
         network.set_default_quality(scenario.link_quality);
         let name_service = NameService::default();
         let server =
@@ -135,6 +191,7 @@ impl Simulation {
             shared: Arc::default(),
             operations: OperationLog::default(),
             typed_log: TypedLog::default(),
+            typed_contexts,
             strict_log: StrictLog::default(),
             schedule: schedule(&scenario),
             active_faults: BTreeSet::new(),
@@ -143,6 +200,7 @@ impl Simulation {
             disk_losses: BTreeMap::new(),
             dead_members: BTreeSet::new(),
             final_checks_passed: false,
+            others: Vec::new(),
             scenario: Arc::new(scenario),
             names,
             network,
@@ -158,21 +216,22 @@ impl Simulation {
     }
 
     pub fn run(mut self) -> Verdict {
-        if let Err(failure) = self.create_cluster() {
+        self.in_all_regions(Simulation::start_creating_cluster);
+        if let Some(failure) = self.region_by_region(|region| region.wait_for_cluster().err()) {
             return self.finish(Some(failure));
         }
-        self.start_operator();
-        self.start_clients();
+        self.in_all_regions(Simulation::start_operator);
+        self.in_all_regions(Simulation::start_clients);
         self.run_until(self.scenario.load_end());
-        self.heal();
+        self.in_all_regions(Simulation::heal);
         let failure = self
-            .wait_for_clients()
-            .or_else(|| self.wait_for_ring_changes())
+            .region_by_region(Simulation::wait_for_clients)
+            .or_else(|| self.region_by_region(Simulation::wait_for_ring_changes))
             .or_else(|| self.accept_lost_disks())
             .or_else(|| self.wait_for_convergence())
             .or_else(|| self.check_strict_keys())
-            .or_else(|| self.read_until_converged())
-            .or_else(|| self.run_final_checks())
+            .or_else(|| self.region_by_region(Simulation::read_until_converged))
+            .or_else(|| self.region_by_region(Simulation::run_final_checks))
             .or_else(|| self.wait_for_handoff())
             .or_else(|| self.check_consumers())
             .or_else(|| self.restore_from_copies());
@@ -190,7 +249,8 @@ impl Simulation {
             }
             let typed = (!scenario.typed_keys().is_empty()).then(|| {
                 let (scenario, log, transcript) = (Arc::clone(&scenario), self.typed_log.clone(), transcript.clone());
-                process.spawn(TypedClient { number: client, scenario, log, transcript }.run(network.clone()))
+                let contexts = Arc::clone(&self.typed_contexts);
+                process.spawn(TypedClient { number: client, scenario, log, contexts, transcript }.run(network.clone()))
             });
             let strict = scenario.strict.map(|_| {
                 let (scenario, log, transcript) = (Arc::clone(&scenario), self.strict_log.clone(), transcript.clone());
@@ -222,11 +282,22 @@ impl Simulation {
 
     /// Advances the network and all processes by one tick.
     fn tick(&mut self) {
+        self.in_all_regions(Simulation::apply_schedule);
+        self.network.deliver(self.now);
+        self.in_all_regions(Simulation::run_processes);
+        time::advance_to(self.now);
+        self.in_all_regions(|region| (0..region.servers.len()).for_each(|index| region.supervise(index)));
+        self.check_claims();
+    }
+
+    fn apply_schedule(&mut self) {
         while let Some(event) = self.schedule.pop_if(|event| event.at <= self.now) {
             if event.is_start { self.start_fault(event.fault) } else { self.end_fault(event.fault) }
         }
+    }
+
+    fn run_processes(&mut self) {
         let (begin, end) = (self.now, self.now + TICK);
-        self.network.deliver(begin);
         for server in &mut self.servers {
             server.run_until(begin, end, self.network.is_idle(server.host, begin));
         }
@@ -237,10 +308,6 @@ impl Simulation {
             operator.run_until(begin, end, self.network.is_idle(self.scenario.operator_host(), begin));
         }
         self.now = end;
-        time::advance_to(end);
-        for index in 0..self.servers.len() {
-            self.supervise(index);
-        }
     }
 
     /// Ends all faults that are not permanent, and starts every node that is down, except dead members.
@@ -300,18 +367,32 @@ impl Simulation {
     }
 
     fn finish(mut self, failure: Option<String>) -> Verdict {
+        let mut outcomes = vec![self.shut_down(failure)];
+        outcomes.extend(self.others.iter_mut().map(|other| other.shut_down(None)));
+        // Count panics last, because a process can also panic while it is dropped.
+        for panic in panics::recorded() {
+            lock(&self.witness).report_violation(Invariant::Liveness, panic);
+        }
+        let evidence = self.regions().zip(outcomes).map(|(region, outcome)| Evidence {
+            scenario: &region.scenario,
+            names: &region.names,
+            witness: lock(&region.witness),
+            done: region.operations.all(),
+            outcome,
+        });
+        let evidence: Vec<Evidence<'_>> = evidence.collect();
+        Verdict::of(&evidence, &self.transcript)
+    }
+
+    fn shut_down(&mut self, failure: Option<String>) -> RunOutcome {
         let (typed, strict) = (self.typed_log.take(), self.strict_log.take());
         let of_requests = typed.failures.into_iter().chain(strict.failures.iter().cloned());
         for failure in failure.into_iter().chain(self.serves_from_lost_disk()).chain(of_requests) {
             lock(&self.witness).report_violation(Invariant::Liveness, failure);
         }
         let away: BTreeSet<usize> = (0..self.servers.len()).filter(|index| self.is_away(*index)).collect();
-        // Drop the processes before counting panics, because a process can also panic while it is dropped.
         (self.servers, self.clients, self.operator) = (Vec::new(), Vec::new(), None);
-        for panic in panics::recorded() {
-            lock(&self.witness).report_violation(Invariant::Liveness, panic);
-        }
-        let outcome = RunOutcome {
+        RunOutcome {
             lost_disks: std::mem::take(&mut self.disk_losses),
             away,
             typed_operations: typed.operations,
@@ -319,9 +400,7 @@ impl Simulation {
             injected_faults: std::mem::take(&mut self.injected),
             final_checks_passed: self.final_checks_passed,
             ended: self.now,
-        };
-        let witness = lock(&self.witness);
-        Verdict::of(&self.scenario, &self.names, &witness, &self.operations.all(), &outcome, &self.transcript)
+        }
     }
 }
 

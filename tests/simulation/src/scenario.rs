@@ -6,6 +6,7 @@
 
 mod describe;
 mod draw;
+mod region;
 mod strict;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +25,7 @@ use crate::name_service::NameOutage;
 use crate::witness::ClockErrors;
 use crate::workload;
 
+pub use region::{Region, SHORT_LIVED_KEYS, ShortLife, WanCut};
 pub use strict::StrictRun;
 
 /// One day in milliseconds.
@@ -47,10 +49,12 @@ pub struct Scenario {
     /// How many operations each client runs at most. Less than `operations` in a reduced run.
     pub active_operations: usize,
     /// The [single keys](Scenario::single_keys), followed by the [neighbours](workload::neighbours) of the first one,
-    /// and then by the typed or the strict keys, if the run has any.
+    /// and then by the short-lived, the typed and the strict keys, if the run has any.
     pub keys: Vec<ObjectKey>,
     /// None if the run has no strict keys.
     pub strict: Option<StrictRun>,
+    /// None if the run has only this cluster.
+    pub region: Option<Region>,
     /// The maximum number of siblings that clients may create for one key.
     pub max_siblings: usize,
     /// The share of puts with a TTL, from 0 to 1.
@@ -190,6 +194,22 @@ pub enum InjectedFault {
         /// Whether the node is stopped for the copy.
         stopped: bool,
     },
+    /// Cuts links between the nodes of different regions. Clients still reach all regions.
+    WanCut {
+        shape: WanCut,
+        cuts: BTreeSet<Link>,
+    },
+    /// What this region sends to other regions on its open connections arrives late. New connections have no delay.
+    LateShipments {
+        links: BTreeSet<Link>,
+        delay: Duration,
+    },
+    /// A member is cut off from its region and removed, while it still reaches the other regions. Its disk is wiped when the
+    /// fault ends.
+    ExpelledMember {
+        node: HostId,
+        cuts: BTreeSet<Link>,
+    },
 }
 
 /// The shape of a network partition. Most of these come from Jepsen's nemeses.
@@ -233,6 +253,7 @@ impl InjectedFault {
             self,
             InjectedFault::MembershipChange { .. }
                 | InjectedFault::DeadMember { .. }
+                | InjectedFault::ExpelledMember { .. }
                 | InjectedFault::ReplicaCountChange { .. }
                 | InjectedFault::WeightChange { .. }
         )
@@ -246,6 +267,7 @@ impl InjectedFault {
                 | InjectedFault::DamagedRecord { .. }
                 | InjectedFault::DiskRollback { .. }
                 | InjectedFault::DeadMember { .. }
+                | InjectedFault::ExpelledMember { .. }
         )
     }
 }
@@ -264,9 +286,15 @@ impl Scenario {
         self.nodes + self.clients + 1
     }
 
-    /// The keys of single reads and writes. Bulk operations and scans use all plain keys.
+    /// The keys of single reads and writes.
     pub fn single_keys(&self) -> &[ObjectKey] {
-        &self.keys[..self.plain_keys().len() - workload::NEIGHBOURS]
+        &self.keys[..self.bulk_keys().len() - workload::NEIGHBOURS]
+    }
+
+    /// The keys of bulk operations. Scans use all plain keys.
+    pub fn bulk_keys(&self) -> &[ObjectKey] {
+        let short_lived = if self.region.is_some() { SHORT_LIVED_KEYS } else { 0 };
+        &self.keys[..self.plain_keys().len() - short_lived]
     }
 
     pub fn plain_keys(&self) -> &[ObjectKey] {
@@ -318,12 +346,12 @@ impl Scenario {
     /// in handoff and anti-entropy.
     pub fn has_consumers(&self) -> bool {
         let share = if self.strict.is_some() { 0.3 } else { 0.7 };
-        rng_for(self.seed, "consumers").random_bool(share) || has_turnover(self.seed)
+        self.region.is_none() && (rng_for(self.seed, "consumers").random_bool(share) || has_turnover(self.seed))
     }
 
     /// Whether the change logs are trimmed within seconds, so that cursors expire.
     pub fn has_short_logs(&self) -> bool {
-        rng_for(self.seed, "short logs").random_bool(0.15)
+        rng_for(self.seed, "short logs").random_bool(if self.region.is_some() { 0.4 } else { 0.15 })
     }
 
     pub fn changes_ring(&self) -> bool {
@@ -348,12 +376,19 @@ impl Scenario {
             Duration::from_millis(errors.get(rank).copied().unwrap_or(0))
         };
         let all_correct = ahead.is_empty() && behind.is_empty();
-        ClockErrors {
+        let own = ClockErrors {
             max_skew: greatest(&ahead, 0) + greatest(&behind, 0),
             behind: greatest(&behind, 0),
             common_time_ahead: if all_correct { Duration::ZERO } else { greatest(&ahead, 1) + CLOCK_TOLERANCE },
             ahead: ahead.into_keys().collect(),
-        }
+        };
+        // An expiry time from the clock of one region is compared with the clocks of another.
+        self.region.iter().flat_map(|region| &region.other_clocks).fold(own, |sum, other| ClockErrors {
+            max_skew: sum.max_skew + other.max_skew,
+            behind: sum.behind.max(other.behind),
+            common_time_ahead: sum.common_time_ahead.max(other.common_time_ahead),
+            ahead: sum.ahead,
+        })
     }
 }
 

@@ -261,7 +261,8 @@ impl Server {
     pub fn start(&mut self, network: &Network, transcript: &Transcript) {
         let network = network.attach_process(self.host);
         let name = format!("n{}", self.host.0 + 1);
-        let (process, status, stop) = (Process::start(name.clone()), SharedStatus::default(), CancellationToken::new());
+        let (process, status, stop) =
+            (Process::start(transcript.tagged(&name)), SharedStatus::default(), CancellationToken::new());
         let node = NodeProcess {
             name,
             identity: self.identity.clone(),

@@ -43,6 +43,19 @@ const FAULTS_OF_STRICT_KEYS: [Fault; 13] = [
     Fault::TakeLockEarly,
 ];
 
+/// The deliberate faults that only regions can reveal.
+const FAULTS_OF_REGIONS: [Fault; 9] = [
+    Fault::ShipAnyCopy,
+    Fault::ShipAfterRemoval,
+    Fault::IgnoreTicket,
+    Fault::GcWithoutSurvey,
+    Fault::SurveyOfQuorum,
+    Fault::SurveyOnce,
+    Fault::SurveyWithoutFence,
+    Fault::CopyDueTombstone,
+    Fault::NeverWaitForRegions,
+];
+
 /// Returns whether the run has passed.
 ///
 /// # Errors
@@ -51,13 +64,10 @@ pub fn run(arguments: &SingleRun) -> anyhow::Result<bool> {
     if let Some(fault) = arguments.fault {
         fault::switch_on(fault);
     }
-    let mut scenario = reduced(Scenario::from_seed(arguments.seed, arguments.is_strict()), &arguments.reduction);
-    if arguments.has_data_types() {
-        scenario.keys.extend(workload::typed_keys(arguments.seed));
-    }
-    let transcript = Transcript::new(verbosity(arguments), key_filter(arguments, &scenario)?);
+    let scenarios = scenarios(arguments);
+    let transcript = Transcript::new(verbosity(arguments), key_filter(arguments, &scenarios[0])?);
     if !arguments.json {
-        print!("{}", scenario.describe());
+        scenarios.iter().for_each(|scenario| print!("{}", scenario.describe()));
         if let Some(fault) = arguments.fault {
             println!("  deliberate fault: {fault}. {}", fault.mistake());
         }
@@ -65,9 +75,9 @@ pub fn run(arguments: &SingleRun) -> anyhow::Result<bool> {
     if transcript.is_printed() {
         tracing::subscriber::set_global_default(Logs(transcript.clone())).expect("there is no other subscriber");
     }
-    let verdict = Simulation::new(scenario.clone(), transcript).run();
+    let verdict = Simulation::new(&scenarios, &transcript).run();
     if arguments.json {
-        let summary = Summary::of(&scenario, &verdict);
+        let summary = Summary::of(&scenarios, &verdict);
         println!("{}", serde_json::to_string(&summary).expect("a summary is plain data"));
     } else {
         println!("\n{verdict}");
@@ -79,6 +89,19 @@ pub fn run(arguments: &SingleRun) -> anyhow::Result<bool> {
         );
     }
     Ok(verdict.passed())
+}
+
+/// One scenario for each cluster.
+fn scenarios(arguments: &SingleRun) -> Vec<Scenario> {
+    let mut drawn = if arguments.has_regions() {
+        Scenario::of_regions(arguments.seed)
+    } else {
+        vec![Scenario::from_seed(arguments.seed, arguments.is_strict())]
+    };
+    if arguments.has_data_types() {
+        drawn.iter_mut().for_each(|scenario| scenario.keys.extend(workload::typed_keys(arguments.seed)));
+    }
+    drawn.into_iter().map(|scenario| reduced(scenario, &arguments.reduction)).collect()
 }
 
 fn verbosity(arguments: &SingleRun) -> Verbosity {
@@ -130,12 +153,20 @@ impl SingleRun {
             fault,
             data_types: None,
             strict: None,
+            regions: false,
             reduction: Reduction::default(),
             json: false,
         }
     }
 
+    pub fn has_regions(&self) -> bool {
+        self.regions || self.fault.is_some_and(|fault| FAULTS_OF_REGIONS.contains(&fault))
+    }
+
     pub fn is_strict(&self) -> bool {
+        if self.has_regions() {
+            return false;
+        }
         let for_fault = self.fault.map(|fault| FAULTS_OF_STRICT_KEYS.contains(&fault));
         self.strict
             .or(for_fault)
@@ -156,6 +187,7 @@ impl SingleRun {
             format!("--strict={}", self.is_strict()),
         ]
         .into_iter()
+        .chain(self.regions.then(|| "--regions".to_owned()))
         .chain(fault);
         all.chain(self.reduction.flags()).collect()
     }

@@ -50,7 +50,8 @@ impl std::ops::AddAssign for TestCount {
 }
 
 impl Summary {
-    pub fn of(scenario: &Scenario, verdict: &Verdict) -> Summary {
+    pub fn of(scenarios: &[Scenario], verdict: &Verdict) -> Summary {
+        let scenario = &scenarios[0];
         let counts = verdict.checker.counts;
         let assertions = verdict.checker.tested.iter().map(|stats| {
             let starling_checker::AssertionStats { assertion, times, violated, excused } = *stats;
@@ -58,13 +59,13 @@ impl Summary {
         });
         let others = verdict.tested.iter().map(|(name, count)| ((*name).to_owned(), *count));
         Summary {
-            seed: scenario.seed,
+            seed: scenario.run_seed(),
             passed: verdict.passed(),
             crashed: false,
             caught_by: verdict.caught_by(),
             key: verdict.key(scenario),
             simulated: verdict.simulated,
-            planned_faults: scenario.faults.len(),
+            planned_faults: scenarios.iter().map(|region| region.faults.len()).sum(),
             injected_faults: verdict.injected_faults.iter().map(ToString::to_string).collect(),
             clients: scenario.active_clients,
             operations: scenario.active_operations,

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::kernel::time::{self, SimTime};
+use crate::names;
 
 #[derive(Debug, Clone, Copy, Default)]
 pub enum Verbosity {
@@ -25,7 +26,11 @@ pub struct KeyFilter {
 
 /// Clones write to the same transcript.
 #[derive(Clone)]
-pub struct Transcript(Arc<Mutex<Inner>>);
+pub struct Transcript {
+    inner: Arc<Mutex<Inner>>,
+    /// The region whose lines this clone writes.
+    region: Option<usize>,
+}
 
 struct Inner {
     verbosity: Verbosity,
@@ -48,7 +53,16 @@ impl Inner {
 impl Transcript {
     pub fn new(verbosity: Verbosity, filter: Option<KeyFilter>) -> Transcript {
         let inner = Inner { verbosity, filter, is_muted: false, fingerprint: Xxh3::new(), events: 0 };
-        Transcript(Arc::new(Mutex::new(inner)))
+        Transcript { inner: Arc::new(Mutex::new(inner)), region: None }
+    }
+
+    pub fn of_region(&self, region: Option<usize>) -> Transcript {
+        Transcript { region, ..self.clone() }
+    }
+
+    /// Puts the region before a text, as in `[b] n1`.
+    pub fn tagged(&self, text: &str) -> String {
+        self.region.map_or_else(|| text.to_owned(), |region| format!("[{}] {text}", names::region(region)))
     }
 
     pub fn is_printed(&self) -> bool {
@@ -102,7 +116,7 @@ impl Transcript {
             !text.contains(key.as_str()) && others.iter().any(|other| text.contains(other.as_str()))
         });
         if !is_hidden {
-            println!("{:>9}  {who:<9} {text}", time::now().to_string());
+            println!("{:>9}  {:<9} {text}", time::now().to_string(), self.tagged(who));
         }
     }
 
@@ -121,6 +135,6 @@ impl Transcript {
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

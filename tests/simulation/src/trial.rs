@@ -10,7 +10,7 @@ use crate::arguments::{SingleRun, Trial};
 use crate::campaign::{jobs, run_on_threads, run_seeds};
 
 /// Deliberate faults that need coincidences too rare for the simulator, each with the test that finds it instead.
-const FOUND_BY_OTHER_TESTS: [(Fault, &str); 10] = [
+const FOUND_BY_OTHER_TESTS: [(Fault, &str); 18] = [
     (Fault::ForgetSilentForward, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetRoundsOver, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetfulAcceptor, "core/tests/deliberate_faults.rs"),
@@ -21,6 +21,14 @@ const FOUND_BY_OTHER_TESTS: [(Fault, &str); 10] = [
     (Fault::WriteOfOldEpoch, "storage/tests/store/ring_change.rs"),
     (Fault::CountUnrecordedRun, "node/tests/in_memory.rs"),
     (Fault::BulkReadOwnCopy, "node/tests/coordinator/bulk_reads.rs"),
+    (Fault::ShipAnyCopy, "core/tests/deliberate_faults.rs"),
+    (Fault::ShipAfterRemoval, "core/tests/deliberate_faults.rs"),
+    (Fault::IgnoreTicket, "core/tests/deliberate_faults.rs"),
+    (Fault::GcWithoutSurvey, "core/tests/deliberate_faults.rs"),
+    (Fault::SurveyOfQuorum, "core/tests/deliberate_faults.rs"),
+    (Fault::SurveyOnce, "core/tests/deliberate_faults.rs"),
+    (Fault::SurveyWithoutFence, "core/tests/deliberate_faults.rs"),
+    (Fault::CopyDueTombstone, "core/tests/deliberate_faults.rs"),
 ];
 
 /// Faults that often take dozens of seeds to find. `--quick` leaves them out.
@@ -177,24 +185,28 @@ fn search_from(
     Ok((Some(seed - first + 1), failed.caught_by))
 }
 
-/// The seeds that have passed without a fault, and whether they had data types or strict keys. Many faults are found by
-/// the same seed.
+/// The seeds that have passed without a fault, and whether they had data types, strict keys or regions. Many faults are
+/// found by the same seed.
 #[derive(Default)]
-struct CleanSeeds(Mutex<BTreeSet<(u64, bool, bool)>>);
+struct CleanSeeds(Mutex<BTreeSet<(u64, bool, bool, bool)>>);
 
 impl CleanSeeds {
     /// Checks that a seed which fails with `fault` passes without it.
     fn check(&self, seed: u64, fault: Fault) -> anyhow::Result<()> {
         let seeds = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let failed = SingleRun::of(seed, Some(fault));
-        let (has_data_types, is_strict) = (failed.has_data_types(), failed.is_strict());
-        if !seeds().contains(&(seed, has_data_types, is_strict)) {
-            let same_run =
-                SingleRun { data_types: Some(has_data_types), strict: Some(is_strict), ..SingleRun::of(seed, None) };
+        let (has_data_types, is_strict, regions) = (failed.has_data_types(), failed.is_strict(), failed.has_regions());
+        if !seeds().contains(&(seed, has_data_types, is_strict, regions)) {
+            let same_run = SingleRun {
+                data_types: Some(has_data_types),
+                strict: Some(is_strict),
+                regions,
+                ..SingleRun::of(seed, None)
+            };
             let without_fault = same_run.run_in_subprocess()?;
             let caught_by = without_fault.caught_by.join(", ");
             anyhow::ensure!(without_fault.passed, "seed {seed} fails also without {fault}: {caught_by}");
-            seeds().insert((seed, has_data_types, is_strict));
+            seeds().insert((seed, has_data_types, is_strict, regions));
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 mod history;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::MutexGuard;
 use std::time::Duration;
 
 use crate::availability::Expectation;
@@ -33,6 +34,15 @@ pub struct RunOutcome {
     pub ended: SimTime,
 }
 
+/// Everything that is known about one cluster of a run.
+pub struct Evidence<'a> {
+    pub scenario: &'a Scenario,
+    pub names: &'a Names,
+    pub witness: MutexGuard<'a, Witness>,
+    pub done: Vec<ClientOperation>,
+    pub outcome: RunOutcome,
+}
+
 pub struct Verdict {
     pub checker: starling_checker::Verdict,
     /// Some violations of each invariant.
@@ -47,42 +57,40 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    pub fn of(
-        scenario: &Scenario,
-        names: &Names,
-        witness: &Witness,
-        done: &[ClientOperation],
-        outcome: &RunOutcome,
-        transcript: &Transcript,
-    ) -> Verdict {
+    pub fn of(regions: &[Evidence<'_>], transcript: &Transcript) -> Verdict {
         let mut verdict = Verdict {
-            checker: history::check(scenario, names, witness, done, outcome),
-            violations: witness.violations.clone(),
-            violation_counts: witness.violation_counts.clone(),
-            tested: BTreeMap::new(),
-            injected_faults: outcome.injected_faults.clone(),
-            simulated: outcome.ended.since_start(),
-            witness_checks: witness.total_checks(),
+            checker: history::check(regions),
+            violations: regions.iter().flat_map(|region| region.witness.violations.clone()).collect(),
+            violation_counts: BTreeMap::new(),
+            tested: Expectation::NAMES.into_iter().map(|name| (name, TestCount::default())).collect(),
+            injected_faults: regions.iter().flat_map(|region| region.outcome.injected_faults.clone()).collect(),
+            simulated: regions[0].outcome.ended.since_start(),
+            witness_checks: regions.iter().map(|region| region.witness.total_checks()).sum(),
             fingerprint: transcript.fingerprint(),
         };
-        verdict.check_requests(scenario, done);
-        verdict.count_tests(witness, outcome);
+        verdict.violations.sort_by_key(|violation| violation.at);
+        for region in regions {
+            for (invariant, count) in &region.witness.violation_counts {
+                *verdict.violation_counts.entry(*invariant).or_default() += count;
+            }
+            verdict.check_requests(region, &transcript.of_region(region.names.region()));
+            verdict.count_tests(region);
+        }
         verdict
     }
 
     /// Checks that operations have ended by their deadline, and have succeeded or failed where they had to.
-    fn check_requests(&mut self, scenario: &Scenario, done: &[ClientOperation]) {
-        self.tested.extend(Expectation::NAMES.into_iter().map(|name| (name, TestCount::default())));
+    fn check_requests(&mut self, Evidence { scenario, done, .. }: &Evidence<'_>, transcript: &Transcript) {
         for done in done {
             if let Some(what) = overdue(done) {
-                self.report_liveness(done, what);
+                self.report_liveness(done, transcript.tagged(&what));
             }
             if let Some(expectation) = Expectation::of(scenario, done) {
                 let violation = expectation.violation(scenario, done);
                 let violated = u64::from(violation.is_some());
                 *self.tested.entry(expectation.name()).or_default() += TestCount { tested: 1, violated, excused: 0 };
                 if let Some(what) = violation {
-                    self.report_liveness(done, what);
+                    self.report_liveness(done, transcript.tagged(&what));
                 }
             }
         }
@@ -94,7 +102,7 @@ impl Verdict {
         self.violations.push(Violation { at: SimTime(done.ended), invariant, what });
     }
 
-    fn count_tests(&mut self, witness: &Witness, outcome: &RunOutcome) {
+    fn count_tests(&mut self, Evidence { scenario, witness, outcome, .. }: &Evidence<'_>) {
         let mut add =
             |name, tested| *self.tested.entry(name).or_default() += TestCount { tested, ..TestCount::default() };
         for loss in outcome.lost_disks.values().flatten() {
@@ -103,10 +111,11 @@ impl Verdict {
         add("final listings and refusals", u64::from(outcome.final_checks_passed));
         let (tested, violated) = (outcome.strict.required, outcome.strict.failures.len() as u64);
         self.tested.insert("request for a strict key that must succeed", TestCount { tested, violated, excused: 0 });
-        for invariant in Invariant::CHECKED_BY_WITNESS {
+        let of_regions = Invariant::OF_REGIONS.into_iter().filter(|_| scenario.region.is_some());
+        for invariant in Invariant::CHECKED_BY_WITNESS.into_iter().chain(of_regions) {
             let tested = witness.check_counts.get(&invariant).copied().unwrap_or_default();
-            let violated = self.violation_counts.get(&invariant).copied().unwrap_or_default();
-            self.tested.insert(invariant.claim(), TestCount { tested, violated, excused: 0 });
+            let violated = witness.violation_counts.get(&invariant).copied().unwrap_or_default();
+            *self.tested.entry(invariant.claim()).or_default() += TestCount { tested, violated, excused: 0 };
         }
     }
 

@@ -8,6 +8,8 @@
 //! its hints, `tombstones.rs` the removal of tombstones, and `durability.rs` how many disks have an acknowledged write.
 //! `ring_changes.rs` checks that new primaries have all data, and `messages.rs` checks what nodes send. `freshness.rs`
 //! compares the answers of reads and scans with the disks. Strict keys have ballots instead of dots, and `strict.rs` checks those.
+//!
+//! Each region has its own witness. `regions.rs` has the checks that span regions.
 
 mod disk_mirror;
 mod durability;
@@ -18,6 +20,7 @@ mod ledger;
 mod messages;
 mod quorum_size;
 mod records;
+mod regions;
 mod ring_changes;
 mod ring_log;
 mod seen_runs;
@@ -26,7 +29,7 @@ mod tombstones;
 mod typed_writes;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -51,9 +54,10 @@ use crate::transcript::Transcript;
 pub use disk_mirror::DiskMirror;
 use disk_mirror::LostDisks;
 pub use invariant::Invariant;
-use ledger::Ledger;
+pub use ledger::Ledger;
 use messages::PendingCall;
 pub use quorum_size::QuorumSize;
+use regions::RegionClaim;
 use ring_log::RingLog;
 pub use seen_runs::RollbackDetection;
 use seen_runs::SeenRuns;
@@ -88,15 +92,18 @@ pub struct Witness {
     last_removals: BTreeMap<usize, SimTime>,
     node_indexes: BTreeMap<NodeId, usize>,
     identities: Vec<Identity>,
-    ledger: Ledger,
+    ledger: Arc<Mutex<Ledger>>,
+    /// The writes that this cluster has acknowledged, with the number of disks that had to store them.
+    acknowledged: BTreeMap<ObjectKey, BTreeMap<RequestId, usize>>,
+    /// Covers the tombstones that this cluster has removed.
+    removed_here: Clocks,
+    /// Claims of this tick that were not compared with the other regions yet.
+    region_claims: Vec<RegionClaim>,
     pub strict: StrictKeys,
     is_watching: bool,
     typed_writes: BTreeMap<RequestId, TypedWrite>,
     /// Nodes that run on an old copy of their disk, and have not got a new directory yet.
     rolled_back: BTreeSet<usize>,
-    /// The clocks in old disk copies whose rollback the cluster may fail to detect. Deleted values in these copies are
-    /// allowed to return.
-    undetected_copies: Clocks,
     pending_calls: BTreeMap<CallId, PendingCall>,
     pub violations: Vec<Violation>,
     /// The number of violations of each invariant, including those that are not kept in the list.
@@ -123,7 +130,12 @@ pub struct ClockErrors {
 }
 
 impl Witness {
-    pub fn new(names: Arc<Names>, clock_errors: ClockErrors, transcript: Transcript) -> Witness {
+    pub fn new(
+        names: Arc<Names>,
+        ledger: Arc<Mutex<Ledger>>,
+        clock_errors: ClockErrors,
+        transcript: Transcript,
+    ) -> Witness {
         let identities = names.initial_identities();
         Witness {
             ring_log: RingLog::new(identities.len()),
@@ -135,12 +147,14 @@ impl Witness {
             last_removals: BTreeMap::new(),
             node_indexes: identities.iter().enumerate().map(|(index, identity)| (identity.node, index)).collect(),
             identities: identities.to_vec(),
-            ledger: Ledger::new(Arc::clone(&names)),
+            ledger,
+            acknowledged: BTreeMap::new(),
+            removed_here: BTreeMap::new(),
+            region_claims: Vec::new(),
             strict: StrictKeys::default(),
             is_watching: true,
             typed_writes: BTreeMap::new(),
             rolled_back: BTreeSet::new(),
-            undetected_copies: BTreeMap::new(),
             pending_calls: BTreeMap::new(),
             violations: Vec::new(),
             violation_counts: BTreeMap::new(),
@@ -164,11 +178,11 @@ impl Witness {
 
     /// How many times a write was applied as a new write, and not recognised as a retry.
     pub fn times_applied(&self, key: &ObjectKey, request: RequestId) -> u32 {
-        u32::try_from(self.ledger.times_applied(key, request)).unwrap_or(u32::MAX)
+        u32::try_from(self.ledger().times_applied(key, request)).unwrap_or(u32::MAX)
     }
 
     pub fn last_applied(&self, key: &ObjectKey, request: RequestId) -> Option<SimTime> {
-        self.ledger.last_applied(key, request)
+        self.ledger().last_applied(key, request)
     }
 
     pub fn total_checks(&self) -> u64 {
@@ -214,7 +228,7 @@ impl Witness {
 
     /// Whether an undetected old copy of a disk may have brought back deleted values of the key.
     pub fn may_return(&self, key: &ObjectKey) -> bool {
-        self.undetected_copies.contains_key(key)
+        self.ledger().undetected_copies.contains_key(key)
     }
 
     /// From now on, the witness ignores disks and messages, and keeps what it knows.
@@ -259,7 +273,7 @@ impl Witness {
         // the old copy has.
         let is_behind = disk.records().any(|record| {
             let own = record.own_counter.as_ref();
-            own.is_some_and(|own| self.ledger.is_behind(directory, own))
+            own.is_some_and(|own| self.ledger().is_behind(directory, own))
         });
         let detection = match self.seen_runs.detection(directory, run, self.disks.len()) {
             RollbackDetection::Impossible if is_behind => RollbackDetection::Possible,
@@ -267,7 +281,7 @@ impl Witness {
         };
         if detection != RollbackDetection::Certain {
             for (key, clock) in disk.clocks() {
-                self.undetected_copies.entry(key).or_default().merge(&clock);
+                self.ledger().undetected_copies.entry(key).or_default().merge(&clock);
             }
         }
         self.disks[host.0] = disk;
@@ -285,7 +299,7 @@ impl Witness {
         let disk = &self.disks[host.0];
         let mut clocks = disk.lost_clocks();
         for record in disk.records() {
-            self.ledger.disk_lost(host.0, &record.place.key, record.object.clock());
+            self.ledger().disk_lost(self.public_id(host.0), &record.place.key, record.object.clock());
             clocks.entry(record.place.key.clone()).or_default().merge(record.object.clock());
         }
         LostDisks { at: time::now(), clocks }
@@ -347,6 +361,16 @@ impl Witness {
         may_be_deleted && !after.object.clock().covers_all(before.object.clock())
     }
 
+    /// Drop the guard before calling another method that uses the ledger.
+    fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The id under which the ledger knows a node.
+    fn public_id(&self, index: usize) -> HostId {
+        self.names.region().map_or(HostId(index), |region| HostId(index).in_region(region))
+    }
+
     fn nodes(&self, indexes: &[usize]) -> BTreeSet<NodeId> {
         indexes.iter().map(|index| self.names.identity(HostId(*index)).node).collect()
     }
@@ -368,7 +392,7 @@ impl Witness {
         let count = self.violation_counts.entry(invariant).or_insert(0);
         *count += 1;
         if *count <= MAX_REPORTED {
-            self.violations.push(Violation { at: time::now(), invariant, what });
+            self.violations.push(Violation { at: time::now(), invariant, what: self.transcript.tagged(&what) });
         }
     }
 }

@@ -6,6 +6,7 @@ mod bulk;
 mod consumer;
 mod direct;
 mod operation;
+mod regions;
 mod scan;
 mod strict;
 mod typed;
@@ -35,7 +36,7 @@ pub use consumer::{Consumer, ConsumerCopy, CopyState};
 pub use operation::{ClientOperation, Found, Levels, OperationKind, OperationLog, RequestMode, WriteResult};
 pub use scan::ScanOrder;
 pub use strict::{LEASE, STRICT_TTL, StrictClient, StrictHistory, StrictLog, strict_keys};
-pub use typed::{TypedClient, TypedLog, typed_keys};
+pub use typed::{TypedClient, TypedContexts, TypedLog, typed_keys};
 
 /// A bucket that keeps siblings.
 pub const CARTS: &str = "carts";
@@ -95,6 +96,7 @@ pub fn initial_replicas(bucket: &str) -> u8 {
     if bucket == PAIRS { 2 } else { 3 }
 }
 
+#[derive(Clone)]
 pub struct WorkloadClient {
     number: usize,
     scenario: Arc<Scenario>,
@@ -119,8 +121,15 @@ impl WorkloadClient {
         Some(WorkloadClient { number, scenario, client, network, log, transcript, contexts: BTreeMap::new() })
     }
 
+    pub async fn run(self) {
+        let short_lives = self.start_short_lives();
+        self.run_operations().await;
+        // The run reports a panic of a task.
+        futures::future::join_all(short_lives).await;
+    }
+
     /// Carries out one operation after another until the load ends.
-    pub async fn run(mut self) {
+    async fn run_operations(mut self) {
         for number in 0..self.scenario.active_operations {
             let mut rng = rng_for(self.scenario.seed, &format!("client {} operation {number}", self.number));
             let longest_pause = self.scenario.load.as_millis() as u64 / self.scenario.operations as u64 * 2;
@@ -132,6 +141,7 @@ impl WorkloadClient {
             match of_bulk.random_range(0..100) {
                 0..8 => self.run_bulk_operation(number, &mut of_bulk).await,
                 8..11 => self.scan(&mut of_bulk).await,
+                11..31 if self.scenario.region.is_some() => self.write_across_regions(number, &mut rng).await,
                 _ => self.run_operation(number, &mut rng).await,
             }
         }
@@ -172,7 +182,7 @@ impl WorkloadClient {
             .then(|| Duration::from_millis(of_ttl.random_range(1..=8_000)));
         let mut of_condition = rng_for(seed, &format!("what client {client} puts as {number} depends on"));
         let is_conditional = of_condition.random_bool(0.2);
-        let label = format!("c{}.{number}", client + 1);
+        let label = names::qualified(self.scenario.region_number(), format!("c{}.{number}", client + 1));
         Parameters { key, levels: draw_levels(rng), timeout, ttl, is_conditional, label }
     }
 

@@ -18,6 +18,7 @@ pub struct Log {
     build: String,
     fault: Option<String>,
     strict: bool,
+    regions: bool,
 }
 
 /// One line of the file. Results of other builds, or with another deliberate fault or workload, do not count.
@@ -26,19 +27,30 @@ struct Entry {
     build: String,
     fault: Option<String>,
     strict: bool,
+    regions: bool,
     summary: Summary,
 }
 
 impl Log {
     pub fn open(arguments: &Campaign) -> anyhow::Result<Log> {
         let (build, fault) = (build_fingerprint()?, arguments.fault.map(|fault| fault.to_string()));
-        let mut log =
-            Log { done: Vec::new(), file: None, seeds: arguments.seeds, build, fault, strict: arguments.strict };
+        let mut log = Log {
+            done: Vec::new(),
+            file: None,
+            seeds: arguments.seeds,
+            build,
+            fault,
+            strict: arguments.strict,
+            regions: arguments.regions,
+        };
         let Some(path) = &arguments.log else { return Ok(log) };
         let text = std::fs::read_to_string(path).unwrap_or_default();
         let entries = text.lines().filter_map(|line| serde_json::from_str::<Entry>(line).ok());
-        let entries =
-            entries.filter(|entry| entry.build == log.build && entry.fault == log.fault && entry.strict == log.strict);
+        let entries = entries.filter(|entry| {
+            entry.build == log.build
+                && entry.fault == log.fault
+                && (entry.strict, entry.regions) == (log.strict, log.regions)
+        });
         let seeds = arguments.first..arguments.first + arguments.seeds;
         // Run failed seeds again: the machine may have caused the failure, and if the failure is real, its report is
         // needed.
@@ -56,6 +68,7 @@ impl Log {
                 build: self.build.clone(),
                 fault: self.fault.clone(),
                 strict: self.strict,
+                regions: self.regions,
                 summary: summary.clone(),
             };
             writeln!(file, "{}", serde_json::to_string(&entry)?)?;

@@ -11,6 +11,7 @@ use starling_core::object::SiblingMode;
 use starling_core::quorum::ReplicaCount;
 use starling_proto::control::Init;
 
+use super::regions::link_all;
 use super::{Simulation, lock};
 use crate::kernel::host::Process;
 use crate::kernel::network::{HostId, NetworkHandle};
@@ -18,30 +19,40 @@ use crate::kernel::time::{self, SimTime};
 use crate::{names, workload};
 
 impl Simulation {
-    /// Creates the cluster, and runs the simulation until the load starts. By then the cluster must serve.
-    pub(super) fn create_cluster(&mut self) -> Result<(), String> {
+    pub(super) fn start_creating_cluster(&mut self) {
         self.transcript.note("op", "creates the cluster as soon as its nodes have found each other");
         let network = self.network.attach_process(self.scenario.operator_host());
         let (shared, members, deadline) = (Arc::clone(&self.shared), self.scenario.members, self.scenario.load_start());
-        let process = Process::start("op");
+        let (process, region) = (Process::start("op"), self.scenario.region.clone());
         process.spawn(async move {
-            let created = init_until(network, members, deadline).await;
-            lock(&shared).cluster_created = Some(created.map(drop));
+            let created = match (init_until(network.clone(), members, deadline).await, region) {
+                (Ok(_), Some(region)) => link_all(&network, &region).await,
+                (created, _) => created.map(drop),
+            };
+            lock(&shared).cluster_created = Some(created);
         });
         self.operator = Some(process);
+    }
+
+    /// Runs the simulation until the load starts. By then the cluster must serve.
+    pub(super) fn wait_for_cluster(&mut self) -> Result<(), String> {
         while self.now < self.scenario.load_start() {
             self.tick();
-            let created = lock(&self.shared).cluster_created.take();
-            match created {
-                Some(Ok(())) => self.note_replicas(),
-                Some(Err(error)) => return Err(format!("the cluster could not be created: {error}")),
-                None => {}
-            }
+            self.note_creation()?;
         }
+        // Another region may have run the simulation up to the load.
+        self.note_creation()?;
         if !(0..self.scenario.members).all(|index| self.serves(index)) {
             return Err("the cluster was not created in time".to_owned());
         }
-        self.ring_mismatch().map_or(Ok(()), Err)
+        self.ring_mismatch().or_else(|| self.missing_link()).map_or(Ok(()), Err)
+    }
+
+    fn note_creation(&self) -> Result<(), String> {
+        let Some(created) = lock(&self.shared).cluster_created.take() else { return Ok(()) };
+        created.map_err(|error| format!("the cluster could not be created: {error}"))?;
+        self.note_replicas();
+        Ok(())
     }
 
     fn note_replicas(&self) {

@@ -26,12 +26,18 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 impl Simulation {
     /// Waits for convergence without reading, because read repair would hide bugs in handoff and anti-entropy.
     pub(super) fn wait_for_convergence(&mut self) -> Option<String> {
-        self.wait_until_none(Simulation::divergence)
+        self.run_until(self.last_late_shipment());
+        self.wait_until_none(|run| {
+            run.find_in_regions(Simulation::divergence)
+                .or_else(|| run.region_mismatch())
+                .or_else(|| run.remaining_garbage())
+                .or_else(|| run.find_in_regions(Simulation::busy_link))
+        })
     }
 
     /// Waits until all hints are delivered. The last reads may have created new hints.
     pub(super) fn wait_for_handoff(&mut self) -> Option<String> {
-        self.wait_until_none(Simulation::pending_hint)
+        self.wait_until_none(|run| run.find_in_regions(Simulation::pending_hint).or_else(|| run.region_mismatch()))
     }
 
     /// Runs the simulation until `find` reports no problem. Returns the problem if it persists until
@@ -61,11 +67,12 @@ impl Simulation {
             while self.now < next || !lock(&self.shared).all_keys_read && self.now < next + CHECK_INTERVAL * 4 {
                 self.tick();
             }
-            if self.divergence().is_none() && lock(&self.shared).all_keys_read {
+            if self.divergence().or_else(|| self.remaining_garbage()).is_none() && lock(&self.shared).all_keys_read {
                 return None;
             }
         }
-        Some(self.divergence().unwrap_or_else(|| "not every key can be read from all of its replicas".to_owned()))
+        let problem = self.divergence().or_else(|| self.remaining_garbage());
+        Some(problem.unwrap_or_else(|| "not every key can be read from all of its replicas".to_owned()))
     }
 
     fn start_reading_all(&mut self) {
@@ -119,7 +126,7 @@ impl Simulation {
             .or_else(|| self.replica_mismatch())
             .or_else(|| self.rebuilding_node())
             .or_else(|| self.pending_hint())
-            .or_else(|| self.remaining_tombstone())
+            .or_else(|| self.unfinished_leave())
     }
 
     pub(super) fn wrong_standing(&self) -> Option<String> {
@@ -187,9 +194,7 @@ impl Simulation {
         })
     }
 
-    /// Finds a tombstone or an expired value that should have been removed. They may remain only while tombstone GC
-    /// waits for a node that is away.
-    fn remaining_tombstone(&self) -> Option<String> {
+    fn unfinished_leave(&self) -> Option<String> {
         if (0..self.servers.len()).any(|index| self.is_away(index)) {
             return None;
         }
@@ -198,12 +203,23 @@ impl Simulation {
         // A node that has left and lost its disk stays excluded, so it never reports that it is empty.
         let has_lost_disk =
             |node: &NodeId| self.disk_losses.keys().any(|index| self.names.identity(HostId(*index)).node == *node);
-        if let Some(node) = ring.handing_off().keys().find(|node| !has_lost_disk(node)) {
-            return Some(format!("{} has left, but has not reported that it is empty", self.names.node(*node)));
-        }
-        if !ring.allows_tombstone_gc() {
-            return None;
-        }
+        let node = ring.handing_off().keys().find(|node| !has_lost_disk(node))?;
+        Some(format!("{} has left, but has not reported that it is empty", self.names.node(*node)))
+    }
+
+    /// Finds a tombstone or an expired value that should have been removed. They may remain only while tombstone GC
+    /// waits for a node that is away, in any region.
+    fn remaining_garbage(&self) -> Option<String> {
+        if self.regions().all(Simulation::allows_gc) { self.find_in_regions(Simulation::own_garbage) } else { None }
+    }
+
+    fn allows_gc(&self) -> bool {
+        self.present_nodes().count() == self.servers.len()
+            && lock(&self.witness).ring().is_some_and(|ring| ring.allows_tombstone_gc())
+    }
+
+    fn own_garbage(&self) -> Option<String> {
+        let witness = lock(&self.witness);
         (0..self.servers.len()).find_map(|index| {
             let key = find_garbage(&witness, HostId(index))?;
             Some(format!("n{} still holds a tombstone or an expired value of {}", index + 1, names::key(key)))

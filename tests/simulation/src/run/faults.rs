@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use starling_core::replica::DiskRoom;
 use starling_storage::{Identity, MemoryEngine, begin_restored, inspect, salvage};
@@ -29,7 +30,9 @@ impl Simulation {
     /// Returns false if the fault had no effect, for example because the node was already down.
     fn inject(&mut self, fault: &InjectedFault) -> bool {
         match fault {
-            InjectedFault::Partition { cuts, .. } => cuts.iter().for_each(|link| self.network.cut(*link)),
+            InjectedFault::Partition { cuts, .. } | InjectedFault::WanCut { cuts, .. } => {
+                cuts.iter().for_each(|link| self.network.cut(*link))
+            }
             InjectedFault::Kill { node } => return self.take_down(node.0, true, 1.0),
             InjectedFault::PowerLoss { nodes, unsynced_kept } => {
                 let were_up: Vec<bool> =
@@ -50,11 +53,14 @@ impl Simulation {
             InjectedFault::NameOutage { outage, .. } => self.name_service.begin(*outage),
             InjectedFault::MembershipChange { joins, leaves } => self.request_membership_change(joins, leaves),
             InjectedFault::DeadMember { node, replacement } => {
-                self.take_down(node.0, false, 0.0);
-                self.wipe_disk(node.0);
-                self.dead_members.insert(node.0);
+                self.destroy(node.0);
                 self.request_removal(*node, *replacement);
             }
+            InjectedFault::ExpelledMember { node, cuts } => {
+                cuts.iter().for_each(|link| self.network.cut(*link));
+                self.request_removal(*node, None);
+            }
+            InjectedFault::LateShipments { links, delay } => self.network.delay_connections(links, *delay),
             InjectedFault::ReplicaCountChange { bucket, replicas } => self.request_replica_count(bucket, *replicas),
             InjectedFault::WeightChange { node, weight } => self.request_weight(*node, *weight),
             InjectedFault::SettingChange { node, setting, value } => self.request_setting(*node, *setting, *value),
@@ -97,10 +103,17 @@ impl Simulation {
         let fault = &scheduled.fault;
         self.transcript.note("fault", format!("{} ends: {}", scheduled.number, scenario.describe_fault(fault)));
         match fault {
-            InjectedFault::Partition { cuts, .. } => cuts.iter().for_each(|link| self.network.repair(*link)),
+            InjectedFault::Partition { cuts, .. } | InjectedFault::WanCut { cuts, .. } => {
+                cuts.iter().for_each(|link| self.network.repair(*link))
+            }
             InjectedFault::Kill { node } | InjectedFault::DiskWipe { node } | InjectedFault::Restart { node } => {
                 self.bring_up(node.0);
             }
+            InjectedFault::ExpelledMember { node, cuts } => {
+                self.destroy(node.0);
+                cuts.iter().for_each(|link| self.network.repair(*link));
+            }
+            InjectedFault::LateShipments { links, .. } => self.network.delay_connections(links, Duration::ZERO),
             InjectedFault::PowerLoss { nodes, .. } => nodes.iter().for_each(|node| self.bring_up(node.0)),
             InjectedFault::Pause { node } => {
                 self.supervision[node.0].paused -= 1;
@@ -182,6 +195,13 @@ impl Simulation {
     fn bring_up(&mut self, index: usize) {
         self.supervision[index].down = self.supervision[index].down.saturating_sub(1);
         self.start_unless_down(index);
+    }
+
+    /// The member and its disk are lost for good.
+    fn destroy(&mut self, index: usize) {
+        self.take_down(index, false, 0.0);
+        self.wipe_disk(index);
+        self.dead_members.insert(index);
     }
 
     fn wipe_disk(&mut self, index: usize) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{DAY, InjectedFault, PartitionShape, Scenario, ScheduledFault};
+use super::{DAY, InjectedFault, PartitionShape, Scenario, ScheduledFault, WanCut};
 use crate::kernel::network::{HostId, Link, LinkQuality};
 use crate::name_service::NameOutage;
 use crate::names;
@@ -52,13 +52,27 @@ impl InjectedFault {
             InjectedFault::DamagedRecord { .. } => "damaged disk",
             InjectedFault::DiskRollback { stopped: true, .. } => "old copy of a stopped directory",
             InjectedFault::DiskRollback { stopped: false, .. } => "old copy of a running directory",
+            InjectedFault::WanCut { shape, .. } => match shape {
+                WanCut::Isolated => "cut between regions: isolated",
+                WanCut::Bridge => "cut between regions: bridge",
+                WanCut::OneWay => "cut between regions: one way",
+                WanCut::OneNode => "cut between regions: one node",
+            },
+            InjectedFault::LateShipments { .. } => "late messages between regions",
+            InjectedFault::ExpelledMember { .. } => "a member is cut off and removed, but reaches other regions",
         }
     }
 }
 
 impl Scenario {
     pub fn describe(&self) -> String {
-        let Scenario { seed, nodes, load, .. } = self;
+        let Scenario { nodes, load, .. } = self;
+        let seed = match &self.region {
+            None => self.seed.to_string(),
+            Some(region) => {
+                format!("{}, region {} ({:?} away)", region.run_seed, names::region(region.number), region.wan.delay)
+            }
+        };
         let (clients, operations) = (self.active_clients, self.active_operations);
         let keys: Vec<String> = self.keys.iter().map(names::key).collect();
         let mut text = format!(
@@ -83,11 +97,14 @@ impl Scenario {
         let host = |host: &HostId| self.host_name(*host);
         match fault {
             InjectedFault::Partition { cuts, .. } => self.describe_links(cuts),
+            InjectedFault::WanCut { cuts, .. } => describe_wan(cuts),
+            InjectedFault::LateShipments { links, delay } => format!("{}, by {delay:?}", describe_wan(links)),
             InjectedFault::Kill { node }
             | InjectedFault::Pause { node }
             | InjectedFault::Restart { node }
             | InjectedFault::FullDisk { node }
             | InjectedFault::DiskWipe { node }
+            | InjectedFault::ExpelledMember { node, .. }
             | InjectedFault::DamagedRecord { node, .. }
             | InjectedFault::DiskRollback { node, .. } => host(node),
             InjectedFault::PowerLoss { nodes, unsynced_kept } => {
@@ -156,4 +173,12 @@ impl Scenario {
     fn host_name(&self, host: HostId) -> String {
         names::host(host, self.nodes, self.clients)
     }
+}
+
+/// `a→b b→a`
+fn describe_wan(links: &BTreeSet<Link>) -> String {
+    let pairs: BTreeSet<(usize, usize)> =
+        links.iter().filter_map(|(from, to)| from.region().zip(to.region())).collect();
+    let pairs = pairs.into_iter().map(|(from, to)| format!("{}→{}", names::region(from), names::region(to)));
+    pairs.collect::<Vec<String>>().join(" ")
 }

@@ -1,6 +1,8 @@
 //! Draws a scenario from its seed. Ring changes and setting changes have their own random streams, so that editing the
 //! rules for one part of the scenario does not change the other parts.
 
+mod regions;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -51,6 +53,7 @@ impl Scenario {
             active_operations: operations,
             keys: (0..rng.random_range(1..=6)).map(|number| workload::key(number, &mut rng)).collect(),
             strict: None,
+            region: None,
             max_siblings: if rng.random_bool(0.2) { 3 } else { 100 },
             expiring_puts: if has_wrong_clock { 0.6 } else { 0.2 },
             has_names,

@@ -12,59 +12,57 @@ use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 
-use super::RunOutcome;
+use super::Evidence;
 use crate::kernel::network::HostId;
-use crate::names::Names;
+use crate::names;
 use crate::run::DiskLoss;
-use crate::scenario::Scenario;
-use crate::witness::{QuorumSize, Witness};
+use crate::witness::QuorumSize;
 use crate::workload::{self, ClientOperation, WriteResult};
 
 /// Tolerance for rounding: clocks count milliseconds, and an expiry time is rounded twice.
 const ROUNDING: Duration = Duration::from_millis(2);
 
-pub fn check(
-    scenario: &Scenario,
-    names: &Names,
-    witness: &Witness,
-    done: &[ClientOperation],
-    outcome: &RunOutcome,
-) -> Verdict {
-    let input = CheckerInput { scenario, names, witness, outcome };
-    input.history(done).check(Some(&input.final_state())).expect("every key is accounted for")
+/// The checker sees all regions as one cluster with the primaries of all regions.
+pub fn check(regions: &[Evidence<'_>]) -> Verdict {
+    let mut history = History::default();
+    history.allow_tombstone_gc();
+    regions.iter().for_each(|region| region.add_operations(&mut history));
+    let end = regions.iter().map(Evidence::final_state).reduce(|mut all, of_region| {
+        for (key, replicas) in of_region.replicas {
+            all.replicas.entry(key).or_default().extend(replicas);
+        }
+        all.hints.extend(of_region.hints);
+        all.lost_disks.extend(of_region.lost_disks);
+        all
+    });
+    history.check(end.as_ref()).expect("every key is accounted for")
 }
 
-struct CheckerInput<'a> {
-    scenario: &'a Scenario,
-    names: &'a Names,
-    witness: &'a Witness,
-    outcome: &'a RunOutcome,
-}
-
-impl CheckerInput<'_> {
-    fn history(&self, done: &[ClientOperation]) -> History {
-        let mut history = History::default();
-        history.allow_tombstone_gc();
+impl Evidence<'_> {
+    fn add_operations(&self, history: &mut History) {
         for (bucket, rules) in crate::run::buckets() {
             history.set_mode(bucket, rules.mode);
         }
         for identity in self.names.initial_identities() {
-            history.name_node(identity.node, identity.name.to_string());
+            history.name_node(identity.node, names::qualified(self.names.region(), identity.name.to_string()));
         }
         self.names.directories().into_iter().for_each(|(directory, name)| history.name_directory(directory, name));
-        for done in done {
+        for done in &self.done {
             let Some(value) = done.value() else { continue };
             history.name_value(ValueId::of(value), String::from_utf8_lossy(value));
             if let Some(ttl) = done.ttl {
                 history.expires(ValueId::of(value), self.expiry(done, ttl));
             }
         }
-        let plain = done.iter().map(|done| self.operation(done));
-        for operation in plain.chain(self.outcome.typed_operations.iter().cloned()) {
+        let plain = self.done.iter().map(|done| self.operation(done));
+        for mut operation in plain.chain(self.outcome.typed_operations.iter().cloned()) {
+            // Quorums of different regions do not overlap, so only those of the first region count as strict.
+            if self.names.region().is_some_and(|region| region > 0) {
+                make_sloppy(&mut operation.kind);
+            }
             history.record(operation).expect("operations end after they begin");
         }
-        self.add_strict_operations(&mut history);
-        history
+        self.add_strict_operations(history);
     }
 
     fn add_strict_operations(&self, history: &mut History) {
@@ -103,7 +101,7 @@ impl CheckerInput<'_> {
     }
 
     fn operation(&self, done: &ClientOperation) -> Operation {
-        let session = Session(u32::try_from(done.session + 1).unwrap_or(u32::MAX));
+        let session = Session(u32::try_from(self.scenario.client_in_run(done.session) + 1).unwrap_or(u32::MAX));
         let kind = match &done.kind {
             workload::OperationKind::Read { waits_for_repair, found } => OperationKind::Read(Read {
                 quorum: self.quorum(done),
@@ -149,10 +147,12 @@ impl CheckerInput<'_> {
             let primaries = self.witness.primaries(key);
             let replica = |index: usize| {
                 let record = self.witness.disk(HostId(index)).record(key);
+                let copy = record.map(|record| self.stored_copy(key, &record.object));
                 Replica {
                     node: self.node(index),
                     is_primary: primaries.contains(&index),
-                    holds: record.map(|record| self.stored_copy(key, &record.object)),
+                    // A tombstone need not reach a region that holds nothing (R33).
+                    holds: copy.filter(|copy| self.scenario.region.is_none() || !copy.values.is_empty()),
                 }
             };
             let checked = (0..self.scenario.nodes).filter(|index| !self.is_excused(*index, key, &primaries));
@@ -212,6 +212,13 @@ impl CheckerInput<'_> {
             losses.iter().map(move |loss| LostDisk { node: self.node(*index), at: loss.at.0, fate: fate(loss) })
         });
         away.chain(lost).collect()
+    }
+}
+
+fn make_sloppy(operation: &mut OperationKind) {
+    match operation {
+        OperationKind::Read(read) => read.quorum.primaries = 0,
+        OperationKind::Write(write) => (write.quorum.primaries, write.strict_read) = (0, None),
     }
 }
 

@@ -101,7 +101,7 @@ impl Witness {
     /// former primary. The last case counts because nodes that have not heard of the ring change still rely on that
     /// copy.
     fn can_have_confirmed(&self, index: usize, key: &ObjectKey, clock: &Clock) -> bool {
-        let has_removed = self.ledger.has_removed_tombstone(index, key) && self.is_removed_tombstone(key, clock);
+        let has_removed = self.has_removed_tombstone(index, key) && self.is_removed_tombstone(key, clock);
         let is_former_primary = !self.primaries(key).contains(&index);
         let handed_off = self.confirmed_drops.get(&(index, key.clone())).filter(|_| is_former_primary);
         has_removed

@@ -24,6 +24,8 @@ pub enum Invariant {
     PromisesKept,
     ChosenStatesKept,
     OnlyChosenStatesUsed,
+    RegionsMet,
+    DeletedInAllRegions,
 }
 
 impl Invariant {
@@ -49,6 +51,9 @@ impl Invariant {
         Invariant::OnlyChosenStatesUsed,
     ];
 
+    /// The invariants that only runs with regions check.
+    pub const OF_REGIONS: [Invariant; 2] = [Invariant::RegionsMet, Invariant::DeletedInAllRegions];
+
     pub fn number(self) -> u8 {
         match self {
             Invariant::OneValuePerDot => 1,
@@ -69,6 +74,8 @@ impl Invariant {
             Invariant::PromisesKept => 14,
             Invariant::ChosenStatesKept => 15,
             Invariant::OnlyChosenStatesUsed => 16,
+            Invariant::RegionsMet => 17,
+            Invariant::DeletedInAllRegions => 18,
         }
     }
 
@@ -92,6 +99,8 @@ impl Invariant {
             Invariant::PromisesKept => "an acceptor of a strict key keeps its promises and its votes",
             Invariant::ChosenStatesKept => "later rounds and reads of a strict key see each chosen state",
             Invariant::OnlyChosenStatesUsed => "only a chosen state of a strict key is returned or removed",
+            Invariant::RegionsMet => "an acknowledged write is durable in as many regions as it has waited for",
+            Invariant::DeletedInAllRegions => "a value stays deleted in all regions once one has removed its tombstone",
             Invariant::Liveness => "every operation ends in time, and succeeds or is refused as it should",
         }
     }

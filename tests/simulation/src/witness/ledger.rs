@@ -1,5 +1,5 @@
 //! What the witness knows about each key: all dots that were ever written, and which of them a later write has
-//! superseded.
+//! superseded. The witnesses of all regions share one ledger.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use starling_core::wall::WallTime;
 use starling_proto::data::SiblingView;
 
 use super::Invariant;
+use crate::kernel::network::HostId;
 use crate::kernel::time::{self, SimTime};
 use crate::names::{self, Names};
 
@@ -48,6 +49,9 @@ pub struct Ledger {
     sent_counters: BTreeMap<History, u64>,
     /// Keys that may have been deleted without a context.
     blindly_deleted: BTreeSet<ObjectKey>,
+    /// The clocks in old disk copies whose rollback the cluster may fail to detect. Deleted values in these copies are
+    /// allowed to return.
+    pub undetected_copies: BTreeMap<ObjectKey, Clock>,
 }
 
 #[derive(Default)]
@@ -59,9 +63,7 @@ struct KeyLedger {
     unstored: BTreeMap<Dot, BTreeSet<Dot>>,
     /// A clock that covers all removed tombstones.
     removed: Clock,
-    removed_by: BTreeSet<usize>,
-    /// Acknowledged writes, with the number of disks that had to store them.
-    acknowledged: BTreeMap<RequestId, usize>,
+    removed_by: BTreeSet<HostId>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,7 +94,7 @@ struct WrittenSibling {
     content: Content,
     written: SimTime,
     /// The nodes that have lost a disk with this sibling.
-    lost_by: BTreeSet<usize>,
+    lost_by: BTreeSet<HostId>,
 }
 
 impl Ledger {
@@ -104,6 +106,7 @@ impl Ledger {
             synced_counters: BTreeMap::new(),
             sent_counters: BTreeMap::new(),
             blindly_deleted: BTreeSet::new(),
+            undetected_copies: BTreeMap::new(),
         }
     }
 
@@ -229,18 +232,8 @@ impl Ledger {
         self.synced(history).max(self.sent_counters.get(history).copied().unwrap_or(0))
     }
 
-    pub fn acknowledge(&mut self, key: &ObjectKey, request: RequestId, disks: usize) {
-        self.keys.entry(key.clone()).or_default().acknowledged.insert(request, disks);
-    }
-
-    /// All acknowledged writes, with the number of disks that had to store them.
-    pub fn acknowledged(&self, key: &ObjectKey) -> Vec<(RequestId, usize)> {
-        let all = self.keys.get(key).map(|key| &key.acknowledged);
-        all.into_iter().flatten().map(|(request, disks)| (*request, *disks)).collect()
-    }
-
     /// Records that a node has lost a disk that held the key with this clock.
-    pub fn disk_lost(&mut self, node: usize, key: &ObjectKey, clock: &Clock) {
+    pub fn disk_lost(&mut self, node: HostId, key: &ObjectKey, clock: &Clock) {
         let dots = self.keys.get_mut(key).map(|key| key.dots.iter_mut());
         for (_, sibling) in dots.into_iter().flatten().filter(|(dot, _)| clock.covers(dot)) {
             sibling.lost_by.insert(node);
@@ -248,23 +241,23 @@ impl Ledger {
     }
 
     /// The nodes that have lost a disk with one of these dots.
-    pub fn lost_by(&self, key: &ObjectKey, dots: &[Dot]) -> BTreeSet<usize> {
+    pub fn lost_by(&self, key: &ObjectKey, dots: &[Dot]) -> BTreeSet<HostId> {
         let key = self.keys.get(key);
         let siblings = dots.iter().filter_map(|dot| key?.dots.get(dot));
         siblings.flat_map(|sibling| sibling.lost_by.iter().copied()).collect()
     }
 
-    pub fn tombstone_removed(&mut self, node: usize, key: &ObjectKey, clock: &Clock) {
+    pub fn tombstone_removed(&mut self, node: HostId, key: &ObjectKey, clock: &Clock) {
         let key = self.keys.entry(key.clone()).or_default();
         key.removed.merge(clock);
         key.removed_by.insert(node);
     }
 
-    pub fn has_removed_tombstone(&self, node: usize, key: &ObjectKey) -> bool {
+    pub fn has_removed_tombstone(&self, node: HostId, key: &ObjectKey) -> bool {
         self.keys.get(key).is_some_and(|key| key.removed_by.contains(&node))
     }
 
-    /// A clock that covers all removed tombstones of the key.
+    /// A clock that covers all tombstones of the key that any region has removed.
     pub fn removed_tombstones(&self, key: &ObjectKey) -> Clock {
         self.keys.get(key).map(|key| key.removed.clone()).unwrap_or_default()
     }

@@ -19,7 +19,7 @@ use starling_proto::peer::{Content, PeerServiceRequest, PeerServiceResponse, Sto
 
 use super::freshness::PendingRead;
 use super::ledger::Supersedes;
-use super::{Invariant, QuorumSize, Witness};
+use super::{Invariant, QuorumSize, RegionClaim, Witness};
 use crate::kernel::network::HostId;
 use crate::kernel::time::{self, SimTime};
 use crate::message_decoder::{Body, CallId, Message};
@@ -39,6 +39,8 @@ pub enum PendingCall {
     Put {
         request: RequestId,
         quorum: QuorumRequest,
+        /// How many regions the write waits for.
+        regions: Option<u8>,
     },
     Get {
         read: PendingRead,
@@ -108,7 +110,7 @@ impl Witness {
     fn store_requested(&mut self, from: HostId, Store { key, object, .. }: &Store, link: &str) {
         let directory = self.disks[from.0].directory;
         for own in object.siblings().iter().filter(|sibling| sibling.dot.history.directory == directory) {
-            self.ledger.add_unsynced(key, own, object.clock());
+            self.ledger().add_unsynced(key, own, object.clock());
         }
         self.check_object(key, object, link);
     }
@@ -116,7 +118,7 @@ impl Witness {
     fn peer_response(&mut self, call: CallId, response: &PeerServiceResponse, link: &str) {
         match (self.pending_calls.remove(&call), response) {
             (
-                Some(PendingCall::Put { request, quorum }),
+                Some(PendingCall::Put { request, quorum, .. }),
                 PeerServiceResponse::Forward(WithOptions { body: Ok(reply), .. }),
             ) => {
                 self.check_write_context(&quorum.key, request, reply, link);
@@ -152,8 +154,15 @@ impl Witness {
 
     fn client_response(&mut self, call: CallId, response: &DataServiceResponse, link: &str) {
         match (self.pending_calls.remove(&call), response) {
-            (Some(PendingCall::Put { request, quorum }), DataServiceResponse::Put(Ok(reply))) => {
+            (Some(PendingCall::Put { request, quorum, regions }), DataServiceResponse::Put(Ok(reply))) => {
                 self.check_acknowledgement(&quorum, request, reply);
+                if let Some(regions) = regions {
+                    self.claim(RegionClaim::Durable {
+                        key: quorum.key.clone(),
+                        request,
+                        regions: usize::from(regions),
+                    });
+                }
                 self.check_write_context(&quorum.key, request, reply, link);
             }
             (Some(PendingCall::Get { read, waits_for_repair }), DataServiceResponse::Get(Ok(reply))) => {
@@ -189,12 +198,13 @@ impl Witness {
             ValueKind::Strict => return,
         };
         if is_blind_delete {
-            self.ledger.note_blind_delete(&put.key);
+            self.ledger().note_blind_delete(&put.key);
         }
-        self.ledger.request_sent(put.request_id, supersedes, &put.value);
+        self.ledger().request_sent(put.request_id, supersedes, &put.value);
         let levels = Levels { replicas: put.w, primaries: put.pw };
         let quorum = QuorumRequest { key: put.key.clone(), levels, since: self.ring_log.lowest_epoch() };
-        self.pending_calls.insert(call, PendingCall::Put { request: put.request_id, quorum });
+        self.pending_calls
+            .insert(call, PendingCall::Put { request: put.request_id, quorum, regions: put.options.regions });
     }
 
     fn check_acknowledgement(&mut self, quorum: &QuorumRequest, request: RequestId, reply: &PutReply) {
@@ -209,7 +219,7 @@ impl Witness {
             let what = format!(
                 "{}: {} was acknowledged with {}, but only {} nodes have synced it",
                 names::key(key),
-                self.ledger.label(request),
+                self.ledger().label(request),
                 quorum.describe('w'),
                 holders.len()
             );
@@ -219,7 +229,8 @@ impl Witness {
         let copies = rings.filter_map(|ring| ring.primaries(key).written().iter().map(Vec::len).min());
         let fewest_copies = copies.min().unwrap_or_default();
         let Levels { replicas, primaries } = quorum.levels;
-        self.ledger.acknowledge(key, request, QuorumSize::of(replicas, primaries, fewest_copies).replicas);
+        let disks = QuorumSize::of(replicas, primaries, fewest_copies).replicas;
+        self.acknowledged.entry(key.clone()).or_default().insert(request, disks);
     }
 
     fn check_clock(&mut self, key: &ObjectKey, clock: &Clock, at: &str) {
@@ -227,7 +238,8 @@ impl Witness {
             return;
         }
         self.count_check(Invariant::ClocksWithinHistory);
-        if let Some(what) = self.ledger.counts_too_far(clock) {
+        let too_far = self.ledger().counts_too_far(clock);
+        if let Some(what) = too_far {
             self.report_violation(Invariant::ClocksWithinHistory, format!("{} on {at}: {what}", names::key(key)));
         }
     }
@@ -237,17 +249,17 @@ impl Witness {
     fn check_write_context(&mut self, key: &ObjectKey, request: RequestId, reply: &PutReply, at: &str) {
         let Some(clock) = reply.context.as_ref().and_then(|context| self.decode_context(key, context)) else { return };
         self.check_clock(key, &clock, at);
-        if self.kind(key) == ValueKind::Siblings
-            && let Some(what) = self.ledger.unseen_sibling(key, request, &clock)
-        {
+        let unseen =
+            (self.kind(key) == ValueKind::Siblings).then(|| self.ledger().unseen_sibling(key, request, &clock));
+        if let Some(what) = unseen.flatten() {
             self.report_violation(Invariant::NoSiblingLost, format!("{} on {at}: {what}", names::key(key)));
         }
     }
 
-    /// The clock in a context; none if the context belongs to another key or cluster.
+    /// The clock in a context; none if the context belongs to another key, or to a cluster that is not linked.
     pub(super) fn decode_context(&self, key: &ObjectKey, context: &[u8]) -> Option<Clock> {
-        let cluster = self.ring()?.origin();
-        let seen = Context::decode(context).ok()?.seen_of(cluster, Token::of(key)).ok()?;
+        let (context, origins) = (Context::decode(context).ok()?, self.ring()?.regions());
+        let seen = origins.into_iter().find_map(|origin| context.clone().seen_of(origin, Token::of(key)).ok())?;
         Some(seen.clock)
     }
 
@@ -274,9 +286,9 @@ impl Witness {
     fn check_shown(&mut self, key: &ObjectKey, shown: &[SiblingView], context: Option<&[u8]>) {
         let expired_by = time::wall().after(self.clock_errors.common_time_ahead);
         let seen = context.and_then(|context| self.decode_context(key, context)).unwrap_or_default();
-        if self.kind(key) == ValueKind::Siblings
-            && let Some(what) = self.ledger.hidden_sibling(key, shown, &seen, expired_by)
-        {
+        let hidden = (self.kind(key) == ValueKind::Siblings)
+            .then(|| self.ledger().hidden_sibling(key, shown, &seen, expired_by));
+        if let Some(what) = hidden.flatten() {
             let what = format!("{}, answer to a client: {what}", names::key(key));
             self.report_violation(Invariant::NoSiblingLost, what);
         }

@@ -26,14 +26,14 @@ impl Witness {
         let new_siblings = self.new_siblings(host, key, before, after);
         for sibling in &new_siblings {
             self.check_typed_write(host, key, sibling, after.object.clock());
-            if !self.ledger.add(key, sibling, after.object.clock()) {
+            if !self.ledger().add(key, sibling, after.object.clock()) {
                 let what = format!("{}: no client has requested {}", names::key(key), self.names.dot(&sibling.dot));
                 self.report_violation(Invariant::ClocksWithinHistory, what);
             }
         }
-        self.ledger.stored(key, after.object.clock());
+        self.ledger().stored(key, after.object.clock());
         if let Some(own) = &after.own_counter {
-            self.ledger.own_counter_synced(self.disks[host.0].directory, own);
+            self.ledger().own_counter_synced(self.disks[host.0].directory, own);
         }
         if let Some(before) = before {
             self.check_progress(host, key, &before.object, &after.object);
@@ -43,6 +43,7 @@ impl Witness {
         }
         self.check_object(key, &after.object, &format!("the disk of {}", self.names.host(host)));
         self.check_resurrection(host, key, &after.object);
+        self.check_arrival_after_removal(host, key, &after.object);
     }
 
     /// The siblings that this node has written itself, as their coordinator.
@@ -58,10 +59,10 @@ impl Witness {
             let dot = &sibling.dot;
             // A dot that was sent before its sync still counts as new when it is synced. The exception is a dot that a
             // crash has lost and a peer has sent back.
-            let is_synced_now = dot.counter > self.ledger.synced(&dot.history)
+            let is_synced_now = dot.counter > self.ledger().synced(&dot.history)
                 && after.own_counter.is_some_and(|own| own.birth == dot.history.birth);
             let is_known = before.is_some_and(|before| before.object.clock().covers(dot))
-                || (self.ledger.knows(key, dot) && !is_synced_now);
+                || (self.ledger().knows(key, dot) && !is_synced_now);
             dot.history.directory == directory && !is_known
         };
         after.object.siblings().iter().filter(is_new).cloned().collect()
@@ -109,7 +110,8 @@ impl Witness {
         self.count_check(Invariant::OneValuePerDot);
         self.count_check(Invariant::NoSiblingLost);
         self.count_check(Invariant::ClocksWithinHistory);
-        for (invariant, what) in self.ledger.violations(key, object) {
+        let violations = self.ledger().violations(key, object);
+        for (invariant, what) in violations {
             self.report_violation(invariant, format!("{} on {at}: {what}", names::key(key)));
         }
     }

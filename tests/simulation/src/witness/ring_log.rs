@@ -64,6 +64,10 @@ impl RingLog {
         self.rings.values().any(|ring| ring.primaries(key).contains(node))
     }
 
+    pub fn has_always_been_primary(&self, node: NodeId, key: &ObjectKey) -> bool {
+        self.rings.values().all(|ring| ring.primaries(key).contains(node))
+    }
+
     /// The smallest number of primaries that the key has had.
     pub fn min_primaries(&self, key: &ObjectKey) -> usize {
         let counts = self.rings.values().filter_map(|ring| ring.primaries(key).written().iter().map(Vec::len).min());

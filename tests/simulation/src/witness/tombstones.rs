@@ -7,7 +7,7 @@ use starling_core::object::{Object, Sibling};
 use starling_core::ring::Membership;
 use starling_storage::inspect::HeldRecord;
 
-use super::{Invariant, Witness};
+use super::{Invariant, RegionClaim, Witness};
 use crate::kernel::network::HostId;
 use crate::kernel::time;
 use crate::names;
@@ -20,7 +20,9 @@ impl Witness {
         self.count_check(Invariant::NoResurrection);
         let clock = removed.object.clock();
         let early = self.removed_too_early(key, &removed.object);
-        self.ledger.tombstone_removed(host.0, key, clock);
+        self.ledger().tombstone_removed(self.public_id(host.0), key, clock);
+        self.removed_here.entry(key.clone()).or_default().merge(clock);
+        self.claim(RegionClaim::Removed { key: key.clone(), tombstone: clock.clone() });
         for problem in early.into_iter().chain(self.nodes_not_ready(host, key, removed)) {
             let what = format!("{} removed the tombstone of {}, but {problem}", self.names.host(host), names::key(key));
             self.report_violation(Invariant::NoResurrection, what);
@@ -51,7 +53,7 @@ impl Witness {
                 continue;
             }
             let (name, record) = (self.names.host(HostId(index)), self.disks[index].record(key));
-            let has_had_it = self.ledger.has_removed_tombstone(index, key) || self.disks[index].covers(key, clock);
+            let has_had_it = self.has_removed_tombstone(index, key) || self.disks[index].covers(key, clock);
             if primaries.contains(&index) && !has_had_it {
                 problems.push(format!("{name} has never had it"));
             }
@@ -65,7 +67,8 @@ impl Witness {
 
     /// Checks that a synced object contains nothing that a removed tombstone has covered.
     pub(super) fn check_resurrection(&mut self, host: HostId, key: &ObjectKey, object: &Object) {
-        let returned = self.resurrectable(key, object, &self.ledger.removed_tombstones(key));
+        let removed = self.removed_here.get(key).filter(|_| !self.is_expelled(host));
+        let returned = removed.and_then(|removed| self.resurrectable(key, object, removed));
         if let Some(returned) = returned {
             let (dot, host) = (self.names.dot(&returned.dot), self.names.host(host));
             let what = format!("{dot} of {} was deleted, and has returned to {host}", names::key(key));
@@ -75,15 +78,24 @@ impl Witness {
 
     /// Finds a live sibling that the clock of a tombstone covers. Siblings from a disk rollback that may have gone
     /// undetected are excused.
-    fn resurrectable<'a>(&self, key: &ObjectKey, object: &'a Object, tombstone: &Clock) -> Option<&'a Sibling> {
-        let is_excused = |dot: &Dot| self.undetected_copies.get(key).is_some_and(|clock| clock.covers(dot));
+    pub(super) fn resurrectable<'a>(
+        &self,
+        key: &ObjectKey,
+        object: &'a Object,
+        tombstone: &Clock,
+    ) -> Option<&'a Sibling> {
+        let is_excused = |dot: &Dot| self.ledger().undetected_copies.get(key).is_some_and(|clock| clock.covers(dot));
         let is_covered = |sibling: &&Sibling| sibling.is_live(time::wall()) && tombstone.covers(&sibling.dot);
         object.siblings().iter().find(is_covered).filter(|sibling| !is_excused(&sibling.dot))
+    }
+
+    pub(super) fn has_removed_tombstone(&self, index: usize, key: &ObjectKey) -> bool {
+        self.ledger().has_removed_tombstone(self.public_id(index), key)
     }
 
     /// Whether a tombstone with this clock, or a later one, was removed. Such a tombstone may rightly be on a single
     /// primary: if the ring changes during the removal, a primary that has not deleted the tombstone yet restores it.
     pub(super) fn is_removed_tombstone(&self, key: &ObjectKey, clock: &Clock) -> bool {
-        self.ledger.removed_tombstones(key).covers_all(clock)
+        self.ledger().removed_tombstones(key).covers_all(clock)
     }
 }

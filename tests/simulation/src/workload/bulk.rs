@@ -40,7 +40,7 @@ impl WorkloadClient {
     fn draw_batch(&self, number: usize, rng: &mut SimRng) -> Vec<Parameters> {
         let count = rng.random_range(2..=MAX_KEYS);
         let timeout = Duration::from_secs(rng.random_range(1..=3));
-        let keys = self.scenario.plain_keys().sample(rng, count);
+        let keys = self.scenario.bulk_keys().sample(rng, count);
         let parameters = keys.zip('a'..).map(|(key, letter)| Parameters {
             key: key.clone(),
             timeout,

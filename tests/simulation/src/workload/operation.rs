@@ -41,6 +41,8 @@ pub enum RequestMode {
     ForeignContext,
     /// A read that stands for what a scan has shown of the key.
     Scan,
+    /// A write that is sent to another region, or that waits for other regions.
+    AcrossRegions,
 }
 
 /// The quorum that the client asked for.

@@ -2,6 +2,7 @@
 //!
 //! Each key has a plan that says which client makes which change, and when. So a reduced run keeps its remaining changes.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -35,10 +36,14 @@ pub struct TypedHistory {
     pub failures: Vec<String>,
 }
 
+/// For each key, a context that a client has left for the next client, in any region.
+pub type TypedContexts = Arc<Mutex<BTreeMap<ObjectKey, Context>>>;
+
 pub struct TypedClient {
     pub number: usize,
     pub scenario: Arc<Scenario>,
     pub log: TypedLog,
+    pub contexts: TypedContexts,
     pub transcript: Transcript,
 }
 
@@ -80,7 +85,7 @@ impl TypedClient {
     async fn follow_plan(&self, client: &Client, key: &ObjectKey) {
         let mut rng = rng_for(self.scenario.seed, &format!("client {} on {}", self.number, names::key(key)));
         let mut planned = plan(&self.scenario, key);
-        planned.retain(|planned| planned.client == self.number);
+        planned.retain(|planned| planned.client == self.scenario.client_in_run(self.number));
         planned.truncate(self.scenario.active_operations);
         let mut known = None;
         for PlannedChange { at, change, .. } in planned {
@@ -99,7 +104,14 @@ impl TypedClient {
             }
             let context = if change.context == ContextChoice::None { None } else { known.take() };
             known = self.write(&write, change, context).await.or(known);
+            if self.scenario.region.is_some() {
+                known = known.and_then(|own| self.exchange(key, own));
+            }
         }
+    }
+
+    fn exchange(&self, key: &ObjectKey, own: Context) -> Option<Context> {
+        self.contexts.lock().unwrap_or_else(PoisonError::into_inner).insert(key.clone(), own)
     }
 
     fn request<'a>(&'a self, client: &'a Client, key: &'a ObjectKey, rng: &mut SimRng) -> TypedRequest<'a> {
@@ -152,7 +164,7 @@ impl SessionLog for TypedClient {
     }
 
     fn append(&self, key: &ObjectKey, invoked: u64, kind: OperationKind) {
-        let session = Session(u32::try_from(self.number + 1).unwrap_or(u32::MAX));
+        let session = Session(u32::try_from(self.scenario.client_in_run(self.number) + 1).unwrap_or(u32::MAX));
         let operation = Operation { session, key: key.clone(), invoked, ended: self.now(), kind };
         self.log.update(|history| history.operations.push(operation));
     }
@@ -162,11 +174,11 @@ impl SessionLog for TypedClient {
 /// next change comes before, during or after its tombstone GC.
 fn plan(scenario: &Scenario, key: &ObjectKey) -> Vec<PlannedChange> {
     let data_type = DataType::of(key.bucket().bucket_type()).expect("the key is typed");
-    let mut rng = rng_for(scenario.seed, &format!("changes of {}", names::key(key)));
+    let mut rng = rng_for(scenario.run_seed(), &format!("changes of {}", names::key(key)));
     let (mut planned, mut ticks) = (Vec::new(), 1_u32);
     for number in 0..TypedChange::PER_KEY {
         let change = TypedChange::draw(data_type, number, &mut rng);
-        planned.push((ticks, rng.random_range(0..scenario.clients), change));
+        planned.push((ticks, rng.random_range(0..scenario.clients * scenario.region_count()), change));
         let pause: u32 = match rng.random_range(0..10) {
             0..4 => 0,
             4..8 if change.is_delete() => rng.random_range(200..1_000),

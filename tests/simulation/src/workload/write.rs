@@ -56,7 +56,7 @@ impl WriteRequest {
         }
     }
 
-    fn with_result(self, result: WriteResult) -> OperationKind {
+    pub(super) fn with_result(self, result: WriteResult) -> OperationKind {
         let WriteRequest { request, value, context, condition, .. } = self;
         OperationKind::Write { request, value, context, condition, result }
     }

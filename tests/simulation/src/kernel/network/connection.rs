@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::task::Waker;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -66,6 +67,8 @@ pub struct Endpoint {
     pub closed: bool,
     /// Nothing that is sent to this endpoint arrives any more, and its sender is not told.
     pub is_silenced: bool,
+    /// Added to the latency of everything that is sent to this endpoint.
+    pub delay: Duration,
     pub reader: Option<Waker>,
     pub writer: Option<Waker>,
 }

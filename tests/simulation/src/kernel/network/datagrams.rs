@@ -86,7 +86,7 @@ impl Wire for DatagramSocket {
         if let (Some(mut state), Some(to)) = (self.0.lock(), HostId::from_address(&to.to_string()))
             && state.has_host(to)
         {
-            state.send_datagram(self.0.host, to, datagram);
+            state.send_datagram(self.0.host, self.0.network.locate(to), datagram);
         }
         Ok(())
     }

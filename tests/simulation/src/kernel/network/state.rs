@@ -89,6 +89,8 @@ impl Ord for Delivery {
 
 pub struct State {
     pub default_quality: LinkQuality,
+    /// The default between regions.
+    pub wan_quality: LinkQuality,
     pub link_qualities: BTreeMap<Link, LinkQuality>,
     pub cuts: BTreeMap<Link, usize>,
     pub connections: BTreeMap<u64, Connection>,
@@ -121,6 +123,7 @@ impl State {
         };
         State {
             default_quality: LinkQuality::HEALTHY,
+            wan_quality: LinkQuality::HEALTHY,
             link_qualities: BTreeMap::new(),
             cuts: BTreeMap::new(),
             connections: BTreeMap::new(),
@@ -202,6 +205,12 @@ impl State {
         }
     }
 
+    pub fn delay_connections(&mut self, links: &BTreeSet<Link>, delay: Duration) {
+        for connection in self.connections.values_mut().filter(|open| links.contains(&open.link_to(Side::Acceptor))) {
+            connection.endpoint(Side::Acceptor).delay = delay;
+        }
+    }
+
     /// Silences the connections over these links. Returns whether there were any.
     pub fn silence_connections(&mut self, links: &BTreeSet<Link>, only: Option<f64>) -> bool {
         let mut ids = Vec::new();
@@ -270,8 +279,8 @@ impl State {
             self.observer.bytes_sent(id, from == Side::Dialer, bytes);
         }
         receiver.in_flight.push_back(segment);
-        let last_arrival = receiver.last_arrival;
-        let at = self.arrival(link).max(last_arrival);
+        let (last_arrival, delay) = (receiver.last_arrival, receiver.delay);
+        let at = (self.arrival(link) + delay).max(last_arrival);
         if let Some(connection) = self.connections.get_mut(&id) {
             connection.endpoint(to).last_arrival = at;
         }
@@ -349,7 +358,7 @@ impl State {
             Packet::Datagram(datagram) => {
                 let host = self.host(to);
                 if host.has_datagram_socket && host.datagrams.len() < MAX_DATAGRAMS {
-                    host.datagrams.push_back((from.address(), datagram));
+                    host.datagrams.push_back((from.local().address(), datagram));
                     let reader = host.datagram_reader.take();
                     self.to_wake.extend(reader);
                 }
@@ -414,9 +423,10 @@ impl State {
     }
 
     fn send_reset(&mut self, id: u64, to: Side) {
-        if let Some(connection) = self.connections.get(&id) {
-            let link = connection.link_to(to);
-            self.send(link, Packet::Reset(id, to));
+        if let Some(connection) = self.connections.get_mut(&id) {
+            let (link, delay) = (connection.link_to(to), connection.endpoint(to).delay);
+            let at = self.arrival(link) + delay;
+            self.schedule(at, link, Packet::Reset(id, to));
         }
     }
 
@@ -427,7 +437,8 @@ impl State {
     }
 
     fn quality(&self, link: Link) -> LinkQuality {
-        self.link_qualities.get(&link).copied().unwrap_or(self.default_quality)
+        let usual = if link.0.region() == link.1.region() { self.default_quality } else { self.wan_quality };
+        self.link_qualities.get(&link).copied().unwrap_or(usual)
     }
 
     fn send(&mut self, link: Link, packet: Packet) {

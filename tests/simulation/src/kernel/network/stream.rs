@@ -27,11 +27,11 @@ pub struct NetworkHandle {
 
 impl NetworkHandle {
     pub fn address(&self) -> SocketAddr {
-        self.host.address()
+        self.host().address()
     }
 
     pub fn host(&self) -> HostId {
-        self.host
+        self.host.local()
     }
 
     pub fn listen(&self) -> TcpListener {
@@ -72,7 +72,7 @@ impl NetworkHandle {
 impl starling_proto::network::Network for NetworkHandle {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
         async move {
-            let to = HostId::from_address(address).ok_or(io::ErrorKind::AddrNotAvailable)?;
+            let to = self.network.locate(HostId::from_address(address).ok_or(io::ErrorKind::AddrNotAvailable)?);
             let id = match self.lock() {
                 Some(mut state) if state.has_host(to) => state.open(self.host, to),
                 _ => return Err(io::ErrorKind::NetworkUnreachable.into()),

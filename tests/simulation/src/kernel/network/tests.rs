@@ -187,3 +187,19 @@ fn a_silenced_connection_says_nothing_until_tcp_gives_it_up() {
     hosts.run_for(Duration::from_secs(20));
     assert_eq!(text(&received), format!("{before} connection reset"));
 }
+
+#[test]
+fn delayed_data_arrives_after_its_sender_has_closed_the_connection() {
+    let (mut hosts, received) = TwoHosts::amid_transfer();
+    hosts.network.delay_connections(&BTreeSet::from([(SENDER, RECEIVER)]), Duration::from_secs(2));
+    hosts.run_for(Duration::from_secs(1));
+    assert!(!text(&received).contains('9'));
+    hosts.run_for(Duration::from_secs(2));
+    assert_eq!(text(&received), ALL);
+}
+
+#[test]
+fn a_public_address_names_the_region_and_the_host() {
+    let public = HostId::from_address(&RECEIVER.in_region(2).address().to_string()).unwrap();
+    assert_eq!((public.region(), public.local()), (Some(2), RECEIVER));
+}
