@@ -245,7 +245,7 @@ fn take_ports(shape: &Shape) -> Result<(Vec<u16>, Vec<Reservation>), LocalError>
     }
 }
 
-fn remove_folder(path: &Path) -> Result<(), LocalError> {
+pub(crate) fn remove_folder(path: &Path) -> Result<(), LocalError> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed.map_err(failed_to("remove", path)),

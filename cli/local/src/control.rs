@@ -15,7 +15,7 @@ use crate::view::{NodeState, open_process};
 
 /// How long to wait for SIGKILL, SIGSTOP or SIGCONT to take effect. A process cannot ignore these signals, but a thread
 /// that writes to a slow disk delays them.
-const SIGNAL_LIMIT: Duration = Duration::from_secs(10);
+pub(crate) const SIGNAL_LIMIT: Duration = Duration::from_secs(10);
 
 /// How a node's process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

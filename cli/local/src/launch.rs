@@ -109,7 +109,7 @@ impl Start<'_> {
 
 /// Detaches the node from this process and puts it into its own session. A process group would also protect it from
 /// ctrl-C, but the kernel sends SIGHUP to an orphaned process group that has a paused member.
-fn detach(command: &mut Command, lifetime: Lifetime) {
+pub(crate) fn detach(command: &mut Command, lifetime: Lifetime) {
     let prepare = move || {
         close_inherited_descriptors_on_exec();
         setsid()?;

@@ -15,11 +15,12 @@
 //!
 //! - operations: [`LocalCluster`] (`cluster.rs` creates, `starting.rs` starts, `control.rs` stops),
 //!   [`ClusterView`] for reading without the lock, [`EphemeralCluster`] for tests;
+//! - several clusters as regions: [`LocalRegions`], and [`Relay`] for the WAN between them;
 //! - why a recycled pid is never signalled: `process.rs`;
 //! - how a node is started, and by which thread: `launch.rs` → `forker.rs`.
 //!
-//! All calls block; async callers use `spawn_blocking`. Every wait has a timeout, which is either an argument or a
-//! constant.
+//! All calls block, except those of [`Relay`]; async callers use `spawn_blocking`. Every wait has a timeout, which is
+//! either an argument or a constant.
 //!
 //! Left out on purpose: health checks (ask the node), supervision (a node that dies stays down until it is started
 //! again), other machines. Needs Linux 5.3 or later, because processes are watched through `/proc` and pidfds.
@@ -40,6 +41,8 @@ mod node_ref;
 mod port_holder;
 mod ports;
 mod process;
+mod regions;
+mod relay;
 mod secure;
 mod shape;
 mod starting;
@@ -55,5 +58,7 @@ pub use launch::Launch;
 pub use node_ref::NodeRef;
 pub use port_holder::PortHolder;
 pub use ports::{HTTP_PORT_OFFSET, PortBusy, Protocol};
+pub use regions::{LocalRegion, LocalRegions, REGION_PORT_STRIDE};
+pub use relay::Relay;
 pub use shape::{DEFAULT_BASE_PORT, InvalidShape, MAX_NODES, Ports, Shape};
 pub use view::{ClusterView, NodeState, NodeStatus};

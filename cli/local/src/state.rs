@@ -105,7 +105,7 @@ fn parse(text: &str, path: &Path) -> Result<State, LocalError> {
     toml::from_str(text).map_err(malformed)
 }
 
-fn replace(path: &Path, text: &str) -> io::Result<()> {
+pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
     let temporary = path.with_extension("toml.new");
     let mut file = fs::File::create(&temporary)?;
     file.write_all(text.as_bytes())?;
