@@ -6,7 +6,7 @@ use maud::{Markup, html};
 
 use crate::fault::FaultKind;
 use crate::metrics::SecondStats;
-use crate::outcome::{NodeState, NodeTimeline, Outcome, TimelineOperation};
+use crate::outcome::{LagTimeline, NodeState, NodeTimeline, Outcome, TimelineOperation};
 use crate::plan::Action;
 
 const WIDTH: f64 = 960.0;
@@ -201,6 +201,26 @@ pub fn latency(outcome: &Outcome) -> Markup {
         (time.draw(HEIGHT))
     };
     drawing(HEIGHT + AXIS, "Latency", &content)
+}
+
+/// The lag of a region's links in each second. All regions have the same scale.
+pub fn lag(outcome: &Outcome, timeline: &LagTimeline) -> Markup {
+    const HEIGHT: f64 = 110.0;
+    let time = TimeAxis::of(outcome);
+    let all = outcome.lags.iter().flat_map(|timeline| &timeline.samples).flatten();
+    let most = round_up(all.map(|lag| lag.ms as f64).fold(100.0, f64::max));
+    let y = |ms: f64| HEIGHT - ms / most * (HEIGHT - 10.0);
+    let line = path(time, timeline.samples.iter().map(|lag| lag.map(|lag| y(lag.ms as f64))));
+    let content = html! {
+        (fault_background(outcome, time, HEIGHT))
+        @for ms in [0.0, most / 2.0, most] {
+            line.grid x1=(LEFT) x2=(WIDTH - RIGHT) y1=(y(ms)) y2=(y(ms)) {}
+            text.small x=(LEFT - 6.0) y=(y(ms) + 4.0) text-anchor="end" { (ms / 1e3) " s" }
+        }
+        path.p50 d=(line) {}
+        (time.draw(HEIGHT))
+    };
+    drawing(HEIGHT + AXIS, "Lag over time", &content)
 }
 
 /// Draws the operations on a key, one in each row. Culprits have another colour.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use starling_core::name::BucketType;
 use starling_core::quorum::{Level, Quorum, ReplicaCount};
+use starling_core::region::MAX_REGIONS;
 
 use crate::fault::Fault;
 use crate::plan::FaultSchedule;
@@ -26,6 +27,9 @@ pub struct Experiment {
     pub target: Target,
     /// Members at the start.
     pub nodes: usize,
+    /// The number of linked clusters, each with `nodes` members. The faults then hit whole regions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub regions: Option<usize>,
     pub duration_ms: u64,
     pub faults: BTreeSet<Fault>,
     pub workload: Workload,
@@ -132,12 +136,21 @@ pub enum InvalidExperiment {
     OtherNodeCount { found: usize, expected: usize },
     #[error("{0} is also a member: an experiment needs all nodes of the cluster")]
     MemberMissing(String),
+    #[error("--regions takes 2 to {MAX_REGIONS} regions, which the experiment starts itself")]
+    Regions,
+    #[error("`{0}` does not apply to a whole region: with --regions, choose from kill, partition and wipe")]
+    NotForRegions(Fault),
+    #[error(
+        "quorums and clients stay within their region: with --regions, leave out --pr, --pw, --split-clients and --workload strict"
+    )]
+    NotAcrossRegions,
 }
 
 impl Experiment {
     /// # Errors
     /// [`InvalidExperiment`]: the first reason found.
     pub fn check(&self) -> Result<(), InvalidExperiment> {
+        self.check_regions()?;
         if let Some(fault) = self.faults.iter().find(|fault| !self.target.allows(**fault)) {
             return Err(if *fault == Fault::Wipe {
                 InvalidExperiment::CannotWipeContainers
@@ -172,6 +185,21 @@ impl Experiment {
         }
     }
 
+    fn check_regions(&self) -> Result<(), InvalidExperiment> {
+        let Some(regions) = self.regions else { return Ok(()) };
+        if !(2..=MAX_REGIONS).contains(&regions) || self.target != Target::Own {
+            return Err(InvalidExperiment::Regions);
+        }
+        if let Some(fault) = self.faults.iter().find(|fault| !Fault::OF_REGIONS.contains(fault)) {
+            return Err(InvalidExperiment::NotForRegions(*fault));
+        }
+        let Levels { pr, pw, .. } = self.levels()?;
+        if (pr, pw) != (Level::Default, Level::Default) || self.split_clients {
+            return Err(InvalidExperiment::NotAcrossRegions);
+        }
+        Ok(())
+    }
+
     pub fn duration(&self) -> Duration {
         Duration::from_millis(self.duration_ms)
     }
@@ -187,6 +215,7 @@ impl Experiment {
             }
             Target::Containers(names) => format!("--containers {}", names.join(",")),
         };
+        let regions = self.regions.map(|regions| format!(" --regions {regions}")).unwrap_or_default();
         let strict = [("--pr", &self.pr), ("--pw", &self.pw)].map(|(flag, level)| match level.as_str() {
             "default" => String::new(),
             level => format!(" {flag} {level}"),
@@ -194,7 +223,7 @@ impl Experiment {
         let last_write_wins = if self.last_write_wins { " --last-write-wins" } else { "" };
         let split_clients = if self.split_clients { " --split-clients" } else { "" };
         format!(
-            "starling chaos run --seed {} {nodes} --duration {} --faults {} --workload {} --r {} --w {}{}{last_write_wins}{split_clients} --rate {}",
+            "starling chaos run --seed {} {nodes}{regions} --duration {} --faults {} --workload {} --r {} --w {}{}{last_write_wins}{split_clients} --rate {}",
             self.seed,
             if self.duration_ms.is_multiple_of(1000) {
                 format!("{}s", self.duration_ms / 1000)
@@ -211,7 +240,10 @@ impl Experiment {
     }
 
     pub fn plan(&self) -> FaultSchedule {
-        FaultSchedule::new(self.seed, self.nodes, self.duration(), &self.faults)
+        match self.regions {
+            None => FaultSchedule::new(self.seed, self.nodes, self.duration(), &self.faults),
+            Some(regions) => FaultSchedule::of_regions(self.seed, regions, self.nodes, self.duration(), &self.faults),
+        }
     }
 
     /// # Errors

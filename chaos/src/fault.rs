@@ -43,6 +43,9 @@ impl Fault {
         Fault::Repair,
     ];
 
+    /// The faults that can hit a whole region.
+    pub const OF_REGIONS: [Fault; 3] = [Fault::Kill, Fault::Wipe, Fault::Partition];
+
     pub fn name(self) -> &'static str {
         match self {
             Fault::Kill => "kill",
@@ -81,6 +84,16 @@ impl Fault {
             Fault::Leave => "a member leaves the ring, and hands its data over",
             Fault::Replace => "a node is lost for good, and another takes its place",
             Fault::Repair => "a node compares all its data with its peers",
+        }
+    }
+
+    /// Like [`Fault::about`], in an experiment with regions.
+    pub fn about_regions(self) -> &'static str {
+        match self {
+            Fault::Kill => "all nodes of a region are killed (SIGKILL), and started again later",
+            Fault::Wipe => "a region is destroyed for good, with all its disks",
+            Fault::Partition => "a region cannot reach the other regions",
+            other => other.about(),
         }
     }
 

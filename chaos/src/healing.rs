@@ -15,7 +15,7 @@ use crate::test_cluster::{ProcessState, REQUEST_TIMEOUT, TestCluster, lock};
 
 /// Timeout for each step of the cluster's own recovery, once all nodes are running.
 pub const HEALING_LIMIT: Duration = Duration::from_secs(120);
-const POLL_INTERVAL: Duration = Duration::from_millis(25);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The data that a node must still copy before it counts in all reads. A smaller backlog compares as less.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,5 +1,6 @@
 //! Which planned faults were injected, and when.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -138,6 +139,13 @@ impl InjectionLog {
 
     pub fn entries(&self) -> Vec<Injection> {
         self.lock().clone()
+    }
+
+    /// Descriptions of the faults that have started, except the `reported` steps. Adds their steps to `reported`.
+    pub fn new_faults(&self, plan: &FaultSchedule, reported: &mut BTreeSet<usize>) -> Vec<String> {
+        let mut new = self.entries();
+        new.retain(|injection| injection.has_started() && reported.insert(injection.step));
+        new.iter().map(|injection| plan.steps[injection.step].action.to_string()).collect()
     }
 
     /// Descriptions of the faults that are active now.

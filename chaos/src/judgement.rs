@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use starling_checker::{Assertion, AssertionStats, Line, Verdict, Violation};
+use starling_core::name::ObjectKey;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Judgement {
@@ -49,6 +50,10 @@ pub enum ViolationKind {
     NotRecovered,
     /// A node exited on its own.
     NodeExited,
+    /// The regions hold different versions of a key in the end.
+    RegionsDiffer,
+    /// A write that had waited for two regions was lost with one region.
+    LostWithRegion,
     /// A kind that this build does not know, read from a report of another build.
     Other(String),
 }
@@ -59,6 +64,8 @@ impl std::fmt::Display for ViolationKind {
             ViolationKind::Assertion(assertion) => assertion.fmt(f),
             ViolationKind::NotRecovered => f.pad("not recovered"),
             ViolationKind::NodeExited => f.pad("ended"),
+            ViolationKind::RegionsDiffer => f.pad("regions differ"),
+            ViolationKind::LostWithRegion => f.pad("lost with its region"),
             ViolationKind::Other(name) => f.pad(name),
         }
     }
@@ -73,7 +80,12 @@ impl From<ViolationKind> for String {
 impl From<String> for ViolationKind {
     fn from(name: String) -> ViolationKind {
         let checked = Assertion::ALL.map(ViolationKind::Assertion);
-        let known = checked.into_iter().chain([ViolationKind::NotRecovered, ViolationKind::NodeExited]);
+        let known = checked.into_iter().chain([
+            ViolationKind::NotRecovered,
+            ViolationKind::NodeExited,
+            ViolationKind::RegionsDiffer,
+            ViolationKind::LostWithRegion,
+        ]);
         known.into_iter().find(|kind| kind.to_string() == name).unwrap_or(ViolationKind::Other(name))
     }
 }
@@ -112,6 +124,27 @@ impl Judgement {
 
     pub fn add_exited_node(&mut self, node: &str) {
         self.add_violation(ViolationKind::NodeExited, format!("{node} exited on its own: see its log"));
+    }
+
+    /// Adds a promise that was tested without the checker. The first `broken` key is reported, with the text `what`.
+    pub(crate) fn add_check(
+        &mut self,
+        assertion: ViolationKind,
+        promise: &str,
+        tested: usize,
+        broken: &[ObjectKey],
+        what: &str,
+    ) {
+        self.passed &= broken.is_empty();
+        self.violations.extend(broken.first().map(|key| ViolationReport {
+            assertion: assertion.clone(),
+            key: Some(label(key)),
+            what: what.to_owned(),
+            timeline: String::new(),
+            operations: Vec::new(),
+        }));
+        let (tested, violated) = (tested as u64, broken.len() as u64);
+        self.assertions.push(AssertionResult { assertion, promise: promise.to_owned(), tested, violated, excused: 0 });
     }
 
     fn add_violation(&mut self, assertion: ViolationKind, what: String) {
@@ -184,7 +217,7 @@ impl From<&AssertionStats> for AssertionResult {
 
 impl From<&Violation> for ViolationReport {
     fn from(violation: &Violation) -> ViolationReport {
-        let key = violation.key.as_ref().map(|key| format!("{}/{}", key.bucket(), key.key().escape_ascii()));
+        let key = violation.key.as_ref().map(label);
         ViolationReport {
             assertion: ViolationKind::Assertion(violation.assertion),
             key,
@@ -193,6 +226,10 @@ impl From<&Violation> for ViolationReport {
             operations: violation.timeline.lines.iter().filter_map(timeline_operation).collect(),
         }
     }
+}
+
+fn label(key: &ObjectKey) -> String {
+    format!("{}/{}", key.bucket(), key.key().escape_ascii())
 }
 
 fn timeline_operation(line: &Line) -> Option<TimelineOperation> {

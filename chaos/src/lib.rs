@@ -11,6 +11,7 @@
 //! Where to read next: [`plan`], `run.rs`, and `nemesis.rs` for how faults are injected. `test_cluster.rs` controls the nodes,
 //! `backend.rs` their processes or containers, and `load.rs` the clients. [`forecast`] predicts from quorums which requests can
 //! succeed. `starling-recorder` records the history, and `starling-checker` checks it.
+//! `regions/` runs an experiment on several clusters, which [`links`] joins.
 //!
 //! Left out on purpose: faults that no promise covers, such as the loss of two disks at the same time.
 
@@ -29,6 +30,7 @@ pub mod forecast;
 mod healing;
 mod injection;
 mod judgement;
+pub mod links;
 mod load;
 mod metrics;
 mod monitor;
@@ -38,6 +40,7 @@ pub mod outcome;
 mod page;
 pub mod plan;
 mod preflight;
+mod regions;
 mod ring_control;
 mod run;
 mod test_cluster;

@@ -23,10 +23,10 @@ use crate::test_cluster::TestCluster;
 use crate::typed_keys::TypedKeys;
 
 /// Number of clients, each with its own connections.
-const CLIENTS: usize = 8;
+pub const CLIENTS: usize = 8;
 /// Requests per second of each worker. This is low, so that enough workers remain while others wait for an answer.
-const RATE_PER_WORKER: u32 = 8;
-const MAX_WORKERS: u32 = 256;
+pub const RATE_PER_WORKER: u32 = 8;
+pub const MAX_WORKERS: u32 = 256;
 /// Few keys, so that concurrent writes to one key are frequent.
 const KEYS: u32 = 200;
 /// The typed keys that are in use at one time. Each is soon replaced by a new key.
@@ -41,6 +41,8 @@ pub struct LoadOptions {
     pub bucket: BucketName,
     pub workload: Workload,
     pub levels: Levels,
+    /// Whether some keys use strict quorums in place of `levels`.
+    pub has_strict_keys: bool,
     pub rate: u32,
     /// The nodes at which clients are placed. A partition that cuts off such a node also cuts off its client. If this
     /// is empty, every client reaches all nodes.
@@ -58,7 +60,6 @@ impl Load {
     /// # Errors
     /// [`ClientError`] if no node can be reached.
     pub async fn start(cluster: &TestCluster, recorder: &Recorder, options: LoadOptions) -> Result<Load, ClientError> {
-        let (stop, stopped) = watch::channel(false);
         let mut clients = Vec::new();
         for client in 0..CLIENTS {
             clients.push(match options.colocated_with.as_slice() {
@@ -66,6 +67,12 @@ impl Load {
                 nodes => cluster.colocated_client(nodes[client % nodes.len()]).await?,
             });
         }
+        Ok(Load::of_clients(&clients, recorder, options))
+    }
+
+    /// The workers use these clients in turn.
+    pub fn of_clients(clients: &[Client], recorder: &Recorder, options: LoadOptions) -> Load {
+        let (stop, stopped) = watch::channel(false);
         let (options, written) = (Arc::new(options), Arc::<AtomicU64>::default());
         let typed = TypedKeys::of(&options.bucket).map(Arc::new);
         let count = options.rate.div_ceil(RATE_PER_WORKER).clamp(1, MAX_WORKERS);
@@ -82,7 +89,7 @@ impl Load {
             let interval = Duration::from_secs(2) * count / options.rate;
             workers.spawn(worker.run(recorder.strict_session(), interval, stopped.clone()));
         }
-        Ok(Load { stop, workers })
+        Load { stop, workers }
     }
 
     /// Waits for pending requests.
@@ -186,14 +193,16 @@ impl Worker {
             let started = Instant::now();
             let step = session.step(&self.client, &mut rng, REQUEST_TIMEOUT).await;
             let kind = if step.operation.call == Call::Get { RequestKind::Read } else { RequestKind::Write };
-            self.count(kind, started, step.error.as_ref().map(Error::details));
+            count_request(&self.options.metrics, kind, started, step.error.as_ref().map(Error::details));
         }
     }
 
     /// The levels for the key with this number, and whether it is one of the keys with strict quorums.
     fn levels_of(&self, number: u32) -> (Levels, bool) {
         let levels @ Levels { pr, pw, .. } = self.options.levels;
-        let is_strict = number.is_multiple_of(STRICT_KEY_INTERVAL) && (pr, pw) == (Level::Default, Level::Default);
+        let is_strict = self.options.has_strict_keys
+            && number.is_multiple_of(STRICT_KEY_INTERVAL)
+            && (pr, pw) == (Level::Default, Level::Default);
         (if is_strict { Levels { pr: Level::Quorum, pw: Level::Quorum, ..levels } } else { levels }, is_strict)
     }
 
@@ -209,17 +218,17 @@ impl Worker {
         if is_strict {
             self.options.metrics.record_strict(error.map_or(RequestOutcome::Answered, outcome_of));
         } else {
-            self.count(kind, started, error);
+            count_request(&self.options.metrics, kind, started, error);
         }
         result
     }
+}
 
-    fn count(&self, kind: RequestKind, started: Instant, error: Option<&ClientError>) {
-        let (metrics, outcome) = (&self.options.metrics, error.map_or(RequestOutcome::Answered, outcome_of));
-        metrics.record(kind, started.elapsed(), outcome);
-        if let (Some(error), RequestOutcome::Refused | RequestOutcome::Unknown) = (error, outcome) {
-            metrics.record_reason(kind, classify_error(error));
-        }
+pub fn count_request(metrics: &Metrics, kind: RequestKind, started: Instant, error: Option<&ClientError>) {
+    let outcome = error.map_or(RequestOutcome::Answered, outcome_of);
+    metrics.record(kind, started.elapsed(), outcome);
+    if let (Some(error), RequestOutcome::Refused | RequestOutcome::Unknown) = (error, outcome) {
+        metrics.record_reason(kind, classify_error(error));
     }
 }
 

@@ -232,6 +232,9 @@ impl Injector {
                 self.join(*by, vec![Change::Remove(cluster.name(*node).clone())]).await
             }
             Action::Repair { node } => cluster.repair(*node).await.map(drop),
+            Action::CutRegion { .. } | Action::KillRegion { .. } | Action::DestroyRegion { .. } => {
+                unreachable!("the plan of one cluster has no faults of regions")
+            }
         }
     }
 

@@ -13,6 +13,7 @@ pub use crate::judgement::{AssertionResult, Judgement, TimelineOperation, Violat
 use crate::metrics::{SecondStats, StrictRequests, Unanswered};
 pub use crate::node_timeline::{NodeState, NodeTimeline, Sample};
 use crate::plan::FaultSchedule;
+pub use crate::regions::{Destruction, Lag, LagTimeline};
 
 /// The format of `report.json`.
 pub const FORMAT: u32 = 1;
@@ -41,6 +42,11 @@ pub struct Outcome {
     pub forecasts: Vec<Forecast>,
     #[serde(rename = "lanes")]
     pub node_timelines: Vec<NodeTimeline>,
+    /// One timeline for each region; empty without regions.
+    #[serde(default)]
+    pub lags: Vec<LagTimeline>,
+    #[serde(default)]
+    pub destruction: Option<Destruction>,
     pub judgement: Judgement,
     /// Where data and logs of the nodes are kept after a failure.
     pub kept: Option<String>,

@@ -33,6 +33,11 @@ pub fn page(outcome: &Outcome) -> String {
                     (violations(&outcome.judgement))
                     h2 { "Injected faults" }
                     (chart::faults(outcome))
+                    @for timeline in &outcome.lags {
+                        h2 { "Lag of the links from " (timeline.region) }
+                        p.legend { "How long the oldest change has waited. The line has a gap while the region is down." }
+                        (chart::lag(outcome, timeline))
+                    }
                     h2 { "Requests per second" }
                     p.legend { span { i.answered {} "answered" } span { i.failed {} "not answered, or refused" } }
                     (chart::throughput(outcome))
@@ -81,6 +86,7 @@ fn verdict(outcome: &Outcome) -> Markup {
                 }
             }
             p {
+                @if let Some(regions) = outcome.experiment.regions { (regions) " regions of " }
                 (outcome.plan.nodes) " nodes under load for " (outcome.seconds.len()) " s, with " (plural(outcome.faults() as u64, "fault"))
                 "; " (count(answered)) " of " (count(answered + failed)) " requests answered"
                 @if strict.all > 0 { ", and " (count(strict.answered)) " of " (count(strict.all)) " others with strict quorums" }
@@ -92,6 +98,7 @@ fn verdict(outcome: &Outcome) -> Markup {
                     ". Then all faults ended, and every replica was compared with the answers that the clients had received: "
                     (count(judgement.acknowledged)) " acknowledged writes and deletes on " (count(judgement.keys)) " keys."
                 }
+                @if let Some(destruction) = &outcome.destruction { " " (destruction.summary()) }
                 @if lost > 0 {
                     " No promise covers the lost writes, because as many disks were lost as they had asked for. A higher " code { "--w" }
                     " would have kept them."
@@ -135,6 +142,7 @@ fn node_states() -> Markup {
 
 fn availability(outcome: &Outcome) -> Markup {
     let percent = |share: Option<f64>| share.map_or_else(|| "–".to_owned(), |share| format!("{share:.2} %"));
+    let about = if outcome.experiment.regions.is_some() { Fault::about_regions } else { Fault::about };
     html! {
         h2 { "Availability" }
         div.wide { table {
@@ -146,7 +154,7 @@ fn availability(outcome: &Outcome) -> Markup {
             @for Availability { fault, reads, writes } in outcome.availability() {
                 tr {
                     td.name { (fault.map_or("no fault", Fault::name)) }
-                    td.about { (fault.map_or("", Fault::about)) }
+                    td.about { (fault.map_or("", about)) }
                     @for share in [reads, writes] {
                         td.number { (count(share.all)) }
                         td.number { (percent(share.seen())) }

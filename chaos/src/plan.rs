@@ -25,6 +25,10 @@ const MAX_GAP: Duration = Duration::from_secs(8);
 /// The ring never shrinks below this size. With four members, one can be down and each key still has three replicas.
 const MIN_MEMBERS: usize = 4;
 const MAX_JOINING_NODES: usize = 8;
+/// The usual time for one fault of a region, and for the links to catch up after it.
+const REGION_TURN: Duration = Duration::from_secs(15);
+/// How long the last load runs before a region is destroyed, and after that.
+pub(crate) const DESTRUCTION_MARGIN: Duration = Duration::from_secs(2);
 
 /// Numbers start at 1 and are printed as `n1`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -34,6 +38,24 @@ pub struct NodeNumber(pub usize);
 impl fmt::Display for NodeNumber {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "n{}", self.0)
+    }
+}
+
+/// Numbers start at 1 and are printed as `r1`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct RegionNumber(pub usize);
+
+impl RegionNumber {
+    /// `r1`, `r2`, and so on without end.
+    pub(crate) fn all() -> impl Iterator<Item = RegionNumber> {
+        (1..).map(RegionNumber)
+    }
+}
+
+impl fmt::Display for RegionNumber {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "r{}", self.0)
     }
 }
 
@@ -90,15 +112,24 @@ pub enum Action {
     Repair {
         node: NodeNumber,
     },
+    CutRegion {
+        region: RegionNumber,
+    },
+    KillRegion {
+        region: RegionNumber,
+    },
+    DestroyRegion {
+        region: RegionNumber,
+    },
 }
 
 impl Action {
     pub fn fault(&self) -> Fault {
         match self {
-            Action::Kill { .. } => Fault::Kill,
+            Action::Kill { .. } | Action::KillRegion { .. } => Fault::Kill,
             Action::Pause { .. } => Fault::Pause,
-            Action::Wipe { .. } => Fault::Wipe,
-            Action::Partition { .. } => Fault::Partition,
+            Action::Wipe { .. } | Action::DestroyRegion { .. } => Fault::Wipe,
+            Action::Partition { .. } | Action::CutRegion { .. } => Fault::Partition,
             Action::Delay { .. } => Fault::Delay,
             Action::Loss { .. } => Fault::Loss,
             Action::Silence { .. } => Fault::Silence,
@@ -112,7 +143,7 @@ impl Action {
         }
     }
 
-    /// The affected nodes. For a partition, those on one side.
+    /// The affected nodes. For a partition, those on one side. Empty for a fault of a whole region.
     pub fn nodes(&self) -> Vec<NodeNumber> {
         match self {
             Action::Partition { side } => side.iter().copied().collect(),
@@ -129,6 +160,7 @@ impl Action {
             | Action::Leave { node }
             | Action::Replace { node, .. }
             | Action::Repair { node } => vec![*node],
+            Action::CutRegion { .. } | Action::KillRegion { .. } | Action::DestroyRegion { .. } => Vec::new(),
         }
     }
 }
@@ -163,6 +195,9 @@ impl fmt::Display for Action {
             Action::Leave { node } => write!(f, "{node} leaves"),
             Action::Replace { node, by } => write!(f, "{node} is lost for good, {by} takes its place"),
             Action::Repair { node } => write!(f, "{node} compares all its data with its peers"),
+            Action::CutRegion { region } => write!(f, "region {region} is cut off"),
+            Action::KillRegion { region } => write!(f, "region {region} is killed"),
+            Action::DestroyRegion { region } => write!(f, "region {region} is destroyed"),
         }
     }
 }
@@ -213,6 +248,36 @@ impl FaultSchedule {
         let Planner { mut steps, joined, .. } = planner;
         steps.sort_by_key(|step| step.from_ms);
         FaultSchedule { steps, nodes, all_nodes: nodes + joined }
+    }
+
+    /// Plans an experiment with regions of `nodes` members each. Cuts and kills take turns. [`Fault::Wipe`] destroys one
+    /// region after `duration`.
+    pub(crate) fn of_regions(
+        seed: u64,
+        regions: usize,
+        nodes: usize,
+        duration: Duration,
+        faults: &BTreeSet<Fault>,
+    ) -> FaultSchedule {
+        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let repeated: Vec<Fault> =
+            [Fault::Partition, Fault::Kill].into_iter().filter(|fault| faults.contains(fault)).collect();
+        let turns = (millis(duration) / millis(REGION_TURN)).max(2);
+        let (turn_ms, mut steps) = (millis(duration) / turns, Vec::new());
+        for (turn, fault) in (0..turns).zip(repeated.into_iter().cycle()) {
+            let region = RegionNumber(random.random_range(1..=regions));
+            let from_ms = turn * turn_ms + random.random_range(turn_ms / 5..=turn_ms / 3);
+            let until_ms = from_ms + random.random_range(turn_ms / 3..=turn_ms / 2);
+            let action =
+                if fault == Fault::Kill { Action::KillRegion { region } } else { Action::CutRegion { region } };
+            steps.push(Step { from_ms, until_ms, action });
+        }
+        if faults.contains(&Fault::Wipe) {
+            let action = Action::DestroyRegion { region: RegionNumber(random.random_range(1..=regions)) };
+            let from = duration + DESTRUCTION_MARGIN;
+            steps.push(Step { from_ms: millis(from), until_ms: millis(from + DESTRUCTION_MARGIN), action });
+        }
+        FaultSchedule { steps, nodes, all_nodes: nodes }
     }
 }
 
@@ -364,6 +429,15 @@ mod tests {
             for round in used.chunks_exact(faults.len()) {
                 assert_eq!(&round.iter().copied().collect::<BTreeSet<Fault>>(), faults, "seed {seed}: {used:?}");
             }
+        }
+    }
+
+    #[test]
+    fn even_the_shortest_experiment_cuts_kills_and_then_destroys_a_region() {
+        for seed in 0..50 {
+            let steps = FaultSchedule::of_regions(seed, 2, 3, Duration::from_secs(5), &Fault::OF_REGIONS.into()).steps;
+            assert!(steps.iter().map(|step| step.action.fault()).eq([Fault::Partition, Fault::Kill, Fault::Wipe]));
+            assert!(steps.windows(2).all(|pair| pair[0].until_ms < pair[1].from_ms), "{steps:?}");
         }
     }
 

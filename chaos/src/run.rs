@@ -49,10 +49,12 @@ pub enum Stage {
     Healing,
     /// Every key is read on every node.
     Judging,
+    /// One of several regions is destroyed under load.
+    Destroying,
 }
 
 impl Progress {
-    fn at(stage: Stage) -> Progress {
+    pub(crate) fn at(stage: Stage) -> Progress {
         Progress {
             stage,
             elapsed: Duration::ZERO,
@@ -85,6 +87,9 @@ pub async fn run(
     mut show: impl FnMut(Progress),
 ) -> Result<Outcome, ChaosError> {
     experiment.check()?;
+    if let Some(regions) = experiment.regions {
+        return Box::pin(crate::regions::run(experiment, regions, stop, show)).await;
+    }
     let plan = experiment.plan();
     let mut stop = std::pin::pin!(stop);
     show(Progress::at(Stage::Starting));
@@ -129,6 +134,8 @@ pub async fn run(
         unanswered,
         forecasts,
         node_timelines,
+        lags: Vec::new(),
+        destruction: None,
         kept: (!judgement.is_clean()).then(|| cluster.keep_data()),
         left_behind,
         judgement,
@@ -195,6 +202,7 @@ impl<'a> Run<'a> {
             bucket: self.bucket.clone(),
             workload: self.experiment.workload,
             levels: self.levels,
+            has_strict_keys: true,
             rate: self.experiment.rate,
             colocated_with: self.colocated_with(),
             metrics: Arc::clone(&self.metrics),
@@ -224,9 +232,7 @@ impl<'a> Run<'a> {
             }
             let current_second = || usize::try_from(self.started.elapsed().as_secs()).unwrap_or(0);
             let nodes = monitor.sample(current_second).await;
-            let mut new = self.injection_log.entries();
-            new.retain(|injection| injection.has_started() && reported.insert(injection.step));
-            let new_faults = new.iter().map(|injection| self.plan.steps[injection.step].action.to_string()).collect();
+            let new_faults = self.injection_log.new_faults(self.plan, &mut reported);
             let active_faults = self.injection_log.active_faults(self.plan);
             show(Progress { nodes, active_faults, new_faults, ..self.progress(Stage::Running) });
         }
@@ -256,6 +262,7 @@ impl<'a> Run<'a> {
         exited.extend(self.cluster.exited_nodes().await.map_err(no_verdict)?);
         exited.sort_unstable();
         exited.dedup();
+        let exited: Vec<String> = exited.iter().map(ToString::to_string).collect();
         add_failures(judgement, &exited).map_err(no_verdict)
     }
 
@@ -296,7 +303,10 @@ impl<'a> Run<'a> {
 
 /// Extends the judgement with two failures that the checker cannot see: nodes that exited on their own, and a cluster
 /// that did not recover after the faults ended.
-fn add_failures(judgement: Result<Judgement, ChaosError>, exited: &[NodeNumber]) -> Result<Judgement, ChaosError> {
+pub(crate) fn add_failures(
+    judgement: Result<Judgement, ChaosError>,
+    exited: &[String],
+) -> Result<Judgement, ChaosError> {
     let mut judgement = match judgement {
         Err(_) if !exited.is_empty() => Judgement::without_data(),
         Err(error @ (ChaosError::TimedOut(_) | ChaosError::Verdict(VerdictError::NoAnswer { .. }))) => {
@@ -306,7 +316,7 @@ fn add_failures(judgement: Result<Judgement, ChaosError>, exited: &[NodeNumber])
         }
         judgement => judgement?,
     };
-    exited.iter().for_each(|node| judgement.add_exited_node(&node.to_string()));
+    exited.iter().for_each(|node| judgement.add_exited_node(node));
     Ok(judgement)
 }
 
@@ -330,7 +340,7 @@ mod tests {
 
     #[test]
     fn a_node_that_exited_on_its_own_is_reported_even_if_the_others_do_not_answer() {
-        let judgement = add_failures(no_answer(), &[NodeNumber(2)]).unwrap();
+        let judgement = add_failures(no_answer(), &["n2".to_owned()]).unwrap();
         assert!(!judgement.passed && judgement.has_recovered(), "{judgement:?}");
         assert!(judgement.violations[0].what.starts_with("n2 exited on its own"), "{judgement:?}");
     }

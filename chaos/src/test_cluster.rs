@@ -151,6 +151,11 @@ impl TestCluster {
         &self.nodes[&number].name
     }
 
+    /// The addresses that the nodes advertise.
+    pub fn addresses(&self) -> Vec<String> {
+        self.nodes.values().map(|node| node.address.clone()).collect()
+    }
+
     pub fn numbers(&self) -> impl Iterator<Item = NodeNumber> {
         self.nodes.keys().copied()
     }

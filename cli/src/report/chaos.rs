@@ -1,12 +1,11 @@
 //! Chaos experiments: the plan and the verdict.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::units::{age, count, millis, plural};
-use starling_chaos::outcome::{AssertionResult, Availability, NodeTimeline, ViolationReport};
+use starling_chaos::outcome::{AssertionResult, Availability, Destruction, LagTimeline, NodeTimeline, ViolationReport};
 use starling_chaos::plan::Step;
 use starling_chaos::{Fault, FaultSchedule, Finding, Outcome, SecondStats, Workload};
 use starling_core::name::BucketType;
@@ -61,6 +60,12 @@ pub struct ChaosReport {
     pub lost_with_disks: u64,
     /// Reads that missed an earlier acknowledged write. Strict quorums would have prevented that.
     pub missed: u64,
+    /// With `--regions`: how far the other regions were behind each region.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lags: Vec<RegionLag>,
+    /// With `--regions`: the acknowledged writes of the region that was destroyed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub destroyed: Option<DestroyedRegion>,
     /// The promises that were tested.
     pub promises: Vec<TestedPromise>,
     /// The first violation of each kind.
@@ -126,6 +131,64 @@ pub struct BrokenPromise {
     pub what: String,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct RegionLag {
+    /// The region that sends.
+    pub region: String,
+    /// For each second, how long the oldest change had waited for a link; `null` while the region was down.
+    pub lag_ms: Vec<Option<u64>>,
+    /// The highest number of unshipped writes, of all links together.
+    pub most_unshipped: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct DestroyedRegion {
+    /// The name of the region.
+    pub region: String,
+    /// The writes that waited for two regions.
+    pub waited: usize,
+    /// How many of those writes no other region has. Each breaks a promise.
+    pub waited_lost: usize,
+    /// The writes that waited only for their own region.
+    pub local: usize,
+    /// How many of those writes no other region has. No promise covers them.
+    pub local_lost: usize,
+    #[serde(skip)]
+    pub summary: String,
+}
+
+impl RegionLag {
+    fn new(LagTimeline { region, samples }: &LagTimeline) -> RegionLag {
+        RegionLag {
+            region: region.to_string(),
+            lag_ms: samples.iter().map(|lag| lag.map(|lag| lag.ms)).collect(),
+            most_unshipped: samples.iter().flatten().map(|lag| lag.unshipped).max().unwrap_or(0),
+        }
+    }
+
+    fn highest_ms(&self) -> u64 {
+        self.lag_ms.iter().flatten().copied().max().unwrap_or(0)
+    }
+
+    /// Each bar shows the highest lag of its seconds. A dot means that the region was down.
+    fn sparkline(&self) -> String {
+        const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
+        const MAX_BARS: usize = 40;
+        let highest = self.highest_ms().max(1);
+        let bar = |ms: &u64| BARS[(ms.saturating_mul(7) / highest) as usize];
+        let spans = self.lag_ms.chunks(self.lag_ms.len().div_ceil(MAX_BARS).max(1));
+        spans.map(|span| span.iter().flatten().max().map_or('·', bar)).collect()
+    }
+}
+
+impl DestroyedRegion {
+    fn new(destruction: Destruction) -> DestroyedRegion {
+        let Destruction { region, waited, waited_lost, local, local_lost } = destruction;
+        let summary = destruction.summary();
+        DestroyedRegion { region: region.to_string(), waited, waited_lost, local, local_lost, summary }
+    }
+}
+
 impl ChaosReport {
     pub fn new(outcome: &Outcome, page: Option<String>) -> ChaosReport {
         let judgement = &outcome.judgement;
@@ -172,6 +235,8 @@ impl ChaosReport {
             keys: judgement.keys,
             lost_with_disks: judgement.lost_with_disks(),
             missed: judgement.missed,
+            lags: outcome.lags.iter().map(RegionLag::new).collect(),
+            destroyed: outcome.destruction.map(DestroyedRegion::new),
             promises: tested.map(promise).collect(),
             violations: judgement.violations.iter().map(violation).collect(),
             command: outcome.experiment.command(),
@@ -200,6 +265,9 @@ impl ChaosReport {
     }
 
     fn show_remarks(&self, page: &mut Page) {
+        if let Some(destroyed) = &self.destroyed {
+            page.prose(&destroyed.summary);
+        }
         if self.lost_with_disks > 0 {
             page.prose(format!(
                 "{} lost with all the disks that held them: a higher --w stores more copies.",
@@ -219,6 +287,15 @@ impl ChaosReport {
         if !self.not_tried.is_empty() {
             page.labelled("not tried:", Tone::Warn, self.not_tried.join(", "));
         }
+    }
+
+    fn show_lags(&self, page: &mut Page) {
+        Table::of(&self.lags)
+            .left("from", |lag| lag.region.clone())
+            .left("lag over time", RegionLag::sparkline)
+            .right("highest", |lag| format!("{} ms", count(lag.highest_ms())))
+            .right("most unshipped", |lag| count(lag.most_unshipped))
+            .show(page);
     }
 
     fn show_availability(&self, page: &mut Page) {
@@ -287,6 +364,10 @@ impl Report for ChaosReport {
         page.prose(self.summary());
         self.show_remarks(page);
         page.blank();
+        if !self.lags.is_empty() {
+            self.show_lags(page);
+            page.blank();
+        }
         self.show_availability(page);
         page.blank();
         self.show_promises(page);
@@ -334,15 +415,15 @@ pub struct PlannedFault {
 }
 
 impl FaultScheduleReport {
-    pub fn new(seed: u64, nodes: usize, duration: Duration, faults: &BTreeSet<Fault>) -> FaultScheduleReport {
+    pub fn new(seed: u64, duration: Duration, plan: FaultSchedule) -> FaultScheduleReport {
         let planned = |Step { from_ms, until_ms, action }: Step| PlannedFault {
             from_ms,
             until_ms,
             fault: action.fault().name(),
             what: action.to_string(),
         };
-        let steps = FaultSchedule::new(seed, nodes, duration, faults).steps.into_iter().map(planned).collect();
-        FaultScheduleReport { seed, nodes, duration_ms: millis(duration), steps }
+        let steps = plan.steps.into_iter().map(planned).collect();
+        FaultScheduleReport { seed, nodes: plan.nodes, duration_ms: millis(duration), steps }
     }
 }
 
@@ -404,7 +485,12 @@ pub mod tests {
     use super::*;
 
     pub fn plan() -> FaultScheduleReport {
-        FaultScheduleReport::new(7, 5, Duration::from_secs(10), &[Fault::Kill, Fault::Partition].into())
+        let duration = Duration::from_secs(10);
+        FaultScheduleReport::new(
+            7,
+            duration,
+            FaultSchedule::new(7, 5, duration, &[Fault::Kill, Fault::Partition].into()),
+        )
     }
 
     pub fn done() -> ChaosReport {
@@ -434,6 +520,8 @@ pub mod tests {
             keys: 200,
             lost_with_disks: 2,
             missed: 3,
+            lags: Vec::new(),
+            destroyed: None,
             promises: vec![TestedPromise {
                 promise: "what an acknowledged delete had in its context stays deleted".to_owned(),
                 tested: 1_200,

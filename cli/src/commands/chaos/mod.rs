@@ -30,6 +30,7 @@ Examples:
   starling chaos run --seed 7 --dry-run    show the plan
   starling chaos run --local               the nodes of `local up -- --chaos`
   starling chaos run --containers n1,n2,n3
+  starling chaos run --regions 2           cut, kill and destroy whole regions
   starling chaos list                      the faults and workloads
   starling chaos replay out                the same experiment again
 
@@ -80,6 +81,9 @@ struct RunArgs {
     /// The number of members at the start
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(3..=32))]
     nodes: u16,
+    /// Start this many linked clusters of --nodes each. The faults partition, kill and wipe then hit whole regions
+    #[arg(long, value_name = "N", conflicts_with_all = ["local", "containers"])]
+    regions: Option<usize>,
     /// Use the nodes of `starling local` instead of new nodes; DIR is the directory of that cluster, if it is not the
     /// default
     #[arg(long, value_name = "DIR", num_args = 0..=1, conflicts_with_all = ["nodes", "containers"])]
@@ -150,14 +154,14 @@ async fn run_command(args: ChaosArgs, out: &Out) -> Result<ExitCode, Failure> {
             experiment.check().map_err(|impossible| Failure::usage(impossible.to_string()))?;
             if args.dry_run {
                 starling_chaos::check(&experiment).await.map_err(|error| no_verdict(error, &experiment, None))?;
-                let (seed, nodes, duration) = (experiment.seed, experiment.nodes, experiment.duration());
-                out.print(&FaultScheduleReport::new(seed, nodes, duration, &experiment.faults))?;
+                out.print(&FaultScheduleReport::new(experiment.seed, experiment.duration(), experiment.plan()))?;
             } else {
                 return run_experiment(&experiment, args.report.as_deref(), out).await;
             }
         }
         ChaosCommand::Replay { from, report } => {
             let Outcome { experiment, plan, .. } = read(&from)?;
+            experiment.check().map_err(|impossible| Failure::usage(impossible.to_string()))?;
             if plan != experiment.plan() {
                 out.note(
                     "the report is from another build, which makes another plan from the same seed: the faults differ",
@@ -177,13 +181,17 @@ async fn run_command(args: ChaosArgs, out: &Out) -> Result<ExitCode, Failure> {
 impl RunArgs {
     fn experiment(&self) -> Result<Experiment, Failure> {
         let (target, nodes) = self.target()?;
-        let faults: BTreeSet<Fault> =
-            if self.faults.is_empty() { target.default_faults() } else { self.faults.iter().copied().collect() };
+        let faults: BTreeSet<Fault> = match (self.faults.as_slice(), self.regions) {
+            ([], None) => target.default_faults(),
+            ([], Some(_)) => Fault::OF_REGIONS.into(),
+            (faults, _) => faults.iter().copied().collect(),
+        };
         Ok(Experiment {
             // A small seed is easy to type.
             seed: self.seed.unwrap_or_else(|| rand::random_range(1..1_000_000)),
             target,
             nodes,
+            regions: self.regions,
             duration_ms: millis(self.duration),
             faults,
             workload: self.workload,
@@ -311,7 +319,9 @@ async fn wait_for_interrupts(
     let remark = match stage.get() {
         Stage::Starting => return,
         Stage::Running => "interrupted: the faults end, and the data is checked; ctrl-C again ends it at once",
-        Stage::Healing | Stage::Judging => "the data is being checked; ctrl-C again ends it without a verdict",
+        Stage::Healing | Stage::Judging | Stage::Destroying => {
+            "the data is being checked; ctrl-C again ends it without a verdict"
+        }
     };
     // A redrawn view already shows this remark.
     if !out.can_redraw() {

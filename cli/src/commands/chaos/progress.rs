@@ -75,6 +75,7 @@ impl Progress {
             Stage::Running => format!("injecting faults for {} …", age(Duration::from_millis(self.duration_ms))),
             Stage::Healing => "waiting until every node has all its data …".to_owned(),
             Stage::Judging => "checking each key on each node …".to_owned(),
+            Stage::Destroying => "destroying a region under load …".to_owned(),
         }
     }
 
@@ -124,7 +125,7 @@ impl Report for Progress {
         match self.live.stage {
             Stage::Running => self.show_running(page),
             Stage::Starting => page.prose(self.stage()),
-            Stage::Healing | Stage::Judging => {
+            Stage::Healing | Stage::Judging | Stage::Destroying => {
                 let how = if self.interrupted { "again" } else { "twice" };
                 page.prose(format!("{} ctrl-C {how} ends it without a verdict", self.stage()));
             }
