@@ -44,6 +44,28 @@ pub struct LocalStatusReport {
 }
 
 #[derive(Serialize, JsonSchema)]
+pub struct LocalRegionsReport {
+    /// The round trip that the relay adds between two regions.
+    pub round_trip_ms: u64,
+    /// The id of the process that carries the traffic between the regions; `null` if it does not run.
+    pub relay_pid: Option<u32>,
+    /// In the order of their ports.
+    pub regions: Vec<LocalRegionNodes>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct LocalRegionNodes {
+    /// The name of the region.
+    pub region: String,
+    /// The directory with the data and logs.
+    pub dir: PathBuf,
+    /// The `host:port` at which the other regions reach this region.
+    pub relay: SocketAddr,
+    #[serde(flatten)]
+    pub running: LocalNodes,
+}
+
+#[derive(Serialize, JsonSchema)]
 pub struct LocalNodes {
     /// In the order of their ports.
     pub nodes: Vec<LocalNode>,
@@ -209,6 +231,35 @@ impl Report for LocalStatusReport {
     }
 }
 
+impl Report for LocalRegionsReport {
+    fn show(&self, page: &mut Page) {
+        for LocalRegionNodes { region, dir, running, .. } in &self.regions {
+            page.line(format!("region {} in {}", page.paint(region, Tone::Strong), dir.display()));
+            page.blank();
+            show_nodes(running, page);
+            page.blank();
+        }
+        match self.relay_pid {
+            Some(pid) => page.prose(format!(
+                "the relay (pid {pid}) adds a round trip of {} ms between the regions",
+                self.round_trip_ms
+            )),
+            None => page.prose("the relay between the regions does not run: `starling local up` starts it"),
+        }
+        page.blank();
+        Table::of(&self.regions)
+            .left("region", |region| Tone::Strong.cell(&region.region))
+            .left("starling …", |region| {
+                let nodes = &region.running.nodes;
+                let node = nodes.iter().find(|node| node.state.is_some()).or(nodes.first());
+                node.map(|node| format!("--node {}", node.address))
+            })
+            .left("starling local …", |region| format!("--region {}", region.region))
+            .left("region link …", |region| format!("--to {}", region.relay))
+            .show(page);
+    }
+}
+
 /// The commands that are suggested for a new cluster. No guide uses their key, because a second put without a context
 /// would add a sibling.
 const NEXT: &[(&str, &str)] = &[
@@ -322,6 +373,12 @@ pub mod tests {
         }
     }
 
+    pub fn regions() -> LocalRegionsReport {
+        let UpReport { dir, running, .. } = up();
+        let eu = LocalRegionNodes { region: "eu".to_owned(), dir, relay: "127.0.0.1:7471".parse().unwrap(), running };
+        LocalRegionsReport { round_trip_ms: 80, relay_pid: Some(4712), regions: vec![eu] }
+    }
+
     pub fn killed() -> ProcessReport {
         let exit = Some("signal: 9 (SIGKILL)".to_owned());
         ProcessReport { done: "killed", nodes: vec![ProcessChange { node: "n2".to_owned(), pid: Some(7), exit }] }
@@ -366,6 +423,14 @@ n1 (pid 4711) ended by itself: `starling local logs n1` shows why, `starling loc
         }
         assert!(text.contains("https://127.0.0.1:7480/") && !text.contains("http://"), "{text}");
         assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
+    }
+
+    #[test]
+    fn each_region_is_shown_with_the_options_that_address_it() {
+        let text = regions().text();
+        for option in ["--node 127.0.0.1:7401", "--region eu", "--to 127.0.0.1:7471"] {
+            assert!(text.contains(option), "{text}");
+        }
     }
 
     #[test]

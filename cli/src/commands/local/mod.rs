@@ -6,13 +6,14 @@
 mod logs;
 mod nodes;
 mod processes;
+mod regions;
 mod secure;
 mod start;
 mod up;
 mod wait;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
@@ -22,7 +23,8 @@ use starling_admin::network;
 use starling_admin::probe::STATUS_LIMIT;
 use starling_admin::security::warnings;
 use starling_admin::units::wall_time;
-use starling_local::{ClusterView, LocalCluster, NodeRef, NodeStatus};
+use starling_core::name::RegionName;
+use starling_local::{ClusterView, LocalCluster, LocalRegions, NodeRef, NodeStatus};
 use starling_proto::control;
 
 use crate::args::{Global, parse_duration};
@@ -39,6 +41,8 @@ Examples:
   starling local start 2
   starling local down                  stop all; `up` continues with the data
   starling local wipe                  delete everything
+  starling local up --regions eu,us    two linked clusters
+  starling local kill --region us      all nodes of one region
 
 In a secure cluster these commands always log in as root.";
 
@@ -49,6 +53,9 @@ pub struct LocalArgs {
     /// The directory for data and logs [default: STARLING_LOCAL_DIR, else ~/.local/share/starling/local]
     #[arg(long, global = true, value_name = "DIR")]
     dir: Option<PathBuf>,
+    /// Act on this region only; without it, up, status, down and wipe act on all regions
+    #[arg(long, global = true, value_name = "NAME")]
+    region: Option<RegionName>,
     #[command(subcommand)]
     command: LocalCommand,
 }
@@ -83,12 +90,15 @@ enum LocalCommand {
         after_help = "Examples:\n  starling local wipe\n  starling local wipe 2                    only the data of n2"
     )]
     Wipe(processes::WipeArgs),
+    /// Carry and delay the traffic between local regions; `up` runs this in the background
+    #[command(after_help = "Examples:\n  starling local relay")]
+    Relay,
 }
 
 #[derive(Debug, Args)]
 struct Which {
-    /// A number or a name: 2 and n2 are the same
-    #[arg(required = true, value_name = "NODE")]
+    /// A number or a name: 2 and n2 are the same [default with --region: all its nodes]
+    #[arg(value_name = "NODE")]
     nodes: Vec<NodeRef>,
 }
 
@@ -110,26 +120,60 @@ struct StopArgs {
 pub async fn run(args: LocalArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let is_default_dir = args.dir.is_none();
     let dir = args.dir.map_or_else(LocalCluster::default_dir, Ok)?;
+    let all = LocalRegions::read(&dir)?;
+    let region = args.region.as_ref().map(|name| regions::find(&all, name)).transpose()?;
+    let (has_regions, is_one_region) = (!all.names.is_empty(), region.is_some());
+    let is_all_regions = has_regions && !is_one_region;
+    let dir = region.map_or(dir, |region| region.dir);
+    let nodes_of = |which: Which| which.or_all(is_one_region.then_some(dir.as_path()));
     match args.command {
+        LocalCommand::Up(up) if has_regions || !up.regions.is_empty() || up.round_trip.is_some() => {
+            out.print(&regions::up(up, &all, args.region.as_ref(), global, out).await?)?;
+        }
+        LocalCommand::Status if is_all_regions => out.print(&regions::status(&all, global).await?)?,
+        LocalCommand::Down(limit) if is_all_regions => {
+            out.print(&on_a_thread(move || regions::down(&all, limit.within)).await?)?;
+        }
+        LocalCommand::Wipe(args) if is_all_regions && args.nodes.is_empty() => {
+            out.print(&regions::wipe(&args, &all, out)?)?;
+        }
+        LocalCommand::Relay => regions::relay(&all).await?,
+        _ if is_all_regions => {
+            let names: Vec<&str> = all.names.iter().map(RegionName::as_str).collect();
+            return Err(Failure::usage("each region has its own nodes")
+                .hint(format!("add --region with one of {}", names.join(", "))));
+        }
         LocalCommand::Up(args) => out.print(&up::run(args, &dir, is_default_dir, global, out).await?)?,
         LocalCommand::Status => out.print(&status(&ClusterView::read(&dir)?, global).await?)?,
         LocalCommand::Down(limit) => {
             let mut cluster = LocalCluster::open(&dir)?;
             out.print(&on_a_thread(move || processes::down(&mut cluster, limit.within)).await?)?;
         }
-        LocalCommand::Kill(which) => out.print(&processes::kill(&mut LocalCluster::open(&dir)?, &which.nodes)?)?,
-        LocalCommand::Pause(which) => out.print(&processes::pause(&mut LocalCluster::open(&dir)?, &which.nodes)?)?,
-        LocalCommand::Resume(which) => out.print(&processes::resume(&mut LocalCluster::open(&dir)?, &which.nodes)?)?,
+        LocalCommand::Kill(which) => {
+            let nodes = nodes_of(which)?;
+            out.print(&processes::kill(&mut LocalCluster::open(&dir)?, &nodes)?)?;
+        }
+        LocalCommand::Pause(which) => {
+            let nodes = nodes_of(which)?;
+            out.print(&processes::pause(&mut LocalCluster::open(&dir)?, &nodes)?)?;
+        }
+        LocalCommand::Resume(which) => {
+            let nodes = nodes_of(which)?;
+            out.print(&processes::resume(&mut LocalCluster::open(&dir)?, &nodes)?)?;
+        }
         LocalCommand::Stop(args) => {
+            let (nodes, within) = (nodes_of(args.which)?, args.limit.within);
             let mut cluster = LocalCluster::open(&dir)?;
-            out.print(
-                &on_a_thread(move || processes::stop(&mut cluster, &args.which.nodes, args.limit.within)).await?,
-            )?;
+            out.print(&on_a_thread(move || processes::stop(&mut cluster, &nodes, within)).await?)?;
         }
         LocalCommand::Start(which) => {
+            let nodes = nodes_of(which)?;
             let mut cluster = LocalCluster::open(&dir)?;
             log_in_locally(cluster.view(), global)?;
-            out.print(&start::start(&mut cluster, &which.nodes, out).await?)?
+            if has_regions {
+                regions::start_relay(&all)?;
+            }
+            out.print(&start::start(&mut cluster, &nodes, out).await?)?
         }
         LocalCommand::Logs(args) => logs::run(args, &ClusterView::read(&dir)?, out).await?,
         LocalCommand::Wipe(args) => out.print(&processes::wipe(args, LocalCluster::open(&dir)?, out)?)?,
@@ -143,6 +187,17 @@ async fn on_a_thread<T: Send + 'static>(
 ) -> Result<T, Failure> {
     let done = tokio::task::spawn_blocking(act).await;
     done.unwrap_or_else(|panic| Err(Failure::failed(format!("a thread ended early: {panic}"))))
+}
+
+impl Which {
+    /// The named nodes, or else all nodes of the region in this directory.
+    fn or_all(self, region: Option<&Path>) -> Result<Vec<NodeRef>, Failure> {
+        if !self.nodes.is_empty() {
+            return Ok(self.nodes);
+        }
+        let dir = region.ok_or_else(|| Failure::usage("name at least one node, such as 2 or n2"))?;
+        Ok(ClusterView::read(dir)?.names().into_iter().map(NodeRef::Name).collect())
+    }
 }
 
 impl LocalArgs {
@@ -163,6 +218,7 @@ impl LocalArgs {
             | LocalCommand::Pause(_)
             | LocalCommand::Resume(_)
             | LocalCommand::Logs(_)
+            | LocalCommand::Relay
             | LocalCommand::Wipe(_) => None,
         }
     }

@@ -10,16 +10,27 @@ use crate::commands::local::nodes::joined;
 use crate::output::{Failure, Out};
 use crate::report::local::{ProcessChange, ProcessReport};
 
-const DECLINED: &str = "nothing was deleted";
+pub const DECLINED: &str = "nothing was deleted";
 
 #[derive(Debug, Args)]
 pub struct WipeArgs {
     /// Delete only the data of these nodes, which stay members
     #[arg(value_name = "NODE")]
-    nodes: Vec<NodeRef>,
+    pub nodes: Vec<NodeRef>,
     /// Do not ask for confirmation
     #[arg(long, short)]
-    yes: bool,
+    pub yes: bool,
+}
+
+impl WipeArgs {
+    /// Whether the user has to confirm. Fails if nobody can be asked.
+    pub fn must_ask(&self, out: &Out) -> Result<bool, Failure> {
+        if !self.yes && !out.can_ask() {
+            return Err(Failure::usage("there is no terminal to ask for a confirmation")
+                .hint("use -y to delete the data without a question"));
+        }
+        Ok(!self.yes)
+    }
 }
 
 pub fn down(cluster: &mut LocalCluster, within: Duration) -> Result<ProcessReport, Failure> {
@@ -45,11 +56,7 @@ pub fn stop(cluster: &mut LocalCluster, which: &[NodeRef], within: Duration) -> 
 }
 
 pub fn wipe(args: WipeArgs, mut cluster: LocalCluster, out: &Out) -> Result<ProcessReport, Failure> {
-    let ask = !args.yes;
-    if ask && !out.can_ask() {
-        return Err(Failure::usage("there is no terminal to ask for a confirmation")
-            .hint("use -y to delete the data without a question"));
-    }
+    let ask = args.must_ask(out)?;
     if !args.nodes.is_empty() {
         let names = resolve(&cluster, &args.nodes)?;
         if ask {

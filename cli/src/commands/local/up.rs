@@ -16,7 +16,7 @@ use starling_admin::survey::known_nodes;
 use starling_client::{ClientError, ring_change};
 use starling_core::change::Change;
 use starling_core::layout::Layout;
-use starling_core::name::NodeName;
+use starling_core::name::{NodeName, RegionName};
 use starling_local::{Launch, LocalCluster, LocalError, NodeState, Ports, Shape};
 use starling_proto::control::{Committed, Init, NodeStanding, NodeStatus, Transfers};
 
@@ -37,6 +37,7 @@ Examples:
   starling local up --secure               with TLS, users and roles
   starling local up -- --log debug         flags for the nodes
   starling local up --nodes 7              add nodes until there are seven
+  starling local up --regions eu,us --round-trip 80ms
 
 After `down`, `up` starts the same nodes with their data. Nodes that have left the cluster are stopped again, unless \
 they still have copies to deliver.
@@ -50,26 +51,32 @@ const DEFAULT_ZONES: usize = 3;
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 
 /// Start the nodes of the local cluster, create it if there is none, and add new nodes
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct UpArgs {
-    /// The number of nodes [default: unchanged, or 5 in a new cluster]
+    /// The number of nodes [default: unchanged, or 5 in a new cluster, or 3 in a new region]
     #[arg(long, value_name = "N")]
-    nodes: Option<usize>,
+    pub nodes: Option<usize>,
     /// The number of zones [default: 3, or one per node if there are fewer]
     #[arg(long, value_name = "Z")]
     zones: Option<usize>,
     /// The port of the first node; the other nodes use the following ports [default: 7401]
     #[arg(long, value_name = "PORT")]
-    base_port: Option<u16>,
+    pub base_port: Option<u16>,
     /// Create certificates, and require TLS and authentication; also works for an existing cluster that is down
     #[arg(long)]
-    secure: bool,
+    pub secure: bool,
+    /// Run a cluster for each of these regions, and link all their buckets: names, separated by commas
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    pub regions: Vec<RegionName>,
+    /// The round trip between two regions, up to 400ms [default: unchanged, or 0ms for new regions]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    pub round_trip: Option<Duration>,
     #[command(flatten)]
     rules: Rules,
     /// The longest time for each step
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
-    within: Duration,
+    pub within: Duration,
     /// Flags for the nodes; if the nodes start with them, later starts use them too
     #[arg(last = true, value_name = "NODE FLAGS")]
     flags: Vec<String>,
