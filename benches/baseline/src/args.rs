@@ -94,15 +94,18 @@ pub struct CompareArgs {
 
 #[derive(Debug, Args)]
 pub struct ScenarioArgs {
-    /// The number of records of the scenarios bulk, tenfold and backup, each of --value-size
+    /// The number of records of the scenarios bulk, tenfold, backup and regions, each of --value-size
     #[arg(long, value_name = "N", default_value_t = 2_000_000, value_parser = clap::value_parser!(u64).range(256..=20_000_000))]
     pub records: u64,
-    /// Operations per second before and during the rebuild under load, in the scenario bulk
+    /// Operations per second before and during the rebuild under load, in the scenario bulk; puts per second in the scenario regions
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
     pub rate: u32,
     /// The length of the scenario steady, from 2s to 24h
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = steady)]
     pub steady: Duration,
+    /// How long the scenario regions counts idle traffic. Use whole minutes, because regions compare trees once a minute
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = steady)]
+    pub idle: Duration,
 }
 
 #[derive(Debug, Args)]

@@ -36,6 +36,8 @@ pub enum Scenario {
     Counter,
     /// Compare-and-set, reads and adds in a strict bucket, and the pause after a node fails, beside etcd
     Strict,
+    /// Two linked regions: local puts, the delay and the bytes of the link, and catching up with --records after a cut
+    Regions,
     /// Clusters of 3, 5, 9 and 15 nodes
     Growth,
     /// One of three nodes is paused, or has a slow disk
@@ -91,6 +93,7 @@ impl Scenario {
             Scenario::Backup => bulk::backup::measure(load, args, data).await,
             Scenario::Counter => counter::measure(load).await,
             Scenario::Strict => strict::measure(load, data).await,
+            Scenario::Regions => bulk::regions::measure(load, args, data).await,
             Scenario::Growth => conditions::growth(load).await,
             Scenario::Faults => conditions::faults(load).await,
             Scenario::Large => conditions::large(load, data).await,

@@ -17,7 +17,7 @@ use crate::systems::{BUCKET, NODES, StarlingCluster, System as _};
 use crate::usage::wait_until_idle;
 
 /// How long hinted handoff and anti-entropy may take to complete the copies of an import.
-const REPAIR_LIMIT: Duration = Duration::from_secs(600);
+pub const REPAIR_LIMIT: Duration = Duration::from_secs(600);
 
 pub struct Commands<'a> {
     pub cluster: &'a StarlingCluster,
@@ -29,8 +29,13 @@ pub struct Commands<'a> {
 impl Commands<'_> {
     /// Returns the import, and the time after it until the nodes are idle and each of them has all records.
     pub async fn import(&self) -> anyhow::Result<(Step, Step)> {
-        let import = self.run("import", Some(&self.records.path), Stdio::null()).await?;
+        let import = self.import_unchecked().await?;
         Ok((import, self.until_idle("import: until idle").await?))
+    }
+
+    /// Only the import, for a cluster that holds other records too.
+    pub async fn import_unchecked(&self) -> anyhow::Result<Step> {
+        self.run("import", Some(&self.records.path), Stdio::null()).await
     }
 
     /// Restores the last point before `at`. Returns the same two steps as an import.

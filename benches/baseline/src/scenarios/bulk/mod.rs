@@ -1,14 +1,15 @@
 //! Operations on a whole data set: import, export, listing, and the rebuild of a wiped node.
 //!
 //! `records.rs` writes the data set and checks what comes back. `commands.rs` runs the CLI, `rebuild.rs` wipes a node,
-//! and `baselines.rs` has what they are compared with. Each of them returns a [`Step`]. `backup.rs` is a scenario
-//! of its own on the same data set.
+//! and `baselines.rs` has what they are compared with. Each of them returns a [`Step`]. `backup.rs` and `regions.rs`
+//! are scenarios of their own on the same data set.
 
 pub mod backup;
 mod baselines;
 mod commands;
 mod rebuild;
 mod records;
+pub mod regions;
 mod step;
 
 use std::fs;
