@@ -107,12 +107,14 @@ simulation: test-binaries ## What CI simulates: the same seeds twice, broken bui
 	target/debug/starling-simulate twice --seeds 20
 	target/debug/starling-simulate trial --quick --searches 1 --first 200001 --seeds 400
 	target/debug/starling-simulate campaign --seeds 200
+	target/debug/starling-simulate twice --regions --seeds 1
+	target/debug/starling-simulate campaign --regions --seeds 6
 
 simulate:        ## Whole clusters in simulated time: SEEDS=1000 [FIRST=1 LOG=FILE], or SEED=1 [TRACE=1|all KEY=carts/k0 SMALLER=FLAGS]; [FAULT=NAME]
 ifdef SEED
 	@cargo run --quiet $(SIMULATOR) -- run --seed $(SEED) $(if $(TRACE),--trace=$(TRACE)) $(if $(KEY),--key $(KEY)) $(if $(FAULT),--fault $(FAULT)) $(SMALLER)
 else
-	@cargo run --quiet $(SIMULATOR) -- campaign --seeds $(SEEDS) --first $(FIRST) $(if $(FAULT),--fault $(FAULT)) $(if $(LOG),--log $(LOG))
+	@cargo run --quiet $(SIMULATOR) -- campaign --seeds $(SEEDS) --first $(FIRST) $(if $(FAULT),--fault $(FAULT)) $(if $(LOG),--log $(LOG)) $(SMALLER)
 endif
 
 trial:           ## Does the simulation find every deliberate fault? [FAULT=NAME SEEDS=1000]
@@ -146,7 +148,7 @@ mutants: setup   ## Which small changes of the code does no test notice? [FILES=
 bench: setup     ## Starling beside a bare cluster, one RocksDB, etcd and Valkey: an hour, writes docs/reference/performance.md
 	cargo build --release --package starling-cli --package starling-node --package starling-baseline
 	target/release/starling-baseline compare --rounds 7 --seconds 1.5 --open \
-		--scenarios bulk,peers,steady,feed,backup,counter,strict,growth,faults,large --write docs/reference/performance.md
+		--scenarios bulk,peers,steady,feed,backup,counter,strict,regions,growth,faults,large --write docs/reference/performance.md
 
 microbench: setup ## Single steps, such as a synced commit, each beside its lower bound
 	cargo bench --workspace

@@ -79,8 +79,9 @@ impl Declared for BucketReport {
 impl BucketsReport {
     pub fn new(layout: &Layout, settings: &Settings, names: &Names) -> BucketsReport {
         let replicas = layout.replicas().at_most(layout.members().len()).get();
-        let set =
-            settings.buckets().filter(|(_, registers)| registers.values().any(|register| register.text.is_some()));
+        let set = settings.buckets().filter(|(_, registers)| {
+            registers.iter().any(|(name, register)| register.text.is_some() && !AnySetting::is_hidden(name))
+        });
         let own: BTreeSet<&BucketName> = layout.buckets().keys().chain(set.map(|(bucket, _)| bucket)).collect();
         let report = |bucket: &BucketName| BucketReport::new(layout, bucket, settings.registers(bucket), names);
         BucketsReport {
@@ -92,7 +93,7 @@ impl BucketsReport {
 
 impl BucketReport {
     pub fn new(layout: &Layout, bucket: &BucketName, registers: Option<&Registers>, names: &Names) -> BucketReport {
-        let listed = registers.into_iter().flatten().filter(|(name, _)| *name != AnySetting::LAST_BACKUP);
+        let listed = registers.into_iter().flatten().filter(|(name, _)| !AnySetting::is_hidden(name));
         let settings = listed.map(|(name, register)| BucketSetting {
             setting: name.to_owned(),
             value: register.text.clone(),

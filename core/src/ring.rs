@@ -354,6 +354,11 @@ impl Ring {
         self.mesh.links.values().map(|link| link.id.origin).chain([self.origin()]).collect()
     }
 
+    /// Like [`Ring::regions`], with the ids that a forced removal changes.
+    pub fn linked_clusters(&self) -> BTreeSet<ClusterId> {
+        self.mesh.links.values().map(|link| link.id.cluster).chain([self.cluster()]).collect()
+    }
+
     pub fn phase(&self) -> Phase {
         match (&self.coming, self.left.is_empty()) {
             (Some(_), _) => Phase::Dual,

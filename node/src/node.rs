@@ -31,6 +31,7 @@ use crate::services::health::Health;
 use crate::services::hinted_handoff::HintedHandoff;
 use crate::services::joining::Joining;
 use crate::services::overwriting::Overwriting;
+use crate::services::regions::Regions;
 use crate::services::replica::Replica;
 use crate::services::ring_change::RingChanges;
 use crate::services::ring_change::force_remove::ForcedRemoval;
@@ -52,6 +53,7 @@ pub struct Node {
     pub coordinator: Arc<Coordinator>,
     pub replica: Replica,
     pub feed: Arc<Feed>,
+    pub regions: Arc<Regions>,
     pub handoff: Arc<HintedHandoff>,
     pub tree_sync: Arc<TreeSync>,
     pub anti_entropy: Arc<AntiEntropy>,
@@ -135,6 +137,7 @@ impl Node {
         Arc::new(Node {
             replica: Replica::new(&cluster.store, &counters, cluster.config.memory.replica_writes),
             feed: Feed::new(cluster.clone(), coordinator.clone(), admission.clone()),
+            regions: Regions::new(cluster.clone(), coordinator.clone(), proposer.clone(), security.clone()),
             repairs: Repairs::new(cluster.clone(), anti_entropy.clone()),
             disk_check: DiskCheck::new(cluster.clone(), admission.clone(), counters.clone()),
             tombstone_gc: TombstoneGc::new(cluster.clone(), coordinator.clone(), proposer.clone(), counters.clone()),
@@ -194,5 +197,6 @@ impl Node {
         tasks.spawn_until_stopped(Arc::clone(&self.tombstone_gc).lead_rounds());
         tasks.spawn_until_stopped(Arc::clone(&self.tombstone_gc).announce_empty());
         tasks.spawn_until_stopped(Arc::clone(&self.feed).trim_log());
+        tasks.spawn_until_stopped(Arc::clone(&self.regions).follow_links());
     }
 }

@@ -92,6 +92,8 @@ pub trait PeerService {
     async fn raise_fence(request: WithOptions<(Epoch, Partition)>) -> Reply<GcFence>;
     /// The node's role for each key of a survey, and what the node holds.
     async fn inspect(request: WithOptions<Inspect>) -> Reply<Vec<(GcRole, Holding)>>;
+    /// Whether the node is in this epoch, and has accepted no proposal for the next epoch.
+    async fn is_newest(request: WithOptions<Epoch>) -> Reply<bool>;
 }
 
 /// The result of a call, followed by the options of the reply.

@@ -15,7 +15,7 @@ use crate::record::{Body, decode_body};
 /// | --- | --- | --- |
 /// | 1 | formats 1 to 5 | every release; a start raises it to 2 |
 /// | 2 | formats 1 to 6 | 5c3b54d and later |
-/// | 3 | formats 1 to 7; records, settings and GC promises may name typed buckets | releases after 5c3b54d |
+/// | 3 | formats 1 to 7; records, settings and GC promises may name typed buckets; the layout log may link regions | releases after 5c3b54d |
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StoreFormat {
     WithoutOptions = 2,

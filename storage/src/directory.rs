@@ -59,7 +59,7 @@ const STORE_OLD: &str = "db.old";
 /// The file system's own directory in a mount point. It belongs to root.
 const LOST_AND_FOUND: &str = "lost+found";
 /// Files that the node writes beside the store. Rotated copies have a suffix.
-const BESIDE_STORE: [&str; 2] = ["security.json", "audit.log"];
+const BESIDE_STORE: [&str; 3] = ["security.json", "region-keys.json", "audit.log"];
 
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryError {

@@ -14,6 +14,7 @@
 //! | `ballot-ceiling`, `losses` | strict keys: the upper limit of all promises, and the closed partitions |
 //! | `settings/` + bucket | the settings of a bucket; the name of a typed bucket follows its type and a zero byte |
 //! | `feeds`, `change-ledger`, `change/` + position | the change log (`change_log.rs`) |
+//! | `shipped/` + origin | the position up to which the change log is shipped to another region (`store/regions.rs`) |
 //! | `trees` | format 1 if the saved sums of the hash trees are current, and 2 if they are outdated |
 //!
 //! Numbers in keys are big-endian. Each value begins with a format byte.
@@ -115,6 +116,13 @@ pub(crate) fn write_identity(batch: &mut Batch, format: StoreFormat, owner: &Ide
     batch.put(Space::Meta, IDENTITY, codec::encode(&(format as u8, owner.node, owner.directory)));
 }
 
+/// Keeps an older release from opening the store if that release would take the decree for damage.
+pub(crate) fn raise_format_for(batch: &mut Batch, decree: &LogDecree, owner: &Identity) {
+    if matches!(decree, LogDecree::Regions(_)) {
+        write_identity(batch, StoreFormat::WithOptions, owner);
+    }
+}
+
 pub(crate) fn read_run(engine: &dyn Engine) -> Result<Option<OwnRun>, EngineError> {
     read(engine, RUN)
 }
@@ -211,7 +219,8 @@ pub(crate) fn write_first_layout(batch: &mut Batch, layout: &Layout) {
 }
 
 /// Writes the whole layout log into a store that has none yet, together with the rebuild that the store begins with.
-pub(crate) fn write_log(batch: &mut Batch, first: &Layout, rest: &[LogEntry], rebuild: &Rebuild) {
+pub(crate) fn write_log(batch: &mut Batch, owner: &Identity, first: &Layout, rest: &[LogEntry], rebuild: &Rebuild) {
+    rest.iter().for_each(|entry| raise_format_for(batch, &entry.decree, owner));
     write_first_layout(batch, first);
     rest.iter().for_each(|entry| write_entry(batch, entry));
     rebuild.partitions().for_each(|at| write_rebuild(batch, at, rebuild.compared(at)));

@@ -9,6 +9,7 @@ use starling_core::clock::Clock;
 use starling_core::feed::LogItem;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
+use starling_core::region::author_of;
 use starling_core::replica::{BatchContext, DiskRoom, Finished, IndexEntries, Ownership, Record, Rejected, Replica};
 use starling_core::ring::Ring;
 use starling_core::tree::Position;
@@ -42,6 +43,8 @@ pub(crate) struct RecordBatch<'a> {
 pub(crate) struct Changes {
     pub batch: Batch,
     pub trees: TreeChanges,
+    /// The part of `trees` that concerns linked buckets.
+    pub linked_trees: TreeChanges,
     pub hints: BTreeMap<NodeId, HintsChange>,
     /// The place of the batch in the change log.
     pub logged: Option<Reserved>,
@@ -57,8 +60,8 @@ struct Loaded<'a> {
     /// The size of the stored record; 0 if there is no record.
     bytes: usize,
     replica: Result<Replica, StoreError>,
-    /// The clock for the change log.
-    logged: Option<Clock>,
+    /// The clocks before and after the writes that the change log has to name.
+    logged: Option<(Clock, Clock)>,
 }
 
 impl<'a> RecordBatch<'a> {
@@ -122,7 +125,7 @@ impl<'a> RecordBatch<'a> {
         Ok(request(replica, &mut self.context)?)
     }
 
-    /// Applies a write, and logs it if the bucket has a feed. A write that leaves the clock as it was is not logged.
+    /// Applies a write, and logs it if the bucket has a feed or is linked. A write that leaves the clock as it was is not logged.
     ///
     /// # Errors
     /// As for [`RecordBatch::apply`].
@@ -133,10 +136,11 @@ impl<'a> RecordBatch<'a> {
     ) -> Result<T, StoreError> {
         let Loaded { name, replica, logged, .. } = &mut self.records[at];
         let replica = replica.as_mut().map_err(|error| error.clone())?;
-        let before = self.feeds.since(name.bucket()).map(|_| replica.clock().clone());
+        let is_logged = self.feeds.since(name.bucket()).is_some() || self.ring.mesh().buckets.include(name.bucket());
+        let before = is_logged.then(|| replica.clock().clone());
         let answer = request(replica, &mut self.context)?;
-        if before.is_some_and(|before| before != *replica.clock()) {
-            *logged = Some(replica.clock().clone());
+        if let Some(before) = before.filter(|before| before != replica.clock()) {
+            *logged = Some((logged.take().map_or(before, |(first, _)| first), replica.clock().clone()));
         }
         Ok(answer)
     }
@@ -154,10 +158,14 @@ impl<'a> RecordBatch<'a> {
     }
 
     pub fn finish(self) -> Changes {
-        let Changes { mut batch, mut trees, mut hints, .. } = Changes::default();
+        let Changes { mut batch, mut trees, mut linked_trees, mut hints, .. } = Changes::default();
         let (mut raises_format, mut items) = (false, Vec::new());
         for Loaded { key, name, bytes, replica, logged } in self.records {
-            items.extend(logged.map(|clock| LogItem::Changed { key: name.clone(), clock }));
+            let is_linked = self.ring.mesh().buckets.include(name.bucket());
+            items.extend(logged.map(|(before, clock)| {
+                let author = is_linked.then(|| author_of(&before, &clock, self.owner.directory)).flatten();
+                LogItem::Changed { key: name.clone(), clock, author }
+            }));
             let Some(change) = replica.ok().and_then(Replica::finish) else { continue };
             let Finished { record, before, after, .. } = &change;
             raises_format |= name.bucket().is_typed() || record.as_ref().is_some_and(Record::has_options);
@@ -177,6 +185,9 @@ impl<'a> RecordBatch<'a> {
                 entries.leaf.map(|(class, fingerprint)| Leaf { key: name.clone(), position, class, fingerprint })
             };
             trees.replace(&mut batch, key, leaf(before), leaf(after));
+            if is_linked {
+                linked_trees.change_sums(key.partition(), leaf(before).as_ref(), leaf(after).as_ref());
+            }
             gc_index::replace(&mut batch, key, before.gc_reason, after.gc_reason);
             hint_index::update(&mut batch, &mut hints, key, &change);
         }
@@ -184,7 +195,7 @@ impl<'a> RecordBatch<'a> {
             meta::write_identity(&mut batch, StoreFormat::WithOptions, self.owner);
         }
         let logged = self.log.append(&mut batch, &items);
-        Changes { batch, trees, hints, logged }
+        Changes { batch, trees, linked_trees, hints, logged }
     }
 }
 

@@ -81,6 +81,8 @@ pub(crate) struct Shared {
     pub addresses: Mutex<BTreeMap<NodeId, SocketAddr>>,
     pub hints: Mutex<HintBacklogs>,
     pub sums: SumCache,
+    /// Replaced when the linked buckets change. It is not read before the batches of earlier epochs have ended.
+    pub linked_sums: ArcSwap<SumCache>,
     pub metrics: StoreMetrics,
     pub stalls: Mutex<StallWatch>,
     /// See [`Store::answer_on`](crate::Store::answer_on).

@@ -18,6 +18,7 @@
 //! | `tombstone_gc.rs` | keeps the promises of tombstone GC |
 //! | `settings.rs` | keeps the settings of buckets |
 //! | `change_log.rs` | reads and trims the change log |
+//! | `regions.rs` | serves the links to other regions |
 //! | `verify.rs` | checks records against the indexes |
 
 use std::sync::{Arc, Mutex};
@@ -55,6 +56,7 @@ pub mod pages;
 mod peer_runs;
 mod reads;
 mod rebuild;
+mod regions;
 mod requests;
 mod ring_change;
 pub mod scans;

@@ -99,17 +99,18 @@ impl TreeChanges {
         if before == after || after.as_ref().is_some_and(is_skipped) {
             return;
         }
-        if let Some(before) = before {
-            self.sums.push((SumKey::of(record.partition(), &before), Sum::default().minus(before.sum())));
+        self.change_sums(record.partition(), before.as_ref(), after.as_ref());
+        match (before, after) {
             // A new leaf has the same key and overwrites the old leaf.
-            if after.is_none() {
-                batch.delete(Space::Trees, leaf_key(record, before.position));
-            }
+            (_, Some(after)) => batch.put(Space::Trees, leaf_key(record, after.position), leaf_value(&after)),
+            (Some(before), None) => batch.delete(Space::Trees, leaf_key(record, before.position)),
+            (None, None) => {}
         }
-        if let Some(after) = after {
-            self.sums.push((SumKey::of(record.partition(), &after), after.sum()));
-            batch.put(Space::Trees, leaf_key(record, after.position), leaf_value(&after));
-        }
+    }
+
+    pub fn change_sums(&mut self, partition: Partition, before: Option<&Leaf>, after: Option<&Leaf>) {
+        self.sums.extend(before.map(|leaf| (SumKey::of(partition, leaf), Sum::default().minus(leaf.sum()))));
+        self.sums.extend(after.map(|leaf| (SumKey::of(partition, leaf), leaf.sum())));
     }
 
     /// Adds new leaves to the saved sums of an engine that no store has opened yet.
@@ -143,7 +144,7 @@ impl<'a> PartitionTree<'a> {
     fn each_leaf(&self, branch: Branch, mut visit: impl FnMut(Leaf)) -> Result<(), StoreError> {
         for leaf in leaves(self.engine, branch.partition, branch.positions()) {
             let leaf = leaf?;
-            if leaf.class >= self.least {
+            if leaf.class >= self.least && self.sums.covers(&leaf.key) {
                 visit(leaf);
             }
         }

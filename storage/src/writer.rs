@@ -186,10 +186,11 @@ impl Writer {
 
     fn make_durable(&self, work: Work, jobs: usize) -> Result<(), StoreError> {
         match work {
-            Work::Commit(Changes { batch, trees, hints, logged }) => {
+            Work::Commit(Changes { batch, trees, linked_trees, hints, logged }) => {
                 if !batch.is_empty() {
                     let began = Instant::now();
-                    self.shared.sums.write_through(&trees, || self.shared.commit(batch))?;
+                    let commit = || self.shared.sums.write_through(&trees, || self.shared.commit(batch));
+                    self.shared.linked_sums.load().write_through(&linked_trees, commit)?;
                     self.shared.metrics.sync_seconds.observe(began.elapsed().as_secs_f64());
                     self.shared.metrics.batch_changes.observe(jobs as f64);
                 }

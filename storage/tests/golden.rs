@@ -421,7 +421,7 @@ fn a_stored_change_log_is_read() {
     batch.put(Space::Meta, b"feeds".as_slice(), vec![1, 1, 1, 1, b'b', 1, 7]);
     batch.put(Space::Meta, b"change-ledger".as_slice(), vec![1, 1, 8, 1, 8, 0]);
     // The format, the time, and two items.
-    let entry: [&[u8]; 3] = [&[1, 99, 2], &[0, 1, b'b', 1, b'k', 1, 201, 3, 1], &[1, 2, 102, 4, 5]];
+    let entry: [&[u8]; 3] = [&[1, 99, 2], &[0, 1, b'b', 1, b'k', 1, 201, 3, 1, 0], &[1, 2, 102, 4, 5]];
     batch.put(Space::Meta, b"change/\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x0a".as_slice(), entry.concat());
     engine.commit(batch).unwrap();
 
@@ -494,4 +494,14 @@ fn the_last_addresses_of_members() {
         "0a000002", "fbe91c", // address and port
     ];
     assert_eq!(meta(&*engine, b"addresses"), expected.concat());
+}
+
+#[test]
+fn the_position_of_a_link_is_frozen() {
+    let engine = Arc::new(MemoryEngine::open(MemoryDisk::default()));
+    let store = Store::open_engine(engine.clone(), identity(), StoreLimits::default()).unwrap();
+    let (region, position) = (starling_core::ids::ClusterId(7), LogPosition { run: 2, number: 9 });
+    store.note_shipped(region, position).unwrap();
+    assert_eq!(engine.get(Space::Meta, b"shipped/\0\0\0\0\0\0\0\x07").unwrap().unwrap()[..], [1, 2, 9]);
+    assert_eq!(store.shipped_to(region), Ok(position));
 }

@@ -40,6 +40,7 @@ mod overwriting;
 mod paused_replica;
 mod probe;
 mod read_repair;
+mod regions;
 mod renamed_members;
 mod repeated_requests;
 mod replaced_directories;

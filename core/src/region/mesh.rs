@@ -114,6 +114,8 @@ pub enum LinkError {
          with `starling region tail`, empty it, and link it again"
     )]
     Outdated,
+    #[error("a region that was unlinked can only be linked again with all its earlier buckets: add --bucket '{0}'")]
+    FormerBucket(BucketPattern),
     #[error(
         "the bucket {} was restored from a backup and has keys in both regions, so a link would duplicate its values: \
          empty the bucket in one region first", .0.label()
@@ -198,7 +200,11 @@ impl Mesh {
         if let Some((other, _)) = self.link_to(id.origin) {
             return Err(LinkError::OtherName(other.clone()));
         }
-        self.former.remove(&id.origin);
+        // Only the requested buckets were checked for outdated values.
+        let formerly = self.former.remove(&id.origin).unwrap_or_default();
+        if let Some(missing) = formerly.0.difference(&self.buckets.0).next() {
+            return Err(LinkError::FormerBucket(missing.clone()));
+        }
         self.links.insert(name, RegionLink { id, addresses, revision, rate, is_paused, filling });
         Ok(self)
     }

@@ -98,14 +98,15 @@ pub fn author_of(before: &Clock, after: &Clock, own: DirectoryId) -> Option<Dire
     authors().find(|author| *author == own).or_else(only)
 }
 
-/// Whether a node's copy may cross a link. Any other node can hold an old version although all primaries have the
-/// tombstone (R30).
-pub fn may_ship(copy: ReplicaState) -> bool {
-    copy == ReplicaState::Complete || fault::is_on(Fault::ShipAnyCopy)
+/// Whether a node's copy may cross a link. A fallback or a rebuilding primary can hold an old version although all
+/// complete primaries have the tombstone (R30).
+pub fn may_ship(is_primary: bool, copy: ReplicaState) -> bool {
+    (is_primary && copy == ReplicaState::Complete) || fault::is_on(Fault::ShipAnyCopy)
 }
 
-/// Whether a node may use a new ticket, after the members in `confirming` have said that they know no later ring. A node
-/// that was removed while it was cut off still believes that it is a primary, and no survey asks that node (R30).
+/// Whether a node may use a new ticket, after the members in `confirming` have said that they have neither adopted
+/// nor voted for a later ring. A node that was removed while it was cut off still believes that it is a primary,
+/// and no survey asks that node (R30).
 pub fn is_current(ring: &Ring, confirming: &BTreeSet<NodeId>) -> bool {
     let others = &ring.acceptors() - confirming;
     !ring.has_majority_in(&others) || fault::is_on(Fault::ShipAfterRemoval)

@@ -47,7 +47,7 @@ pub struct Question {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Findings {
     pub epoch: Epoch,
-    /// See [`Ring::regions`](crate::ring::Ring::regions). A region that the leader does not ask could hold anything.
+    /// See [`crate::ring::Ring::linked_clusters`]. A cluster that the leader does not ask could hold anything.
     pub regions: BTreeSet<ClusterId>,
     /// In the order of the tombstones.
     pub holdings: Vec<Holding>,

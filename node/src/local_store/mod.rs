@@ -19,7 +19,7 @@ use starling_core::replica::Record;
 use starling_core::report::{Failure, Refusal};
 use starling_core::ring::{Epoch, Ring};
 use starling_core::settings::BucketSettings;
-use starling_core::tombstone_gc::GcFence;
+use starling_core::tombstone_gc::{GcFence, GcRole};
 use starling_core::wall::WallTime;
 use starling_proto::bulk::MAX_BULK_BYTES;
 use starling_storage::{Store, StoreError};
@@ -233,6 +233,14 @@ impl LocalStore {
     /// Whether this node is a primary of the key and may lack writes of it (R8).
     pub fn may_lack_writes(&self, ring: &Ring, key: &ObjectKey) -> bool {
         self.store.is_rebuilding(ring.read().partition_of(key))
+    }
+
+    pub fn gc_role(&self, ring: &Ring, key: &ObjectKey) -> GcRole {
+        match ring.primaries(key).contains(self.id()) {
+            true if self.may_lack_writes(ring, key) => GcRole::RebuildingPrimary,
+            true => GcRole::Primary,
+            false => GcRole::Other,
+        }
     }
 
     pub fn bucket_settings(&self, key: &ObjectKey) -> BucketSettings {

@@ -10,10 +10,14 @@ use starling_core::access::{Accounts, Need, Permission, Rights};
 use starling_core::change::Change;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::layout::{BucketRules, Layout, LayoutChecksum, LayoutVersion, Member};
-use starling_core::name::{BucketName, NodeName, ObjectKey};
+use starling_core::name::{BucketName, NodeName, ObjectKey, RegionName};
+use starling_core::region::{
+    Findings, Holding, Inventory, LinkChange, LinkRequest, Patterns, Question, RegionId, Undelivered,
+};
 use starling_core::ring::{Epoch, LogEntry};
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
+use starling_core::tree::{Branch, Sum};
 use starling_core::wall::Lifetime;
 use starling_proto::access::{
     AccessCommand, AccessError, AccessReply, ExportedAccounts, KeySummaries, OidcLogin, SecurityOffer, WhoamiReply,
@@ -29,12 +33,14 @@ use starling_proto::control::{
     Tombstones, Transfers, Transition, VerifiedPage,
 };
 use starling_proto::problems::NodeProblem;
+use starling_proto::region::{Heartbeat, Packed, RegionError, RegionsStatus, Shipment, TailPage, TailRequest};
 use starling_proto::trace::Span;
 use starling_proto::{BUILD, ServerError};
 
 use crate::node::Node;
 use crate::runtime::chaos::Chaos;
 use crate::services::closed_partitions;
+use crate::services::regions::Gateway;
 use crate::services::ring_change::rejoin::start_as_new_node;
 use crate::services::stats;
 use crate::support::security::Caller;
@@ -78,6 +84,10 @@ impl Control {
     fn may_see_key(&self) -> impl Fn(&ObjectKey) -> bool + use<> {
         let rights = self.rights();
         move |key| rights.allows(&Need::List(key.bucket().clone()))
+    }
+
+    fn gateway(&self, from: RegionId) -> Result<Gateway, RegionError> {
+        Gateway::open(&self.node.cluster, &self.node.security, &self.caller, from)
     }
 
     fn chaos(&self) -> Result<&Chaos, ControlError> {
@@ -257,6 +267,55 @@ impl ControlService for Control {
 
     async fn spans(self, trace: u128) -> Vec<Span> {
         self.node.telemetry.tracer.spans_of(trace)
+    }
+
+    async fn regions(self) -> RegionsStatus {
+        self.node.regions.fresh_status().await
+    }
+
+    async fn link_region(self, request: LinkRequest) -> Result<(), ControlError> {
+        self.node.regions.link(request).await
+    }
+
+    async fn change_link(self, name: RegionName, change: LinkChange) -> Result<(), ControlError> {
+        self.node.regions.change(|mesh, _| mesh.changed(&name, change)).await
+    }
+
+    async fn unlink_region(self, name: RegionName) -> Result<(), ControlError> {
+        self.node.regions.change(|mesh, _| mesh.unlinked(&name)).await
+    }
+
+    async fn region_tail(self, tail: TailRequest) -> Result<TailPage, ControlError> {
+        self.node.regions.tail(tail).await
+    }
+
+    async fn link_inventory(self, buckets: Patterns) -> Result<Inventory, RegionError> {
+        self.node.regions.answer_inventory(&self.caller, &buckets).await
+    }
+
+    async fn link_heartbeat(self, from: RegionId, known: Option<u64>) -> Result<Heartbeat, RegionError> {
+        self.gateway(from)?.heartbeat(&self.node.security, known)
+    }
+
+    async fn link_ship(self, from: RegionId, shipment: Shipment) -> Result<Vec<Result<(), Undelivered>>, RegionError> {
+        self.gateway(from)?.receive(&self.node.admission, shipment).await
+    }
+
+    async fn link_offer(self, from: RegionId, versions: Packed) -> Result<Vec<Holding>, RegionError> {
+        self.gateway(from)?.holdings(&self.node.admission, versions).await
+    }
+
+    async fn link_sums(self, from: RegionId, branches: Vec<Branch>) -> Result<Vec<Option<Sum>>, RegionError> {
+        self.gateway(from)?.sums(branches).await
+    }
+
+    async fn link_survey(self, from: RegionId, question: Question) -> Result<Findings, RegionError> {
+        self.gateway(from)?.survey(question).await
+    }
+
+    async fn link_filled(self, from: RegionId, revision: Epoch) -> Result<u32, RegionError> {
+        self.gateway(from)?;
+        Ok(self.node.regions.count_filled(from, revision).await)
     }
 
     async fn inject_faults(self, faults: Option<InjectedFaults>) -> Result<InjectedFaults, ControlError> {

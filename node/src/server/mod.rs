@@ -212,7 +212,7 @@ impl Server {
         let slot = match refused {
             Some(refusal) => Err(refusal),
             // The slot is taken last, so that a refused connection does not evict another connection.
-            None => self.slot_for(hello.class, &caller).ok_or(HelloRefused::Busy),
+            None => self.slot_for(&hello, &caller).ok_or(HelloRefused::Busy),
         };
         let slot = match slot {
             Ok(slot) => slot,
@@ -241,10 +241,13 @@ impl Server {
         Ok(Some(Accepted { stream, caller, class, protocol, slot, node: from.map(|from| from.node), cluster }))
     }
 
-    fn slot_for(&self, class: Class, caller: &Caller) -> Option<Slot> {
+    fn slot_for(&self, hello: &Hello, caller: &Caller) -> Option<Slot> {
         let other = |limit: &Arc<Semaphore>| Some(Slot::Other { _permit: Arc::clone(limit).try_acquire_owned().ok()? });
-        match class {
+        // Without TLS, the nodes of other regions would count as operators, and could lock the real operators out.
+        let is_other_region = hello.cluster.is_some_and(|theirs| Some(theirs) != self.node.cluster.store.cluster());
+        match hello.class {
             Class::Data => self.clients.acquire().map(Slot::Client),
+            Class::Control if is_other_region && hello.from.is_none() => self.clients.acquire().map(Slot::Client),
             Class::Peer | Class::Bulk => other(&self.peers),
             Class::Control if caller.is_node() => other(&self.peers),
             Class::Control if self.node.security.rights(caller).allows(&Need::Operate) => other(&self.control),

@@ -15,13 +15,14 @@ use starling_core::ids::{ClusterId, NodeId};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
 use starling_core::paxos::Ballot;
+use starling_core::region::Holding;
 use starling_core::report::Refusal;
 use starling_core::ring::{Epoch, LogDecree, Ring};
 use starling_core::strict::{self, Declined, Held};
 use starling_core::token::Partition;
-use starling_core::tombstone_gc::GcFence;
+use starling_core::tombstone_gc::{GcFence, GcRole};
 use starling_core::transition::Progress;
-use starling_core::tree::Answer;
+use starling_core::tree::{Answer, Branch, Sum};
 use starling_proto::bulk::{MAX_BULK_KEYS, Results};
 use starling_proto::calls::server::serve;
 use starling_proto::compat::PROTOCOL;
@@ -35,6 +36,7 @@ use starling_proto::peer::{
     PeerServiceRequest as Request, PeerServiceResponse as Response, Prepare, PullPage, PulledPage, Read, ReadReply,
     Store, VoteRefused,
 };
+use starling_proto::region::Inspect;
 use starling_proto::strict::{Decided, Propose, StrictAccept, StrictRead};
 use starling_proto::trace::{SpanKind, Trace};
 use starling_proto::{CallContext, ServerError};
@@ -46,6 +48,7 @@ use crate::local_store::listing::{ScanLimits, list_partitions, stored_buckets};
 use crate::node::Node;
 use crate::server::compat;
 use crate::services::tombstone_gc::epoch_of;
+use crate::support::region::{members, survey};
 use crate::support::telemetry::tracer::OpenSpan;
 
 #[derive(Clone)]
@@ -121,6 +124,10 @@ impl Peer {
                 respond(Response::StrictPropose, self.strict_propose(context, request.body))
             }
             Request::Abstains { request } => respond(Response::Abstains, self.abstains(request.body)),
+            Request::LinkedSums { request } => respond(Response::LinkedSums, self.linked_sums(request.body)),
+            Request::RaiseFence { request } => respond(Response::RaiseFence, self.raise_fence(request.body)),
+            Request::Inspect { request } => respond(Response::Inspect, self.inspect(request.body)),
+            Request::IsNewest { request } => respond(Response::IsNewest, self.confirm_epoch(request.body)),
         }
     }
 
@@ -349,6 +356,26 @@ impl Peer {
     async fn abstains(self, (epoch, partition): (Epoch, Partition)) -> Result<bool, PeerError> {
         self.ring(epoch).await?;
         Ok(self.node.cluster.store.abstention(partition).is_some())
+    }
+
+    async fn linked_sums(self, (epoch, branches): (Epoch, Vec<Branch>)) -> Result<Vec<Option<Sum>>, PeerError> {
+        check_bulk(branches.len())?;
+        members::own_sums(&self.node.cluster, self.ring(epoch).await?, branches).await.map_err(peer_error)
+    }
+
+    async fn raise_fence(self, (epoch, partition): (Epoch, Partition)) -> Result<GcFence, PeerError> {
+        self.ring(epoch).await?;
+        self.node.cluster.store.change(move |store| store.skip_round(epoch, partition)).await.map_err(peer_error)
+    }
+
+    async fn inspect(self, request: Inspect) -> Result<Vec<(GcRole, Holding)>, PeerError> {
+        let ring = self.ring(request.epoch).await?;
+        survey::inspect(&self.node.cluster.store, &ring, request).await.map_err(peer_error)
+    }
+
+    async fn confirm_epoch(self, epoch: Epoch) -> Result<bool, PeerError> {
+        self.ring(epoch).await?;
+        Ok(members::is_newest(&self.node.cluster, epoch).await)
     }
 
     /// The ring, if this node serves in the caller's epoch. If this node is behind, it first fetches the newer entries from

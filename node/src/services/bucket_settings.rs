@@ -63,7 +63,13 @@ impl SettingsSync {
     /// [`ControlError::Invalid`] if the settings are invalid or this node does not serve, [`ControlError::Internal`] if
     /// they may not be durable.
     pub async fn set(&self, SettingsChange { bucket, mut changes }: SettingsChange) -> Result<Registers, ControlError> {
-        self.cluster.serving_ring().map_err(|not| ControlError::Invalid(not.reason))?;
+        let ring = self.cluster.serving_ring().map_err(|not| ControlError::Invalid(not.reason))?;
+        if changes.get(AnySetting::RESTORED).is_some_and(Option::is_some) && ring.mesh().buckets.include(&bucket) {
+            let label = bucket.label();
+            return Err(ControlError::Invalid(format!(
+                "the bucket {label} is linked to other regions: restore into another bucket with `--into`"
+            )));
+        }
         if let Some(message) = self.cluster.upgrade_needed_for(&bucket) {
             return Err(ControlError::Invalid(message));
         }

@@ -11,6 +11,7 @@ pub mod health;
 pub(crate) mod hinted_handoff;
 pub(crate) mod joining;
 pub mod overwriting;
+pub(crate) mod regions;
 pub mod replica;
 pub mod ring_change;
 pub(crate) mod stats;

@@ -144,6 +144,12 @@ async fn call_translated(node: &OldClient, context: CallContext, request: Reques
         Request::StrictRead { .. } | Request::StrictAccept { .. } | Request::StrictPropose { .. } => {
             return Err(refusal("release 5c3b54d", "it has no strict buckets").into());
         }
+        Request::LinkedSums { .. }
+        | Request::RaiseFence { .. }
+        | Request::Inspect { .. }
+        | Request::IsNewest { .. } => {
+            return Err(refusal("release 5c3b54d", "it has no regions").into());
+        }
         // Such a node has no strict keys that it could have lost.
         Request::Abstains { .. } => Response::Abstains(Ok(false).into()),
         Request::ReadMany { .. } | Request::StoreMany { .. } | Request::ForwardMany { .. } => {

@@ -61,6 +61,11 @@ impl ControlRequest {
         ControlRequest { number, body: codec::encode(body).into() }
     }
 
+    /// The bytes of the encoded arguments.
+    pub fn size(&self) -> usize {
+        self.body.len()
+    }
+
     /// Decodes the arguments and the options.
     pub fn body<T: DeserializeOwned>(&self) -> Result<T, DecodeError> {
         codec::decode(&self.body, self.body.len(), "a call")

@@ -115,6 +115,7 @@ pub fn peer_calls() -> Vec<(&'static str, Request, Response)> {
             Response::RaiseFence(Ok(fence).into()),
         ),
         ("Inspect", Request::Inspect { request: inspect.into() }, Response::Inspect(Ok(held).into())),
+        ("IsNewest", Request::IsNewest { request: epoch.into() }, Response::IsNewest(Ok(true).into())),
     ]
 }
 

@@ -1,5 +1,6 @@
 //! Reading and trimming the change log. `../change_log.rs` has its format, and how writers append to it.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use starling_core::feed::{LogGap, LogItem, LogPage, LogPosition, Selection};
@@ -72,11 +73,22 @@ impl Store {
         // Take the end first. A batch whose sync has failed may survive, and the end passes it only after the store has stopped.
         let end = *self.watch_log().borrow();
         let partitions = self.serving_layout()?.partitions();
+        let page = self.read_items(from..end, limit, |item| selection.includes(item, partitions))?;
+        // Check last, because the log may have been trimmed meanwhile.
+        Ok(self.gap_after(from, selection).map_or(Ok(page), Err))
+    }
+
+    pub(super) fn read_items(
+        &self,
+        Range { start: from, end }: Range<LogPosition>,
+        limit: usize,
+        is_selected: impl Fn(&LogItem) -> bool,
+    ) -> Result<LogPage, StoreError> {
         let (mut page, mut examined) = (LogPage { next: end, is_last: true, ..LogPage::default() }, 0);
         'entries: for entry in entries(&*self.shared.engine, from, end) {
             let (time, items) = entry?.decode()?;
             for (after, item) in items.filter(|(after, _)| *after > from) {
-                if selection.includes(&item, partitions) {
+                if is_selected(&item) {
                     page.age = page.age.max(time.until(wall()));
                     page.items.push((after, item));
                 }
@@ -87,8 +99,7 @@ impl Store {
                 }
             }
         }
-        // Check last, because the log may have been trimmed meanwhile.
-        Ok(self.gap_after(from, selection).map_or(Ok(page), Err))
+        Ok(page)
     }
 
     /// Logs that records of a partition are about to be copied from `source`, whose log ends at `up_to`. Blocks on the disk.
@@ -110,7 +121,7 @@ impl Store {
     pub fn trim_log(&self, retention: Retention) -> Result<LogSize, StoreError> {
         self.check_health()?;
         let (engine, end, now) = (&*self.shared.engine, *self.watch_log().borrow(), wall());
-        let before = Ledger::read(engine)?;
+        let (before, shipped) = (Ledger::read(engine)?, self.shipped_to_all()?);
         let (mut ledger, mut batch, mut size) = (before, Batch::default(), LogSize::default());
         for entry in entries(engine, before.counted, end) {
             let entry = entry?;
@@ -119,7 +130,8 @@ impl Store {
         for entry in entries(engine, before.trimmed, ledger.counted) {
             let entry = entry?;
             let age = entry.decode()?.0.until(now);
-            let exceeds_retention = ledger.bytes > retention.bytes || age > retention.age;
+            // Unshipped changes do not expire, because a region that was unlinked meanwhile has no other way to find them.
+            let exceeds_retention = ledger.bytes > retention.bytes || (age > retention.age && entry.end <= shipped);
             if !exceeds_retention || batch.changes().len() == TRIMMED_AT_ONCE {
                 size = LogSize { bytes: ledger.bytes, age, exceeds_retention };
                 break;

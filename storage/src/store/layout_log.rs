@@ -114,7 +114,7 @@ impl Store {
         let rebuild = rebuild_after(own, rest, &ring);
         losses.review(&ring, own.node, &rebuild);
         self.write_meta(|batch| {
-            meta::write_log(batch, layout, rest, &rebuild);
+            meta::write_log(batch, own, layout, rest, &rebuild);
             meta::write_losses(batch, &losses);
         })?;
         *lock(&self.shared.acceptor.losses) = losses;
@@ -149,6 +149,8 @@ impl Store {
         let losses = self.reviewed_losses(&next, |_| {});
         self.write_meta(|batch| {
             meta::write_entry(batch, entry);
+            meta::raise_format_for(batch, &entry.decree, self.identity());
+            self.begin_shipping(batch, &ring, &next);
             meta::delete_vote(batch, entry.epoch);
             if let Some(losses) = &losses {
                 meta::write_losses(batch, losses);
@@ -168,6 +170,7 @@ impl Store {
             // Without a ring no batch was ever begun.
             self.shared.adopted.fetch_max(ring.epoch().0, Ordering::AcqRel);
         }
+        self.select_linked_sums(&ring);
         self.shared.ring.store(Some(Arc::new(ring)));
     }
 
@@ -244,7 +247,12 @@ impl Store {
         }
         let mut vote = meta::read_vote(&*self.shared.engine, epoch).map_err(StoreError::from)?;
         let answer = change(&ring, &mut vote)?;
-        self.write_meta(|batch| meta::write_vote(batch, epoch, &vote))?;
+        self.write_meta(|batch| {
+            meta::write_vote(batch, epoch, &vote);
+            if let Some(decree) = vote.accepted() {
+                meta::raise_format_for(batch, decree, identity);
+            }
+        })?;
         Ok(answer)
     }
 

@@ -108,6 +108,8 @@ impl Store {
         let ring = read_ring(&*engine)?;
         let retired = why_retired(&*engine, &identity, ring.as_ref())?;
         let sums = SumCache::open(&*engine)?;
+        let linked_sums =
+            SumCache::of_linked(ring.as_ref().map(|ring| ring.mesh().buckets.clone()).unwrap_or_default());
         let last_run = meta::read_run(&*engine)?;
         let (run, is_read_only) = match (begin_run(&*engine, &identity, last_run, retired.as_deref()), last_run) {
             // When a quota is reached, the disk refuses the commit although it has free bytes.
@@ -144,6 +146,7 @@ impl Store {
             metrics: StoreMetrics::default(),
             stalls: Mutex::default(),
             sums,
+            linked_sums: ArcSwap::from_pointee(linked_sums),
             engine,
             identity,
             limits,

@@ -214,6 +214,23 @@ impl Store {
     /// [`StoreError`] if that could not be made durable, or if this node is in another epoch.
     pub fn note_round_over(&self, id: RoundId) -> Result<(), StoreError> {
         let _one_at_a_time = lock(&self.shared.meta_change);
+        self.raise_fence(id)
+    }
+
+    /// Raises the fence of a partition that this node leads, by using up the number of a round (R32). Blocks on the disk.
+    ///
+    /// # Errors
+    /// [`Refusal::BeingReaped`] during a round, because a higher fence would claim that this round is over.
+    pub fn skip_round(&self, epoch: Epoch, partition: Partition) -> Result<GcFence, StoreError> {
+        let _one_at_a_time = lock(&self.shared.meta_change);
+        if self.shared.gc.load().promises.contains_key(&partition) {
+            return Err(StoreError::Refused(Refusal::BeingReaped));
+        }
+        let id = self.next_round(epoch, partition);
+        self.raise_fence(id).map(|()| id.over())
+    }
+
+    fn raise_fence(&self, id: RoundId) -> Result<(), StoreError> {
         self.check_health()?;
         if !self.is_in(id.epoch) {
             return Err(StoreError::Refused(Refusal::OtherLayout));

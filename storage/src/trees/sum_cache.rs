@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Mutex;
 
+use starling_core::name::ObjectKey;
+use starling_core::region::Patterns;
 use starling_core::token::Partition;
 use starling_core::tree::{Branch, ReplicationClass, Sum};
 
@@ -29,6 +31,8 @@ const ALL_BRANCHES: RangeInclusive<u8> = 0..=u8::MAX;
 pub(crate) struct SumCache {
     /// The sums were loaded at the start, so a partition without an entry is empty.
     is_complete: bool,
+    /// None if the sums cover all buckets.
+    pub only: Option<Patterns>,
     partitions: Mutex<BTreeMap<Partition, Box<PartitionSums>>>,
 }
 
@@ -57,12 +61,12 @@ impl SumCache {
     /// # Errors
     /// The engine cannot be read. Damaged sums are no error, because the leaves can replace them.
     pub fn open(engine: &dyn Engine) -> Result<SumCache, EngineError> {
-        let unknown = SumCache { is_complete: false, partitions: Mutex::default() };
+        let unknown = SumCache { is_complete: false, only: None, partitions: Mutex::default() };
         // If the engine has lost changes, one of them may be the marker that says that the saved sums are outdated.
         if !meta::read_sums_saved(engine)? || engine.lost().is_some() {
             return Ok(unknown);
         }
-        let cache = SumCache { is_complete: true, partitions: Mutex::default() };
+        let cache = SumCache { is_complete: true, only: None, partitions: Mutex::default() };
         for saved in saved_sums(engine) {
             match saved {
                 Ok((key, sum)) => cache.with(key.partition, |sums| sums.add(key, sum)),
@@ -71,6 +75,15 @@ impl SumCache {
             }
         }
         Ok(cache)
+    }
+
+    /// The sums of only the linked buckets. They are never saved, so linking a bucket rewrites nothing on the disk.
+    pub fn of_linked(buckets: Patterns) -> SumCache {
+        SumCache { is_complete: false, only: Some(buckets), partitions: Mutex::default() }
+    }
+
+    pub fn covers(&self, key: &ObjectKey) -> bool {
+        self.only.as_ref().is_none_or(|only| only.include(key.bucket()))
     }
 
     /// Keeps the sums in step with a batch, which `commit` makes durable.
@@ -140,7 +153,8 @@ impl SumCache {
         branches: RangeInclusive<u8>,
     ) -> Result<Scan, EngineError> {
         let before = self.with(partition, |sums| sums.branches);
-        let mut scan = Scan { sums: sums_of_leaves(engine, partition, &branches)?, wrong: Vec::new() };
+        let mut scan =
+            Scan { sums: sums_of_leaves(engine, partition, &branches, |key| self.covers(key))?, wrong: Vec::new() };
         self.with(partition, |sums| {
             for number in branches {
                 let state = *sums.state(number);
@@ -207,12 +221,15 @@ fn sums_of_leaves(
     engine: &dyn Engine,
     partition: Partition,
     branches: &RangeInclusive<u8>,
+    counts: impl Fn(&ObjectKey) -> bool,
 ) -> Result<BTreeMap<SumKey, Sum>, EngineError> {
     let positions = first_position(*branches.start())..=*branch(partition, *branches.end()).positions().end();
     let mut sums = BTreeMap::new();
     for leaf in leaves(engine, partition, positions) {
         let leaf = leaf?;
-        add(&mut sums, SumKey::of(partition, &leaf), leaf.sum());
+        if counts(&leaf.key) {
+            add(&mut sums, SumKey::of(partition, &leaf), leaf.sum());
+        }
     }
     Ok(sums)
 }

@@ -218,7 +218,7 @@ impl Cluster {
         self.addresses.len()
     }
 
-    pub(crate) fn running(&self) -> Vec<usize> {
+    pub fn running(&self) -> Vec<usize> {
         self.up.iter().copied().collect()
     }
 

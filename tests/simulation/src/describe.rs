@@ -104,6 +104,7 @@ impl MessageDescriber<'_> {
             }
             PeerServiceRequest::List { .. }
             | PeerServiceRequest::LinkedSums { .. }
+            | PeerServiceRequest::IsNewest { .. }
             | PeerServiceRequest::RaiseFence { .. }
             | PeerServiceRequest::Abstains { .. }
             | PeerServiceRequest::Buckets { .. }
@@ -175,6 +176,7 @@ impl MessageDescriber<'_> {
             },
             PeerServiceResponse::List(_)
             | PeerServiceResponse::LinkedSums(_)
+            | PeerServiceResponse::IsNewest(_)
             | PeerServiceResponse::RaiseFence(_)
             | PeerServiceResponse::Abstains(_)
             | PeerServiceResponse::Buckets(_)

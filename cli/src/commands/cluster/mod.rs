@@ -19,7 +19,7 @@ use starling_admin::names::Names;
 use starling_admin::probe::STATUS_LIMIT;
 use starling_admin::ring::RingReport;
 use starling_admin::status::{ClusterReport, StatusReport};
-pub use wait::wait_settled;
+pub use wait::{Progress, wait_settled};
 
 use crate::args::{Global, Timeout};
 use crate::commands::refresh::{EVERY, watch};

@@ -151,6 +151,7 @@ fn tools() -> Vec<Section> {
         Section::of("chaos list", &chaos::FaultsReport::all()),
         Section::of("local up", &local::tests::up()),
         Section::of("local status", &local::tests::status()),
+        Section::of("local up, status with regions", &local::tests::regions()),
         Section::of("local down, kill, pause, resume, stop, start, wipe", &local::tests::killed()),
         Section::of("local logs", &local::tests::log()),
     ]

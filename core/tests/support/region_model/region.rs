@@ -106,8 +106,7 @@ impl Region {
     }
 
     pub fn ships(&self, version: Version, removed_is_current: bool) -> bool {
-        let state = |member: &Member| if member.is_primary { ReplicaState::Complete } else { ReplicaState::Rebuilding };
-        self.members.iter().any(|member| member.copy == version && may_ship(state(member)))
+        self.members.iter().any(|member| member.copy == version && may_ship(member.is_primary, ReplicaState::Complete))
             || (removed_is_current && self.removal == Removal::Done(version))
     }
 

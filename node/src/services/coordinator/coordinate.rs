@@ -36,6 +36,8 @@ pub(super) struct WriteTerms {
     time: ExpiryTime,
     /// The type of the value that the reply shows, if the write is an update.
     updates: Option<DataType>,
+    /// Whether the reply needs the clock, because the write waits for other regions.
+    returns_clock: bool,
     w: Level,
     pw: Level,
     quorum: Quorum,
@@ -89,6 +91,7 @@ impl Coordinator {
         let quorum = Quorum::of_write(w, pw, request.ring.read().replicas_of(put.key.bucket())).map_err(invalid)?;
         self.check_clock(kind)?;
         let updates = put.options.update.and(DataType::of(put.key.bucket().bucket_type()));
+        let returns_clock = put.options.regions.is_some();
         let write = Mutation {
             typed: typed_write(&put, time)?,
             seen: seen_by_writer(&request.ring, &put)?,
@@ -99,13 +102,16 @@ impl Coordinator {
             wall: Hlc::from_millis(time.now.0),
             fresh_birth: Birth(rand::random()),
         };
-        Ok((WriteTerms { key: put.key, kind, request_id: put.request_id, time, updates, w, pw, quorum }, write))
+        Ok((
+            WriteTerms { key: put.key, kind, request_id: put.request_id, time, updates, returns_clock, w, pw, quorum },
+            write,
+        ))
     }
 
     pub(super) fn reply_to_put(
         &self,
         ring: &Ring,
-        WriteTerms { key, kind, request_id, time, updates, .. }: WriteTerms,
+        WriteTerms { key, kind, request_id, time, updates, returns_clock, .. }: WriteTerms,
         (answer, minted): Decided,
     ) -> Result<PutReply, RequestError> {
         if let Some(minted) = &minted {
@@ -131,6 +137,7 @@ impl Coordinator {
                     None => (stands_alone(object, request_id).then(|| object.seen()), Expiry::Unknown),
                 };
                 let updated = updates.map(|data_type| data_type.read(object, time.now).to_json().into());
+                let clock = returns_clock.then(|| Box::new(object.clock().clone()));
                 Ok(PutReply {
                     siblings: if key.bucket().is_typed() { live.len().min(1) } else { live.len() },
                     context: seen.map(|seen| context_of(ring, &key, seen)),
@@ -139,7 +146,7 @@ impl Coordinator {
                     quorum,
                     acknowledged,
                     replicas,
-                    options: PutReplyOptions { updated, number: None },
+                    options: PutReplyOptions { updated, number: None, clock },
                 })
             }
         }

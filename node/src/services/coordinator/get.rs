@@ -116,7 +116,7 @@ impl Coordinator {
         request: &Request,
         get: &GetRequest,
     ) -> Result<(Level, Level, Quorum), RequestError> {
-        self.check_members_have_type(get.key.bucket())?;
+        self.check_served(get.key.bucket())?;
         let copies = request.ring.read().replicas_of(get.key.bucket());
         // The bucket's defaults are applied again for each ring, because the number of replicas may have changed.
         let settings = self.cluster.store.bucket_settings(&get.key);

@@ -52,7 +52,7 @@ impl Coordinator {
         mut request: Request,
         mut keys: KeysRequest,
     ) -> Result<KeysPage, RequestError> {
-        self.check_members_have_type(&keys.bucket)?;
+        self.check_served(&keys.bucket)?;
         let limit = keys.limit.clamp(1, MAX_PAGE);
         keys.limit = limit;
         let mut time = PageTime::begin(Instant::now(), request.deadline);

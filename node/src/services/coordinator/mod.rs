@@ -22,6 +22,7 @@ mod locate;
 pub mod put;
 mod read_sampler;
 mod refused_writes;
+mod regions;
 mod replicate;
 pub mod response;
 mod response_times;
@@ -57,6 +58,7 @@ use crate::services::coordinator::read_sampler::ReadSampler;
 use crate::services::coordinator::refused_writes::RecentRefusals;
 use crate::services::coordinator::response_times::ResponseTimes;
 use crate::support::admission::Admission;
+use crate::support::region::Remotes;
 use crate::support::security::ContextSigner;
 use crate::support::telemetry::Telemetry;
 
@@ -70,6 +72,7 @@ pub struct Coordinator {
     telemetry: Arc<Telemetry>,
     signer: ContextSigner,
     pub proposer: strict::Proposer,
+    pub(crate) remotes: Remotes,
     hedges: HedgeBudget,
     full_reads: ReadSampler,
     /// The read latencies that this node's clients saw.
@@ -112,6 +115,7 @@ impl Coordinator {
             counters,
             telemetry,
             signer,
+            remotes: Remotes::default(),
             hedges: HedgeBudget::default(),
             full_reads: ReadSampler::default(),
             reads: ResponseTimes::default(),

@@ -5,6 +5,7 @@
 //! 3. **Route** (`route.rs`): choose the coordinator. If that is another node, forward the put to it.
 //! 4. **Coordinate** (`coordinate.rs`): plan the write, and wait for its outcome.
 //! 5. **Replicate** (`replicate.rs`): apply the write to this node's copy, and send the result to the other replicas.
+//! 6. **Wait for other regions** (`regions.rs`), if the write asks for that.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -97,7 +98,11 @@ impl Coordinator {
         let mut route = self.begin_route(Origin::Client, request, put)?;
         let reply = self.route(&mut route, None).await;
         let reply = reply.map_err(|error| if had_context { error } else { with_own_context(error) })?;
-        Ok(self.reply_to_origin(&route, reply))
+        let reply = self.reply_to_origin(&route, reply);
+        if route.put.options.regions.is_some() {
+            return self.await_regions(&route.request, &route.put, reply).boxed().await;
+        }
+        Ok(reply)
     }
 
     /// Completes the coordinator's reply, if this node has received the put from the client.

@@ -16,7 +16,8 @@ impl Coordinator {
     /// # Errors
     /// [`RequestError::Invalid`], or [`Refusal::ClockDrift`] if this node's clock cannot set an expiry time.
     pub fn validate(&self, put: PutRequest) -> Result<PutRequest, RequestError> {
-        self.check_members_have_type(put.key.bucket())?;
+        self.check_served(put.key.bucket())?;
+        self.check_regions(&put)?;
         check_ttl(&put)?;
         check_strict_options(&put)?;
         let mut put = match put.ttl {

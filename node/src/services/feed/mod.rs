@@ -93,7 +93,7 @@ impl Feed {
     pub async fn page(&self, trace: Trace, deadline: Instant, feed: FeedRequest) -> Result<FeedPage, RequestError> {
         let _consumer = self.consumers.try_acquire().map_err(|_| self.admission.overloaded())?;
         let request = self.coordinator.request(trace, deadline)?;
-        self.coordinator.check_members_have_type(&feed.bucket)?;
+        self.coordinator.check_served(&feed.bucket)?;
         let query = Query::of(&feed, &request.ring, trace, deadline)?;
         let page = match &feed.from {
             FeedStart::Now => page_of(Vec::new(), &self.begin(&request, &query.selection).await?, true),

@@ -24,7 +24,7 @@ use starling_core::object::Object;
 use starling_core::report::{Failure, Refusal};
 use starling_core::ring::{Epoch, LogDecree, Phase, Ring};
 use starling_core::token::Partition;
-use starling_core::tombstone_gc::{ExpiryCutoff, GcLeader, GcPromise, GcRole, Round, RoundId, Stage};
+use starling_core::tombstone_gc::{ExpiryCutoff, GcLeader, GcPromise, Round, RoundId, Stage};
 use starling_core::wall::{ClockStepDetector, WallTime};
 use starling_proto::control::{ControlError, GcBlocker, GcRound, Tombstones};
 use starling_proto::hello::Class;
@@ -295,7 +295,8 @@ impl TombstoneGc {
         let collect = move |store: &Store| Ok((collect_due(store, partition, &mut place, due)?, place));
         let (tombstones, place) = self.cluster.store.read(collect).await.map_err(store_failure)?;
         places.insert(partition, place);
-        let tombstones = self.without_unchosen(tombstones).await;
+        let mut tombstones = self.without_unchosen(tombstones).await;
+        self.coordinator.remotes.keep_cleared(&self.cluster, ring, partition, &mut tombstones).await;
         if tombstones.is_empty() {
             return Ok(None);
         }
@@ -380,11 +381,7 @@ impl TombstoneGc {
         let (epoch, promised, expired) = (round.id.epoch, round.clone(), self.expired());
         self.cluster.store.change(move |store| store.promise_gc(&promised)).await?;
         let check = |(key, tombstone): (ObjectKey, Object)| async move {
-            let role = match ring.primaries(&key).contains(self.cluster.id()) {
-                true if self.cluster.store.may_lack_writes(ring, &key) => GcRole::RebuildingPrimary,
-                true => GcRole::Primary,
-                false => GcRole::Other,
-            };
+            let role = self.cluster.store.gc_role(ring, &key);
             let agrees = self.cluster.store.agree_to_gc(epoch, key.clone(), role, tombstone, expired).await;
             key_if_done(key, agrees)
         };

@@ -104,7 +104,10 @@ impl Coordinator {
             let routed = match accepted {
                 Ok(put)
                     if origin == Origin::Client
-                        && (needs_read(&put) || put.key.bucket().is_strict() || !takes_bulks) =>
+                        && (needs_read(&put)
+                            || put.key.bucket().is_strict()
+                            || put.options.regions.is_some()
+                            || !takes_bulks) =>
                 {
                     sorted.singles.push((position, Single::Validated(put)));
                     continue;

@@ -39,7 +39,7 @@ impl Coordinator {
     /// # Errors
     /// [`RequestError::Incomplete`] if too few nodes answer, [`RequestError::Invalid`] for a partition that the ring lacks.
     pub async fn scan(self: Arc<Self>, mut request: Request, scan: ScanRequest) -> Result<ScanPage, RequestError> {
-        self.check_members_have_type(&scan.bucket)?;
+        self.check_served(&scan.bucket)?;
         let mut page = PageBuilder::new(scan, request.ring.read().partitions())?;
         let mut admitted = self.admission.admit_bulk(page.memory())?;
         let until = request.deadline.min(Instant::now() + PAGE_TIME);

@@ -1,0 +1,122 @@
+//! What this node has sent over one link, and what it still has to send.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use starling_core::options::NoOptions;
+use starling_core::region::{Duty, Lane, Profile, RegionLink, SetAside};
+use starling_core::ring::{Epoch, Ring};
+use starling_core::token::Partition;
+use starling_core::wall::WallTime;
+use starling_proto::region::{LinkStatus, RegionError};
+
+use super::log_shipping::OFFER_DELAY;
+use crate::cluster::Cluster;
+use crate::runtime::lock;
+use crate::support::region::members::comparer_of;
+use crate::support::region::{LinkFailure, Outcome, Purpose, Remote, Version};
+
+pub(super) struct Sender {
+    pub cluster: Arc<Cluster>,
+    pub remote: Arc<Remote>,
+    progress: Mutex<Progress>,
+}
+
+#[derive(Default)]
+pub(super) struct Progress {
+    pub sends: Lane,
+    pub offers: Lane,
+    pub set_aside: SetAside,
+    /// Why the last page of the log could not be read or shipped.
+    pub failure: Option<LinkFailure>,
+    pub filled: Option<u32>,
+    /// How often this node has lost track of changes.
+    pub gaps: u64,
+    /// The partitions that were compared in full.
+    pub compared: Option<(Era, BTreeSet<Partition>)>,
+}
+
+/// After any of these changes, all partitions are compared at once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Era {
+    own_revision: Epoch,
+    their_revision: Epoch,
+    gaps: u64,
+}
+
+impl Progress {
+    pub fn lane(&mut self, duty: Duty) -> &mut Lane {
+        match duty {
+            Duty::Send => &mut self.sends,
+            Duty::Offer => &mut self.offers,
+        }
+    }
+
+    /// Sets the undelivered versions aside. Returns false if there was no room for all of them.
+    pub fn note(&mut self, versions: Vec<Version>, outcomes: &[Outcome], since: WallTime) -> bool {
+        let noted =
+            versions.into_iter().zip(outcomes).map(|(version, outcome)| self.set_aside.note(version, *outcome, since));
+        noted.filter(|has_room| !has_room).count() == 0
+    }
+}
+
+impl Sender {
+    pub fn new(cluster: Arc<Cluster>, remote: Arc<Remote>) -> Arc<Sender> {
+        Arc::new(Sender { cluster, remote, progress: Mutex::default() })
+    }
+
+    pub fn progress(&self) -> MutexGuard<'_, Progress> {
+        lock(&self.progress)
+    }
+
+    /// While the link is down, the other region's last known revision counts.
+    pub fn era(&self, link: &RegionLink) -> Option<Era> {
+        let theirs = self.remote.contact().ok().and_then(|session| RegionError::check(session.terms.standing).ok());
+        let progress = self.progress();
+        let their_revision = theirs.or(progress.compared.as_ref().map(|(era, _)| era.their_revision))?;
+        Some(Era { own_revision: link.revision, their_revision, gaps: progress.gaps })
+    }
+
+    /// The partitions that this node compares, without those that it has compared in `era`.
+    pub fn uncompared(&self, ring: &Ring, era: Option<Era>) -> Vec<Partition> {
+        let done = self.compared_in(era).map(|(_, done)| done).unwrap_or_default();
+        let is_own = |partition| comparer_of(&self.cluster, ring, partition) == Some(self.cluster.id());
+        ring.read().partitions().all().filter(|partition| !done.contains(partition) && is_own(*partition)).collect()
+    }
+
+    pub fn status(&self, ring: &Ring, link: &RegionLink) -> LinkStatus {
+        let (contact, own, era) = (self.remote.contact().ok(), Profile::of(ring, &ring.mesh().buckets), self.era(link));
+        let session = self.remote.session(Purpose::Replication);
+        let mismatches = session.iter().flat_map(|session| own.mismatches(&session.terms.profile));
+        let (uncompared, compared) = (self.uncompared(ring, era).len() as u32, self.compared_in(era));
+        let progress = self.progress();
+        let problem = session.as_ref().err().or(progress.failure.as_ref());
+        let oldest = progress.set_aside.oldest();
+        let waited = oldest.map(|(.., since)| since.until(self.cluster.store.wall())).unwrap_or_default();
+        LinkStatus {
+            name: self.remote.name.clone(),
+            link: link.clone(),
+            problem: problem.filter(|problem| !matches!(problem, LinkFailure::Paused)).map(ToString::to_string),
+            mismatches: mismatches.map(|mismatch| mismatch.to_string()).collect(),
+            round_trip: contact.as_ref().map(|session| session.round_trip),
+            clock_offset_millis: contact.map(|session| session.clock_offset_millis),
+            unshipped: progress.sends.waiting,
+            unconfirmed: progress.offers.waiting,
+            lag: progress.sends.age.max(progress.offers.age.saturating_sub(2 * OFFER_DELAY)).max(waited),
+            set_aside: progress.set_aside.count() as u64,
+            set_aside_because: oldest.map(|(key, reason, _)| (key.bucket().clone(), reason.to_string())),
+            uncompared,
+            compared,
+            filled: progress.filled.filter(|_| !link.filling.is_empty()),
+            sent_bytes: self.remote.sent_bytes.load(Ordering::Relaxed),
+            sent_objects: self.remote.sent_objects.load(Ordering::Relaxed),
+            options: NoOptions {},
+        }
+    }
+
+    fn compared_in(&self, era: Option<Era>) -> Option<(Epoch, BTreeSet<Partition>)> {
+        let compared = self.progress().compared.clone().filter(|(of, _)| Some(*of) == era);
+        compared.map(|(era, partitions)| (era.their_revision, partitions))
+    }
+}

@@ -1,0 +1,246 @@
+//! The connection to one other region. Heartbeats keep the ticket fresh, and find out when the connection is dead.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use starling_core::name::RegionName;
+use starling_core::region::{LinkStanding, RegionId, RegionLink};
+use starling_core::wall::WallTime;
+use starling_proto::call_within;
+use starling_proto::control::{Call, ControlChannel, call};
+use starling_proto::hello::{Class, Hello, ServerHello};
+use starling_proto::network::dial;
+use starling_proto::region::{RegionError, Terms};
+use tokio::sync::{Mutex, Notify, watch};
+use tokio_util::sync::CancellationToken;
+
+use super::members::confirm_ring;
+use super::{LinkFailure, Purpose};
+use crate::cluster::Cluster;
+use crate::support::security::Security;
+
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// The time for a dial or a heartbeat.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Leaves the gateway time for two calls to its members.
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+/// Each timeout grows by the time that the unanswered calls would take at this many bytes per second.
+const SLOWEST_LINK: f64 = (128 << 10) as f64;
+
+pub struct Remote {
+    pub name: RegionName,
+    pub id: RegionId,
+    pub sent_bytes: AtomicU64,
+    pub sent_objects: AtomicU64,
+    pub(super) cluster: Arc<Cluster>,
+    security: Arc<Security>,
+    session: watch::Sender<Result<Session, LinkFailure>>,
+    wants_heartbeat: Notify,
+    /// When the bandwidth limit allows the next call.
+    next_turn: Mutex<Instant>,
+}
+
+/// A connection, and the result of its last heartbeat.
+#[derive(Clone)]
+pub struct Session {
+    /// The id with which this region calls.
+    pub own: RegionId,
+    pub terms: Arc<Terms>,
+    pub round_trip: Duration,
+    pub clock_offset_millis: i64,
+    connection: Arc<Connection>,
+}
+
+struct Connection {
+    channel: ControlChannel,
+    /// Ends all calls once one call has shown that the connection is dead.
+    broken: CancellationToken,
+    unanswered_bytes: AtomicU64,
+}
+
+/// Takes the bytes of a call out of the count, even if the call is cancelled.
+struct Unanswered<'a>(&'a AtomicU64, u64);
+
+impl Remote {
+    pub fn new(cluster: Arc<Cluster>, security: Arc<Security>, name: RegionName, id: RegionId) -> Arc<Remote> {
+        Arc::new(Remote {
+            name,
+            id,
+            sent_bytes: AtomicU64::new(0),
+            sent_objects: AtomicU64::new(0),
+            cluster,
+            security,
+            session: watch::Sender::new(Err(LinkFailure::Connecting)),
+            wants_heartbeat: Notify::new(),
+            next_turn: Mutex::new(Instant::now()),
+        })
+    }
+
+    /// Opens a connection to a gateway, with this node's credentials for the region `name`.
+    pub async fn dial(
+        cluster: &Cluster,
+        security: &Security,
+        name: &RegionName,
+        address: &str,
+    ) -> Result<(ControlChannel, ServerHello), LinkFailure> {
+        let network = security.region_network(name).await.map_err(LinkFailure::Connection)?;
+        let hello = Hello::of_client(Class::Control, cluster.store.cluster());
+        let dialled = dial(&*network, address, &hello, ANSWER_TIMEOUT).await;
+        let (stream, answer) = dialled.map_err(|error| LinkFailure::Connection(format!("{address}: {error}")))?;
+        Ok((ControlChannel::spawn(stream, &answer), answer))
+    }
+
+    /// Tries the link's addresses in turn. Nodes begin at different addresses, so that they spread over the gateways.
+    pub async fn keep_connected(&self) {
+        // Until then the link counts as connecting, and writes that need it wait.
+        while self.cluster.serving_ring().is_err() {
+            tokio::time::sleep(HEARTBEAT_INTERVAL / 10).await;
+        }
+        let members = self.cluster.store.ring().map(|ring| ring.acceptors()).unwrap_or_default();
+        for turn in members.range(..self.cluster.id()).count().. {
+            let Some(address) = self.with_link(|link| link.addresses[turn % link.addresses.len()].clone()) else {
+                return;
+            };
+            let earliest_retry = Instant::now() + HEARTBEAT_INTERVAL;
+            let Err(failure) = self.use_gateway(&address).await;
+            if matches!(self.session.send_replace(Err(failure.clone())), Ok(_) | Err(LinkFailure::Connecting)) {
+                tracing::info!(region = %self.name, %failure, "not connected to another region");
+            }
+            tokio::time::sleep_until(earliest_retry.into()).await;
+        }
+    }
+
+    /// The last heartbeat, even if the link is paused.
+    pub fn contact(&self) -> Result<Session, LinkFailure> {
+        self.session.borrow().clone()
+    }
+
+    /// The session, if both regions allow that purpose.
+    pub fn session(&self, purpose: Purpose) -> Result<Session, LinkFailure> {
+        let session = self.contact()?;
+        if (purpose, session.terms.standing) == (Purpose::Tail, LinkStanding::Unlinked) {
+            return Ok(session);
+        }
+        RegionError::check(session.terms.standing)?;
+        if self.with_link(|link| link.is_paused).unwrap_or(true) { Err(LinkFailure::Paused) } else { Ok(session) }
+    }
+
+    /// Returns after the next heartbeat or dial.
+    pub async fn next_heartbeat(&self) {
+        // An error would mean that the sender is gone, but `self` owns it.
+        drop(tokio::time::timeout(ANSWER_TIMEOUT, self.session.subscribe().changed()).await);
+    }
+
+    pub(super) async fn renew_ticket(&self) {
+        futures::join!(self.next_heartbeat(), async { self.wants_heartbeat.notify_one() });
+    }
+
+    /// Makes a call within the bandwidth limit.
+    pub async fn ask<T>(&self, session: &Session, call: Call<Result<T, RegionError>>) -> Result<T, LinkFailure> {
+        let bytes = call.request().size() as u64;
+        if let Some(rate) = self.rate() {
+            let mut next_turn = self.next_turn.lock().await;
+            tokio::time::sleep_until((*next_turn).into()).await;
+            *next_turn = Instant::now() + Duration::from_secs_f64(bytes as f64 / rate as f64);
+        }
+        self.sent_bytes.fetch_add(bytes, Ordering::Relaxed);
+        session.connection.ask(call, CALL_TIMEOUT).await
+    }
+
+    /// Like [`Remote::ask`], for a call that has one answer for each of its `count` items.
+    pub async fn ask_each<T>(
+        &self,
+        session: &Session,
+        count: usize,
+        call: Call<Result<Vec<T>, RegionError>>,
+    ) -> Result<Vec<T>, LinkFailure> {
+        let answers = Some(self.ask(session, call).await?).filter(|answers| answers.len() == count);
+        answers.ok_or_else(|| LinkFailure::Connection("the other region has sent an incomplete answer".to_owned()))
+    }
+
+    /// This node's share of the bandwidth limit, in bytes per second.
+    pub(super) fn rate(&self) -> Option<u64> {
+        Some(self.with_link(|link| link.rate)?? / self.cluster.store.layout()?.members().len() as u64)
+    }
+
+    fn with_link<T>(&self, read: impl FnOnce(&RegionLink) -> T) -> Option<T> {
+        self.cluster.store.ring()?.mesh().links.get(&self.name).map(read)
+    }
+
+    async fn use_gateway(&self, address: &str) -> Result<Infallible, LinkFailure> {
+        let (channel, hello) = Remote::dial(&self.cluster, &self.security, &self.name, address).await?;
+        if hello.cluster != Some(self.id.cluster) {
+            return Err(LinkFailure::Connection(format!(
+                "another cluster answers at {address}: if the region has a new id after `cluster force-remove`, run \
+                 `starling region link` again"
+            )));
+        }
+        let connection = Arc::new(Connection { channel, broken: CancellationToken::new(), unanswered_bytes: 0.into() });
+        let mut known = None;
+        while self.with_link(|link| link.addresses.iter().any(|listed| listed == address)).unwrap_or(false) {
+            let session = self.heartbeat(&connection, &mut known).await?;
+            if self.session.send_replace(Ok(session)).is_err() {
+                tracing::info!(region = %self.name, address, "connected to another region");
+            }
+            let woken = tokio::time::timeout(HEARTBEAT_INTERVAL, self.wants_heartbeat.notified());
+            connection.broken.run_until_cancelled(woken).await;
+        }
+        Err(LinkFailure::Connecting)
+    }
+
+    async fn heartbeat(
+        &self,
+        connection: &Arc<Connection>,
+        known: &mut Option<(u64, Arc<Terms>)>,
+    ) -> Result<Session, LinkFailure> {
+        let own = RegionId::of(&*self.cluster.serving_ring()?);
+        let (began, sent_at) = (Instant::now(), self.cluster.store.wall());
+        let ask = call::link_heartbeat(own, known.as_ref().map(|(checksum, _)| *checksum));
+        let answer = connection.ask(ask, ANSWER_TIMEOUT).await?;
+        let round_trip = began.elapsed();
+        if let Some((checksum, terms)) = answer.news {
+            if !confirm_ring(&self.cluster).await {
+                return Err(LinkFailure::Isolated);
+            }
+            *known = Some((checksum, Arc::new(terms)));
+        }
+        let (_, terms) = known.clone().ok_or(LinkFailure::Connecting)?;
+        if !terms.context_keys.is_empty() {
+            self.security.trust_context_keys(self.id.origin, terms.context_keys.clone()).await;
+        }
+        let clock_offset_millis = least_offset(answer.wall, sent_at, round_trip);
+        Ok(Session { own, terms, round_trip, clock_offset_millis, connection: Arc::clone(connection) })
+    }
+}
+
+impl Connection {
+    async fn ask<T>(&self, call: Call<Result<T, RegionError>>, timeout: Duration) -> Result<T, LinkFailure> {
+        let bytes = call.request().size() as u64;
+        let queued = self.unanswered_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        let _unanswered = Unanswered(&self.unanswered_bytes, bytes);
+        let timeout = timeout + Duration::from_secs_f64(queued as f64 / SLOWEST_LINK);
+        // tarpc starts its own timer only when it has room to write the request.
+        let answer = tokio::time::timeout(timeout, self.channel.ask(call_within(timeout), &call));
+        let reason = match self.broken.run_until_cancelled(answer).await {
+            Some(Ok(Ok(reply))) => return Ok(reply?),
+            Some(Ok(Err(error))) => format!("a call has failed: {error}"),
+            Some(Err(_elapsed)) => format!("no answer within {timeout:.0?}"),
+            None => "the connection is broken".to_owned(),
+        };
+        self.broken.cancel();
+        Err(LinkFailure::Connection(reason))
+    }
+}
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(self.1, Ordering::Relaxed);
+    }
+}
+
+/// The other clock was read at some time during the round trip, so a slow heartbeat must not look like a wrong clock.
+fn least_offset(theirs: WallTime, sent_at: WallTime, round_trip: Duration) -> i64 {
+    theirs.0.wrapping_sub(theirs.clamp(sent_at, sent_at.after(round_trip)).0) as i64
+}

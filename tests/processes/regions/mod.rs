@@ -1,0 +1,98 @@
+//! Clusters that are linked as regions.
+
+mod chaos;
+mod clients;
+mod commands;
+mod outages;
+mod replication;
+
+use std::time::Duration;
+
+use starling_core::region::{LinkChange, LinkRequest, Patterns};
+use starling_proto::control::{Call, ControlError, call};
+use starling_proto::region::LinkStatus;
+use starling_tests::{Cluster, PATIENT_NODES, eventually, level, texts};
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// Links the buckets `carts*`, in one direction.
+pub async fn link(one: &Cluster, name: &str, other: &Cluster) {
+    try_link(one, name, other).await.unwrap();
+}
+
+/// The regions eu and us.
+pub async fn linked_pair(nodes: (usize, usize)) -> (Cluster, Cluster) {
+    let (eu, us) = tokio::join!(region(nodes.0, &[]), region(nodes.1, &[]));
+    link_both(&eu, &us).await;
+    (eu, us)
+}
+
+/// Waits until the nodes that answer have shipped everything.
+pub async fn drained(cluster: &Cluster) {
+    wait_for_links(cluster, "the links are drained", |link| {
+        let left = link.unshipped + link.unconfirmed + link.set_aside + u64::from(link.uncompared);
+        link.problem.is_none() && link.link.filling.is_empty() && left == 0
+    })
+    .await;
+}
+
+async fn region(nodes: usize, flags: &[&str]) -> Cluster {
+    Cluster::start_with_flags(nodes, &[&PATIENT_NODES[..], flags].concat()).await
+}
+
+async fn link_both(eu: &Cluster, us: &Cluster) {
+    link(eu, "us", us).await;
+    link(us, "eu", eu).await;
+    tokio::join!(drained(eu), drained(us));
+}
+
+/// The link has a single address, as with a load balancer.
+async fn try_link(one: &Cluster, name: &str, other: &Cluster) -> Result<(), ControlError> {
+    let (addresses, buckets) = (vec![other.address(1).to_owned()], Patterns(["carts*".parse().unwrap()].into()));
+    ask(one, call::link_region(LinkRequest { name: name.parse().unwrap(), addresses, buckets, rate: None })).await
+}
+
+/// Returns when all nodes have adopted the change.
+async fn change(cluster: &Cluster, name: &str, change: LinkChange) {
+    ask(cluster, call::change_link(name.parse().unwrap(), change)).await.unwrap();
+    wait_for_links(cluster, "all nodes know the change", |status| {
+        status.name.as_str() != name || status.link.is_paused == (change == LinkChange::Pause)
+    })
+    .await;
+}
+
+async fn ask<R>(cluster: &Cluster, call: Call<R>) -> R {
+    cluster.control(1).await.unwrap().ask(call, LIMIT).await.unwrap()
+}
+
+/// The links of each node that is up.
+async fn links(cluster: &Cluster) -> Vec<Vec<LinkStatus>> {
+    let mut links = Vec::new();
+    for index in cluster.running() {
+        links.push(cluster.control(index).await.unwrap().ask(call::regions(), LIMIT).await.unwrap().links);
+    }
+    links
+}
+
+async fn wait_for_links(cluster: &Cluster, what: &str, holds: impl Fn(&LinkStatus) -> bool) {
+    eventually(what, || async {
+        let links = links(cluster).await;
+        let is_done = links.iter().all(|of_node| !of_node.is_empty() && of_node.iter().all(&holds));
+        if is_done { Ok(()) } else { Err(format!("{links:?}")) }
+    })
+    .await;
+}
+
+async fn put_keys(cluster: &Cluster, bucket: &str, keys: std::ops::Range<usize>) {
+    let bucket = cluster.patient_client().await.bucket(bucket).unwrap();
+    for key in keys {
+        bucket.put(key.to_string(), format!("value {key}")).w(level("all")).await.unwrap();
+    }
+}
+
+async fn assert_keys(cluster: &Cluster, bucket: &str, keys: std::ops::Range<usize>) {
+    let bucket = cluster.patient_client().await.bucket(bucket).unwrap();
+    for key in keys {
+        assert_eq!(texts(&bucket.get(key.to_string()).await.unwrap()), [format!("value {key}")]);
+    }
+}

@@ -1,0 +1,91 @@
+//! Outages heal by themselves, and deleted values stay deleted.
+
+use super::*;
+
+const EARLY_GC: [&str; 4] = ["--reap-after", "1s", "--anti-entropy-interval", "1s"];
+const NO_COMPARISONS: [&str; 2] = ["--anti-entropy-interval", "1h"];
+
+async fn wait_for_gc(cluster: &Cluster, bucket: &str) {
+    let client = &cluster.client().await;
+    for index in cluster.running() {
+        eventually("the tombstone is removed", || async move {
+            let own = cluster.own_copy(client, index, bucket, "0").await.map_err(|error| error.to_string())?;
+            if own.clock().is_empty() { Ok(()) } else { Err(format!("n{index} holds {}", own.clock())) }
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_other_primaries_ship_the_writes_of_a_dead_coordinator() {
+    let (mut eu, mut us) = linked_pair((3, 1)).await;
+    us.kill(1);
+    put_keys(&eu, "carts", 0..60).await;
+    eu.kill(3);
+    eu.kill(2);
+    eu.restart(2).await;
+    us.restart(1).await;
+    drained(&eu).await;
+    assert_keys(&us, "carts", 0..60).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_comparison_sends_what_the_change_log_has_dropped() {
+    let small_log = [&NO_COMPARISONS[..], &["--feed-log-size", "1KiB", "--feed-retention", "1s"]].concat();
+    let (mut eu, mut us) = tokio::join!(region(1, &small_log), region(1, &NO_COMPARISONS));
+    link_both(&eu, &us).await;
+    us.kill(1);
+    put_keys(&eu, "carts", 0..200).await;
+    wait_for_links(&eu, "the log has overflowed", |link| link.uncompared > 0).await;
+    eu.kill(1);
+    tokio::join!(eu.restart(1), us.restart(1));
+    drained(&eu).await;
+    assert_keys(&us, "carts", 0..200).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tombstone_stays_until_the_last_replica_of_the_other_region_has_it() {
+    let (eu, mut us) = tokio::join!(region(1, &EARLY_GC), region(3, &EARLY_GC));
+    link_both(&eu, &us).await;
+    put_keys(&us, "carts", 0..1).await;
+    drained(&us).await;
+    us.kill(3);
+    let client = eu.patient_client().await;
+    client.bucket("carts").unwrap().delete("0").regions(2).await.unwrap();
+    // Two later tombstones of a bucket without a link come and go, so GC has searched every partition.
+    for _ in 0..2 {
+        put_keys(&eu, "private", 0..1).await;
+        client.bucket("private").unwrap().delete("0").await.unwrap();
+        wait_for_gc(&eu, "private").await;
+    }
+    let own = eu.own_copy(&client, 1, "carts", "0").await.unwrap();
+    assert!(!own.is_found() && !own.clock().is_empty());
+
+    us.restart(3).await;
+    tokio::join!(wait_for_gc(&eu, "carts"), wait_for_gc(&us, "carts"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_pass_through_a_third_region_and_an_unlinked_region_cannot_return_with_its_data() {
+    let (eu, us, ap) = tokio::join!(region(1, &EARLY_GC), region(1, &EARLY_GC), region(1, &EARLY_GC));
+    let all = [("eu", &eu), ("us", &us), ("ap", &ap)];
+    for (own, cluster) in all {
+        for (name, other) in all.into_iter().filter(|(name, _)| *name != own) {
+            link(cluster, name, other).await;
+        }
+    }
+    change(&eu, "ap", LinkChange::Pause).await;
+    put_keys(&eu, "carts", 0..2).await;
+    wait_for_links(&eu, "us has the writes", |link| link.link.is_paused || link.unshipped + link.set_aside == 0).await;
+    drained(&us).await;
+    assert_keys(&ap, "carts", 0..2).await;
+
+    for cluster in [&eu, &us] {
+        ask(cluster, call::unlink_region("ap".parse().unwrap())).await.unwrap();
+    }
+    eu.patient_client().await.bucket("carts").unwrap().delete("0").await.unwrap();
+    tokio::join!(wait_for_gc(&eu, "carts"), wait_for_gc(&us, "carts"));
+    wait_for_links(&eu, "eu knows that us has unlinked ap", |link| link.mismatches.is_empty()).await;
+    let refused = try_link(&eu, "ap", &ap).await.unwrap_err();
+    assert!(refused.to_string().contains("was unlinked earlier"), "{refused}");
+}

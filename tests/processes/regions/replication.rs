@@ -1,0 +1,72 @@
+//! What a link carries, and which regions can be linked.
+
+use starling_core::kind::SiblingMode;
+use starling_core::layout::BucketRules;
+use starling_proto::region::BUCKET_FILLING;
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_writes_in_two_regions_merge_and_a_context_is_valid_in_both() {
+    let (eu, us) = linked_pair((3, 1)).await;
+    let clients = [eu.patient_client().await, us.patient_client().await];
+    change(&eu, "us", LinkChange::Pause).await;
+    for (client, fruit) in clients.iter().zip(["figs", "pears"]) {
+        client.bucket("carts").unwrap().put("alice", fruit).await.unwrap();
+        client.bucket("private").unwrap().put("alice", fruit).await.unwrap();
+        client.counters("carts").unwrap().add("visits", 2).await.unwrap();
+    }
+    assert_eq!(links(&eu).await.concat().iter().map(|link| link.unshipped).sum::<u64>(), 2);
+    change(&eu, "us", LinkChange::Resume).await;
+    tokio::join!(drained(&eu), drained(&us));
+    for (client, fruit) in clients.iter().zip(["figs", "pears"]) {
+        assert_eq!(texts(&client.bucket("carts").unwrap().get("alice").await.unwrap()), ["figs", "pears"]);
+        assert_eq!(texts(&client.bucket("private").unwrap().get("alice").await.unwrap()), [fruit]);
+        assert_eq!(client.counters("carts").unwrap().get("visits").await.unwrap().value, 4);
+    }
+
+    let [in_eu, in_us] = clients.map(|client| client.bucket("carts").unwrap());
+    let read = in_eu.get("alice").await.unwrap();
+    in_us.put("alice", "both").context(read.context()).regions(2).await.unwrap();
+    assert_eq!(texts(&in_eu.get("alice").await.unwrap()), ["both"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn linking_fills_both_sides_and_a_bucket_that_was_missing_is_refused_until_it_is_complete() {
+    let (eu, us) = tokio::join!(region(2, &[]), region(1, &[]));
+    tokio::join!(put_keys(&eu, "carts", 0..50), put_keys(&us, "carts", 50..100), put_keys(&eu, "carts-old", 0..50));
+    link(&us, "eu", &eu).await;
+    let refused = us.http(1).get("/buckets/carts-old/keys/1").await.expect(503);
+    assert_eq!(refused.header("X-Starling-Error"), BUCKET_FILLING);
+    assert_keys(&us, "carts", 50..100).await;
+
+    link(&eu, "us", &us).await;
+    drained(&us).await;
+    assert_keys(&us, "carts-old", 0..50).await;
+    tokio::join!(assert_keys(&eu, "carts", 0..100), assert_keys(&us, "carts", 0..100));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bucket_with_another_sibling_mode_is_set_aside_and_does_not_block_the_link() {
+    let (eu, us) = linked_pair((1, 1)).await;
+    let overwrite = || {
+        call::change_rules(
+            "carts-new".parse().unwrap(),
+            BucketRules { replicas: None, mode: SiblingMode::LastWriteWins },
+        )
+    };
+    ask(&eu, overwrite()).await.unwrap().unwrap();
+    let refused = try_link(&eu, "us", &us).await.unwrap_err();
+    assert!(refused.to_string().contains("last-write-wins in only one"), "{refused}");
+    put_keys(&eu, "carts-new", 0..3).await;
+    put_keys(&eu, "carts", 0..3).await;
+    wait_for_links(&eu, "the rest is shipped", |link| {
+        (link.set_aside, link.unshipped, link.mismatches.len()) == (3, 0, 1)
+    })
+    .await;
+    assert_keys(&us, "carts", 0..3).await;
+
+    ask(&us, overwrite()).await.unwrap().unwrap();
+    drained(&eu).await;
+    assert_keys(&us, "carts-new", 0..3).await;
+}
