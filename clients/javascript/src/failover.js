@@ -72,7 +72,7 @@ export class Failover {
       const share = partOf(deadline, deadline.left() / Math.min(regions.length, 2));
       try {
         const result = await region.router.send({ ...request, onQueued }, share, interpret, record);
-        region.lost = undefined;
+        noteBack(region);
         return method === "DELETE" ? result || failures.some(mayBeApplied) : result;
       } catch (error) {
         if (!(error instanceof StarlingError) || failures.length === 0) throw error;
@@ -98,6 +98,11 @@ export class Failover {
 }
 
 /** @param {Region} region */
+function noteBack(region) {
+  region.lost = undefined;
+}
+
+/** @param {Region} region */
 function probeInBackground(region) {
   const { router, lost } = region;
   if (!lost || performance.now() < lost.nextProbe) return;
@@ -105,10 +110,11 @@ function probeInBackground(region) {
   const query = { type: lost.type, bucket: lost.bucket, key: PROBE_KEY };
   const path = lost.type ? "/v1/datatype" : "/v1/object";
   const read = { method: "GET", path, query, headers: {}, body: undefined, isProbe: true };
-  const noteBack = () => (region.lost = undefined);
   /** @type {OnFailure} A user who may only write gets 403. */
-  const noteFailure = (_, { status }) => status === 403 && noteBack();
-  router.send(read, router.deadline(PROBE_TIMEOUT), noteBack, noteFailure).catch(() => {});
+  const noteFailure = (_, { status }) => {
+    if (status === 403) noteBack(region);
+  };
+  router.send(read, router.deadline(PROBE_TIMEOUT), () => noteBack(region), noteFailure).catch(() => {});
 }
 
 /**

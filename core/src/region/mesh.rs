@@ -111,7 +111,7 @@ pub enum LinkError {
     Mismatch(#[from] Mismatch),
     #[error(
         "one of the two regions was unlinked earlier, and may hold values that were deleted since: send its last writes \
-         with `starling region tail`, empty it, and link it again"
+         with `starling region tail`, and replace it with an empty cluster"
     )]
     Outdated,
     #[error("a region that was unlinked can only be linked again with all its earlier buckets: add --bucket '{0}'")]

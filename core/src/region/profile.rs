@@ -112,7 +112,9 @@ impl Inventory {
         }
         own.conflict_with(theirs).map_or(Ok(()), Err)?;
         let were_unlinked = !own.former.is_disjoint(&theirs.regions) || !theirs.former.is_disjoint(&own.regions);
-        if were_unlinked && !is_in_mesh && !self.used.is_empty() && !other.used.is_empty() {
+        // If the other region still has its old link, this region may be empty only because all its keys were deleted.
+        let is_refill = other.used.is_empty() || (self.used.is_empty() && !theirs.regions.contains(&own.id.origin));
+        if were_unlinked && !is_in_mesh && !is_refill {
             return Err(LinkError::Outdated);
         }
         let is_new = |bucket: &&BucketName| !is_in_mesh || !own.buckets.include(bucket);

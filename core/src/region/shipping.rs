@@ -42,13 +42,15 @@ pub enum Undelivered {
     Receiver(Failure),
     #[error("a primary in this region {0}")]
     Source(Failure),
-    /// Tombstone GC has removed the version, or only fallbacks have it. A primary logs the key again after the handoff.
+    /// Tombstone GC has removed the version, or only other fallbacks have it.
     #[error("no primary in this region has the write")]
     NotHeld,
     #[error("the other region does not link the bucket, or gives it another sibling mode")]
     Mismatch,
     #[error("the object is too large for a link")]
     TooLarge,
+    #[error("the write has not reached a complete primary in this region yet")]
+    NotHandedOff,
 }
 
 impl Ticket {
@@ -82,7 +84,7 @@ impl Undelivered {
 
     /// Whether the object stays undelivered until somebody rewrites or repairs it.
     pub fn is_permanent(self) -> bool {
-        self == Undelivered::TooLarge || self.refusal().is_some_and(Refusal::concerns_the_object)
+        self == Undelivered::TooLarge || matches!(self.refusal(), Some(Refusal::TooLarge | Refusal::Damaged))
     }
 
     fn refusal(self) -> Option<Refusal> {

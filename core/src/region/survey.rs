@@ -79,7 +79,7 @@ impl Holding {
         let count = |holding| copies.iter().filter(|copy| **copy == holding).count();
         if count(Holding::Covers) > primaries / 2 {
             Holding::Covers
-        } else if !copies.is_empty() && count(Holding::Other) == 0 {
+        } else if copies.len() > primaries / 2 && count(Holding::Other) == 0 {
             Holding::Nothing
         } else {
             Holding::Other

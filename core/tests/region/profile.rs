@@ -79,3 +79,11 @@ fn a_restored_bucket_is_linked_only_to_an_empty_bucket() {
     restored.profile.buckets = patterns("a");
     assert_eq!(restored.admit(&used, true), Ok(buckets("")), "the link has filled the other region");
 }
+
+#[test]
+fn an_unlinked_region_does_not_refill_a_region_that_has_deleted_everything() {
+    let (mut own, mut outdated) = (inventory(1, ""), inventory(2, "a"));
+    own.profile.former.insert(ClusterId(2));
+    outdated.profile.regions.insert(ClusterId(1));
+    assert_eq!(own.admit(&outdated, false), Err(LinkError::Outdated));
+}

@@ -52,6 +52,7 @@ fn a_region_with_a_rebuilding_primary_objects() {
 
 #[test]
 fn an_offer_is_covered_only_by_a_majority_of_all_primaries() {
-    let answers: [&[Holding]; 4] = [&[Covers, Covers, Other], &[Covers], &[Nothing, Nothing, Other], &[]];
+    let answers: [&[Holding]; 4] =
+        [&[Covers, Covers, Other], &[Covers, Nothing], &[Nothing, Nothing, Other], &[Nothing]];
     assert_eq!(answers.map(|copies| Holding::of_majority(copies, 3)), [Covers, Nothing, Other, Other]);
 }

@@ -313,9 +313,14 @@ impl ControlService for Control {
         self.gateway(from)?.survey(question).await
     }
 
-    async fn link_filled(self, from: RegionId, revision: Epoch) -> Result<u32, RegionError> {
+    async fn link_filled(
+        self,
+        from: RegionId,
+        revision: Epoch,
+        buckets: BTreeSet<BucketName>,
+    ) -> Result<u32, RegionError> {
         self.gateway(from)?;
-        Ok(self.node.regions.count_filled(from, revision).await)
+        Ok(self.node.regions.count_filled(from, revision, &buckets).await)
     }
 
     async fn inject_faults(self, faults: Option<InjectedFaults>) -> Result<InjectedFaults, ControlError> {

@@ -219,8 +219,11 @@ calls! {
     63 => fn link_sums(from: RegionId, branches: Vec<Branch>) -> Result<Vec<Option<Sum>>, RegionError> { needs: Login }
     /// Asks all members about some tombstones (R32).
     64 => fn link_survey(from: RegionId, question: Question) -> Result<Findings, RegionError> { needs: Login }
-    /// How many partitions this region has sent in full, for this revision of the caller's link.
-    65 => fn link_filled(from: RegionId, revision: Epoch) -> Result<u32, RegionError> { needs: Login }
+    /// How many partitions this region has sent in full, for this revision of the caller's link. 0 while this region
+    /// itself is being filled with one of the buckets.
+    65 => fn link_filled(from: RegionId, revision: Epoch, buckets: BTreeSet<BucketName>) -> Result<u32, RegionError> {
+        needs: Login
+    }
 
     // Injected faults. A node that was not started with `--chaos` refuses these calls.
 

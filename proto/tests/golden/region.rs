@@ -60,7 +60,7 @@ pub fn add_link_calls(calls: &mut Examples) {
     let question = Question { partition: PARTITION, tombstones: vec![(key(), clock())], raises_fence: true };
     let findings = Findings { epoch: Epoch(2), regions: [ID.origin].into(), holdings: vec![Holding::Nothing] };
     calls.add(&call::link_survey(ID, question), &Ok(findings));
-    calls.add(&call::link_filled(ID, Epoch(2)), &Ok(8));
+    calls.add(&call::link_filled(ID, Epoch(2), [key().bucket().clone()].into()), &Ok(8));
 }
 
 pub fn add_control_parts(table: &mut Table) {
@@ -87,6 +87,7 @@ pub fn add_control_parts(table: &mut Table) {
         NotHeld => Undelivered::NotHeld,
         Mismatch => Undelivered::Mismatch,
         TooLarge => Undelivered::TooLarge,
+        NotHandedOff => Undelivered::NotHandedOff,
     });
     table.heading("regions: RegionError");
     every!(table, RegionError {

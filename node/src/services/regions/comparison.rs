@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{StreamExt as _, stream};
 use starling_core::name::ObjectKey;
 use starling_core::region::{Descent, Undelivered};
 use starling_core::ring::Ring;
@@ -26,64 +26,87 @@ const GROUPS_AT_ONCE: usize = 2;
 const BRANCHES_PER_CALL: usize = 128;
 /// With a longer backlog, a comparison would mostly find what the log is about to ship.
 const TOLERATED_LAG: Duration = Duration::from_secs(2);
+/// The pause after a failed pass doubles up to this time.
+const MAX_BACKOFF: Duration = Duration::from_secs(16);
+
+/// The partitions of a group whose comparison has not succeeded.
+#[derive(Default)]
+struct Failed {
+    /// The comparison stops here, so that a region with a full disk does not get all values in vain.
+    given_up: BTreeSet<Partition>,
+    /// Some buckets cannot be replicated. The comparison continues for the other buckets.
+    mismatched: BTreeSet<Partition>,
+}
 
 impl Sender {
     pub(super) async fn compare_regularly(&self) {
         let interval = self.cluster.config.anti_entropy_interval.saturating_mul(SLOWDOWN);
-        let (mut last_full, mut last_without_backlog) = (Instant::now(), Instant::now());
+        let (mut last_full, mut backoff) = (Instant::now(), Duration::ZERO);
         loop {
+            tokio::time::sleep(backoff).await;
             self.remote.next_heartbeat().await;
-            let ready = self.ready_to_compare();
-            if ready.is_some() && self.progress().sends.age > TOLERATED_LAG && last_without_backlog.elapsed() < interval
-            {
-                continue;
+            if self.ready_to_compare().is_some() {
+                drop(tokio::time::timeout(interval, self.wait_for_log()).await);
             }
-            last_without_backlog = Instant::now();
-            let Some((ring, era)) = ready else { continue };
+            let Some((ring, era)) = self.ready_to_compare() else { continue };
             let is_full = last_full.elapsed() >= interval;
             let partitions = self.uncompared(&ring, Some(era).filter(|_| !is_full));
             let groups: Vec<_> = partitions.chunks(PARTITIONS_PER_GROUP).map(<[_]>::to_vec).collect();
-            let compared =
-                stream::iter(groups).map(|group| self.compare(&ring, era, group)).buffer_unordered(GROUPS_AT_ONCE);
-            match compared.try_collect::<()>().await {
-                Ok(()) if is_full => last_full = Instant::now(),
-                Ok(()) => {}
-                Err(failure) => tracing::debug!(region = %self.remote.name, %failure, "a comparison has failed"),
+            stream::iter(groups)
+                .for_each_concurrent(GROUPS_AT_ONCE, |group| self.compare_and_note(&ring, era, group))
+                .await;
+            if is_full {
+                last_full = Instant::now();
             }
+            let is_complete = self.uncompared(&ring, Some(era)).is_empty();
+            backoff = if is_complete { Duration::ZERO } else { (2 * backoff).clamp(MAX_BACKOFF / 64, MAX_BACKOFF) };
+        }
+    }
+
+    async fn wait_for_log(&self) {
+        while self.progress().sends.age > TOLERATED_LAG {
+            self.remote.next_heartbeat().await;
         }
     }
 
     /// Trees over different buckets would differ everywhere.
     fn ready_to_compare(&self) -> Option<(Arc<Ring>, Era)> {
         let (ring, session) = (self.cluster.serving_ring().ok()?, self.remote.session(Purpose::Replication).ok()?);
-        let era = self.era(ring.mesh().links.get(&self.remote.name)?)?;
+        let era = self.era(&ring)?;
         (session.terms.profile.buckets == ring.mesh().buckets).then_some((ring, era))
     }
 
-    async fn compare(&self, ring: &Arc<Ring>, era: Era, partitions: Vec<Partition>) -> Result<(), LinkFailure> {
+    async fn compare_and_note(&self, ring: &Arc<Ring>, era: Era, group: Vec<Partition>) {
+        let failed = self.compare(ring, &group).await.unwrap_or_else(|failure| {
+            tracing::debug!(region = %self.remote.name, %failure, "a comparison has failed");
+            group.iter().copied().collect()
+        });
+        let mut progress = self.progress();
+        let earlier = progress.compared.take().filter(|(of, _)| *of == era).map(|(_, done)| done).unwrap_or_default();
+        let done = earlier.into_iter().chain(group).filter(|partition| !failed.contains(partition));
+        progress.compared = Some((era, done.collect()));
+    }
+
+    /// Returns the partitions of which the other region may still lack something.
+    async fn compare(&self, ring: &Arc<Ring>, partitions: &[Partition]) -> Result<BTreeSet<Partition>, LinkFailure> {
         let mut open: Vec<Branch> = partitions.iter().copied().map(Branch::root).collect();
-        // A partition is given up at its first failure, so that a region with a full disk does not get all of its values.
-        let (mut intact, mut keys) = (BTreeSet::from_iter(partitions), Vec::new());
+        let (mut failed, mut keys) = (Failed::default(), Vec::new());
         while !open.is_empty() {
             let branches = open.split_off(open.len().saturating_sub(BRANCHES_PER_CALL));
             for (branch, descent) in self.descents(ring, branches).await? {
-                match descent.filter(|_| intact.contains(&branch.partition)) {
+                match descent.filter(|_| !failed.given_up.contains(&branch.partition)) {
                     Some(Descent::Done) => {}
                     Some(Descent::CompareChildren) => open.extend(branch.children()),
                     Some(Descent::OfferKeys) => keys.extend(self.keys_in(Arc::clone(ring), branch).await?),
-                    None => drop(intact.remove(&branch.partition)),
+                    None => drop(failed.given_up.insert(branch.partition)),
                 }
                 while keys.len() >= MAX_BULK_KEYS {
-                    self.offer_keys(ring, keys.split_off(keys.len() - MAX_BULK_KEYS), &mut intact).await?;
+                    self.offer_keys(ring, keys.split_off(keys.len() - MAX_BULK_KEYS), &mut failed).await?;
                 }
             }
         }
-        self.offer_keys(ring, keys, &mut intact).await?;
-        let mut progress = self.progress();
-        let earlier = progress.compared.take().filter(|(of, _)| *of == era);
-        intact.extend(earlier.into_iter().flat_map(|(_, partitions)| partitions));
-        progress.compared = Some((era, intact));
-        Ok(())
+        self.offer_keys(ring, keys, &mut failed).await?;
+        Ok(&failed.given_up | &failed.mismatched)
     }
 
     /// None for a branch whose sum is unknown on either side.
@@ -109,24 +132,21 @@ impl Sender {
         Ok(self.cluster.store.read(read).await?.into_keys().collect())
     }
 
-    async fn offer_keys(
-        &self,
-        ring: &Ring,
-        keys: Vec<ObjectKey>,
-        intact: &mut BTreeSet<Partition>,
-    ) -> Result<(), LinkFailure> {
+    async fn offer_keys(&self, ring: &Ring, keys: Vec<ObjectKey>, failed: &mut Failed) -> Result<(), LinkFailure> {
         let copies = members::read(&self.cluster, (self.cluster.id(), ring.epoch()), &keys, true).await;
         let mut versions = Vec::with_capacity(keys.len());
         for (key, copy) in keys.into_iter().zip(copies) {
             match copy {
                 Ok(copy) => versions.extend(copy.content.map(|content| (key, content.into_clock()))),
-                Err(_) => drop(intact.remove(&ring.read().partition_of(&key))),
+                Err(_) => drop(failed.given_up.insert(ring.read().partition_of(&key))),
             }
         }
         let outcomes = self.remote.offer(&versions).await?;
         for ((key, _), outcome) in versions.iter().zip(&outcomes) {
-            if outcome.is_err_and(|reason| !reason.is_permanent() && reason != Undelivered::Mismatch) {
-                intact.remove(&ring.read().partition_of(key));
+            match outcome {
+                Err(Undelivered::Mismatch) => drop(failed.mismatched.insert(ring.read().partition_of(key))),
+                Err(reason) if !reason.is_permanent() => drop(failed.given_up.insert(ring.read().partition_of(key))),
+                Ok(()) | Err(_) => {}
             }
         }
         self.progress().note(versions, &outcomes, self.cluster.store.wall());

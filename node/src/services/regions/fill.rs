@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use starling_core::ids::NodeId;
+use starling_core::name::BucketName;
 use starling_core::region::{Mesh, RegionId};
 use starling_core::ring::Epoch;
 use starling_proto::call_within;
@@ -28,7 +29,15 @@ impl Regions {
     }
 
     /// How many partitions the members have sent in full to the region `to`.
-    pub(crate) async fn count_filled(self: &Arc<Self>, to: RegionId, revision: Epoch) -> u32 {
+    pub(crate) async fn count_filled(
+        self: &Arc<Self>,
+        to: RegionId,
+        revision: Epoch,
+        buckets: &BTreeSet<BucketName>,
+    ) -> u32 {
+        if buckets.iter().any(|bucket| self.cluster.store.filler_of(bucket).is_some()) {
+            return 0;
+        }
         let statuses = join_all(self.live_members().into_iter().map(|node| self.status_of(node))).await;
         let links =
             statuses.into_iter().flatten().flat_map(|status| status.links).filter(|status| status.link.id == to);
@@ -42,7 +51,8 @@ impl Regions {
         let link = ring.mesh().links.get(&remote.name).filter(|link| !link.filling.is_empty())?;
         let is_first = self.live_members().first() == Some(&self.cluster.id());
         let session = remote.session(Purpose::Replication).ok().filter(|_| is_first)?;
-        let filled = remote.ask(&session, call::link_filled(session.own, link.revision)).await.ok()?;
+        let filled =
+            remote.ask(&session, call::link_filled(session.own, link.revision, link.filling.clone())).await.ok()?;
         if filled == ring.read().partitions().get() {
             let open = |mesh: Mesh, _| Ok(if mesh == *ring.mesh() { mesh.filled_by(&remote.name) } else { mesh });
             if let Err(error) = self.change(open).await {

@@ -8,6 +8,7 @@ use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use starling_core::codec;
+use starling_core::get::ReplicaState;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
@@ -46,10 +47,11 @@ impl Gateway {
         caller: &Caller,
         from: RegionId,
     ) -> Result<Gateway, RegionError> {
+        let ring = cluster.serving_ring();
         let buckets =
-            cluster.store.ring().and_then(|ring| ring.mesh().shared_with(from.origin).cloned()).unwrap_or_default();
+            ring.as_ref().ok().and_then(|ring| ring.mesh().shared_with(from.origin).cloned()).unwrap_or_default();
         security.authorize_replication(caller, &buckets).map_err(|denied| RegionError::Denied(denied.message))?;
-        let ring = cluster.serving_ring().map_err(|not| unavailable(not.reason))?;
+        let ring = ring.map_err(|not| unavailable(not.reason))?;
         match ring.mesh().standing_of(from) {
             LinkStanding::Unknown => Err(RegionError::NotLinked),
             standing => Ok(Gateway { cluster: Arc::clone(cluster), ring, buckets, standing }),
@@ -99,6 +101,7 @@ impl Gateway {
         };
         let mut copies = vec![Vec::new(); versions.len()];
         for (at, copy) in join_all(by_node(&primaries).into_iter().map(read)).await.into_iter().flatten() {
+            let copy = copy.ok().filter(|copy| copy.content.is_some() || copy.state == ReplicaState::Complete);
             copies[at].extend(
                 copy.map(|copy| Holding::of_copy(copy.content.map(Content::into_clock).as_ref(), &versions[at].1)),
             );

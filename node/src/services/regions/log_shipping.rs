@@ -127,8 +127,10 @@ impl Sender {
         loop {
             tokio::time::sleep(UPKEEP_INTERVAL).await;
             self.measure().await;
-            let done = Some(self.progress()).filter(|it| !it.set_aside.holds_position()).map(|it| it.offers.done);
-            let (region, Some(done)) = (self.remote.id.origin, done.filter(|done| *done > stored)) else { continue };
+            let (region, done) = (self.remote.id.origin, self.progress().offers.done);
+            if done <= stored || self.has_skipped_changes() {
+                continue;
+            }
             if self.cluster.store.change(move |store| store.note_shipped(region, done)).await.is_ok() {
                 stored = done;
             }

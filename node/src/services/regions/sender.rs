@@ -43,6 +43,8 @@ pub(super) struct Era {
     own_revision: Epoch,
     their_revision: Epoch,
     gaps: u64,
+    /// How many buckets third regions still have to fill. Comparisons during a fill have seen only a part of the data.
+    filling: usize,
 }
 
 impl Progress {
@@ -71,11 +73,14 @@ impl Sender {
     }
 
     /// While the link is down, the other region's last known revision counts.
-    pub fn era(&self, link: &RegionLink) -> Option<Era> {
+    pub fn era(&self, ring: &Ring) -> Option<Era> {
+        let link = ring.mesh().links.get(&self.remote.name)?;
+        let filling =
+            ring.mesh().links.values().filter(|other| other.id != link.id).map(|other| other.filling.len()).sum();
         let theirs = self.remote.contact().ok().and_then(|session| RegionError::check(session.terms.standing).ok());
         let progress = self.progress();
         let their_revision = theirs.or(progress.compared.as_ref().map(|(era, _)| era.their_revision))?;
-        Some(Era { own_revision: link.revision, their_revision, gaps: progress.gaps })
+        Some(Era { own_revision: link.revision, their_revision, gaps: progress.gaps, filling })
     }
 
     /// The partitions that this node compares, without those that it has compared in `era`.
@@ -85,8 +90,15 @@ impl Sender {
         ring.read().partitions().all().filter(|partition| !done.contains(partition) && is_own(*partition)).collect()
     }
 
+    /// Whether changes before the lanes' positions may still be undelivered.
+    pub fn has_skipped_changes(&self) -> bool {
+        let had_gap = self.progress().gaps > 0;
+        let is_open = |ring: Arc<Ring>| !self.uncompared(&ring, self.era(&ring)).is_empty();
+        (had_gap && self.cluster.store.ring().is_some_and(is_open)) || self.progress().set_aside.holds_position()
+    }
+
     pub fn status(&self, ring: &Ring, link: &RegionLink) -> LinkStatus {
-        let (contact, own, era) = (self.remote.contact().ok(), Profile::of(ring, &ring.mesh().buckets), self.era(link));
+        let (contact, own, era) = (self.remote.contact().ok(), Profile::of(ring, &ring.mesh().buckets), self.era(ring));
         let session = self.remote.session(Purpose::Replication);
         let mismatches = session.iter().flat_map(|session| own.mismatches(&session.terms.profile));
         let (uncompared, compared) = (self.uncompared(ring, era).len() as u32, self.compared_in(era));

@@ -47,6 +47,8 @@ const MAX_ROUNDS: usize = 8;
 /// Keys that are checked, marked or deleted at once, so that they share syncs.
 const PARALLEL_KEYS: usize = 64;
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long new rounds wait for the surveys of further partitions in other regions.
+const SURVEY_TIME: Duration = Duration::from_secs(3);
 /// Bounds for the pause between two searches for tombstones, and between two calls to a silent member.
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_INTERVAL: Duration = Duration::from_secs(30);
@@ -247,12 +249,13 @@ impl TombstoneGc {
         collect_done(keys.into_iter().map(unmark)).await.map(drop)
     }
 
-    /// Starts new rounds, and continues the rounds that a restart has interrupted. Returns true if [`MAX_ROUNDS`] are
-    /// running.
+    /// Starts new rounds, and continues the rounds that a restart has interrupted. Returns true if some partitions
+    /// were not searched.
     async fn begin_rounds(&self, ring: &Ring, search: &mut Search) -> bool {
-        let promises = self.cluster.store.gc_promises();
+        let (promises, began) = (self.cluster.store.gc_promises(), Instant::now());
         for partition in search.order(self.led_partitions(ring)) {
-            if self.rounds.lock().len() >= MAX_ROUNDS {
+            let has_slow_surveys = !ring.mesh().links.is_empty() && began.elapsed() > SURVEY_TIME;
+            if self.rounds.lock().len() >= MAX_ROUNDS || has_slow_surveys {
                 return true;
             }
             let is_led = self.rounds.lock().contains_key(&partition);

@@ -38,8 +38,9 @@ fn compress(encoded: &[u8]) -> Packed {
 
 fn decode<T: DeserializeOwned>(packed: &Packed) -> Option<Vec<T>> {
     let encoded = zstd::bulk::decompress(&packed.compressed, packed.bytes.min(MAX_PACKED_BYTES)).ok()?;
-    let items: Vec<T> = codec::decode(&encoded, MAX_PACKED_BYTES, "a message of another region").ok()?;
-    (items.len() <= MAX_BULK_KEYS).then_some(items)
+    // Small items need far more memory than their encoding, so the count is checked first.
+    let count = (1..=3).find_map(|bytes| codec::decode::<usize>(encoded.get(..bytes)?, bytes, "a count").ok())?;
+    (count <= MAX_BULK_KEYS).then(|| codec::decode(&encoded, MAX_PACKED_BYTES, "a list").ok())?
 }
 
 #[cfg(test)]

@@ -116,11 +116,11 @@ impl Remote {
         let (mut objects, mut bytes) = (Vec::new(), 0);
         for (own, (version, _)) in self.cluster.store.read_copies(ring.epoch(), keys).await?.into_iter().zip(wanted) {
             let is_primary = ring.read().is_primary_of(&version.0, self.cluster.id());
-            let found = match own {
-                Ok((state, Some(object))) if may_ship(is_primary, state) && object.clock().covers_all(&version.1) => {
-                    Ok(object)
-                }
-                _ => self.read_from_primary(ring, version).await,
+            let own = own.ok().and_then(|(state, object)| Some((state, object?)));
+            let found = match own.filter(|(_, object)| object.clock().covers_all(&version.1)) {
+                Some((state, object)) if may_ship(is_primary, state) => Ok(object),
+                Some(_) => self.read_from_primary(ring, version, Undelivered::NotHandedOff).await,
+                None => self.read_from_primary(ring, version, Undelivered::NotHeld).await,
             };
             let weight = found.as_ref().map_or(0, Object::weight);
             bytes += weight;
@@ -133,8 +133,13 @@ impl Remote {
     }
 
     /// A quorum read would not do, because it also merges the copies of fallbacks (R30).
-    async fn read_from_primary(&self, ring: &Ring, (key, clock): &Version) -> Result<Object, Undelivered> {
-        let mut reason = Undelivered::NotHeld;
+    async fn read_from_primary(
+        &self,
+        ring: &Ring,
+        (key, clock): &Version,
+        if_missing: Undelivered,
+    ) -> Result<Object, Undelivered> {
+        let mut reason = if_missing;
         for node in ring.read().primaries_of(key) {
             match members::read(&self.cluster, (node, ring.epoch()), std::slice::from_ref(key), false).await.remove(0) {
                 Ok(copy) => {
