@@ -2,7 +2,6 @@
 //! little later for all other changes. So a value crosses the link once, and a dead sender needs no successor.
 
 use std::collections::BTreeMap;
-use std::pin::pin;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
@@ -61,10 +60,11 @@ impl Sender {
             let page =
                 self.until_done(|| async move { Ok(self.read(duty, (from, up_to), MAX_BULK_KEYS).await?) }).await;
             let next = page.next;
-            Some((self.ship(duty, page), (next, up_to)))
+            Some((page, (next, up_to)))
         };
         let at_once = (self.cluster.config.memory.background_sends / MAX_BULK_BYTES / 2).clamp(1, MAX_PAGES);
-        let mut shipped = pin!(stream::unfold((start, start), next_page).buffered(at_once));
+        let mut shipped =
+            stream::unfold((start, start), next_page).map(|page| self.ship(duty, page)).buffered(at_once).boxed();
         while let Some(page) = shipped.next().await {
             self.progress().lane(duty).finish(&page);
         }

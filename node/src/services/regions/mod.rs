@@ -15,6 +15,7 @@ mod tail;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use futures::FutureExt as _;
 use starling_core::name::RegionName;
 use starling_core::ring::Ring;
 use starling_proto::region::RegionsStatus;
@@ -98,12 +99,15 @@ impl Regions {
         let (regions, started) = (Arc::clone(self), (Arc::clone(&sender), ended.clone().drop_guard()));
         self.cluster.tasks.spawn(async move {
             let work = futures::future::join4(
-                sender.remote.keep_connected(),
-                sender.ship_log(),
-                sender.compare_regularly(),
-                regions.watch_fill(&sender),
+                sender.remote.keep_connected().boxed(),
+                sender.ship_log().boxed(),
+                sender.compare_regularly().boxed(),
+                regions.watch_fill(&sender).boxed(),
             );
-            ended.run_until_cancelled(work).await;
+            tokio::select! {
+                () = ended.cancelled() => {}
+                _ = work => {}
+            }
         });
         started
     }

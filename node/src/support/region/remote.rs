@@ -184,8 +184,11 @@ impl Remote {
             if self.session.send_replace(Ok(session)).is_err() {
                 tracing::info!(region = %self.name, address, "connected to another region");
             }
-            let woken = tokio::time::timeout(HEARTBEAT_INTERVAL, self.wants_heartbeat.notified());
-            connection.broken.run_until_cancelled(woken).await;
+            tokio::select! {
+                () = tokio::time::sleep(HEARTBEAT_INTERVAL) => {}
+                () = self.wants_heartbeat.notified() => {}
+                () = connection.broken.cancelled() => {}
+            }
         }
         Err(LinkFailure::Connecting)
     }
