@@ -48,7 +48,8 @@ struct Region {
 
 struct Lost {
     next_probe: Instant,
-    /// The bucket whose request has failed. Probes read this bucket, because a region that is being filled serves only some.
+    /// The bucket whose request has failed. Probes read this bucket, because a region may refuse it during a fill
+    /// while other buckets work.
     bucket: Option<BucketName>,
 }
 
@@ -63,9 +64,9 @@ pub(crate) enum RequestKind {
 /// What an error says about its region.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Health {
-    /// The error stands. That includes overload, which must not spread to other regions.
+    /// The caller gets the error. That includes overload, which must not spread to other regions.
     Serving,
-    /// This request moves on. Requests with other keys or quorums may still succeed here.
+    /// This request goes to the next region. Requests with other keys or quorums may still succeed here.
     MissedQuorum,
     Lost,
 }

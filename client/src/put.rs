@@ -177,7 +177,7 @@ impl PendingWrite {
     }
 
     fn send_with_failover(self, batcher: Option<Batcher>) -> BoxFuture<'static, Result<Stored, Error>> {
-        // The put of a whole counter adds to what its context has not seen.
+        // The put of a whole counter can act as an increment, so it could count twice in two regions.
         let may_add = self.bucket.name.is_mergeable() && self.value != Value::Tombstone;
         let kind = if may_add { RequestKind::Increment } else { RequestKind::Write };
         let (bucket, timeout) = (self.bucket.clone(), self.timeout);
@@ -259,8 +259,8 @@ macro_rules! write_options {
 
             /// How many regions must have the write durably, including the region that takes it. The default is 1.
             ///
-            /// The node waits for about half of the timeout. The error then has the [code](Error::code) `regions_not_met`:
-            /// the write is durable in its own region, and will still be shipped.
+            /// The node waits for up to about half of the timeout. If too few regions confirm, the error has the
+            /// [code](Error::code) `regions_not_met`: the write is durable in its own region, and is still shipped.
             pub fn regions(mut self, regions: u8) -> $name {
                 self.0.options.regions = (regions != 1).then_some(regions);
                 self

@@ -19,7 +19,7 @@ use starling_core::token::Partition;
 use starling_core::tombstone_gc::GcFence;
 use starling_core::wall::WallTime;
 
-/// The kind of the error after a write is durable in its own region, but not in as many regions as it has asked for.
+/// The kind of the error for a write that is durable in its own region, but in fewer regions than requested.
 pub const REGIONS_NOT_MET: &str = "regions_not_met";
 /// The kind of the error for a bucket that another region has not filled yet.
 pub const BUCKET_FILLING: &str = "bucket_filling";
@@ -86,7 +86,7 @@ pub enum RegionError {
 pub struct Inspect {
     pub epoch: Epoch,
     pub partition: Partition,
-    /// The member adopts this fence durably before it looks.
+    /// The member adopts this fence durably before it reads the keys.
     pub fence: Option<GcFence>,
     pub tombstones: Vec<(ObjectKey, Clock)>,
 }
@@ -127,7 +127,7 @@ pub struct LinkStatus {
     pub compared: Option<(Epoch, BTreeSet<Partition>)>,
     /// While this region is being filled, one of its nodes reports how many partitions the other region has sent.
     pub filled: Option<u32>,
-    /// The compressed bodies of all calls since the node's start.
+    /// The compressed bodies of all calls except heartbeats, since the node's start.
     pub sent_bytes: u64,
     pub sent_objects: u64,
     pub options: NoOptions,

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_cluster_with_links_has_the_check() {
+    fn the_regions_check_runs_only_in_a_cluster_with_links() {
         assert!(!examine(&healthy()).text().contains("regions"));
         assert!(text(0, |_| ()).ends_with("ok: regions: writes reach us\n"));
     }

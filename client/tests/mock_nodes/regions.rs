@@ -96,7 +96,7 @@ async fn a_client_starts_without_its_first_region_and_moves_only_the_named_plain
 }
 
 #[tokio::test]
-async fn an_unanswered_increment_stays_in_its_region_and_the_next_one_moves() {
+async fn an_unanswered_increment_does_not_fail_over_but_the_next_increment_does() {
     let (eu, us) = (Region::start(SILENT).await, Region::start(SERVES).await);
     let counters = client(&eu, &us).await.counters("carts").unwrap();
     assert_eq!(counters.add("k", 1).await.unwrap_err().kind(), ErrorKind::IncrementUnknown);
@@ -121,7 +121,7 @@ async fn a_bucket_that_is_being_filled_fails_over_or_reports_its_code() {
 }
 
 #[tokio::test]
-async fn a_write_that_misses_its_regions_is_not_repeated() {
+async fn a_write_that_too_few_regions_confirm_is_not_retried() {
     let (eu, us) = (Region::start(fails(REGIONS_NOT_MET, Effect::OutcomeUnknown)).await, Region::start(SERVES).await);
     let error = client(&eu, &us).await.bucket("carts").unwrap().put("k", "v").regions(2).send().await.unwrap_err();
     assert_eq!((error.kind(), error.code()), (ErrorKind::OutcomeUnknown, Some(REGIONS_NOT_MET)));

@@ -34,8 +34,8 @@ const KINDS_OF_STATUSES = new Map([
  * @property {string | undefined} encoding The stored encoding, if the body still has it.
  * @typedef {object} Traits
  * @property {boolean} [hasIncrement]
- * @property {boolean} [isProbe] The request ends at its first pause.
- * @property {() => void} [onQueued] Is called if the request has waited for a slot in vain.
+ * @property {boolean} [isProbe] The request fails instead of backing off for a retry.
+ * @property {() => void} [onQueued] Called if the request times out while it waits for a slot.
  * @property {string} [feature] What a node lacks if it does not know the path.
  */
 

@@ -471,7 +471,11 @@ export class OutcomeUnknown extends StarlingError {
 }
 /** A strict key no longer knows whether it has applied this write. Read the key, because no retry can tell. */
 export class RequestForgotten extends OutcomeUnknown {}
-/** The write is durable in its own region, but too few others have confirmed it. Repeat it to wait again. */
+/**
+ * The write is durable in its own region, but too few other regions have confirmed it.
+ *
+ * To wait again, repeat the write with its `idempotencyKey`. A repeated `update` would apply its change twice.
+ */
 export class RegionsNotMet extends OutcomeUnknown {}
 /**
  * An update with an increment was applied once or not at all. Repeating it may count the increment twice.

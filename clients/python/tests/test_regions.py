@@ -85,7 +85,7 @@ def test_only_the_keys_of_the_named_plain_buckets_fail_over(regions):
     assert len(us.requests) == 1
 
 
-def test_an_unanswered_increment_stays_in_its_region_and_the_next_one_moves(regions):
+def test_an_unanswered_increment_does_not_fail_over_but_the_next_increment_does(regions):
     eu, us, client = regions
     eu.mode = "silent"
     with pytest.raises(IncrementUnknown):
@@ -111,7 +111,7 @@ def test_a_missed_quorum_moves_one_request_and_overload_moves_none(regions):
     assert len(us.requests) == 1
 
 
-def test_a_write_that_misses_its_regions_is_not_repeated(regions):
+def test_a_write_that_too_few_regions_confirm_is_not_retried(regions):
     eu, us, client = regions
     eu.mode, carts = "regions_not_met", client.bucket("carts")
     for write in [carts.put, client.sets("carts").add]:

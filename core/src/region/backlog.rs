@@ -10,7 +10,7 @@ use crate::feed::{LogPage, LogPosition};
 use crate::name::ObjectKey;
 use crate::wall::WallTime;
 
-/// The most keys that a node sets aside for one link. Only a comparison finds further keys again.
+/// The most keys that a node sets aside for one link. Further keys are left to the next tree comparison.
 pub const MAX_SET_ASIDE: usize = 4096;
 
 /// A node's progress through the changes of one [`Duty`](super::Duty) in its log.

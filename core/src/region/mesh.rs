@@ -1,5 +1,5 @@
-//! The links of one region. They change by an entry of the layout log, so a new link ends all GC rounds that did not
-//! know of it.
+//! The links of one region. They change by an entry of the layout log, so a new link ends all GC rounds that began
+//! before the link.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ pub const MAX_ADDRESSES: usize = 16;
 pub const MIN_RATE: u64 = 64 << 10;
 const MAX_ADDRESS_BYTES: usize = 260;
 
-/// The identity of a region. Its name is no identity, because each region chooses its own names for the others.
+/// The identity of a region. A name cannot identify a region, because each region chooses the names of its links.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegionId {
     /// Never changes ([`Ring::origin`]).

@@ -23,7 +23,7 @@ pub struct Profile {
     pub regions: BTreeSet<ClusterId>,
     /// The origins of the regions that it has unlinked.
     pub former: BTreeSet<ClusterId>,
-    /// The directories of its members. A write of these directories is not offered back.
+    /// The directories of its members. Writes that these members have coordinated are not offered back to them.
     pub directories: BTreeSet<DirectoryId>,
 }
 

@@ -60,7 +60,7 @@ impl Ticket {
 
     /// The fence with which a receiver that knows the fence `known` stores an object. Replicas learn fences from the
     /// objects that they get, so another region must not be able to raise a fence.
-    pub fn honour(shipped: GcFence, known: GcFence) -> GcFence {
+    pub fn capped_fence(shipped: GcFence, known: GcFence) -> GcFence {
         if fault::is_on(Fault::IgnoreTicket) { known } else { shipped.min(known) }
     }
 }
@@ -93,7 +93,8 @@ impl Undelivered {
     }
 }
 
-/// The directory that has coordinated a change: `own` if any new dot is its dot, or else the directory of all new dots.
+/// The directory that has coordinated a change: `own` if it has made any of the new dots, or else the directory that
+/// has made all new dots. None if there is no such directory.
 pub fn author_of(before: &Clock, after: &Clock, own: DirectoryId) -> Option<DirectoryId> {
     let authors = || after.entries().filter(|(of, counter)| *counter > before.counter(of)).map(|(of, _)| of.directory);
     let only = || authors().next().filter(|first| authors().all(|author| author == *first));

@@ -1,4 +1,4 @@
-//! Finds out that no region has a version below a tombstone, and that no region can get such a version again (R32).
+//! Checks that no region has a version older than a tombstone, and that no region can get such a version again (R32).
 //!
 //! Before a GC round, its leader asks every region, including its own, what the region holds of each key:
 //!
@@ -11,7 +11,7 @@
 //! that are on their way. Each region must give the same answer in the same epoch. Otherwise a region could have got the
 //! older version, passed it on, and then got the tombstone.
 //!
-//! The result holds for good, so an ordinary round can follow at any time. No promise spans two regions.
+//! The result holds for good, so an ordinary round can follow at any time. That round involves only one region.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +39,7 @@ pub enum Holding {
 pub struct Question {
     pub partition: Partition,
     pub tombstones: Vec<(ObjectKey, Clock)>,
-    /// Whether each member raises the partition's GC fence before it looks.
+    /// Whether each member raises the partition's GC fence before it reads the keys.
     pub raises_fence: bool,
 }
 

@@ -63,7 +63,7 @@ fn keys_take_turns_in_retries() {
 }
 
 #[test]
-fn at_the_limit_only_known_keys_are_noted() {
+fn at_the_limit_no_new_key_is_set_aside() {
     let mut aside = set_aside(MAX_SET_ASIDE);
     assert!(!aside.note((key(MAX_SET_ASIDE), clock(&[1])), Err(Undelivered::TooLarge), NOW));
     assert!(aside.note((key(0), clock(&[3])), Err(Undelivered::TooLarge), NOW));

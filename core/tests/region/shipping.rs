@@ -31,7 +31,7 @@ fn a_node_sends_its_own_writes_and_offers_all_others_except_back_to_their_region
 
 #[test]
 fn a_shipment_cannot_raise_a_fence() {
-    assert_eq!([1, 9].map(|shipped| Ticket::honour(GcFence(shipped), GcFence(2))), [1, 2].map(GcFence));
+    assert_eq!([1, 9].map(|shipped| Ticket::capped_fence(GcFence(shipped), GcFence(2))), [1, 2].map(GcFence));
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn a_node_is_current_if_the_silent_members_are_no_majority() {
 }
 
 #[test]
-fn old_tombstones_tombstones_from_the_future_and_long_expired_values_are_due() {
+fn old_or_future_tombstones_and_long_expired_values_are_due_for_gc() {
     let due = |value| {
         let (mut object, write) = (Object::default(), Mutation { value, wall: Hlc::from_millis(NOW.0), ..deletion() });
         coordinate(&mut object, &mut None, write, &minter(1), &UNLIMITED).unwrap();

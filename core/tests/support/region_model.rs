@@ -1,5 +1,5 @@
 //! An exhaustive model of one deleted key in several regions (R30 to R33). It visits every interleaving of shipments,
-//! handoffs, the members' answers to a survey, GC rounds, and the removal of a node. The rules are the shipped ones.
+//! handoffs, the members' answers to a survey, GC rounds, and the removal of a node. It calls the production code.
 //!
 //! The model stays small because it allows more than real nodes do:
 //!

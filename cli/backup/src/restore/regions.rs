@@ -1,5 +1,5 @@
-//! Keeps restored values away from links. They are new writes, so in a region that still has the originals they would double
-//! counters, and replace newer last-write-wins values.
+//! Keeps restored values away from links. Restored values are new writes. In a region that still has the originals,
+//! they would double counters, and replace newer last-write-wins values.
 
 use starling_client::proto::control::{SettingsChange, call};
 use starling_client::{ControlClient, ErrorKind};
@@ -17,7 +17,7 @@ impl Restore {
     pub async fn check_unlinked(&self, control: &ControlClient) -> Result<(), BackupError> {
         let linked = match control.ask(call::regions(), CALL_TIMEOUT).await {
             Ok(status) => status.buckets,
-            Err(error) if error.kind() == ErrorKind::Denied => return Ok(()),
+            Err(error) if matches!(error.kind(), ErrorKind::Denied | ErrorKind::Unsupported) => return Ok(()),
             Err(error) => return Err(error.into()),
         };
         let found = self.buckets().into_iter().find(|(_, into)| linked.include(into));
@@ -29,6 +29,10 @@ impl Restore {
     /// # Errors
     /// A bucket is linked, the user lacks the permission `settings`, or the cluster has failed.
     pub async fn mark_buckets(&self, control: &ControlClient) -> Result<(), BackupError> {
+        // A release without regions does not know the mark.
+        if control.ask(call::regions(), CALL_TIMEOUT).await.is_err_and(|error| error.kind() == ErrorKind::Unsupported) {
+            return Ok(());
+        }
         for (_, bucket) in self.buckets() {
             let changes = [(AnySetting::RESTORED.to_owned(), Some(now().0.to_string()))].into();
             control.change_settings(SettingsChange { bucket, changes }, CALL_TIMEOUT).await?;

@@ -20,7 +20,7 @@ use crate::report::local::{LocalRegionNodes, LocalRegionsReport, ProcessChange, 
 
 /// The size of a new region.
 const DEFAULT_NODES: usize = 3;
-/// A dial takes two round trips, and times out after a second.
+/// Keeps a dial, which takes two round trips, below a second.
 const MAX_ROUND_TRIP: Duration = Duration::from_millis(400);
 
 pub fn find(regions: &LocalRegions, name: &RegionName) -> Result<LocalRegion, Failure> {

@@ -66,7 +66,10 @@ class RequestForgotten(OutcomeUnknown):
 
 
 class RegionsNotMet(OutcomeUnknown):
-    """The write is durable in its own region, but too few others have confirmed it. Repeat it to wait again."""
+    """The write is durable in its own region, but too few other regions have confirmed it.
+
+    To wait again, repeat the write with its `idempotency_key`. A repeated `update` would apply its change twice.
+    """
 
 
 class IncrementUnknown(StarlingError):

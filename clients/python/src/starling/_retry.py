@@ -132,7 +132,7 @@ class Request:
     feature: str | None = None
     """What a node lacks if it does not know the path."""
     is_probe: bool = False
-    """The request ends at its first pause."""
+    """The request fails instead of backing off for a retry."""
 
     @property
     def is_strict(self) -> bool:
@@ -373,7 +373,7 @@ def error_of(
     if has_increment and may_be_applied(tried):
         return IncrementUnknown(f"the increment may have counted, and repeating it may count it twice.{lines}")
     if failures and failures[-1].kind == "regions_not_met":
-        # A bulk request has no key of its own. Its caller gets only the errors of the single writes.
+        # A bulk request has no idempotency key. Its caller gets only the errors of the single writes.
         return RegionsNotMet(f"the write is durable in its own region, but not yet in enough others.{lines}", key or "")
     if is_strict and key and failures:
         if failures[-1].kind in VERDICTS and re.fullmatch(DATED + "[0-9a-f]{24}", key):

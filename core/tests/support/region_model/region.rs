@@ -185,7 +185,7 @@ impl Region {
         let Some(shipped) = self.in_flight[version as usize] else { return false };
         let mut fences = GcFences::default();
         fences.learn(self.epoch, PARTITION, member.fence);
-        fences.admit(self.epoch, PARTITION, Ticket::honour(shipped, self.fence))
+        fences.admit(self.epoch, PARTITION, Ticket::capped_fence(shipped, self.fence))
     }
 
     fn primary_copies(&self) -> impl Iterator<Item = Version> {

@@ -69,7 +69,8 @@ impl Sender {
         }
     }
 
-    /// Trees over different buckets would differ everywhere.
+    /// None unless the link is up and both regions link the same buckets. Trees over different buckets would differ
+    /// everywhere.
     fn ready_to_compare(&self) -> Option<(Arc<Ring>, Era)> {
         let (ring, session) = (self.cluster.serving_ring().ok()?, self.remote.session(Purpose::Replication).ok()?);
         let era = self.era(&ring)?;

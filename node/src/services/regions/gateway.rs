@@ -83,7 +83,7 @@ impl Gateway {
             return Ok(vec![Err(Undelivered::Receiver(Failure::Refused(Refusal::OtherLayout))); objects.len()]);
         }
         let copy = |(key, fence, object): (ObjectKey, GcFence, Object)| {
-            let gc_fence = Ticket::honour(fence, fences.over(epoch, self.ring.read().partition_of(&key)));
+            let gc_fence = Ticket::capped_fence(fence, fences.over(epoch, self.ring.read().partition_of(&key)));
             Store { epoch, key, object, role: Role::Primary, gc_fence }
         };
         Ok(self.replicate(objects.into_iter().map(copy).collect(), Arc::new(admitted)).await)
@@ -170,7 +170,9 @@ impl Gateway {
         RegionError::check(self.standing)?;
         let count = self.ring.read().partitions().get();
         if items > MAX_BULK_KEYS || partitions.any(|partition| u32::from(partition.0) >= count) {
-            return Err(RegionError::Invalid(format!("a call takes {MAX_BULK_KEYS} items, in {count} partitions")));
+            return Err(RegionError::Invalid(format!(
+                "a call takes at most {MAX_BULK_KEYS} items, of partitions below {count}"
+            )));
         }
         Ok(())
     }

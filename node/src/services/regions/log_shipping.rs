@@ -1,5 +1,6 @@
 //! Ships this node's change log. The log is read twice: at once for the writes that this node has coordinated, and a
-//! little later for all other changes. So a value crosses the link once, and a dead sender needs no successor.
+//! little later for all other changes. So a value usually crosses the link once, and the other replicas deliver the
+//! writes of a dead coordinator.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -37,7 +37,7 @@ pub(super) struct Progress {
     pub compared: Option<(Era, BTreeSet<Partition>)>,
 }
 
-/// After any of these changes, all partitions are compared at once.
+/// The conditions under which a comparison was made. If any field changes, all partitions are compared again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Era {
     own_revision: Epoch,

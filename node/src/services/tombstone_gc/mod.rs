@@ -47,7 +47,7 @@ const MAX_ROUNDS: usize = 8;
 /// Keys that are checked, marked or deleted at once, so that they share syncs.
 const PARALLEL_KEYS: usize = 64;
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long new rounds wait for the surveys of further partitions in other regions.
+/// With links, a search for new rounds stops after this time, because each survey waits for other regions.
 const SURVEY_TIME: Duration = Duration::from_secs(3);
 /// Bounds for the pause between two searches for tombstones, and between two calls to a silent member.
 const MIN_INTERVAL: Duration = Duration::from_millis(200);

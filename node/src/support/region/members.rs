@@ -54,7 +54,8 @@ pub async fn confirm_ring(cluster: &Cluster) -> bool {
     false
 }
 
-/// A node can vote for its own removal, and be cut off before it learns the result.
+/// Whether this node is in `epoch`, and has not voted for a later ring. Votes matter, because a node can vote for its
+/// own removal, and be cut off before it learns the result.
 pub async fn is_newest(cluster: &Cluster, epoch: Epoch) -> bool {
     cluster.store.read_in(epoch, Store::accepted).await.is_ok_and(|accepted| accepted.is_none())
 }
@@ -68,7 +69,7 @@ pub async fn read(
 ) -> Results<ReadReply, Failure> {
     let mut copies = Vec::with_capacity(keys.len());
     while copies.len() < keys.len() {
-        match read_first(cluster, (node, epoch), keys[copies.len()..].to_vec(), digest_only).await {
+        match read_batch(cluster, (node, epoch), keys[copies.len()..].to_vec(), digest_only).await {
             Ok(first) if !first.is_empty() => copies.extend(first),
             failed => {
                 let failure = failed.err().unwrap_or(Failure::Disconnected);
@@ -154,7 +155,7 @@ async fn is_confirmed(cluster: &Cluster, ring: &Ring) -> bool {
     true
 }
 
-async fn read_first(
+async fn read_batch(
     cluster: &Cluster,
     (node, epoch): (NodeId, Epoch),
     keys: Vec<ObjectKey>,

@@ -94,7 +94,7 @@ impl Remote {
 
     /// Tries the link's addresses in turn. Nodes begin at different addresses, so that they spread over the gateways.
     pub async fn keep_connected(&self) {
-        // Until then the link counts as connecting, and writes that need it wait.
+        // Until this node serves, the link counts as connecting, and writes that need the link wait.
         while self.cluster.serving_ring().is_err() {
             tokio::time::sleep(HEARTBEAT_INTERVAL / 10).await;
         }
@@ -243,7 +243,8 @@ impl Drop for Unanswered<'_> {
     }
 }
 
-/// The other clock was read at some time during the round trip, so a slow heartbeat must not look like a wrong clock.
+/// The smallest clock skew that explains `theirs`, in milliseconds. The other clock was read at an unknown time during
+/// the round trip, and a slow heartbeat must not look like a wrong clock.
 fn least_offset(theirs: WallTime, sent_at: WallTime, round_trip: Duration) -> i64 {
     theirs.0.wrapping_sub(theirs.clamp(sent_at, sent_at.after(round_trip)).0) as i64
 }

@@ -17,7 +17,7 @@ use super::{LinkFailure, Remote, Version, members};
 
 /// After this many momentary refusals, the caller sets an object aside.
 const ATTEMPTS: usize = 4;
-/// Under a bandwidth limit, one shipment takes at most this fraction of a second, unless it has a single object.
+/// Under a bandwidth limit, this many shipments fit into one second, unless a single object is too large for that.
 const SHIPMENTS_A_SECOND: usize = 4;
 
 /// Whether the other region has all that it needs of a version.
@@ -69,7 +69,7 @@ impl Remote {
             let wanted: Vec<Wanted> = left.iter().map(|at| (&versions[*at], theirs[*at])).collect();
             let mut sent = Vec::with_capacity(wanted.len());
             while sent.len() < wanted.len() {
-                sent.extend(self.ship_first(purpose, &wanted[sent.len()..]).await?);
+                sent.extend(self.ship_batch(purpose, &wanted[sent.len()..]).await?);
             }
             left.iter().zip(sent).for_each(|(at, outcome)| outcomes[*at] = outcome);
             left.retain(|at| outcomes[*at].is_err_and(Undelivered::is_momentary));
@@ -78,11 +78,11 @@ impl Remote {
     }
 
     /// Ships the first versions: at least one, and as many as fit into one shipment.
-    async fn ship_first(&self, purpose: Purpose, wanted: &[Wanted<'_>]) -> Result<Vec<Outcome>, LinkFailure> {
+    async fn ship_batch(&self, purpose: Purpose, wanted: &[Wanted<'_>]) -> Result<Vec<Outcome>, LinkFailure> {
         let session = self.session(purpose)?;
         let (ring, now, ticket) = (self.cluster.serving_ring()?, self.cluster.store.wall(), &session.terms.ticket);
         let (mut outcomes, mut positions, mut objects) = (Vec::new(), Vec::new(), Vec::new());
-        for (found, (version, theirs)) in self.read_first(&ring, wanted).await?.into_iter().zip(wanted) {
+        for (found, (version, theirs)) in self.read_batch(&ring, wanted).await?.into_iter().zip(wanted) {
             let found = if purpose == Purpose::Tail || agrees_on(&session, &ring, version) {
                 found
             } else {
@@ -106,7 +106,7 @@ impl Remote {
         Ok(outcomes)
     }
 
-    async fn read_first(
+    async fn read_batch(
         &self,
         ring: &Ring,
         wanted: &[Wanted<'_>],

@@ -9,7 +9,7 @@
 //!
 //! The context of a linked bucket begins with `L`, and has a second tag after the first. The second tag is made with a *shared
 //! key*, which is derived from the context key and sent to the linked regions. A cluster checks its own contexts by the first tag,
-//! so they stay valid when links change, and its shared key forges nothing in the cluster itself.
+//! so they stay valid when links change, and a holder of the shared key cannot forge that first tag.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

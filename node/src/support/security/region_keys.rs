@@ -1,6 +1,7 @@
 //! The context keys of other regions: in memory, and in `region-keys.json` of the data directory.
 //!
-//! Clients fail over when their region is down. A node that restarts then cannot ask that region for its keys.
+//! The keys are stored because clients bring a region's contexts when that region is down. A node that restarts during
+//! the outage cannot fetch the keys again.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -178,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_is_not_quoted_and_a_newer_one_is_named() {
+    fn errors_name_an_unknown_format_and_never_quote_the_file() {
         assert_eq!(RegionKeys::decode(br#"{"format": 1, "regions": "hush"}"#).unwrap_err(), "is damaged in line 1");
         assert!(RegionKeys::decode(br#"{"format": 2}"#).unwrap_err().starts_with("has format 2"));
     }

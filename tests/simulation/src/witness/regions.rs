@@ -53,7 +53,7 @@ impl Witness {
         }
     }
 
-    /// Whether a write is on as many disks as a majority of the key's primaries has.
+    /// Whether a write is on more than N/2 disks, where N is the number of the key's primaries.
     fn is_durable(&self, key: &ObjectKey, request: RequestId) -> bool {
         self.holders(key, request).is_none_or(|holders| holders.len() > self.ring_log.min_primaries(key) / 2)
     }
