@@ -14,12 +14,12 @@ async fn an_operator_links_limits_pauses_and_resumes_a_region() {
     assert_eq!(in_eu.text(0, "region status"), "no region is linked\n");
     in_eu.text(1, WAIT);
     in_eu.refuses(1, "region pause us", "no region is linked as `us`");
-    in_eu.refuses(1, &format!("region link us --to {}", us.address(0)), "bucket names or patterns");
+    in_eu.refuses(1, &format!("region link us --to {}", us.address(1)), "bucket names or patterns");
 
     in_eu.json(0, "put carts alice apples");
-    in_us.json(0, &format!("region link eu --to {} --bucket carts*", eu.address(0)));
+    in_us.json(0, &format!("region link eu --to {} --bucket carts*", eu.address(1)));
     assert_eq!(in_us.json(0, "region status")["links"][0]["filling"]["buckets"], json!(["carts"]));
-    in_eu.json(0, &format!("region link us --to {} --bucket carts* --bandwidth 1MiB", us.address(0)));
+    in_eu.json(0, &format!("region link us --to {} --bucket carts* --bandwidth 1MiB", us.address(1)));
     in_us.json(0, WAIT);
     assert_eq!(in_us.text(0, "get carts alice --raw"), "apples");
     assert_eq!(in_eu.json(0, WAIT)["links"][0]["max_bytes_a_second"], 1 << 20);
@@ -28,13 +28,13 @@ async fn an_operator_links_limits_pauses_and_resumes_a_region() {
     in_eu.json(0, "region pause us");
     in_eu.json(0, "put carts bob pears");
     eventually("the metrics count the write", || async {
-        let metrics = eu.http(0).get("/metrics").await.text();
+        let metrics = eu.http(1).get("/metrics").await.text();
         if metrics.contains("starling_link_unshipped_writes{link=\"us\"} 1\n") { Ok(()) } else { Err(metrics) }
     })
     .await;
     assert!(in_eu.text(4, "region status --wait --timeout 0s").contains("paused"));
     assert!(in_eu.0.run(&["doctor"]).text().contains("`starling region resume us`"));
-    let link = eu.http(0).get("/v1/regions").await.expect(200).json()["links"][0].take();
+    let link = eu.http(1).get("/v1/regions").await.expect(200).json()["links"][0].take();
     assert_eq!(json!([link["state"], link["unshipped"], link["max_bytes_a_second"]]), json!(["paused", 1, null]));
 
     in_eu.json(0, "region resume us");
@@ -55,7 +55,7 @@ async fn an_unlinked_region_sends_its_tail_only_after_a_confirmation() {
     let expected = json!([{ "bucket": "carts", "key": { "utf8": "alice" }, "may_be_deleted": true, "failure": null }]);
     eventually("both nodes know that they were unlinked", || async {
         let status = in_us.text(0, "region status");
-        if status.contains("n0, n1 cannot ship: the other region has unlinked") { Ok(()) } else { Err(status) }
+        if status.contains("n1, n2 cannot ship: the other region has unlinked") { Ok(()) } else { Err(status) }
     })
     .await;
     assert_eq!(in_us.json(0, "region tail eu")["keys"], expected);
