@@ -400,10 +400,10 @@ fn the_change_log() {
         assert_eq!(&entry[..4], "01fd", "the format, and the time of day in eight bytes");
         entry[20..].to_owned()
     };
-    // One item, a change: bucket, key, clock.
+    // One item, a change: bucket, key, clock, no author.
     assert_eq!(
         items(b"change/\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02"),
-        ["01", "00", "0162", "016b", "01c90301"].concat()
+        ["01", "00", "0162", "016b", "01c90301", "00"].concat()
     );
     // One item, a copy: partition, source, and the end of the source's log.
     assert_eq!(items(b"change/\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x03"), ["01", "01", "02", "66", "0405"].concat());

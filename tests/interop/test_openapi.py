@@ -23,7 +23,8 @@ DOCUMENT = json.loads((ROOT / "docs" / "reference" / "openapi.json").read_text()
 
 # Requests that fit the document and are still wrong, because a schema cannot state the rule.
 BEYOND_SCHEMAS = [
-    "the bucket is not linked to another region",
+    # The number of regions depends on the links.
+    r"the bucket is not linked to another region",
     # Quorums depend on the bucket, and on each other.
     r"cannot be met",
     # Contexts and cursors are opaque.

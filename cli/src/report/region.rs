@@ -45,9 +45,9 @@ impl Report for LinkReport {
     fn show(&self, page: &mut Page) {
         let region = &self.region;
         page.prose(match self.action {
-            LinkAction::Linked => format!("linked {region}: data flows once {region} has linked this region too"),
+            LinkAction::Linked => format!("linked {region}: data flows while both regions have the link"),
             LinkAction::Paused => format!("paused the link to {region}, in both directions"),
-            LinkAction::Resumed => format!("resumed the link to {region}"),
+            LinkAction::Resumed => format!("this region no longer pauses the link to {region}"),
             LinkAction::LimitSet => format!("set the bandwidth limit of the link to {region}"),
             LinkAction::LimitRemoved => format!("removed the bandwidth limit of the link to {region}"),
             LinkAction::Unlinked => format!("unlinked {region}: unlink it in all other regions too"),

@@ -95,7 +95,7 @@ pub enum LinkError {
     Unknown(RegionName),
     #[error("a link needs 1 to {MAX_ADDRESSES} addresses as HOST:PORT, each of at most {MAX_ADDRESS_BYTES} bytes")]
     Addresses,
-    #[error("a link needs 1 to {MAX_PATTERNS} bucket names or patterns, such as `carts*`")]
+    #[error("a link needs 1 to {MAX_PATTERNS} bucket names or patterns, such as --bucket 'carts*'")]
     Patterns,
     #[error("the bandwidth limit must be at least {} KiB/s", MIN_RATE >> 10)]
     Rate,
