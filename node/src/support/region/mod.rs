@@ -5,6 +5,7 @@
 //! `members.rs` has the calls within this region.
 
 pub mod members;
+mod pacer;
 pub mod packing;
 mod remote;
 mod shipping;

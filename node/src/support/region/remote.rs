@@ -13,10 +13,11 @@ use starling_proto::control::{Call, ControlChannel, call};
 use starling_proto::hello::{Class, Hello, ServerHello};
 use starling_proto::network::dial;
 use starling_proto::region::{RegionError, Terms};
-use tokio::sync::{Mutex, Notify, watch};
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::members::confirm_ring;
+use super::pacer::Pacer;
 use super::{LinkFailure, Purpose};
 use crate::cluster::Cluster;
 use crate::support::security::Security;
@@ -38,8 +39,7 @@ pub struct Remote {
     security: Arc<Security>,
     session: watch::Sender<Result<Session, LinkFailure>>,
     wants_heartbeat: Notify,
-    /// When the bandwidth limit allows the next call.
-    next_turn: Mutex<Instant>,
+    pacer: Pacer,
 }
 
 /// A connection, and the result of its last heartbeat.
@@ -74,7 +74,7 @@ impl Remote {
             security,
             session: watch::Sender::new(Err(LinkFailure::Connecting)),
             wants_heartbeat: Notify::new(),
-            next_turn: Mutex::new(Instant::now()),
+            pacer: Pacer::default(),
         })
     }
 
@@ -140,11 +140,7 @@ impl Remote {
     /// Makes a call within the bandwidth limit.
     pub async fn ask<T>(&self, session: &Session, call: Call<Result<T, RegionError>>) -> Result<T, LinkFailure> {
         let bytes = call.request().size() as u64;
-        if let Some(rate) = self.rate() {
-            let mut next_turn = self.next_turn.lock().await;
-            tokio::time::sleep_until((*next_turn).into()).await;
-            *next_turn = Instant::now() + Duration::from_secs_f64(bytes as f64 / rate as f64);
-        }
+        self.pacer.wait_for_turn(bytes, || self.rate()).await;
         self.sent_bytes.fetch_add(bytes, Ordering::Relaxed);
         session.connection.ask(call, CALL_TIMEOUT).await
     }
