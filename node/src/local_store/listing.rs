@@ -72,7 +72,7 @@ pub fn list_partitions<Now: Fn() -> Instant>(
     request: &List,
     limits: &ScanLimits<Now>,
 ) -> Result<ListReply, StoreError> {
-    if request.partitions.iter().any(|partition| store.is_rebuilding(*partition)) {
+    if request.partitions.iter().any(|partition| may_lack_keys(store, &request.bucket, *partition)) {
         return Err(StoreError::Refused(Refusal::Filling));
     }
     let began = (limits.now)();
@@ -155,15 +155,21 @@ impl LocalStore {
     /// This node's records for a step of a scan.
     ///
     /// # Errors
-    /// As for [`LocalStore::read_in`], and [`Refusal::Filling`] if the node is rebuilding the partition (R8).
+    /// As for [`LocalStore::read_in`], and [`Refusal::Filling`] if the node may lack keys of the partition.
     pub async fn scan_in(&self, epoch: Epoch, step: ScanStep) -> Result<Scanned, StoreError> {
-        if self.is_rebuilding(step.partition) {
+        if may_lack_keys(self, &step.bucket, step.partition) {
             return Err(StoreError::Refused(Refusal::Filling));
         }
         let scanned = self.read_objects(move |store| store.scan(&step)).await?;
         self.check_epoch(epoch)?;
         Ok(scanned)
     }
+}
+
+/// A listing says that all other keys have no value. A node cannot know that while it rebuilds the partition (R8), or has
+/// closed it for strict keys (R28).
+fn may_lack_keys(store: &Store, bucket: &BucketName, partition: Partition) -> bool {
+    store.is_rebuilding(partition) || (bucket.is_strict() && store.check_vote(partition).is_err())
 }
 
 /// The buckets with records on this node. Blocks on the disk.

@@ -39,6 +39,8 @@ async fn assert_closed_until_reopened(cluster: &Cluster) {
     })
     .await;
     assert_eq!(bucket.add("k", 100).await.unwrap_err().code(), Some(PARTITION_CLOSED));
+    // A bucket may look empty only because its keys were lost.
+    cli.text(4, "keys lost --type strict");
     client.bucket("b").unwrap().put("k", "plain").await.unwrap();
     eventually("the doctor names the command", || async {
         let doctor = cli.0.run(&["doctor"]).text();
@@ -50,6 +52,7 @@ async fn assert_closed_until_reopened(cluster: &Cluster) {
     cli.refuses(1, "cluster reopen-strict --cluster 00000000000000ff", "this is cluster");
     assert!(!list(&cli.json(0, &reopen)["partitions"]).is_empty());
     assert_eq!(read(&bucket, "k").await, ["5"]);
+    cli.text(0, "keys b --type strict");
     assert_eq!(bucket.add("k", 1).await.unwrap(), 6);
     assert_eq!(cli.text(0, "cluster reopen-strict"), "no partition is closed\n");
 }

@@ -60,6 +60,10 @@ impl EqualTrees {
         if fault::is_on(Fault::ScanOwnCopy) {
             return is_primary;
         }
+        // Equal trees do not show whether the peers have closed the partition (R28).
+        if step.bucket.is_strict() {
+            return false;
+        }
         let are_up = sources.primaries.iter().all(|primary| node.cluster.is_available(*primary));
         if !is_primary || !are_up || sources.has_hints() || request.ring.phase() != Phase::Settled {
             return false;
