@@ -79,7 +79,9 @@ impl Simulation {
             }
         }
         keys.values_mut().for_each(|keys| keys.sort());
-        ExpectedListings { keys, no_node_away: away.is_empty() }
+        // The scans may be the first to read a damaged record. Its node then stops serving.
+        let has_damage = self.servers.iter().any(|server| server.disk.memory.is_damaged());
+        ExpectedListings { keys, no_node_away: away.is_empty() && !has_damage }
     }
 }
 

@@ -37,7 +37,9 @@ impl Simulation {
         if self.scenario.strict != Some(StrictRun::TwoLostDisks) {
             return None;
         }
-        if let Some(failure) = self.wait_until_none(|run| run.wrong_standing().or_else(|| run.rebuilding_node())) {
+        let unrecovered =
+            |run: &Simulation| run.wrong_standing().or_else(|| run.missing_member()).or_else(|| run.rebuilding_node());
+        if let Some(failure) = self.wait_until_none(unrecovered) {
             return Some(failure);
         }
         let closed: Vec<_> =
@@ -46,6 +48,12 @@ impl Simulation {
         keys.for_each(|key| lock(&self.witness).strict.excuse(key.clone()));
         self.injected.extend(closed.first().map(|_| "partitions closed after two lost disks"));
         self.reopen_partitions()
+    }
+
+    /// A wiped node closes its partitions only after its new directory is registered.
+    fn missing_member(&self) -> Option<String> {
+        let members = lock(&self.witness).ring()?.survivors(&[].into()).len();
+        (self.serving_nodes().len() < members).then(|| "a wiped member does not serve".to_owned())
     }
 
     pub(super) fn reopen_partitions(&mut self) -> Option<String> {
