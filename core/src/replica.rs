@@ -465,11 +465,13 @@ impl Replica {
     }
 
     /// Carries out a step of tombstone GC. Returns whether this node has done what the step asks for.
-    pub fn collect(&mut self, step: &GcStep) -> bool {
+    pub fn collect(&mut self, batch: &BatchContext, step: &GcStep) -> bool {
         let nothing = Object::default();
         let held = if self.is_guard { &nothing } else { &self.record.object };
         match step {
             GcStep::Agree { standing, tombstone, expired } => agrees(*standing, held, tombstone, *expired),
+            // A late request of a round that is over would leave a mark that nobody removes.
+            GcStep::Mark { id, .. } if batch.fences.over(id.epoch, id.partition) >= id.over() => false,
             GcStep::Mark { id, tombstone, expired } => {
                 let has_hints = !self.record.hints_for.is_empty();
                 let may_go = self.owners.is_primary && !has_hints && may_mark(held, tombstone, *expired);

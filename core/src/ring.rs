@@ -462,6 +462,11 @@ impl Ring {
         is_settled && (self.handing_off.is_empty() || fault::is_on(Fault::ReviveDeparted))
     }
 
+    /// The member that leads the partition's rounds of tombstone GC: its first primary.
+    pub fn gc_leader(&self, partition: Partition) -> NodeId {
+        self.read.primaries(partition, self.read.replicas()).next().expect("each partition has a primary")
+    }
+
     /// Whether the directory belonged to a member and no longer does.
     pub fn is_retired(&self, directory: DirectoryId) -> bool {
         self.retired.contains(&directory)

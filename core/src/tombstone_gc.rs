@@ -26,6 +26,16 @@
 //! A cancelled round raises no fence. Otherwise repeatedly cancelled rounds would keep rejecting messages. The replicas
 //! would then never converge, and no later round could succeed.
 //!
+//! # Abandoned rounds
+//!
+//! A member on an undetected old copy of its directory may hold a promise to a round that has ended. A leader on such a
+//! copy may have forgotten its round. In both cases no end will arrive, and marked tombstones would stay hidden from
+//! anti-entropy. So a member that has held a promise for a whole GC interval asks the leader to abandon the round. The
+//! leader agrees only if it leads no round in the partition, and never uses the round's number again.
+//!
+//! The member then raises its fence and unmarks its tombstones. It cannot know whether the round has deleted anything.
+//! If the round has not, the fence is needless but safe, because all later rounds have higher numbers.
+//!
 //! # Changes of the ring
 //!
 //! A round belongs to an epoch and ends with it, because nodes reject requests of other epochs. Round numbers start
@@ -63,7 +73,7 @@ use crate::ring::Epoch;
 use crate::token::Partition;
 use crate::wall::WallTime;
 
-/// A fence: the number of the last round that has deleted anything, for one partition in one epoch.
+/// A fence: the number of the last round that may have deleted anything, for one partition in one epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct GcFence(pub u64);
 

@@ -81,7 +81,7 @@ fn a_tombstone_is_not_marked_for_deletion_while_it_is_a_hint() {
     let mut replica = Replica::stored(owned_by([7, 8, 9], 2), record);
     let id = RoundId { epoch: Epoch(2), partition: Partition(0), number: 1 };
     let mark = GcStep::Mark { id, tombstone, expired: ExpiryCutoff::Unknown };
-    assert!(!replica.collect(&mark));
+    assert!(!replica.collect(&batch, &mark));
     assert!(!replica.retarget_hints(&mut batch), "after the change nobody has to confirm it");
-    assert!(replica.collect(&mark));
+    assert!(replica.collect(&batch, &mark));
 }

@@ -195,6 +195,7 @@ impl Node {
         tasks.spawn_until_stopped(Arc::clone(&self.disks).replace_damaged());
         tasks.spawn_until_stopped(Arc::clone(&self.restoration).follow());
         tasks.spawn_until_stopped(Arc::clone(&self.tombstone_gc).lead_rounds());
+        tasks.spawn_until_stopped(Arc::clone(&self.tombstone_gc).release_abandoned());
         tasks.spawn_until_stopped(Arc::clone(&self.tombstone_gc).announce_empty());
         tasks.spawn_until_stopped(Arc::clone(&self.feed).trim_log());
         tasks.spawn_until_stopped(Arc::clone(&self.regions).follow_links());

@@ -4,7 +4,7 @@
 mod data_protocols;
 mod paused_clock;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -23,7 +23,9 @@ use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
 use starling_core::object::{CausalContext, Value};
 use starling_core::quorum::ReplicaCount;
+use starling_core::report::Role;
 use starling_core::token::PartitionCount;
+use starling_core::tombstone_gc::{GcFence, Round, RoundId};
 use starling_core::wall::WallTime;
 use starling_gossip::transport::ChannelTransport;
 use starling_gossip::{Gossip, Timing};
@@ -35,6 +37,7 @@ use starling_node::runtime::environment::{Blocking, Environment, Unfinished, Wal
 use starling_proto::control::{Init, InjectedFaults, LostTraffic, SilencedConnections};
 use starling_proto::names::Resolver;
 use starling_proto::network::{BoxedStream, Listener, Network};
+use starling_proto::peer::GcStep;
 use starling_storage::{Identity, MemoryDisk, MemoryEngine, Space, Store, StoreLimits, Writer, inspect};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -491,6 +494,19 @@ async fn a_member_continues_no_counters_while_its_only_peer_cannot_record_its_re
     assert_eq!(histories_after_an_unrecorded_restart().await, 1, "this test notices the fault");
 }
 
+fn write(number: u64) -> Mutation {
+    Mutation {
+        value: Value::live("apples".into()),
+        seen: CausalContext::default(),
+        request: RequestId(number.into()),
+        condition: None,
+        kind: ValueKind::Siblings,
+        wall: Hlc::from_millis(number),
+        typed: None,
+        fresh_birth: Birth(number),
+    }
+}
+
 /// Writes a key before and after a restart that the peer cannot record, and returns the number of histories in its
 /// clock.
 async fn histories_after_an_unrecorded_restart() -> usize {
@@ -499,18 +515,8 @@ async fn histories_after_an_unrecorded_restart() -> usize {
     tokio::time::timeout(TIMEOUT, cluster.init(2, &members)).await.unwrap();
     let key = ObjectKey::new("carts".parse().unwrap(), "alice").unwrap();
     let histories_after_write = async |member: &Started, number: u64| {
-        let write = Mutation {
-            value: Value::live("apples".into()),
-            seen: CausalContext::default(),
-            request: RequestId(number.into()),
-            condition: None,
-            kind: ValueKind::Siblings,
-            wall: Hlc::from_millis(number),
-            typed: None,
-            fresh_birth: Birth(number),
-        };
         let store: &Store = &member.node.cluster.store;
-        let minted = store.coordinate(store.ring().unwrap().epoch(), key.clone(), write, None).await.unwrap();
+        let minted = store.coordinate(store.ring().unwrap().epoch(), key.clone(), write(number), None).await.unwrap();
         minted.object.clock().entries().count()
     };
     assert_eq!(histories_after_write(&members[1], 1).await, 1);
@@ -533,4 +539,87 @@ async fn a_new_node_without_gossip_remembers_that_its_seed_belongs_to_a_cluster(
     join_all(seed.map(stop)).await;
     tokio::time::pause();
     assert!(tokio::time::timeout(TIMEOUT, wait_until(|| !new.node.cluster.sees_cluster())).await.is_err());
+}
+
+/// The longest pause between two checks of a node's GC promises.
+const GC_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Starts three nodes, and returns them with a GC round that no node knows yet. The round's leader comes first.
+async fn members_and_round(cluster: &TestCluster) -> (Vec<Started>, Round) {
+    let disks = [(); 3].map(|()| MemoryDisk::default());
+    let mut members = join_all((1..).zip(&disks).map(|(number, disk)| cluster.start(number, disk))).await;
+    tokio::time::timeout(TIMEOUT, cluster.init(3, &members)).await.unwrap();
+    let is_serving = |member: &Started| member.node.cluster.serving_ring().is_ok();
+    tokio::time::timeout(TIMEOUT, wait_until(|| members.iter().all(is_serving))).await.unwrap();
+    let ring = members[0].node.cluster.store.ring().unwrap();
+    let key = ObjectKey::new("carts".parse().unwrap(), "alice").unwrap();
+    members.sort_by_key(|member| member.node.cluster.id() != ring.read().primaries_of(&key)[0]);
+    let store: &Store = &members[1].node.cluster.store;
+    let delete = Mutation { value: Value::Tombstone, ..write(1) };
+    let tombstone = store.coordinate(ring.epoch(), key.clone(), delete, None).await.unwrap().object;
+    let id = RoundId { epoch: ring.epoch(), partition: ring.read().partition_of(&key), number: 1000 };
+    (members, Round { id, tombstones: [(key, tombstone)].into() })
+}
+
+async fn take_part(Started { node, .. }: &Started, step: GcStep) -> BTreeSet<ObjectKey> {
+    node.tombstone_gc.take_part(&node.cluster.store.ring().unwrap(), step).await.unwrap()
+}
+
+/// Lets the second member mark its tombstone, and returns the marked keys.
+async fn mark(members: &[Started], round: &Round) -> BTreeSet<ObjectKey> {
+    let keys = take_part(&members[1], GcStep::Ask(round.clone())).await;
+    let marked = take_part(&members[1], GcStep::Mark { id: round.id, keys }).await;
+    assert_eq!(marked.len(), 1);
+    marked
+}
+
+/// Waits until the second member has released its promise, and anti-entropy has copied its tombstone.
+async fn assert_released(members: &[Started], Round { id, tombstones }: &Round) {
+    let key = tombstones.keys().next().unwrap();
+    let holds_tombstone = |member: &Started| member.node.cluster.store.get(key).unwrap().is_some();
+    assert_eq!(members.iter().map(holds_tombstone).collect::<Vec<_>>(), [false, true, false]);
+    let store = &members[1].node.cluster.store;
+    tokio::time::timeout(3 * GC_INTERVAL, wait_until(|| store.gc_promises().is_empty())).await.unwrap();
+    assert_eq!(store.rounds_over(id.epoch, id.partition), id.over());
+    tokio::time::timeout(10 * GC_INTERVAL, wait_until(|| members.iter().all(holds_tombstone))).await.unwrap();
+}
+
+/// The second member is in the state of a snapshot that was taken just before the round ended.
+#[tokio::test(start_paused = true)]
+async fn a_member_that_has_missed_the_end_of_a_gc_round_unmarks_its_tombstone() {
+    let (_clock, cluster) = (paused_clock::PausedClock::install(), TestCluster::default());
+    let (members, round) = members_and_round(&cluster).await;
+    let keys = mark(&members, &round).await;
+    for member in [&members[2], &members[0]] {
+        take_part(member, GcStep::End { id: round.id, keys: keys.clone() }).await;
+    }
+    assert_released(&members, &round).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_unmarks_its_tombstone_if_the_leader_has_forgotten_the_gc_round() {
+    let (_clock, cluster) = (paused_clock::PausedClock::install(), TestCluster::default());
+    let (members, round) = members_and_round(&cluster).await;
+    mark(&members, &round).await;
+    assert_released(&members, &round).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_keeps_its_promise_while_the_gc_round_waits_for_another_member() {
+    let (_clock, cluster) = (paused_clock::PausedClock::install(), TestCluster::default());
+    let (mut members, round) = members_and_round(&cluster).await;
+    stop(members.remove(2)).await;
+    let store = &members[0].node.cluster.store;
+    for (key, tombstone) in round.tombstones.clone() {
+        store.merge(round.id.epoch, GcFence(0), key, tombstone, Role::Primary).await.unwrap();
+    }
+    for member in &members {
+        take_part(member, GcStep::Ask(round.clone())).await;
+    }
+
+    tokio::time::sleep(4 * GC_INTERVAL).await;
+    for Started { node, .. } in &members {
+        assert_eq!(node.cluster.store.gc_promises().len(), 1);
+        assert_eq!(node.cluster.store.rounds_over(round.id.epoch, round.id.partition), GcFence(0));
+    }
 }

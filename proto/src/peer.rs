@@ -94,6 +94,9 @@ pub trait PeerService {
     async fn inspect(request: WithOptions<Inspect>) -> Reply<Vec<(GcRole, Holding)>>;
     /// Whether the node is in this epoch, and has accepted no proposal for the next epoch.
     async fn is_newest(request: WithOptions<Epoch>) -> Reply<bool>;
+    /// Asks the leader of a GC round to give the round up. True if the node will never begin or continue that round.
+    /// False if the node is leading a round in that partition.
+    async fn abandon_round(request: WithOptions<RoundId>) -> Reply<bool>;
 }
 
 /// The result of a call, followed by the options of the reply.

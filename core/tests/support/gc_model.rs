@@ -467,7 +467,7 @@ impl Run {
         (node.leader, node.promise) = (None, None);
         let marked_by = node.record.marked_by;
         self.apply(id, |replica, batch| {
-            marked_by.map(|id| replica.collect(&GcStep::Unmark { id }));
+            marked_by.map(|id| replica.collect(batch, &GcStep::Unmark { id }));
             replica.retarget_hints(batch)
         });
     }
@@ -566,11 +566,11 @@ impl Run {
                 if !has_promised {
                     node.promise = Some(GcPromise::by(round));
                 }
-                self.apply(id, |replica, _batch| replica.collect(&GcStep::Agree { standing, tombstone, expired }))
+                self.apply(id, |replica, batch| replica.collect(batch, &GcStep::Agree { standing, tombstone, expired }))
             }
             Stage::Marking => {
                 let mark = GcStep::Mark { id: round.id, tombstone, expired };
-                !is_over && keys.contains(&key) && self.apply(id, |replica, _batch| replica.collect(&mark))
+                !is_over && keys.contains(&key) && self.apply(id, |replica, batch| replica.collect(batch, &mark))
             }
             Stage::Ending => {
                 if !keys.is_empty() {
@@ -580,7 +580,7 @@ impl Run {
                 node.ended = (round.id.epoch, round.id.number.max(ended));
                 let delete = GcStep::Delete { id: round.id };
                 let collected = node.record.object.clone();
-                if keys.contains(&key) && self.apply(id, |replica, _batch| replica.collect(&delete)) {
+                if keys.contains(&key) && self.apply(id, |replica, batch| replica.collect(batch, &delete)) {
                     self.collected.merge(collected.clock());
                     self.collected_live =
                         collected.siblings().iter().find(|sibling| sibling.is_live(self.now)).map(|s| s.dot);

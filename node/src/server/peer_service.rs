@@ -20,7 +20,7 @@ use starling_core::report::Refusal;
 use starling_core::ring::{Epoch, LogDecree, Ring};
 use starling_core::strict::{self, Declined, Held};
 use starling_core::token::Partition;
-use starling_core::tombstone_gc::{GcFence, GcRole};
+use starling_core::tombstone_gc::{GcFence, GcRole, RoundId};
 use starling_core::transition::Progress;
 use starling_core::tree::{Answer, Branch, Sum};
 use starling_proto::bulk::{MAX_BULK_KEYS, Results};
@@ -128,6 +128,7 @@ impl Peer {
             Request::RaiseFence { request } => respond(Response::RaiseFence, self.raise_fence(request.body)),
             Request::Inspect { request } => respond(Response::Inspect, self.inspect(request.body)),
             Request::IsNewest { request } => respond(Response::IsNewest, self.confirm_epoch(request.body)),
+            Request::AbandonRound { request } => respond(Response::AbandonRound, self.abandon_round(request.body)),
         }
     }
 
@@ -315,6 +316,11 @@ impl Peer {
         let ring = self.ring(epoch_of(&request)).await?;
         let span = self.span("gc_step", &context);
         self.node.tombstone_gc.take_part(&ring, request).instrument(span).await.map_err(peer_error)
+    }
+
+    async fn abandon_round(self, id: RoundId) -> Result<bool, PeerError> {
+        self.ring(id.epoch).await?;
+        self.node.cluster.store.change(move |store| store.abandon_round(id)).await.map_err(peer_error)
     }
 
     async fn log_end(self, request: LogEnd) -> Result<LogEndReply, PeerError> {

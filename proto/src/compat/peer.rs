@@ -152,6 +152,8 @@ async fn call_translated(node: &OldClient, context: CallContext, request: Reques
         }
         // Such a node has no strict keys that it could have lost.
         Request::Abstains { .. } => Response::Abstains(Ok(false).into()),
+        // The member keeps its promise until the partition's next round, or until the leader is upgraded.
+        Request::AbandonRound { .. } => Response::AbandonRound(Ok(false).into()),
         Request::ReadMany { .. } | Request::StoreMany { .. } | Request::ForwardMany { .. } => {
             return Err(refusal("release 5c3b54d", "it has no bulk calls").into());
         }

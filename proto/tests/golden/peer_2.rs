@@ -13,6 +13,7 @@ use starling_core::ids::DirectoryId;
 use starling_core::ring::Epoch;
 use starling_core::settings::{Changes, Settings};
 use starling_core::token::Partition;
+use starling_core::tombstone_gc::RoundId;
 use starling_core::wall::WallTime;
 use starling_proto::calls::server::serve;
 use starling_proto::compat::peer::{PeerServiceRequest as OldRequest, PeerServiceResponse as OldResponse};
@@ -127,8 +128,10 @@ fn the_peer_service_has_not_changed() {
     let (calls, bulk, feed, mut table) = (calls(), bulk_calls(), feed_calls(), Table::default());
     let (methods, variants) = calls.split_at(calls.len() - 2);
     let (of_strict_keys, of_regions) = (strict::calls(), region::peer_calls());
-    let methods =
-        methods.iter().chain(&bulk).chain(&feed).chain(&of_strict_keys).chain(&of_regions).collect::<Vec<_>>();
+    let round = RoundId { epoch: Epoch(1), partition: Partition(3), number: 4 };
+    let of_gc =
+        [("AbandonRound", Request::AbandonRound { request: round.into() }, Response::AbandonRound(Ok(true).into()))];
+    let methods: Vec<_> = [methods, &bulk, &feed, &of_strict_keys, &of_regions, &of_gc].into_iter().flatten().collect();
     let variants: Vec<_> = variants.iter().collect();
     for (heading, calls) in [("peer", &methods), ("peer, with a digest or a condition", &variants)] {
         table.heading(&format!("{heading}: requests"));

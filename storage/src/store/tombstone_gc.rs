@@ -251,6 +251,23 @@ impl Store {
     /// [`StoreError`] if that could not be made durable.
     pub fn end_gc_promise(&self, id: RoundId) -> Result<(), StoreError> {
         let _one_at_a_time = lock(&self.shared.meta_change);
+        self.end_round(id)
+    }
+
+    /// Makes sure that this node, as the leader, never begins a round with this number or a lower one, and returns true.
+    /// Returns false and does nothing if this node is leading a round in the partition. Blocks on the disk.
+    ///
+    /// # Errors
+    /// [`StoreError`] if that could not be made durable.
+    pub fn abandon_round(&self, id: RoundId) -> Result<bool, StoreError> {
+        let _one_at_a_time = lock(&self.shared.meta_change);
+        if self.shared.gc.load().promises.contains_key(&id.partition) {
+            return Ok(false);
+        }
+        self.end_round(id).map(|()| true)
+    }
+
+    fn end_round(&self, id: RoundId) -> Result<(), StoreError> {
         self.check_health()?;
         let gc = self.shared.gc.load_full();
         let has_promise = gc.promise_to(id).is_some();

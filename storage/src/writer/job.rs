@@ -161,7 +161,7 @@ impl Job {
                 )
             }
             Change::Collect { step, reply } => {
-                Outcome::Done(records.maintain(at, |replica, _batch| replica.collect(&step)), reply)
+                Outcome::Done(records.maintain(at, |replica, batch| replica.collect(batch, &step)), reply)
             }
         }
     }

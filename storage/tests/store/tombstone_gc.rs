@@ -34,6 +34,8 @@ on_every_machine![
     a_round_that_was_called_off_blocks_nothing_and_gets_no_new_promise,
     marks_are_removed_after_a_ring_change,
     a_restored_directory_can_leave_a_round_whose_end_it_has_missed,
+    a_leader_abandons_only_a_round_that_it_does_not_lead_and_never_uses_its_number,
+    a_late_mark_of_a_round_that_is_over_changes_nothing,
     a_round_with_a_used_number_gets_no_promise,
     tombstones_are_listed_by_key,
     an_object_is_deleted_only_after_it_has_expired_by_the_clock_of_this_node,
@@ -284,8 +286,8 @@ fn marks_are_removed_after_a_ring_change(machine: &dyn Machine) {
     let (store, key, tombstone) = with_tombstone(engine.clone());
     let round = round(1, &key, &tombstone);
     store.promise_gc(&round).unwrap();
+    assert!(mark(&store, &round, &key));
     store.note_round_over(round.id).unwrap();
-    mark(&store, &round, &key);
     let ring = store.ring().unwrap();
     let node = NodeId(4);
     let register = LogDecree::Register { node, directory: starling_core::ids::DirectoryId(400) };
@@ -317,6 +319,31 @@ fn a_restored_directory_can_leave_a_round_whose_end_it_has_missed(machine: &dyn 
     assert!(mark(&store, &second, &key));
     assert!(end(&store, &second, &key));
     assert!(raw_record(&*engine, &key).is_none());
+}
+
+fn a_leader_abandons_only_a_round_that_it_does_not_lead_and_never_uses_its_number(machine: &dyn Machine) {
+    let engine = machine.engine();
+    let (store, key, tombstone) = with_tombstone(engine.clone());
+    let (led, forgotten) = (round(1, &key, &tombstone), round(7, &key, &tombstone));
+    store.promise_gc(&led).unwrap();
+    assert_eq!([led.id, forgotten.id].map(|id| store.abandon_round(id).unwrap()), [false, false]);
+    store.end_gc_promise(led.id).unwrap();
+    assert!(store.abandon_round(forgotten.id).unwrap());
+    drop(store);
+    let store = open(engine);
+    assert_eq!(store.promise_gc(&forgotten), Err(StoreError::Refused(Refusal::Reaped)));
+    assert_eq!(store.next_round(EPOCH, here(&key)).number, 8);
+    assert_eq!(store.rounds_over(EPOCH, here(&key)), NONE_OVER, "no message is fenced off");
+}
+
+fn a_late_mark_of_a_round_that_is_over_changes_nothing(machine: &dyn Machine) {
+    let engine = machine.engine();
+    let (store, key, tombstone) = with_tombstone(engine.clone());
+    let round = round(1, &key, &tombstone);
+    store.promise_gc(&round).unwrap();
+    store.note_round_over(round.id).unwrap();
+    assert!(!mark(&store, &round, &key));
+    assert_eq!(raw_record(&*engine, &key).unwrap().marked_by, None);
 }
 
 /// A leader on an old copy of its directory reuses round numbers.

@@ -103,6 +103,7 @@ impl MessageDescriber<'_> {
                 Some(format!("surveys {}{fence}", self.keys()))
             }
             PeerServiceRequest::List { .. }
+            | PeerServiceRequest::AbandonRound { .. }
             | PeerServiceRequest::LinkedSums { .. }
             | PeerServiceRequest::IsNewest { .. }
             | PeerServiceRequest::RaiseFence { .. }
@@ -175,6 +176,7 @@ impl MessageDescriber<'_> {
                 Err(error) => format!("refuses the survey of {keys}: {error}"),
             },
             PeerServiceResponse::List(_)
+            | PeerServiceResponse::AbandonRound(_)
             | PeerServiceResponse::LinkedSums(_)
             | PeerServiceResponse::IsNewest(_)
             | PeerServiceResponse::RaiseFence(_)

@@ -65,14 +65,14 @@ impl World {
                 let (tombstone, mut marking) = (self.collecting.clone(), Acceptor::clone(&self.nodes[&NodeId(node)]));
                 marking.promises.retire(token, &tombstone);
                 let step = GcStep::Mark { id, tombstone, expired: ExpiryCutoff::By(NOW) };
-                if !marking.change(&view, |replica, _| replica.collect(&step)) {
+                if !marking.change(&view, |replica, batch| replica.collect(batch, &step)) {
                     return false;
                 }
                 *self.node(NodeId(node)) = marking;
             }
             Event::Remove(node) => {
                 self.node(NodeId(node)).fences.learn(id.epoch, id.partition, id.over());
-                self.node(NodeId(node)).change(&view, |replica, _| replica.collect(&GcStep::Delete { id }));
+                self.node(NodeId(node)).change(&view, |replica, batch| replica.collect(batch, &GcStep::Delete { id }));
                 // From now on, a missing record stands for the tombstone.
                 let lineage = self.lineages[&Ballot::of(&self.collecting)].clone();
                 Rc::make_mut(&mut self.lineages).insert(Ballot::default(), lineage);

@@ -9,6 +9,7 @@
 //! No round starts while a former member may still hold copies. A former member records in the layout log that it is
 //! empty.
 
+mod abandoned;
 mod due;
 mod first_seen;
 
@@ -136,10 +137,9 @@ impl TombstoneGc {
 
     /// Leads rounds, and undoes the marks of rounds that a ring change has interrupted.
     pub async fn lead_rounds(self: Arc<Self>) {
-        let interval = (self.cluster.config.reap_after / 4).clamp(MIN_INTERVAL, MAX_INTERVAL);
         let mut search = Search::default();
         loop {
-            tokio::time::sleep(interval).await;
+            tokio::time::sleep(self.interval()).await;
             self.check_clock();
             let Ok(ring) = self.cluster.serving_ring() else { continue };
             self.release_outdated(&ring).await;
@@ -218,10 +218,12 @@ impl TombstoneGc {
         has_adopted && self.cluster.store.read(Store::is_empty).await.unwrap_or(false)
     }
 
+    fn interval(&self) -> Duration {
+        (self.cluster.config.reap_after / 4).clamp(MIN_INTERVAL, MAX_INTERVAL)
+    }
+
     fn led_partitions(&self, ring: &Ring) -> Vec<Partition> {
-        let layout = ring.read();
-        let first = |partition| layout.primaries(partition, layout.replicas()).next();
-        layout.partitions().all().filter(|partition| first(*partition) == Some(self.cluster.id())).collect()
+        ring.read().partitions().all().filter(|partition| ring.gc_leader(*partition) == self.cluster.id()).collect()
     }
 
     async fn release_outdated(&self, ring: &Ring) {
@@ -232,6 +234,14 @@ impl TombstoneGc {
                 tracing::debug!(%error, %partition, "cannot undo the marks of an interrupted GC round yet");
             }
         }
+    }
+
+    /// Releases the promise to a round whose end this node has missed. Some tombstones of that round may be gone, so
+    /// older copies of their keys must not come back.
+    async fn release_missed(&self, ring: &Ring, promise: &GcPromise) -> Result<(), StoreError> {
+        let id = promise.round.id;
+        self.cluster.store.change(move |store| store.note_round_over(id)).await?;
+        self.release(ring, promise).await
     }
 
     /// Undoes the marks of a round, and ends this node's promise.
@@ -375,11 +385,7 @@ impl TombstoneGc {
     /// Promises to take part in the round, and returns the keys that this node agrees to remove.
     async fn promise(&self, ring: &Ring, round: Round) -> Result<BTreeSet<ObjectKey>, StoreError> {
         if let Some(earlier) = self.cluster.store.missed_gc_promise(round.id) {
-            // This node missed how the earlier round ended. Some tombstones of that round may be gone, so older copies
-            // of their keys must not come back.
-            let over = earlier.round.id;
-            self.cluster.store.change(move |store| store.note_round_over(over)).await?;
-            self.release(ring, &earlier).await?;
+            self.release_missed(ring, &earlier).await?;
         }
         let (epoch, promised, expired) = (round.id.epoch, round.clone(), self.expired());
         self.cluster.store.change(move |store| store.promise_gc(&promised)).await?;

@@ -107,8 +107,8 @@ pub async fn inspect(store: &LocalStore, ring: &Ring, request: Inspect) -> Resul
 
 /// Only the leader of a partition's rounds knows which fence is free.
 async fn raise_fence(cluster: &Cluster, ring: &Ring, partition: Partition) -> Result<GcFence, Failure> {
-    let (epoch, leader) = (ring.epoch(), ring.read().primaries(partition, ring.read().replicas()).next());
-    match leader.expect("each partition has a primary") {
+    let epoch = ring.epoch();
+    match ring.gc_leader(partition) {
         own if own == cluster.id() => {
             cluster.store.change(move |store| store.skip_round(epoch, partition)).await.map_err(store_failure)
         }
