@@ -64,7 +64,7 @@ impl Expectation {
             (Some(node), None) => {
                 let replicas = *scenario.replica_counts(&operation.key).start();
                 let has_time = operation.timeout >= FAILOVER;
-                (has_time && is_possible_without(node, replicas, operation) && !may_wait_for_stall(scenario, operation))
+                (has_time && is_possible_without(node, replicas, operation) && !may_be_silenced(scenario, operation))
                     .then_some(Expectation::SuccessWithout(node))
             }
             (Some(_), Some(_)) => None,
@@ -122,6 +122,17 @@ impl Expectation {
 /// Whether no fault can have affected a client during these nanoseconds of the run.
 pub fn is_without_faults(scenario: &Scenario, session: usize, during: RangeInclusive<u64>) -> bool {
     scenario.link_quality.loss == 0.0 && faulty_nodes(scenario, session, during).is_some_and(|nodes| nodes.is_empty())
+}
+
+/// Whether an operation may fail despite its [`Expectation`]. A conditional write never bypasses an overloaded first
+/// primary, because two such writes could then succeed.
+pub fn may_fail_in_stall(scenario: &Scenario, operation: &ClientOperation, first_primaries: &[usize]) -> bool {
+    let stalls_first = |fault: &InjectedFault| {
+        let InjectedFault::WriteStall { nodes } = fault else { return false };
+        nodes.iter().any(|node| first_primaries.contains(&node.0))
+    };
+    matches!(operation.kind, OperationKind::Write { condition: Some(_), .. })
+        && faults_during(scenario, operation).any(stalls_first)
 }
 
 /// All nodes that may have been faulty during an operation, plus its client if the client's connections were silenced.
@@ -229,12 +240,21 @@ fn is_possible_without(node: HostId, replicas: usize, operation: &ClientOperatio
     }
 }
 
-/// A conditional write never bypasses an overloaded first primary, because two such writes could then succeed.
-fn may_wait_for_stall(scenario: &Scenario, operation: &ClientOperation) -> bool {
+/// A direct request has one connection. If that connection falls silent, only a repetition can succeed.
+fn may_be_silenced(scenario: &Scenario, operation: &ClientOperation) -> bool {
+    let RequestMode::Direct(node) = operation.mode else { return false };
+    let client = scenario.client_host(operation.session);
+    let is_silenced = faults_during(scenario, operation).any(|fault| {
+        let InjectedFault::SilentConnections { links, .. } = fault else { return false };
+        links.contains(&(client, node)) || links.contains(&(node, client))
+    });
+    is_silenced && !operation.is_repeated()
+}
+
+fn faults_during<'a>(scenario: &'a Scenario, operation: &ClientOperation) -> impl Iterator<Item = &'a InjectedFault> {
     let overlaps =
         |it: &&ScheduledFault| it.start.0 <= operation.ended && operation.invoked <= (it.start + it.duration).0;
-    matches!(operation.kind, OperationKind::Write { condition: Some(_), .. })
-        && scenario.faults.iter().filter(overlaps).any(|it| matches!(it.fault, InjectedFault::WriteStall { .. }))
+    scenario.faults.iter().filter(overlaps).map(|it| &it.fault)
 }
 
 /// Whether the operation succeeded. "Condition not met" counts as success.
@@ -351,15 +371,16 @@ mod tests {
     }
 
     #[test]
-    fn only_a_conditional_write_may_be_refused_during_a_write_stall() {
+    fn only_a_conditional_write_may_be_refused_while_its_first_primary_stalls() {
         let stalled = scenario([(10, 15, InjectedFault::WriteStall { nodes: [node(3)].into() })]);
-        let must_succeed = |start, condition| {
+        let may_fail = |start, condition, first_primary| {
             let (request, value, result) = (RequestId(1), Some("v".into()), WriteResult::NotApplied);
             let kind = OperationKind::Write { request, value, context: None, condition, result };
-            Expectation::of(&stalled, &ClientOperation { kind, ..read(start) }).is_some()
+            may_fail_in_stall(&stalled, &ClientOperation { kind, ..read(start) }, &[node(first_primary).0])
         };
-        assert!(!must_succeed(11, Some(Condition::Absent)));
-        assert!(must_succeed(11, None) && must_succeed(16, Some(Condition::Absent)));
+        let absent = Some(Condition::Absent);
+        assert!(may_fail(11, absent, 3));
+        assert!(!may_fail(11, None, 3) && !may_fail(16, absent, 3) && !may_fail(11, absent, 2));
     }
 
     #[test]
@@ -412,6 +433,19 @@ mod tests {
         assert_eq!(Expectation::of(&of_client, &read(14)), Some(Expectation::SuccessWithout(client)));
         let of_other_client = ClientOperation { session: 1, ..read(14) };
         assert_eq!(Expectation::of(&of_client, &of_other_client), Some(Expectation::Success));
+    }
+
+    #[test]
+    fn a_direct_request_may_fail_only_if_its_own_connection_falls_silent() {
+        let links = [(node(2), scenario([]).client_host(0))].into();
+        let silenced = scenario([(10, 10, InjectedFault::SilentConnections { links, only: None })]);
+        let must_succeed =
+            |start, mode| Expectation::of(&silenced, &ClientOperation { mode, ..write(start) }).is_some();
+        assert!(!must_succeed(10, RequestMode::Direct(node(2))));
+        assert!(must_succeed(11, RequestMode::Direct(node(2))), "it opens a new connection");
+        assert!(must_succeed(10, RequestMode::Direct(node(1))) && must_succeed(10, RequestMode::Routed));
+        let repeated = ClientOperation { mode: RequestMode::Direct(node(2)), deadline: 18 * SECOND, ..write(10) };
+        assert!(Expectation::of(&silenced, &repeated).is_some());
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::MutexGuard;
 use std::time::Duration;
 
-use crate::availability::Expectation;
+use crate::availability::{Expectation, may_fail_in_stall};
 use crate::kernel::time::SimTime;
 use crate::names::Names;
 use crate::run::DiskLoss;
@@ -80,12 +80,14 @@ impl Verdict {
     }
 
     /// Checks that operations have ended by their deadline, and have succeeded or failed where they had to.
-    fn check_requests(&mut self, Evidence { scenario, done, .. }: &Evidence<'_>, transcript: &Transcript) {
+    fn check_requests(&mut self, Evidence { scenario, witness, done, .. }: &Evidence<'_>, transcript: &Transcript) {
         for done in done {
             if let Some(what) = overdue(done) {
                 self.report_liveness(done, transcript.tagged(&what));
             }
-            if let Some(expectation) = Expectation::of(scenario, done) {
+            if let Some(expectation) = Expectation::of(scenario, done)
+                && !may_fail_in_stall(scenario, done, &witness.first_primaries(&done.key))
+            {
                 let violation = expectation.violation(scenario, done);
                 let violated = u64::from(violation.is_some());
                 *self.tested.entry(expectation.name()).or_default() += TestCount { tested: 1, violated, excused: 0 };

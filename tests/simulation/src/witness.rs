@@ -209,6 +209,12 @@ impl Witness {
         self.indexes(&primaries)
     }
 
+    /// The indexes of the nodes that have been the key's first primary in any ring.
+    pub fn first_primaries(&self, key: &ObjectKey) -> Vec<usize> {
+        let first = |ring: &Arc<Ring>| ring.read().primaries_of(key).first().copied();
+        self.indexes(&self.ring_log.rings_since(Epoch(0)).filter_map(first).collect::<Vec<_>>())
+    }
+
     /// The names of the key's primaries, for example `n1 n2 n3`.
     pub fn primary_names(&self, key: &ObjectKey) -> String {
         let primaries = self.primaries(key).into_iter().map(|index| self.names.host(HostId(index)));

@@ -11,6 +11,7 @@ use starling_core::ids::{NodeId, RequestId};
 use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
 
+use super::direct::DIRECT_TIMEOUT;
 use crate::kernel::network::HostId;
 
 /// An operation that has ended, as the client saw it.
@@ -29,6 +30,13 @@ pub struct ClientOperation {
     pub mode: RequestMode,
     pub ttl: Option<Duration>,
     pub kind: OperationKind,
+}
+
+impl ClientOperation {
+    /// Whether the workload has sent the request again. Each attempt extends the deadline.
+    pub fn is_repeated(&self) -> bool {
+        Duration::from_nanos(self.deadline - self.invoked) > self.timeout.max(DIRECT_TIMEOUT)
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
