@@ -26,7 +26,7 @@ impl Simulation {
         let (process, region) = (Process::start("op"), self.scenario.region.clone());
         process.spawn(async move {
             let created = match (init_until(network.clone(), members, deadline).await, region) {
-                (Ok(_), Some(region)) => link_all(&network, &region).await,
+                (Ok(_), Some(region)) => link_all(&network, &region, deadline).await,
                 (created, _) => created.map(drop),
             };
             lock(&shared).cluster_created = Some(created);

@@ -17,8 +17,7 @@ use crate::{names, workload};
 
 /// The bucket of the final checks is not linked. Each region writes the same key there, and must see only its own write.
 const LINKED: [&str; 6] = [workload::CARTS, workload::SESSIONS, workload::PAIRS, "counters", "sets", "maps"];
-/// A link is refused until the other cluster exists.
-const LINK_RETRIES: usize = 10;
+/// The pause between two attempts. A link is refused until the other cluster exists.
 const LINK_PAUSE: Duration = Duration::from_millis(400);
 
 impl Simulation {
@@ -115,7 +114,7 @@ impl Simulation {
 }
 
 /// Each link names all nodes of the other region, including those that are not members yet or that will leave.
-pub(super) async fn link_all(network: &NetworkHandle, region: &Region) -> Result<(), String> {
+pub(super) async fn link_all(network: &NetworkHandle, region: &Region, deadline: SimTime) -> Result<(), String> {
     for other in region.others() {
         let request = LinkRequest {
             name: names::region(other).parse().expect("a valid name"),
@@ -123,9 +122,10 @@ pub(super) async fn link_all(network: &NetworkHandle, region: &Region) -> Result
             buckets: Patterns(LINKED.iter().map(|bucket| bucket.parse().expect("a valid pattern")).collect()),
             rate: None,
         };
-        let mut retries = 0..LINK_RETRIES;
         while let Err(error) = link(network, request.clone()).await {
-            retries.next().ok_or(error)?;
+            if time::now() >= deadline {
+                return Err(error);
+            }
             tokio::time::sleep(LINK_PAUSE).await;
         }
     }

@@ -86,8 +86,7 @@ impl Scenario {
             scenario.faults.push(scenario.clock_ahead(&mut clocks));
         }
         if has_turnover {
-            scenario.faults.retain(|scheduled| !scheduled.fault.changes_ring());
-            scenario.faults.push(scenario.turnover());
+            scenario.add_turnover();
         }
         scenario.faults.extend(early_outage);
         if has_late_outage {
@@ -174,11 +173,12 @@ impl Scenario {
 
     /// Two nodes join and all members but one leave, near the end of the load. Most keys then have only new primaries, and
     /// few later writes hide what the change has lost.
-    fn turnover(&self) -> ScheduledFault {
+    fn add_turnover(&mut self) {
         let (joins, leaves) =
             ((self.members..self.nodes).map(HostId).collect(), (1..self.members).map(HostId).collect());
         let start = self.load - Duration::from_secs(2);
-        self.until_load_end(start, InjectedFault::MembershipChange { joins, leaves })
+        self.faults.retain(|scheduled| !scheduled.fault.changes_ring());
+        self.faults.push(self.until_load_end(start, InjectedFault::MembershipChange { joins, leaves }));
     }
 
     /// Draws the permanent loss of a member in a quarter of the runs, provided that [`MIN_MEMBERS`] members remain,

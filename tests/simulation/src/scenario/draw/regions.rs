@@ -10,11 +10,13 @@ use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use starling_core::name::ObjectKey;
 
-use super::{MIN_MEMBERS, both_ways, one_way, usual_link_quality};
+use super::{MIN_MEMBERS, SETUP_WITH_FAULTS, both_ways, early_name_outage, one_way, usual_link_quality};
 use crate::kernel::network::{HostId, LinkQuality};
 use crate::kernel::rng::{SimRng, rng_for};
 use crate::kernel::time::SimTime;
-use crate::scenario::{InjectedFault, Region, SHORT_LIVED_KEYS, Scenario, ScheduledFault, ShortLife, WanCut};
+use crate::scenario::{
+    InjectedFault, Region, SHORT_LIVED_KEYS, Scenario, ScheduledFault, ShortLife, WanCut, has_turnover,
+};
 use crate::workload;
 
 /// The time for creating the clusters and linking them.
@@ -32,7 +34,14 @@ impl Scenario {
         if is_timed {
             add_timed_fault(&mut regions, keys.split_off(SHORT_LIVED_KEYS - TIMED_KEYS), rng);
         } else {
+            let early = &mut rng_for(seed, "early faults");
+            if early.random_bool(0.15) {
+                regions.iter_mut().for_each(|region| region.add_early_faults(early));
+            }
             regions.iter_mut().for_each(|region| region.add_local_faults(rng));
+            if has_turnover(seed) {
+                regions[0].add_turnover();
+            }
         }
         let cuts = if is_timed { usize::from(rng.random_bool(0.3)) } else { rng.random_range(1..=3) };
         for _ in 0..cuts {
@@ -54,6 +63,15 @@ impl Scenario {
         regions
     }
 
+    /// Faults while the clusters are created and linked.
+    fn add_early_faults(&mut self, rng: &mut SimRng) {
+        self.setup = SETUP_WITH_FAULTS;
+        self.faults = (0..rng.random_range(0..=2)).map(|_| self.early_fault(rng)).collect();
+        if self.has_names && rng.random_bool(0.5) {
+            self.faults.push(early_name_outage(rng));
+        }
+    }
+
     fn add_local_faults(&mut self, rng: &mut SimRng) {
         let loses_data = self.add_overlapping_faults(rng);
         self.faults.extend(self.membership_changes(rng));
@@ -66,7 +84,8 @@ impl Scenario {
         if rng.random_bool(0.1) {
             self.faults.push(self.clock_ahead(rng));
         }
-        if self.has_names && rng.random_bool(0.3) {
+        let has_outage = self.faults.iter().any(|it| matches!(it.fault, InjectedFault::NameOutage { .. }));
+        if self.has_names && rng.random_bool(0.3) && !has_outage {
             self.faults.extend(self.name_outage(rng));
         }
     }
@@ -128,6 +147,7 @@ fn without_faults(run_seed: u64, has_spares: bool, rng: &mut SimRng) -> Vec<Scen
     sizes.truncate(rng.random_range(2..=3));
     let hosts_of = |(number, members): (usize, &usize)| -> Vec<HostId> {
         let spares = usize::from(has_spares && rng.random_bool(0.6));
+        let spares = if has_spares && number == 0 && has_turnover(run_seed) { 2 } else { spares };
         (0..members + spares).map(|node| HostId(node).in_region(number)).collect()
     };
     let nodes: Vec<Vec<HostId>> = sizes.iter().enumerate().map(hosts_of).collect();
