@@ -436,6 +436,23 @@ tests:
         exp_samples:
           - { labels: '{alertname="StarlingLinkPaused", link="asia"}', value: 1 }
 
+  - name: a comparison or a fill fires if it lasts for an hour
+    interval: 1m
+    input_series:
+      - { series: 'starling_link_uncompared_partitions{job="starling", instance="a", link="us"}', values: 3x70 }
+      - { series: 'starling_link_filling_buckets{job="starling", instance="a", link="us"}', values: 0x70 }
+      - { series: 'starling_link_uncompared_partitions{job="starling", instance="a", link="eu"}', values: 0x70 }
+      - { series: 'starling_link_filling_buckets{job="starling", instance="a", link="eu"}', values: 1x70 }
+      - { series: 'starling_link_uncompared_partitions{job="starling", instance="a", link="asia"}', values: 9x50 0x20 }
+      - { series: 'starling_link_filling_buckets{job="starling", instance="a", link="asia"}', values: 0x70 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 59m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 61m
+        exp_samples:
+          - { labels: '{alertname="StarlingLinkIncomplete", link="us"}', value: 1 }
+          - { labels: '{alertname="StarlingLinkIncomplete", link="eu"}', value: 1 }
+
   - name: the certificate of a link fires in its last 30 days
     interval: 1m
     input_series:

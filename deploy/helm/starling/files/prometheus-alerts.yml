@@ -232,6 +232,18 @@ groups:
             The region {{ $labels.link }} is {{ $value | humanizeDuration }} behind. Run `starling region status`, and
             check the bandwidth of the link.
 
+      # The lag counts only what the change logs hold. Older writes arrive by comparisons.
+      - alert: StarlingLinkIncomplete
+        expr: |
+          max by (job, link) (starling_link_uncompared_partitions + starling_link_filling_buckets) > 0
+            unless max by (job, link) (starling_link_paused) == 1
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            This region and {{ $labels.link }} are still comparing or filling buckets, so one of them may lack older
+            writes. Run `starling region status` for the progress, and check the bandwidth of the link.
+
       - alert: StarlingLinkPaused
         expr: max by (job, link) (starling_link_paused) == 1
         for: 1h
