@@ -1,8 +1,10 @@
 //! Outages heal by themselves, and deleted values stay deleted.
 
 use starling_core::layout::{BucketRules, LayoutVersion};
+use starling_tests::Starling;
 
 use super::*;
+use crate::typed_commands::Cli;
 
 const EARLY_GC: [&str; 4] = ["--reap-after", "1s", "--anti-entropy-interval", "1s"];
 const NO_COMPARISONS: [&str; 2] = ["--anti-entropy-interval", "1h"];
@@ -151,4 +153,23 @@ async fn writes_pass_through_a_third_region_and_an_unlinked_region_cannot_return
     wait_for_links(&eu, "eu knows that us has unlinked ap", |link| link.mismatches.is_empty()).await;
     let refused = try_link(&eu, "ap", &ap).await.unwrap_err();
     assert!(refused.to_string().contains("was unlinked earlier"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_forced_removal_the_other_region_links_again_and_both_regions_catch_up() {
+    let (mut eu, us) = linked_pair((2, 1)).await;
+    put_keys(&eu, "carts", 0..10).await;
+    drained(&eu).await;
+    let before = eu.status(1).await.unwrap().cluster.unwrap();
+    eu.kill(2);
+    eu.wait_noticed_dead(2).await;
+    Cli(Starling::of(&eu)).json(0, &format!("cluster force-remove n2 --cluster {before}"));
+    eu.wait_settled(1, LayoutVersion(2)).await;
+    tokio::join!(put_keys(&eu, "carts", 10..20), put_keys(&us, "carts", 20..30));
+    let names_the_command = |problem: &String| problem.contains("`starling region link` again");
+    wait_for_links(&us, "us notices the new id", |link| link.problem.as_ref().is_some_and(names_the_command)).await;
+
+    link(&us, "eu", &eu).await;
+    tokio::join!(drained(&eu), drained(&us));
+    tokio::join!(assert_keys(&eu, "carts", 0..30), assert_keys(&us, "carts", 0..30));
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use starling_core::ids::ClusterId;
 use starling_core::name::RegionName;
 use starling_core::region::{LinkStanding, RegionId, RegionLink};
 use starling_core::wall::WallTime;
@@ -172,16 +173,13 @@ impl Remote {
 
     async fn use_gateway(&self, address: &str) -> Result<Infallible, LinkFailure> {
         let (channel, hello) = Remote::dial(&self.cluster, &self.security, &self.name, address).await?;
-        if hello.cluster != Some(self.id.cluster) {
-            return Err(LinkFailure::Connection(format!(
-                "another cluster answers at {address}: if the region has a new id after `cluster force-remove`, run \
-                 `starling region link` again"
-            )));
-        }
+        self.check_cluster(address, hello.cluster)?;
         let connection = Arc::new(Connection { channel, broken: CancellationToken::new(), unanswered_bytes: 0.into() });
         let mut known = None;
         while self.with_link(|link| link.addresses.iter().any(|listed| listed == address)).unwrap_or(false) {
             let session = self.heartbeat(&connection, &mut known).await?;
+            // A forced removal changes the id without closing the connection.
+            self.check_cluster(address, Some(session.terms.profile.id.cluster))?;
             if self.session.send_replace(Ok(session)).is_err() {
                 tracing::info!(region = %self.name, address, "connected to another region");
             }
@@ -192,6 +190,16 @@ impl Remote {
             }
         }
         Err(LinkFailure::Connecting)
+    }
+
+    fn check_cluster(&self, address: &str, answering: Option<ClusterId>) -> Result<(), LinkFailure> {
+        if answering == Some(self.id.cluster) {
+            return Ok(());
+        }
+        Err(LinkFailure::Connection(format!(
+            "another cluster answers at {address}: if the region has a new id after `cluster force-remove`, run \
+             `starling region link` again"
+        )))
     }
 
     async fn heartbeat(
