@@ -108,6 +108,7 @@ async fn a_client_starts_without_its_first_region_and_moves_only_the_named_plain
     let hasty = client.with_timeout(Duration::from_millis(100));
     hasty.bucket("local").unwrap().put("k", "v").await.unwrap_err();
     hasty.strict("carts").unwrap().put("k", "v").await.unwrap_err();
+    hasty.locks("carts").unwrap().try_acquire("k", "worker", Duration::from_secs(10)).await.unwrap_err();
     let stored = client.bucket("carts-2").unwrap().put("k", "v").await.unwrap();
     assert_eq!(us.writes(), [stored.request()]);
 }

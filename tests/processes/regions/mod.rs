@@ -3,8 +3,10 @@
 mod chaos;
 mod clients;
 mod commands;
+mod limits;
 mod outages;
 mod replication;
+mod status;
 
 use std::time::Duration;
 
@@ -12,6 +14,7 @@ use starling_core::region::{LinkChange, LinkRequest, Patterns};
 use starling_proto::control::{Call, ControlError, call};
 use starling_proto::region::LinkStatus;
 use starling_tests::{Cluster, PATIENT_NODES, eventually, level, texts};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -92,6 +95,10 @@ async fn wait_for_links(cluster: &Cluster, what: &str, holds: impl Fn(&LinkStatu
         if is_done { Ok(()) } else { Err(format!("{links:?}")) }
     })
     .await;
+}
+
+fn incompressible(seed: u64, bytes: usize) -> Vec<u8> {
+    (0_u64..).flat_map(|word| xxh3_64_with_seed(&word.to_le_bytes(), seed).to_le_bytes()).take(bytes).collect()
 }
 
 async fn put_keys(cluster: &Cluster, bucket: &str, keys: std::ops::Range<usize>) {
