@@ -14,8 +14,8 @@ async fn the_lag_is_the_age_of_the_oldest_unshipped_write() {
     put_keys(&eu, "carts", 1..2).await;
     wait_for_links(&eu, "the second write is counted", |link| link.unshipped == 2).await;
     let lag = links(&eu).await[0][0].lag;
-    // The change log records times only roughly.
-    assert!((Duration::from_secs(3)..began.elapsed() + Duration::from_secs(2)).contains(&lag), "{lag:?}");
+    // The lag comes from the wall clock, which may differ slightly.
+    assert!((Duration::from_secs(3)..began.elapsed() + Duration::from_secs(1)).contains(&lag), "{lag:?}");
 
     us.restart(1).await;
     wait_for_links(&eu, "the lag is gone", |link| link.unshipped == 0 && link.lag.is_zero()).await;
