@@ -51,12 +51,9 @@ struct Pair {
 
 pub async fn measure(load: &LoadArgs, args: &ScenarioArgs, data: &Path) -> anyhow::Result<Outcome> {
     let records = Records::write(data, args.records, load.value_size as usize)?;
-    let samples = local_puts(load, args.rate).await?;
     let pair = Pair::start(load).await?;
     let commands = Commands { cluster: &pair.near, records: &records, data };
-    measure_link(&pair, &commands, samples, load, args)
-        .await
-        .map_err(|error| pair.far.with_logs(pair.near.with_logs(error)))
+    measure_all(&pair, &commands, load, args).await.map_err(|error| pair.far.with_logs(pair.near.with_logs(error)))
 }
 
 /// A linked pair and an unlinked pair take turns. In both pairs, each cluster stores `rate` puts a second.
@@ -83,15 +80,14 @@ async fn local_puts(load: &LoadArgs, rate: u32) -> anyhow::Result<Vec<Sample>> {
     Ok(samples)
 }
 
-/// Takes the other four measures on empty clusters. `samples` are the local puts.
-async fn measure_link(
+/// `pair` is empty at first. The local puts have their own clusters.
+async fn measure_all(
     pair: &Pair,
     commands: &Commands<'_>,
-    samples: Vec<Sample>,
     load: &LoadArgs,
     args: &ScenarioArgs,
 ) -> anyhow::Result<Outcome> {
-    // Earlier clusters were just deleted. When the file system frees their blocks, the syncs of all nodes can stall.
+    // Writing back the file of records would stall the syncs of the nodes.
     rustix::fs::sync();
     let wan = pair.link().await?;
     wait_until_idle(&pair.pids(), QUIET).await?;
@@ -100,6 +96,9 @@ async fn measure_link(
     let delays = pair.write_new_keys(keys, args.rate, load.value_size as usize).await?;
     wan.wait_until_drained(REPAIR_LIMIT).await?;
     let bytes = (wan.bytes() - before) as f64 / f64::from(keys);
+    // These clusters are deleted afterwards, and syncs can stall for seconds while the disk discards their blocks. That
+    // does not affect the idle traffic, which comes next.
+    let samples = local_puts(load, args.rate).await?;
     let idle_before = pair.idle_traffic(&wan, keys.into(), args.idle).await?;
     let (import, catch_up) = pair.catch_up(&wan, commands).await?;
     let all_keys = u64::from(keys) + args.records;
