@@ -33,8 +33,8 @@
 //! anti-entropy. So a member that has held a promise for a whole GC interval asks the leader to abandon the round. The
 //! leader agrees only if it leads no round in the partition, and never uses the round's number again.
 //!
-//! The member then raises its fence and unmarks its tombstones. It cannot know whether the round has deleted anything.
-//! If the round has not, the fence is needless but safe, because all later rounds have higher numbers.
+//! The member then unmarks its tombstones. The member cannot know whether the round has deleted anything, so it always
+//! raises its fence first. That is safe even if the round deleted nothing, because later rounds have higher numbers.
 //!
 //! # Changes of the ring
 //!

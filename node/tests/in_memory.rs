@@ -617,6 +617,7 @@ async fn a_member_keeps_its_promise_while_the_gc_round_waits_for_another_member(
         take_part(member, GcStep::Ask(round.clone())).await;
     }
 
+    // No event marks a kept promise. The clock is paused, so the member always asks the leader within this time.
     tokio::time::sleep(4 * GC_INTERVAL).await;
     for Started { node, .. } in &members {
         assert_eq!(node.cluster.store.gc_promises().len(), 1);

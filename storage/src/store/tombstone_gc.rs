@@ -258,7 +258,7 @@ impl Store {
     /// Returns false and does nothing if this node is leading a round in the partition. Blocks on the disk.
     ///
     /// # Errors
-    /// [`StoreError`] if that could not be made durable.
+    /// [`StoreError`] if the round's number could not be made durable.
     pub fn abandon_round(&self, id: RoundId) -> Result<bool, StoreError> {
         let _one_at_a_time = lock(&self.shared.meta_change);
         if self.shared.gc.load().promises.contains_key(&id.partition) {

@@ -22,7 +22,7 @@ async fn the_nodes_of_a_region_together_stay_within_the_bandwidth_limit() {
 
     let (bytes, took) = (sent().await - before, resumed.elapsed());
     assert!(bytes >= (40 * VALUE_BYTES) as f64, "{bytes} bytes");
-    // A node pauses after each shipment, so the last shipment of each node comes on top.
+    // Each node may exceed the limit by one shipment, because a node pauses only after sending.
     assert!(bytes <= RATE as f64 * took.as_secs_f64() + (4 * VALUE_BYTES) as f64, "{bytes} bytes in {took:?}");
 }
 

@@ -124,8 +124,8 @@ pub fn is_without_faults(scenario: &Scenario, session: usize, during: RangeInclu
     scenario.link_quality.loss == 0.0 && faulty_nodes(scenario, session, during).is_some_and(|nodes| nodes.is_empty())
 }
 
-/// Whether an operation may fail despite its [`Expectation`]. A conditional write never bypasses an overloaded first
-/// primary, because two such writes could then succeed.
+/// Whether an operation may fail despite its [`Expectation`]. A conditional write may fail while its first primary is
+/// stalled. If another node coordinated the write, two conflicting conditional writes could both succeed.
 pub fn may_fail_in_stall(scenario: &Scenario, operation: &ClientOperation, first_primaries: &[usize]) -> bool {
     let stalls_first = |fault: &InjectedFault| {
         let InjectedFault::WriteStall { nodes } = fault else { return false };

@@ -232,7 +232,8 @@ groups:
             The region {{ $labels.link }} is {{ $value | humanizeDuration }} behind. Run `starling region status`, and
             check the bandwidth of the link.
 
-      # The lag counts only what the change logs hold. Older writes arrive by comparisons.
+      # A region can lack writes at zero lag, because the lag counts only the writes in the change logs. Older writes
+      # arrive when the regions compare their partitions.
       - alert: StarlingLinkIncomplete
         expr: |
           max by (job, link) (starling_link_uncompared_partitions + starling_link_filling_buckets) > 0

@@ -236,8 +236,8 @@ impl TombstoneGc {
         }
     }
 
-    /// Releases the promise to a round whose end this node has missed. Some tombstones of that round may be gone, so
-    /// older copies of their keys must not come back.
+    /// Releases the promise to a round whose end this node has missed. Raises the fence first, because the round may
+    /// have deleted tombstones, and older copies of those keys must not come back.
     async fn release_missed(&self, ring: &Ring, promise: &GcPromise) -> Result<(), StoreError> {
         let id = promise.round.id;
         self.cluster.store.change(move |store| store.note_round_over(id)).await?;

@@ -87,7 +87,7 @@ async fn measure_all(
     load: &LoadArgs,
     args: &ScenarioArgs,
 ) -> anyhow::Result<Outcome> {
-    // Writing back the file of records would stall the syncs of the nodes.
+    // Sync the import file now. Otherwise its writeback could stall the nodes' syncs during a measurement.
     rustix::fs::sync();
     let wan = pair.link().await?;
     wait_until_idle(&pair.pids(), QUIET).await?;
@@ -96,8 +96,8 @@ async fn measure_all(
     let delays = pair.write_new_keys(keys, args.rate, load.value_size as usize).await?;
     wan.wait_until_drained(REPAIR_LIMIT).await?;
     let bytes = (wan.bytes() - before) as f64 / f64::from(keys);
-    // These clusters are deleted afterwards, and syncs can stall for seconds while the disk discards their blocks. That
-    // does not affect the idle traffic, which comes next.
+    // The local puts come just before the idle traffic, which disk stalls do not affect. Deleting their clusters can
+    // stall syncs for seconds, while the disk discards the freed blocks.
     let samples = local_puts(load, args.rate).await?;
     let idle_before = pair.idle_traffic(&wan, keys.into(), args.idle).await?;
     let (import, catch_up) = pair.catch_up(&wan, commands).await?;
