@@ -287,7 +287,12 @@ def test_a_backup_to_a_mock_of_azure_is_restored(tmp_path):
             if self.command == "PUT":
                 blobs[name] = self.rfile.read(int(self.headers["content-length"]))
             body = listing(*prefix) if prefix else blobs.get(name)
-            self.send_response_only(404 if body is None else 200)
+            if body and self.headers["range"] == "bytes=0-0":
+                self.send_response_only(206)
+                self.send_header("content-range", f"bytes 0-0/{len(body)}")
+                body = body[:1]
+            else:
+                self.send_response_only(404 if body is None else 200)
             for header in [("etag", "1"), ("last-modified", modified), ("content-length", len(body or b""))]:
                 self.send_header(*header)
             self.end_headers()

@@ -9,6 +9,7 @@ use starling_core::name::BucketName;
 use starling_core::wall::WallTime;
 
 use crate::manifest::FORMAT;
+use crate::target::explain;
 
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
@@ -23,10 +24,15 @@ pub enum BackupError {
     Denied { target: String, source: Box<object_store::Error> },
     #[error("{target} is full: free some space, for example with `starling backup prune`, and run the command again")]
     Full { target: String, source: Box<object_store::Error> },
-    #[error("cannot use {target}: {source}")]
+    #[error("cannot use {target}: {}", explain(source))]
     Target { target: String, source: Box<object_store::Error> },
     #[error("the file {file} of the backup is missing: restore an earlier time with `--at`, and take a new backup")]
     Missing { file: String },
+    #[error(
+        "the file {file} of the backup is archived: retrieve its generation from the archive before a restore, and exempt the \
+         target from the lifecycle rule of the store"
+    )]
+    Archived { file: String },
     #[error(
         "the file {file} of the backup is damaged, because {reason}: restore an earlier time with `--at`, and take a new backup with `--full`"
     )]
@@ -69,7 +75,13 @@ pub enum BackupError {
 impl BackupError {
     /// Whether the files of the backup are at fault, and not the way to them.
     pub fn is_in_backup(&self) -> bool {
-        matches!(self, BackupError::Missing { .. } | BackupError::Damaged { .. } | BackupError::NewerFormat { .. })
+        matches!(
+            self,
+            BackupError::Missing { .. }
+                | BackupError::Archived { .. }
+                | BackupError::Damaged { .. }
+                | BackupError::NewerFormat { .. }
+        )
     }
 
     pub(crate) fn damaged(file: &str, reason: impl ToString) -> BackupError {

@@ -7,6 +7,7 @@ mod golden;
 mod interruptions;
 mod points;
 mod restores;
+mod targets;
 
 use std::collections::BTreeMap;
 use std::fs;
