@@ -5,6 +5,7 @@ mod encryption;
 mod faults;
 mod golden;
 mod interruptions;
+mod operator;
 mod points;
 mod restores;
 mod targets;
