@@ -14,6 +14,7 @@ mod availability;
 mod bulk_splitter;
 mod campaign;
 mod describe;
+mod excuse;
 mod kernel;
 mod logs;
 mod message_decoder;
