@@ -11,6 +11,8 @@ use starling_tests::{Cluster, Recorder, level, short_or_soak, texts};
 /// next coordinator asks fallbacks once a replica is slower than usual, after at most 750 ms. The rest is slack for
 /// busy machines.
 const MAX_LATENCY: Duration = Duration::from_secs(2);
+/// A client waits half a second longer for a page of a listing.
+const MAX_PAGE_LATENCY: Duration = MAX_LATENCY.saturating_add(Duration::from_millis(500));
 /// How long after its deadline a request may fail.
 const GRACE: Duration = Duration::from_millis(500);
 
@@ -20,6 +22,12 @@ const PAUSED: usize = 2;
 enum Operation {
     Read,
     Write,
+}
+
+struct Sample {
+    took: Duration,
+    /// Whether all other nodes still saw the paused node alive after the request.
+    unnoticed: bool,
 }
 
 /// The node is paused for a single request at a time, because gossip would notice a longer pause.
@@ -37,38 +45,30 @@ async fn requests_meet_their_latency_bound_while_a_replica_is_paused() {
     for round in 0..short_or_soak(1, 20) {
         for (place, key) in keys.iter().enumerate() {
             for operation in [Operation::Read, Operation::Write] {
-                let took = measure_latency(&mut cluster, &recorder, key, operation).await;
-                println!("round {round}: a {operation:?} took {took:?} with primary {} of the key paused", place + 1);
-                assert!(
-                    took < MAX_LATENCY,
-                    "a {operation:?} took {took:?} with primary {} of the key paused",
-                    place + 1
-                );
+                let what = format!("round {round}: a {operation:?} with primary {} of the key paused", place + 1);
+                check_latency(&mut cluster, &recorder, key, operation, &what).await;
             }
         }
     }
     recorder.judge(&mut cluster, &[AcknowledgedWriteLost, Resurrected, ReplicasDiffer]).await;
 }
 
-/// Measures the latency of one request. Repeats the measurement if gossip noticed the pause before the request ended,
-/// as can happen on a busy machine.
-async fn measure_latency(cluster: &mut Cluster, recorder: &Recorder, key: &str, operation: Operation) -> Duration {
+/// Every sample must meet the bound. A request has an easier task once gossip has noticed the pause, so the samples
+/// continue until a request has ended before that.
+async fn check_latency(cluster: &mut Cluster, recorder: &Recorder, key: &str, operation: Operation, what: &str) {
     for _ in 0..10 {
-        if let Some(took) = try_measure_latency(cluster, recorder, key, operation).await {
-            return took;
+        let Sample { took, unnoticed } = measure_latency(cluster, recorder, key, operation).await;
+        println!("{what} took {took:?}");
+        assert!(took < MAX_LATENCY, "{what} took {took:?}");
+        if unnoticed {
+            return;
         }
         cluster.wait_noticed_alive(PAUSED).await;
     }
     panic!("gossip always notices before a {operation:?} ends");
 }
 
-/// Measures the latency once. Returns `None` if gossip noticed the pause before the request ended.
-async fn try_measure_latency(
-    cluster: &mut Cluster,
-    recorder: &Recorder,
-    key: &str,
-    operation: Operation,
-) -> Option<Duration> {
+async fn measure_latency(cluster: &mut Cluster, recorder: &Recorder, key: &str, operation: Operation) -> Sample {
     // Use a new client, because an old client avoids nodes that were slow recently.
     let bucket = recorder.session(&cluster.client().await).bucket("carts");
     let before = bucket.get(key.to_owned()).await.unwrap();
@@ -101,7 +101,7 @@ async fn try_measure_latency(
         Operation::Write => new,
     };
     assert_eq!(texts(&bucket.get(key.to_owned()).r(level("all")).await.unwrap()), [expected]);
-    unnoticed.then_some(took)
+    Sample { took, unnoticed }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -115,9 +115,11 @@ async fn a_listing_does_not_wait_for_a_paused_node() {
     cluster.pause(PAUSED);
     let begun = Instant::now();
     assert_eq!(bucket.keys().await.unwrap().keys, ["alice", "bob", "carol"]);
+    let of_keys = begun.elapsed();
     assert_eq!(client.buckets().await.unwrap(), ["carts".parse().unwrap()]);
-    let took = begun.elapsed() / 2;
-    assert!(took < MAX_LATENCY, "a listing took {took:?}");
+    let of_buckets = begun.elapsed() - of_keys;
+    let is_fast = of_keys.max(of_buckets) < MAX_PAGE_LATENCY && of_keys + of_buckets < MAX_LATENCY * 2;
+    assert!(is_fast, "the listings took {of_keys:?} and {of_buckets:?}");
     cluster.resume(PAUSED);
 }
 

@@ -6,9 +6,6 @@ use std::time::Duration;
 
 use crate::{Bucket, Cluster, Recorder, eventually};
 
-/// Long enough for any request that can succeed.
-const TIMEOUT: Duration = Duration::from_secs(30);
-
 /// Running clients.
 pub struct Load {
     rounds: Arc<AtomicU64>,
@@ -18,7 +15,7 @@ pub struct Load {
 
 impl Load {
     /// Starts four clients, each with its own connections. The test fails if a request fails in spite of the retries of its
-    /// client.
+    /// client. Requests have the default timeout, so a stall that users would see fails the test.
     pub async fn on(cluster: &Cluster, recorder: &Recorder) -> Load {
         let mut buckets = Vec::new();
         for _ in 0..4 {
@@ -74,7 +71,7 @@ impl Load {
 }
 
 async fn read_and_write(bucket: &Bucket, key: String, round: u64) -> Result<(), String> {
-    let read = bucket.get(key.clone()).timeout(TIMEOUT).await.map_err(|error| format!("{error:?}"))?;
+    let read = bucket.get(key.clone()).await.map_err(|error| format!("{error:?}"))?;
     let put = bucket.put(key, format!("v{round}")).context(read.context());
-    put.timeout(TIMEOUT).await.map(drop).map_err(|error| format!("{error:?}"))
+    put.await.map(drop).map_err(|error| format!("{error:?}"))
 }
