@@ -43,8 +43,7 @@ pub fn run(arguments: &Campaign) -> anyhow::Result<bool> {
     let is_required = |name: &str| {
         if template.has_regions() { name.contains("region") } else { !arguments.strict || name.contains("strict key") }
     };
-    let is_untested = |count: &TestCount| count.tested == count.excused;
-    let untested = total_tests(&log.done).into_iter().find(|(name, count)| is_required(name) && is_untested(count));
+    let untested = total_tests(&log.done).into_iter().find(|(name, count)| is_required(name) && !count.is_demanded());
     match untested {
         Some((name, _)) if log.done.len() >= TESTS_EVERYTHING => {
             println!("\nno seed has tested this: {name}");
@@ -186,9 +185,15 @@ impl std::fmt::Display for Report<'_> {
             sum(|summary| summary.reads),
             sum(|summary| summary.witness_checks)
         )?;
-        writeln!(f, "\n{:>9}{:>9}{:>9}", "tested", "violated", "excused")?;
+        writeln!(f, "\n{:>9}{:>9}{:>9}{:>9}", "tested", "violated", "excused", "runs")?;
         for (name, TestCount { tested, violated, excused }) in total_tests(self.done) {
-            writeln!(f, "{tested:>9}{violated:>9}{excused:>9}  {name}")?;
+            let runs = self.done.iter().filter(|run| run.tested.get(name).is_some_and(TestCount::is_demanded)).count();
+            writeln!(f, "{tested:>9}{violated:>9}{excused:>9}{runs:>9}  {name}")?;
+        }
+        writeln!(f, "\n{:>9}{:>9}", "excused", "runs")?;
+        for (excuse, runs) in count_names(self.done.iter().flat_map(|summary| summary.excuses.keys())) {
+            let times: u64 = self.done.iter().filter_map(|summary| summary.excuses.get(excuse)).sum();
+            writeln!(f, "{times:>9}{runs:>9}  {excuse}")?;
         }
         writeln!(f, "\n{:>9}", "injected")?;
         let faults = count_names(self.done.iter().flat_map(|summary| &summary.injected_faults));

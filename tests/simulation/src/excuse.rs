@@ -12,9 +12,14 @@ static COUNTS: Mutex<BTreeMap<Excuse, u64>> = Mutex::new(BTreeMap::new());
 pub struct Excuse(pub &'static str);
 
 impl Excuse {
-    /// Call this only after a check has failed.
+    /// Call this only if a check has failed, or has to be left out.
     pub fn count(self) {
         *COUNTS.lock().unwrap_or_else(PoisonError::into_inner).entry(self).or_default() += 1;
+    }
+
+    /// For a check that is repeated until the cluster has converged.
+    pub fn count_once(self) {
+        COUNTS.lock().unwrap_or_else(PoisonError::into_inner).insert(self, 1);
     }
 
     /// Counts the excuse if its reason holds, and returns whether it does.

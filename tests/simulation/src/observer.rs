@@ -119,6 +119,9 @@ impl NetworkObserver for MessageObserver {
     }
 
     fn link_incident(&mut self, link: Link, incident: LinkIncident) {
+        if incident == LinkIncident::Retransmitted {
+            self.witness.lock().unwrap_or_else(PoisonError::into_inner).timeline.packet_lost(link, time::now());
+        }
         let text = match incident {
             LinkIncident::Retransmitted => "(lost and retransmitted)",
             LinkIncident::HeldAtCut => "(held at the cut)",

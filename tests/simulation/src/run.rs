@@ -13,6 +13,7 @@ mod restored_copies;
 mod ring_changes;
 mod strict;
 mod supervision;
+mod timeline;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -99,7 +100,8 @@ struct SharedState {
     ring_changes: VecDeque<Vec<Change>>,
     /// Setting changes that the operator still has to send, each with the node to send it to.
     setting_changes: VecDeque<(HostId, SettingsChange)>,
-    acknowledged_settings: Vec<(BucketName, Registers)>,
+    /// Each change with the node that has acknowledged it.
+    acknowledged_settings: Vec<(HostId, BucketName, Registers)>,
     finished_clients: usize,
     /// Whether every read of the latest round succeeded.
     all_keys_read: bool,
@@ -287,6 +289,7 @@ impl Simulation {
         self.in_all_regions(Simulation::run_processes);
         time::advance_to(self.now);
         self.in_all_regions(|region| (0..region.servers.len()).for_each(|index| region.supervise(index)));
+        self.in_all_regions(Simulation::update_timeline);
         self.check_claims();
     }
 
@@ -386,8 +389,7 @@ impl Simulation {
 
     fn shut_down(&mut self, failure: Option<String>) -> RunOutcome {
         let (typed, strict) = (self.typed_log.take(), self.strict_log.take());
-        let of_requests = typed.failures.into_iter().chain(strict.failures.iter().cloned());
-        for failure in failure.into_iter().chain(self.serves_from_lost_disk()).chain(of_requests) {
+        for failure in failure.into_iter().chain(self.serves_from_lost_disk()) {
             lock(&self.witness).report_violation(Invariant::Liveness, failure);
         }
         let away: BTreeSet<usize> = (0..self.servers.len()).filter(|index| self.is_away(*index)).collect();
@@ -396,6 +398,7 @@ impl Simulation {
             lost_disks: std::mem::take(&mut self.disk_losses),
             away,
             typed_operations: typed.operations,
+            typed_requests: typed.requests,
             strict,
             injected_faults: std::mem::take(&mut self.injected),
             final_checks_passed: self.final_checks_passed,

@@ -30,6 +30,8 @@ pub struct Summary {
     pub reads: u64,
     pub witness_checks: u64,
     pub tested: BTreeMap<String, TestCount>,
+    /// How often the run has needed each excuse.
+    pub excuses: BTreeMap<String, u64>,
     pub fingerprint: String,
 }
 
@@ -39,6 +41,13 @@ pub struct TestCount {
     pub tested: u64,
     pub violated: u64,
     pub excused: u64,
+}
+
+impl TestCount {
+    /// Whether any test had no excuse.
+    pub fn is_demanded(&self) -> bool {
+        self.tested > self.excused
+    }
 }
 
 impl std::ops::AddAssign for TestCount {
@@ -74,6 +83,7 @@ impl Summary {
             reads: counts.reads,
             witness_checks: verdict.witness_checks,
             tested: assertions.chain(others).collect(),
+            excuses: verdict.excuses.clone(),
             fingerprint: verdict.fingerprint.clone(),
         }
     }

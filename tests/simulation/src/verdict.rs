@@ -1,12 +1,14 @@
 //! The result of a run: the violations that the witness and the checker have found, and how much was tested.
 
 mod history;
+mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::MutexGuard;
 use std::time::Duration;
 
-use crate::availability::{Expectation, may_fail_in_stall};
+use crate::availability::Request;
+use crate::excuse;
 use crate::kernel::time::SimTime;
 use crate::names::Names;
 use crate::run::DiskLoss;
@@ -16,9 +18,6 @@ use crate::transcript::Transcript;
 use crate::witness::{Invariant, Violation, Witness};
 use crate::workload::{ClientOperation, StrictHistory};
 
-/// How much longer than its deadline an operation may take: some ticks of the simulation.
-const DEADLINE_TOLERANCE: Duration = Duration::from_millis(100);
-
 /// The state of the cluster at the end of a run.
 pub struct RunOutcome {
     /// The lost disks of each node, by node index.
@@ -27,6 +26,7 @@ pub struct RunOutcome {
     pub away: BTreeSet<usize>,
     /// What the clients did to counters, sets or maps.
     pub typed_operations: Vec<starling_checker::Operation>,
+    pub typed_requests: Vec<Request>,
     pub strict: StrictHistory,
     /// One entry for each time that a fault was injected.
     pub injected_faults: Vec<&'static str>,
@@ -50,6 +50,8 @@ pub struct Verdict {
     pub violation_counts: BTreeMap<Invariant, u64>,
     /// How often each requirement was tested, apart from the checker's assertions.
     pub tested: BTreeMap<&'static str, TestCount>,
+    /// How often the run has needed each excuse, apart from the checker's.
+    pub excuses: BTreeMap<String, u64>,
     pub injected_faults: Vec<&'static str>,
     pub simulated: Duration,
     pub witness_checks: u64,
@@ -62,46 +64,24 @@ impl Verdict {
             checker: history::check(regions),
             violations: regions.iter().flat_map(|region| region.witness.violations.clone()).collect(),
             violation_counts: BTreeMap::new(),
-            tested: Expectation::NAMES.into_iter().map(|name| (name, TestCount::default())).collect(),
+            excuses: BTreeMap::new(),
+            tested: requests::requirements().map(|name| (name, TestCount::default())).collect(),
             injected_faults: regions.iter().flat_map(|region| region.outcome.injected_faults.clone()).collect(),
             simulated: regions[0].outcome.ended.since_start(),
             witness_checks: regions.iter().map(|region| region.witness.total_checks()).sum(),
             fingerprint: transcript.fingerprint(),
         };
         verdict.violations.sort_by_key(|violation| violation.at);
+        let scenarios: Vec<&Scenario> = regions.iter().map(|region| region.scenario).collect();
         for region in regions {
             for (invariant, count) in &region.witness.violation_counts {
                 *verdict.violation_counts.entry(*invariant).or_default() += count;
             }
-            verdict.check_requests(region, &transcript.of_region(region.names.region()));
+            verdict.check_requests(region, &scenarios, &transcript.of_region(region.names.region()));
             verdict.count_tests(region);
         }
+        verdict.excuses = excuse::counts();
         verdict
-    }
-
-    /// Checks that operations have ended by their deadline, and have succeeded or failed where they had to.
-    fn check_requests(&mut self, Evidence { scenario, witness, done, .. }: &Evidence<'_>, transcript: &Transcript) {
-        for done in done {
-            if let Some(what) = overdue(done) {
-                self.report_liveness(done, transcript.tagged(&what));
-            }
-            if let Some(expectation) = Expectation::of(scenario, done)
-                && !may_fail_in_stall(scenario, done, &witness.first_primaries(&done.key))
-            {
-                let violation = expectation.violation(scenario, done);
-                let violated = u64::from(violation.is_some());
-                *self.tested.entry(expectation.name()).or_default() += TestCount { tested: 1, violated, excused: 0 };
-                if let Some(what) = violation {
-                    self.report_liveness(done, transcript.tagged(&what));
-                }
-            }
-        }
-    }
-
-    fn report_liveness(&mut self, done: &ClientOperation, what: String) {
-        let invariant = Invariant::Liveness;
-        *self.violation_counts.entry(invariant).or_insert(0) += 1;
-        self.violations.push(Violation { at: SimTime(done.ended), invariant, what });
     }
 
     fn count_tests(&mut self, Evidence { scenario, witness, outcome, .. }: &Evidence<'_>) {
@@ -111,8 +91,6 @@ impl Verdict {
             add(loss.detection.name(), 1);
         }
         add("final listings and refusals", u64::from(outcome.final_checks_passed));
-        let (tested, violated) = (outcome.strict.required, outcome.strict.failures.len() as u64);
-        self.tested.insert("request for a strict key that must succeed", TestCount { tested, violated, excused: 0 });
         let of_regions = Invariant::OF_REGIONS.into_iter().filter(|_| scenario.region.is_some());
         for invariant in Invariant::CHECKED_BY_WITNESS.into_iter().chain(of_regions) {
             let tested = witness.check_counts.get(&invariant).copied().unwrap_or_default();
@@ -143,12 +121,6 @@ impl Verdict {
     }
 }
 
-fn overdue(done: &ClientOperation) -> Option<String> {
-    let late = Duration::from_nanos(done.ended.saturating_sub(done.deadline));
-    let client = done.session + 1;
-    (late > DEADLINE_TOLERANCE).then(|| format!("an operation of c{client} ended {late:?} after its deadline"))
-}
-
 impl std::fmt::Display for Verdict {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.violation_counts.values().sum::<u64>() {
@@ -167,6 +139,10 @@ impl std::fmt::Display for Verdict {
                 writeln!(f, "           and {more} more")?;
             }
         }
+        if !self.excuses.is_empty() {
+            writeln!(f, "\n{:>9}", "excused")?;
+        }
+        self.excuses.iter().try_for_each(|(excuse, count)| writeln!(f, "{count:>9}  {excuse}"))?;
         write!(f, "\nchecker: {}", self.checker)
     }
 }

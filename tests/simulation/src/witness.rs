@@ -18,6 +18,8 @@ mod hints;
 mod invariant;
 mod ledger;
 mod messages;
+mod old_copies;
+mod placement;
 mod quorum_size;
 mod records;
 mod regions;
@@ -46,6 +48,7 @@ use starling_proto::control::NodeStanding;
 use starling_storage::inspect::HeldRecord;
 use starling_storage::{Batch, Identity, MemoryDisk, Space, inspect};
 
+use crate::availability::Timeline;
 use crate::kernel::network::HostId;
 use crate::kernel::time::{self, SimTime};
 use crate::message_decoder::CallId;
@@ -103,6 +106,9 @@ pub struct Witness {
     region_claims: Vec<RegionClaim>,
     shipments: Shipments,
     pub strict: StrictKeys,
+    pub timeline: Timeline,
+    /// When a disk first went back to an earlier state of each key.
+    forgotten: BTreeMap<ObjectKey, SimTime>,
     is_watching: bool,
     typed_writes: BTreeMap<RequestId, TypedWrite>,
     /// Nodes that run on an old copy of their disk, and have not got a new directory yet.
@@ -156,6 +162,8 @@ impl Witness {
             region_claims: Vec::new(),
             shipments: Shipments::default(),
             strict: StrictKeys::default(),
+            timeline: Timeline::default(),
+            forgotten: BTreeMap::new(),
             is_watching: true,
             typed_writes: BTreeMap::new(),
             rolled_back: BTreeSet::new(),
@@ -207,12 +215,6 @@ impl Witness {
     pub fn primaries(&self, key: &ObjectKey) -> Vec<usize> {
         let primaries = self.ring().map(|ring| ring.read().primaries_of(key)).unwrap_or_default();
         self.indexes(&primaries)
-    }
-
-    /// The indexes of the nodes that have been the key's first primary in any ring.
-    pub fn first_primaries(&self, key: &ObjectKey) -> Vec<usize> {
-        let first = |ring: &Arc<Ring>| ring.read().primaries_of(key).first().copied();
-        self.indexes(&self.ring_log.rings_since(Epoch(0)).filter_map(first).collect::<Vec<_>>())
     }
 
     /// The names of the key's primaries, for example `n1 n2 n3`.
@@ -294,6 +296,7 @@ impl Witness {
                 self.ledger().undetected_copies.entry(key).or_default().merge(&clock);
             }
         }
+        self.note_forgotten_keys(host, &disk);
         self.disks[host.0] = disk;
         detection
     }
@@ -310,6 +313,7 @@ impl Witness {
         let mut clocks = disk.lost_clocks();
         for record in disk.records() {
             self.ledger().disk_lost(self.public_id(host.0), &record.place.key, record.object.clock());
+            self.timeline.copy_dropped(&record.place.key, time::now());
             clocks.entry(record.place.key.clone()).or_default().merge(record.object.clock());
         }
         LostDisks { at: time::now(), clocks }

@@ -32,7 +32,7 @@ use crate::names;
 use crate::scenario::Scenario;
 use crate::transcript::Transcript;
 
-pub use consumer::{Consumer, ConsumerCopy, CopyState};
+pub use consumer::{Consumer, ConsumerCopy, CopyState, Expiry};
 pub use operation::{ClientOperation, Found, Levels, OperationKind, OperationLog, RequestMode, WriteResult};
 pub use scan::ScanOrder;
 pub use strict::{LEASE, STRICT_TTL, StrictClient, StrictHistory, StrictLog, strict_keys};

@@ -2,16 +2,31 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use starling_core::name::ObjectKey;
 
 use super::{Simulation, lock};
+use crate::excuse::Excuse;
 use crate::kernel::host::Process;
 use crate::kernel::network::NetworkHandle;
 use crate::kernel::time;
 use crate::names;
 use crate::witness::Invariant;
-use crate::workload::{self, Consumer, CopyState};
+use crate::workload::{self, Consumer, CopyState, Expiry};
+
+/// Short logs keep a change for at least this long.
+const SHORT_RETENTION: Duration = Duration::from_secs(4);
+
+const MEMBER_AWAY: Excuse = Excuse("feed not checked: a member with a lost disk does not serve");
+const SLOW_CONSUMER: Excuse = Excuse("expired cursor: the consumer was further behind than the short logs last");
+const UNREAD_LOG: Excuse = Excuse("expired cursor: a fault may have kept it from a short log");
+const OLDER_EVENT: Excuse = Excuse("older event: an old copy has forgotten a write of its key");
+const ONLY_SCANNED: Excuse =
+    Excuse("consumer differs: only a scan has shown the value, and a disk with its key is lost");
+const OLD_COPY: Excuse =
+    Excuse("consumer differs: an old copy that peers may have missed has an earlier state of the key");
+const LOST_STATE: Excuse = Excuse("consumer differs: the strict key is no longer checked");
 
 impl Simulation {
     /// Starts one consumer for each bucket in a client's process. A run with strict keys follows only those.
@@ -24,9 +39,9 @@ impl Simulation {
         }
     }
 
-    /// Lets the consumers catch up, and checks their copies. While a node is away, some partitions may lack a majority.
+    /// Lets the consumers catch up, and checks their copies. While a member is away, some partitions may lack a majority.
     pub(super) fn check_consumers(&mut self) -> Option<String> {
-        if self.consumers.is_empty() || (0..self.servers.len()).any(|index| self.is_away(index)) {
+        if self.consumers.is_empty() || MEMBER_AWAY.count_if(self.lacks_member()) {
             return None;
         }
         self.consumers.values().for_each(|copy| copy.lock().must_finish = true);
@@ -51,24 +66,35 @@ impl Simulation {
 
     fn mistakes_of(&self, bucket: &str, copy: &CopyState) -> Vec<String> {
         let keys = self.scenario.keys.iter().filter(|key| workload::bucket(key) == bucket);
-        let mut mistakes: Vec<String> = keys.filter_map(|key| self.difference(key, copy)).collect();
-        // An old copy of a disk has forgotten both writes and the bucket's feed.
-        if !self.disk_losses.values().flatten().any(|loss| !loss.is_new) {
-            mistakes.extend(copy.regressions.iter().cloned());
-            mistakes.extend(copy.expiries.iter().filter(|_| !self.scenario.has_short_logs()).cloned());
-        }
-        mistakes
+        let of_keys = keys.flat_map(|key| [self.difference(key, copy), self.regression(key, copy)]).flatten();
+        let expiries = copy.expiries.iter().filter(|expiry| !self.may_expire(expiry));
+        of_keys.chain(expiries.map(|Expiry { at, error, .. }| format!("at {at} s, {error}"))).collect()
+    }
+
+    fn may_expire(&self, expiry: &Expiry) -> bool {
+        let had_fault = self.scenario.faults.iter().any(|scheduled| scheduled.start <= expiry.at);
+        self.scenario.has_short_logs()
+            && (SLOW_CONSUMER.count_if(expiry.current_at + SHORT_RETENTION <= expiry.at)
+                || UNREAD_LOG.count_if(had_fault))
+    }
+
+    fn regression(&self, key: &ObjectKey, copy: &CopyState) -> Option<String> {
+        let witness = lock(&self.witness);
+        let mut times = copy.regressions.iter().filter(|(of, _)| of == key.key()).map(|(_, at)| *at);
+        let at = times.find(|at| !OLDER_EVENT.count_if(witness.was_rolled_back(key, *at)))?;
+        Some(format!("at {at} s, an event of {} is older than the previous one", names::key(key)))
     }
 
     fn difference(&self, key: &ObjectKey, copy: &CopyState) -> Option<String> {
         let witness = lock(&self.witness);
         let (stored, copied) =
             (witness.live_values(key, &BTreeSet::new(), time::wall()), copy.values(key, time::wall()));
-        let loses_data = self.scenario.faults.iter().any(|scheduled| scheduled.fault.loses_data());
-        let is_excused = (loses_data && copy.is_from_scan(key) && !copied.is_subset(&stored))
-            || witness.may_return(key)
-            || witness.strict.excused.contains_key(key);
-        (stored != copied && !is_excused)
+        let is_excused = || {
+            ONLY_SCANNED.count_if(copy.is_from_scan(key) && !copied.is_subset(&stored) && witness.was_on_lost_disk(key))
+                || OLD_COPY.count_if(witness.may_return(key) && witness.was_rolled_back(key, self.now))
+                || LOST_STATE.count_if(witness.strict.excused.contains_key(key))
+        };
+        (stored != copied && !is_excused())
             .then(|| format!("{} is {copied:?} in its copy, and {stored:?} in the cluster", names::key(key)))
     }
 }

@@ -12,6 +12,7 @@ use starling_core::quorum::Level;
 use starling_proto::control::NodeStanding;
 
 use super::{Simulation, lock};
+use crate::excuse::Excuse;
 use crate::kernel::host::Process;
 use crate::kernel::network::{HostId, NetworkHandle};
 use crate::names;
@@ -22,6 +23,8 @@ use crate::witness::{RollbackDetection, Witness};
 pub(super) const CONVERGENCE_LIMIT: Duration = Duration::from_secs(120);
 /// Time between two checks, and between two rounds of reads.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+const GC_WAITS: Excuse = Excuse("remaining tombstones: GC waits for a node that has lost its disk");
 
 impl Simulation {
     /// Waits for convergence without reading, because read repair would hide bugs in handoff and anti-entropy.
@@ -195,7 +198,7 @@ impl Simulation {
     }
 
     fn unfinished_leave(&self) -> Option<String> {
-        if (0..self.servers.len()).any(|index| self.is_away(index)) {
+        if self.lacks_member() {
             return None;
         }
         let witness = lock(&self.witness);
@@ -210,17 +213,21 @@ impl Simulation {
     /// Finds a tombstone or an expired value that should have been removed. They may remain only while tombstone GC
     /// waits for a node that is away, in any region.
     fn remaining_garbage(&self) -> Option<String> {
-        if self.regions().all(Simulation::allows_gc) { self.find_in_regions(Simulation::own_garbage) } else { None }
+        let garbage = self.find_in_regions(Simulation::own_garbage)?;
+        if self.regions().all(Simulation::allows_gc) {
+            return Some(garbage);
+        }
+        GC_WAITS.count_once();
+        None
     }
 
     fn allows_gc(&self) -> bool {
-        self.present_nodes().count() == self.servers.len()
-            && lock(&self.witness).ring().is_some_and(|ring| ring.allows_tombstone_gc())
+        !self.lacks_member() && lock(&self.witness).ring().is_some_and(|ring| ring.allows_tombstone_gc())
     }
 
     fn own_garbage(&self) -> Option<String> {
         let witness = lock(&self.witness);
-        (0..self.servers.len()).find_map(|index| {
+        self.present_nodes().find_map(|index| {
             let key = find_garbage(&witness, HostId(index))?;
             Some(format!("n{} still holds a tombstone or an expired value of {}", index + 1, names::key(key)))
         })

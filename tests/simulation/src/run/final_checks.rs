@@ -12,6 +12,7 @@ use starling_core::quorum::Level;
 use starling_storage::Flaw;
 
 use super::{LAST_OPERATIONS, Simulation, lock};
+use crate::excuse::Excuse;
 use crate::kernel::network::NetworkHandle;
 use crate::kernel::time;
 use crate::names;
@@ -24,10 +25,12 @@ const BUCKET: &str = "exam";
 /// After this time, an acknowledged write has reached all replicas.
 const REPLICATION_TIME: Duration = Duration::from_secs(2);
 
+const MEMBER_AWAY: Excuse = Excuse("failed final listing or scan: a member has a lost or damaged disk");
+
 struct ExpectedListings {
     /// The keys of each bucket that have a value, sorted.
     keys: BTreeMap<&'static str, Vec<Bytes>>,
-    /// Whether all nodes are present. If some are away, the cluster may refuse a listing.
+    /// Whether all members are present. If some are away, the cluster may refuse a listing.
     no_node_away: bool,
 }
 
@@ -81,7 +84,7 @@ impl Simulation {
         keys.values_mut().for_each(|keys| keys.sort());
         // The scans may be the first to read a damaged record. Its node then stops serving.
         let has_damage = self.servers.iter().any(|server| server.disk.memory.is_damaged());
-        ExpectedListings { keys, no_node_away: away.is_empty() && !has_damage }
+        ExpectedListings { keys, no_node_away: !self.lacks_member() && !has_damage }
     }
 }
 
@@ -114,7 +117,7 @@ async fn check_listings(client: &Client, expected: &ExpectedListings) -> Result<
         match list_all(&bucket).await {
             Ok(listed) if listed == *keys => {}
             Ok(listed) => return Err(format!("the listing of {name} is {listed:?} instead of {keys:?}")),
-            Err(ClientError::Incomplete(_)) if !expected.no_node_away => {}
+            Err(ClientError::Incomplete(_)) if MEMBER_AWAY.count_if(!expected.no_node_away) => {}
             Err(error) => return Err(format!("{name} cannot be listed: {error}")),
         }
     }
@@ -142,7 +145,7 @@ async fn check_scan(
     let (mut shown, end) = ScanOrder::Storage.read(name, if with_values { scan.values() } else { scan }).await;
     match end {
         Ok(()) => {}
-        Err(error) if error.kind() == ErrorKind::Unavailable && !no_node_away => return Ok(()),
+        Err(error) if error.kind() == ErrorKind::Unavailable && MEMBER_AWAY.count_if(!no_node_away) => return Ok(()),
         Err(error) => return Err(format!("{name} cannot be scanned: {error}")),
     }
     for (key, ExpectedValues { at_most, at_least }) in expected.iter().filter(|(key, _)| key.bucket() == name) {

@@ -15,6 +15,7 @@ use starling_proto::control::{Committed, SettingsChange};
 
 use super::convergence::CONVERGENCE_LIMIT;
 use super::{SharedState, Simulation, buckets, lock};
+use crate::excuse::Excuse;
 use crate::kernel::host::Process;
 use crate::kernel::network::{HostId, NetworkHandle};
 use crate::workload;
@@ -25,6 +26,8 @@ const LATE_PROPOSAL: Duration = Duration::from_secs(12);
 const OPERATOR_INTERVAL: Duration = Duration::from_millis(700);
 /// The clients do not use this bucket, so its settings do not affect them.
 const UNUSED_BUCKET: &str = "set";
+
+const LOST_SETTING: Excuse = Excuse("lost setting: the node that acknowledged it has lost its disk");
 
 impl Simulation {
     pub(super) fn start_operator(&mut self) {
@@ -74,7 +77,7 @@ impl Simulation {
     }
 
     /// Checks that all serving nodes have the same settings, including every acknowledged change. A change may be on
-    /// only one disk when it is acknowledged, so a lost disk excuses a missing change.
+    /// only one disk when it is acknowledged, so the loss of that disk excuses a missing change.
     pub(super) fn settings_mismatch(&self) -> Option<String> {
         let serving = (0..self.servers.len()).filter(|index| self.serves(*index));
         let settings = serving.filter_map(|index| Some((index, self.servers[index].node()?.cluster.store.settings())));
@@ -86,13 +89,16 @@ impl Simulation {
         let is_stored = |bucket: &BucketName, name: &String, register: &Register| {
             stored.registers(bucket).and_then(|registers| registers.get(name)).is_some_and(|stored| stored >= register)
         };
-        let shared = lock(&self.shared);
-        let mut acknowledged = shared
-            .acknowledged_settings
-            .iter()
-            .flat_map(|(bucket, registers)| registers.iter().map(move |(name, register)| (bucket, name, register)));
-        let (_, name, _) = acknowledged.find(|(bucket, name, register)| !is_stored(bucket, name, register))?;
-        self.disk_losses.is_empty().then(|| format!("the setting {name} was acknowledged, but no node has it"))
+        for (node, bucket, registers) in &lock(&self.shared).acknowledged_settings {
+            for (name, _) in registers.iter().filter(|(name, register)| !is_stored(bucket, name, register)) {
+                if self.disk_losses.contains_key(&node.0) {
+                    LOST_SETTING.count_once();
+                } else {
+                    return Some(format!("the setting {name} was acknowledged, but no node has it"));
+                }
+            }
+        }
+        None
     }
 
     /// Waits until the ring has been settled for [`LATE_PROPOSAL`], then starts new nodes on the machines of dead members.
@@ -145,7 +151,7 @@ async fn carry_out_requests(network: &NetworkHandle, shared: &Mutex<SharedState>
         if let Some((node, change)) = setting_change {
             let bucket = change.bucket.clone();
             let acknowledged = change_setting(network, node, change).await.ok();
-            lock(shared).acknowledged_settings.extend(acknowledged.map(|registers| (bucket, registers)));
+            lock(shared).acknowledged_settings.extend(acknowledged.map(|registers| (node, bucket, registers)));
         }
         let Some(changes) = lock(shared).ring_changes.front().cloned() else { continue };
         proposer = (proposer + 1) % nodes;

@@ -45,7 +45,7 @@ impl Simulation {
         let closed: Vec<_> =
             self.servers.iter().filter_map(|server| Some(server.store()?.closed_partitions())).flatten().collect();
         let keys = self.scenario.strict_keys().iter().filter(|key| closed.contains(&workload::partition_of(key)));
-        keys.for_each(|key| lock(&self.witness).strict.excuse(key.clone()));
+        keys.for_each(|key| lock(&self.witness).strict_key_reopened(key));
         self.injected.extend(closed.first().map(|_| "partitions closed after two lost disks"));
         self.reopen_partitions()
     }

@@ -230,6 +230,6 @@ fn write_outcome(outcome: &WriteResult) -> WriteOutcome {
             stored_by: stored_by.clone(),
         }),
         WriteResult::Unknown => WriteOutcome::Unknown,
-        WriteResult::NotApplied | WriteResult::ConditionNotMet => WriteOutcome::Failed,
+        WriteResult::NotApplied | WriteResult::TooManySiblings | WriteResult::ConditionNotMet => WriteOutcome::Failed,
     }
 }

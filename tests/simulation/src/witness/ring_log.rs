@@ -1,6 +1,7 @@
 //! The layout log, and how much of it each node has synced.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use starling_core::ids::{DirectoryId, NodeId};
@@ -10,6 +11,7 @@ use starling_core::ring::{Epoch, LogDecree, LogEntry, Ring};
 use starling_storage::{Batch, Space, inspect};
 
 use crate::kernel::network::HostId;
+use crate::kernel::time::{self, SimTime};
 
 /// What the witness does when a node has synced an entry.
 pub enum RingEvent {
@@ -28,13 +30,15 @@ pub enum RingEvent {
 pub struct RingLog {
     entries: BTreeMap<Epoch, LogEntry>,
     rings: BTreeMap<Epoch, Arc<Ring>>,
+    /// Each ring, with the time at which the first node synced it.
+    adopted: Vec<(SimTime, Arc<Ring>)>,
     /// The epoch of each node; 0 before the node belongs to the cluster.
     epochs: Vec<Epoch>,
 }
 
 impl RingLog {
     pub fn new(nodes: usize) -> RingLog {
-        RingLog { entries: BTreeMap::new(), rings: BTreeMap::new(), epochs: vec![Epoch(0); nodes] }
+        RingLog { entries: BTreeMap::new(), rings: BTreeMap::new(), adopted: Vec::new(), epochs: vec![Epoch(0); nodes] }
     }
 
     pub fn newest(&self) -> Option<&Arc<Ring>> {
@@ -48,6 +52,13 @@ impl RingLog {
 
     pub fn rings_since(&self, epoch: Epoch) -> impl Iterator<Item = &Arc<Ring>> {
         self.rings.range(epoch..).map(|(_, ring)| ring)
+    }
+
+    /// The rings that were the newest at some time in these nanoseconds of the run.
+    pub fn rings_during(&self, during: &RangeInclusive<u64>) -> Vec<&Arc<Ring>> {
+        let adopted_by = |time: u64| self.adopted.partition_point(|(at, _)| at.0 <= time);
+        let range = adopted_by(*during.start()).saturating_sub(1)..adopted_by(*during.end());
+        self.adopted[range].iter().map(|(_, ring)| ring).collect()
     }
 
     /// The ring that a host has synced last.
@@ -110,6 +121,7 @@ impl RingLog {
             }
             (_, decree) => event_of(decree),
         };
+        self.adopted.push((time::now(), Arc::clone(&after)));
         self.rings.insert(epoch, after);
         self.entries.insert(epoch, entry);
         Ok(event)

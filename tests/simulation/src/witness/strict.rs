@@ -14,7 +14,8 @@ use starling_core::object::Object;
 use starling_core::strict::Ballot;
 use starling_storage::inspect::HeldRecord;
 
-use super::{Invariant, Witness};
+use super::{DiskMirror, Invariant, Witness};
+use crate::excuse::Excuse;
 use crate::kernel::network::HostId;
 use crate::kernel::time::{self, SimTime};
 use crate::message_decoder::CallId;
@@ -22,27 +23,62 @@ use crate::names;
 use messages::StrictCall;
 use rounds::{Proposal, Rounds};
 
+const REOPENED: Excuse = Excuse("strict key no longer checked: reopened without its last chosen state");
+const OLD_COPY: Excuse = Excuse("strict key no longer checked: an undetected old copy has forgotten a ballot of it");
+
 #[derive(Default)]
 pub struct StrictKeys {
     rounds: BTreeMap<ObjectKey, Rounds>,
     calls: BTreeMap<CallId, StrictCall>,
+    /// The highest ballot of each key that a node has promised, proposed or stored, and has lost with its disk.
+    forgotten: BTreeMap<HostId, BTreeMap<ObjectKey, Ballot>>,
     /// The keys that may have lost a chosen state, and since when.
     pub excused: BTreeMap<ObjectKey, SimTime>,
 }
 
 impl StrictKeys {
-    pub fn excuse(&mut self, key: ObjectKey) {
-        self.excused.entry(key).or_insert_with(time::now);
+    pub(super) fn disk_lost(&mut self, host: HostId) {
+        for (key, rounds) in &mut self.rounds {
+            let highest = self.forgotten.entry(host).or_default().entry(key.clone()).or_default();
+            *highest = rounds.last_known_to(host.0).max(*highest);
+            rounds.floors.remove(&host.0);
+        }
     }
 
-    pub(super) fn disk_lost(&mut self, host: HostId) {
-        for rounds in self.rounds.values_mut() {
-            rounds.floors.remove(&host.0);
+    /// Runs after [`StrictKeys::disk_lost`]. The node has not forgotten the ballots that its old copy holds.
+    pub(super) fn disk_rolled_back(&mut self, host: HostId, copy: &DiskMirror) {
+        self.forgotten.entry(host).or_default().retain(|key, highest| ballot_on(copy, key) < *highest);
+    }
+
+    fn excuse_forgotten_keys(&mut self, host: HostId) {
+        for key in self.forgotten.remove(&host).unwrap_or_default().into_keys() {
+            self.excuse(key, OLD_COPY);
+        }
+    }
+
+    fn excuse(&mut self, key: ObjectKey, excuse: Excuse) {
+        if excuse.count_if(!self.excused.contains_key(&key)) {
+            self.excused.insert(key, time::now());
         }
     }
 }
 
+fn ballot_on(disk: &DiskMirror, key: &ObjectKey) -> Ballot {
+    disk.record(key).map(|record| Ballot::of(&record.object)).unwrap_or_default()
+}
+
 impl Witness {
+    /// A key stays linearizable if all its primaries have got its last chosen state back.
+    pub fn strict_key_reopened(&mut self, key: &ObjectKey) {
+        let held = self.primaries(key).into_iter().map(|primary| ballot_on(&self.disks[primary], key)).min();
+        let rounds = &*self.rounds(key);
+        let is_lost =
+            |ballot: &Ballot| rounds.may_be_chosen(*ballot) && rounds.misses(held.unwrap_or_default(), *ballot);
+        if rounds.proposals.keys().any(is_lost) {
+            self.strict.excuse(key.clone(), REOPENED);
+        }
+    }
+
     /// Repeats the node's last promised or removed ballot of each key as a prepare, unless a record forbids that ballot.
     /// Messages of a run are hardly ever delayed beyond a restart or tombstone GC, but an acceptor must not rely on that.
     pub fn check_late_prepares(&mut self, host: HostId, refuses: impl Fn(&ObjectKey, Ballot) -> bool) {
@@ -50,7 +86,7 @@ impl Witness {
             self.strict.rounds.iter().map(|(key, rounds)| (key.clone(), rounds.floor(host.0))).collect();
         let name = self.names.host(host);
         for (key, floor) in floors {
-            if floor > self.disk(host).record(&key).map(|record| Ballot::of(&record.object)).unwrap_or_default() {
+            if floor > ballot_on(self.disk(host), &key) {
                 self.require(Invariant::PromisesKept, &key, refuses(&key, floor), || {
                     format!("{name} promises {}, which it has promised or removed before", names::ballot(floor))
                 });

@@ -8,9 +8,13 @@ use starling_core::ring::Membership;
 use starling_storage::inspect::HeldRecord;
 
 use super::{Invariant, RegionClaim, Witness};
+use crate::excuse::Excuse;
 use crate::kernel::network::HostId;
 use crate::kernel::time;
 use crate::names;
+
+const CLOCKS_AHEAD: Excuse = Excuse("value removed before its expiry: the clocks of all primaries are ahead");
+const ON_OLD_COPY: Excuse = Excuse("deleted value has returned: an old copy that peers may have missed held it");
 
 impl Witness {
     pub(super) fn check_removed_tombstone(&mut self, host: HostId, key: &ObjectKey, removed: &HeldRecord) {
@@ -19,6 +23,7 @@ impl Witness {
         }
         self.count_check(Invariant::NoResurrection);
         let clock = removed.object.clock();
+        self.timeline.copy_dropped(key, time::now());
         let early = self.removed_too_early(key, &removed.object);
         self.ledger().tombstone_removed(self.public_id(host.0), key, clock);
         self.removed_here.entry(key.clone()).or_default().merge(clock);
@@ -34,7 +39,7 @@ impl Witness {
     fn removed_too_early(&self, key: &ObjectKey, removed: &Object) -> Option<String> {
         let has_correct_clock = self.primaries(key).iter().any(|primary| !self.clock_errors.ahead.contains(primary));
         let live = removed.siblings().iter().find(|sibling| sibling.is_live(time::wall()))?;
-        has_correct_clock.then(|| format!("{} is live", self.names.dot(&live.dot)))
+        (!CLOCKS_AHEAD.count_if(!has_correct_clock)).then(|| format!("{} is live", self.names.dot(&live.dot)))
     }
 
     /// The nodes that should have blocked the removal: primaries that never had the tombstone, and members that hold a
@@ -86,7 +91,7 @@ impl Witness {
     ) -> Option<&'a Sibling> {
         let is_excused = |dot: &Dot| self.ledger().undetected_copies.get(key).is_some_and(|clock| clock.covers(dot));
         let is_covered = |sibling: &&Sibling| sibling.is_live(time::wall()) && tombstone.covers(&sibling.dot);
-        object.siblings().iter().find(is_covered).filter(|sibling| !is_excused(&sibling.dot))
+        object.siblings().iter().filter(is_covered).find(|sibling| !ON_OLD_COPY.count_if(is_excused(&sibling.dot)))
     }
 
     pub(super) fn has_removed_tombstone(&self, index: usize, key: &ObjectKey) -> bool {

@@ -20,6 +20,7 @@ use starling_proto::feed::FEED_OFF;
 
 use crate::kernel::network::{HostId, NetworkHandle};
 use crate::kernel::rng::{SimRng, rng_for};
+use crate::kernel::time::{self, SimTime};
 use crate::scenario::{Scenario, has_turnover};
 use crate::transcript::Transcript;
 
@@ -40,9 +41,17 @@ pub struct CopyState {
     pub must_finish: bool,
     /// Whether a page that was requested after `must_finish` has caught up.
     pub has_finished: bool,
-    /// Expired cursors, and events that went back in time. Only some faults excuse them.
-    pub expiries: Vec<String>,
-    pub regressions: Vec<String>,
+    pub expiries: Vec<Expiry>,
+    /// The keys of events that went back in time.
+    pub regressions: Vec<(Bytes, SimTime)>,
+}
+
+/// A cursor has expired.
+pub struct Expiry {
+    pub at: SimTime,
+    /// When the consumer asked for the last page that began its scan or caught up.
+    pub current_at: SimTime,
+    pub error: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,24 +94,32 @@ impl Consumer {
         }
         let bucket = self.connect().await;
         let (mut watch, mut cursor) = (self.watch(&bucket), None::<Cursor>);
+        let mut current_at = time::now();
         while !self.copy.lock().has_finished {
             if self.rng.random_bool(0.1) {
                 watch = self.watch(&bucket);
             }
-            let is_final = self.copy.lock().must_finish;
+            let (is_final, asked) = (self.copy.lock().must_finish, time::now());
             let mut next =
                 cursor.clone().map_or_else(|| watch.clone().with_scan(), |cursor| watch.clone().after(cursor));
             match next.page().await {
                 Ok(_) if self.rng.random_bool(0.1) => self.note("loses a page"),
                 Ok(page) => {
                     self.copy.lock().has_finished = is_final && page.is_caught_up;
+                    if cursor.is_none() || page.is_caught_up {
+                        current_at = asked;
+                    }
                     cursor = Some(self.apply(page));
                     self.pause(habit).await;
                 }
                 Err(error) => {
                     self.note(&error.to_string());
                     if error.kind() == ErrorKind::CursorExpired {
-                        self.copy.lock().expiries.push(error.to_string());
+                        self.copy.lock().expiries.push(Expiry {
+                            at: time::now(),
+                            current_at,
+                            error: error.to_string(),
+                        });
                         cursor = None;
                     } else if error.code() == Some(FEED_OFF) {
                         self.turn_feed_on(&bucket).await;
@@ -196,7 +213,7 @@ impl CopyState {
                 let was_scanned =
                     if self.is_scanning { !self.scanned.insert(key.clone()) } else { self.scanned.remove(&key) };
                 if !was_scanned && self.keys.get(&key).is_some_and(|before| is_older(&entry, before)) {
-                    self.regressions.push(format!("an event of {} is older than the previous one", key.escape_ascii()));
+                    self.regressions.push((key.clone(), time::now()));
                 }
                 self.keys.insert(key, entry);
             }

@@ -97,6 +97,7 @@ pub enum WriteResult {
     /// The write may have been applied, or may still be.
     Unknown,
     ConditionNotMet,
+    TooManySiblings,
     NotApplied,
 }
 
@@ -106,6 +107,7 @@ impl fmt::Display for WriteResult {
             WriteResult::Acknowledged { siblings, .. } => write!(f, "acknowledged, {siblings} live"),
             WriteResult::Unknown => f.write_str("unknown"),
             WriteResult::ConditionNotMet => f.write_str("condition not met"),
+            WriteResult::TooManySiblings => f.write_str("too many siblings"),
             WriteResult::NotApplied => f.write_str("not applied"),
         }
     }

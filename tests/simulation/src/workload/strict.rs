@@ -14,10 +14,11 @@ use rand::seq::IndexedRandom as _;
 use starling_checker::{Answer, Call, Expected, Session, StrictOperation};
 use starling_client::Client;
 use starling_core::name::ObjectKey;
+use starling_core::quorum::Level;
 use starling_recorder::{StrictOptions, StrictStep, StrictWorkload};
 
-use super::{STRICT, ScanOrder, connect, partition_of};
-use crate::availability::Expectation;
+use super::{Levels, RequestMode, STRICT, ScanOrder, connect, partition_of};
+use crate::availability::{Access, Failure, Request};
 use crate::kernel::network::NetworkHandle;
 use crate::kernel::rng::{SimRng, rng_for};
 use crate::kernel::time::{self, SimTime};
@@ -43,10 +44,7 @@ pub struct StrictLog {
 #[derive(Default)]
 pub struct StrictHistory {
     pub operations: Vec<StrictOperation>,
-    /// How many requests had to succeed.
-    pub required: u64,
-    /// Describes each of these requests that has failed.
-    pub failures: Vec<String>,
+    pub requests: Vec<Request>,
 }
 
 pub struct StrictClient {
@@ -164,7 +162,7 @@ impl StrictClient {
         for key in &keys {
             let missing = if end.is_ok() { Answer::Value(None) } else { Answer::Failed };
             let answer = shown.get(key).map_or(missing, |entry| Answer::of_values(entry.values()));
-            self.record(key, invoked, Call::Get, answer, "in a scan");
+            self.record(key, invoked, Call::Get, answer, RequestMode::Scan, timeout);
         }
     }
 
@@ -180,27 +178,33 @@ impl StrictClient {
     }
 
     /// Logs an operation that the shared workload has not sent.
-    fn record(&self, key: &ObjectKey, invoked: u64, call: Call, answer: Answer, how: &str) {
+    fn record(&self, key: &ObjectKey, invoked: u64, call: Call, answer: Answer, mode: RequestMode, timeout: Duration) {
         let (session, ended) = (self.session(), self.log.workload.now());
         let operation = StrictOperation { session, key: key.clone(), invoked, ended, call, answer };
-        self.note(&operation, Duration::ZERO, &format!(" ({how})"));
+        self.note(&operation, mode, timeout, if mode == RequestMode::Scan { " (in a scan)" } else { " (directly)" });
         self.log.others().operations.push(operation);
     }
 
     fn note_step(&self, StrictStep { operation, error }: &StrictStep, timeout: Duration) {
-        self.note(operation, timeout, &error.as_ref().map(|error| format!(" ({error})")).unwrap_or_default());
+        let detail = error.as_ref().map(|error| format!(" ({error})")).unwrap_or_default();
+        self.note(operation, RequestMode::Routed, timeout, &detail);
     }
 
-    /// Prints an operation, and checks whether it had to succeed. `failover` is its time for trying other nodes.
-    fn note(&self, operation: &StrictOperation, failover: Duration, detail: &str) {
-        let (client, key) = (format!("c{}", self.number + 1), names::key(&operation.key));
-        self.transcript.note(&client, format!("{key}: {operation}{detail}"));
-        if let Some(expectation) = Expectation::of_strict(&self.scenario, self.number, operation, failover) {
-            let (mut history, sent, name) = (self.log.others(), SimTime(operation.invoked), expectation.name());
-            history.required += 1;
-            if matches!(operation.answer, Answer::Failed | Answer::Unknown) {
-                history.failures.push(format!("{key}: {operation}{detail}, sent by {client} at {sent} s as a {name}"));
-            }
-        }
+    /// Prints an operation, and keeps it for the check of availability.
+    fn note(&self, operation: &StrictOperation, mode: RequestMode, timeout: Duration, detail: &str) {
+        let description = format!("{}: {operation}{detail}", names::key(&operation.key));
+        self.transcript.note(&format!("c{}", self.number + 1), description.clone());
+        self.log.others().requests.push(Request {
+            session: self.number,
+            key: operation.key.clone(),
+            during: operation.invoked..=operation.ended,
+            timeout,
+            direct: if let RequestMode::Direct(node) = mode { Some(node) } else { None },
+            levels: Levels { replicas: Level::Quorum, primaries: Level::Quorum },
+            // A strict read may have to write back.
+            access: if mode == RequestMode::Scan { Access::Scan } else { Access::Write },
+            failure: matches!(operation.answer, Answer::Failed | Answer::Unknown).then_some(Failure::Other),
+            description,
+        });
     }
 }

@@ -14,8 +14,9 @@ use starling_core::datatype::DataType;
 use starling_core::name::{BucketType, ObjectKey};
 use starling_recorder::{ContextChoice, SessionLog, TypedChange, TypedRequest};
 
+use super::write::result_of_error;
 use super::{Levels, bucket_name, connect, draw_levels};
-use crate::availability::is_without_faults;
+use crate::availability::{Access, Failure, Request, is_without_faults};
 use crate::kernel::network::NetworkHandle;
 use crate::kernel::rng::{SimRng, rng_for};
 use crate::kernel::time;
@@ -32,8 +33,7 @@ pub struct TypedLog(Arc<Mutex<TypedHistory>>);
 #[derive(Default)]
 pub struct TypedHistory {
     pub operations: Vec<Operation>,
-    /// Describes each request that had to succeed, and failed.
-    pub failures: Vec<String>,
+    pub requests: Vec<Request>,
 }
 
 /// For each key, a context that a client has left for the next client, in any region.
@@ -124,7 +124,7 @@ impl TypedClient {
         let what = format!("read {} r={} pr={}", names::key(request.key), request.replicas, request.primaries);
         let invoked = self.now();
         let result = request.read().await;
-        self.note(&what, self.had_no_fault_since(invoked), result)
+        self.note(&what, request, Access::Read, invoked, result)
     }
 
     async fn write(
@@ -138,18 +138,31 @@ impl TypedClient {
         let what = format!("{key}: {change}{with} w={} pw={}", request.replicas, request.primaries);
         let invoked = self.now();
         let result = request.write(change, context).await;
-        // A context may cover writes that tombstone GC has removed, and nodes may then refuse it (R21).
-        self.note(&what, !has_context && self.had_no_fault_since(invoked), result)
+        self.note(&what, request, Access::AtFirstPrimary, invoked, result)
     }
 
-    fn note(&self, what: &str, must_succeed: bool, result: Result<Option<Context>, ClientError>) -> Option<Context> {
-        let client = format!("c{}", self.number + 1);
+    fn note(
+        &self,
+        what: &str,
+        sent: &TypedRequest<'_>,
+        access: Access,
+        invoked: u64,
+        result: Result<Option<Context>, ClientError>,
+    ) -> Option<Context> {
         let answer = result.as_ref().map_or_else(ToString::to_string, |_| "done".to_owned());
-        self.transcript.note(&client, format!("{what} → {answer}"));
-        if must_succeed && result.is_err() {
-            let failure = format!("{what} by {client} failed at {} s, although there was no fault", time::now());
-            self.log.update(|history| history.failures.push(failure));
-        }
+        let request = Request {
+            session: self.number,
+            key: sent.key.clone(),
+            during: invoked..=self.now(),
+            timeout: sent.timeout,
+            direct: None,
+            levels: Levels { replicas: sent.replicas, primaries: sent.primaries },
+            access,
+            failure: result.as_ref().err().map(failure_of),
+            description: format!("{what} → {answer}"),
+        };
+        self.transcript.note(&format!("c{}", self.number + 1), request.description.clone());
+        self.log.update(|history| history.requests.push(request));
         result.ok().flatten()
     }
 }
@@ -168,6 +181,14 @@ impl SessionLog for TypedClient {
         let operation = Operation { session, key: key.clone(), invoked, ended: self.now(), kind };
         self.log.update(|history| history.operations.push(operation));
     }
+}
+
+/// The client lists the refusals of the nodes that it has tried only as text.
+fn failure_of(error: &ClientError) -> Failure {
+    if error.to_string().contains("the context covers writes") {
+        return Failure::StaleContext;
+    }
+    Failure::of_write(&result_of_error(error)).unwrap_or(Failure::Other)
 }
 
 /// Spreads the changes of a key over the load. Many changes are simultaneous. A key often rests after a delete, so that the

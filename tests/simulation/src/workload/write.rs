@@ -18,6 +18,9 @@ use crate::kernel::network::HostId;
 use crate::kernel::rng::SimRng;
 use crate::kernel::time;
 
+/// The refusal at the limit of siblings has no code, so only its text tells it from other invalid requests.
+const TOO_MANY_SIBLINGS: &str = "read it and write a resolution";
+
 #[derive(Clone)]
 pub(super) struct WriteRequest {
     request: RequestId,
@@ -113,7 +116,10 @@ impl WorkloadClient {
             match &result {
                 WriteResult::Acknowledged { .. } if !(repeats_acknowledged && attempts == 1) => break,
                 WriteResult::ConditionNotMet => break,
-                WriteResult::Acknowledged { .. } | WriteResult::Unknown | WriteResult::NotApplied => {}
+                WriteResult::Acknowledged { .. }
+                | WriteResult::Unknown
+                | WriteResult::TooManySiblings
+                | WriteResult::NotApplied => {}
             }
         }
         let time_limit = parameters.timeout.max(DIRECT_TIMEOUT) * attempts + paused;
@@ -206,14 +212,16 @@ pub fn result_of_reply(reply: Result<Result<PutReply, RequestError>, NoReply>) -
             stored_by: stored_by(&written.replicas),
         },
         Ok(Err(RequestError::ConditionNotMet(_))) => WriteResult::ConditionNotMet,
+        Ok(Err(RequestError::Invalid(reason))) if reason.contains(TOO_MANY_SIBLINGS) => WriteResult::TooManySiblings,
         Ok(Err(RequestError::Invalid(_) | RequestError::Refused(_) | RequestError::NotServing(_)))
         | Err(NoReply::NotSent) => WriteResult::NotApplied,
         Ok(Err(_)) | Err(NoReply::Sent) => WriteResult::Unknown,
     }
 }
 
-fn result_of_error(error: &ClientError) -> WriteResult {
+pub fn result_of_error(error: &ClientError) -> WriteResult {
     match error {
+        ClientError::Invalid(reason) if reason.contains(TOO_MANY_SIBLINGS) => WriteResult::TooManySiblings,
         ClientError::Invalid(_)
         | ClientError::Unavailable { .. }
         | ClientError::Overloaded { .. }
@@ -238,6 +246,7 @@ pub fn combine(earlier: WriteResult, latest: WriteResult) -> WriteResult {
         }
         (WriteResult::Unknown, _) | (_, WriteResult::Unknown) => WriteResult::Unknown,
         (WriteResult::ConditionNotMet, _) | (_, WriteResult::ConditionNotMet) => WriteResult::ConditionNotMet,
+        (WriteResult::TooManySiblings, _) | (_, WriteResult::TooManySiblings) => WriteResult::TooManySiblings,
         (WriteResult::NotApplied, WriteResult::NotApplied) => WriteResult::NotApplied,
     }
 }

@@ -67,9 +67,8 @@ impl Witness {
     /// An old copy of a disk has forgotten its votes. A peer that works with such a node has not detected the copy.
     fn excuse_undetected_copy(&mut self, Message { from, to, body, .. }: &Message) {
         let is_vote = matches!(body, Body::PeerResponse(PeerResponse::StrictRead(WithOptions { body: Ok(Ok(_)), .. })));
-        if is_vote && (self.rolled_back.contains(&from.0) || self.rolled_back.contains(&to.0)) {
-            let keys: Vec<ObjectKey> = self.strict.rounds.keys().cloned().collect();
-            keys.into_iter().for_each(|key| self.strict.excuse(key));
+        for host in [from, to].into_iter().filter(|host| is_vote && self.rolled_back.contains(&host.0)) {
+            self.strict.excuse_forgotten_keys(*host);
         }
     }
 

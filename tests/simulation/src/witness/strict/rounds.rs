@@ -61,6 +61,14 @@ impl Rounds {
         last.map(|(ballot, _)| *ballot).unwrap_or_default()
     }
 
+    /// The highest ballot that a node has promised, proposed or stored.
+    pub fn last_known_to(&self, node: usize) -> Ballot {
+        let knows =
+            |it: &Proposal| it.holders.contains(&node) || it.origin.is_some_and(|(proposer, _)| proposer == node);
+        let last = self.proposals.iter().rfind(|(_, proposal)| knows(proposal));
+        last.map(|(ballot, _)| *ballot).unwrap_or_default().max(self.floor(node))
+    }
+
     pub fn floor(&self, node: usize) -> Ballot {
         self.floors.get(&node).copied().unwrap_or_default()
     }

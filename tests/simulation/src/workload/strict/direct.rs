@@ -17,6 +17,7 @@ use super::{BUSY_REGISTERS, LEASE, STRICT_TTL, StrictClient};
 use crate::kernel::network::{HostId, NetworkHandle};
 use crate::kernel::rng::SimRng;
 use crate::kernel::time;
+use crate::workload::RequestMode;
 use crate::workload::direct::{DIRECT_TIMEOUT, NoReply, call_directly};
 
 /// The checker's search is exponential in the adds with an unknown outcome.
@@ -43,27 +44,33 @@ impl StrictClient {
 
     pub(super) async fn perform_directly(&self, key: &ObjectKey, call: Call, rng: &mut SimRng) {
         let invoked = self.log.workload.now();
-        let answer = match request_of(key, call, RequestId::dated(time::wall(), rng.random())) {
+        let (node, answer) = match request_of(key, call, RequestId::dated(time::wall(), rng.random())) {
             Some(put) => self.write(put, call, rng).await,
-            None => self.draw_route(rng).get(GetRequest::new(key.clone())).await,
+            None => {
+                let route = self.draw_route(rng);
+                (route.node, route.get(GetRequest::new(key.clone())).await)
+            }
         };
-        self.record(key, invoked, call, answer, "directly");
+        self.record(key, invoked, call, answer, RequestMode::Direct(node), DIRECT_TIMEOUT);
     }
 
     /// Half of the writes ignore the answer to their first attempt. Their retry may overtake that attempt, or come much later.
-    async fn write(&self, retry: PutRequest, call: Call, rng: &mut SimRng) -> Answer {
+    /// Returns the answer, and the node that was asked for it.
+    async fn write(&self, retry: PutRequest, call: Call, rng: &mut SimRng) -> (HostId, Answer) {
         let mut first = retry.clone();
         first.options.first_attempt = true;
-        let first = self.draw_route(rng).put(first, call);
+        let route = self.draw_route(rng);
+        let (node, first) = (route.node, route.put(first, call));
         if rng.random_bool(0.5) {
-            return first.await;
+            return (node, first.await);
         }
         tokio::spawn(first);
         let longest_pause = if rng.random_bool(0.9) { Duration::from_millis(20) } else { DIRECT_TIMEOUT };
         tokio::time::sleep(longest_pause.mul_f64(rng.random_range(0.0..1.0))).await;
-        match self.draw_route(rng).put(retry, call).await {
-            Answer::Failed => Answer::Unknown,
-            answer => answer,
+        let route = self.draw_route(rng);
+        match (route.node, route.put(retry, call).await) {
+            (node, Answer::Failed) => (node, Answer::Unknown),
+            answered => answered,
         }
     }
 

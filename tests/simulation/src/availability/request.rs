@@ -1,0 +1,110 @@
+//! What a request for a plain, typed or strict key needs, and how it has ended.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use starling_core::name::ObjectKey;
+
+use crate::kernel::network::HostId;
+use crate::names;
+use crate::workload::{ClientOperation, Levels, OperationKind, RequestMode, WriteResult};
+
+#[derive(Debug, Clone)]
+pub struct Request {
+    /// The number of the client.
+    pub session: usize,
+    pub key: ObjectKey,
+    /// In nanoseconds since the start of the run.
+    pub during: RangeInclusive<u64>,
+    /// The time limit of each attempt.
+    pub timeout: Duration,
+    /// The only node that was asked, if the request has bypassed the client library.
+    pub direct: Option<HostId>,
+    pub levels: Levels,
+    pub access: Access,
+    /// `None` after a success. "Condition not met" is a success.
+    pub failure: Option<Failure>,
+    pub description: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    Read,
+    Scan,
+    Write,
+    /// A delete without a context.
+    ReadThenWrite,
+    /// A conditional write, or a change of a typed key. Both may read first.
+    AtFirstPrimary,
+    AcrossRegions,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Failure {
+    TooManySiblings,
+    /// The coordinator lacks writes that the context covers (R21).
+    StaleContext,
+    /// The write may have been applied.
+    Unknown,
+    Other,
+}
+
+impl Request {
+    /// The rows of the report that every large campaign must fill.
+    pub const REQUIREMENTS: [&'static str; 5] = [
+        "success of a plain read",
+        "success of a plain write",
+        "success of a scan",
+        "success of a request for a typed key",
+        "success of a request for a strict key",
+    ];
+
+    pub fn of_plain(operation: &ClientOperation) -> Request {
+        let (verb, failure) = match &operation.kind {
+            OperationKind::Read { found, .. } => ("read", found.is_none().then_some(Failure::Other)),
+            OperationKind::Write { result, .. } => ("write", Failure::of_write(result)),
+        };
+        let access = match (operation.mode, &operation.kind) {
+            (RequestMode::Scan, _) => Access::Scan,
+            (RequestMode::AcrossRegions, _) => Access::AcrossRegions,
+            (_, OperationKind::Read { .. }) => Access::Read,
+            (_, OperationKind::Write { condition: Some(_), .. }) => Access::AtFirstPrimary,
+            (_, OperationKind::Write { value: None, context: None, .. }) => Access::ReadThenWrite,
+            (_, OperationKind::Write { .. }) => Access::Write,
+        };
+        // The workload repeats a direct write through the client library.
+        let direct = match operation.mode {
+            RequestMode::Direct(node) if !operation.is_repeated() => Some(node),
+            _ => None,
+        };
+        let ClientOperation { session, timeout, levels, invoked, ended, .. } = *operation;
+        let verb = if access == Access::Scan { "scan" } else { verb };
+        let (key, during) = (operation.key.clone(), invoked..=ended);
+        let description = format!("a {verb} of {} at {}/{}", names::key(&key), levels.replicas, levels.primaries);
+        Request { session, key, during, timeout, direct, levels, access, failure, description }
+    }
+
+    /// The row of the report that counts this request.
+    pub fn requirement(&self) -> &'static str {
+        let [read, write, scan, typed, strict] = Request::REQUIREMENTS;
+        match self.access {
+            _ if self.key.bucket().is_strict() => strict,
+            _ if self.key.bucket().is_typed() => typed,
+            Access::Read => read,
+            Access::Scan => scan,
+            Access::Write | Access::ReadThenWrite | Access::AtFirstPrimary => write,
+            Access::AcrossRegions => "success of a write across regions",
+        }
+    }
+}
+
+impl Failure {
+    pub fn of_write(result: &WriteResult) -> Option<Failure> {
+        match result {
+            WriteResult::Acknowledged { .. } | WriteResult::ConditionNotMet => None,
+            WriteResult::TooManySiblings => Some(Failure::TooManySiblings),
+            WriteResult::Unknown => Some(Failure::Unknown),
+            WriteResult::NotApplied => Some(Failure::Other),
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! The events of a run that its scenario does not determine, such as how long a node lacked its data, and which packets
+//! were lost.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use starling_core::name::ObjectKey;
+use starling_core::token::Partition;
+
+use super::faults::RECOVERY;
+use crate::kernel::network::{HostId, Link};
+use crate::kernel::time::SimTime;
+use crate::workload;
+
+/// A packet that is lost three times holds up its connection for nearly this long.
+const RETRANSMISSIONS: Duration = Duration::from_millis(1500);
+
+#[derive(Default)]
+pub struct Timeline {
+    /// The first and the last time at which each node lacked data, after a lost or damaged disk.
+    incomplete: BTreeMap<HostId, (SimTime, SimTime)>,
+    closed: BTreeMap<Partition, SimTime>,
+    /// When tombstone GC or a lost disk first took a copy of each key.
+    dropped: BTreeMap<ObjectKey, SimTime>,
+    lost_packets: Vec<(SimTime, Link)>,
+}
+
+/// Where a key was during a request.
+#[derive(Debug, Clone)]
+pub struct Placement {
+    /// The primaries in each layout that was written.
+    pub layouts: BTreeSet<Vec<HostId>>,
+    /// The primaries of these and all earlier layouts. A client may still ask any of them first.
+    pub known_primaries: BTreeSet<HostId>,
+    /// The nodes that were members throughout.
+    pub members: BTreeSet<HostId>,
+    pub is_changing: bool,
+}
+
+impl Timeline {
+    pub fn node_incomplete(&mut self, node: HostId, now: SimTime) {
+        self.incomplete.entry(node).or_insert((now, now)).1 = now;
+    }
+
+    pub fn partition_closed(&mut self, partition: Partition, now: SimTime) {
+        self.closed.entry(partition).or_insert(now);
+    }
+
+    pub fn copy_dropped(&mut self, key: &ObjectKey, now: SimTime) {
+        self.dropped.entry(key.clone()).or_insert(now);
+    }
+
+    pub fn packet_lost(&mut self, link: Link, now: SimTime) {
+        self.lost_packets.push((now, link));
+    }
+
+    pub(super) fn incomplete_nodes(&self, during: &RangeInclusive<u64>) -> Vec<HostId> {
+        let overlaps = |(from, to): (SimTime, SimTime)| from.0 <= *during.end() && *during.start() <= (to + RECOVERY).0;
+        self.incomplete.iter().filter(|(_, period)| overlaps(**period)).map(|(node, _)| *node).collect()
+    }
+
+    pub(super) fn is_closed(&self, key: &ObjectKey, at: u64) -> bool {
+        key.bucket().is_strict() && self.closed.get(&workload::partition_of(key)).is_some_and(|since| since.0 <= at)
+    }
+
+    pub(super) fn has_dropped(&self, key: &ObjectKey, by: u64) -> bool {
+        self.dropped.get(key).is_some_and(|at| at.0 <= by)
+    }
+
+    /// How many losses between these hosts can have delayed a request.
+    pub(super) fn lost_packets(&self, hosts: &BTreeSet<HostId>, during: &RangeInclusive<u64>) -> usize {
+        let first = self.lost_packets.partition_point(|(at, _)| (*at + RETRANSMISSIONS).0 < *during.start());
+        let losses = self.lost_packets[first..].iter().take_while(|(at, _)| at.0 <= *during.end());
+        losses.filter(|(_, (from, to))| hosts.contains(from) && hosts.contains(to)).count()
+    }
+}

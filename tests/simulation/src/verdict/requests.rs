@@ -1,0 +1,96 @@
+//! Checks that requests have ended by their deadline, and have succeeded or failed where they had to.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::{Evidence, Verdict};
+use crate::availability::{Circumstances, Placement, Request};
+use crate::kernel::network::HostId;
+use crate::kernel::time::SimTime;
+use crate::names::Names;
+use crate::scenario::Scenario;
+use crate::summary::TestCount;
+use crate::transcript::Transcript;
+use crate::witness::{Invariant, Violation};
+use crate::workload::{ClientOperation, RequestMode};
+
+/// How much longer than its deadline an operation may take: some ticks of the simulation.
+const DEADLINE_TOLERANCE: Duration = Duration::from_millis(100);
+
+const REJECTION: &str = "rejection of an invalid request";
+const DURING_CHANGE: &str = "success of any request while the ring changes";
+const DURING_FAULT: &str = "success of any request while a host is faulty";
+
+pub fn requirements() -> impl Iterator<Item = &'static str> {
+    Request::REQUIREMENTS.into_iter().chain([REJECTION, DURING_CHANGE, DURING_FAULT])
+}
+
+impl Verdict {
+    pub(super) fn check_requests(&mut self, region: &Evidence<'_>, regions: &[&Scenario], transcript: &Transcript) {
+        let Evidence { scenario, witness, done, outcome, .. } = region;
+        let circumstances = Circumstances { scenario, regions, timeline: &witness.timeline };
+        for done in done {
+            let request = Request::of_plain(done);
+            let problem = match done.mode {
+                RequestMode::ForeignContext => self.check_rejection(&request),
+                _ => self.check_success(&request, region, &circumstances),
+            };
+            for problem in overdue(done).into_iter().chain(problem) {
+                self.report_request(&request, &problem, transcript);
+            }
+        }
+        for request in outcome.typed_requests.iter().chain(&outcome.strict.requests) {
+            if let Some(problem) = self.check_success(request, region, &circumstances) {
+                self.report_request(request, &problem, transcript);
+            }
+        }
+    }
+
+    fn check_rejection(&mut self, request: &Request) -> Option<String> {
+        let is_accepted = request.failure.is_none();
+        *self.tested.entry(REJECTION).or_default() += TestCount { tested: 1, violated: is_accepted.into(), excused: 0 };
+        is_accepted.then(|| "succeeded with the context of another key".to_owned())
+    }
+
+    fn check_success(
+        &mut self,
+        request: &Request,
+        region: &Evidence<'_>,
+        around: &Circumstances<'_>,
+    ) -> Option<String> {
+        let placement = region.witness.placement(&request.key, &request.during);
+        let (excuse, faulty) = (around.excuse(request, &placement), around.faulty_hosts(request));
+        let is_violated = request.failure.is_some() && excuse.is_none();
+        if let Some(excuse) = excuse {
+            excuse.count_if(request.failure.is_some());
+        }
+        let count = TestCount { tested: 1, violated: is_violated.into(), excused: excuse.is_some().into() };
+        let rows = [placement.is_changing.then_some(DURING_CHANGE), (!faulty.is_empty()).then_some(DURING_FAULT)];
+        for row in rows.into_iter().flatten().chain([request.requirement()]) {
+            *self.tested.entry(row).or_default() += count;
+        }
+        is_violated.then(|| describe_failure(region.names, request, &placement, &faulty))
+    }
+
+    fn report_request(&mut self, request: &Request, problem: &str, transcript: &Transcript) {
+        let (client, sent) = (request.session + 1, SimTime(*request.during.start()));
+        let what = transcript.tagged(&format!("{}, sent by c{client} at {sent} s, {problem}", request.description));
+        let invariant = Invariant::Liveness;
+        *self.violation_counts.entry(invariant).or_insert(0) += 1;
+        self.violations.push(Violation { at: SimTime(*request.during.end()), invariant, what });
+    }
+}
+
+fn overdue(done: &ClientOperation) -> Option<String> {
+    let late = Duration::from_nanos(done.ended.saturating_sub(done.deadline));
+    (late > DEADLINE_TOLERANCE).then(|| format!("ended {late:?} after its deadline"))
+}
+
+fn describe_failure(names: &Names, request: &Request, placement: &Placement, faulty: &BTreeSet<HostId>) -> String {
+    let list = |hosts: &Vec<HostId>| hosts.iter().map(|host| names.host(*host)).collect::<Vec<_>>().join(" ");
+    let primaries = placement.layouts.iter().map(list).collect::<Vec<_>>().join(", and ");
+    let faulty = if faulty.is_empty() { "none".to_owned() } else { list(&faulty.iter().copied().collect()) };
+    let at = request.direct.map(|node| format!(" at {}", names.host(node))).unwrap_or_default();
+    let change = if placement.is_changing { " during a ring change" } else { "" };
+    format!("failed{at}{change} without an excuse (primaries: {primaries}; faulty hosts: {faulty})")
+}
