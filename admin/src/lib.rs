@@ -14,6 +14,7 @@ pub mod blob;
 pub mod bucket;
 pub mod bucket_names;
 mod busiest_keys;
+pub mod clock;
 pub mod declaration;
 pub mod doctor;
 mod findings;

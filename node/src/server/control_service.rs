@@ -18,7 +18,7 @@ use starling_core::ring::{Epoch, LogEntry};
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
 use starling_core::tree::{Branch, Sum};
-use starling_core::wall::Lifetime;
+use starling_core::wall::{Lifetime, WallTime};
 use starling_proto::access::{
     AccessCommand, AccessError, AccessReply, ExportedAccounts, KeySummaries, OidcLogin, SecurityOffer, WhoamiReply,
 };
@@ -113,6 +113,10 @@ impl ControlService for Control {
 
     async fn cluster(self) -> ClusterView {
         self.node.stats.cluster_view()
+    }
+
+    async fn time(self) -> WallTime {
+        self.node.cluster.expiry_time().now
     }
 
     async fn init(self, request: Init) -> Result<Layout, ControlError> {

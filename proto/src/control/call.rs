@@ -29,6 +29,7 @@ use starling_core::ring::{Epoch, LogEntry};
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
 use starling_core::tree::{Branch, Sum};
+use starling_core::wall::WallTime;
 
 use super::Requirement::{CertifiedNode, Peer};
 use super::dispatch::calls;
@@ -72,6 +73,8 @@ calls! {
     /// Why this node cannot serve, will soon stop serving, or would not start again. The node checks its files when it
     /// is asked.
     45 => fn problems() -> Vec<NodeProblem> { needs: Metrics }
+    /// The common time of the cluster, by which this node decides what has expired (R12).
+    66 => fn time() -> WallTime { needs: Login }
 
     // The ring and the settings.
 

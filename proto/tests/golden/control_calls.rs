@@ -9,6 +9,7 @@ use starling_core::layout::{BucketRules, LayoutChecksum, LayoutVersion};
 use starling_core::options::NoOptions;
 use starling_core::ring::{Epoch, Ring};
 use starling_core::token::Partition;
+use starling_core::wall::WallTime;
 use starling_proto::compat::control::{ControlServiceRequest, ControlServiceResponse, audit_name};
 use starling_proto::control::{
     BucketRefusals, Call, ControlRequest, ControlResponse, ForceRemove, KeyLimit, OverwriteError, RepairScope,
@@ -45,6 +46,7 @@ fn the_control_calls_have_not_changed() {
     calls.add(&call::ensure_overwriting(bucket(), Some(first)), &Ok(true));
     calls.add(&call::start_as_new_node(), &Ok(()));
     calls.add(&call::closed_partitions(), &vec![Partition(3)]);
+    calls.add(&call::time(), &WallTime(7));
     calls.add(&call::reopen_partitions(), &Ok(vec![Partition(3)]));
     region::add_operator_calls(&mut calls);
     region::add_link_calls(&mut calls);

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use starling_admin::blob::Blob;
+use starling_admin::clock::ClusterClock;
 use starling_admin::names::Names;
 use starling_admin::units::plural;
 use starling_client::{Batcher, Bucket, ClientError, Context, Fetched, KeyedRequest, Metadata, Stored};
@@ -20,7 +21,6 @@ use starling_import::{Content, Expiry, Record};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::commands::import::ImportArgs;
-use crate::commands::import::clock::ClusterClock;
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Kind};
 use crate::report::import::{Problem, RecordFailure};

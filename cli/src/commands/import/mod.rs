@@ -25,13 +25,13 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use starling_admin::clock::ClusterClock;
 use starling_client::DEFAULT_BULK_CONCURRENCY;
 use starling_core::name::BucketType;
 use starling_core::quorum::Level;
 use starling_import::{Encoding, ImportError, ImportFile, ReadOptions, RecordFormat, parse_encoding};
 
 use crate::args::{BucketArg, Global, WriteQuorum, parse_duration};
-use crate::commands::import::clock::ClusterClock;
 use crate::commands::import::pipeline::Import;
 use crate::connect::session::Session;
 use crate::output::{Failure, Out};
@@ -172,10 +172,9 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
     let session = Session::open(global, args.timeout).await?;
     session.check_read(&bucket, args.r, args.pr)?;
     session.check_write(&bucket, args.write.w, args.write.pw)?;
-    let clock = match format {
-        RecordFormat::Export => ClusterClock::read(global, out).await?,
-        RecordFormat::Jsonl | RecordFormat::Csv => ClusterClock::local(),
-    };
+    // Exported values have expiry times, and strict writes have dates.
+    let has_times = format == RecordFormat::Export || bucket.is_strict();
+    let clock = if has_times { clock::read(global, out).await? } else { ClusterClock::local() };
     let import = Import::begin(&args, input.fingerprint().clone(), format, &session, out)?;
     import.run(&args, source, &session, clock, out).await
 }

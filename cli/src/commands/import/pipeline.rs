@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use futures::stream::{Stream, StreamExt as _};
 use starling_admin::bucket_names::NamedBucket;
+use starling_admin::clock::ClusterClock;
 use starling_admin::units::{millis, plural};
 use starling_client::Many;
 use starling_import::{Fingerprint, RecordFormat, RepeatedHeader, Source};
 use tokio::time::MissedTickBehavior;
 
 use crate::commands::import::checkpoint::{Checkpoint, MOST_FAILED};
-use crate::commands::import::clock::ClusterClock;
 use crate::commands::import::counts::Counts;
 use crate::commands::import::job::{Job, Outcome, RecordResult, Worker};
 use crate::commands::import::progress::{Position, Progress, REDRAW_EVERY};
