@@ -43,7 +43,7 @@ pub use crate::compat::{Decree, Entry};
 use crate::fault::{self, Fault};
 use crate::ids::{ClusterId, DirectoryId, NodeId};
 use crate::layout::{Layout, LayoutVersion, Member};
-use crate::name::{NodeName, ObjectKey};
+use crate::name::{BucketName, NodeName, ObjectKey};
 use crate::paxos::{Ballot, Exclusion};
 use crate::preference::{Preference, Primaries};
 use crate::quorum::ReplicaCount;
@@ -231,6 +231,8 @@ pub struct Ring {
     left: Vec<Arc<Layout>>,
     read: Arc<Layout>,
     read_since: Epoch,
+    /// When reads last began to use another sibling mode, for each bucket whose mode has changed.
+    mode_since: BTreeMap<BucketName, Epoch>,
     coming: Option<Arc<Layout>>,
     /// Members of the layouts in effect that were declared dead.
     dead: BTreeSet<NodeId>,
@@ -266,6 +268,7 @@ impl Ring {
             name_holders: layout.members().iter().map(|member| (member.name.clone(), vec![member.node])).collect(),
             read: layout,
             read_since: entry.epoch,
+            mode_since: BTreeMap::new(),
             coming: None,
             dead: BTreeSet::new(),
             departed: BTreeMap::new(),
@@ -383,6 +386,11 @@ impl Ring {
     /// The epoch since which reads use [`Ring::read`].
     pub fn read_since(&self) -> Epoch {
         self.read_since
+    }
+
+    /// The epoch since which reads use the present sibling mode of a bucket. None if the mode has never changed.
+    pub fn mode_since(&self, bucket: &BucketName) -> Option<Epoch> {
+        self.mode_since.get(bucket).copied()
     }
 
     /// The layout to which the new primaries copy data, in phase dual.
@@ -558,6 +566,11 @@ impl Ring {
     fn switch(&mut self, version: LayoutVersion) -> Result<(), InvalidDecree> {
         let coming = self.coming.take_if(|coming| coming.version() == version);
         let coming = coming.ok_or(InvalidDecree::NotComing(version))?;
+        for bucket in coming.buckets().keys().chain(self.read.buckets().keys()) {
+            if coming.rules(bucket).mode != self.read.rules(bucket).mode {
+                self.mode_since.insert(bucket.clone(), self.epoch);
+            }
+        }
         self.left.push(std::mem::replace(&mut self.read, coming));
         self.read_since = self.epoch;
         Ok(())

@@ -108,6 +108,12 @@ impl Cursor {
         Ok(cursor)
     }
 
+    /// Whether the bucket has got another sibling mode since the last ring that the cursor has adopted. That changes what
+    /// readers see of keys with siblings, and no log names these keys. So the consumer has to begin again with a scan.
+    pub fn predates_mode(&self, ring: &Ring, selection: &Selection) -> bool {
+        ring.mode_since(&selection.bucket) > Some(self.epoch)
+    }
+
     /// Takes note of the members of a ring. The log of a new member is read from its start. Returns false, and changes
     /// nothing, if the cursor has seen a newer ring.
     #[must_use]

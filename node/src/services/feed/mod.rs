@@ -179,13 +179,14 @@ impl Feed {
         let (mut pause, mut last_success) = (PAUSES.0, Instant::now());
         loop {
             let request = self.coordinator.request(query.trace, query.deadline)?;
+            let predates_mode = cursor.predates_mode(&request.ring, &query.selection);
             if !cursor.adopt(&request.ring) {
                 return Err(RequestError::Refused(Refusal::OtherLayout));
             }
             if !self.has_feed(&request, &query.selection).await? {
                 return Err(self.expired(LogGap::NotLogged));
             }
-            if cursor.needs_rescan(&request.ring) {
+            if predates_mode || cursor.needs_rescan(&request.ring) {
                 self.metrics.rescans.inc();
                 return self.begin_scan(&request, &query.selection).await;
             }
