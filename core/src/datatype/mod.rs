@@ -37,7 +37,7 @@ pub const MAX_ENTRIES: usize = 5000;
 pub const MAX_ENTRY_BYTES: usize = 1 << 20;
 /// The longest name of a map's field, in bytes.
 pub const MAX_FIELD_BYTES: usize = 255;
-/// The largest encoded [`Update`], and the largest JSON of a put.
+/// The largest encoded [`Update`].
 pub const MAX_REQUEST_BYTES: usize = 4 << 20;
 /// The name of the only field of a counter or a set.
 pub const ONLY_FIELD: &str = "";

@@ -12,8 +12,10 @@ use crate::expiry::ExpiryTime;
 use crate::object::Value;
 
 /// Merges between replicas have no limits, and a restore has to bring their results back. So a put may exceed the limits of
-/// updates by this factor.
-const ALLOWANCE_OF_PUTS: usize = 2;
+/// updates by this factor. It is enough for a key that each of five regions has filled.
+const ALLOWANCE_OF_PUTS: usize = 5;
+/// The largest JSON of a put, with each escape counted as one byte. It has room for the entries and their punctuation.
+const MAX_JSON_BYTES: usize = (ALLOWANCE_OF_PUTS + 1) * MAX_ENTRY_BYTES;
 
 /// Changes of one key, which are applied together. The removals come first, whatever the order of the calls.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -161,7 +163,10 @@ impl TypedWrite {
         attempt: Option<UpdateAttempt>,
         time: ExpiryTime,
     ) -> Result<TypedWrite, InvalidUpdate> {
-        check_size(value.size(), "bytes", MAX_REQUEST_BYTES)?;
+        match (value.bytes(), attempt) {
+            (Some(json), None) => check_size(unescaped_length(json), "bytes", MAX_JSON_BYTES)?,
+            _ => check_size(value.size(), "bytes", MAX_REQUEST_BYTES)?,
+        }
         let update = match (value.bytes(), attempt) {
             (None, _) => Update::default(),
             (Some(json), None) => Update::adding(TypedValue::from_json(data_type, json)?.into_fields()),
@@ -215,6 +220,15 @@ impl TypedWrite {
     fn allowance(&self) -> usize {
         if self.is_update() { 1 } else { ALLOWANCE_OF_PUTS }
     }
+}
+
+/// JSON takes six bytes for a control character, but the memory for parsing it follows this length.
+fn unescaped_length(json: &[u8]) -> usize {
+    let (mut rest, mut length) = (json, 0);
+    while let [b'\\', b'u', _, _, _, _, after @ ..] | [b'\\', _, after @ ..] | [_, after @ ..] = rest {
+        (rest, length) = (after, length + 1);
+    }
+    length
 }
 
 fn check_size(count: usize, unit: &'static str, limit: usize) -> Result<(), InvalidUpdate> {

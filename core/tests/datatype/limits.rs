@@ -74,6 +74,23 @@ fn a_set_that_a_merge_has_overfilled_cannot_grow_but_can_shrink_and_be_restored(
 }
 
 #[test]
+fn a_merge_of_full_sets_is_restored_although_its_json_is_six_times_as_large() {
+    let [mut a, mut b, mut c, mut restored] = nodes(DataType::Set);
+    for (node, letter) in [(&mut a, "\u{1}"), (&mut b, "b"), (&mut c, "c")] {
+        node.update(|update| update.add_element(ONLY_FIELD, letter.repeat(MAX_ENTRY_BYTES - 100))).unwrap();
+    }
+    a.learn(&b);
+    a.learn(&c);
+    let put = restored.request(Value::live(a.shown().into()), None);
+    restored.apply(put).unwrap();
+    assert!(restored.shown() == a.shown());
+
+    let endless = Value::live(vec![b' '; 7 * MAX_ENTRY_BYTES].into());
+    let refused = TypedWrite::new(DataType::Set, &endless, None, ExpiryTime::agreed(NOW));
+    assert!(matches!(refused, Err(InvalidUpdate::TooLarge { .. })));
+}
+
+#[test]
 fn a_request_that_does_not_fit_its_type_is_invalid() {
     let error = |of, value, attempt| TypedWrite::new(of, &value, attempt, ExpiryTime::agreed(NOW)).unwrap_err();
     let (counter, set, map) = (DataType::Counter, DataType::Set, DataType::Map);

@@ -98,5 +98,10 @@ fn check_lengths(put: &PutRequest, limits: &IntakeLimits) -> Result<(), RequestE
     };
     check("bucket's name", put.key.bucket().as_str().len(), MAX_WRITTEN_BUCKET_BYTES, "")?;
     check("key", put.key.key().len(), limits.key, " (max_key_size)")?;
+    // Small updates can build a value whose JSON exceeds `max_value_size`, and a restore has to put that JSON. The data type
+    // has its own limits for a put.
+    if put.key.bucket().is_mergeable() && put.options.update.is_none() {
+        return Ok(());
+    }
     check("value", value, limits.value, " (max_value_size)")
 }
