@@ -19,6 +19,7 @@ use crate::control::ControlClient;
 use crate::error::{ClientError, Error, invalid};
 use crate::failover::Failover;
 use crate::get::Fetched;
+use crate::listing::Listing;
 use crate::retry::Access;
 use crate::router::{Reply, RequestContext, Router, Target, long_patience};
 
@@ -115,11 +116,19 @@ impl Client {
     /// # Errors
     /// Too few nodes are up for a complete list.
     pub async fn buckets_of(&self, bucket_type: BucketType) -> Result<Vec<BucketName>, Error> {
+        self.bucket_listing(bucket_type).await.map(|listing| listing.found)
+    }
+
+    /// Like [`Client::buckets_of`], and also returns whether unreachable members may have further buckets.
+    ///
+    /// # Errors
+    /// Some partition lacks a majority of its primaries.
+    pub async fn bucket_listing(&self, bucket_type: BucketType) -> Result<Listing<Vec<BucketName>>, Error> {
         let request = self.read_request(Target::AnyNode);
         let call = |node: Connection, context| async move {
             node.buckets(context, BucketsRequest { bucket_type, ..BucketsRequest::default() }).await
         };
-        self.router.call(&request, call).await.map(|reply| reply.answer.body)
+        self.router.call(&request, call).await.map(|reply| Listing::new(reply.answer))
     }
 
     /// Opens a connection for the administration of the node at this address, over the client's network.

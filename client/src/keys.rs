@@ -12,13 +12,14 @@ use crate::bucket::Bucket;
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::{ClientError, Error};
+use crate::listing::Listing;
 use crate::retry::Access;
 use crate::router::Target;
 
 /// A page of a listing of keys. Set its options, and send it with `.await`.
 ///
 /// After many deletions a page can be short, or even empty, and not be the last: there are more keys as long as
-/// [`KeysPage::next`] is set.
+/// [`KeysPage::next`] is set. Use [`Keys::listing`] to learn whether unreachable members may have further keys.
 #[must_use = "a request is sent when it is awaited"]
 pub struct Keys {
     client: Client,
@@ -60,6 +61,14 @@ impl Keys {
     /// # Errors
     /// [`Error`], which distinguishes more kinds of failure than the [`ClientError`] that `.await` returns.
     pub async fn send(self) -> Result<KeysPage, Error> {
+        self.listing().await.map(|listing| listing.found)
+    }
+
+    /// Sends the request, and also returns whether the page may be incomplete.
+    ///
+    /// # Errors
+    /// Like [`Keys::send`].
+    pub async fn listing(self) -> Result<Listing<KeysPage>, Error> {
         let (client, keys) = (self.client, self.request);
         let call = move |node: Connection, context| {
             let keys = keys.clone();
@@ -68,7 +77,7 @@ impl Keys {
         let mut context = client.request(Target::AnyNode, Access::Read, self.timeout);
         // Wait longer than for other requests, because another node would have to start the page from scratch.
         context.patience = context.patience.saturating_add(PAGE_TIME);
-        Ok(client.router.call(&context, call).await?.answer.body)
+        Ok(Listing::new(client.router.call(&context, call).await?.answer))
     }
 }
 

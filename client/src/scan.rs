@@ -5,18 +5,19 @@
 //! returns the entries by ascending key.
 //!
 //! A scan is not a snapshot. It shows every write that a majority had acknowledged before the scan began, and it shows
-//! each key at most once.
+//! each key at most once. The exception is a page that says that it [may be incomplete](Page::may_be_incomplete).
 
 mod cursor;
 mod merge;
 mod ordered;
 
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::stream::{self, BoxStream, StreamExt as _};
+use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use starling_core::clock::Clock;
 use starling_core::name::ObjectKey;
 use starling_core::token::Partition;
@@ -30,6 +31,7 @@ use crate::client::Client;
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::error::{ClientError, Error};
+use crate::listing::Listing;
 use crate::retry::Access;
 use crate::router::Target;
 
@@ -77,6 +79,8 @@ pub struct Page {
     pub entries: Vec<Entry>,
     /// Pass this to [`Scan::after`] to continue after this page. None after the last page.
     pub next: Option<Cursor>,
+    /// Like [`Listing::may_be_incomplete`].
+    pub may_be_incomplete: bool,
 }
 
 /// A key, with what the scan has asked for.
@@ -174,6 +178,12 @@ impl Scan {
     /// The first batch needs a page of every partition. The stream buffers up to 128 MiB of keys and values, and one
     /// further object of any size.
     pub fn ordered(self, after: Option<Bytes>) -> BoxStream<'static, Result<Vec<Entry>, Error>> {
+        self.ordered_listing(after).map_ok(|batch| batch.found).try_filter(|entries| ready(!entries.is_empty())).boxed()
+    }
+
+    /// Like [`Scan::ordered`], and also returns whether the scan may be incomplete. If a batch has that flag, entries may be
+    /// missing from that batch and from all later batches. A batch with the flag can be empty.
+    pub fn ordered_listing(self, after: Option<Bytes>) -> BoxStream<'static, Result<Listing<Vec<Entry>>, Error>> {
         ordered::batches(self, after)
     }
 
@@ -231,7 +241,11 @@ impl Scan {
 
 impl Page {
     fn new(page: ScanPage) -> Page {
-        Page { entries: page.entries.into_iter().map(Entry).collect(), next: page.next.map(Cursor) }
+        Page {
+            entries: page.entries.into_iter().map(Entry).collect(),
+            next: page.next.map(Cursor),
+            may_be_incomplete: page.options.may_be_incomplete,
+        }
     }
 }
 

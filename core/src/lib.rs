@@ -20,6 +20,7 @@
 //!   [`restoration`];
 //! - which values have expired: [`expiry`]; deletion of tombstones and expired values: [`tombstone_gc`], with the clocks
 //!   of [`wall`];
+//! - whether a listing may lack acknowledged writes: [`completeness`];
 //! - linearizable keys and locks: [`strict`];
 //! - the change feed: [`feed`]; replication between clusters: [`region`];
 //! - how messages and records gain fields: [`options`](mod@options);
@@ -33,6 +34,7 @@ pub mod change;
 pub mod clock;
 pub mod codec;
 mod compat;
+pub mod completeness;
 pub mod condition;
 pub mod context;
 pub mod coordinate;

@@ -5,6 +5,7 @@ mod agreement;
 mod causality;
 mod change;
 mod compat;
+mod completeness;
 mod datatype;
 mod expiry;
 mod feed;

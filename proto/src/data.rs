@@ -50,8 +50,8 @@ pub trait DataService {
     async fn get(request: GetRequest) -> Result<GetReply, RequestError>;
     /// A put or a delete.
     async fn put(request: PutRequest) -> Result<PutReply, RequestError>;
-    async fn keys(request: KeysRequest) -> Result<WithOptions<KeysPage>, RequestError>;
-    async fn buckets(request: BucketsRequest) -> Result<WithOptions<Vec<BucketName>>, RequestError>;
+    async fn keys(request: KeysRequest) -> Result<Listed<KeysPage>, RequestError>;
+    async fn buckets(request: BucketsRequest) -> Result<Listed<Vec<BucketName>>, RequestError>;
     async fn locate(request: LocateRequest) -> Result<WithOptions<Location>, RequestError>;
     /// The layout that this node uses.
     async fn layout(options: NoOptions) -> Result<WithOptions<Layout>, RequestError>;
@@ -287,6 +287,16 @@ pub struct KeysPage {
     /// Pass this as `after` to get the next page; none after the last page. A page can be short, even empty, and not be
     /// the last.
     pub next: Option<Bytes>,
+}
+
+/// The reply to a listing of keys or buckets.
+pub type Listed<T> = WithOptions<T, ListingOptions>;
+
+starling_core::options! {
+    pub struct ListingOptions {
+        /// The unreachable members could have formed a default write quorum ([`starling_core::completeness`]).
+        optional 1 => pub may_be_incomplete: bool,
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

@@ -11,7 +11,7 @@ use starling_core::name::BucketName;
 use starling_core::options::NoOptions;
 use starling_core::token::Partition;
 
-use crate::data::SiblingView;
+use crate::data::{ListingOptions, SiblingView};
 
 /// The most entries in a page.
 pub const MAX_SCAN_KEYS: usize = 10_000;
@@ -92,7 +92,7 @@ pub struct ScanPage {
     /// Pass this as `from` to get the next page; none after the last page. A page can be short, even empty, and not be
     /// the last.
     pub next: Option<ScanPosition>,
-    pub options: NoOptions,
+    pub options: ListingOptions,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

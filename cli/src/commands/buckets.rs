@@ -3,12 +3,13 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use starling_client::Listing;
 
 use crate::args::{Global, Timeout, TypeArg};
 use crate::commands::other_types;
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Out};
-use crate::report::listing::BucketNamesReport;
+use crate::report::listing::{BucketNamesReport, warn_if_incomplete};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -28,9 +29,11 @@ pub struct BucketsArgs {
 
 pub async fn run(args: BucketsArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let session = Session::open(global, args.timeout.timeout).await?;
-    let buckets = session.client().buckets_of(args.of.bucket_type).await;
-    let buckets = buckets.map_err(|error| Failure::from_error(error, Intent::Read, &session.names))?;
-    out.print(&BucketNamesReport { buckets: buckets.iter().map(ToString::to_string).collect() })?;
+    let buckets = session.client().bucket_listing(args.of.bucket_type).await;
+    let Listing { found, may_be_incomplete, .. } =
+        buckets.map_err(|error| Failure::from_error(error, Intent::Read, &session.names))?;
+    out.print(&BucketNamesReport { buckets: found.iter().map(ToString::to_string).collect(), may_be_incomplete })?;
+    warn_if_incomplete(may_be_incomplete, "the list", out);
     other_types::note_buckets(args.of.bucket_type, &session, out).await;
     Ok(ExitCode::SUCCESS)
 }

@@ -18,6 +18,7 @@ use crate::connect::bucket_walk::{Batch, BucketWalk};
 use crate::connect::session::Session;
 use crate::output::{FAILED, Failure, Intent, Kind, Out, UNDECIDED};
 use crate::report::delete_all::{DeleteAllReport, NotDeleted};
+use crate::report::listing::warn_if_incomplete;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -76,6 +77,7 @@ pub async fn run(args: DeleteAllArgs, global: &Global, out: &Out) -> Result<Exit
     }
     let report = delete_pages(&args, &session, args.dry_run, out).await?;
     out.print(&report)?;
+    warn_if_incomplete(report.may_be_incomplete, if args.dry_run { "the list" } else { "the deletion" }, out);
     if report.found == 0 {
         other_types::note_bucket(&args.bucket.name(), &session, out).await;
     }
@@ -110,6 +112,7 @@ async fn delete_pages(
         keys: Vec::new(),
         failures: Vec::new(),
         elapsed_ms: 0,
+        may_be_incomplete: false,
     };
     let bucket = session.bucket(&args.bucket.name());
     let walk = BucketWalk::new(bucket.clone(), args.prefix.clone(), None, args.timeout);
@@ -124,6 +127,7 @@ async fn delete_pages(
             }
             batch => batch?,
         };
+        report.may_be_incomplete = walk.may_be_incomplete();
         let Some(batch) = batch else {
             delete(args, session, round, &mut report).await;
             break;

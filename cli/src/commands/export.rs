@@ -6,6 +6,8 @@
 //! resumes from the partial file, unless that file is old, because a nightly backup must not contain values from the
 //! night before. An old partial file is kept as `FILE.partial.old` until the new export is complete, because it may be
 //! the only copy.
+//!
+//! The empty file `FILE.partial.incomplete` tells a resumed export that the earlier part may be incomplete.
 
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, BufRead as _, BufReader, Seek as _, SeekFrom, Write};
@@ -34,6 +36,7 @@ use crate::connect::bucket_walk::{Batch, BucketWalk};
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Out, json_line};
 use crate::report::export::ExportReport;
+use crate::report::listing::warn_if_incomplete;
 
 /// The file is private, because an export holds data that only some users may read.
 const MODE: u32 = 0o600;
@@ -93,7 +96,8 @@ pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCod
     let header = Header::new(session.layout().cluster().to_string(), &bucket, args.prefix.clone());
     let Some(path) = args.file.as_deref().filter(|path| *path != Path::new("-")) else {
         let stdout = Sink::begin(io::stdout(), &header).map_err(|error| Failure::output(&error))?;
-        export(&args, &session, None, stdout, Failure::output).await?;
+        let totals = export(&args, &session, None, stdout, Failure::output).await?;
+        warn_if_incomplete(totals.may_be_incomplete, "the export", out);
         other_types::note_bucket(&bucket, &session, out).await;
         return Ok(ExitCode::SUCCESS);
     };
@@ -109,7 +113,7 @@ pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCod
     }
     let resumed_after = partial.after.clone().map(Blob);
     let file = partial.file.try_clone().map_err(|error| writing(&error))?;
-    let sink = Sink { to: file, lines: Vec::new(), totals: partial.totals };
+    let sink = Sink { to: file, lines: Vec::new(), totals: partial.totals, marker: Some(marker_path(path)) };
     let mut syncing = JoinSet::new();
     syncing.spawn(sync_regularly(partial.path.clone()));
     let totals = export(&args, &session, partial.after.clone(), sink, writing).await;
@@ -117,8 +121,8 @@ pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCod
     let totals = totals.map_err(|failure| partial.give_up(failure))?;
     let bytes = partial.finish(path)?;
     let elapsed_ms = millis(began.elapsed());
-    let (Totals { keys, values }, file) = (totals, path.display().to_string());
-    if keys == 0 {
+    let (Totals { keys, values, may_be_incomplete }, file) = (totals, path.display().to_string());
+    if keys == 0 && !may_be_incomplete {
         out.warn("there are no such keys: `starling buckets` lists all buckets that have any");
     }
     out.print(&ExportReport {
@@ -129,7 +133,9 @@ pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCod
         bytes,
         resumed_after,
         elapsed_ms,
+        may_be_incomplete,
     })?;
+    warn_if_incomplete(may_be_incomplete, "the export", out);
     // An export has one type, so the user may miss the others even if this type has keys.
     other_types::note_bucket(&bucket, &session, out).await;
     Ok(ExitCode::SUCCESS)
@@ -149,6 +155,9 @@ async fn export<W: Write>(
         walk = walk.scanning(|scan| scan.values().at_once(args.concurrency.into()));
     }
     while let Some(batch) = walk.next().await.map_err(|error| session.failure(error, Intent::Read))? {
+        if walk.may_be_incomplete() {
+            sink.mark_incomplete().map_err(|error| writing(&error))?;
+        }
         match batch {
             Batch::Scanned(entries) => {
                 for entry in entries {
@@ -201,6 +210,8 @@ struct Sink<W> {
     /// The lines that are not written yet.
     lines: Vec<u8>,
     totals: Totals,
+    /// The file to create if the export may be incomplete.
+    marker: Option<PathBuf>,
 }
 
 impl<W: Write> Sink<W> {
@@ -208,7 +219,7 @@ impl<W: Write> Sink<W> {
     fn begin(to: W, header: &Header) -> io::Result<Sink<W>> {
         let mut lines = Vec::new();
         line(&mut lines, &Line::Export(header.clone()))?;
-        Ok(Sink { to, lines, totals: Totals::default() })
+        Ok(Sink { to, lines, totals: Totals::default(), marker: None })
     }
 
     /// Takes the values of a key with their expiry times. A key that was deleted since it was listed has no values.
@@ -226,6 +237,13 @@ impl<W: Write> Sink<W> {
             }
         }
         Ok(())
+    }
+
+    /// Call this before writing the keys that it concerns, because the export can be killed at any time.
+    fn mark_incomplete(&mut self) -> io::Result<()> {
+        self.totals.may_be_incomplete = true;
+        let create = |marker| File::options().append(true).create(true).mode(MODE).open(marker)?.sync_all();
+        self.marker.take().map_or(Ok(()), create)
     }
 
     fn write_lines(&mut self) -> io::Result<()> {
@@ -285,6 +303,7 @@ impl PartialFile {
                 set_aside(&path, &replaced_path(named), found.len()).map_err(|error| failed(&error))?;
                 replaced = Some(std::mem::replace(&mut file, open_locked(&path, named)?));
             }
+            remove_if_exists(&marker_path(named)).map_err(|error| failed(&error))?;
             line(&mut file, &Line::Export(header)).map_err(|error| failed(&error))?;
             let totals = Totals::default();
             return Ok(PartialFile { path, file, totals, after: None, discarded, _replaced: replaced });
@@ -294,7 +313,9 @@ impl PartialFile {
         refuse_other_export(&path, &left.header, &header)?;
         // Siblings of the last key may be missing, so it is exported again.
         file.set_len(left.end).and_then(|()| file.seek(SeekFrom::Start(left.end))).map_err(|error| failed(&error))?;
-        Ok(PartialFile { path, file, totals: left.totals, after: left.after, discarded: None, _replaced: None })
+        let may_be_incomplete = marker_path(named).try_exists().map_err(|error| failed(&error))?;
+        let totals = Totals { may_be_incomplete, ..left.totals };
+        Ok(PartialFile { path, file, totals, after: left.after, discarded: None, _replaced: None })
     }
 
     /// Keeps the file for the next attempt, unless it has nothing but its header.
@@ -315,10 +336,15 @@ impl PartialFile {
             fs::rename(&self.path, named)?;
             File::open(folder)?.sync_all()?;
             remove_if_exists(&replaced_path(named))?;
+            remove_if_exists(&marker_path(named))?;
             Ok(self.file.metadata()?.len())
         };
         finished().map_err(|error: io::Error| Failure::io(format_args!("finish {}", named.display()), &error))
     }
+}
+
+fn marker_path(named: &Path) -> PathBuf {
+    partial_path(named).with_extension("partial.incomplete")
 }
 
 fn open_locked(path: &Path, named: &Path) -> Result<File, Failure> {
@@ -454,6 +480,18 @@ mod tests {
         assert_eq!(fs::read_to_string(&replaced).unwrap(), interrupted);
         restarted.finish(&named).unwrap();
         assert!(named.exists() && !partial.exists() && !replaced.exists());
+    }
+
+    #[test]
+    fn a_resumed_export_may_be_incomplete_if_its_earlier_part_may_be() {
+        let folder = tempfile::tempdir().unwrap();
+        let named = folder.path().join("carts.jsonl");
+        let may_be_incomplete =
+            |restart| PartialFile::open(&named, header(), restart).unwrap().totals.may_be_incomplete;
+        assert!(!may_be_incomplete(false));
+        let mut sink = Sink { marker: Some(marker_path(&named)), ..Sink::begin(io::sink(), &header()).unwrap() };
+        sink.mark_incomplete().unwrap();
+        assert_eq!([false, true, false].map(may_be_incomplete), [true, false, false]);
     }
 
     #[test]

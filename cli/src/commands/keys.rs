@@ -8,6 +8,7 @@ use clap::Args;
 use clap::builder::RangedU64ValueParser;
 use starling_admin::blob::Blob;
 use starling_admin::bucket_names::NamedBucket;
+use starling_client::Listing;
 use starling_proto::data::{KeysPage, MAX_PAGE};
 
 use crate::args::{BucketArg, Global, bytes_parser, parse_duration};
@@ -15,7 +16,7 @@ use crate::commands::other_types;
 use crate::connect::bucket_walk::BucketWalk;
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Out};
-use crate::report::listing::KeysReport;
+use crate::report::listing::{KeysReport, warn_if_incomplete};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -54,11 +55,13 @@ pub async fn run(args: KeysArgs, global: &Global, out: &Out) -> Result<ExitCode,
         bucket: NamedBucket::of(&args.bucket.name()),
         keys: Vec::new(),
         next: args.after.clone().map(Blob),
+        may_be_incomplete: false,
     };
     let (limit, mut found) = (args.limit.unwrap_or(usize::MAX), 0);
     loop {
         let after = all.next.take().map(|Blob(key)| key);
-        let page = fetch(&session, &args, after, limit - found).await?;
+        let Listing { found: page, may_be_incomplete, .. } = fetch(&session, &args, after, limit - found).await?;
+        all.may_be_incomplete |= may_be_incomplete;
         found += page.keys.len();
         all.next = page.next.map(Blob);
         show(page.keys, &mut all, out)?;
@@ -73,12 +76,13 @@ pub async fn run(args: KeysArgs, global: &Global, out: &Out) -> Result<ExitCode,
     match &all.next {
         _ if out.is_json() => out.print(&all)?,
         Some(next) => out.note(how_to_continue(next)),
-        None if found == 0 => {
+        None if found == 0 && !all.may_be_incomplete => {
             out.note(no_keys(&args));
             other_types::note_bucket(&args.bucket.name(), &session, out).await;
         }
         None => {}
     }
+    warn_if_incomplete(all.may_be_incomplete, "the list", out);
     Ok(ExitCode::SUCCESS)
 }
 
@@ -106,6 +110,7 @@ async fn scan_rest(
             break;
         }
     }
+    all.may_be_incomplete |= walk.may_be_incomplete();
     Ok(found)
 }
 
@@ -138,7 +143,12 @@ fn how_to_continue(next: &Blob) -> String {
     }
 }
 
-async fn fetch(session: &Session, args: &KeysArgs, after: Option<Bytes>, left: usize) -> Result<KeysPage, Failure> {
+async fn fetch(
+    session: &Session,
+    args: &KeysArgs,
+    after: Option<Bytes>,
+    left: usize,
+) -> Result<Listing<KeysPage>, Failure> {
     let mut request = session.bucket(&args.bucket.name()).keys().limit(left.min(MAX_PAGE)).timeout(args.timeout);
     if let Some(prefix) = &args.prefix {
         request = request.prefix(prefix.clone());
@@ -146,7 +156,7 @@ async fn fetch(session: &Session, args: &KeysArgs, after: Option<Bytes>, left: u
     if let Some(after) = after {
         request = request.after(after);
     }
-    request.await.map_err(|error| session.failure(error, Intent::Read))
+    request.listing().await.map_err(|error| session.failure(error.into_details(), Intent::Read))
 }
 
 #[cfg(test)]

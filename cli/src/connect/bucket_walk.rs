@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use futures::stream::BoxStream;
 use starling_client::scan::{Entry, Scan};
-use starling_client::{Bucket, ClientError, Error, ErrorKind};
+use starling_client::{Bucket, ClientError, Error, ErrorKind, Listing};
 
 pub struct BucketWalk {
     bucket: Bucket,
@@ -19,10 +19,11 @@ pub struct BucketWalk {
     /// The time limit of each page.
     timeout: Duration,
     source: Source,
+    may_be_incomplete: bool,
 }
 
 enum Source {
-    Scan(BoxStream<'static, Result<Vec<Entry>, Error>>),
+    Scan(BoxStream<'static, Result<Listing<Vec<Entry>>, Error>>),
     Listing,
     Ended,
 }
@@ -36,24 +37,31 @@ pub enum Batch {
 impl BucketWalk {
     /// A walk that uses only listings.
     pub fn new(bucket: Bucket, prefix: Bytes, after: Option<Bytes>, timeout: Duration) -> BucketWalk {
-        BucketWalk { bucket, prefix, after, timeout, source: Source::Listing }
+        BucketWalk { bucket, prefix, after, timeout, source: Source::Listing, may_be_incomplete: false }
     }
 
     /// Uses a scan with these options, as long as that is possible.
     pub fn scanning(self, set_options: impl FnOnce(Scan) -> Scan) -> BucketWalk {
         let scan = set_options(self.bucket.scan().prefix(self.prefix.clone()).timeout(self.timeout));
-        BucketWalk { source: Source::Scan(scan.ordered(self.after.clone())), ..self }
+        BucketWalk { source: Source::Scan(scan.ordered_listing(self.after.clone())), ..self }
+    }
+
+    /// Whether unreachable members may have writes that the walk has missed so far.
+    pub fn may_be_incomplete(&self) -> bool {
+        self.may_be_incomplete
     }
 
     /// None after the last batch.
     pub async fn next(&mut self) -> Result<Option<Batch>, ClientError> {
         match &mut self.source {
             Source::Scan(batches) => match batches.try_next().await {
-                Ok(entries) => {
-                    if let Some(last) = entries.as_ref().and_then(|entries| entries.last()) {
+                Ok(None) => Ok(None),
+                Ok(Some(batch)) => {
+                    self.may_be_incomplete |= batch.may_be_incomplete;
+                    if let Some(last) = batch.found.last() {
                         self.after = Some(last.key().clone());
                     }
-                    Ok(entries.map(Batch::Scanned))
+                    Ok(Some(Batch::Scanned(batch.found)))
                 }
                 Err(error) if matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::Denied) => self.list().await,
                 Err(error) => Err(error.into_details()),
@@ -69,7 +77,8 @@ impl BucketWalk {
         if let Some(after) = self.after.clone() {
             page = page.after(after);
         }
-        let page = page.await?;
+        let Listing { found: page, may_be_incomplete, .. } = page.listing().await.map_err(Error::into_details)?;
+        self.may_be_incomplete |= may_be_incomplete;
         self.after = page.next;
         if self.after.is_none() {
             self.source = Source::Ended;

@@ -32,6 +32,9 @@ pub struct DeleteAllReport {
     pub failures: Vec<NotDeleted>,
     /// The duration of the command.
     pub elapsed_ms: u64,
+    /// `true` if unreachable members may have acknowledged writes that the command has not seen; otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_incomplete: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
@@ -75,7 +78,17 @@ pub mod tests {
     pub fn dry() -> DeleteAllReport {
         let keys = vec![Blob("al".into()), Blob("alice".into())];
         let (bucket, prefix, failures) = (NamedBucket::plain("carts"), Blob("al".into()), Vec::new());
-        DeleteAllReport { bucket, prefix, dry_run: true, found: 2, deleted: 0, keys, failures, elapsed_ms: 3 }
+        DeleteAllReport {
+            bucket,
+            prefix,
+            dry_run: true,
+            found: 2,
+            deleted: 0,
+            keys,
+            failures,
+            elapsed_ms: 3,
+            may_be_incomplete: false,
+        }
     }
 
     pub fn done() -> DeleteAllReport {
@@ -84,7 +97,14 @@ pub mod tests {
             kind: Kind::OutcomeUnknown,
             message: "write quorum not met, outcome unknown: 1 of 2 acknowledged".to_owned(),
         };
-        DeleteAllReport { dry_run: false, deleted: 1, keys: Vec::new(), failures: vec![failure], ..dry() }
+        DeleteAllReport {
+            dry_run: false,
+            deleted: 1,
+            keys: Vec::new(),
+            failures: vec![failure],
+            may_be_incomplete: true,
+            ..dry()
+        }
     }
 
     #[test]

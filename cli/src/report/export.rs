@@ -27,6 +27,9 @@ pub struct ExportReport {
     pub resumed_after: Option<Blob>,
     /// The duration of this run.
     pub elapsed_ms: u64,
+    /// `true` if unreachable members may have acknowledged writes that the file lacks; otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_incomplete: bool,
 }
 
 impl Report for ExportReport {
@@ -53,6 +56,7 @@ pub mod tests {
             bytes: 2048,
             resumed_after: Some(Blob("alice".into())),
             elapsed_ms: 12,
+            may_be_incomplete: true,
         }
     }
 

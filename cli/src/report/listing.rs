@@ -5,7 +5,7 @@ use serde::Serialize;
 use starling_admin::blob::Blob;
 use starling_admin::bucket_names::NamedBucket;
 
-use crate::output::{Page, Report};
+use crate::output::{Out, Page, Report};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct KeysReport {
@@ -15,12 +15,18 @@ pub struct KeysReport {
     pub keys: Vec<Blob>,
     /// The key to pass to `--after` if `--limit` ended the list; otherwise `null`.
     pub next: Option<Blob>,
+    /// `true` if unreachable members may have acknowledged writes that the list lacks; otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_incomplete: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct BucketNamesReport {
     /// The names of all buckets of one type that have keys, or had keys that were deleted.
     pub buckets: Vec<String>,
+    /// `true` if unreachable members may have acknowledged writes that the list lacks; otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_incomplete: bool,
 }
 
 impl Report for KeysReport {
@@ -35,6 +41,16 @@ impl Report for BucketNamesReport {
     }
 }
 
+/// `result` is the subject of the warning, such as "the list".
+pub fn warn_if_incomplete(may_be_incomplete: bool, result: &str, out: &Out) {
+    if may_be_incomplete {
+        out.warn(format!(
+            "{result} may be incomplete: the unreachable members could have acknowledged writes on their own. Repeat the \
+             command when `starling cluster status` shows that they are back"
+        ));
+    }
+}
+
 #[cfg(test)]
 pub mod tests {
     use bytes::Bytes;
@@ -43,11 +59,11 @@ pub mod tests {
 
     pub fn keys() -> KeysReport {
         let keys = vec![Blob("alice".into()), Blob(Bytes::from_static(b"\xff"))];
-        KeysReport { bucket: NamedBucket::plain("carts"), keys, next: Some(Blob("b".into())) }
+        KeysReport { bucket: NamedBucket::plain("carts"), keys, next: Some(Blob("b".into())), may_be_incomplete: true }
     }
 
     pub fn buckets() -> BucketNamesReport {
-        BucketNamesReport { buckets: vec!["a".to_owned(), "b".to_owned()] }
+        BucketNamesReport { buckets: vec!["a".to_owned(), "b".to_owned()], may_be_incomplete: true }
     }
 
     #[test]

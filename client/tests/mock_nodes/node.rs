@@ -16,7 +16,7 @@ use starling_proto::bulk::{Bulk, Results};
 use starling_proto::connection::{MAX_MESSAGE_BYTES, ReceiveBudget, channel, drive};
 use starling_proto::control::ClusterView;
 use starling_proto::data::{
-    BucketsRequest, DataService, Expiry, GetReply, GetRequest, KeysPage, KeysRequest, LocateRequest, Location,
+    BucketsRequest, DataService, Expiry, GetReply, GetRequest, KeysPage, KeysRequest, Listed, LocateRequest, Location,
     PutReply, PutReplyOptions, PutRequest, RequestError, WithOptions,
 };
 use starling_proto::feed::{FeedPage, FeedRequest};
@@ -210,11 +210,11 @@ impl DataService for MockNode {
         Ok(WithOptions::from(self.view.layout.clone().unwrap()))
     }
 
-    async fn keys(self, _: CallContext, _: KeysRequest) -> Result<WithOptions<KeysPage>, RequestError> {
+    async fn keys(self, _: CallContext, _: KeysRequest) -> Result<Listed<KeysPage>, RequestError> {
         unreachable!("no test calls this")
     }
 
-    async fn buckets(self, _: CallContext, _: BucketsRequest) -> Result<WithOptions<Vec<BucketName>>, RequestError> {
+    async fn buckets(self, _: CallContext, _: BucketsRequest) -> Result<Listed<Vec<BucketName>>, RequestError> {
         unreachable!("no test calls this")
     }
 

@@ -11,12 +11,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use serde_json::json;
+use serde_json::{Value, json};
 use starling_admin::blob::Blob;
 use starling_core::access::Need;
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
-use starling_proto::data::{KeysPage, KeysRequest, MAX_PAGE};
+use starling_proto::data::{KeysPage, KeysRequest, Listed, MAX_PAGE};
 use starling_proto::trace::Trace;
 
 use crate::http::call::Call;
@@ -57,18 +57,19 @@ pub async fn buckets(State(api): State<Arc<Api>>, Extension(who): Extension<Auth
     let call =
         Call { verb: Verb::ListBuckets, level: Level::Default, key: None, trace: api.trace(&head.headers), timeout };
     let list = async |request| {
-        let buckets = Arc::clone(&api.node.coordinator).list_buckets(request).await;
+        let buckets = Arc::clone(&api.node.coordinator).bucket_listing(request, bucket_type).await;
         Ok((buckets.map_err(|error| api.error(error))?, Vec::new()))
     };
-    let mut buckets = api.call(call, list).await?;
+    let Listed { body: mut buckets, options } = api.call(call, list).await?;
     let rights = api.node.security.rights(&who.caller);
-    buckets.retain(|bucket| bucket.bucket_type() == bucket_type && rights.allows(&Need::List(bucket.clone())));
+    buckets.retain(|bucket| rights.allows(&Need::List(bucket.clone())));
     let buckets: Vec<&str> = buckets.iter().map(BucketName::as_str).collect();
     if form == Form::Whole {
-        return Ok(json(&json!({ "buckets": buckets })));
+        return Ok(json(&flagged(json!({ "buckets": buckets }), options.may_be_incomplete)));
     }
-    let chunks =
-        buckets.chunks(MAX_PAGE).chain([&[][..]]).map(|chunk| io::Result::Ok(json!({ "buckets": chunk }).to_string()));
+    let last = flagged(json!({ "buckets": [] }), options.may_be_incomplete);
+    let chunks = buckets.chunks(MAX_PAGE).map(|chunk| json!({ "buckets": chunk })).chain([last]);
+    let chunks = chunks.map(|chunk| io::Result::Ok(chunk.to_string()));
     Ok(response(JSON, Body::from_stream(stream::iter(chunks.collect::<Vec<_>>()))))
 }
 
@@ -101,10 +102,19 @@ pub async fn page(State(api): State<Arc<Api>>, Extension(who): Extension<Authori
     let after = query.bytes("after")?.map(|after| after.into_owned().into());
     let limit = limit(&mut query, MAX_PAGE)?;
     query.finish("bucket, type, prefix, after, limit and timeout")?;
-    let KeysPage { keys, next } = listing.page(after, limit.unwrap_or(MAX_PAGE)).await?;
+    let Listed { body: KeysPage { keys, next }, options } = listing.page(after, limit.unwrap_or(MAX_PAGE)).await?;
     let keys: Vec<Blob> = keys.into_iter().map(Blob).collect();
-    let page = json_line(&json!({ "bucket": listing.bucket.as_str(), "keys": keys, "next": next.map(Blob) }));
+    let page = json!({ "bucket": listing.bucket.as_str(), "keys": keys, "next": next.map(Blob) });
+    let page = json_line(&flagged(page, options.may_be_incomplete));
     Ok(response(JSON, api.outgoing.send(page)?))
+}
+
+/// A complete list has no such field, so that it has exactly Riak's shape.
+fn flagged(mut list: Value, may_be_incomplete: bool) -> Value {
+    if may_be_incomplete {
+        list["may_be_incomplete"] = Value::Bool(true);
+    }
+    list
 }
 
 impl Form {
@@ -131,17 +141,19 @@ impl Listing {
     }
 
     async fn write_page(&self, after: Option<Bytes>, writer: &mut ListWriter) -> Result<Bytes, HttpError> {
-        self.api.outgoing.send(writer.write(self.page(after, MAX_PAGE).await?).into())
+        let page = self.page(after, MAX_PAGE).await?;
+        writer.may_be_incomplete |= page.options.may_be_incomplete;
+        self.api.outgoing.send(writer.write(page.body).into())
     }
 
-    async fn page(&self, after: Option<Bytes>, limit: usize) -> Result<KeysPage, HttpError> {
+    async fn page(&self, after: Option<Bytes>, limit: usize) -> Result<Listed<KeysPage>, HttpError> {
         // Authorize each page, so that a revoked permission also stops a listing that is in progress.
         self.api.authorize(&self.who, &Need::List(self.bucket.clone()))?;
         let call =
             Call { verb: Verb::ListKeys, level: Level::Default, key: None, trace: self.trace, timeout: self.timeout };
         let keys = KeysRequest { prefix: self.prefix.clone(), after, limit, ..KeysRequest::new(self.bucket.clone()) };
         let list = async |request| {
-            let page = Arc::clone(&self.api.node.coordinator).list_keys(request, keys).await;
+            let page = Arc::clone(&self.api.node.coordinator).key_listing(request, keys).await;
             Ok((page.map_err(|error| self.api.error(error))?, Vec::new()))
         };
         self.api.call(call, list).await
@@ -162,6 +174,8 @@ struct ListWriter {
     /// Whether the current JSON array has an item already.
     has_items: bool,
     has_begun: bool,
+    /// Whether any page so far may be incomplete.
+    may_be_incomplete: bool,
 }
 
 impl ListWriter {
@@ -173,6 +187,7 @@ impl ListWriter {
             has_binary_keys: false,
             has_items: false,
             has_begun: false,
+            may_be_incomplete: false,
         }
     }
 
@@ -197,7 +212,7 @@ impl ListWriter {
             (_, []) => json!({ "keys": texts }).to_string(),
             (_, _) => json!({ "keys": texts, "keys_base64": binary }).to_string(),
         };
-        if self.next.is_none() { chunk + r#"{"keys":[]}"# } else { chunk }
+        if self.next.is_none() { chunk + r#"{"keys":["# + self.end() } else { chunk }
     }
 
     fn write_items(&mut self, items: &[String]) -> String {
@@ -214,8 +229,13 @@ impl ListWriter {
             (self.next, self.is_second_pass, self.has_items) = (Some(None), true, false);
             text + r#"],"keys_base64":["#
         } else {
-            text + "]}\n"
+            text + self.end() + "\n"
         }
+    }
+
+    /// Closes the last array and the last object.
+    fn end(&self) -> &'static str {
+        if self.may_be_incomplete { r#"],"may_be_incomplete":true}"# } else { "]}" }
     }
 }
 

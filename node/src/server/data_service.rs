@@ -17,8 +17,8 @@ use starling_proto::calls::server::serve;
 use starling_proto::connection::{MAX_LARGE_BYTES, ReceiveBudget, UnsentAnswers};
 use starling_proto::data::{
     BucketsRequest, DataService, DataServiceRequest as Request, DataServiceResponse as Response, Expiry, GetReply,
-    GetRequest, KeysPage, KeysRequest, LocateRequest, Location, PutReply, PutReplyOptions, PutRequest, RequestError,
-    SiblingView, Ttl, WithOptions,
+    GetRequest, KeysPage, KeysRequest, Listed, LocateRequest, Location, PutReply, PutReplyOptions, PutRequest,
+    RequestError, SiblingView, Ttl, WithOptions,
 };
 use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest};
 use starling_proto::hello::Class;
@@ -296,20 +296,20 @@ impl DataService for Data {
             .map_err(|error| self.with_retry_time(error))
     }
 
-    async fn keys(self, context: CallContext, keys: KeysRequest) -> Result<WithOptions<KeysPage>, RequestError> {
-        let page = self.list(context, Verb::ListKeys, |coordinator, request| coordinator.list_keys(request, keys));
-        page.await.map(WithOptions::from)
+    async fn keys(self, context: CallContext, keys: KeysRequest) -> Result<Listed<KeysPage>, RequestError> {
+        self.list(context, Verb::ListKeys, |coordinator, request| coordinator.key_listing(request, keys)).await
     }
 
     async fn buckets(
         self,
         context: CallContext,
         BucketsRequest { bucket_type, .. }: BucketsRequest,
-    ) -> Result<WithOptions<Vec<BucketName>>, RequestError> {
-        let mut buckets = self.list(context, Verb::ListBuckets, Coordinator::list_buckets).await?;
+    ) -> Result<Listed<Vec<BucketName>>, RequestError> {
+        let list = |coordinator: Arc<Coordinator>, request| coordinator.bucket_listing(request, bucket_type);
+        let mut buckets = self.list(context, Verb::ListBuckets, list).await?;
         let rights = self.node.security.rights(&self.caller);
-        buckets.retain(|bucket| bucket.bucket_type() == bucket_type && rights.allows(&Need::List(bucket.clone())));
-        Ok(WithOptions::from(buckets))
+        buckets.body.retain(|bucket| rights.allows(&Need::List(bucket.clone())));
+        Ok(buckets)
     }
 
     async fn locate(self, context: CallContext, locate: LocateRequest) -> Result<WithOptions<Location>, RequestError> {
@@ -338,7 +338,7 @@ impl DataService for Data {
     }
 
     async fn scan(self, context: CallContext, scan: ScanRequest) -> Result<ScanPage, RequestError> {
-        let page = self.list(context, Verb::Scan, |coordinator, request| coordinator.scan(request, scan)).await;
+        let page = self.list(context, Verb::Scan, |coordinator, request| coordinator.scan_listing(request, scan)).await;
         let bytes = |page: &ScanPage| page.entries.iter().map(entry_bytes).sum();
         let page = page.and_then(|page| self.check_room_for(bytes(&page)).map(|()| page));
         page.map_err(|error| self.with_retry_time(error))

@@ -14,7 +14,8 @@ use starling_core::token::Partition;
 use starling_core::wall::WallTime;
 use starling_proto::data::{
     BucketsRequest, DataServiceRequest, DataServiceResponse, Effect, Expiry, GetReply, GetRequest, KeysPage,
-    KeysRequest, LocateRequest, OtherError, PutReply, PutRequest, RequestError, SiblingView, Ttl, WithOptions,
+    KeysRequest, ListingOptions, LocateRequest, OtherError, PutReply, PutRequest, RequestError, SiblingView, Ttl,
+    WithOptions,
 };
 use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest, FeedStart};
 use starling_proto::scan::{ScanContents, ScanEntry, ScanPage, ScanPosition, ScanRequest};
@@ -98,6 +99,8 @@ fn add_responses(table: &mut Table) {
     let other =
         OtherError { kind: "kind".into(), message: text(), effect: Effect::TryElsewhere, options: NoOptions {} };
     table.row("Get, failed", &DataServiceResponse::Get(Err(RequestError::Other(Box::new(other)))));
+    let options = ListingOptions { may_be_incomplete: true };
+    table.row("Buckets, incomplete", &DataServiceResponse::Buckets(Ok(WithOptions { body: vec![bucket()], options })));
     table.heading("Effect");
     every!(table, Effect {
         NothingDone => Effect::NothingDone,
@@ -156,7 +159,7 @@ fn position() -> ScanPosition {
 }
 
 fn scanned() -> ScanPage {
-    ScanPage { entries: vec![entry()], next: Some(position()), options: NoOptions {} }
+    ScanPage { entries: vec![entry()], next: Some(position()), options: ListingOptions::default() }
 }
 
 fn entry() -> ScanEntry {

@@ -63,6 +63,9 @@ pub struct Entry {
 pub struct Totals {
     pub keys: u64,
     pub values: u64,
+    /// Unreachable members may have acknowledged writes that the export lacks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_incomplete: bool,
 }
 
 impl Header {
@@ -162,8 +165,8 @@ impl PartialExport {
         while let Some(line) = lines.next_line()? {
             let Line::Entry(Entry { key, .. }) = line else { break };
             if let Some(before) = last.replace(key.clone()).filter(|before| *before != key) {
-                let Totals { keys, values: counted } = complete.totals;
-                complete.totals = Totals { keys: keys + 1, values: counted + values };
+                complete.totals.keys += 1;
+                complete.totals.values += values;
                 (complete.after, complete.end, values) = (Some(before), end, 0);
             }
             values += 1;
@@ -227,7 +230,12 @@ mod tests {
             r#"{"entry":{"key":{"base64":"/w=="},"value":{"base64":"AAE="},"expires_at":"2026-11-02T10:41:12.345Z"}}"#,
             r#"{"end":{"keys":2,"values":3}}"#,
         ];
-        let lines = [header(), entry("alice", b"3 apples"), expiring, Line::End(Totals { keys: 2, values: 3 })];
+        let lines = [
+            header(),
+            entry("alice", b"3 apples"),
+            expiring,
+            Line::End(Totals { keys: 2, values: 3, may_be_incomplete: false }),
+        ];
         for (line, expected) in lines.iter().zip(expected) {
             assert_eq!(json_line(line), expected);
             assert_eq!(serde_json::from_str::<Line>(expected).unwrap(), *line);
@@ -278,7 +286,11 @@ mod tests {
         let of_key = |line: &Line| json_line(line).len() as u64 + 1;
         for rest in ["", "{\"entry\":{\"ke", "{\"end\":{\"keys\":3,\"values\":4}}\n"] {
             let found = PartialExport::read(file(&lines, rest)).unwrap();
-            assert_eq!((found.totals, found.after), (Totals { keys: 2, values: 3 }, Some("b".into())), "{rest}");
+            assert_eq!(
+                (found.totals, found.after),
+                (Totals { keys: 2, values: 3, may_be_incomplete: false }, Some("b".into())),
+                "{rest}"
+            );
             assert_eq!(found.end, lines[..4].iter().map(of_key).sum::<u64>());
         }
         let found = PartialExport::read(file(&lines[..2], "")).unwrap();
@@ -297,7 +309,7 @@ mod tests {
 
     #[test]
     fn a_truncated_export_has_no_totals() {
-        let end = Totals { keys: 1, values: 1 };
+        let end = Totals { keys: 1, values: 1, may_be_incomplete: false };
         let totals = |lines: &[Line], rest: &str| totals(io::read_to_string(file(lines, rest)).unwrap().as_bytes());
         assert_eq!(totals(&[header(), entry("a", b"1"), Line::End(end)], ""), Some(end));
         assert_eq!(totals(&[header(), entry("a", b"1")], ""), None);

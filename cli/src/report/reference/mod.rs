@@ -177,7 +177,7 @@ fn export_lines() -> [Line; 4] {
         Line::Export(Header::new(cluster, &bucket, "".into())),
         entry("alice", "3 apples", None),
         entry("bob", "\0\x01", Some("2026-11-02T10:41:12.345Z")),
-        Line::End(Totals { keys: 2, values: 2 }),
+        Line::End(Totals { keys: 2, values: 2, may_be_incomplete: false }),
     ]
 }
 

@@ -34,6 +34,8 @@ const PAGE_BYTES: usize = 1 << 20;
 struct Page {
     entries: Vec<EntryWithCursor>,
     next: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    may_be_incomplete: bool,
 }
 
 #[derive(Serialize)]
@@ -81,13 +83,14 @@ fn request_of(query: &mut Query<'_>) -> Result<ScanRequest, HttpError> {
 
 async fn page(api: &Api, request: Request, scan: ScanRequest) -> Answer {
     let (ring, bucket, has_values) = (Arc::clone(&request.ring), scan.bucket.clone(), scan.contents.values);
-    let page = Arc::clone(&api.node.coordinator).scan(request, scan).await.map_err(|error| api.error(error))?;
+    let page = Arc::clone(&api.node.coordinator).scan_listing(request, scan).await.map_err(|error| api.error(error))?;
     let entry = |entry: ScanEntry| {
         let cursor = cursor_after(ring.read(), &bucket, &entry)?;
         Ok(EntryWithCursor { entry: Entry::new(entry, has_values), cursor })
     };
     let entries = page.entries.into_iter().map(entry).collect::<Result<_, HttpError>>()?;
-    respond(api, &Page { entries, next: page.next.map(|next| cursor_of(next.partition, &next.key)) })
+    let next = page.next.map(|next| cursor_of(next.partition, &next.key));
+    respond(api, &Page { entries, next, may_be_incomplete: page.options.may_be_incomplete })
 }
 
 fn cursor_after(layout: &Layout, bucket: &BucketName, entry: &ScanEntry) -> Result<String, HttpError> {

@@ -11,6 +11,7 @@
 
 mod bulk;
 mod calls_in_flight;
+mod completeness;
 mod coordinate;
 mod drain;
 mod fast_read;

@@ -1,0 +1,77 @@
+//! Whether a read of many keys may lack acknowledged writes.
+//!
+//! Listings, scans and the feed read a majority of the primaries of each partition. But fallbacks count towards a write
+//! quorum, so members that are cut off can acknowledge a write that none of this majority has. A reader cannot tell a
+//! member that is cut off from a member that is down. So its result *may be incomplete* whenever the unreachable members
+//! could have formed a default write quorum among themselves.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use crate::ids::NodeId;
+use crate::layout::Layout;
+use crate::name::{BucketName, BucketType};
+use crate::quorum::{Level, Quorum, ReplicaCount, Tally};
+use crate::settings::{BucketSettings, Settings};
+use crate::token::Partition;
+
+/// The default write quorums of the keys that a read covers. Strict keys have none, because they use no fallbacks.
+#[derive(Debug, Clone)]
+pub struct WriteQuorums<'a> {
+    layout: &'a Layout,
+    partitions: RangeInclusive<Partition>,
+    quorums: Vec<(ReplicaCount, Quorum)>,
+}
+
+impl<'a> WriteQuorums<'a> {
+    pub const ALL_PARTITIONS: RangeInclusive<Partition> = Partition(0)..=Partition(u16::MAX);
+
+    /// For some partitions of one bucket.
+    pub fn of_bucket(
+        layout: &'a Layout,
+        settings: &Settings,
+        bucket: &BucketName,
+        partitions: RangeInclusive<Partition>,
+    ) -> WriteQuorums<'a> {
+        let mut all = WriteQuorums { layout, partitions, quorums: Vec::new() };
+        if !bucket.is_strict() {
+            all.add(layout.replicas_of(bucket), &settings.of(bucket));
+        }
+        all
+    }
+
+    /// For all buckets of a type, including the buckets that have no keys yet.
+    pub fn of_type(layout: &'a Layout, settings: &Settings, bucket_type: BucketType) -> WriteQuorums<'a> {
+        let mut all = WriteQuorums { layout, partitions: WriteQuorums::ALL_PARTITIONS, quorums: Vec::new() };
+        if !matches!(bucket_type, BucketType::Strict | BucketType::Locks) {
+            all.add(layout.replicas().at_most(layout.members().len()), &BucketSettings::default());
+        }
+        let configured = layout.buckets().keys().chain(settings.buckets().map(|(bucket, _)| bucket));
+        for bucket in configured.filter(|bucket| bucket.bucket_type() == bucket_type && !bucket.is_strict()) {
+            all.add(layout.replicas_of(bucket), &settings.of(bucket));
+        }
+        all
+    }
+
+    /// Whether these members could have acknowledged a write that the read has missed.
+    ///
+    /// The read must have reached a majority of the primaries of each partition. So only a minority of a partition's
+    /// primaries counts as unreachable, even if `unreachable` names more of them.
+    pub fn may_hide_writes(&self, unreachable: &BTreeSet<NodeId>) -> bool {
+        let is_met = |partition, copies: ReplicaCount, quorum: Quorum| {
+            let primaries = self.layout.primaries(partition, copies).filter(|node| unreachable.contains(node)).count();
+            let minority = copies.get() - usize::from(copies.majority());
+            quorum.is_met(Tally { primaries: primaries.min(minority), fallbacks: unreachable.len() - primaries })
+        };
+        let mut partitions = self.layout.partitions().all().filter(|partition| self.partitions.contains(partition));
+        partitions.any(|partition| self.quorums.iter().any(|(copies, quorum)| is_met(partition, *copies, *quorum)))
+    }
+
+    fn add(&mut self, copies: ReplicaCount, settings: &BucketSettings) {
+        let (w, pw) = (settings.w_for(Level::Default, copies), settings.pw_for(Level::Default, copies));
+        // No write is acknowledged with an invalid quorum.
+        let quorum = Quorum::of_write(w, pw, copies).ok().map(|quorum| (copies, quorum));
+        let new = quorum.filter(|quorum| !self.quorums.contains(quorum));
+        self.quorums.extend(new);
+    }
+}
