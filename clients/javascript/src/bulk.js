@@ -28,7 +28,7 @@ const DELETED = Object.freeze({ context: undefined, siblingCount: 0, expiresAt: 
  * @param {Target} target
  * @param {Options} options
  */
-export async function* scan({ router, type, name, resolve }, options) {
+export async function* scanPages({ router, type, name, resolve }, options) {
   const { prefix = "", values = true, clocks, tombstones, partitions, cursor, pageSize, ...unknown } = options;
   refuse(unknown);
   const query = {
@@ -39,7 +39,7 @@ export async function* scan({ router, type, name, resolve }, options) {
     ...partitionParameters(partitions),
     limit: pageSize,
   };
-  /** @type {(from: string | undefined) => Promise<{ entries: object[], next: string | null }>} */
+  /** @type {(from: string | undefined) => Promise<{ items: object[], next: string | null, mayBeIncomplete: boolean }>} */
   const request = (from) => {
     const get = { method: "GET", path: "/v1/scan", query: { ...query, cursor: from }, headers: {}, body: undefined };
     const interpret = (/** @type {Verified} */ response) => pageOf(response, from, resolve);
@@ -49,7 +49,7 @@ export async function* scan({ router, type, name, resolve }, options) {
     const ahead = page.next ? request(page.next) : undefined;
     // The caller may end the scan before it reaches the next page, or its error.
     ahead?.catch(() => {});
-    yield* page.entries;
+    yield page;
     if (!ahead) return;
     page = await ahead;
   }
@@ -101,7 +101,7 @@ async function pageOf(response, cursor, resolve) {
     const fields = { key: keyOf(entry?.key), deleted: entry.deleted, clock: entry.clock, cursor: entry.cursor };
     entries.push(Object.assign(await fetchedOfJson(entry.siblings ?? [], entry.context, resolve), fields));
   }
-  return { entries, next: page.next };
+  return { items: entries, next: page.next, mayBeIncomplete: page.may_be_incomplete === true };
 }
 
 /**

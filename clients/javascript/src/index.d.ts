@@ -36,7 +36,7 @@ export class Client {
   /** Returns a bucket of locks, which need not be created first. The default name is `locks`. */
   locks(name?: string): Locks;
   /** The names of all buckets of one type that have keys. */
-  buckets(options?: { type?: BucketType }): Promise<string[]>;
+  buckets(options?: { type?: BucketType }): Promise<string[] & Completeness>;
 }
 
 export interface ClientOptions {
@@ -99,9 +99,9 @@ export interface Bucket {
    */
   ensureOverwriting(options?: { ttl?: number; timeout?: number }): Promise<void>;
   /** The keys in the order of their bytes, as strings if they are UTF-8. Each page has a deadline of its own. */
-  keys(options?: { prefix?: Key; after?: Key; pageSize?: number }): AsyncGenerator<Key, void>;
+  keys(options?: { prefix?: Key; after?: Key; pageSize?: number }): Listing<Key>;
   /** The keys with their values, partition by partition. The next page is read ahead, with a deadline of its own. */
-  scan(options?: ScanOptions): AsyncGenerator<Scanned, void>;
+  scan(options?: ScanOptions): Listing<Scanned>;
   /**
    * The changes of the bucket, page by page and without end. The feed of the bucket has to be on.
    *
@@ -117,6 +117,13 @@ export interface Bucket {
    */
   putMany(writes: Iterable<Put | Delete>, options?: BulkWriteOptions): Promise<(Written | StarlingError)[]>;
 }
+
+export interface Completeness {
+  /** Unreachable members could have acknowledged writes that are missing here. Check this after the last item. */
+  readonly mayBeIncomplete?: boolean;
+}
+
+export type Listing<T> = AsyncGenerator<T, void> & Completeness;
 
 /** Linearizable keys. A write with a context is conditional, and a write without one overwrites. */
 export interface StrictBucket extends Omit<Bucket, "ensureOverwriting"> {
@@ -194,7 +201,7 @@ export interface TypedBucket<V> extends Pick<Bucket, "keys"> {
   /** Removes what `context` has seen, or else all that a read finds. False if there was no value. */
   delete(key: Key, options?: Omit<WriteOptions, "ifUnchanged">): Promise<boolean>;
   /** See {@link Bucket.scan}. */
-  scan(options?: Omit<ScanOptions, "values">): AsyncGenerator<TypedScanned<V>, void>;
+  scan(options?: Omit<ScanOptions, "values">): Listing<TypedScanned<V>>;
   /** See {@link Bucket.watch}. */
   watch(options?: WatchOptions): AsyncGenerator<FeedPage<TypedChange<V>>, void>;
 }

@@ -6,9 +6,10 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { nameBytes, refuse, secondsOf, valueHeaders, writeHeaders } from "./arguments.js";
-import { getMany, putMany, scan } from "./bulk.js";
+import { getMany, putMany, scanPages } from "./bulk.js";
 import { ConditionNotMet, InvalidRequest, Unavailable } from "./errors.js";
 import { Failover } from "./failover.js";
+import { listingOf } from "./listing.js";
 import { Locks } from "./locks.js";
 import { bytesOf } from "./objects.js";
 import { bucketsOf, contextOf, expectStatus, fetchedOf, pageOf, wasDeleted, writtenOf } from "./objects.js";
@@ -181,7 +182,11 @@ class Bucket {
     }
   }
 
-  async *keys({ prefix = "", after, pageSize, ...unknown } = {}) {
+  keys(options = {}) {
+    return listingOf(this.#keyPages(options));
+  }
+
+  async *#keyPages({ prefix = "", after, pageSize, ...unknown }) {
     refuse(unknown);
     // A page may be empty and not the last.
     do {
@@ -189,13 +194,13 @@ class Bucket {
       const query = { type: this.#type, bucket: this.#name, prefix: nameBytes(prefix), after: start, limit: pageSize };
       const request = { method: "GET", path: "/v1/keys", query };
       const page = await this.#router.send(request, this.#router.deadline(), (response) => pageOf(response, start));
-      yield* page.keys;
+      yield page;
       after = page.next;
     } while (after);
   }
 
   scan(options = {}) {
-    return scan(this.#target(), options);
+    return listingOf(scanPages(this.#target(), options));
   }
 
   watch(options = {}) {

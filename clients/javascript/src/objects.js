@@ -3,6 +3,7 @@
 import { Misunderstood } from "./check.js";
 import { canDecompress, decompress } from "./compression.js";
 import { InvalidRequest, UnresolvedSiblings } from "./errors.js";
+import { withCompleteness } from "./listing.js";
 
 export const CONTEXT = "x-riak-vclock";
 export const METADATA_PREFIX = "x-riak-meta-";
@@ -127,8 +128,10 @@ export function wasDeleted(response) {
 }
 
 export function bucketsOf(response) {
-  const buckets = jsonOf(response)?.buckets;
-  if (Array.isArray(buckets) && buckets.every((name) => typeof name === "string")) return buckets;
+  const { buckets, may_be_incomplete } = jsonOf(response) ?? {};
+  if (Array.isArray(buckets) && buckets.every((name) => typeof name === "string")) {
+    return withCompleteness(buckets, { mayBeIncomplete: may_be_incomplete === true });
+  }
   throw new Misunderstood("the answer is not a list of buckets");
 }
 
@@ -138,7 +141,7 @@ export function pageOf(response, after = new Uint8Array()) {
   const next = page.next && keyOf(page.next);
   // A page that does not advance would make the listing endless.
   if (next && Buffer.compare(bytesOf(next), after) <= 0) throw new Misunderstood("the answer repeats a page of keys");
-  return { keys: page.keys.map(keyOf), next };
+  return { items: page.keys.map(keyOf), next, mayBeIncomplete: page.may_be_incomplete === true };
 }
 
 export function expectStatus({ status }, statuses) {

@@ -3,6 +3,7 @@
 
 import { nameBytes, refuse, secondsOf, writeHeaders } from "./arguments.js";
 import { InvalidRequest } from "./errors.js";
+import { withCompleteness } from "./listing.js";
 import { bytesOf, wasDeleted } from "./objects.js";
 import { counterUpdate, mapUpdate, setUpdate, stringifyExactly } from "./typed-updates.js";
 import { readOf, typedOf, updatedOf } from "./typed-values.js";
@@ -66,10 +67,19 @@ class TypedBucket {
     return this.#target.bucket.keys(options);
   }
 
-  async *scan(options = {}) {
+  scan(options = {}) {
+    const entries = this.#target.bucket.scan(options);
+    return withCompleteness(this.#typedEntries(entries, options), entries);
+  }
+
+  /**
+   * @param {AsyncIterable<any>} entries
+   * @param {object} options
+   */
+  async *#typedEntries(entries, options) {
     // Without values, each key would read as empty.
     if ("values" in options) refuse({ values: true });
-    for await (const entry of this.#target.bucket.scan(options)) yield typedOf(this.#format, entry);
+    for await (const entry of entries) yield typedOf(this.#format, entry);
   }
 
   async *watch(options = {}) {

@@ -117,3 +117,25 @@ test("a node that is killed during a bulk write loses and doubles nothing", asyn
   assert.deepEqual(outcomes(await bucket.putMany(puts(keys))), Array(200).fill("ok"));
   assert.deepEqual((await bucket.getMany(keys)).map(({ text }) => text), keys);
 });
+
+test("a listing may be incomplete if its first page says so", async () => {
+  let flagsNextAnswer = false;
+  const flagging = async (url, init) => {
+    const response = await fetch(url, init);
+    if (!flagsNextAnswer) return response;
+    flagsNextAnswer = false;
+    return Response.json({ ...(await response.json()), may_be_incomplete: true });
+  };
+  const client = new Client(urls, { timeout: 60_000, patience: 60_000, fetch: flagging });
+  await client.bucket("flagged").putMany(puts(["a", "b"]));
+  for (const isFlagged of [false, true]) {
+    for (const [bucket, count] of [[client.bucket("flagged"), 2], [client.sets("flagged"), 0]]) {
+      for (const listing of [bucket.keys({ pageSize: 1 }), bucket.scan({ pageSize: 1 })]) {
+        flagsNextAnswer = isFlagged;
+        assert.deepEqual([(await collect(listing)).length, listing.mayBeIncomplete], [count, isFlagged]);
+      }
+    }
+    flagsNextAnswer = isFlagged;
+    assert.equal((await client.buckets()).mayBeIncomplete, isFlagged);
+  }
+});

@@ -29,6 +29,7 @@ from starling._errors import (
     UnexpectedAnswer,
     UnresolvedSiblings,
 )
+from starling._listing import AsyncListing, BucketNames, Listing
 from starling._locks import AsyncLockGuard, AsyncLocks, LockGuard, Locks
 from starling._objects import Fetched, Resolve, Sibling, Written
 from starling._scan import Scanned
@@ -41,12 +42,14 @@ __all__ = [
     "AsyncBucket",
     "AsyncClient",
     "AsyncCounters",
+    "AsyncListing",
     "AsyncLockGuard",
     "AsyncLocks",
     "AsyncMaps",
     "AsyncSets",
     "AsyncStrictBucket",
     "Bucket",
+    "BucketNames",
     "Change",
     "Client",
     "ConditionNotMet",
@@ -59,6 +62,7 @@ __all__ = [
     "IncrementNotReplicated",
     "IncrementUnknown",
     "InvalidRequest",
+    "Listing",
     "LockGuard",
     "LockHeld",
     "LockLost",

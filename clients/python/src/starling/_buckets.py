@@ -3,10 +3,11 @@
 import asyncio
 import functools
 import inspect
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Generator, Iterator
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, get_args
 
 from starling._bulk import get_many, put_many
+from starling._listing import AsyncListing, Completeness, Listing
 from starling._operations import Key, Operations
 from starling._scan import Scan, Scanned
 from starling._steps import Steps
@@ -72,16 +73,22 @@ class Bucket(Handle):
     put_many = blocking(put_many)
     ensure_overwriting = blocking(Operations.ensure_overwriting)
 
-    def keys(self, prefix: Key = "", *, after: Key | None = None, page_size: int | None = None) -> Iterator[str]:
+    def keys(self, prefix: Key = "", *, after: Key | None = None, page_size: int | None = None) -> Listing[str]:
         """The keys in the order of their bytes. Each page has a deadline of its own.
 
         Bytes that are not UTF-8 appear as surrogates, as in `os.listdir`. All methods accept such keys.
         """
-        while True:
-            keys, after = self._client._run(self._operations.page(prefix, after, page_size))
-            yield from keys
-            if after is None:
-                return
+        pages = Completeness()
+
+        def items(after: Key | None) -> Generator[str, None, None]:
+            while True:
+                keys, after, is_flagged = self._client._run(self._operations.page(prefix, after, page_size))
+                pages.may_be_incomplete |= is_flagged
+                yield from keys
+                if after is None:
+                    return
+
+        return Listing(items(after), pages)
 
     def scan(
         self,
@@ -93,18 +100,24 @@ class Bucket(Handle):
         partitions: tuple[int, int] | None = None,
         cursor: str | None = None,
         page_size: int | None = None,
-    ) -> Iterator[Scanned]:
+    ) -> Listing[Scanned]:
         """The keys with their values, partition by partition. Each page has a deadline of its own.
 
         `clocks` adds the context and the clock of each key, and `tombstones` adds deleted keys. `partitions` is an
         inclusive pair `(first, last)`. `cursor` continues an earlier scan after one of its entries.
         """
-        scan = Scan(self._operations, prefix, values, clocks, tombstones, partitions, page_size)
-        while True:
-            entries, cursor = self._client._run(scan.page(cursor))
-            yield from entries
-            if cursor is None:
-                return
+        pages = Completeness()
+
+        def items(cursor: str | None) -> Generator[Scanned, None, None]:
+            scan = Scan(self._operations, prefix, values, clocks, tombstones, partitions, page_size)
+            while True:
+                entries, cursor, is_flagged = self._client._run(scan.page(cursor))
+                pages.may_be_incomplete |= is_flagged
+                yield from entries
+                if cursor is None:
+                    return
+
+        return Listing(items(cursor), pages)
 
     def watch(
         self,
@@ -142,18 +155,22 @@ class AsyncBucket(AsyncHandle):
     put_many = awaitable(put_many)
     ensure_overwriting = awaitable(Operations.ensure_overwriting)
 
-    async def keys(
-        self, prefix: Key = "", *, after: Key | None = None, page_size: int | None = None
-    ) -> AsyncIterator[str]:
+    def keys(self, prefix: Key = "", *, after: Key | None = None, page_size: int | None = None) -> AsyncListing[str]:
         """See `Bucket.keys`."""
-        while True:
-            keys, after = await self._client._run(self._operations.page(prefix, after, page_size))
-            for key in keys:
-                yield key
-            if after is None:
-                return
+        pages = Completeness()
 
-    async def scan(
+        async def items(after: Key | None) -> AsyncGenerator[str, None]:
+            while True:
+                keys, after, is_flagged = await self._client._run(self._operations.page(prefix, after, page_size))
+                pages.may_be_incomplete |= is_flagged
+                for key in keys:
+                    yield key
+                if after is None:
+                    return
+
+        return AsyncListing(items(after), pages)
+
+    def scan(
         self,
         prefix: Key = "",
         *,
@@ -163,22 +180,28 @@ class AsyncBucket(AsyncHandle):
         partitions: tuple[int, int] | None = None,
         cursor: str | None = None,
         page_size: int | None = None,
-    ) -> AsyncIterator[Scanned]:
+    ) -> AsyncListing[Scanned]:
         """See `Bucket.scan`. The next page is requested while the caller works on the current one."""
-        scan = Scan(self._operations, prefix, values, clocks, tombstones, partitions, page_size)
-        page = asyncio.create_task(self._client._run(scan.page(cursor)))
-        try:
-            while True:
-                entries, cursor = await page
-                if cursor is not None:
-                    page = asyncio.create_task(self._client._run(scan.page(cursor)))
-                for entry in entries:
-                    yield entry
-                if cursor is None:
-                    return
-        finally:
-            # This also keeps asyncio from logging the error of a page that the caller has not reached.
-            page.cancel()
+        pages = Completeness()
+
+        async def items(cursor: str | None) -> AsyncGenerator[Scanned, None]:
+            scan = Scan(self._operations, prefix, values, clocks, tombstones, partitions, page_size)
+            page = asyncio.create_task(self._client._run(scan.page(cursor)))
+            try:
+                while True:
+                    entries, cursor, is_flagged = await page
+                    pages.may_be_incomplete |= is_flagged
+                    if cursor is not None:
+                        page = asyncio.create_task(self._client._run(scan.page(cursor)))
+                    for entry in entries:
+                        yield entry
+                    if cursor is None:
+                        return
+            finally:
+                # This also keeps asyncio from logging the error of a page that the caller has not reached.
+                page.cancel()
+
+        return AsyncListing(items(cursor), pages)
 
     async def watch(
         self,

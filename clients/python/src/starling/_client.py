@@ -13,6 +13,7 @@ from starling._connections import Pool
 from starling._errors import InvalidRequest
 from starling._failover import Failover
 from starling._files import File
+from starling._listing import BucketNames
 from starling._locks import AsyncLocks, Locks
 from starling._objects import Resolve
 from starling._operations import BucketType, Operations, list_buckets
@@ -113,7 +114,7 @@ class Client:
         """Returns a bucket of locks, which need not be created first."""
         return Locks(self, Operations(self._router, name, type="locks"))
 
-    def buckets(self, type: BucketType = "default") -> list[str]:
+    def buckets(self, type: BucketType = "default") -> BucketNames:
         """The names of all buckets of this type that have keys."""
         return self._run(list_buckets(self._router, type))
 
@@ -215,7 +216,7 @@ class AsyncClient:
         """Returns a bucket of locks, which need not be created first."""
         return AsyncLocks(self, Operations(self._router, name, type="locks"))
 
-    async def buckets(self, type: BucketType = "default") -> list[str]:
+    async def buckets(self, type: BucketType = "default") -> BucketNames:
         """The names of all buckets of this type that have keys."""
         return await self._run(list_buckets(self._router, type))
 

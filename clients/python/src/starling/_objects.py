@@ -11,6 +11,7 @@ from typing import Any
 
 from starling._errors import UnresolvedSiblings
 from starling._integrity import ENCODING, Unexpected, decompress
+from starling._listing import BucketNames
 from starling._steps import Response, headers_of
 
 CONTEXT = "x-riak-vclock"
@@ -120,23 +121,27 @@ def has_deleted(response: Response) -> bool:
     return response.status == 204
 
 
-def page_of(response: Response, after: bytes | None) -> tuple[list[str], str | None]:
+def page_of(response: Response, after: bytes | None) -> tuple[list[str], str | None, bool]:
     expect_status(response, 200)
     match json.loads(response.body):
-        case {"keys": list(keys), "next": None}:
-            return [key_of(key) for key in keys], None
+        case {"keys": list(keys), "next": None} as page:
+            return [key_of(key) for key in keys], None, may_be_incomplete(page)
         # Require the next page to begin after this page, or the listing would never end.
-        case {"keys": list(keys), "next": last} if key_bytes(key_of(last)) > (after or b""):
-            return [key_of(key) for key in keys], key_of(last)
+        case {"keys": list(keys), "next": last} as page if key_bytes(key_of(last)) > (after or b""):
+            return [key_of(key) for key in keys], key_of(last), may_be_incomplete(page)
     raise Unexpected("the answer is not the requested page of keys")
 
 
-def buckets_of(response: Response) -> list[str]:
+def buckets_of(response: Response) -> BucketNames:
     expect_status(response, 200)
     match json.loads(response.body):
-        case {"buckets": list(names)} if all(isinstance(name, str) for name in names):
-            return names
+        case {"buckets": list(names)} as page if all(isinstance(name, str) for name in names):
+            return BucketNames(names, may_be_incomplete(page))
     raise Unexpected("the answer is not a list of buckets")
+
+
+def may_be_incomplete(page: Any) -> bool:
+    return page.get("may_be_incomplete") is True
 
 
 def json_siblings_of(siblings: Any) -> tuple[Sibling, ...]:

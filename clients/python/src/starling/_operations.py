@@ -13,6 +13,7 @@ from urllib.parse import quote
 
 from starling._errors import ConditionNotMet, InvalidRequest, Unavailable
 from starling._failover import Failover
+from starling._listing import BucketNames
 from starling._objects import (
     CONTEXT,
     METADATA_PREFIX,
@@ -203,8 +204,11 @@ class Operations:
                 error.args = ("\n".join(["the change is not confirmed. It is safe to call again.", *attempts]),)
             raise
 
-    def page(self, prefix: Key, after: Key | None, size: int | None) -> Steps[tuple[list[str], str | None]]:
-        """Returns a page of keys, and the key after which the next page begins. An empty page need not be the last."""
+    def page(self, prefix: Key, after: Key | None, size: int | None) -> Steps[tuple[list[str], str | None, bool]]:
+        """Returns a page of keys, the key after which the next page begins, and whether the page may be incomplete.
+
+        An empty page need not be the last.
+        """
         start = key_bytes(after) if after else None
         query = {**self.bucket_query, "prefix": key_bytes(prefix), "after": start, "limit": size}
         request = Request("GET", "/v1/keys", query)
@@ -221,7 +225,7 @@ class Operations:
         return Request(method, OBJECT_PATH, {**self.bucket_query, "key": key_bytes(key), **query}, headers, body)
 
 
-def list_buckets(router: Router | Failover, type: BucketType) -> Steps[list[str]]:
+def list_buckets(router: Router | Failover, type: BucketType) -> Steps[BucketNames]:
     if type not in get_args(BucketType):
         raise InvalidRequest("a bucket type is default, counters, sets, maps, strict or locks")
     path = "/buckets" if type == "default" else f"/types/{type}/buckets"

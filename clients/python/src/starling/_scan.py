@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from starling._errors import InvalidRequest
 from starling._integrity import Unexpected
-from starling._objects import Fetched, json_siblings_of, key_bytes, key_of
+from starling._objects import Fetched, json_siblings_of, key_bytes, key_of, may_be_incomplete
 from starling._operations import Key, Operations
 from starling._retry import Request
 from starling._steps import Failure, Response, Steps
@@ -24,8 +24,8 @@ class Scanned(Fetched):
     """A scan with this cursor and the same options continues after this key."""
 
 
-Page = tuple[list[Scanned], str | None]
-"""The entries, and the cursor of the next page. An empty page need not be the last."""
+Page = tuple[list[Scanned], str | None, bool]
+"""The entries, the next cursor, and whether the page may be incomplete. An empty page need not be the last."""
 
 
 @dataclass(frozen=True)
@@ -72,7 +72,7 @@ class Scan:
             )
             for entry in page["entries"]
         ]
-        return entries, page["next"]
+        return entries, page["next"], may_be_incomplete(page)
 
 
 def check_partitions(partitions: object) -> None:

@@ -4,6 +4,7 @@ from collections.abc import AsyncIterator, Iterator
 from typing import Generic
 
 from starling._buckets import AsyncBucket, AsyncHandle, Bucket, Handle, awaitable, blocking
+from starling._listing import AsyncListing, Listing
 from starling._operations import Key, Quorum
 from starling._typed_operations import add_elements, delete, get, increment, remove_elements, update_map
 from starling._typed_values import COUNTER, MAP, SET, DataType, Map, TypedFeedPage, TypedFetched, TypedScanned, V
@@ -22,7 +23,7 @@ class TypedBucket(Handle, Generic[V]):
 
     delete = blocking(delete)
 
-    def keys(self, prefix: Key = "", *, after: Key | None = None, page_size: int | None = None) -> Iterator[str]:
+    def keys(self, prefix: Key = "", *, after: Key | None = None, page_size: int | None = None) -> Listing[str]:
         """See `Bucket.keys`."""
         return self._as_json().keys(prefix, after=after, page_size=page_size)
 
@@ -35,12 +36,12 @@ class TypedBucket(Handle, Generic[V]):
         partitions: tuple[int, int] | None = None,
         cursor: str | None = None,
         page_size: int | None = None,
-    ) -> Iterator[TypedScanned[V]]:
+    ) -> Listing[TypedScanned[V]]:
         """See `Bucket.scan`."""
-        for entry in self._as_json().scan(
+        entries = self._as_json().scan(
             prefix, clocks=clocks, tombstones=tombstones, partitions=partitions, cursor=cursor, page_size=page_size
-        ):
-            yield self._type.scanned(entry)
+        )
+        return entries._map(self._type.scanned)
 
     def watch(
         self,
@@ -97,11 +98,11 @@ class AsyncTypedBucket(AsyncHandle, Generic[V]):
 
     delete = awaitable(delete)
 
-    def keys(self, prefix: Key = "", *, after: Key | None = None, page_size: int | None = None) -> AsyncIterator[str]:
+    def keys(self, prefix: Key = "", *, after: Key | None = None, page_size: int | None = None) -> AsyncListing[str]:
         """See `Bucket.keys`."""
         return self._as_json().keys(prefix, after=after, page_size=page_size)
 
-    async def scan(
+    def scan(
         self,
         prefix: Key = "",
         *,
@@ -110,12 +111,12 @@ class AsyncTypedBucket(AsyncHandle, Generic[V]):
         partitions: tuple[int, int] | None = None,
         cursor: str | None = None,
         page_size: int | None = None,
-    ) -> AsyncIterator[TypedScanned[V]]:
+    ) -> AsyncListing[TypedScanned[V]]:
         """See `Bucket.scan`."""
-        async for entry in self._as_json().scan(
+        entries = self._as_json().scan(
             prefix, clocks=clocks, tombstones=tombstones, partitions=partitions, cursor=cursor, page_size=page_size
-        ):
-            yield self._type.scanned(entry)
+        )
+        return entries._map(self._type.scanned)
 
     async def watch(
         self,
