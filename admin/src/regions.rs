@@ -246,8 +246,11 @@ fn part_of<'a>(status: &'a RegionsStatus, name: &RegionName) -> Option<&'a LinkS
 
 fn problems_of(name: &RegionName, answers: &[(String, RegionsStatus)]) -> Vec<LinkProblem> {
     let mut problems: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    let newest = answers.iter().filter_map(|(_, status)| Some(part_of(status, name)?.link.revision)).max();
     for (node, status) in answers {
-        if let Some(reason) = part_of(status, name).map_or(Some(UNKNOWN_LINK), |part| part.problem.as_deref()) {
+        // A node with an earlier revision does not count the writes to the buckets that were added since.
+        let part = part_of(status, name).filter(|part| Some(part.link.revision) == newest);
+        if let Some(reason) = part.map_or(Some(UNKNOWN_LINK), |part| part.problem.as_deref()) {
             problems.entry(reason).or_default().push(node.clone());
         }
     }
@@ -292,6 +295,7 @@ mod tests {
             regions(|link| link.set_aside = 1),
             regions(|link| link.uncompared = 1),
             regions(|link| link.problem = Some("timed out".to_owned())),
+            regions(|part| part.link.revision.0 += 1),
             RegionsStatus::default(),
         ];
         let silent = report([regions(|_| ())], vec![SilentNode { node: "n2".to_owned(), reason: String::new() }]);

@@ -36,10 +36,13 @@ const READ_BYTES: usize = 2 << 20;
 const MAX_RECEIVED_AT_ONCE: usize = 4 << 20;
 /// Bytes per second that a sender has to reach.
 const MIN_RATE: u64 = 1 << 20;
-/// The time that every message gets in addition to what [`MIN_RATE`] allows.
+/// The time that a large message gets in addition to what [`MIN_RATE`] allows.
 const GRACE: Duration = Duration::from_secs(10);
-/// Longest pause within a message.
+/// Longest pause within a large message.
 const MAX_PAUSE: Duration = Duration::from_secs(5);
+/// The time for a message of up to [`SMALL`] bytes, with any pauses. Such a message holds no budget, and on a link with loss
+/// TCP can pause for longer than [`MAX_PAUSE`].
+const SMALL_MESSAGE_TIME: Duration = Duration::from_secs(20);
 /// Longest wait for the budget. By then the caller has given up.
 const MAX_BUDGET_WAIT: Duration = Duration::from_secs(60);
 
@@ -186,7 +189,7 @@ impl Incoming {
         let waits_for_budget = needs_budget && self.permit.is_none();
         let limit = if waits_for_budget { MAX_BUDGET_WAIT } else { time_for(self.length) };
         let timer = self.timer.get_or_insert_with(|| Timer::new(limit));
-        if std::mem::take(&mut self.has_grown) {
+        if std::mem::take(&mut self.has_grown) && self.length > SMALL {
             timer.expect_more();
         }
         timer.timeout.as_mut().poll(cx).map(|()| Some(Err(io::ErrorKind::TimedOut.into())))
@@ -204,7 +207,7 @@ impl Incoming {
 
 /// How long a message of this length may take.
 fn time_for(length: usize) -> Duration {
-    GRACE + Duration::from_secs(length as u64 / MIN_RATE)
+    if length <= SMALL { SMALL_MESSAGE_TIME } else { GRACE + Duration::from_secs(length as u64 / MIN_RATE) }
 }
 
 impl<S: AsyncRead + AsyncWrite> Frames<S> {
@@ -524,6 +527,16 @@ mod tests {
             assert!(began.elapsed() > GRACE);
             drop(sending.await);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_small_message_survives_a_long_retransmission() {
+        let (mut near, mut far) = pipe(None);
+        announce(&mut near, 2).await;
+        near.write_all(b"a").await.unwrap();
+        assert!(tokio::time::timeout(3 * MAX_PAUSE, far.next()).await.is_err());
+        near.write_all(b"b").await.unwrap();
+        assert_eq!(far.next().await.unwrap().unwrap(), b"ab"[..]);
     }
 
     #[tokio::test(start_paused = true)]

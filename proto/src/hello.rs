@@ -72,6 +72,8 @@ impl Features {
     pub const STRICT: Features = Features(1 << 25);
     /// The node can read links to [other regions](crate::region) in the layout log.
     pub const REGIONS: Features = Features(1 << 26);
+    /// The node takes [uploads](crate::region::UploadId) and the marks of copies over a link, and can wait for a link.
+    pub const LINKS_2: Features = Features(1 << 30);
     /// All features of this build.
     pub const ALL: Features = Features(
         compat::releases::PREVIOUS_FEATURES.0
@@ -79,6 +81,7 @@ impl Features {
             | Features::FEED.0
             | Features::DATA_TYPES.0
             | Features::STRICT.0
+            | Features::LINKS_2.0
             | Features::REGIONS.0,
     );
 

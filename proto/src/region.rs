@@ -3,6 +3,9 @@
 //! A node calls another region over a control connection to any of its nodes, the *gateway*. The gateway passes the work on
 //! to the primaries, so one load-balancer address is enough.
 
+mod drain;
+mod upload;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -18,6 +21,9 @@ use starling_core::ring::Epoch;
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::GcFence;
 use starling_core::wall::WallTime;
+
+pub use self::drain::{DRAIN_TIMEOUT, Directions};
+pub use self::upload::{UploadId, UploadPart};
 
 /// The kind of the error for a write that is durable in its own region, but in fewer regions than requested.
 pub const REGIONS_NOT_MET: &str = "regions_not_met";

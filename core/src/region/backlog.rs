@@ -23,6 +23,8 @@ pub struct Lane {
     pub waiting: u64,
     /// How long the oldest of these changes has waited.
     pub age: Duration,
+    /// The position after the last of these changes.
+    last: LogPosition,
 }
 
 /// Keys that could not be delivered. They are retried separately, so that they do not block the log.
@@ -48,12 +50,14 @@ impl Lane {
     pub fn count(&mut self, from: LogPosition, page: &LogPage) {
         if from == self.counted {
             (self.counted, self.waiting) = (page.next, self.waiting + page.items.len() as u64);
+            self.last = page.items.last().map_or(self.last, |(after, _)| *after);
         }
     }
 
     /// Moves past the next page.
     pub fn finish(&mut self, page: &LogPage) {
-        let waiting = self.waiting.saturating_sub(page.items.len() as u64);
+        // The page can have more changes than were counted: while the link is down, the other region's writes are selected too.
+        let waiting = self.waiting.saturating_sub(page.items.len() as u64).max(u64::from(page.next < self.last));
         *self = if page.next < self.counted { Lane { done: page.next, waiting, ..*self } } else { Lane::at(page.next) };
     }
 }

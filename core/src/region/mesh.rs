@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::Mismatch;
+use super::{Fills, Mismatch};
 use crate::access::BucketPattern;
 use crate::ids::ClusterId;
 use crate::name::{BucketName, RegionName};
@@ -110,17 +110,29 @@ pub enum LinkError {
     #[error(transparent)]
     Mismatch(#[from] Mismatch),
     #[error(
-        "one of the two regions was unlinked earlier, and may hold values that were deleted since: send its last writes \
+        "one of the regions was unlinked earlier, and may hold values that were deleted since: send its last writes \
          with `starling region tail`, and replace it with an empty cluster"
     )]
     Outdated,
     #[error("a region that was unlinked can only be linked again with all its earlier buckets: add --bucket '{0}'")]
     FormerBucket(BucketPattern),
     #[error(
-        "the bucket {} was restored from a backup and has keys in both regions, so a link would duplicate its values: \
-         empty the bucket in one region first", .0.label()
+        "the bucket {} was restored from a backup or imported from an export, and has keys in two regions that this link \
+         would join, so its values would be duplicated: link an empty cluster, which the link fills by itself", .0.label()
     )]
     Restored(BucketName),
+    #[error(
+        "the bucket {} was restored or imported in one region, and a region that is not linked here yet may have the \
+         originals: link the region with the copies first, and run `starling region status --wait`", .0.label()
+    )]
+    Unfilled(BucketName),
+    #[error(
+        "the linked region {0} does not say what it holds of these buckets, and would get their keys too: check it with \
+         `starling region status`, grant it the new buckets, or unlink it if it is lost"
+    )]
+    Silent(RegionName),
+    #[error("another command has changed the links meanwhile: run the same command again")]
+    Concurrent,
 }
 
 impl RegionId {
@@ -159,6 +171,12 @@ impl Mesh {
         }
     }
 
+    /// Whether both meshes link the same buckets with the same regions.
+    pub fn has_regions_of(&self, other: &Mesh) -> bool {
+        let regions = |mesh: &Mesh| BTreeSet::from_iter(mesh.links.values().map(|link| link.id.origin));
+        self.buckets == other.buckets && self.former == other.former && regions(self) == regions(other)
+    }
+
     /// The buckets that are linked after this request.
     ///
     /// # Errors
@@ -176,7 +194,7 @@ impl Mesh {
         if (1..=MAX_PATTERNS).contains(&all.len()) { Ok(Patterns(all)) } else { Err(LinkError::Patterns) }
     }
 
-    /// The mesh with the requested link. [`Inventory::admit`](super::Inventory::admit) returns `filling`.
+    /// The mesh with the requested link.
     ///
     /// # Errors
     /// The request exceeds a limit, or its name does not fit the region `id`.
@@ -185,7 +203,7 @@ impl Mesh {
         request: LinkRequest,
         id: RegionId,
         revision: Epoch,
-        mut filling: BTreeSet<BucketName>,
+        fills: &Fills,
     ) -> Result<Mesh, LinkError> {
         let buckets = self.buckets_after(&request)?;
         if buckets != self.buckets {
@@ -194,13 +212,12 @@ impl Mesh {
             self.buckets = buckets;
         }
         let LinkRequest { name, addresses, mut rate, .. } = request;
-        let mut is_paused = false;
+        let (mut is_paused, mut filling) = (false, BTreeSet::new());
         if let Some(before) = self.links.remove(&name) {
             if before.id.origin != id.origin {
                 return Err(LinkError::OtherCluster(name));
             }
-            (rate, is_paused) = (rate.or(before.rate), before.is_paused);
-            filling.extend(before.filling);
+            (rate, is_paused, filling) = (rate.or(before.rate), before.is_paused, before.filling);
         }
         if let Some((other, _)) = self.link_to(id.origin) {
             return Err(LinkError::OtherName(other.clone()));
@@ -211,6 +228,9 @@ impl Mesh {
             return Err(LinkError::FormerBucket(missing.clone()));
         }
         self.links.insert(name, RegionLink { id, addresses, revision, rate, is_paused, filling });
+        for link in self.links.values_mut() {
+            link.filling.extend(fills.get(&link.id.origin).cloned().unwrap_or_default());
+        }
         Ok(self)
     }
 

@@ -3,8 +3,10 @@
 //! Each region has its own ring and quorums. Dots are unique everywhere, so a link only has to move whole objects, and
 //! [`Object::merge`](crate::object::Object::merge) does the rest.
 //!
-//! - `mesh.rs` has the links of a region, which are part of its ring. `profile.rs` checks that two regions fit together.
+//! - `mesh.rs` has the links of a region, which are part of its ring. `profile.rs` checks that two regions fit together,
+//!   and `admission.rs` that a link damages no data.
 //! - `shipping.rs` decides what a node sends. `backlog.rs` tracks what the node has not sent yet.
+//! - `window.rs` fits the calls to the speed of the link.
 //! - `comparison.rs` finds what the change logs have missed.
 //! - `survey.rs` decides when a tombstone may be removed.
 //!
@@ -15,13 +17,16 @@
 //! 3. A tombstone is removed only after two surveys have found no older version in any region (R32, [`Survey`]).
 //! 4. A tombstone that is due for GC is not copied to a region that holds nothing (R33, [`is_wanted`]).
 
+mod admission;
 mod backlog;
 mod comparison;
 mod mesh;
 mod profile;
 mod shipping;
 mod survey;
+mod window;
 
+pub use self::admission::{Fills, LinkCheck};
 pub use self::backlog::{Lane, MAX_SET_ASIDE, SetAside};
 pub use self::comparison::{Descent, comparison_order, filled_partitions};
 pub use self::mesh::{
@@ -31,3 +36,4 @@ pub use self::mesh::{
 pub use self::profile::{Inventory, Mismatch, Profile};
 pub use self::shipping::{Duty, Ticket, Undelivered, author_of, delivery, is_current, is_due, is_wanted, may_ship};
 pub use self::survey::{Findings, Holding, Question, Survey};
+pub use self::window::{Flight, Priority, SendWindow};

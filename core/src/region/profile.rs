@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{LinkError, Patterns, RegionId};
+use super::{Patterns, RegionId};
 use crate::ids::{ClusterId, DirectoryId};
 use crate::kind::SiblingMode;
 use crate::name::BucketName;
@@ -33,7 +33,7 @@ pub struct Inventory {
     pub profile: Profile,
     /// The buckets that have keys or tombstones.
     pub used: BTreeSet<BucketName>,
-    /// The buckets into which a backup was restored.
+    /// The buckets that hold copies from a restore or an import.
     pub restored: BTreeSet<BucketName>,
 }
 
@@ -89,39 +89,10 @@ impl Profile {
         buckets.into_iter().chain((self.regions != theirs.regions).then_some(Mismatch::Regions)).collect()
     }
 
-    fn conflict_with(&self, theirs: &Profile) -> Option<Mismatch> {
+    pub(super) fn conflict_with(&self, theirs: &Profile) -> Option<Mismatch> {
         if self.partitions != theirs.partitions {
             return Some(Mismatch::Partitions { own: self.partitions.get(), theirs: theirs.partitions.get() });
         }
         self.last_write_wins.symmetric_difference(&theirs.last_write_wins).next().cloned().map(Mismatch::SiblingMode)
-    }
-}
-
-impl Inventory {
-    /// Decides whether this region may link the other region, and returns the buckets that this region lacks.
-    ///
-    /// `is_in_mesh` says that the other region already replicates with this region, directly or through a third region.
-    /// The buckets that are linked so far then need no check.
-    ///
-    /// # Errors
-    /// [`LinkError`] if the link would damage data.
-    pub fn admit(&self, other: &Inventory, is_in_mesh: bool) -> Result<BTreeSet<BucketName>, LinkError> {
-        let (own, theirs) = (&self.profile, &other.profile);
-        if own.id.origin == theirs.id.origin {
-            return Err(LinkError::Itself);
-        }
-        own.conflict_with(theirs).map_or(Ok(()), Err)?;
-        let were_unlinked = !own.former.is_disjoint(&theirs.regions) || !theirs.former.is_disjoint(&own.regions);
-        // If the other region still has its old link, this region may be empty only because all its keys were deleted.
-        let is_refill = other.used.is_empty() || (self.used.is_empty() && !theirs.regions.contains(&own.id.origin));
-        if were_unlinked && !is_in_mesh && !is_refill {
-            return Err(LinkError::Outdated);
-        }
-        let is_new = |bucket: &&BucketName| !is_in_mesh || !own.buckets.include(bucket);
-        let is_restored = |bucket: &&BucketName| self.restored.contains(bucket) || other.restored.contains(bucket);
-        match self.used.intersection(&other.used).filter(is_new).find(is_restored) {
-            Some(bucket) => Err(LinkError::Restored(bucket.clone())),
-            None => Ok(other.used.difference(&self.used).filter(is_new).cloned().collect()),
-        }
     }
 }

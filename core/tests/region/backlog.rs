@@ -40,6 +40,14 @@ proptest! {
 }
 
 #[test]
+fn a_page_with_uncounted_changes_does_not_hide_a_later_change() {
+    let (mut lane, first) = (Lane::at(LogPosition::START), page(LogPosition::START, 10));
+    lane.count(LogPosition::START, &page(first.next, 2));
+    lane.finish(&first);
+    assert_eq!(lane.waiting, 1);
+}
+
+#[test]
 fn a_key_stays_set_aside_until_its_latest_failed_version_is_delivered_or_gone() {
     for outcome in [Ok(()), Err(Undelivered::NotHeld)] {
         let mut aside = set_aside(1);

@@ -9,7 +9,7 @@ use starling_core::region::{
 use starling_core::restoration::log_of_copies;
 use starling_core::ring::{Epoch, LogDecree, Ring};
 
-use super::{after, bucket, buckets, id, mesh_of, name, patterns, request};
+use super::{after, bucket, buckets, fills, id, mesh_of, name, patterns, request};
 use crate::support::rings::ring_of;
 
 #[test]
@@ -43,7 +43,7 @@ fn a_request_beyond_a_limit_is_refused() {
 
 #[test]
 fn a_name_stands_for_exactly_one_region() {
-    let link = |named, region| mesh_of([1]).linked(request(named), id(region), Epoch(3), buckets(""));
+    let link = |named, region| mesh_of([1]).linked(request(named), id(region), Epoch(3), &fills(region, ""));
     assert_eq!(link(1, 2), Err(LinkError::OtherCluster(name(1))));
     assert_eq!(link(2, 1), Err(LinkError::OtherName(name(1))));
     assert_eq!(mesh_of([1]).unlinked(&name(2)), Err(LinkError::Unknown(name(2))));
@@ -53,10 +53,10 @@ fn a_name_stands_for_exactly_one_region() {
 #[test]
 fn linking_again_adds_buckets_and_keeps_the_pause_the_limit_and_the_fill() {
     let limited = LinkRequest { rate: Some(MIN_RATE), ..request(1) };
-    let mesh = Mesh::default().linked(limited, id(1), Epoch(2), buckets("carts")).unwrap();
+    let mesh = Mesh::default().linked(limited, id(1), Epoch(2), &fills(1, "carts")).unwrap();
     let mesh = mesh.changed(&name(1), LinkChange::Pause).unwrap();
     let more = LinkRequest { buckets: patterns("users"), ..request(1) };
-    let mesh = mesh.linked(more, id(1), Epoch(4), buckets("users")).unwrap();
+    let mesh = mesh.linked(more, id(1), Epoch(4), &fills(1, "users")).unwrap();
     let link = &mesh.links[&name(1)];
     assert_eq!((link.rate, &link.filling), (Some(MIN_RATE), &buckets("carts users")));
     assert_eq!((&mesh.buckets, mesh.standing_of(id(1))), (&patterns("carts* users"), LinkStanding::Paused));
@@ -68,7 +68,7 @@ fn linking_again_adds_buckets_and_keeps_the_pause_the_limit_and_the_fill() {
 fn only_new_buckets_outdate_the_comparisons_of_the_other_links() {
     for (linked, revision) in [("carts*", 2), ("users", 4)] {
         let again = LinkRequest { buckets: patterns(linked), ..request(1) };
-        let mesh = mesh_of([1, 2]).linked(again, id(1), Epoch(4), buckets("")).unwrap();
+        let mesh = mesh_of([1, 2]).linked(again, id(1), Epoch(4), &fills(1, "")).unwrap();
         assert_eq!(mesh.standing_of(id(2)), LinkStanding::Linked(Epoch(revision)));
     }
 }
@@ -77,15 +77,15 @@ fn only_new_buckets_outdate_the_comparisons_of_the_other_links() {
 fn linking_again_after_a_forced_removal_shuts_out_the_removed_members() {
     let survivors = RegionId { cluster: ClusterId(9), ..id(1) };
     assert_eq!(mesh_of([1]).standing_of(survivors), LinkStanding::Unknown);
-    let mesh = mesh_of([1]).linked(request(1), survivors, Epoch(3), buckets("")).unwrap();
+    let mesh = mesh_of([1]).linked(request(1), survivors, Epoch(3), &fills(1, "")).unwrap();
     assert_eq!(mesh.standing_of(survivors), LinkStanding::Linked(Epoch(3)));
     assert_eq!(mesh.standing_of(id(1)), LinkStanding::Unknown);
 }
 
 #[test]
 fn a_bucket_is_refused_until_one_region_has_filled_it() {
-    let mesh = Mesh::default().linked(request(1), id(1), Epoch(2), buckets("carts carts-1")).unwrap();
-    let mesh = mesh.linked(request(2), id(2), Epoch(3), buckets("carts")).unwrap().filled_by(&name(2));
+    let mesh = Mesh::default().linked(request(1), id(1), Epoch(2), &fills(1, "carts carts-1")).unwrap();
+    let mesh = mesh.linked(request(2), id(2), Epoch(3), &fills(2, "carts")).unwrap().filled_by(&name(2));
     assert_eq!((mesh.filler_of(&bucket("carts")), mesh.filler_of(&bucket("carts-1"))), (None, Some(&name(1))));
     assert_eq!(mesh.unlinked(&name(1)).unwrap().filler_of(&bucket("carts-1")), Some(&name(2)));
 }
@@ -95,7 +95,7 @@ fn an_unlinked_region_is_remembered_with_its_buckets() {
     let mesh = mesh_of([1]).unlinked(&name(1)).unwrap();
     assert_eq!((&mesh.buckets, mesh.standing_of(id(1))), (&patterns(""), LinkStanding::Unlinked));
     assert_eq!((mesh.shared_with(ClusterId(1)), mesh.shared_with(ClusterId(2))), (Some(&patterns("carts*")), None));
-    assert_eq!(mesh.linked(request(1), id(1), Epoch(2), buckets("")), Ok(mesh_of([1])));
+    assert_eq!(mesh.linked(request(1), id(1), Epoch(2), &fills(1, "")), Ok(mesh_of([1])));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Links between regions.
 #![allow(clippy::unwrap_used, reason = "a helper fails as its test does")]
 
+mod admission;
 mod backlog;
 mod comparison;
 mod mesh;
@@ -8,13 +9,14 @@ mod model;
 mod profile;
 mod shipping;
 mod survey;
+mod window;
 
 use std::collections::BTreeSet;
 
 use starling_core::clock::{Clock, History};
 use starling_core::ids::{Birth, ClusterId, DirectoryId};
 use starling_core::name::{BucketName, ObjectKey, RegionName};
-use starling_core::region::{LinkRequest, Mesh, Patterns, RegionId};
+use starling_core::region::{Fills, LinkRequest, Mesh, Patterns, RegionId};
 use starling_core::ring::{Epoch, LogDecree, Ring};
 
 fn key(number: usize) -> ObjectKey {
@@ -35,6 +37,10 @@ fn buckets(names: &str) -> BTreeSet<BucketName> {
     names.split_whitespace().map(bucket).collect()
 }
 
+fn fills(source: u64, names: &str) -> Fills {
+    [(ClusterId(source), buckets(names))].into()
+}
+
 fn patterns(texts: &str) -> Patterns {
     Patterns(texts.split_whitespace().map(|text| text.parse().unwrap()).collect())
 }
@@ -52,7 +58,7 @@ fn request(region: u64) -> LinkRequest {
 }
 
 fn mesh_of(regions: impl IntoIterator<Item = u64>) -> Mesh {
-    let link = |mesh: Mesh, region| mesh.linked(request(region), id(region), Epoch(2), buckets("")).unwrap();
+    let link = |mesh: Mesh, region| mesh.linked(request(region), id(region), Epoch(2), &fills(region, "")).unwrap();
     regions.into_iter().fold(Mesh::default(), link)
 }
 

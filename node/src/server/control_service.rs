@@ -33,7 +33,9 @@ use starling_proto::control::{
     Tombstones, Transfers, Transition, VerifiedPage,
 };
 use starling_proto::problems::NodeProblem;
-use starling_proto::region::{Heartbeat, Packed, RegionError, RegionsStatus, Shipment, TailPage, TailRequest};
+use starling_proto::region::{
+    Directions, Heartbeat, Packed, RegionError, RegionsStatus, Shipment, TailPage, TailRequest, UploadId, UploadPart,
+};
 use starling_proto::trace::Span;
 use starling_proto::{BUILD, ServerError};
 
@@ -293,6 +295,28 @@ impl ControlService for Control {
         self.node.regions.tail(tail).await
     }
 
+    async fn mark_copied(self, bucket: BucketName) -> Result<bool, ControlError> {
+        self.node.regions.mark_copied(bucket).await
+    }
+
+    async fn drain_links(self, bucket: BucketName, directions: Directions) -> Result<Option<String>, ControlError> {
+        self.node.regions.drain_links(&bucket, directions).await
+    }
+
+    async fn drain_member(self, to: RegionId, epoch: Epoch) -> Option<String> {
+        self.node.regions.drain_member(to, epoch).await
+    }
+
+    async fn link_drain(self, from: RegionId) -> Result<Option<String>, RegionError> {
+        self.gateway(from)?;
+        self.node.regions.drain_to(from).await
+    }
+
+    async fn link_copied(self, from: RegionId, buckets: Vec<BucketName>) -> Result<(), RegionError> {
+        self.gateway(from)?;
+        self.node.regions.adopt_marks(from, buckets).await
+    }
+
     async fn link_inventory(self, buckets: Patterns) -> Result<Inventory, RegionError> {
         self.node.regions.answer_inventory(&self.caller, &buckets).await
     }
@@ -303,6 +327,24 @@ impl ControlService for Control {
 
     async fn link_ship(self, from: RegionId, shipment: Shipment) -> Result<Vec<Result<(), Undelivered>>, RegionError> {
         self.gateway(from)?.receive(&self.node.admission, shipment).await
+    }
+
+    async fn link_upload(self, from: RegionId, part: UploadPart) -> Result<usize, RegionError> {
+        self.gateway(from)?;
+        Ok(self.node.regions.uploads.append(from.origin, part, Instant::now()))
+    }
+
+    async fn link_ship_upload(
+        self,
+        from: RegionId,
+        shipment: Shipment,
+        upload: UploadId,
+    ) -> Result<Vec<Result<(), Undelivered>>, RegionError> {
+        self.node
+            .regions
+            .uploads
+            .deliver(self.gateway(from)?, &self.node.admission, shipment, (from.origin, upload))
+            .await
     }
 
     async fn link_offer(self, from: RegionId, versions: Packed) -> Result<Vec<Holding>, RegionError> {

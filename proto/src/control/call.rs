@@ -38,7 +38,9 @@ use crate::access::{
     AccessCommand, AccessError, AccessReply, ExportedAccounts, KeySummaries, OidcLogin, SecurityOffer, WhoamiReply,
 };
 use crate::problems::NodeProblem;
-use crate::region::{Heartbeat, Packed, RegionError, RegionsStatus, Shipment, TailPage, TailRequest};
+use crate::region::{
+    Directions, Heartbeat, Packed, RegionError, RegionsStatus, Shipment, TailPage, TailRequest, UploadId, UploadPart,
+};
 use crate::trace::Span;
 
 calls! {
@@ -205,6 +207,16 @@ calls! {
     58 => fn region_tail(tail: TailRequest) -> Result<TailPage, ControlError> {
         needs: Admin, audit: format!("send the unshipped writes to {}", tail.name), if tail.sends
     }
+    /// Notes that a bucket gets copies of values, so that no later link joins the bucket with the originals. Returns whether
+    /// the bucket is linked already.
+    80 => fn mark_copied(bucket: BucketName) -> Result<bool, ControlError> { needs: Need::Write(bucket.clone()) }
+    /// Waits briefly until all writes that were acknowledged before the call have crossed all links. Returns none if they
+    /// have, or if the bucket is not linked. Otherwise returns what is left to do, for people.
+    81 => fn drain_links(bucket: BucketName, directions: Directions) -> Result<Option<String>, ControlError> {
+        needs: Need::Write(bucket.clone())
+    }
+    /// This node's part of [`drain_links`], for one link.
+    82 => fn drain_member(to: RegionId, epoch: Epoch) -> Option<String> { needs: Peer }
 
     // Calls from other regions. The handlers check the permission `replicate` for the linked buckets.
 
@@ -227,6 +239,15 @@ calls! {
     65 => fn link_filled(from: RegionId, revision: Epoch, buckets: BTreeSet<BucketName>) -> Result<u32, RegionError> {
         needs: Login
     }
+    /// This region's part of [`drain_links`].
+    83 => fn link_drain(from: RegionId) -> Result<Option<String>, RegionError> { needs: Login }
+    /// Passes on the marks of [`mark_copied`].
+    84 => fn link_copied(from: RegionId, buckets: Vec<BucketName>) -> Result<(), RegionError> { needs: Login }
+    /// Returns how many bytes of the upload the gateway holds now: 0 if it has no room.
+    85 => fn link_upload(from: RegionId, part: UploadPart) -> Result<usize, RegionError> { needs: Login }
+    /// Like [`link_ship`], for the object of a complete upload.
+    86 => fn link_ship_upload(from: RegionId, shipment: Shipment, upload: UploadId)
+        -> Result<Vec<Result<(), Undelivered>>, RegionError> { needs: Login }
 
     // Injected faults. A node that was not started with `--chaos` refuses these calls.
 

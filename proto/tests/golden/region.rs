@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use starling_core::feed::{LogItem, LogPosition};
-use starling_core::ids::{ClusterId, DirectoryId};
+use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::keyring::{Generation, SecretKey};
 use starling_core::name::RegionName;
 use starling_core::options::NoOptions;
 use starling_core::region::{
-    Findings, Holding, Inventory, LinkChange, LinkRequest, LinkStanding, Mesh, Patterns, Profile, Question, RegionId,
-    RegionLink, Ticket, Undelivered,
+    Findings, Holding, Inventory, LinkChange, LinkRequest, LinkStanding, Mesh, Patterns, Priority, Profile, Question,
+    RegionId, RegionLink, Ticket, Undelivered,
 };
 use starling_core::report::Failure;
 use starling_core::ring::{Epoch, LogDecree};
@@ -22,7 +22,8 @@ use starling_proto::data::{PutOptions, PutReplyOptions};
 use starling_proto::hello::Features;
 use starling_proto::peer::{PeerServiceRequest as Request, PeerServiceResponse as Response};
 use starling_proto::region::{
-    Heartbeat, Inspect, LinkStatus, Packed, RegionError, RegionsStatus, Shipment, TailKey, TailPage, TailRequest, Terms,
+    Directions, Heartbeat, Inspect, LinkStatus, Packed, RegionError, RegionsStatus, Shipment, TailKey, TailPage,
+    TailRequest, Terms, UploadId, UploadPart,
 };
 
 use crate::control_calls::Examples;
@@ -55,13 +56,21 @@ pub fn add_link_calls(calls: &mut Examples) {
     calls.add(&call::link_heartbeat(ID, Some(7)), &Ok(heartbeat));
     let packed = Packed { bytes: 9, compressed: bytes("zstd") };
     let shipment = Shipment { epoch: Epoch(2), objects: packed.clone(), is_tail: true };
-    calls.add(&call::link_ship(ID, shipment), &Ok(vec![Ok(()), Err(Undelivered::Mismatch)]));
+    calls.add(&call::link_ship(ID, shipment.clone()), &Ok(vec![Ok(()), Err(Undelivered::Mismatch)]));
     calls.add(&call::link_offer(ID, packed), &Ok(vec![Holding::Other]));
     calls.add(&call::link_sums(ID, vec![Branch::root(PARTITION)]), &Ok(vec![Some(SUM)]));
     let question = Question { partition: PARTITION, tombstones: vec![(key(), clock())], raises_fence: true };
     let findings = Findings { epoch: Epoch(2), regions: [ID.origin].into(), holdings: vec![Holding::Nothing] };
     calls.add(&call::link_survey(ID, question), &Ok(findings));
     calls.add(&call::link_filled(ID, Epoch(2), [key().bucket().clone()].into()), &Ok(8));
+    calls.add(&call::mark_copied(bucket()), &Ok(true));
+    calls.add(&call::drain_links(bucket(), Directions::Both), &Ok(Some("a".to_owned())));
+    calls.add(&call::drain_member(ID, Epoch(2)), &Some("a".to_owned()));
+    calls.add(&call::link_drain(ID), &Ok(Some("a".to_owned())));
+    calls.add(&call::link_copied(ID, vec![bucket()]), &Ok(()));
+    let upload = UploadId { sender: NodeId(3), priority: Priority::Awaited, length: 9, checksum: 7 };
+    calls.add(&call::link_upload(ID, UploadPart { upload, offset: 2, bytes: bytes("zstd") }), &Ok(6));
+    calls.add(&call::link_ship_upload(ID, shipment, upload), &Ok(vec![Ok(())]));
 }
 
 pub fn add_control_parts(table: &mut Table) {

@@ -3,9 +3,12 @@
 mod chaos;
 mod clients;
 mod commands;
+mod draining;
+mod guards;
 mod limits;
 mod outages;
 mod replication;
+mod slow_links;
 mod status;
 
 use std::time::Duration;

@@ -16,6 +16,7 @@ mod job;
 mod pipeline;
 pub(super) mod progress;
 mod reader;
+mod regions;
 mod state;
 
 use std::fmt::Write as _;
@@ -175,6 +176,9 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
     // Exported values have expiry times, and strict writes have dates.
     let has_times = format == RecordFormat::Export || bucket.is_strict();
     let clock = if has_times { clock::read(global, out).await? } else { ClusterClock::local() };
+    if format == RecordFormat::Export && !bucket.is_strict() && !args.verify {
+        regions::prepare(&bucket, global, out).await?;
+    }
     let import = Import::begin(&args, input.fingerprint().clone(), format, &session, out)?;
     import.run(&args, source, &session, clock, out).await
 }

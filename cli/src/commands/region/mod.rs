@@ -53,7 +53,7 @@ const UNLINK_EXAMPLES: &str = "\
 Examples:
   starling region unlink us             show what is unshipped, then ask
 
-Run it in each region that stays. The unlinked region has to be emptied before it can be linked again. An outage needs no command, \
+Run it in each region that stays. The unlinked region can only come back as a new, empty cluster. An outage needs no command, \
 and `pause` stops a link for a while.";
 
 /// Link this cluster to clusters in other regions, and show what they lack
@@ -151,7 +151,7 @@ async fn unlink(name: RegionName, is_confirmed: bool, global: &Global, out: &Out
         }
         out.note_report(&report);
         out.warn(format!(
-            "{name} will not get the unshipped writes, and has to be emptied before it can be linked again. Only \
+            "{name} will not get the unshipped writes, and can only come back as a new, empty cluster. Only \
              `starling region status` in {name} shows the writes that this region lacks"
         ));
         if report.links.iter().any(|link| link.filling.is_some()) {

@@ -1,5 +1,7 @@
 //! `starling region tail`.
 
+use std::time::Duration;
+
 use clap::Args;
 use starling_admin::survey::NodeAddress;
 use starling_admin::{SilentNode, network};
@@ -13,6 +15,9 @@ use crate::commands::region::{CALL_TIMEOUT, confirm};
 use crate::connect::admin::AdminSession;
 use crate::output::{Failure, Intent, Kind, Out};
 use crate::report::region_tail::{Tail, TailReport};
+
+/// The time for the values of one page, which may cross a slow link. A repeated command skips what has arrived.
+const SEND_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -87,10 +92,11 @@ async fn read_member(
 ) -> Result<(), Failure> {
     session.check_identity(member).await.map_err(|reason| Failure::new(Kind::Unreachable, reason))?;
     let control = network::connect(&member.address).await.map_err(|error| session.failure(error, Intent::Read))?;
-    let intent = if request.sends { Intent::Write(None) } else { Intent::Read };
+    let (intent, timeout) =
+        if request.sends { (Intent::Write(None), SEND_TIMEOUT) } else { (Intent::Read, CALL_TIMEOUT) };
     loop {
         progress.show("reading the change logs", &format!("page {}, on {}", tail.pages + 1, member.name));
-        let page = control.try_ask(call::region_tail(request.clone()), CALL_TIMEOUT).await;
+        let page = control.try_ask(call::region_tail(request.clone()), timeout).await;
         let page = page.map_err(|error| Failure::from_error(error, intent, &session.names()))?;
         request.from = page.next;
         tail.add(&member.name, page);

@@ -34,8 +34,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(16);
 struct Failed {
     /// The comparison stops here, so that a region with a full disk does not get all values in vain.
     given_up: BTreeSet<Partition>,
-    /// Some buckets cannot be replicated. The comparison continues for the other buckets.
-    mismatched: BTreeSet<Partition>,
+    /// Some buckets cannot be replicated, or keys cannot be set aside. The comparison continues for the other keys.
+    incomplete: BTreeSet<Partition>,
 }
 
 impl Sender {
@@ -58,7 +58,9 @@ impl Sender {
             if is_full {
                 last_full = Instant::now();
             }
-            let is_complete = self.uncompared(&ring, Some(era)).is_empty();
+            let are_offered = !self.has_unoffered_hints(Some(era)) || self.offer_hints(&ring).await.unwrap_or(false);
+            self.progress().hints_offered = are_offered.then_some(era);
+            let is_complete = are_offered && self.uncompared(&ring, Some(era)).is_empty();
             backoff = if is_complete { Duration::ZERO } else { (2 * backoff).clamp(MAX_BACKOFF / 64, MAX_BACKOFF) };
         }
     }
@@ -119,7 +121,7 @@ impl Sender {
             }
         }
         self.offer_keys(ring, keys, &mut failed).await?;
-        Ok(&failed.given_up | &failed.mismatched)
+        Ok(&failed.given_up | &failed.incomplete)
     }
 
     /// None for a branch whose sum is unknown on either side.
@@ -157,12 +159,37 @@ impl Sender {
         let outcomes = self.remote.offer(&versions).await?;
         for ((key, _), outcome) in versions.iter().zip(&outcomes) {
             match outcome {
-                Err(Undelivered::Mismatch) => drop(failed.mismatched.insert(ring.read().partition_of(key))),
+                Err(Undelivered::Mismatch) => drop(failed.incomplete.insert(ring.read().partition_of(key))),
                 Err(reason) if !reason.is_permanent() => drop(failed.given_up.insert(ring.read().partition_of(key))),
                 Ok(()) | Err(_) => {}
             }
         }
-        self.progress().note(versions, &outcomes, self.cluster.store.wall());
+        let partitions: Vec<_> = versions.iter().map(|(key, _)| ring.read().partition_of(key)).collect();
+        if !self.progress().note(versions, &outcomes, self.cluster.store.wall()) {
+            let undelivered = partitions.into_iter().zip(outcomes).filter(|(_, outcome)| outcome.is_err());
+            failed.incomplete.extend(undelivered.map(|(partition, _)| partition));
+        }
         Ok(())
+    }
+
+    /// A copy that no primary has yet is set aside. Returns false if there was no room for that.
+    async fn offer_hints(&self, ring: &Ring) -> Result<bool, LinkFailure> {
+        for target in self.cluster.store.hints().into_keys() {
+            let mut after: Option<ObjectKey> = None;
+            loop {
+                let read = move |store: &Store| store.hints_for(target, after.as_ref(), MAX_BULK_KEYS);
+                let mut hints = self.cluster.store.read(read).await?;
+                let Some(last) = hints.last() else { break };
+                after = Some(last.key.clone());
+                hints.retain(|hint| ring.mesh().buckets.include(hint.key.bucket()));
+                hints.retain(|hint| !ring.read().is_primary_of(&hint.key, self.cluster.id()));
+                let versions: Vec<_> = hints.into_iter().map(|hint| (hint.key, hint.clock)).collect();
+                let outcomes = self.remote.offer(&versions).await?;
+                if !self.progress().note(versions, &outcomes, self.cluster.store.wall()) {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
     }
 }

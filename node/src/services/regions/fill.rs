@@ -69,7 +69,7 @@ impl Regions {
         Some(filled)
     }
 
-    fn live_members(&self) -> Vec<NodeId> {
+    pub(super) fn live_members(&self) -> Vec<NodeId> {
         let ring = self.cluster.store.ring();
         ring.iter()
             .flat_map(|ring| ring.survivors(&BTreeSet::new()))

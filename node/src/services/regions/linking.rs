@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use starling_core::ids::ClusterId;
-use starling_core::name::{BucketName, RegionName};
-use starling_core::region::{Inventory, LinkChange, LinkError, LinkRequest, Mesh, Patterns, Profile};
+use futures::future::{join_all, select_ok};
+use starling_core::name::RegionName;
+use starling_core::region::{Inventory, LinkChange, LinkCheck, LinkError, LinkRequest, Mesh, Patterns, Profile};
 use starling_core::ring::{Epoch, LogDecree};
 use starling_proto::call_within;
 use starling_proto::control::{ControlError, call};
@@ -18,7 +18,7 @@ use super::Regions;
 use super::gateway::unavailable;
 use crate::services::invalid;
 use crate::support::proposer::PROPOSAL_TIMEOUT;
-use crate::support::region::{Purpose, Remote};
+use crate::support::region::Remote;
 use crate::support::security::Caller;
 
 const INVENTORY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,17 +32,18 @@ impl Regions {
         if let Some(member) = self.cluster.member_without(Features::REGIONS) {
             return Err(invalid(format!("{member} runs a release without regions: upgrade all nodes first")));
         }
-        let buckets = ring.mesh().buckets_after(&request).map_err(invalid)?;
-        let other = self.ask_inventory(&request, &buckets).await?;
-        let mut own = self.inventory(&buckets).await.map_err(invalid)?;
-        let (id, neighbours) = (other.profile.id, self.neighbours());
-        // A region that a neighbour has unlinked must not come back through this region.
-        own.profile.former.extend(neighbours.iter().flat_map(|neighbour| &neighbour.former));
-        let has_link = |profile: &Profile, to: ClusterId| profile.regions.contains(&to);
-        let is_mutual = has_link(&own.profile, id.origin) && has_link(&other.profile, ring.origin());
-        let is_in_mesh = is_mutual || neighbours.iter().any(|neighbour| has_link(neighbour, id.origin));
-        let filling = own.admit(&other, is_in_mesh).map_err(invalid)?;
-        self.change(|mesh, epoch| mesh.linked(request.clone(), id, epoch, filling.clone())).await
+        let check = self.prepare_check(ring.mesh(), &request).await?;
+        let (id, fills) = (check.other.profile.id, check.admit().map_err(invalid)?);
+        let expected = ring.mesh().clone().linked(request.clone(), id, ring.epoch(), &fills).map_err(invalid)?;
+        for bucket in check.copied() {
+            self.mark_copied(bucket).await?;
+        }
+        self.change(|mesh, epoch| {
+            let linked = mesh.linked(request.clone(), id, epoch, &fills)?;
+            // The check has not seen a region or a bucket that another command has added since.
+            if linked.has_regions_of(&expected) { Ok(linked) } else { Err(LinkError::Concurrent) }
+        })
+        .await
     }
 
     /// Returns when all members that answer have adopted the change, so that no later write slips through a pause.
@@ -93,27 +94,55 @@ impl Regions {
         let request = self.coordinator.request(Trace::random(), Instant::now() + INVENTORY_TIMEOUT)?;
         let profile = Profile::of(&request.ring, buckets);
         let used = Arc::clone(&self.coordinator).list_buckets(request).await?;
-        let is_asked = |bucket: &BucketName| buckets.include(bucket);
-        let restored = self.cluster.store.settings().restored_buckets().filter(|it| is_asked(it)).cloned().collect();
-        Ok(Inventory { profile, used: used.into_iter().filter(is_asked).collect(), restored })
+        let restored = self.marked(buckets).await;
+        Ok(Inventory { profile, used: used.into_iter().filter(|bucket| buckets.include(bucket)).collect(), restored })
     }
 
-    async fn ask_inventory(&self, request: &LinkRequest, buckets: &Patterns) -> Result<Inventory, ControlError> {
+    async fn prepare_check(&self, mesh: &Mesh, request: &LinkRequest) -> Result<LinkCheck, ControlError> {
+        let buckets = mesh.buckets_after(request).map_err(invalid)?;
+        let other = self.ask_inventory(&request.name, &request.addresses, &buckets).await?;
+        let mut own = self.inventory(&buckets).await.map_err(invalid)?;
+        let id = other.profile.id;
+        // `cluster restore-copies` gives a region old values and a new id, and removes its links.
+        let has_new_id = mesh.link_to(id.origin).is_some_and(|(_, link)| link.id != id);
+        if has_new_id && other.profile.former.contains(&own.profile.id.origin) {
+            own.profile.former.insert(id.origin);
+        }
+        let adds_buckets = buckets != mesh.buckets;
+        let mut check = LinkCheck { own, other, neighbours: Vec::new(), silent: Vec::new(), adds_buckets };
+        if check.is_update() {
+            return Ok(check);
+        }
+        let (mut asked, buckets) = (Vec::new(), &buckets);
+        for (name, link) in &mesh.links {
+            if link.id.origin != id.origin && *name != request.name {
+                asked.push(async move { (name, link.id, self.ask_inventory(name, &link.addresses, buckets).await) });
+            }
+        }
+        for (name, linked, answer) in join_all(asked).await {
+            match answer {
+                Ok(inventory) if inventory.profile.id.origin == linked.origin => check.neighbours.push(inventory),
+                Ok(_) | Err(_) => check.silent.push(name.clone()),
+            }
+        }
+        Ok(check)
+    }
+
+    async fn ask_inventory(
+        &self,
+        name: &RegionName,
+        addresses: &[String],
+        buckets: &Patterns,
+    ) -> Result<Inventory, ControlError> {
         let ask = |address: String| {
             Box::pin(async move {
                 let (channel, _) =
-                    Remote::dial(&self.cluster, &self.security, &request.name, &address).await.map_err(invalid)?;
+                    Remote::dial(&self.cluster, &self.security, name, &address).await.map_err(invalid)?;
                 let answer = channel.ask(call_within(INVENTORY_TIMEOUT), &call::link_inventory(buckets.clone())).await;
                 answer.map_err(invalid)?.map_err(invalid)
             })
         };
-        let first = futures::future::select_ok(request.addresses.clone().into_iter().map(ask)).await;
-        first.map(|(inventory, _)| inventory).map_err(|error| invalid(format!("cannot link {}: {error}", request.name)))
-    }
-
-    /// The regions that replicate with this region now.
-    fn neighbours(&self) -> Vec<Profile> {
-        let profile = |remote: &Arc<Remote>| Some(remote.session(Purpose::Replication).ok()?.terms.profile.clone());
-        self.coordinator.remotes.all().iter().filter_map(profile).collect()
+        let first = select_ok(addresses.iter().cloned().map(ask)).await;
+        first.map(|(inventory, _)| inventory).map_err(|error| invalid(format!("cannot link {name}: {error}")))
     }
 }

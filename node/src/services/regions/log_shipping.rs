@@ -12,7 +12,7 @@ use starling_proto::bulk::{MAX_BULK_BYTES, MAX_BULK_KEYS};
 use starling_storage::{Store, StoreError};
 
 use super::sender::Sender;
-use crate::support::region::{LinkFailure, Version};
+use crate::support::region::{LinkFailure, Purpose, Version};
 
 /// Offers follow the sends by one to two times this delay.
 pub(super) const OFFER_DELAY: Duration = Duration::from_secs(1);
@@ -97,13 +97,15 @@ impl Sender {
 
     async fn ship(&self, duty: Duty, page: LogPage) -> LogPage {
         let (versions, since) = (versions_in(&page), self.cluster.store.wall().before(page.age));
-        let attempt = || async {
-            match duty {
-                Duty::Send => self.remote.send(&versions).await,
-                Duty::Offer => self.remote.offer(&versions).await,
-            }
+        let sent = match duty {
+            Duty::Send => self.remote.send(Purpose::Replication, &versions).await.ok(),
+            Duty::Offer => None,
         };
-        let outcomes = self.until_done(attempt).await;
+        // A page can take longer than a connection lasts, so a further attempt sends only what is still missing.
+        let outcomes = match sent {
+            Some(outcomes) => outcomes,
+            None => self.until_done(|| self.remote.offer(&versions)).await,
+        };
         let mut progress = self.progress();
         if !progress.note(versions, &outcomes, since) {
             progress.gaps += 1;

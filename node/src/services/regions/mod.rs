@@ -2,18 +2,23 @@
 //!
 //! For each link, this node runs a [`Sender`], which follows the change log (`log_shipping.rs`) and compares hash trees
 //! (`comparison.rs`). `gateway.rs` receives what other regions send. `linking.rs` changes the links, `fill.rs` opens the
-//! buckets of a new region, and `tail.rs` sends the last writes of a region that was unlinked.
+//! buckets of a new region, and `tail.rs` sends the last writes of a region that was unlinked. `uploads.rs` collects the parts
+//! of large objects. `copies.rs` and `drain.rs` keep restores and imports from duplicating values.
 
 mod comparison;
+mod copies;
+mod drain;
 mod fill;
 mod gateway;
 mod linking;
 mod log_shipping;
 mod sender;
 mod tail;
+mod uploads;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use starling_core::name::RegionName;
@@ -23,6 +28,7 @@ use tokio_util::sync::DropGuard;
 
 pub use self::gateway::Gateway;
 use self::sender::Sender;
+use self::uploads::Uploads;
 use crate::cluster::Cluster;
 use crate::runtime::lock;
 use crate::services::coordinator::Coordinator;
@@ -30,7 +36,10 @@ use crate::support::proposer::LayoutProposer;
 use crate::support::region::Remote;
 use crate::support::security::Security;
 
+const UPLOAD_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
 pub struct Regions {
+    pub(crate) uploads: Uploads,
     cluster: Arc<Cluster>,
     coordinator: Arc<Coordinator>,
     proposer: Arc<LayoutProposer>,
@@ -46,15 +55,20 @@ impl Regions {
         proposer: Arc<LayoutProposer>,
         security: Arc<Security>,
     ) -> Arc<Regions> {
-        Arc::new(Regions { cluster, coordinator, proposer, security, senders: Mutex::default() })
+        let uploads = Uploads::new(cluster.config.memory.background_sends / 2);
+        Arc::new(Regions { uploads, cluster, coordinator, proposer, security, senders: Mutex::default() })
     }
 
-    /// Starts and ends senders as the links change.
+    /// Starts and ends senders as the links change, and drops abandoned uploads.
     pub(crate) async fn follow_links(self: Arc<Self>) {
         let mut rings = self.cluster.watch_ring();
         rings.mark_changed();
-        while rings.changed().await.is_ok() {
-            self.current_senders();
+        loop {
+            match tokio::time::timeout(UPLOAD_CHECK_INTERVAL, rings.changed()).await {
+                Ok(Ok(())) => drop(self.current_senders()),
+                Ok(Err(_closed)) => return,
+                Err(_elapsed) => self.uploads.drop_abandoned(Instant::now()),
+            }
         }
     }
 
@@ -104,11 +118,12 @@ impl Regions {
         let (sender, ended) = (Sender::new(self.cluster.clone(), remote), self.cluster.tasks.stopping.child_token());
         let (regions, started) = (Arc::clone(self), (Arc::clone(&sender), ended.clone().drop_guard()));
         self.cluster.tasks.spawn(async move {
-            let work = futures::future::join4(
+            let work = futures::future::join5(
                 sender.remote.keep_connected().boxed(),
                 sender.ship_log().boxed(),
                 sender.compare_regularly().boxed(),
                 regions.watch_fill(&sender).boxed(),
+                regions.send_marks(&sender.remote).boxed(),
             );
             tokio::select! {
                 () = ended.cancelled() => {}

@@ -4,12 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use starling_core::codec;
+use starling_core::layout::LayoutVersion;
 use starling_core::options::NoOptions;
 use starling_core::region::{Duty, Lane, Profile, RegionLink, SetAside, comparison_order};
 use starling_core::ring::{Epoch, Ring};
 use starling_core::token::Partition;
 use starling_core::wall::WallTime;
 use starling_proto::region::{LinkStatus, RegionError};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::log_shipping::OFFER_DELAY;
 use crate::cluster::Cluster;
@@ -34,6 +37,8 @@ pub(super) struct Progress {
     pub gaps: u64,
     /// The partitions that were compared in full.
     pub compared: Option<(Era, BTreeSet<Partition>)>,
+    /// The era in which this node has offered all its hinted copies.
+    pub hints_offered: Option<Era>,
 }
 
 /// The conditions under which a comparison was made. If any field changes, all partitions are compared again.
@@ -41,6 +46,10 @@ pub(super) struct Progress {
 pub(super) struct Era {
     own_revision: Epoch,
     their_revision: Epoch,
+    /// A ring change copies records without logging them, and a node that leaves takes its log along.
+    layout: LayoutVersion,
+    /// A checksum. A region that has replaced a disk may have lost what it had acknowledged.
+    their_directories: u64,
     gaps: u64,
     /// How many buckets third regions still have to fill. Comparisons during a fill have seen only a part of the data.
     filling: usize,
@@ -76,16 +85,33 @@ impl Sender {
         let link = ring.mesh().links.get(&self.remote.name)?;
         let filling =
             ring.mesh().links.values().filter(|other| other.id != link.id).map(|other| other.filling.len()).sum();
-        let theirs = self.remote.contact().ok().and_then(|session| RegionError::check(session.terms.standing).ok());
+        let theirs = self.remote.contact().ok().and_then(|session| {
+            let directories = xxh3_64(&codec::encode(&session.terms.profile.directories));
+            Some((RegionError::check(session.terms.standing).ok()?, directories))
+        });
         let progress = self.progress();
-        let their_revision = theirs.or(progress.compared.as_ref().map(|(era, _)| era.their_revision))?;
-        Some(Era { own_revision: link.revision, their_revision, gaps: progress.gaps, filling })
+        let last_known = progress.compared.as_ref().map(|(era, _)| (era.their_revision, era.their_directories));
+        let ((their_revision, their_directories), layout) = (theirs.or(last_known)?, ring.read().version());
+        Some(Era {
+            own_revision: link.revision,
+            their_revision,
+            layout,
+            their_directories,
+            gaps: progress.gaps,
+            filling,
+        })
     }
 
     /// Each primary compares its partitions once in each era. Returns those that this node has not compared in `era`.
     pub fn uncompared(&self, ring: &Ring, era: Option<Era>) -> Vec<Partition> {
         let done = self.compared_in(era).map(|(_, done)| done).unwrap_or_default();
         comparison_order(ring.read(), self.cluster.id()).into_iter().filter(|it| !done.contains(it)).collect()
+    }
+
+    /// A hinted copy can be older than the link or the log, and no primary's comparison finds it.
+    pub fn has_unoffered_hints(&self, era: Option<Era>) -> bool {
+        let is_offered = era.is_some() && self.progress().hints_offered == era;
+        !is_offered && !self.cluster.store.hints().is_empty()
     }
 
     /// Whether changes before the lanes' positions may still be undelivered.
@@ -99,7 +125,8 @@ impl Sender {
         let (contact, own, era) = (self.remote.contact().ok(), Profile::of(ring, &ring.mesh().buckets), self.era(ring));
         let session = self.remote.session(Purpose::Replication);
         let mismatches = session.iter().flat_map(|session| own.mismatches(&session.terms.profile));
-        let (uncompared, compared) = (self.uncompared(ring, era).len() as u32, self.compared_in(era));
+        let uncompared = (self.uncompared(ring, era).len() as u32).max(self.has_unoffered_hints(era).into());
+        let compared = self.compared_in(era);
         let progress = self.progress();
         let problem = session.as_ref().err().or(progress.failure.as_ref());
         let oldest = progress.set_aside.oldest();

@@ -2,14 +2,17 @@
 //! share it.
 //!
 //! `remote.rs` keeps a connection and a ticket, `shipping.rs` sends objects, and `survey.rs` asks about tombstones.
+//! `connection.rs` and `pacer.rs` decide when a call is sent, and `upload.rs` splits a large object.
 //! `members.rs` has the calls within this region.
 
+mod connection;
 pub mod members;
 mod pacer;
 pub mod packing;
 mod remote;
 mod shipping;
 pub mod survey;
+mod upload;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -112,7 +115,9 @@ async fn send_until(remote: &Remote, versions: &[Version], deadline: Instant) ->
     let mut left: Vec<usize> = (0..versions.len()).collect();
     loop {
         let unsent: Vec<Version> = left.iter().map(|at| versions[*at].clone()).collect();
-        let Ok(sent) = tokio::time::timeout_at(deadline.into(), remote.send(&unsent)).await else { return results };
+        let Ok(sent) = tokio::time::timeout_at(deadline.into(), remote.send(Purpose::Awaited, &unsent)).await else {
+            return results;
+        };
         for (position, at) in left.iter().enumerate() {
             results[*at] = match &sent {
                 Ok(outcomes) => outcomes[position].map_err(|undelivered| undelivered.to_string()),

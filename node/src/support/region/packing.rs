@@ -12,8 +12,17 @@ use crate::local_store::LocalStore;
 /// The fastest regular level. Requests compete for the same CPUs.
 const LEVEL: i32 = 1;
 
-pub async fn pack<T: Serialize + Send + 'static>(store: &LocalStore, items: Vec<T>) -> Result<Packed, StoreError> {
-    store.read(move |_| Ok(compress(&codec::encode(&items)))).await
+pub async fn pack<T: Serialize + Send + 'static>(store: &LocalStore, whole: T) -> Result<Packed, StoreError> {
+    store.read(move |_| Ok(compress(&codec::encode(&whole)))).await
+}
+
+/// Packs the first items: at least one, and about as many as fit into `limit` compressed bytes. Returns their number too.
+pub async fn pack_first<T: Serialize + Send + 'static>(
+    store: &LocalStore,
+    items: Vec<T>,
+    limit: usize,
+) -> Result<(usize, Packed), StoreError> {
+    store.read(move |_| Ok(compress_first(&items, limit))).await
 }
 
 pub async fn unpack<T: DeserializeOwned + Send + 'static>(
@@ -22,6 +31,17 @@ pub async fn unpack<T: DeserializeOwned + Send + 'static>(
 ) -> Result<Vec<T>, RegionError> {
     let items = store.read(move |_| Ok(decode(&packed))).await.ok().flatten();
     items.ok_or_else(|| RegionError::Invalid("a message is damaged, too large, or from a newer release".to_owned()))
+}
+
+fn compress_first<T: Serialize>(mut items: &[T], limit: usize) -> (usize, Packed) {
+    loop {
+        let packed = compress(&codec::encode(&items));
+        if packed.compressed.len() <= limit || items.len() <= 1 {
+            return (items.len(), packed);
+        }
+        // Aim a little lower, because fewer items compress less well.
+        items = &items[..(items.len() * (limit - limit / 8) / packed.compressed.len()).max(1)];
+    }
 }
 
 fn compress(encoded: &[u8]) -> Packed {
@@ -46,6 +66,15 @@ fn decode<T: DeserializeOwned>(packed: &Packed) -> Option<Vec<T>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_list_is_cut_to_its_compressed_size_but_keeps_one_item() {
+        let items: Vec<u64> = (0..1000_u64).map(|number| xxhash_rust::xxh3::xxh3_64(&number.to_le_bytes())).collect();
+        let (count, packed) = compress_first(&items, 1000);
+        assert!((500..=1000).contains(&packed.compressed.len()));
+        assert_eq!(decode::<u64>(&packed).unwrap(), items[..count]);
+        assert_eq!((compress_first(&items, 1).0, compress_first(&[u64::MAX; 1000], 100).0), (1, 1000));
+    }
 
     #[test]
     fn a_list_that_is_damaged_or_larger_than_declared_is_rejected() {

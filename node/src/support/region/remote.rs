@@ -7,16 +7,16 @@ use std::time::{Duration, Instant};
 
 use starling_core::ids::ClusterId;
 use starling_core::name::RegionName;
-use starling_core::region::{LinkStanding, RegionId, RegionLink};
+use starling_core::region::{LinkStanding, Priority, RegionId, RegionLink};
 use starling_core::wall::WallTime;
-use starling_proto::call_within;
+use starling_proto::connection::MAX_MESSAGE_BYTES;
 use starling_proto::control::{Call, ControlChannel, call};
-use starling_proto::hello::{Class, Hello, ServerHello};
+use starling_proto::hello::{Class, Features, Hello, ServerHello};
 use starling_proto::network::dial;
 use starling_proto::region::{RegionError, Terms};
-use tokio::sync::{Notify, watch};
-use tokio_util::sync::CancellationToken;
+use tokio::sync::{Mutex, Notify, watch};
 
+use super::connection::Connection;
 use super::members::confirm_ring;
 use super::pacer::Pacer;
 use super::{LinkFailure, Purpose};
@@ -26,10 +26,8 @@ use crate::support::security::Security;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// The time for a dial or a heartbeat.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Leaves the gateway time for two calls to its members.
-const CALL_TIMEOUT: Duration = Duration::from_secs(15);
-/// Each timeout grows by the time that the unanswered calls would take at this many bytes per second.
-const SLOWEST_LINK: f64 = (128 << 10) as f64;
+/// Under a bandwidth limit, this many of the largest calls fit into one second.
+const CALLS_A_SECOND: u64 = 2;
 
 pub struct Remote {
     pub name: RegionName,
@@ -37,6 +35,8 @@ pub struct Remote {
     pub sent_bytes: AtomicU64,
     pub sent_objects: AtomicU64,
     pub(super) cluster: Arc<Cluster>,
+    /// One upload runs in the background at a time, because the gateway keeps unfinished uploads in memory.
+    pub(super) upload_turn: Mutex<()>,
     security: Arc<Security>,
     session: watch::Sender<Result<Session, LinkFailure>>,
     wants_heartbeat: Notify,
@@ -51,18 +51,9 @@ pub struct Session {
     pub terms: Arc<Terms>,
     pub round_trip: Duration,
     pub clock_offset_millis: i64,
+    pub(super) purpose: Purpose,
     connection: Arc<Connection>,
 }
-
-struct Connection {
-    channel: ControlChannel,
-    /// Ends all calls once one call has shown that the connection is dead.
-    broken: CancellationToken,
-    unanswered_bytes: AtomicU64,
-}
-
-/// Takes the bytes of a call out of the count, even if the call is cancelled.
-struct Unanswered<'a>(&'a AtomicU64, u64);
 
 impl Remote {
     pub fn new(cluster: Arc<Cluster>, security: Arc<Security>, name: RegionName, id: RegionId) -> Arc<Remote> {
@@ -72,6 +63,7 @@ impl Remote {
             sent_bytes: AtomicU64::new(0),
             sent_objects: AtomicU64::new(0),
             cluster,
+            upload_turn: Mutex::default(),
             security,
             session: watch::Sender::new(Err(LinkFailure::Connecting)),
             wants_heartbeat: Notify::new(),
@@ -120,7 +112,7 @@ impl Remote {
 
     /// The session, if both regions allow that purpose.
     pub fn session(&self, purpose: Purpose) -> Result<Session, LinkFailure> {
-        let session = self.contact()?;
+        let session = Session { purpose, ..self.contact()? };
         if (purpose, session.terms.standing) == (Purpose::Tail, LinkStanding::Unlinked) {
             return Ok(session);
         }
@@ -143,12 +135,12 @@ impl Remote {
         futures::join!(self.next_heartbeat(), async { self.wants_heartbeat.notify_one() });
     }
 
-    /// Makes a call within the bandwidth limit.
+    /// Makes a call within the bandwidth limit and the send window.
     pub async fn ask<T>(&self, session: &Session, call: Call<Result<T, RegionError>>) -> Result<T, LinkFailure> {
-        let bytes = call.request().size() as u64;
-        self.pacer.wait_for_turn(bytes, || self.rate()).await;
+        let (priority, bytes) = (session.purpose.priority(), call.request().size() as u64);
+        self.pacer.wait_for_turn(priority, bytes, || self.rate()).await;
         self.sent_bytes.fetch_add(bytes, Ordering::Relaxed);
-        session.connection.ask(call, CALL_TIMEOUT).await
+        session.connection.ask_in_turn(priority, call).await
     }
 
     /// Like [`Remote::ask`], for a call that has one answer for each of its `count` items.
@@ -162,8 +154,22 @@ impl Remote {
         answers.ok_or_else(|| LinkFailure::Connection("the other region has sent an incomplete answer".to_owned()))
     }
 
+    /// The most bytes that one call should have, so that other calls do not wait long behind it.
+    pub(super) fn largest_call(&self, session: &Session) -> usize {
+        let paced = self.rate().map_or(usize::MAX, |rate| (rate / CALLS_A_SECOND) as usize);
+        session.connection.window_size().min(paced).min(MAX_MESSAGE_BYTES / 2)
+    }
+
+    /// The compressed bytes of a list of objects or offers. In the background, two lists keep the link busy.
+    pub(super) fn list_size(&self, session: &Session) -> usize {
+        match session.purpose.priority() {
+            Priority::Background => self.largest_call(session) / 2,
+            Priority::Awaited => self.largest_call(session),
+        }
+    }
+
     /// This node's share of the bandwidth limit, in bytes per second.
-    pub(super) fn rate(&self) -> Option<u64> {
+    fn rate(&self) -> Option<u64> {
         Some(self.with_link(|link| link.rate)?? / self.cluster.store.layout()?.members().len() as u64)
     }
 
@@ -174,7 +180,7 @@ impl Remote {
     async fn use_gateway(&self, address: &str) -> Result<Infallible, LinkFailure> {
         let (channel, hello) = Remote::dial(&self.cluster, &self.security, &self.name, address).await?;
         self.check_cluster(address, hello.cluster)?;
-        let connection = Arc::new(Connection { channel, broken: CancellationToken::new(), unanswered_bytes: 0.into() });
+        let connection = Arc::new(Connection::new(channel, hello.features));
         let mut known = None;
         while self.with_link(|link| link.addresses.iter().any(|listed| listed == address)).unwrap_or(false) {
             let session = self.heartbeat(&connection, &mut known).await?;
@@ -223,32 +229,15 @@ impl Remote {
             self.security.trust_context_keys(self.id.origin, terms.context_keys.clone()).await;
         }
         let clock_offset_millis = least_offset(answer.wall, sent_at, round_trip);
-        Ok(Session { own, terms, round_trip, clock_offset_millis, connection: Arc::clone(connection) })
+        let (purpose, connection) = (Purpose::Replication, Arc::clone(connection));
+        Ok(Session { own, terms, round_trip, clock_offset_millis, purpose, connection })
     }
 }
 
-impl Connection {
-    async fn ask<T>(&self, call: Call<Result<T, RegionError>>, timeout: Duration) -> Result<T, LinkFailure> {
-        let bytes = call.request().size() as u64;
-        let queued = self.unanswered_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        let _unanswered = Unanswered(&self.unanswered_bytes, bytes);
-        let timeout = timeout + Duration::from_secs_f64(queued as f64 / SLOWEST_LINK);
-        // tarpc starts its own timer only when it has room to write the request.
-        let answer = tokio::time::timeout(timeout, self.channel.ask(call_within(timeout), &call));
-        let reason = match self.broken.run_until_cancelled(answer).await {
-            Some(Ok(Ok(reply))) => return Ok(reply?),
-            Some(Ok(Err(error))) => format!("a call has failed: {error}"),
-            Some(Err(_elapsed)) => format!("no answer within {timeout:.0?}"),
-            None => "the connection is broken".to_owned(),
-        };
-        self.broken.cancel();
-        Err(LinkFailure::Connection(reason))
-    }
-}
-
-impl Drop for Unanswered<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(self.1, Ordering::Relaxed);
+impl Session {
+    /// Whether the gateway has these features.
+    pub fn has(&self, features: Features) -> bool {
+        self.connection.features.include(features)
     }
 }
 

@@ -3,22 +3,23 @@
 use std::sync::atomic::Ordering;
 
 use starling_core::object::Object;
-use starling_core::region::{Holding, Undelivered, is_due, is_wanted, may_ship};
+use starling_core::region::{Holding, Priority, Undelivered, is_due, is_wanted, may_ship};
 use starling_core::ring::Ring;
 use starling_proto::bulk::MAX_BULK_BYTES;
 use starling_proto::connection::payload_of;
 use starling_proto::control::call;
+use starling_proto::hello::Features;
 use starling_proto::peer::Content;
 use starling_proto::region::{MAX_PACKED_BYTES, Shipment};
 
-use super::packing::pack;
+use super::packing::pack_first;
 use super::remote::Session;
 use super::{LinkFailure, Remote, Version, members};
 
 /// After this many momentary refusals, the caller sets an object aside.
 const ATTEMPTS: usize = 4;
-/// Under a bandwidth limit, this many shipments fit into one second, unless a single object is too large for that.
-const SHIPMENTS_A_SECOND: usize = 4;
+/// A batch reads at most this many times the keys that the batch before has shipped.
+const MAX_BATCH_GROWTH: usize = 4;
 
 /// Whether the other region has all that it needs of a version.
 pub type Outcome = Result<(), Undelivered>;
@@ -26,6 +27,8 @@ pub type Outcome = Result<(), Undelivered>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     Replication,
+    /// Replication that a client waits for.
+    Awaited,
     /// The last writes of a region that was unlinked.
     Tail,
 }
@@ -33,10 +36,19 @@ pub enum Purpose {
 /// A version, and what the other region has said that it holds.
 type Wanted<'a> = (&'a Version, Holding);
 
+impl Purpose {
+    pub(super) fn priority(self) -> Priority {
+        match self {
+            Purpose::Replication | Purpose::Tail => Priority::Background,
+            Purpose::Awaited => Priority::Awaited,
+        }
+    }
+}
+
 impl Remote {
     /// Sends the objects without asking first. Like the other methods here, it takes no more keys than a bulk request.
-    pub async fn send(&self, versions: &[Version]) -> Result<Vec<Outcome>, LinkFailure> {
-        self.send_missing(Purpose::Replication, versions, &vec![Holding::Other; versions.len()]).await
+    pub async fn send(&self, purpose: Purpose, versions: &[Version]) -> Result<Vec<Outcome>, LinkFailure> {
+        self.send_missing(purpose, versions, &vec![Holding::Other; versions.len()]).await
     }
 
     /// Sends only the objects that the other region lacks.
@@ -46,12 +58,13 @@ impl Remote {
     }
 
     pub async fn holdings(&self, purpose: Purpose, versions: &[Version]) -> Result<Vec<Holding>, LinkFailure> {
-        if versions.is_empty() {
-            return Ok(Vec::new());
+        let mut holdings = Vec::with_capacity(versions.len());
+        while holdings.len() < versions.len() {
+            let (session, left) = (self.session(purpose)?, versions[holdings.len()..].to_vec());
+            let (count, packed) = pack_first(&self.cluster.store, left, self.list_size(&session)).await?;
+            holdings.extend(self.ask_each(&session, count, call::link_offer(session.own, packed)).await?);
         }
-        let session = self.session(purpose)?;
-        let packed = pack(&self.cluster.store, versions.to_vec()).await?;
-        self.ask_each(&session, versions.len(), call::link_offer(session.own, packed)).await
+        Ok(holdings)
     }
 
     pub async fn send_missing(
@@ -67,9 +80,11 @@ impl Remote {
                 self.renew_ticket().await;
             }
             let wanted: Vec<Wanted> = left.iter().map(|at| (&versions[*at], theirs[*at])).collect();
-            let mut sent = Vec::with_capacity(wanted.len());
+            let (mut sent, mut most) = (Vec::with_capacity(wanted.len()), wanted.len());
             while sent.len() < wanted.len() {
-                sent.extend(self.ship_batch(purpose, &wanted[sent.len()..]).await?);
+                let batch = self.ship_batch(purpose, &wanted[sent.len()..wanted.len().min(sent.len() + most)]).await?;
+                most = MAX_BATCH_GROWTH * batch.len();
+                sent.extend(batch);
             }
             left.iter().zip(sent).for_each(|(at, outcome)| outcomes[*at] = outcome);
             left.retain(|at| outcomes[*at].is_err_and(Undelivered::is_momentary));
@@ -83,11 +98,7 @@ impl Remote {
         let (ring, now, ticket) = (self.cluster.serving_ring()?, self.cluster.store.wall(), &session.terms.ticket);
         let (mut outcomes, mut positions, mut objects) = (Vec::new(), Vec::new(), Vec::new());
         for (found, (version, theirs)) in self.read_batch(&ring, wanted).await?.into_iter().zip(wanted) {
-            let found = if purpose == Purpose::Tail || agrees_on(&session, &ring, version) {
-                found
-            } else {
-                Err(Undelivered::Mismatch)
-            };
+            let found = if agrees_on(&session, &ring, version) { found } else { Err(Undelivered::Mismatch) };
             if let Ok(object) = &found
                 && is_wanted(*theirs, is_due(object, now, self.cluster.config.reap_after))
             {
@@ -96,22 +107,28 @@ impl Remote {
             }
             outcomes.push(found.map(drop));
         }
-        if !objects.is_empty() {
-            let objects = pack(&self.cluster.store, objects).await?;
+        let Some((.., first)) = objects.first().cloned() else { return Ok(outcomes) };
+        let (count, objects) = pack_first(&self.cluster.store, objects, self.list_size(&session)).await?;
+        outcomes.truncate(positions.get(count).copied().unwrap_or(usize::MAX));
+        let is_too_large = count == 1 && objects.compressed.len() > self.largest_call(&session);
+        let stored = if is_too_large && session.has(Features::LINKS_2) {
+            drop(objects);
+            vec![Box::pin(self.upload(session, wanted[positions[0]].0, first)).await?]
+        } else {
+            drop(first);
             let shipment = Shipment { epoch: ticket.epoch, objects, is_tail: purpose == Purpose::Tail };
-            let stored = self.ask_each(&session, positions.len(), call::link_ship(session.own, shipment)).await?;
-            self.sent_objects.fetch_add(stored.len() as u64, Ordering::Relaxed);
-            positions.into_iter().zip(stored).for_each(|(at, outcome)| outcomes[at] = outcome);
-        }
+            self.ask_each(&session, count, call::link_ship(session.own, shipment)).await?
+        };
+        self.sent_objects.fetch_add(stored.len() as u64, Ordering::Relaxed);
+        positions.into_iter().zip(stored).for_each(|(at, outcome)| outcomes[at] = outcome);
         Ok(outcomes)
     }
 
-    async fn read_batch(
+    pub(super) async fn read_batch(
         &self,
         ring: &Ring,
         wanted: &[Wanted<'_>],
     ) -> Result<Vec<Result<Object, Undelivered>>, LinkFailure> {
-        let limit = self.rate().map_or(MAX_BULK_BYTES, |rate| MAX_BULK_BYTES.min(rate as usize / SHIPMENTS_A_SECOND));
         let keys = wanted.iter().map(|((key, _), _)| key.clone()).collect();
         let (mut objects, mut bytes) = (Vec::new(), 0);
         for (own, (version, _)) in self.cluster.store.read_copies(ring.epoch(), keys).await?.into_iter().zip(wanted) {
@@ -124,7 +141,7 @@ impl Remote {
             };
             let weight = found.as_ref().map_or(0, Object::weight);
             bytes += weight;
-            if bytes > limit && !objects.is_empty() {
+            if bytes > MAX_BULK_BYTES && !objects.is_empty() {
                 break;
             }
             objects.push(if weight > payload_of(MAX_PACKED_BYTES) { Err(Undelivered::TooLarge) } else { found });
@@ -156,7 +173,7 @@ impl Remote {
     }
 }
 
-fn agrees_on(session: &Session, ring: &Ring, (key, _): &Version) -> bool {
+pub(super) fn agrees_on(session: &Session, ring: &Ring, (key, _): &Version) -> bool {
     let theirs = &session.terms.profile;
-    theirs.buckets.include(key.bucket()) && theirs.has_mode_of(ring, key.bucket())
+    session.purpose == Purpose::Tail || (theirs.buckets.include(key.bucket()) && theirs.has_mode_of(ring, key.bucket()))
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::{join_all, try_join_all};
+use starling_core::codec;
 use starling_core::ids::{ClusterId, NodeId};
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
@@ -15,9 +16,12 @@ use starling_proto::control::call;
 use starling_proto::region::Inspect;
 use starling_storage::{Store, StoreError};
 
-use super::{LinkFailure, Purpose, Remotes, Version, members};
+use super::{LinkFailure, Purpose, Remote, Remotes, Version, members};
 use crate::cluster::Cluster;
 use crate::local_store::{LocalStore, store_failure};
+
+/// A smaller question is never split, because each call can cost all members of the other region a sync.
+const MIN_SURVEY_BYTES: usize = 16 << 10;
 
 impl Remotes {
     /// Leaves out the tombstones of linked buckets that may not be removed yet.
@@ -63,8 +67,29 @@ impl Remotes {
         }
         let remote =
             self.all().iter().find(|remote| remote.id.cluster == region).cloned().ok_or(LinkFailure::Connecting)?;
-        let session = remote.session(Purpose::Replication)?;
-        remote.ask(&session, call::link_survey(session.own, question)).await
+        remote.survey(question).await
+    }
+}
+
+impl Remote {
+    /// Asks in several calls if the question is too large for the link. The answer for each key stands by itself.
+    async fn survey(&self, mut question: Question) -> Result<Findings, LinkFailure> {
+        let session = self.session(Purpose::Replication)?;
+        let calls = codec::encode(&question).len().div_ceil(self.largest_call(&session).max(MIN_SURVEY_BYTES));
+        let tombstones = std::mem::take(&mut question.tombstones);
+        let mut parts = tombstones.chunks(tombstones.len().div_ceil(calls).max(1));
+        let ask = |tombstones: Vec<Version>| {
+            self.ask(&session, call::link_survey(session.own, Question { tombstones, ..question.clone() }))
+        };
+        let mut findings = ask(parts.next().unwrap_or_default().to_vec()).await?;
+        for part in parts {
+            let further = ask(part.to_vec()).await?;
+            if (further.epoch, &further.regions) != (findings.epoch, &findings.regions) {
+                return Err(LinkFailure::Connection("the ring of the other region has changed".to_owned()));
+            }
+            findings.holdings.extend(further.holdings);
+        }
+        Ok(findings)
     }
 }
 

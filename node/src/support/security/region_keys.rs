@@ -163,7 +163,7 @@ mod tests {
         let (name, buckets) = ("us".parse().unwrap(), Patterns(["carts*".parse().unwrap()].into()));
         let request = LinkRequest { name, addresses: vec!["us:7401".to_owned()], buckets, rate: None };
         let id = RegionId { origin: ClusterId(LINKED), cluster: ClusterId(LINKED) };
-        Mesh::default().linked(request, id, Epoch(1), [].into()).unwrap()
+        Mesh::default().linked(request, id, Epoch(1), &Default::default()).unwrap()
     }
 
     fn known() -> RegionKeys {

@@ -168,6 +168,9 @@ impl Right {
             "accounts" | "export_accounts" | "change_access" | "link_region" | "unlink_region" | "region_tail" => {
                 Right::Admin
             }
+            "mark_copied" | "drain_links" => Right::Write,
+            "drain_member" => Right::Node,
+            "link_drain" | "link_copied" | "link_upload" | "link_ship_upload" => Right::Replicate,
             "link_inventory" | "link_heartbeat" | "link_ship" | "link_offer" | "link_sums" | "link_survey"
             | "link_filled" => Right::Replicate,
             "candidate" | "adopt" | "register" | "register_confirmed" | "collected_since" | "prepare_restored"

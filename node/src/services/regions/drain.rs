@@ -1,0 +1,155 @@
+//! Waits until the writes so far have crossed the links. Each member notes the end of its change log, and waits until it has
+//! shipped that far. So the wait also ends while clients keep writing.
+//!
+//! Each step returns what is left to do, for people, or none if the writes have arrived.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::{join_all, try_join_all};
+use starling_core::feed::LogPosition;
+use starling_core::ids::NodeId;
+use starling_core::name::BucketName;
+use starling_core::region::{Mismatch, RegionId};
+use starling_core::ring::{Epoch, Ring};
+use starling_proto::call_within;
+use starling_proto::control::{ControlError, call};
+use starling_proto::hello::Features;
+use starling_proto::region::{Directions, RegionError};
+
+use super::Regions;
+use super::sender::Sender;
+use crate::services::invalid;
+use crate::support::region::{LinkFailure, Purpose, Remote};
+
+const MAX_WAIT: Duration = Duration::from_secs(10);
+/// Shorter than the timeout of a call between regions.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(12);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const LINKS_CHANGED: &str = "the links have just changed";
+
+impl Regions {
+    pub(crate) async fn drain_links(
+        self: &Arc<Self>,
+        bucket: &BucketName,
+        directions: Directions,
+    ) -> Result<Option<String>, ControlError> {
+        if let Err(not) = self.cluster.serving_ring() {
+            return Ok(Some(not.reason));
+        }
+        let linked = self.current_senders().filter(|(ring, _)| ring.mesh().buckets.include(bucket));
+        let Some((ring, senders)) = linked else { return Ok(None) };
+        let mut links = Vec::new();
+        for sender in &senders {
+            links.push(self.drain_link(&ring, &sender.remote, directions));
+        }
+        let left = try_join_all(links).await.map_err(invalid)?.into_iter().flatten().next();
+        Ok(left.or(self.cluster.store.filler_of(bucket).map(|region| format!("{region} is still filling the bucket"))))
+    }
+
+    /// Waits for all members of this region.
+    pub(crate) async fn drain_to(self: &Arc<Self>, to: RegionId) -> Result<Option<String>, RegionError> {
+        if let Some(member) = self.cluster.member_without(Features::LINKS_2) {
+            return Err(needs_upgrade(member));
+        }
+        let ring = match self.cluster.serving_ring() {
+            Ok(ring) => ring,
+            Err(not) => return Ok(Some(not.reason)),
+        };
+        let mut members = Vec::new();
+        for (node, member) in ring.members() {
+            let (name, answer) = (member.name.clone(), self.ask_to_drain(node, to, ring.epoch()));
+            members.extend((!ring.is_dead(node)).then_some(async move {
+                match tokio::time::timeout(MEMBER_TIMEOUT, answer).await {
+                    Ok(Some(left)) => left.map(|left| format!("on {name}, {left}")),
+                    Ok(None) | Err(_) => Some(format!("{name} does not answer")),
+                }
+            }));
+        }
+        Ok(join_all(members).await.into_iter().flatten().next())
+    }
+
+    /// Waits for this node. In another epoch than the caller's, the members or the linked buckets may differ.
+    pub(crate) async fn drain_member(self: &Arc<Self>, to: RegionId, epoch: Epoch) -> Option<String> {
+        let deadline = Instant::now() + MAX_WAIT;
+        let end = match self.cluster.store.log_end().await {
+            Ok(end) => end,
+            Err(error) => return Some(error.to_string()),
+        };
+        loop {
+            let Some((ring, senders)) = self.current_senders().filter(|(ring, _)| ring.epoch() == epoch) else {
+                return Some("the ring has just changed".to_owned());
+            };
+            let sender = senders.into_iter().find(|sender| sender.remote.id == to);
+            let left = sender.map_or(Some(LINKS_CHANGED.to_owned()), |sender| sender.left_before(&ring, end));
+            if left.is_none() || Instant::now() >= deadline {
+                return left;
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn drain_link(
+        self: &Arc<Self>,
+        ring: &Ring,
+        remote: &Remote,
+        directions: Directions,
+    ) -> Result<Option<String>, RegionError> {
+        let name = &remote.name;
+        let session = match remote.session(Purpose::Awaited) {
+            Ok(session) if !session.has(Features::LINKS_2) => return Err(needs_upgrade(format!("the region {name}"))),
+            Ok(session) if session.terms.profile.buckets == ring.mesh().buckets => session,
+            Ok(_) => return Ok(Some(format!("{name}: {}", Mismatch::Buckets))),
+            Err(failure) => return Ok(Some(format!("{name}: {failure}"))),
+        };
+        let incoming = async {
+            match remote.ask(&session, call::link_drain(session.own)).await {
+                Ok(left) => Ok(left),
+                Err(LinkFailure::Refused(RegionError::Invalid(why))) => {
+                    Err(RegionError::Invalid(format!("in {name}, {why}")))
+                }
+                Err(failure) => Ok(Some(failure.to_string())),
+            }
+        };
+        let outgoing = async {
+            match directions {
+                Directions::Incoming => Ok(None),
+                Directions::Both => self.drain_to(remote.id).await,
+            }
+        };
+        let (incoming, outgoing) = futures::try_join!(incoming, outgoing)?;
+        Ok(incoming.map(|left| format!("from {name}: {left}")).or(outgoing.map(|left| format!("to {name}: {left}"))))
+    }
+
+    /// None if the member does not answer.
+    async fn ask_to_drain(self: &Arc<Self>, node: NodeId, to: RegionId, epoch: Epoch) -> Option<Option<String>> {
+        if node == self.cluster.id() {
+            return Some(self.drain_member(to, epoch).await);
+        }
+        self.cluster
+            .control_of(node)
+            .await?
+            .0
+            .ask(call_within(MEMBER_TIMEOUT), &call::drain_member(to, epoch))
+            .await
+            .ok()
+    }
+}
+
+impl Sender {
+    fn left_before(&self, ring: &Ring, end: LogPosition) -> Option<String> {
+        // Read the position before the status, because a lane sets keys aside before it passes them. The offers never pass
+        // the sends.
+        let is_shipped = self.progress().offers.done >= end;
+        let Some(link) = ring.mesh().links.get(&self.remote.name) else { return Some(LINKS_CHANGED.to_owned()) };
+        let status = self.status(ring, link);
+        let set_aside = status.set_aside_because.map(|(_, reason)| format!("keys are set aside, because {reason}"));
+        let uncompared = (status.uncompared > 0).then(|| "partitions are not compared yet".to_owned());
+        let unshipped = (!is_shipped).then(|| "writes are not shipped yet".to_owned());
+        status.problem.or(set_aside).or(unshipped).or(uncompared)
+    }
+}
+
+fn needs_upgrade(who: impl std::fmt::Display) -> RegionError {
+    RegionError::Invalid(format!("{who} runs a release that cannot wait for a link: upgrade all nodes of all regions"))
+}

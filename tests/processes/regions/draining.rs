@@ -1,0 +1,75 @@
+//! A link is drained only when the other region has every acknowledged write.
+
+use starling_core::change::Change;
+use starling_core::layout::BucketRules;
+use starling_proto::region::Directions;
+
+use super::*;
+
+/// A region with a single replica of each key of `carts`, and without periodic comparisons.
+async fn region_with_one_replica(nodes: usize) -> Cluster {
+    let rules = BucketRules { replicas: Some(1_u8.try_into().unwrap()), ..BucketRules::default() };
+    let flags = [&PATIENT_NODES[..], &["--anti-entropy-interval", "1h"]].concat();
+    Cluster::builder(nodes).flags(&flags).buckets([("carts".parse().unwrap(), rules)].into()).start().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_unshipped_writes_of_a_node_that_has_left_are_shipped() {
+    let (mut eu, us) = tokio::join!(region_with_one_replica(3), region(1, &[]));
+    link_both(&eu, &us).await;
+    change(&eu, "us", LinkChange::Pause).await;
+    put_keys(&eu, "carts", 0..30).await;
+    let version = eu.change(1, vec![Change::Leave(Cluster::name(3))]).await;
+    tokio::join!(eu.wait_settled(1, version), eu.wait_settled(2, version));
+    eu.mark_left(3);
+    eu.kill(3);
+    change(&eu, "us", LinkChange::Resume).await;
+    drained(&eu).await;
+    assert_keys(&us, "carts", 0..30).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_the_other_region_has_lost_with_a_disk_is_shipped_again() {
+    let (eu, mut us) = tokio::join!(region_with_one_replica(1), region_with_one_replica(3));
+    put_keys(&eu, "carts", 0..30).await;
+    link_both(&eu, &us).await;
+    change(&us, "eu", LinkChange::Pause).await;
+    wait_for_links(&eu, "eu knows of the pause", |link| link.is_paused_remotely).await;
+    us.kill(3);
+    us.wipe(3);
+    us.launch(3);
+    us.wait_rebuilt(3).await;
+    change(&us, "eu", LinkChange::Resume).await;
+    drained(&eu).await;
+    assert_keys(&us, "carts", 0..30).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hinted_write_from_before_the_link_holds_up_the_drain() {
+    let (mut eu, us) = tokio::join!(region_with_one_replica(3), region(1, &[]));
+    eu.kill(3);
+    eu.wait_noticed_dead(3).await;
+    put_keys(&eu, "carts", 0..30).await;
+    link(&us, "eu", &eu).await;
+    link(&eu, "us", &us).await;
+    wait_for_links(&eu, "all partitions are compared", |link| link.uncompared == 0).await;
+    assert!(links(&eu).await.concat().iter().any(|link| link.set_aside > 0));
+
+    eu.restart(3).await;
+    tokio::join!(drained(&eu), drained(&us));
+    assert_keys(&us, "carts", 0..30).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_region_waits_for_the_writes_of_both_regions() {
+    let (eu, us) = linked_pair((2, 1)).await;
+    let left =
+        async |bucket: &str| ask(&us, call::drain_links(bucket.parse().unwrap(), Directions::Both)).await.unwrap();
+    change(&us, "eu", LinkChange::Pause).await;
+    tokio::join!(put_keys(&eu, "carts", 0..10), put_keys(&us, "carts", 10..20));
+    assert_eq!((left("carts").await.unwrap(), left("private").await), ("eu: the link is paused".to_owned(), None));
+
+    change(&us, "eu", LinkChange::Resume).await;
+    eventually("the writes have crossed", || async { left("carts").await.map_or(Ok(()), Err) }).await;
+    tokio::join!(assert_keys(&us, "carts", 0..10), assert_keys(&eu, "carts", 10..20));
+}

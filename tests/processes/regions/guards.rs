@@ -1,0 +1,66 @@
+//! No link joins copies with their originals, or an unlinked region with the regions that have continued without it.
+
+use super::*;
+use crate::typed_commands::Cli;
+
+async fn assert_refused(one: &Cluster, name: &str, other: &Cluster, because: &str) {
+    let refused = try_link(one, name, other).await.unwrap_err().to_string();
+    assert!(refused.contains(because), "{refused}");
+}
+
+async fn unlink(cluster: &Cluster, name: &str) {
+    ask(cluster, call::unlink_region(name.parse().unwrap())).await.unwrap();
+}
+
+/// Gives a counter the value 100, and returns the command that imports it.
+fn export_counter(cli: &Cli) -> String {
+    cli.json(0, "counters add carts visits 100");
+    format!("import carts {} --type counters", cli.export("carts", "counters"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn imported_counters_reach_their_originals_neither_directly_nor_through_a_third_region() {
+    let ((eu, in_eu), (us, in_us), ap) = tokio::join!(Cli::with_nodes(1), Cli::with_nodes(1), region(1, &[]));
+    in_us.json(0, &export_counter(&in_eu));
+    assert_refused(&us, "eu", &eu, "imported").await;
+    assert_refused(&eu, "us", &us, "imported").await;
+
+    link(&ap, "us", &us).await;
+    assert_refused(&ap, "eu", &eu, "imported").await;
+    link(&us, "ap", &ap).await;
+    drained(&ap).await;
+    unlink(&ap, "us").await;
+    assert_refused(&eu, "ap", &ap, "imported").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_into_a_linked_bucket_waits_for_the_originals_and_marks_all_regions() {
+    let ((eu, in_eu), (us, in_us)) = tokio::join!(Cli::with_nodes(1), Cli::with_nodes(1));
+    link_both(&eu, &us).await;
+    change(&eu, "us", LinkChange::Pause).await;
+    let import = export_counter(&in_eu);
+    in_us.refuses(4, &import, "nothing was imported");
+
+    change(&eu, "us", LinkChange::Resume).await;
+    in_us.json(0, &import);
+    in_us.json(0, &import.replacen("carts", "carts-copy", 1));
+    tokio::join!(drained(&eu), drained(&us));
+    assert_eq!(in_eu.value("counters get carts visits"), 100);
+    assert_eq!(in_eu.value("counters get carts-copy visits"), 100);
+    eventually("the marks have followed the copies", || async {
+        let marks = ask(&eu, call::settings()).await.restored_buckets().count();
+        if marks == 2 { Ok(()) } else { Err(format!("{marks} marks")) }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unlinked_region_returns_neither_to_an_empty_region_nor_through_one() {
+    let ((eu, us), ap) = tokio::join!(linked_pair((1, 1)), region(1, &[]));
+    tokio::join!(unlink(&eu, "us"), unlink(&us, "eu"));
+    // The regions would look the same if eu had deleted this key, and removed its tombstone.
+    put_keys(&us, "carts", 0..1).await;
+    assert_refused(&eu, "us", &us, "was unlinked earlier").await;
+    link(&ap, "eu", &eu).await;
+    assert_refused(&ap, "us", &us, "was unlinked earlier").await;
+}
