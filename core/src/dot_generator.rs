@@ -11,6 +11,9 @@
 //! A coordinator replicates a write while its own sync is still running. After a crash, peers can therefore know one
 //! dot beyond the coordinator's counter: a *lost dot*. A lost dot is never minted again, because no history is
 //! continued after a crash. If the disk refuses the commit, the store drops the counter.
+//!
+//! After a rollback of the whole cluster, clients can know any number of dots beyond the counter. These dots are never minted
+//! again either, because no living peer confirms the next run.
 
 use serde::{Deserialize, Serialize};
 
@@ -34,11 +37,11 @@ pub enum TrustedCounters {
     /// here, or the directory may be an old copy.
     OfThisRun,
     /// Counters of this run number and later. Every run since then has ended cleanly, and a majority of peers has
-    /// confirmed that the current run is the latest.
+    /// confirmed each start.
     Since(u64),
 }
 
-/// A clock covers dots of this replica that the replica has not minted, and a lost dot cannot explain them. Another
+/// A clock covers dots of this replica that the replica has not minted, in a history that it continues. Another
 /// copy of this directory must be minting dots too, so this node has to stop.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("directory {directory} was copied: it has minted {minted} dots of birth {birth}, and a peer knows dot {seen}")]
@@ -71,12 +74,12 @@ impl DotGenerator {
     }
 
     /// # Errors
-    /// [`DirectoryCopied`] if `seen` covers more dots than this directory can have minted.
+    /// [`DirectoryCopied`] if `seen` is ahead of a counter that would be continued.
     pub fn check(&self, own: Option<&OwnCounter>, seen: &Clock) -> Result<(), DirectoryCopied> {
         let Some(own) = own else { return Ok(()) };
         let seen = seen.counter(&History { directory: self.directory, birth: own.birth });
-        let may_have_lost_one = !self.may_continue(own) && !fault::is_on(Fault::LostDotMeansCopy);
-        if seen.saturating_sub(own.counter) <= u64::from(may_have_lost_one) {
+        let has_ended = !self.may_continue(own) && !fault::is_on(Fault::LostDotMeansCopy);
+        if seen <= own.counter || has_ended {
             return Ok(());
         }
         Err(DirectoryCopied { directory: self.directory, birth: own.birth, minted: own.counter, seen })
@@ -136,14 +139,17 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_explains_one_lost_dot_and_a_clean_stop_none() {
+    fn only_an_ended_history_can_have_lost_dots() {
         let (dot, own) = minter(1, TrustedCounters::OfThisRun).mint(None, Birth(10));
         let merged = |trusted, counter| {
             let (mut seen, mut own) = (Clock::default(), Some(own));
             seen.advance(dot.history, counter);
             minter(2, trusted).merge(&mut own, &seen).ok().map(|()| own)
         };
-        assert_eq!([1, 2, 3].map(|seen| merged(TrustedCounters::Since(2), seen)), [Some(Some(own)), Some(None), None]);
+        assert_eq!(
+            [1, 2, 3].map(|seen| merged(TrustedCounters::Since(2), seen)),
+            [Some(Some(own)), Some(None), Some(None)]
+        );
         assert_eq!(merged(TrustedCounters::Since(1), 2), None);
     }
 }

@@ -211,6 +211,16 @@ faults! {
     CopyDueTombstone = "copy-due-tombstone",
     /// A write that should wait for other regions does not.
     NeverWaitForRegions = "never-wait-for-regions",
+    /// R3: a peer confirms a run although it knows the previous run only from its disk.
+    ConfirmRunFromDisk = "confirm-run-from-disk",
+    /// R3: a confirmed run continues the histories from before an unconfirmed run.
+    TrustEndedHistories = "trust-ended-histories",
+    /// R34: a watermark counts as kept if its run is known, however many commits of that run are missing.
+    IgnoreCommitCount = "ignore-commit-count",
+    /// R35: a cursor continues in a log although the directory has lost what the cursor has seen.
+    IgnoreRunOfPosition = "ignore-run-of-position",
+    /// R36: a region that was rolled back keeps shipping.
+    ShipAfterRollback = "ship-after-rollback",
 }
 
 impl fmt::Display for Fault {

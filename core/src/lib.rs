@@ -17,7 +17,7 @@
 //! - where a key lives: [`token`] → [`layout`] → [`preference`] (placement: `placement.rs`);
 //! - changes of the ring: [`change`] → [`ring`] → [`transition`]; the members agree on them with [`paxos`];
 //! - anti-entropy: [`tree`]; recovery of a lost disk: [`replacement`] → [`rebuild`], and of a whole cluster from copies:
-//!   [`restoration`];
+//!   [`restoration`]; noticing snapshots: [`rollback`];
 //! - which values have expired: [`expiry`]; deletion of tombstones and expired values: [`tombstone_gc`], with the clocks
 //!   of [`wall`];
 //! - whether a listing may lack acknowledged writes: [`completeness`];
@@ -67,6 +67,7 @@ pub mod report;
 pub mod request;
 pub mod restoration;
 pub mod ring;
+pub mod rollback;
 pub mod secret;
 pub mod settings;
 pub mod strict;

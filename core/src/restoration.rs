@@ -23,6 +23,8 @@ use crate::ring::{LogDecree, LogEntry, Ring};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CopyState {
     Serving,
+    /// The member serves, but still fetches its data from the other members.
+    Rebuilding,
     /// The member must not serve, for example because its directory is an old copy.
     Excluded,
     /// The member does not answer, or does not serve for another reason.
@@ -70,8 +72,10 @@ pub fn check_copies(
     }
     let state = |node: NodeId| states.get(&node).copied().unwrap_or(CopyState::Unavailable);
     let count = |wanted| members.iter().filter(|member| state(member.node) == wanted).count();
-    let serving = count(CopyState::Serving);
-    if serving * 2 > members.len() {
+    let serving = count(CopyState::Serving) + count(CopyState::Rebuilding);
+    // An old copy keeps its data while another member lacks data too, so such a cluster does not heal itself.
+    let is_waiting = count(CopyState::Excluded) > 0 && count(CopyState::Excluded) + count(CopyState::Rebuilding) > 1;
+    if serving * 2 > members.len() && !is_waiting {
         return Err(NotRestorable::MajorityServes { serving, members: members.len() });
     }
     let (left_out, copied): (Vec<_>, Vec<_>) = members.iter().partition(|member| without.contains(&member.name));

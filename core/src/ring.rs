@@ -431,6 +431,11 @@ impl Ring {
         self.directories.get(&node).copied()
     }
 
+    /// The registered directories of all members.
+    pub fn directories(&self) -> impl Iterator<Item = DirectoryId> {
+        self.members().into_keys().filter_map(|node| self.directory_of(node))
+    }
+
     pub fn membership_of(&self, node: NodeId, directory: DirectoryId) -> Membership {
         match (self.departed.get(&node), self.directories.get(&node)) {
             (Some(Departure::Removed), _) => Membership::Removed,

@@ -143,7 +143,7 @@ fn a_cursor_of_a_newer_version_is_told_from_a_damaged_one() {
         let bytes = [&versioned[..], &xxh3_64(&versioned).to_le_bytes()[..4]].concat();
         Cursor::decode(&bytes, &ring_of(1..=3), &selection())
     };
-    assert_eq!((decode(1), decode(2)), (Err(InvalidCursor::Damaged), Err(InvalidCursor::UnknownVersion(2))));
+    assert_eq!((decode(1), decode(3)), (Err(InvalidCursor::Damaged), Err(InvalidCursor::UnknownVersion(3))));
 }
 
 #[test]

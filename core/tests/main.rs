@@ -23,6 +23,7 @@ mod replacement;
 mod replica;
 mod restoration;
 mod ring;
+mod rollback;
 mod settings;
 mod strict;
 mod support;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::name::NodeName;
 use starling_core::rebuild::Rebuild;
-use starling_core::restoration::CopyState::{Excluded, Serving, Unavailable};
+use starling_core::restoration::CopyState::{Excluded, Rebuilding, Serving, Unavailable};
 use starling_core::restoration::{CopyState, NotRestorable, check_copies, log_of_copies};
 use starling_core::ring::{LogDecree, Phase, Ring};
 use starling_core::token::Partition;
@@ -36,6 +36,14 @@ fn a_cluster_that_heals_itself_keeps_its_identity() {
     let refused = NotRestorable::MajorityServes { serving: 2, members: 3 };
     assert_eq!(check(&[Excluded, Serving, Serving], &[]), Err(refused));
     assert_eq!(check(&[Serving, Unavailable, Unavailable], &[2, 3]), Err(NotRestorable::NoOldCopy));
+}
+
+#[test]
+fn old_copies_that_keep_their_data_can_be_restored_although_a_majority_serves() {
+    assert!(check(&[Excluded, Excluded, Serving, Serving, Serving], &[]).is_ok());
+    assert!(check(&[Excluded, Rebuilding, Serving], &[]).is_ok());
+    let refused = NotRestorable::MajorityServes { serving: 3, members: 3 };
+    assert_eq!(check(&[Rebuilding, Rebuilding, Serving], &[]), Err(refused));
 }
 
 #[test]

@@ -179,6 +179,7 @@ impl Node {
         self.cluster.link_members();
         tasks.spawn_until_stopped(Arc::clone(&self.cluster).note_name());
         tasks.spawn_until_stopped(Arc::clone(&self.cluster).introduce());
+        tasks.spawn_until_stopped(Arc::clone(&self.cluster).save_watermarks());
         tasks.spawn_until_stopped(Arc::clone(&self.cluster).follow_layout_log());
         let joining =
             Joining::new(self.cluster.clone(), self.reservation.clone(), self.settings.clone(), self.disks.clone());

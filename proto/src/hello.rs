@@ -74,6 +74,8 @@ impl Features {
     pub const REGIONS: Features = Features(1 << 26);
     /// The node takes [uploads](crate::region::UploadId) and the marks of copies over a link, and can wait for a link.
     pub const LINKS_2: Features = Features(1 << 30);
+    /// The node exchanges [watermarks](crate::rollback), and reads cursors that have watermarks.
+    pub const WATERMARKS: Features = Features(1 << 27);
     /// All features of this build.
     pub const ALL: Features = Features(
         compat::releases::PREVIOUS_FEATURES.0
@@ -82,7 +84,8 @@ impl Features {
             | Features::DATA_TYPES.0
             | Features::STRICT.0
             | Features::LINKS_2.0
-            | Features::REGIONS.0,
+            | Features::REGIONS.0
+            | Features::WATERMARKS.0,
     );
 
     pub fn include(self, others: Features) -> bool {

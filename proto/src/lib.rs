@@ -46,6 +46,7 @@ pub mod network;
 pub mod peer;
 pub mod problems;
 pub mod region;
+pub mod rollback;
 pub mod scan;
 pub mod strict;
 pub mod trace;

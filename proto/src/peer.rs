@@ -18,6 +18,7 @@ use starling_core::paxos::Ballot;
 use starling_core::region::Holding;
 use starling_core::report::{Refusal, Role};
 use starling_core::ring::{Epoch, LogDecree};
+use starling_core::rollback::{Watermark, WatermarkCheck};
 use starling_core::strict::{Declined, Held};
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{GcFence, GcRole, Round, RoundId};
@@ -31,6 +32,7 @@ use crate::feed::{LogEnd, LogEndReply, ReadLog};
 use crate::hello::Class;
 use crate::network::ByteStream;
 use crate::region::Inspect;
+use crate::rollback::{Exchange, Exchanged};
 use crate::strict::{Decided, Propose, StrictAccept, StrictRead};
 
 #[tarpc::service]
@@ -97,6 +99,10 @@ pub trait PeerService {
     /// Asks the leader of a GC round to give the round up. True if the node will never begin or continue that round.
     /// False if the node is leading a round in that partition.
     async fn abandon_round(request: WithOptions<RoundId>) -> Reply<bool>;
+    /// Exchanges watermarks. The node retires if it has lost the watermark that the caller remembers.
+    async fn exchange_watermarks(request: WithOptions<Exchange>) -> Reply<Exchanged>;
+    /// Whether the node has kept a watermark that a cursor or another region remembers.
+    async fn check_watermark(request: WithOptions<Option<Watermark>>) -> Reply<WatermarkCheck>;
 }
 
 /// The result of a call, followed by the options of the reply.

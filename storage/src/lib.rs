@@ -23,6 +23,7 @@
 //! | reading an engine without a store | [`inspect`] |
 
 mod change_log;
+mod commit_count;
 mod compat;
 mod damage_detector;
 pub mod directory;

@@ -5,6 +5,8 @@
 //! | `identity`, `run`, `retired`, `successor` | this directory; the format of `identity` is the [`StoreFormat`] |
 //! | `restored-log`, `left-out` | the layout log that the directory's successor begins with, and the partitions that it must not take over |
 //! | `peer-run/`, `forked/` + directory | the last known start of another directory, and the directories that were copied |
+//! | `runs`, `commits/` + slot | where the last runs of this directory began, and its count of commits (`commit_count.rs`) |
+//! | `watermarks` | how far the directories of peers and of linked regions have come |
 //! | `addresses` | where the members were last reached |
 //! | `layout/` + 1 | the first layout, with which the layout log begins |
 //! | `decree/` + epoch, `vote/` + epoch | further entries of the log, and this node's vote on the next one |
@@ -33,6 +35,7 @@ use starling_core::name::BucketName;
 use starling_core::paxos::Vote;
 use starling_core::rebuild::Rebuild;
 use starling_core::ring::{Epoch, LogDecree, LogEntry, Ring};
+use starling_core::rollback::{RunChain, Witnessed};
 use starling_core::settings::{Registers, Settings};
 use starling_core::strict::{Ballot, Losses};
 use starling_core::token::Partition;
@@ -50,6 +53,9 @@ const FORMAT: u8 = 1;
 const SUMS_OUTDATED: u8 = 2;
 const IDENTITY: &[u8] = b"identity";
 const RUN: &[u8] = b"run";
+const RUN_CHAIN: &[u8] = b"runs";
+const COMMIT_SLOT: &[u8] = b"commits/";
+const WITNESSED: &[u8] = b"watermarks";
 const RETIRED: &[u8] = b"retired";
 const SUCCESSOR: &[u8] = b"successor";
 const RESTORED_LOG: &[u8] = b"restored-log";
@@ -82,8 +88,8 @@ pub(crate) struct OwnRun {
     pub counter: u64,
     pub nonce: u64,
     pub stopped_cleanly: bool,
-    /// All runs from this run number up to the previous run have stopped cleanly, so the counters of these runs can be
-    /// continued.
+    /// All runs from this run number up to the previous run have stopped cleanly, and peers have confirmed each
+    /// start in between. So the counters of these runs can be continued.
     pub clean_since: u64,
 }
 
@@ -129,6 +135,30 @@ pub(crate) fn read_run(engine: &dyn Engine) -> Result<Option<OwnRun>, EngineErro
 
 pub(crate) fn write_run(batch: &mut Batch, run: &OwnRun) {
     write(batch, RUN, run);
+}
+
+pub(crate) fn read_run_chain(engine: &dyn Engine) -> Result<RunChain, EngineError> {
+    Ok(read(engine, RUN_CHAIN)?.unwrap_or_default())
+}
+
+pub(crate) fn write_run_chain(batch: &mut Batch, chain: &RunChain) {
+    write(batch, RUN_CHAIN, chain);
+}
+
+pub(crate) fn read_commit_slots(engine: &dyn Engine) -> Result<BTreeMap<usize, u64>, EngineError> {
+    read_all::<(usize, u64), _>(engine, COMMIT_SLOT)
+}
+
+pub(crate) fn write_commit_slot(batch: &mut Batch, slot: usize, commits: u64) {
+    write(batch, &numbered(COMMIT_SLOT, slot as u64), &(slot, commits));
+}
+
+pub(crate) fn read_witnessed(engine: &dyn Engine) -> Result<Witnessed, EngineError> {
+    Ok(read(engine, WITNESSED)?.unwrap_or_default())
+}
+
+pub(crate) fn write_witnessed(batch: &mut Batch, witnessed: &Witnessed) {
+    write(batch, WITNESSED, witnessed);
 }
 
 /// Why this directory must never serve again.

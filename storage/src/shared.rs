@@ -14,11 +14,13 @@ use starling_core::rebuild::Rebuild;
 use starling_core::replica::DiskRoom;
 use starling_core::report::Refusal;
 use starling_core::ring::{Epoch, Ring};
+use starling_core::rollback::{RunChain, Witnessed};
 use starling_core::token::Partition;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::change_log::ChangeLog;
+use crate::commit_count::CommitCount;
 use crate::directory::Identity;
 use crate::disk_space::DiskSpace;
 use crate::engine::{Batch, Engine, EngineError};
@@ -48,6 +50,8 @@ pub(crate) struct Shared {
     pub identity: Identity,
     pub limits: StoreLimits,
     pub run: OwnRun,
+    pub chain: RunChain,
+    pub commits: CommitCount,
     /// True if the disk had no room to record the start of a new run. The store then serves only reads until it is
     /// opened again, because a run that is indistinguishable from the previous run must mint no dots (R3).
     pub is_read_only: bool,
@@ -77,6 +81,9 @@ pub(crate) struct Shared {
     /// Held while a peer's run is judged and made durable. It is a separate lock, so that handshakes do not wait for
     /// `meta_change`.
     pub judging_run: Mutex<()>,
+    pub witnessed: Mutex<Witnessed>,
+    /// Held during a save, so that `witnessed` never waits for the disk.
+    pub saved_witnessed: Mutex<Witnessed>,
     /// Where the members were last reached.
     pub addresses: Mutex<BTreeMap<NodeId, SocketAddr>>,
     pub hints: Mutex<HintBacklogs>,
@@ -165,7 +172,7 @@ impl Shared {
     /// Commits a batch. If that fails, the store stops. A batch for which the disk has no room is refused.
     pub fn commit(&self, batch: Batch) -> Result<(), StoreError> {
         self.record_runs()?;
-        self.commit_alone(batch)
+        self.commits.count(batch, |batch| self.commit_alone(batch))
     }
 
     /// Stores the runs that peers have begun while the disk was full. This happens before any other commit. A node that
@@ -186,7 +193,7 @@ impl Shared {
         Ok(())
     }
 
-    /// [`Shared::commit`] for a caller that holds `judging_run`.
+    /// [`Shared::commit`] for what this node knows of other directories. It is not counted, and does not take `judging_run`.
     pub fn commit_alone(&self, batch: Batch) -> Result<(), StoreError> {
         if self.is_read_only {
             return Err(StoreError::Refused(Refusal::DiskFull));

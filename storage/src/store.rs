@@ -12,7 +12,7 @@
 //! | `reads.rs`, `scans.rs`, `pages.rs`, `hints.rs` | reads records, listings, scans, pages for other nodes, and hints |
 //! | `multi_get.rs` | reads the records of many keys |
 //! | `layout_log.rs`, `ring_change.rs` | adopts layouts, votes on them, and remembers the progress of a ring change |
-//! | `peer_runs.rs` | recognizes old copies of directories |
+//! | `peer_runs.rs`, `watermarks.rs` | recognizes old copies of directories |
 //! | `addresses.rs` | remembers where the members were last reached |
 //! | `rebuild.rs` | remembers what a replaced disk still lacks |
 //! | `tombstone_gc.rs` | keeps the promises of tombstone GC |
@@ -64,6 +64,7 @@ mod settings;
 pub(crate) mod strict;
 mod tombstone_gc;
 mod verify;
+mod watermarks;
 
 pub use change_log::{LogSize, Retention};
 pub use hints::Hint;

@@ -19,6 +19,7 @@ use starling_core::object::Value;
 use starling_core::paxos::Ballot;
 use starling_core::report::Role;
 use starling_core::ring::{Epoch, LogDecree};
+use starling_core::rollback::{RegionRecord, Watermark};
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{ExpiryCutoff, Round, RoundId};
 use starling_core::wall::WallTime;
@@ -326,7 +327,27 @@ fn the_state_of_the_node() {
     assert_eq!(meta(&*engine, b"retired"), "01066120636f7079");
     let keys = engine.scan(Space::Meta, b"", None, 99).unwrap();
     assert_eq!(meta(&*engine, b"trees"), "01");
-    assert_eq!(keys.len(), 7, "there is nothing else");
+    assert_eq!(keys.len(), 9, "there is nothing else, apart from the two entries of the directory's watermark");
+}
+
+#[test]
+fn watermarks() {
+    let engine = engine();
+    let store = open(engine.clone());
+    // The format; the runs: directory, counter, nonce, and the commits before.
+    assert_eq!(
+        meta(&*engine, b"runs"),
+        ["01", "01", "65", "01", &hex(&codec::encode(&store.run().nonce)), "00"].concat()
+    );
+    assert_eq!(meta(&*engine, b"commits/\0\0\0\0\0\0\0\0"), "010001", "the format, the slot and its count");
+    let seen = Watermark { run: Run { directory: DirectoryId(102), counter: 3, nonce: 4 }, commits: 5 };
+    store.witnessed(|witnessed| {
+        witnessed.advance(NodeId(2), seen);
+        witnessed.regions.insert(CLUSTER, RegionRecord { watermarks: vec![seen], is_rolled_back: true });
+    });
+    store.save_witnessed().unwrap();
+    // The format; the peers: node and watermark; the regions: origin, watermarks, and whether it was rolled back.
+    assert_eq!(meta(&*engine, b"watermarks"), ["01", "0102", "66030405", "0101", "0166030405", "01"].concat());
 }
 
 #[test]

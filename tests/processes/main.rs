@@ -51,6 +51,7 @@ mod restored_copies;
 mod ring_changes;
 mod ring_commands;
 mod ring_under_load;
+mod rollbacks;
 mod scans;
 mod security;
 mod shutdown;

@@ -1,6 +1,7 @@
 //! Where a consumer is in the logs of all members. No node keeps any state that a cursor needs.
 //!
-//! A cursor is encoded as a version byte, its body, and the low 32 bits of XXH3-64 over both, little-endian.
+//! A cursor is encoded as a version byte, its body, and the low 32 bits of XXH3-64 over both, little-endian. In
+//! version 2, the body ends with the watermarks. A cursor without watermarks has version 1, which older nodes can read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,11 +14,13 @@ use crate::codec;
 use crate::fault::{self, Fault};
 use crate::ids::{ClusterId, DirectoryId};
 use crate::ring::{Epoch, Phase, Ring};
+use crate::rollback::{Watermark, WatermarkCheck};
 use crate::token::Partition;
 
 /// The longest encoded cursor. It has room for a key and for more than 500 members.
-pub const MAX_CURSOR_BYTES: usize = 24 << 10;
-const VERSION: u8 = 1;
+pub const MAX_CURSOR_BYTES: usize = 40 << 10;
+const WITHOUT_WATERMARKS: u8 = 1;
+const VERSION: u8 = 2;
 /// Every ring is later than this epoch.
 const BEFORE_ALL_RINGS: Epoch = Epoch(0);
 
@@ -35,6 +38,9 @@ pub struct Cursor {
     pub scan: Option<(Partition, Bytes)>,
     /// The id of the serving node's cache of delivered clocks. Losing that cache only causes duplicates.
     pub session: u64,
+    /// How far the members had come when the consumer got its last page (R35).
+    #[serde(skip)]
+    watermarks: Vec<Watermark>,
 }
 
 /// The cursor's place in one log.
@@ -70,7 +76,7 @@ impl Cursor {
     /// log them. But a bulk copy could spread these writes without a trace, so such a cursor scans after the next ring change.
     pub fn at_ends(ring: &Ring, selection: &Selection, ends: &BTreeMap<DirectoryId, LogPosition>) -> Cursor {
         let reader = |directory| Reader { position: ends.get(&directory).copied(), needed: LogPosition::START };
-        let logs: BTreeMap<DirectoryId, Reader> = directories(ring).map(|of| (of, reader(of))).collect();
+        let logs: BTreeMap<DirectoryId, Reader> = ring.directories().map(|of| (of, reader(of))).collect();
         Cursor {
             cluster: ring.origin(),
             selection: hash(selection),
@@ -79,11 +85,15 @@ impl Cursor {
             logs,
             scan: None,
             session: 0,
+            watermarks: Vec::new(),
         }
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        let mut bytes = codec::encode(&(VERSION, self));
+        let mut bytes = match self.has_watermarks() {
+            true => codec::encode(&(VERSION, self, &self.watermarks)),
+            false => codec::encode(&(WITHOUT_WATERMARKS, self)),
+        };
         bytes.extend(checksum(&bytes));
         bytes
     }
@@ -94,6 +104,11 @@ impl Cursor {
         let checked = bytes.split_last_chunk().filter(|(versioned, sum)| checksum(versioned) == **sum);
         let cursor: Cursor = match checked.and_then(|(versioned, _)| versioned.split_first()) {
             Some((&VERSION, body)) => {
+                let (cursor, watermarks) =
+                    codec::decode(body, MAX_CURSOR_BYTES, "a cursor").map_err(|_| InvalidCursor::Damaged)?;
+                Cursor { watermarks, ..cursor }
+            }
+            Some((&WITHOUT_WATERMARKS, body)) => {
                 codec::decode(body, MAX_CURSOR_BYTES, "a cursor").map_err(|_| InvalidCursor::Damaged)?
             }
             Some((&other, _)) => return Err(InvalidCursor::UnknownVersion(other)),
@@ -122,7 +137,7 @@ impl Cursor {
             return false;
         }
         self.epoch = ring.epoch();
-        let members: BTreeSet<DirectoryId> = directories(ring).collect();
+        let members: BTreeSet<DirectoryId> = ring.directories().collect();
         for directory in &members {
             self.reader(*directory);
         }
@@ -139,6 +154,35 @@ impl Cursor {
     /// the ring has settled, because only then do reads use the nodes that have the copies.
     pub fn needs_rescan(&self, ring: &Ring) -> bool {
         ring.phase() == Phase::Settled && self.rescan_after.is_some_and(|epoch| epoch < ring.epoch())
+    }
+
+    pub fn has_watermarks(&self) -> bool {
+        !self.watermarks.is_empty()
+    }
+
+    pub fn watermark(&self, directory: DirectoryId) -> Option<Watermark> {
+        self.watermarks.iter().find(|seen| seen.run.directory == directory).copied()
+    }
+
+    /// Takes the members' answers about the cursor's watermarks (R35).
+    ///
+    /// # Errors
+    /// [`LogGap::RolledBack`] if a member has lost its watermark, or if no member is left that could tell.
+    pub fn renew_watermarks(&mut self, ring: &Ring, checks: &[WatermarkCheck]) -> Result<(), LogGap> {
+        let (members, had_watermarks) = (BTreeSet::from_iter(ring.directories()), self.has_watermarks());
+        self.watermarks.retain(|seen| members.contains(&seen.run.directory));
+        let is_lost = checks.contains(&WatermarkCheck::Lost) || (had_watermarks && !self.has_watermarks());
+        if is_lost && !fault::is_on(Fault::IgnoreRunOfPosition) {
+            return Err(LogGap::RolledBack);
+        }
+        for check in checks {
+            if let WatermarkCheck::Kept(Some(present)) = check {
+                self.watermarks.retain(|seen| seen.run.directory != present.run.directory);
+                self.watermarks.push(*present);
+            }
+        }
+        self.watermarks.sort_by_key(|seen| seen.run.directory);
+        Ok(())
     }
 
     /// Where the log of a member is read next. None if the cursor needs the end of that log first.
@@ -174,7 +218,7 @@ impl Cursor {
     /// Forgets the directories that have left the ring, if the logs of all members were read to their ends. Until then, a log
     /// may still name one of these directories as the source of a copy.
     pub(super) fn forget_departed(&mut self, ring: &Ring, read_to_end: &BTreeSet<DirectoryId>) {
-        if self.adopt(ring) && directories(ring).all(|directory| read_to_end.contains(&directory)) {
+        if self.adopt(ring) && ring.directories().all(|directory| read_to_end.contains(&directory)) {
             self.logs.retain(|directory, _| read_to_end.contains(directory));
         }
     }
@@ -182,10 +226,6 @@ impl Cursor {
     fn reader(&mut self, directory: DirectoryId) -> &mut Reader {
         self.logs.entry(directory).or_insert(Reader { position: Some(LogPosition::START), needed: LogPosition::START })
     }
-}
-
-fn directories(ring: &Ring) -> impl Iterator<Item = DirectoryId> {
-    ring.members().into_keys().filter_map(|node| ring.directory_of(node))
 }
 
 fn hash(selection: &Selection) -> u64 {

@@ -9,7 +9,6 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture};
 use starling_core::expiry::CLOCK_PRECISION;
-use starling_core::fault::{self, Fault};
 use starling_core::ids::{ClusterId, DirectoryId, NodeId, Run, RunVerdict};
 use starling_core::report::Refusal;
 use starling_core::ring::Ring;
@@ -72,7 +71,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until every reachable peer has checked this node's run. If a peer remembers a later run of this
+    /// Waits until every reachable peer has checked this node's run. If a peer remembers a later state of this
     /// directory, the directory is retired before the node serves (R3).
     pub async fn introduce(self: Arc<Self>) {
         let links = self.links.all(Class::Peer);
@@ -150,11 +149,14 @@ impl Cluster {
         if !self.is_expected_peer(link, &welcome).await {
             return Ok(None);
         }
-        if welcome.has_recorded_run() || fault::is_on(Fault::CountUnrecordedRun) {
-            self.note_run_recorded(link.node);
-        }
-        tracing::debug!(peer = %link.node, class = ?link.class, build = welcome.build, "connected");
-        Ok(Some(Connection::new(stream, link.class, &welcome, cluster)))
+        let mut connection = Connection::new(stream, link.class, &welcome, cluster);
+        let is_usable = tokio::select! {
+            is_usable = self.greet(&connection.client, &welcome) => is_usable,
+            () = &mut connection.calls => false,
+            () = self.tasks.stopping.cancelled() => false,
+        };
+        tracing::debug!(peer = %link.node, class = ?link.class, build = welcome.build, is_usable, "connected");
+        Ok(is_usable.then_some(connection))
     }
 
     async fn handle_refusal(self: &Arc<Self>, refusal: &HelloRefused, peer: NodeId) {
@@ -218,11 +220,13 @@ impl Cluster {
             link.connect(client.clone(), liveness, run.nonce, *features);
             let ping = || client.clock(call_within(SILENCE), ().into());
             let dial = || self.dial(link).map(|dialled| dialled.ok().flatten());
+            let is_witness = link.class == Class::Peer && features.include(Features::WATERMARKS);
             let replacement = tokio::select! {
                 () = calls => None,
                 () = self.connection_outdated(link, *run, *cluster) => None,
                 () = self.peer_gone(link.node, run.nonce, liveness, ping) => None,
                 () = self.compare_clocks(link) => None,
+                () = self.report_commits(client, (link.node, run.directory)), if is_witness => None,
                 replacement = liveness.replacement(ping, dial) => Some(replacement),
             };
             let Some(replacement) = replacement else { break };
@@ -320,15 +324,6 @@ impl Cluster {
         if rings.wait_for(is_replaced).await.is_err() {
             // This cannot happen, because `self` holds the sender.
             std::future::pending::<()>().await;
-        }
-    }
-
-    /// A peer records this run before it welcomes the connection, unless its welcome says otherwise. Once a majority of the
-    /// peers has recorded the run, the counters of earlier runs are safe to continue (R3).
-    fn note_run_recorded(&self, by: NodeId) {
-        let others = self.store.layout().map_or(0, |layout| layout.members().len().saturating_sub(1));
-        if self.count_run_recorded(by) == others / 2 + 1 {
-            self.store.trust_counters();
         }
     }
 }

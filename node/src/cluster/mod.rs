@@ -1,7 +1,7 @@
 //! The cluster as this node knows it: the ring, who is alive, and the connections to the other members.
 //!
 //! [`standing`] says whether this node may serve. `dialler.rs` keeps the connections, `addresses.rs` knows where the other
-//! nodes are, `layout_log.rs` adopts new rings.
+//! nodes are, `layout_log.rs` adopts new rings, and `watermarks.rs` notices old copies.
 
 mod addresses;
 mod advertised_address;
@@ -18,11 +18,12 @@ pub(crate) mod own_address;
 mod peer_health;
 mod recent_calls;
 pub mod standing;
+mod watermarks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -40,9 +41,9 @@ use tokio::sync::{Mutex as AsyncMutex, watch};
 use crate::cluster::down_since::DownSince;
 use crate::cluster::link::wall_at_start;
 use crate::cluster::links::Links;
+use crate::cluster::watermarks::LivingWitness;
 use crate::config::{Config, TlsMode};
 use crate::local_store::LocalStore;
-use crate::runtime::lock;
 use crate::runtime::tasks::Tasks;
 
 pub struct Cluster {
@@ -69,8 +70,7 @@ pub struct Cluster {
     excluded: watch::Sender<Option<String>>,
     /// True once the peers have had the time to check this run.
     introduced: watch::Sender<bool>,
-    /// Peers that have durably recorded this run.
-    run_recorded_by: Mutex<BTreeSet<NodeId>>,
+    witness: LivingWitness,
 }
 
 impl Cluster {
@@ -96,7 +96,7 @@ impl Cluster {
             seeds_have_cluster: AtomicBool::new(false),
             excluded: watch::Sender::new(None),
             introduced: watch::Sender::new(false),
-            run_recorded_by: Mutex::default(),
+            witness: LivingWitness::default(),
             config,
             store,
         })
@@ -248,12 +248,5 @@ impl Cluster {
     /// The nonce of the node's run that this node is connected to.
     fn connected_run(&self, node: NodeId) -> Option<u64> {
         self.links.get(node, Class::Peer)?.connected_run()
-    }
-
-    /// Notes that a peer has recorded this run, and returns how many peers have done so.
-    fn count_run_recorded(&self, by: NodeId) -> usize {
-        let mut recorded_by = lock(&self.run_recorded_by);
-        recorded_by.insert(by);
-        recorded_by.len()
     }
 }

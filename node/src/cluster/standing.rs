@@ -41,7 +41,9 @@ impl NotServing {
 
 /// Explains why a node with an old copy of its directory does not serve, and how to fix that.
 pub fn old_copy(reason: &str) -> String {
-    format!("{reason}. It starts empty as soon as a majority of the members serves. {IF_ALL_ARE_COPIES}")
+    format!(
+        "{reason}. It starts empty as soon as a majority of the members serves, unless other members have lost data too. {IF_ALL_ARE_COPIES}"
+    )
 }
 
 impl From<NotServing> for RequestError {

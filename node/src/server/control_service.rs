@@ -15,6 +15,7 @@ use starling_core::region::{
     Findings, Holding, Inventory, LinkChange, LinkRequest, Patterns, Question, RegionId, Undelivered,
 };
 use starling_core::ring::{Epoch, LogEntry};
+use starling_core::rollback::Watermark;
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
 use starling_core::tree::{Branch, Sum};
@@ -36,6 +37,7 @@ use starling_proto::problems::NodeProblem;
 use starling_proto::region::{
     Directions, Heartbeat, Packed, RegionError, RegionsStatus, Shipment, TailPage, TailRequest, UploadId, UploadPart,
 };
+use starling_proto::rollback::Audited;
 use starling_proto::trace::Span;
 use starling_proto::{BUILD, ServerError};
 
@@ -357,6 +359,15 @@ impl ControlService for Control {
 
     async fn link_survey(self, from: RegionId, question: Question) -> Result<Findings, RegionError> {
         self.gateway(from)?.survey(question).await
+    }
+
+    async fn link_audit(
+        self,
+        from: RegionId,
+        seen: Vec<Watermark>,
+        directories: BTreeSet<DirectoryId>,
+    ) -> Result<Audited, RegionError> {
+        self.gateway(from)?.audit(from, &seen, &directories).await
     }
 
     async fn link_filled(

@@ -77,18 +77,24 @@ impl Peer {
     /// Answers the calls of a connection until it closes.
     pub async fn serve_connection(&self, stream: BoxedStream, class: Class, protocol: u16, budget: &ReceiveBudget) {
         // A peer reads this node's clock as soon as it uses a connection, so the first call shows that its requests arrive.
+        // An exchange of watermarks comes before that use.
         let mut is_first = class == Class::Peer;
-        let mut service = || {
-            if std::mem::take(&mut is_first) {
+        let mut service = |is_in_use: bool| {
+            if is_in_use && std::mem::take(&mut is_first) {
                 self.node.health.note_call(self.from);
             }
             self.clone()
         };
         if protocol == PROTOCOL {
-            serve(stream, class, budget, |context, request| compat::peer::answer(service(), context, request).boxed())
-                .await;
+            serve(stream, class, budget, |context, request| {
+                compat::peer::answer(service(true), context, request).boxed()
+            })
+            .await;
         } else {
-            serve(stream, class, budget, |context, request| service().answer(context, request)).await;
+            let answer = |context, request: Request| {
+                service(!matches!(request, Request::ExchangeWatermarks { .. })).answer(context, request)
+            };
+            serve(stream, class, budget, answer).await;
         }
     }
 
@@ -129,6 +135,14 @@ impl Peer {
             Request::Inspect { request } => respond(Response::Inspect, self.inspect(request.body)),
             Request::IsNewest { request } => respond(Response::IsNewest, self.confirm_epoch(request.body)),
             Request::AbandonRound { request } => respond(Response::AbandonRound, self.abandon_round(request.body)),
+            Request::ExchangeWatermarks { request } => {
+                let exchanged = self.node.cluster.answer_exchange(self.from, request.body);
+                respond(Response::ExchangeWatermarks, ready(exchanged.map_err(peer_error)))
+            }
+            Request::CheckWatermark { request } => {
+                let check = self.node.cluster.store.check_watermark(request.body);
+                respond(Response::CheckWatermark, ready(check.map_err(peer_error)))
+            }
         }
     }
 

@@ -12,6 +12,7 @@ use starling_core::object::Object;
 use starling_core::quorum::{Quorum, ReplicaCount, Tally};
 use starling_core::report::Refusal;
 use starling_core::ring::Epoch;
+use starling_core::rollback::WatermarkCheck;
 use starling_core::settings::Settings;
 use starling_core::token::Token;
 use starling_core::tombstone_gc::GcFence;
@@ -158,6 +159,7 @@ impl Script {
                 Response::LogEnd(self.accept(Call::LogEnd, request.body.epoch).map(|()| end).into())
             }
             Request::ReadLog { request } => Response::ReadLog(Ok(Ok(self.read_log(&request.body))).into()),
+            Request::CheckWatermark { .. } => Response::CheckWatermark(Ok(WatermarkCheck::Kept(None)).into()),
             other => panic!("a coordinator does not call {other:?}"),
         }
     }

@@ -150,6 +150,9 @@ async fn call_translated(node: &OldClient, context: CallContext, request: Reques
         | Request::IsNewest { .. } => {
             return Err(refusal("release 5c3b54d", "it has no regions").into());
         }
+        Request::ExchangeWatermarks { .. } | Request::CheckWatermark { .. } => {
+            return Err(refusal("release 5c3b54d", "it has no watermarks").into());
+        }
         // Such a node has no strict keys that it could have lost.
         Request::Abstains { .. } => Response::Abstains(Ok(false).into()),
         // The member keeps its promise until the partition's next round, or until the leader is upgraded.

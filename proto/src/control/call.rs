@@ -26,6 +26,7 @@ use starling_core::region::{
     Findings, Holding, Inventory, LinkChange, LinkRequest, Patterns, Question, RegionId, Undelivered,
 };
 use starling_core::ring::{Epoch, LogEntry};
+use starling_core::rollback::Watermark;
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
 use starling_core::tree::{Branch, Sum};
@@ -41,6 +42,7 @@ use crate::problems::NodeProblem;
 use crate::region::{
     Directions, Heartbeat, Packed, RegionError, RegionsStatus, Shipment, TailPage, TailRequest, UploadId, UploadPart,
 };
+use crate::rollback::Audited;
 use crate::trace::Span;
 
 calls! {
@@ -248,6 +250,10 @@ calls! {
     /// Like [`link_ship`], for the object of a complete upload.
     86 => fn link_ship_upload(from: RegionId, shipment: Shipment, upload: UploadId)
         -> Result<Vec<Result<(), Undelivered>>, RegionError> { needs: Login }
+    /// Whether the members have kept the watermarks `seen`, and what this node remembers of the caller's `directories` (R36).
+    75 => fn link_audit(from: RegionId, seen: Vec<Watermark>, directories: BTreeSet<DirectoryId>) -> Result<Audited, RegionError> {
+        needs: Login
+    }
 
     // Injected faults. A node that was not started with `--chaos` refuses these calls.
 

@@ -50,6 +50,7 @@ fn the_control_calls_have_not_changed() {
     calls.add(&call::reopen_partitions(), &Ok(vec![Partition(3)]));
     region::add_operator_calls(&mut calls);
     region::add_link_calls(&mut calls);
+    crate::rollback::add_link_call(&mut calls);
 
     let mut table = calls.into_table();
     table.heading("Impact");

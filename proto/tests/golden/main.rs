@@ -17,6 +17,7 @@ mod hello;
 mod peer;
 mod peer_2;
 mod region;
+mod rollback;
 mod strict;
 mod table;
 

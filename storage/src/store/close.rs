@@ -2,6 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use starling_core::dot_generator::TrustedCounters;
+use starling_core::fault::{self, Fault};
+
 use super::Store;
 use crate::engine::Batch;
 use crate::error::StoreError;
@@ -44,13 +47,24 @@ impl Store {
     }
 
     fn stop_cleanly(&self) -> Result<(), Unclean> {
+        self.save_witnessed()?;
         let is_batch_abandoned = self.shared.batches.iter().any(|batch| batch.borrow().is_some());
         if is_batch_abandoned || !self.shared.ended_histories.is_empty() {
             return Err(Unclean::LostDots);
         }
         let saved = self.save_sums();
-        self.write_meta(|batch| meta::write_run(batch, &OwnRun { stopped_cleanly: true, ..self.shared.run }))?;
+        let run = OwnRun { stopped_cleanly: true, clean_since: self.first_trusted_run(), ..self.shared.run };
+        self.write_meta(|batch| meta::write_run(batch, &run))?;
         saved
+    }
+
+    /// A run that no peers have confirmed may have begun on a snapshot. So it ends all earlier histories, as a crash does.
+    fn first_trusted_run(&self) -> u64 {
+        match *lock(&self.shared.trusted) {
+            TrustedCounters::Since(run) => run,
+            TrustedCounters::OfThisRun if fault::is_on(Fault::TrustEndedHistories) => self.shared.run.clean_since,
+            TrustedCounters::OfThisRun => self.shared.run.counter,
+        }
     }
 
     fn save_sums(&self) -> Result<(), Unclean> {

@@ -151,6 +151,7 @@ impl Store {
             meta::write_entry(batch, entry);
             meta::raise_format_for(batch, &entry.decree, self.identity());
             self.begin_shipping(batch, &ring, &next);
+            self.forget_unlinked(batch, &ring, &next);
             meta::delete_vote(batch, entry.epoch);
             if let Some(losses) = &losses {
                 meta::write_losses(batch, losses);

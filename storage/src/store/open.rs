@@ -8,13 +8,15 @@ use std::thread;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use starling_core::dot_generator::TrustedCounters;
-use starling_core::ids::{DirectoryId, NodeId};
+use starling_core::ids::{DirectoryId, NodeId, Run};
 use starling_core::ring::Ring;
+use starling_core::rollback::Watermark;
 use tokio::sync::watch;
 
 use super::strict::AcceptorState;
 use super::{CurrentSettings, GcState, Health, Store, StoreLimits, read_ring};
 use crate::change_log::{ChangeLog, Feeds};
+use crate::commit_count::CommitCount;
 use crate::damage_detector::DamageDetector;
 use crate::directory::{DataDirectory, DirectoryError, Identity};
 use crate::engine::{Batch, Engine, EngineError};
@@ -111,7 +113,9 @@ impl Store {
         let linked_sums =
             SumCache::of_linked(ring.as_ref().map(|ring| ring.mesh().buckets.clone()).unwrap_or_default());
         let last_run = meta::read_run(&*engine)?;
-        let (run, is_read_only) = match (begin_run(&*engine, &identity, last_run, retired.as_deref()), last_run) {
+        let (commits, witnessed) = (CommitCount::read(&*engine)?, meta::read_witnessed(&*engine)?);
+        let begun = begin_run(&*engine, &identity, last_run, commits.synced(), retired.as_deref());
+        let (run, is_read_only) = match (begun, last_run) {
             // When a quota is reached, the disk refuses the commit although it has free bytes.
             (Err(EngineError::DiskFull | EngineError::OutOfSpace(_)), Some(last)) => (last, true),
             (run, _) => (run?, false),
@@ -140,6 +144,10 @@ impl Store {
                 unrecorded: BTreeSet::new(),
             }),
             judging_run: Mutex::new(()),
+            saved_witnessed: Mutex::new(witnessed.clone()),
+            witnessed: Mutex::new(witnessed),
+            chain: meta::read_run_chain(&*engine)?,
+            commits,
             addresses: Mutex::new(meta::read_addresses(&*engine)?),
             hints: Mutex::new(HintBacklogs::read(&*engine)?),
             runtime: OnceLock::new(),
@@ -218,12 +226,16 @@ fn begin_run(
     engine: &dyn Engine,
     identity: &Identity,
     last: Option<OwnRun>,
+    commits: u64,
     retired: Option<&str>,
 ) -> Result<OwnRun, EngineError> {
     let run = OwnRun::next(last, rand::random());
     let mut batch = Batch::default();
     meta::write_identity(&mut batch, meta::read_store_format(engine)?, identity);
     meta::write_run(&mut batch, &run);
+    let start =
+        Watermark { run: Run { directory: identity.directory, counter: run.counter, nonce: run.nonce }, commits };
+    meta::write_run_chain(&mut batch, &meta::read_run_chain(engine)?.with_run(start));
     meta::write_sums_outdated(&mut batch);
     Feeds::begin_run(engine, &mut batch, run.counter)?;
     if let Some(reason) = retired {

@@ -66,9 +66,9 @@ impl Store {
         lock(&self.shared.peer_runs).last.get(&directory).copied()
     }
 
-    /// From now on this node continues the counters of its earlier runs, back to the last unclean stop. The caller
-    /// makes sure that a majority of peers has recorded the current run, and that no peer in that majority remembered
-    /// an equal or higher run before.
+    /// From now on this node continues the counters of its earlier runs, back to the last unclean stop or unconfirmed run. The
+    /// caller makes sure that a majority of peers has recorded the current run, and that the same processes have met the
+    /// previous run.
     pub fn trust_counters(&self) {
         *lock(&self.shared.trusted) = TrustedCounters::Since(self.shared.run.clean_since);
     }

@@ -7,7 +7,8 @@ use starling_core::feed::{LogItem, LogPage, LogPosition};
 use starling_core::ids::{ClusterId, DirectoryId};
 use starling_core::name::{BucketName, RegionName};
 use starling_core::report::Refusal;
-use starling_core::ring::Ring;
+use starling_core::ring::{Epoch, Ring};
+use starling_core::rollback::RegionRecord;
 use starling_core::tree::ReplicationClass;
 
 use super::Store;
@@ -76,6 +77,18 @@ impl Store {
         self.write_meta(|batch| meta::write(batch, &key_of(region), &position))
     }
 
+    /// What this node remembers of the region with this origin.
+    pub fn record_of(&self, region: ClusterId) -> RegionRecord {
+        self.witnessed(|witnessed| witnessed.regions.get(&region).cloned()).unwrap_or_default()
+    }
+
+    /// Does nothing unless the link has this revision, so that the verdict on an earlier link does not stop a new link.
+    pub fn change_record(&self, region: ClusterId, revision: Epoch, change: impl FnOnce(&mut RegionRecord)) {
+        if self.ring().and_then(|ring| Some(ring.mesh().link_to(region)?.1.revision)) == Some(revision) {
+            self.witnessed(|witnessed| change(witnessed.regions.entry(region).or_default()));
+        }
+    }
+
     /// Waits for the batches that the writers have begun. These batches may have checked an earlier GC fence.
     pub async fn wait_for_writers(&self) {
         self.shared.wait_for_current_batches().await;
@@ -91,6 +104,17 @@ impl Store {
     pub(super) fn begin_shipping(&self, batch: &mut Batch, before: &Ring, after: &Ring) {
         for region in &after.regions() - &before.regions() {
             meta::write(batch, &key_of(region), &*self.watch_log().borrow());
+        }
+    }
+
+    /// Drops the records of the regions that are unlinked now, or were unlinked until now.
+    pub(super) fn forget_unlinked(&self, batch: &mut Batch, before: &Ring, after: &Ring) {
+        for region in &after.regions() ^ &before.regions() {
+            self.witnessed(|witnessed| {
+                if witnessed.regions.remove(&region).is_some() {
+                    meta::write_witnessed(batch, witnessed);
+                }
+            });
         }
     }
 

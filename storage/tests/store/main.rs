@@ -26,4 +26,5 @@ mod strict;
 mod tombstone_gc;
 mod trees;
 mod typed_buckets;
+mod watermarks;
 mod writes;

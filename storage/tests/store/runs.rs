@@ -20,6 +20,7 @@ on_every_machine![
     every_start_begins_a_new_run,
     after_a_clean_stop_trusted_counters_are_continued,
     without_trust_each_run_starts_a_new_history,
+    an_unconfirmed_run_ends_all_earlier_histories,
     after_a_crash_even_trusted_counters_are_not_continued,
     trust_reaches_back_to_the_last_crash,
     a_crash_ends_the_trust_in_all_earlier_runs,
@@ -81,7 +82,7 @@ fn after_a_clean_stop_trusted_counters_are_continued(machine: &dyn Machine) {
     assert_eq!(mint(&store, &key, 3), (Birth(1), 3));
     stop(store);
     // This run does not write the key, so the key's counter is two runs old afterwards.
-    stop(start(machine, false));
+    stop(start(machine, true));
     let store = start(machine, true);
     assert_eq!(mint(&store, &key, 4), (Birth(1), 4));
 }
@@ -95,6 +96,18 @@ fn without_trust_each_run_starts_a_new_history(machine: &dyn Machine) {
     let store = start(machine, false);
     assert_eq!(mint(&store, &key, 3), (Birth(3), 1));
     assert_eq!(own_histories(store.get(&key).unwrap().unwrap().clock()), [(Birth(1), 2), (Birth(3), 1)]);
+}
+
+fn an_unconfirmed_run_ends_all_earlier_histories(machine: &dyn Machine) {
+    let [before, during] = our_keys();
+    let store = start(machine, true);
+    mint(&store, &before, 1);
+    stop(store);
+    let store = start(machine, false);
+    mint(&store, &during, 2);
+    stop(store);
+    let store = start(machine, true);
+    assert_eq!((mint(&store, &before, 3), mint(&store, &during, 4)), ((Birth(3), 1), (Birth(2), 2)));
 }
 
 fn after_a_crash_even_trusted_counters_are_not_continued(machine: &dyn Machine) {

@@ -104,6 +104,8 @@ impl MessageDescriber<'_> {
             }
             PeerServiceRequest::List { .. }
             | PeerServiceRequest::AbandonRound { .. }
+            | PeerServiceRequest::ExchangeWatermarks { .. }
+            | PeerServiceRequest::CheckWatermark { .. }
             | PeerServiceRequest::LinkedSums { .. }
             | PeerServiceRequest::IsNewest { .. }
             | PeerServiceRequest::RaiseFence { .. }
@@ -177,6 +179,8 @@ impl MessageDescriber<'_> {
             },
             PeerServiceResponse::List(_)
             | PeerServiceResponse::AbandonRound(_)
+            | PeerServiceResponse::ExchangeWatermarks(_)
+            | PeerServiceResponse::CheckWatermark(_)
             | PeerServiceResponse::LinkedSums(_)
             | PeerServiceResponse::IsNewest(_)
             | PeerServiceResponse::RaiseFence(_)

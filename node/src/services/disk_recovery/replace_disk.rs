@@ -6,7 +6,8 @@
 //!   register the directory. A majority has to agree. The node could also be a stranger with a copied configuration, or
 //!   its disk could be unmounted. So the node waits until the member has been down for `replace_disk_after`
 //!   ([`starling_core::replacement`]).
-//! - The directory turns out to be an old copy (R3). The node asks a member to register a new id, and starts empty.
+//! - The directory turns out to be an old copy (R3). The node asks a member to register a new id, and starts empty. It waits
+//!   while other members have lost data too.
 //! - A read finds damage on the disk. The node proposes the new directory itself, and copies the readable data into it.
 //!
 //! The node then restarts under the registered identity. A registration is refused while the member may be running

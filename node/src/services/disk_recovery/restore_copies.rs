@@ -130,15 +130,19 @@ impl Restoration {
             let status = control.ask(call_within(CALL_TIMEOUT), &call::status()).await.ok()?;
             // The new log has to be longer than the log of every copy (R23).
             let log = self.cluster.fetch_log(&status.address, Epoch(0)).await.ok()?;
-            Some((node, copy_state(&status.standing), log))
+            Some((node, copy_state(&status.standing, self.is_rebuilding(node)), log))
         });
-        let own_state = copy_state(&self.cluster.standing());
+        let own_state = copy_state(&self.cluster.standing(), self.cluster.store.rebuilding_count() > 0);
         let mut reports = Reports { states: [(self.cluster.id(), own_state)].into(), logs: vec![own] };
         for (node, state, log) in join_all(asked).await.into_iter().flatten() {
             reports.states.insert(node, state);
             reports.logs.push(log);
         }
         reports
+    }
+
+    fn is_rebuilding(&self, node: NodeId) -> bool {
+        self.cluster.view().peer(node).is_some_and(|peer| peer.announcement.is_rebuilding)
     }
 
     /// # Errors
@@ -169,8 +173,9 @@ impl Restoration {
     }
 }
 
-fn copy_state(standing: &NodeStanding) -> CopyState {
+fn copy_state(standing: &NodeStanding, is_rebuilding: bool) -> CopyState {
     match standing {
+        NodeStanding::Serving if is_rebuilding => CopyState::Rebuilding,
         NodeStanding::Serving => CopyState::Serving,
         NodeStanding::Excluded(_) => CopyState::Excluded,
         NodeStanding::Uninitialised | NodeStanding::Failed(_) | NodeStanding::Stopping | NodeStanding::Left => {

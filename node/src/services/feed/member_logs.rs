@@ -54,6 +54,10 @@ impl<T> Answers<T> {
         Err(RequestError::other("no_majority", Effect::TryElsewhere, message))
     }
 
+    pub fn silent(&self) -> BTreeSet<NodeId> {
+        self.failed.keys().copied().collect()
+    }
+
     /// The refusal of a member that will probably answer in a moment.
     pub fn brief_refusal(&self) -> Option<Refusal> {
         let has_occurred =
@@ -109,6 +113,37 @@ impl Feed {
         let first = rand::random_range(0..logs.replies.len().max(1));
         logs.replies.rotate_left(first);
         logs
+    }
+
+    /// Renews the cursor's watermarks, unless the consumer has seen what a rollback has undone (R35). Call this after the reads
+    /// of a page, so that the watermarks cover all its events. The members in `silent` are not waited for again.
+    ///
+    /// # Errors
+    /// Too few members answer.
+    pub(super) async fn is_rolled_back(
+        &self,
+        request: &Request,
+        selection: &Selection,
+        cursor: &mut Cursor,
+        silent: &BTreeSet<NodeId>,
+    ) -> Result<bool, RequestError> {
+        // An older node could not read a cursor with watermarks.
+        if !cursor.has_watermarks() && self.cluster.member_without(Features::WATERMARKS).is_some() {
+            return Ok(false);
+        }
+        let (seen, timeout) = (&*cursor, self.member_timeout(request));
+        let check = |node, directory| async move {
+            if silent.contains(&node) {
+                return Err(Failure::NoAnswer);
+            }
+            self.cluster.check_watermark(node, seen.watermark(directory), timeout).await
+        };
+        let answers = self.ask_members(request, check, |answers| answers.has_majorities(request, selection)).await;
+        let checks: Vec<_> = answers.replies.iter().map(|(_, check)| *check).collect();
+        if cursor.renew_watermarks(&request.ring, &checks).is_err() {
+            return Ok(true);
+        }
+        answers.check_coverage(&self.cluster, request, selection).map(|()| false)
     }
 
     /// Returns when one of these logs has something for the consumer after its end, when the ring changes or the node stops, or

@@ -128,7 +128,11 @@ impl Feed {
         }
         let ends = self.log_ends(request, selection).await;
         ends.check_coverage(&self.cluster, request, selection)?;
-        Ok(Cursor::at_ends(&request.ring, selection, &BTreeMap::from_iter(ends.replies)))
+        let silent = ends.silent();
+        let mut cursor = Cursor::at_ends(&request.ring, selection, &BTreeMap::from_iter(ends.replies));
+        // A new cursor has no watermark that could be lost. This only takes its first watermarks.
+        self.is_rolled_back(request, selection, &mut cursor, &silent).await?;
+        Ok(cursor)
     }
 
     /// Another node may have turned the feed on a moment ago, or while this node was down. So if the feed seems to be
@@ -153,6 +157,11 @@ impl Feed {
         Ok(page_of(vec![FeedEvent::Reset], &cursor, false))
     }
 
+    async fn rescan(&self, request: &Request, selection: &Selection) -> Result<FeedPage, RequestError> {
+        self.metrics.rescans.inc();
+        self.begin_scan(request, selection).await
+    }
+
     async fn scan(
         &self,
         request: Request,
@@ -168,7 +177,10 @@ impl Feed {
             contents: ScanContents { values: true, clocks: true, tombstones: false },
             ..ScanRequest::new(selection.bucket.clone())
         };
-        let page = Arc::clone(&self.coordinator).scan(request, scan).await?;
+        let page = Arc::clone(&self.coordinator).scan(request.clone(), scan).await?;
+        if self.is_rolled_back(&request, selection, &mut cursor, &BTreeSet::new()).await? {
+            return self.rescan(&request, selection).await;
+        }
         cursor.scan = page.next.map(|next| (next.partition, next.key));
         let end = cursor.scan.is_none().then_some(FeedEvent::Scanned);
         Ok(page_of(page.entries.into_iter().map(FeedEvent::Change).chain(end).collect(), &cursor, false))
@@ -181,17 +193,22 @@ impl Feed {
             let request = self.coordinator.request(query.trace, query.deadline)?;
             let predates_mode = cursor.predates_mode(&request.ring, &query.selection);
             if !cursor.adopt(&request.ring) {
+                // Either this node is behind, or a rollback has undone the cursor's ring.
+                if self.is_rolled_back(&request, &query.selection, &mut cursor, &BTreeSet::new()).await == Ok(true) {
+                    return self.rescan(&request, &query.selection).await;
+                }
                 return Err(RequestError::Refused(Refusal::OtherLayout));
             }
             if !self.has_feed(&request, &query.selection).await? {
                 return Err(self.expired(LogGap::NotLogged));
             }
             if predates_mode || cursor.needs_rescan(&request.ring) {
-                self.metrics.rescans.inc();
-                return self.begin_scan(&request, &query.selection).await;
+                return self.rescan(&request, &query.selection).await;
             }
-            let Progress { changes, has_more, is_caught_up, read_to_end, failure } =
-                self.round(&request, query, &mut cursor, &mut delivered).await?;
+            let Some(progress) = self.round(&request, query, &mut cursor, &mut delivered).await? else {
+                return self.rescan(&request, &query.selection).await;
+            };
+            let Progress { changes, has_more, is_caught_up, read_to_end, failure } = progress;
             let time_left = query.wait_until.saturating_duration_since(Instant::now());
             match failure.filter(|_| changes.is_empty() && !has_more) {
                 Some(failure) if time_left.is_zero() || last_success.elapsed() > RETRY_ROUNDS_FOR => {
@@ -216,6 +233,8 @@ impl Feed {
         }
     }
 
+    /// None if a rollback has undone what the consumer has seen.
+    ///
     /// # Errors
     /// The cursor has expired.
     async fn round(
@@ -224,20 +243,25 @@ impl Feed {
         Query { selection, limit, .. }: &Query,
         cursor: &mut Cursor,
         delivered: &mut Delivered,
-    ) -> Result<Progress, RequestError> {
+    ) -> Result<Option<Progress>, RequestError> {
         let logs = self.read_logs(request, selection, cursor, *limit).await;
         let uncovered = logs.check_coverage(&self.cluster, request, selection).err();
-        let Answers { replies, .. } = logs;
+        let (silent, Answers { replies, .. }) = (logs.silent(), logs);
         let (answered, mut pages) =
             (replies.iter().map(|(directory, _)| *directory).collect::<BTreeSet<_>>(), Vec::new());
         for (directory, page) in replies {
             match page {
                 Ok(page) => pages.push((directory, page)),
+                Err(LogGap::RolledBack) => return Ok(None),
                 Err(gap) => cursor.note_gap(directory, gap).map_err(|gap| self.expired(gap))?,
             }
         }
         let mut round = Round::new(pages, delivered);
         let mut states = self.read_states(request, &mut round, *limit).await;
+        let uncovered = match self.is_rolled_back(request, selection, cursor, &silent).await {
+            Ok(true) => return Ok(None),
+            checked => uncovered.or(checked.err()),
+        };
         let Advanced { events, read_to_end, has_more, lag } = round.finish(cursor, &request.ring);
         let changes: Vec<ScanEntry> = events.iter().filter_map(|key| states.entries.remove(key)).collect();
         if !changes.is_empty() {
@@ -246,7 +270,7 @@ impl Feed {
         let has_more = has_more || cursor.needs_rescan(&request.ring);
         let is_caught_up = !has_more && uncovered.is_none() && read_to_end == answered;
         let failure = uncovered.or(states.failure).filter(|_| !is_caught_up);
-        Ok(Progress { changes, has_more, is_caught_up, read_to_end, failure })
+        Ok(Some(Progress { changes, has_more, is_caught_up, read_to_end, failure }))
     }
 
     fn expired(&self, gap: LogGap) -> RequestError {

@@ -1,6 +1,6 @@
 //! Serves the calls of another region, by passing them on to the primaries of this region.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
 
@@ -9,7 +9,8 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use starling_core::codec;
 use starling_core::get::ReplicaState;
-use starling_core::ids::NodeId;
+use starling_core::ids::{DirectoryId, NodeId};
+use starling_core::layout::MAX_MEMBERS;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::region::{
@@ -17,12 +18,14 @@ use starling_core::region::{
 };
 use starling_core::report::{Failure, Refusal, Role};
 use starling_core::ring::Ring;
+use starling_core::rollback::{Audit, Watermark, WatermarkCheck};
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::GcFence;
 use starling_core::tree::{Branch, Sum};
 use starling_proto::bulk::MAX_BULK_KEYS;
 use starling_proto::peer::{Content, Store};
 use starling_proto::region::{Heartbeat, Packed, RegionError, Shipment, Terms};
+use starling_proto::rollback::Audited;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::cluster::Cluster;
@@ -131,6 +134,25 @@ impl Gateway {
         ask_members(&self.cluster, &self.ring, question)
             .await
             .map_err(|failure| unavailable(format!("a member {failure}")))
+    }
+
+    /// Also answers while the link is paused, so that the watermarks stay current.
+    pub async fn audit(
+        self,
+        from: RegionId,
+        seen: &[Watermark],
+        directories: &BTreeSet<DirectoryId>,
+    ) -> Result<Audited, RegionError> {
+        if seen.len().max(directories.len()) > 2 * MAX_MEMBERS {
+            return Err(RegionError::Invalid(format!("an audit takes at most {} directories", 2 * MAX_MEMBERS)));
+        }
+        let checks = members::check_watermarks(&self.cluster, &self.ring, seen).await;
+        let present = checks.values().filter_map(|check| match check {
+            WatermarkCheck::Kept(present) => *present,
+            WatermarkCheck::Lost => None,
+        });
+        let of_caller = self.cluster.store.record_of(from.origin).only_of(directories);
+        Ok(Audited { audit: Audit::of(&self.ring, &checks), present: present.collect(), of_caller })
     }
 
     /// Returns when each object has its majority, or cannot get one. The slower primaries still get their copies.

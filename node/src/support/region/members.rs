@@ -1,16 +1,18 @@
 //! The calls that a link makes within this region. Each call also works if the member is this node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
+use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::region::is_current;
 use starling_core::report::Failure;
 use starling_core::ring::{Epoch, Ring};
+use starling_core::rollback::{Watermark, WatermarkCheck};
 use starling_core::token::Partition;
 use starling_core::tree::{Branch, Sum, Tree as _};
 use starling_proto::bulk::Results;
@@ -26,6 +28,8 @@ use crate::cluster::link::{Link, peer_failure};
 use crate::local_store::{ReplicaCopy, store_failure};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// A member that takes longer is left out of an audit.
+const AUDIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Members confirm no ring during a vote, which takes only a moment.
 const CONFIRMATION_ATTEMPTS: usize = 10;
 const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(200);
@@ -59,6 +63,16 @@ pub async fn confirm_ring(cluster: &Cluster) -> bool {
 /// own removal, and be cut off before it learns the result.
 pub async fn is_newest(cluster: &Cluster, epoch: Epoch) -> bool {
     cluster.store.read_in(epoch, Store::accepted).await.is_ok_and(|accepted| accepted.is_none())
+}
+
+/// The members' answers about the watermarks of their registered directories. A disk that was replaced does not count (R36).
+pub async fn check_watermarks(cluster: &Cluster, ring: &Ring, seen: &[Watermark]) -> BTreeMap<NodeId, WatermarkCheck> {
+    let check = |node| async move {
+        let directory = ring.directory_of(node)?;
+        let seen = seen.iter().find(|seen| seen.run.directory == directory).copied();
+        Some((node, cluster.check_watermark(node, seen, AUDIT_TIMEOUT).await.ok()?))
+    };
+    join_all(ring.members().into_keys().map(check)).await.into_iter().flatten().collect()
 }
 
 /// A member's copies of all these keys.

@@ -172,7 +172,7 @@ impl Right {
             "drain_member" => Right::Node,
             "link_drain" | "link_copied" | "link_upload" | "link_ship_upload" => Right::Replicate,
             "link_inventory" | "link_heartbeat" | "link_ship" | "link_offer" | "link_sums" | "link_survey"
-            | "link_filled" => Right::Replicate,
+            | "link_audit" | "link_filled" => Right::Replicate,
             "candidate" | "adopt" | "register" | "register_confirmed" | "collected_since" | "prepare_restored"
             | "exchange_security" => Right::Node,
             other => panic!("add the permission that `{other}` needs"),

@@ -46,6 +46,9 @@ impl DiskReplacement {
             (false, false) => Claim::Newcomer,
         };
         self.check_claim(claim, node, directory, replaces_registered).map_err(|not| self.explain(not, &name))?;
+        if replaces_registered && !is_confirmed {
+            self.check_others_have_data(&ring, node)?;
+        }
         let deadline = Instant::now() + PROPOSAL_TIMEOUT;
         if matches!(claim, Claim::Newcomer | Claim::Confirmed) {
             self.check_majority_misses(&ring, node, &name).await?;
@@ -68,6 +71,26 @@ impl DiskReplacement {
         let away = self.cluster.down_since.durations(Instant::now()).get(&node).copied().unwrap_or_default();
         let holder = Holder { may_be_alive: self.may_run_elsewhere(node, directory, asks_for_itself), away };
         claim.check(holder, self.cluster.config.replace_disk_after)
+    }
+
+    /// An old copy starts empty only while no other member has lost data. Several old copies may hold all replicas of a key.
+    fn check_others_have_data(&self, ring: &Ring, node: NodeId) -> Result<(), RegistrationError> {
+        let view = self.cluster.view();
+        let lacks_data = |other: &NodeId| {
+            view.peer(*other).map(|peer| &peer.announcement).is_some_and(|announced| {
+                let is_replaced = Some(announced.run.directory) != ring.directory_of(*other);
+                is_replaced || announced.is_rebuilding || matches!(announced.standing, Standing::Retired { .. })
+            })
+        };
+        let lacking: Vec<NodeId> = ring.survivors(&[node].into()).into_iter().filter(lacks_data).collect();
+        if lacking.is_empty() {
+            return Ok(());
+        }
+        Err(RegistrationError::Unavailable(format!(
+            "other members have lost data too ({}), so this old copy keeps its data. To give that data up, start the node on \
+             an empty directory",
+            self.cluster.names_in(ring, &lacking).join(", ")
+        )))
     }
 
     fn explain(&self, not: NotNow, name: &NodeName) -> RegistrationError {
