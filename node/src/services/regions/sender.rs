@@ -50,6 +50,8 @@ pub(super) struct Era {
     layout: LayoutVersion,
     /// A checksum. A region that has replaced a disk may have lost what it had acknowledged.
     their_directories: u64,
+    /// A restart of the whole region can hide a rollback of its last seconds.
+    their_restarts: u64,
     gaps: u64,
     /// How many buckets third regions still have to fill. Comparisons during a fill have seen only a part of the data.
     filling: usize,
@@ -97,6 +99,7 @@ impl Sender {
             their_revision,
             layout,
             their_directories,
+            their_restarts: self.remote.restarts.load(Ordering::Relaxed),
             gaps: progress.gaps,
             filling,
         })

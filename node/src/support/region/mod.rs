@@ -3,13 +3,14 @@
 //!
 //! `remote.rs` keeps a connection and a ticket, `shipping.rs` sends objects, and `survey.rs` asks about tombstones.
 //! `connection.rs` and `pacer.rs` decide when a call is sent, and `upload.rs` splits a large object.
-//! `members.rs` has the calls within this region.
+//! `members.rs` has the calls within this region, and `rollbacks.rs` stops a region that has gone back to snapshots.
 
 mod connection;
 pub mod members;
 mod pacer;
 pub mod packing;
 mod remote;
+mod rollbacks;
 mod shipping;
 pub mod survey;
 mod upload;
@@ -49,6 +50,8 @@ pub enum LinkFailure {
     Paused,
     #[error("this node reaches too few members of its own region to know that it is still a member")]
     Isolated,
+    #[error(transparent)]
+    RolledBack(#[from] rollbacks::Rollback),
     #[error("this node {0}")]
     Local(Failure),
 }

@@ -34,6 +34,8 @@ pub struct Remote {
     pub id: RegionId,
     pub sent_bytes: AtomicU64,
     pub sent_objects: AtomicU64,
+    /// How often this node has found all nodes of the other region in new runs.
+    pub restarts: AtomicU64,
     pub(super) cluster: Arc<Cluster>,
     /// One upload runs in the background at a time, because the gateway keeps unfinished uploads in memory.
     pub(super) upload_turn: Mutex<()>,
@@ -62,6 +64,7 @@ impl Remote {
             id,
             sent_bytes: AtomicU64::new(0),
             sent_objects: AtomicU64::new(0),
+            restarts: AtomicU64::new(0),
             cluster,
             upload_turn: Mutex::default(),
             security,
@@ -97,7 +100,10 @@ impl Remote {
                 return;
             };
             let earliest_retry = Instant::now() + HEARTBEAT_INTERVAL;
-            let Err(failure) = self.use_gateway(&address).await;
+            let failure = tokio::select! {
+                Err(failure) = self.use_gateway(&address) => failure,
+                rollback = self.keep_auditing() => rollback,
+            };
             if matches!(self.session.send_replace(Err(failure.clone())), Ok(_) | Err(LinkFailure::Connecting)) {
                 tracing::info!(region = %self.name, %failure, "not connected to another region");
             }
@@ -173,7 +179,7 @@ impl Remote {
         Some(self.with_link(|link| link.rate)?? / self.cluster.store.layout()?.members().len() as u64)
     }
 
-    fn with_link<T>(&self, read: impl FnOnce(&RegionLink) -> T) -> Option<T> {
+    pub(super) fn with_link<T>(&self, read: impl FnOnce(&RegionLink) -> T) -> Option<T> {
         self.cluster.store.ring()?.mesh().links.get(&self.name).map(read)
     }
 
@@ -186,6 +192,9 @@ impl Remote {
             let session = self.heartbeat(&connection, &mut known).await?;
             // A forced removal changes the id without closing the connection.
             self.check_cluster(address, Some(session.terms.profile.id.cluster))?;
+            if self.contact().is_err() {
+                self.audit_both(&session).await?;
+            }
             if self.session.send_replace(Ok(session)).is_err() {
                 tracing::info!(region = %self.name, address, "connected to another region");
             }
@@ -235,6 +244,11 @@ impl Remote {
 }
 
 impl Session {
+    /// Makes a small call that bypasses the backlog, as a heartbeat does.
+    pub(super) async fn ask_at_once<T>(&self, call: Call<Result<T, RegionError>>) -> Result<T, LinkFailure> {
+        self.connection.ask(call, ANSWER_TIMEOUT).await
+    }
+
     /// Whether the gateway has these features.
     pub fn has(&self, features: Features) -> bool {
         self.connection.features.include(features)
