@@ -1,6 +1,6 @@
 # The commands for developers. Every target works from a fresh checkout.
 
-.PHONY: help build run release package test-package install setup setup-test demo containers kubernetes at-rest check test test-binaries test-build lint lint-scripts deny unit process interop \
+.PHONY: help build run release package test-package install setup setup-test demo containers kubernetes at-rest check test test-binaries test-build lint lint-scripts deny unit process old-upgrades interop \
 	simulation simulate trial figures doc reference soak fuzz mutants bench microbench fmt fmt-check
 
 # Scripts and tests look for the binaries in this directory.
@@ -96,6 +96,10 @@ unit: setup-test ## Unit, property, conformance, CLI and process tests
 	cargo test --quiet --locked --manifest-path tests/mutants/Cargo.toml --target-dir target
 	older=$$(scripts/older) && STARLING_OLDER_NODE=$$older cargo nextest run --workspace --test-threads $$(($$(nproc) * 3))
 	@sed -n 's/.*skipped: /some tests: /p' target/nextest/default/junit.xml | sort -u | xargs -r -d '\n' scripts/skipped
+
+old-upgrades: setup-test ## The tests of upgrades with nodes and a client of 5c3b54d, which `make test` does not build
+	older=$$(scripts/older 5c3b54d) && STARLING_OLDER_NODE=$$older cargo nextest run --workspace --run-ignored all \
+		-E 'package(starling-tests) & test(/upgrade|5c3b54d|earlier_release/) & not test(/c5a66c9|^kubernetes::/)'
 
 process: setup-test ## The process tests alone
 	cargo nextest run --workspace -E 'package(starling-tests)'

@@ -115,7 +115,8 @@ async fn neither_a_denied_key_nor_overload_fails_other_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_of_the_previous_release_get_single_calls() {
+#[ignore = "needs `make old-upgrades`"]
+async fn nodes_of_5c3b54d_get_single_calls() {
     let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::builder(3).program(previous_release).flags(&PATIENT_NODES).start().await;
     cluster.set_build(None);

@@ -1,9 +1,11 @@
-//! Upgrades from both releases, and rolling restarts. The README.txt of each fixture says how it was made.
+//! Upgrades from the releases, and rolling restarts. The README.txt of each fixture says how it was made.
 
+mod c5a66c9;
 mod data_types;
 #[path = "../fixtures/5c3b54d/client.rs"]
 #[expect(dead_code, reason = "the tests call `run`, not `main`")]
-mod previous_client;
+mod program_of_5c3b54d;
+mod protocol_1;
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -101,11 +103,11 @@ async fn a_mixed_cluster_changes_its_users_and_its_ring() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_for_the_previous_client_runs_with_todays_client_on_nodes_of_both_builds() {
+async fn a_program_for_the_client_of_5c3b54d_runs_with_todays_client_on_nodes_of_both_builds() {
     let builders = previous_release().map(|node| Cluster::builder(3).program(node)).into_iter();
     for builder in builders.chain([Cluster::builder(3)]) {
         let cluster = builder.secure().start().await;
-        previous_client::run(cluster.address(1), cluster.certs().path()).await.unwrap();
+        program_of_5c3b54d::run(cluster.address(1), cluster.certs().path()).await.unwrap();
     }
 }
 
@@ -174,7 +176,7 @@ async fn replace_builds(mut cluster: Cluster, program: Option<PathBuf>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_of_the_previous_release_opens_with_its_users_metadata_and_contexts() {
+async fn a_directory_of_5c3b54d_opens_with_its_users_metadata_and_contexts() {
     let cluster = Cluster::builder(1).secure().start_on_fixture("5c3b54d").await;
     let login = format!("Basic {}", BASE64_STANDARD.encode("bob:the password of bob"));
     let (https, as_bob) = (cluster.https_without_certificate(1), [("Authorization", login.as_str())]);

@@ -6,7 +6,7 @@ use crate::hello::{Features, Hello, HelloRefused, PROTOCOLS, ProtocolRange, Serv
 pub(crate) const PREVIOUS_FEATURES: Features = Features((1 << 22) - 1);
 
 /// Why this build does not talk to a node of 227e1fb, and what the operator has to do.
-pub const UPGRADE_PATH: &str = "it runs release 227e1fb, which is too old for this build: upgrade all nodes to 5c3b54d first, and then to this build";
+pub const UPGRADE_PATH: &str = "it runs release 227e1fb, which is too old for this build: upgrade all nodes to 5c3b54d first, then to c5a66c9, and then to this build";
 
 /// 227e1fb has the feature bits up to `CHAOS`. 5c3b54d has every bit in this list.
 #[doc(hidden)]

@@ -49,11 +49,12 @@ pub fn put_request(bucket: &str, key: &str, value: &str, request: RequestId) -> 
     starling_recorder::put_request(object_key(bucket, key), value, request)
 }
 
-/// The node binary of the previous release, 5c3b54d, which `scripts/older` builds. None if it was not built.
+/// The node binary of the previous release, which `scripts/older` builds: c5a66c9, or 5c3b54d in `make old-upgrades`.
+/// None if it was not built.
 pub fn previous_release() -> Option<PathBuf> {
     let found = std::env::var_os("STARLING_OLDER_NODE").filter(|path| !path.is_empty()).map(PathBuf::from);
     if found.is_none() {
-        eprintln!("skipped: STARLING_OLDER_NODE does not name the node of 5c3b54d (`make unit` sets it)");
+        eprintln!("skipped: STARLING_OLDER_NODE does not name the node of the previous release (`make unit` sets it)");
     }
     found
 }

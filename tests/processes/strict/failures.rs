@@ -111,6 +111,7 @@ async fn full_disks_serve_reads_and_deletes_but_new_values_need_a_majority_with_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs `make old-upgrades`"]
 async fn strict_keys_and_locks_are_refused_until_the_last_member_is_upgraded() {
     let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::builder(3).program(previous_release).start().await;

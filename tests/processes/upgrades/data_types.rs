@@ -30,6 +30,7 @@ async fn wait_for_data_types(cluster: &Cluster, client: &Client) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs `make old-upgrades`"]
 async fn data_types_are_refused_in_words_until_the_last_node_is_upgraded_and_then_prevent_a_downgrade() {
     let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::builder(3).program(previous_release.clone()).start().await;
@@ -66,7 +67,8 @@ async fn data_types_are_refused_in_words_until_the_last_node_is_upgraded_and_the
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_built_against_the_previous_release_runs_beside_typed_data() {
+#[ignore = "needs `make old-upgrades`"]
+async fn a_program_built_against_5c3b54d_runs_beside_typed_data() {
     let Some(previous_release) = previous_release() else { return };
     let cluster = Cluster::start_secure(1).await;
     let (client, control) = (cluster.patient_client().await, cluster.control(1).await.unwrap());
@@ -88,7 +90,8 @@ async fn a_program_built_against_the_previous_release_runs_beside_typed_data() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_of_the_previous_release_finishes_its_join_to_typed_data_only_after_its_upgrade() {
+#[ignore = "needs `make old-upgrades`"]
+async fn a_node_of_5c3b54d_finishes_its_join_to_typed_data_only_after_its_upgrade() {
     let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::start_with_spares(1, 2).await;
     let client = cluster.patient_client().await;

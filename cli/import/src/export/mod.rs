@@ -314,6 +314,9 @@ mod tests {
         assert_eq!(totals(&[header(), entry("a", b"1"), Line::End(end)], ""), Some(end));
         assert_eq!(totals(&[header(), entry("a", b"1")], ""), None);
         assert_eq!(totals(&[header(), Line::End(end)], "{"), None);
+        let flagged = r#"{"end":{"keys":1,"values":1,"may_be_incomplete":true}}"#;
+        assert_eq!(json_line(&Line::End(Totals { may_be_incomplete: true, ..end })), flagged);
+        assert_eq!(totals(&[header()], flagged), Some(Totals { may_be_incomplete: true, ..end }));
         assert_eq!(totals(&[], ""), None);
     }
 }

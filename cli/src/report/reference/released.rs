@@ -1,11 +1,14 @@
-//! Checks that the reports keep all JSON fields of the latest release.
+//! Checks that the reports keep all JSON fields of the releases.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-/// Each line has the heading of a section, a tab, and an example that the release has printed.
-const RELEASED: &str = include_str!("../../../../tests/fixtures/5c3b54d/reports.tsv");
+/// Each line has the heading of a section, a tab, and an example that a release has printed.
+const RELEASED: &str = concat!(
+    include_str!("../../../../tests/fixtures/5c3b54d/reports.tsv"),
+    include_str!("../../../../tests/fixtures/c5a66c9/reports.tsv")
+);
 
 #[test]
 fn every_released_field_is_still_in_the_examples_of_its_report() {
