@@ -184,7 +184,8 @@ impl Worker {
         let (key, change) = keys.next_change(slot);
         let (Levels { r, pr, w, pw }, is_strict) = self.levels_of(slot);
         let (client, log) = (&self.client, &self.session);
-        let read = TypedRequest { client, log, key: &key, replicas: r, primaries: pr, timeout: REQUEST_TIMEOUT };
+        let read =
+            TypedRequest { client, log, key: &key, replicas: r, primaries: pr, timeout: REQUEST_TIMEOUT, ttl: None };
         // An update needs no read, so it is sent even if the read has failed.
         let fresh = self.measure(is_strict, RequestKind::Read, read.read()).await.ok().flatten();
         let earlier = keys.swap_context(slot, &key, fresh.clone());

@@ -62,6 +62,8 @@ pub enum DiskFate {
     /// The node continued with the data that the disk had held at this time, and no peer noticed. This happens with a hot copy
     /// of a running directory.
     RolledBack(u64),
+    /// All nodes went back to this time together. Later writes may be gone, but no earlier delete is undone.
+    ClusterRolledBack(u64),
 }
 
 /// A moment at which all replicas were equal. Earlier writes are fully replicated again, so the count of lost disks
@@ -83,7 +85,8 @@ pub(crate) struct Span {
 impl LostDisk {
     /// Whether losing this disk may have lost an operation that ran in `span`.
     fn may_have_lost(&self, span: Span) -> bool {
-        let is_still_there = matches!(self.fate, DiskFate::RolledBack(to) if span.ended <= to);
+        let is_still_there =
+            matches!(self.fate, DiskFate::RolledBack(to) | DiskFate::ClusterRolledBack(to) if span.ended <= to);
         span.invoked < self.at && !is_still_there
     }
 }

@@ -1,6 +1,6 @@
 //! The recorded operations, stored by key until they are checked.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use starling_core::clock::Clock;
 use starling_core::ids::{DirectoryId, NodeId};
@@ -99,6 +99,9 @@ pub struct History {
     histories: HistoryNumbers,
     has_tombstone_gc: bool,
     expiries: BTreeMap<ValueId, Expiry>,
+    item_expiries: BTreeMap<ObjectKey, BTreeMap<ValueId, Expiry>>,
+    returning: BTreeMap<ObjectKey, BTreeSet<ValueId>>,
+    in_both_modes: BTreeSet<BucketName>,
     counts: Counts,
 }
 
@@ -117,8 +120,27 @@ impl History {
         self.expiries.insert(value, when);
     }
 
-    pub(crate) fn expiry(&self, value: ValueId) -> Option<Expiry> {
-        self.expiries.get(&value).copied()
+    /// Sets when an item of a typed key expires.
+    pub fn item_expires(&mut self, key: ObjectKey, item: ValueId, when: Expiry) {
+        self.item_expiries.entry(key).or_default().insert(item, when);
+    }
+
+    pub(crate) fn expiry(&self, key: &ObjectKey, value: ValueId) -> Option<Expiry> {
+        self.item_expiries.get(key).unwrap_or(&self.expiries).get(&value).copied()
+    }
+
+    /// Declares that an operator may have brought a value back after its removal, as `region tail --send` can.
+    pub fn allow_return(&mut self, key: ObjectKey, value: ValueId) {
+        self.returning.entry(key).or_default().insert(value);
+    }
+
+    pub(crate) fn may_return(&self, key: &ObjectKey, value: ValueId) -> bool {
+        self.returning.get(key).is_some_and(|values| values.contains(&value))
+    }
+
+    /// Declares that the sibling mode of a bucket changes during the history. Only what both modes promise is checked.
+    pub fn allow_both_modes(&mut self, bucket: BucketName) {
+        self.in_both_modes.insert(bucket);
     }
 
     /// Sets the sibling mode of a bucket. The default is to keep siblings.
@@ -196,8 +218,9 @@ impl History {
         self.keys.contains_key(key)
     }
 
-    pub(crate) fn mode(&self, bucket: &BucketName) -> SiblingMode {
-        self.modes.get(bucket).copied().unwrap_or_default()
+    /// `None` if the mode changes.
+    pub(crate) fn mode(&self, bucket: &BucketName) -> Option<SiblingMode> {
+        (!self.in_both_modes.contains(bucket)).then(|| self.modes.get(bucket).copied().unwrap_or_default())
     }
 
     pub(crate) fn counts(&self) -> Counts {

@@ -28,6 +28,8 @@ pub(crate) struct IndexedWrite<'a> {
     pub write: &'a Write,
     /// Set for a put whose value expires.
     pub expiry: Option<Expiry>,
+    /// See [`History::allow_return`].
+    pub may_return: bool,
     /// The context that the write used, as a position in `KeyIndex::contexts`.
     context: Option<u32>,
 }
@@ -108,7 +110,7 @@ impl<'a> KeyIndex<'a> {
             attempts: 0,
             has_tombstone_gc: history.has_tombstone_gc(),
         };
-        index.split_reads_and_writes(|value| history.expiry(value));
+        index.split_reads_and_writes(history);
         index.link_values()?;
         index.link_contexts()?;
         Ok(index)
@@ -159,7 +161,7 @@ impl<'a> KeyIndex<'a> {
 
     /// Whether a write may reappear after it was superseded.
     pub fn may_come_back(&self, write: WriteIndex) -> bool {
-        self.may_be_repeated(write) || self.may_return_from_old_copy(write)
+        self.writes[write].may_return || self.may_be_repeated(write) || self.may_return_from_old_copy(write)
     }
 
     /// Whether a disk was rolled back unnoticed to a state with the write, after GC may have removed that write.
@@ -235,12 +237,13 @@ impl<'a> KeyIndex<'a> {
         all
     }
 
-    fn split_reads_and_writes(&mut self, expiry: impl Fn(ValueId) -> Option<Expiry>) {
+    fn split_reads_and_writes(&mut self, history: &History) {
         for entry in self.entries.clone() {
             match &entry.kind {
                 EntryKind::Write(write) => {
-                    let expiry = write.change.value().and_then(&expiry);
-                    self.writes.push(IndexedWrite { entry, write, expiry, context: None });
+                    let expiry = write.change.value().and_then(|value| history.expiry(self.key, value));
+                    let may_return = write.change.value().is_some_and(|value| history.may_return(self.key, value));
+                    self.writes.push(IndexedWrite { entry, write, expiry, may_return, context: None });
                 }
                 EntryKind::Read(ReadEntry { found: None, .. }) => {}
                 EntryKind::Read(read @ ReadEntry { found: Some(found), .. }) => {

@@ -1,8 +1,10 @@
 //! Counters, sets and maps: what counts, what stays, and what stays removed.
 
 use proptest::prelude::*;
-use starling_checker::Assertion::{AdditionLost, FailedWriteVisible, RemovalUndone, ShownTwice, ValueNobodyWrote};
-use starling_checker::{Item, ValueId};
+use starling_checker::Assertion::{
+    AdditionLost, ExpiredShown, FailedWriteVisible, RemovalUndone, ShownTwice, ValueNobodyWrote,
+};
+use starling_checker::{Expiry, Item, ValueId};
 use starling_core::datatype::TypedValue;
 
 use crate::support::{Scenario, delete, put, read, remove};
@@ -43,6 +45,21 @@ fn a_counter_has_each_acknowledged_increment_once_and_each_unknown_one_at_most_o
     let mut scenario = increments().0;
     let too_much = scenario.then(read([0, 6]));
     scenario.breaks(ValueNobodyWrote, [too_much]);
+}
+
+#[test]
+fn an_item_stays_until_it_expires() {
+    let read_at = |at: u64, step| {
+        let mut scenario = Scenario::typed();
+        scenario.history.item_expires(scenario.key("key"), ValueId(1), Expiry { earliest: 100, latest: 200 });
+        let numbers = [scenario.then(put(1)), scenario.at(at..at + 10, step)];
+        (scenario, numbers)
+    };
+    read_at(150, read([])).0.passes();
+    let (early, culprits) = read_at(50, read([]));
+    early.breaks(AdditionLost, culprits);
+    let (late, culprits) = read_at(250, read([1]));
+    late.breaks(ExpiredShown, culprits);
 }
 
 #[test]

@@ -8,5 +8,6 @@ mod last_write_wins;
 mod linearizability;
 mod messages;
 mod model;
+mod operator;
 mod strict_reads;
 mod support;

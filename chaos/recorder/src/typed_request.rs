@@ -42,6 +42,8 @@ pub struct TypedRequest<'a> {
     /// `pr` or `pw`.
     pub primaries: Level,
     pub timeout: Duration,
+    /// The TTL of an update. The checker then has to be told when each item expires.
+    pub ttl: Option<Duration>,
 }
 
 /// The acknowledgement of a change, and the value that an update has returned.
@@ -124,6 +126,7 @@ impl TypedRequest<'_> {
         context: Option<Context>,
         typed: fn(T) -> TypedValue,
     ) -> Result<Reply, Error> {
+        let update = self.ttl.into_iter().fold(update, TypedUpdate::ttl);
         let updated = update.context(context).w(self.replicas).pw(self.primaries).timeout(self.timeout).await?;
         Ok((updated.stored, updated.value.map(typed)))
     }

@@ -48,6 +48,10 @@ pub struct SingleRun {
     /// Run two or three linked regions, without strict keys [default: if the deliberate fault needs regions]
     #[arg(long)]
     pub regions: bool,
+    /// Whether an operator rolls back, links, unlinks and changes sibling modes [default: if the deliberate fault needs that;
+    /// without a fault, in one seed of five that has no strict keys]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub operator: Option<bool>,
     #[command(flatten)]
     pub reduction: Reduction,
     /// Print a summary as one line of JSON
@@ -93,6 +97,9 @@ pub struct Campaign {
     /// Run two or three linked regions in every seed
     #[arg(long, conflicts_with = "strict")]
     pub regions: bool,
+    /// Let the operator roll back, link, unlink and change sibling modes in every seed
+    #[arg(long, conflicts_with = "strict")]
+    pub operator: bool,
     /// Number of parallel runs [default: number of cores]
     #[arg(long)]
     pub jobs: Option<usize>,

@@ -44,6 +44,7 @@ const SCAN: Excuse = Excuse("failed scan: a faulty node may hold hints");
 const STALLED: Excuse = Excuse("failed conditional write or update: its first primary is stalled");
 const UNCONFIRMED: Excuse = Excuse("unknown write: a faulty primary may have applied it, and a retry can be refused");
 const CLOSED: Excuse = Excuse("failed strict request: its partition is closed after two lost disks");
+const FILLING: Excuse = Excuse("failed request: a new link still fills its bucket");
 const OTHER_REGION: Excuse = Excuse("failed write across regions: a region or the WAN is faulty");
 
 /// What has happened around the requests of one cluster.
@@ -88,6 +89,7 @@ impl Circumstances<'_> {
             (STALE_CONTEXT, request.failure == Some(Failure::StaleContext) && may_lack_context),
             (NO_MEMBER, request.direct.is_some_and(|node| !placement.members.contains(&node))),
             (CLOSED, self.timeline.is_closed(&request.key, *request.during.end())),
+            (FILLING, self.timeline.was_filling(request.key.bucket(), &request.during)),
             (OTHER_REGION, request.access == Access::AcrossRegions && has_faulty_region()),
         ])
     }

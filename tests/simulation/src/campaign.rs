@@ -28,6 +28,7 @@ pub fn run(arguments: &Campaign) -> anyhow::Result<bool> {
     let template = SingleRun {
         strict: arguments.strict.then_some(true),
         regions: arguments.regions,
+        operator: arguments.operator.then_some(true),
         ..SingleRun::of(0, arguments.fault)
     };
     let new = run_seeds(&seeds, &template, jobs(arguments.jobs), false, |summary| log.add(summary))?;
@@ -45,7 +46,7 @@ pub fn run(arguments: &Campaign) -> anyhow::Result<bool> {
     };
     let untested = total_tests(&log.done).into_iter().find(|(name, count)| is_required(name) && !count.is_demanded());
     match untested {
-        Some((name, _)) if log.done.len() >= TESTS_EVERYTHING => {
+        Some((name, _)) if log.done.len() >= TESTS_EVERYTHING && !arguments.operator => {
             println!("\nno seed has tested this: {name}");
             Ok(false)
         }
@@ -81,7 +82,7 @@ fn show_failure(failed: &Summary, template: SingleRun) -> anyhow::Result<()> {
     println!("looking for a smaller run that fails …");
     let shrunk = shrink(failed, &SingleRun { seed: failed.seed, ..template })?;
     let Summary { clients, operations, injected_faults, key, .. } = &shrunk.summary;
-    let SingleRun { seed, reduction, fault, strict, regions, .. } = &shrunk.single;
+    let SingleRun { seed, reduction, fault, strict, regions, operator, .. } = &shrunk.single;
     if *reduction == Reduction::default() {
         println!("no smaller run fails");
     } else {
@@ -93,7 +94,13 @@ fn show_failure(failed: &Summary, template: SingleRun) -> anyhow::Result<()> {
     let key = key.as_ref().map(|key| format!(" KEY={key}")).unwrap_or_default();
     let fault = fault.map(|fault| format!(" FAULT={fault}")).unwrap_or_default();
     let kind = strict.map(|_| "--strict").or(regions.then_some("--regions"));
-    let smaller = kind.map(str::to_owned).into_iter().chain(reduction.flags()).collect::<Vec<_>>().join(" ");
+    let smaller = kind
+        .into_iter()
+        .chain(operator.map(|_| "--operator"))
+        .map(str::to_owned)
+        .chain(reduction.flags())
+        .collect::<Vec<_>>()
+        .join(" ");
     println!("to print its transcript:\n\n  make simulate SEED={seed} TRACE=1{key}{fault} SMALLER=\"{smaller}\"\n");
     Ok(())
 }

@@ -8,6 +8,7 @@ mod consumers;
 mod convergence;
 mod faults;
 mod final_checks;
+mod operator;
 mod regions;
 mod restored_copies;
 mod ring_changes;
@@ -44,6 +45,7 @@ use crate::workload::{
 };
 
 pub use cluster_setup::buckets;
+use operator::OperatorState;
 use supervision::Supervision;
 
 /// Operations that are still running this long after the load count as hanging.
@@ -62,6 +64,7 @@ pub struct Simulation {
     /// The copy of each bucket's consumer.
     consumers: BTreeMap<&'static str, ConsumerCopy>,
     operator: Option<Process>,
+    operator_state: OperatorState,
     shared: Arc<Mutex<SharedState>>,
     operations: OperationLog,
     typed_log: TypedLog,
@@ -136,8 +139,7 @@ impl Watchers {
         let ledger = Arc::new(Mutex::new(Ledger::new(Arc::clone(&names[0]))));
         let each = scenarios.iter().zip(names).map(|(scenario, names)| {
             let transcript = transcript.of_region(scenario.region_number());
-            let witness =
-                Witness::new(Arc::clone(&names), Arc::clone(&ledger), scenario.clock_errors(), transcript.clone());
+            let witness = Witness::new(Arc::clone(&names), Arc::clone(&ledger), scenario, transcript.clone());
             Watchers { names, witness: Arc::new(Mutex::new(witness)), transcript }
         });
         each.collect()
@@ -190,6 +192,7 @@ impl Simulation {
             clients: Vec::new(),
             consumers: BTreeMap::new(),
             operator: None,
+            operator_state: OperatorState::default(),
             shared: Arc::default(),
             operations: OperationLog::default(),
             typed_log: TypedLog::default(),
@@ -229,6 +232,7 @@ impl Simulation {
         let failure = self
             .region_by_region(Simulation::wait_for_clients)
             .or_else(|| self.region_by_region(Simulation::wait_for_ring_changes))
+            .or_else(|| self.finish_actions())
             .or_else(|| self.accept_lost_disks())
             .or_else(|| self.wait_for_convergence())
             .or_else(|| self.check_strict_keys())
@@ -236,7 +240,8 @@ impl Simulation {
             .or_else(|| self.region_by_region(Simulation::run_final_checks))
             .or_else(|| self.wait_for_handoff())
             .or_else(|| self.check_consumers())
-            .or_else(|| self.restore_from_copies());
+            .or_else(|| self.restore_from_copies())
+            .or_else(|| self.roll_back_to_staggered_snapshots());
         self.finish(failure)
     }
 
@@ -285,6 +290,7 @@ impl Simulation {
     /// Advances the network and all processes by one tick.
     fn tick(&mut self) {
         self.in_all_regions(Simulation::apply_schedule);
+        self.share_goals();
         self.network.deliver(self.now);
         self.in_all_regions(Simulation::run_processes);
         time::advance_to(self.now);

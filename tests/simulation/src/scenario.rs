@@ -6,6 +6,7 @@
 
 mod describe;
 mod draw;
+mod operator;
 mod region;
 mod strict;
 
@@ -25,6 +26,7 @@ use crate::name_service::NameOutage;
 use crate::witness::ClockErrors;
 use crate::workload;
 
+pub use operator::OperatorAction;
 pub use region::{Region, SHORT_LIVED_KEYS, ShortLife, WanCut};
 pub use strict::StrictRun;
 
@@ -210,6 +212,7 @@ pub enum InjectedFault {
         node: HostId,
         cuts: BTreeSet<Link>,
     },
+    Operator(OperatorAction),
 }
 
 /// The shape of a network partition. Most of these come from Jepsen's nemeses.
@@ -303,6 +306,12 @@ impl Scenario {
 
     pub fn typed_keys(&self) -> &[ObjectKey] {
         &self.keys[self.plain_keys().len()..self.keys.len() - self.strict_keys().len()]
+    }
+
+    /// In half of the runs, all updates of the last typed key have this TTL.
+    pub fn typed_ttl(&self) -> Option<(ObjectKey, Duration)> {
+        let (key, mut rng) = (self.typed_keys().last()?, rng_for(self.run_seed(), "TTL of a typed key"));
+        rng.random_bool(0.5).then(|| (key.clone(), Duration::from_millis(rng.random_range(500..=8_000))))
     }
 
     pub fn strict_keys(&self) -> &[ObjectKey] {

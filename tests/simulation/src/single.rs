@@ -44,7 +44,7 @@ const FAULTS_OF_STRICT_KEYS: [Fault; 13] = [
 ];
 
 /// The deliberate faults that only regions can reveal.
-const FAULTS_OF_REGIONS: [Fault; 9] = [
+const FAULTS_OF_REGIONS: [Fault; 10] = [
     Fault::ShipAnyCopy,
     Fault::ShipAfterRemoval,
     Fault::IgnoreTicket,
@@ -54,6 +54,16 @@ const FAULTS_OF_REGIONS: [Fault; 9] = [
     Fault::SurveyWithoutFence,
     Fault::CopyDueTombstone,
     Fault::NeverWaitForRegions,
+    Fault::ShipAfterRollback,
+];
+
+/// The deliberate faults that only the operator's rollbacks can reveal.
+const FAULTS_OF_ROLLBACKS: [Fault; 5] = [
+    Fault::ConfirmRunFromDisk,
+    Fault::TrustEndedHistories,
+    Fault::IgnoreCommitCount,
+    Fault::IgnoreRunOfPosition,
+    Fault::ShipAfterRollback,
 ];
 
 /// Returns whether the run has passed.
@@ -98,6 +108,9 @@ fn scenarios(arguments: &SingleRun) -> Vec<Scenario> {
     } else {
         vec![Scenario::from_seed(arguments.seed, arguments.is_strict())]
     };
+    if arguments.has_operator() {
+        Scenario::add_operator(&mut drawn);
+    }
     if arguments.has_data_types() {
         drawn.iter_mut().for_each(|scenario| scenario.keys.extend(workload::typed_keys(arguments.seed)));
     }
@@ -154,6 +167,7 @@ impl SingleRun {
             data_types: None,
             strict: None,
             regions: false,
+            operator: None,
             reduction: Reduction::default(),
             json: false,
         }
@@ -164,7 +178,7 @@ impl SingleRun {
     }
 
     pub fn is_strict(&self) -> bool {
-        if self.has_regions() {
+        if self.has_regions() || self.operator == Some(true) {
             return false;
         }
         let for_fault = self.fault.map(|fault| FAULTS_OF_STRICT_KEYS.contains(&fault));
@@ -173,18 +187,25 @@ impl SingleRun {
             .unwrap_or_else(|| self.data_types.is_none() && rng_for(self.seed, "strict").random_ratio(1, 8))
     }
 
+    pub fn has_operator(&self) -> bool {
+        let for_fault = self.fault.map(|fault| FAULTS_OF_ROLLBACKS.contains(&fault));
+        !self.is_strict()
+            && self.operator.or(for_fault).unwrap_or_else(|| rng_for(self.seed, "operator").random_ratio(1, 5))
+    }
+
     pub fn has_data_types(&self) -> bool {
         let for_fault = self.fault.map(|fault| FAULTS_OF_DATA_TYPES.contains(&fault));
         !self.is_strict()
             && self.data_types.or(for_fault).unwrap_or_else(|| rng_for(self.seed, "data types").random_bool(0.5))
     }
 
-    fn flags(&self) -> Vec<String> {
+    pub fn flags(&self) -> Vec<String> {
         let fault = self.fault.map(|fault| format!("--fault={fault}"));
         let all = [
             format!("--seed={}", self.seed),
             format!("--data-types={}", self.has_data_types()),
             format!("--strict={}", self.is_strict()),
+            format!("--operator={}", self.has_operator()),
         ]
         .into_iter()
         .chain(self.regions.then(|| "--regions".to_owned()))

@@ -182,28 +182,27 @@ fn search_from(
     Ok((Some(seed - first + 1), failed.caught_by))
 }
 
-/// The seeds that have passed without a fault, and whether they had data types, strict keys or regions. Many faults are
-/// found by the same seed.
+/// The flags of the runs that have passed without a fault. Many faults are found by the same seed.
 #[derive(Default)]
-struct CleanSeeds(Mutex<BTreeSet<(u64, bool, bool, bool)>>);
+struct CleanSeeds(Mutex<BTreeSet<Vec<String>>>);
 
 impl CleanSeeds {
     /// Checks that a seed which fails with `fault` passes without it.
     fn check(&self, seed: u64, fault: Fault) -> anyhow::Result<()> {
         let seeds = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let failed = SingleRun::of(seed, Some(fault));
-        let (has_data_types, is_strict, regions) = (failed.has_data_types(), failed.is_strict(), failed.has_regions());
-        if !seeds().contains(&(seed, has_data_types, is_strict, regions)) {
-            let same_run = SingleRun {
-                data_types: Some(has_data_types),
-                strict: Some(is_strict),
-                regions,
-                ..SingleRun::of(seed, None)
-            };
+        let same_run = SingleRun {
+            data_types: Some(failed.has_data_types()),
+            strict: Some(failed.is_strict()),
+            regions: failed.has_regions(),
+            operator: Some(failed.has_operator()),
+            ..SingleRun::of(seed, None)
+        };
+        if !seeds().contains(&same_run.flags()) {
             let without_fault = same_run.run_in_subprocess()?;
             let caught_by = without_fault.caught_by.join(", ");
             anyhow::ensure!(without_fault.passed, "seed {seed} fails also without {fault}: {caught_by}");
-            seeds().insert((seed, has_data_types, is_strict, regions));
+            seeds().insert(same_run.flags());
         }
         Ok(())
     }

@@ -10,6 +10,7 @@
 //! compares the answers of reads and scans with the disks. Strict keys have ballots instead of dots, and `strict.rs` checks those.
 //!
 //! Each region has its own witness. `regions.rs` and `shipments.rs` have the checks that span regions.
+//! `rollbacks.rs` follows a whole cluster back to a snapshot.
 
 mod disk_mirror;
 mod durability;
@@ -25,18 +26,22 @@ mod records;
 mod regions;
 mod ring_changes;
 mod ring_log;
+mod rollbacks;
 mod seen_runs;
 mod shipments;
 mod strict;
 mod tombstones;
+mod typed_expiry;
 mod typed_writes;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use starling_core::clock::Clock;
+use starling_checker::ValueId;
+use starling_core::clock::{Clock, History};
 use starling_core::ids::{DirectoryId, NodeId, RequestId};
 use starling_core::kind::ValueKind;
 use starling_core::layout::LayoutVersion;
@@ -53,6 +58,7 @@ use crate::kernel::network::HostId;
 use crate::kernel::time::{self, SimTime};
 use crate::message_decoder::CallId;
 use crate::names::Names;
+use crate::scenario::Scenario;
 use crate::transcript::Transcript;
 
 pub use disk_mirror::DiskMirror;
@@ -63,6 +69,7 @@ use messages::PendingCall;
 pub use quorum_size::QuorumSize;
 use regions::RegionClaim;
 use ring_log::RingLog;
+pub use rollbacks::ClusterState;
 pub use seen_runs::RollbackDetection;
 use seen_runs::SeenRuns;
 use shipments::Shipments;
@@ -119,6 +126,18 @@ pub struct Witness {
     pub violation_counts: BTreeMap<Invariant, u64>,
     pub check_counts: BTreeMap<Invariant, u64>,
     seen_runs: SeenRuns,
+    record_syncs: Vec<(HostId, SimTime)>,
+    /// The time that each rollback of the whole cluster has undone.
+    pub rollbacks: Vec<Range<SimTime>>,
+    /// The histories that existed at the last of these rollbacks.
+    ended_histories: BTreeSet<History>,
+    /// Whether this region was unlinked or rolled back. It may then hold deleted values, and must not ship them.
+    pub is_outdated: bool,
+    /// The deleted values that this region's tail may have brought back.
+    pub values_in_tail: BTreeSet<(ObjectKey, ValueId)>,
+    /// When this region was emptied although its tail had reported a gap.
+    pub incomplete_tail: Option<SimTime>,
+    typed_ttl: Option<(ObjectKey, Duration)>,
     clock_errors: ClockErrors,
     names: Arc<Names>,
     transcript: Transcript,
@@ -139,12 +158,7 @@ pub struct ClockErrors {
 }
 
 impl Witness {
-    pub fn new(
-        names: Arc<Names>,
-        ledger: Arc<Mutex<Ledger>>,
-        clock_errors: ClockErrors,
-        transcript: Transcript,
-    ) -> Witness {
+    pub fn new(names: Arc<Names>, ledger: Arc<Mutex<Ledger>>, scenario: &Scenario, transcript: Transcript) -> Witness {
         let identities = names.initial_identities();
         Witness {
             ring_log: RingLog::new(identities.len()),
@@ -172,7 +186,14 @@ impl Witness {
             violation_counts: BTreeMap::new(),
             check_counts: BTreeMap::new(),
             seen_runs: SeenRuns::default(),
-            clock_errors,
+            record_syncs: Vec::new(),
+            rollbacks: Vec::new(),
+            ended_histories: BTreeSet::new(),
+            is_outdated: false,
+            values_in_tail: BTreeSet::new(),
+            incomplete_tail: None,
+            typed_ttl: scenario.typed_ttl(),
+            clock_errors: scenario.clock_errors(),
             names: Arc::clone(&names),
             transcript,
         }
@@ -265,13 +286,15 @@ impl Witness {
     }
 
     /// Records that the node's disk was replaced by an old copy, made in the given run of the directory and at the
-    /// given epoch. Returns whether the cluster can detect the rollback.
+    /// given epoch. `is_witnessed` says that all peers know of a later commit. Returns whether
+    /// the cluster can detect the rollback.
     pub fn disk_rolled_back(
         &mut self,
         host: HostId,
         run: u64,
         epoch: Epoch,
         records: impl IntoIterator<Item = HeldRecord>,
+        is_witnessed: bool,
     ) -> RollbackDetection {
         let lost = self.disk_lost(host);
         self.rolled_back.insert(host.0);
@@ -288,6 +311,7 @@ impl Witness {
             own.is_some_and(|own| self.ledger().is_behind(directory, own))
         });
         let detection = match self.seen_runs.detection(directory, run, self.disks.len()) {
+            _ if is_witnessed => RollbackDetection::Certain,
             RollbackDetection::Impossible if is_behind => RollbackDetection::Possible,
             detection => detection,
         };
@@ -395,6 +419,11 @@ impl Witness {
 
     fn kind(&self, key: &ObjectKey) -> ValueKind {
         self.ring().map_or(ValueKind::Siblings, |ring| ValueKind::of(ring.read(), key))
+    }
+
+    /// None once the bucket's sibling mode has changed in any region, because nodes adopt the change at different times.
+    pub fn fixed_kind(&self, key: &ObjectKey) -> Option<ValueKind> {
+        (!self.ledger().changed_modes.contains(key.bucket())).then(|| self.kind(key))
     }
 
     pub fn count_check(&mut self, invariant: Invariant) {

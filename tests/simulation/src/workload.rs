@@ -141,7 +141,7 @@ impl WorkloadClient {
             match of_bulk.random_range(0..100) {
                 0..8 => self.run_bulk_operation(number, &mut of_bulk).await,
                 8..11 => self.scan(&mut of_bulk).await,
-                11..31 if self.scenario.region.is_some() => self.write_across_regions(number, &mut rng).await,
+                11..31 if self.scenario.is_linked_at(time::now()) => self.write_across_regions(number, &mut rng).await,
                 _ => self.run_operation(number, &mut rng).await,
             }
         }

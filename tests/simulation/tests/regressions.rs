@@ -5,8 +5,11 @@ use std::process::Command;
 #[test]
 fn a_member_that_dies_before_gossip_has_seen_its_restart_can_be_removed() {
     let flags = ["run", "--seed=879", "--trace=1", "--only-faults=5,8", "--clients=1", "--operations=1"];
-    let output =
-        Command::new(env!("CARGO_BIN_EXE_starling-simulate")).args(flags).arg("--data-types=false").output().unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_starling-simulate"))
+        .args(flags)
+        .args(["--data-types=false", "--operator=false"])
+        .output()
+        .unwrap();
     let transcript = String::from_utf8(output.stdout).unwrap();
     let has_its_faults = transcript.contains("power cut") && transcript.contains("lost for good, and removed");
     assert!(has_its_faults, "the seed has another scenario now, so choose a new one:\n{transcript}");

@@ -100,7 +100,10 @@ impl<'a> Addition<'a> {
             if !view.shows(self.index, self.write) {
                 continue;
             }
-            if added.write.attempts > 1 || (self.index.has_tombstone_gc && self.may_be_on_old_copy(view)) {
+            if added.write.attempts > 1
+                || added.may_return
+                || (self.index.has_tombstone_gc && self.may_be_on_old_copy(view))
+            {
                 return report.excused(RemovalUndone);
             }
             let removal = self.index.writes[*removal].entry;
@@ -119,7 +122,10 @@ impl<'a> Addition<'a> {
     }
 
     fn may_be_removed_by(&self, time: u64) -> bool {
-        self.removable_from.is_some_and(|from| from <= time)
+        // The final state counts as later than every operation, but it was read at a known time.
+        let read_at = if time == u64::MAX { self.index.end.at } else { time };
+        let expiry = self.index.writes[self.write].expiry;
+        self.removable_from.is_some_and(|from| from <= time) || expiry.is_some_and(|expiry| expiry.earliest <= read_at)
     }
 
     /// Whether a disk was rolled back to a state that may hold the item. After tombstone GC, nothing removes such an item.

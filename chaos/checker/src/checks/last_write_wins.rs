@@ -15,6 +15,11 @@ use crate::report::Report;
 
 pub fn check(index: &KeyIndex<'_>, scope: Scope, report: &mut Report<'_>) {
     check_single_value(index, report);
+    check_some_value(index, scope, report);
+}
+
+/// Checks that a key which was written has a value. This holds in both sibling modes.
+pub fn check_some_value(index: &KeyIndex<'_>, scope: Scope, report: &mut Report<'_>) {
     check_reads(index, report);
     if scope == Scope::ReadsAndFinalState {
         check_final_state(index, report);

@@ -71,12 +71,13 @@ fn check_typed_key(index: &KeyIndex<'_>, report: &mut Report<'_>) {
     data_types::check(index, report);
 }
 
-fn check_key(index: &KeyIndex<'_>, mode: SiblingMode, scope: Scope, report: &mut Report<'_>) {
+fn check_key(index: &KeyIndex<'_>, mode: Option<SiblingMode>, scope: Scope, report: &mut Report<'_>) {
     let have_converged = convergence::check(index, report);
     visible_values::check(index, report);
     match mode {
-        SiblingMode::LastWriteWins => last_write_wins::check(index, scope, report),
-        SiblingMode::Keep => {
+        None => last_write_wins::check_some_value(index, scope, report),
+        Some(SiblingMode::LastWriteWins) => last_write_wins::check(index, scope, report),
+        Some(SiblingMode::Keep) => {
             let mut ancestry = Ancestry::default();
             let reported = superseded::check_shown_together(index, &mut ancestry, report);
             deletes::check_reads(index, report);

@@ -258,7 +258,7 @@ impl Scenario {
         self
     }
 
-    fn with_loss(mut self, node: u64, at: u64, fate: DiskFate) -> Scenario {
+    pub fn with_loss(mut self, node: u64, at: u64, fate: DiskFate) -> Scenario {
         let lost = LostDisk { node: NodeId(node), at, fate };
         self.end.get_or_insert_default().lost_disks.push(lost);
         self

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::{Request, Timeline};
 use crate::kernel::network::{HostId, Link};
+use crate::kernel::time::SimTime;
 use crate::scenario::{InjectedFault, Scenario, ScheduledFault};
 
 /// The time after the end of a fault by which all nodes must have started, found each other and reconnected.
@@ -68,6 +69,9 @@ impl Faults {
                 self.wrong_clocks.insert(*node);
             }
             InjectedFault::PowerLoss { nodes, .. } => self.hosts.extend(nodes),
+            InjectedFault::Operator(action) => {
+                self.hosts.extend((0..scenario.nodes).map(HostId).filter(|_| action.stops_all_nodes()));
+            }
             InjectedFault::WriteStall { nodes } => {
                 self.hosts.extend(nodes);
                 self.stalled.extend(nodes.iter().filter(|_| is_active));
@@ -114,6 +118,7 @@ pub fn disturbs_regions(scenario: &Scenario, during: &RangeInclusive<u64>) -> bo
     scenario.link_quality.loss > 0.0
         || scenario.region.as_ref().is_some_and(|region| region.wan.loss > 0.0)
         || has_moved_data(scenario, *during.end())
+        || scenario.may_be_unlinked_at(SimTime(*during.end()))
         || scenario.faults.iter().any(|scheduled| has_effect(scenario, scheduled, during))
 }
 

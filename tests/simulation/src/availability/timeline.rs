@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use starling_core::name::ObjectKey;
+use starling_core::name::{BucketName, ObjectKey};
 use starling_core::token::Partition;
 
 use super::faults::RECOVERY;
@@ -18,6 +18,8 @@ const RETRANSMISSIONS: Duration = Duration::from_millis(1500);
 
 #[derive(Default)]
 pub struct Timeline {
+    /// From when until when any node has refused a bucket that a link had to fill.
+    fills: BTreeMap<BucketName, (SimTime, SimTime)>,
     /// The first and the last time at which each node lacked data, after a lost or damaged disk.
     incomplete: BTreeMap<HostId, (SimTime, SimTime)>,
     closed: BTreeMap<Partition, SimTime>,
@@ -39,6 +41,14 @@ pub struct Placement {
 }
 
 impl Timeline {
+    pub fn bucket_filling(&mut self, bucket: &BucketName, now: SimTime) {
+        self.fills.entry(bucket.clone()).or_insert((now, now)).1 = now;
+    }
+
+    pub fn was_filling(&self, bucket: &BucketName, during: &RangeInclusive<u64>) -> bool {
+        self.fills.get(bucket).is_some_and(|(from, until)| from.0 <= *during.end() && *during.start() <= until.0)
+    }
+
     pub fn node_incomplete(&mut self, node: HostId, now: SimTime) {
         self.incomplete.entry(node).or_insert((now, now)).1 = now;
     }

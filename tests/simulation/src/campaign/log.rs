@@ -19,6 +19,7 @@ pub struct Log {
     fault: Option<String>,
     strict: bool,
     regions: bool,
+    operator: bool,
 }
 
 /// One line of the file. Results of other builds, or with another deliberate fault or workload, do not count.
@@ -28,6 +29,7 @@ struct Entry {
     fault: Option<String>,
     strict: bool,
     regions: bool,
+    operator: bool,
     summary: Summary,
 }
 
@@ -42,6 +44,7 @@ impl Log {
             fault,
             strict: arguments.strict,
             regions: arguments.regions,
+            operator: arguments.operator,
         };
         let Some(path) = &arguments.log else { return Ok(log) };
         let text = std::fs::read_to_string(path).unwrap_or_default();
@@ -49,7 +52,7 @@ impl Log {
         let entries = entries.filter(|entry| {
             entry.build == log.build
                 && entry.fault == log.fault
-                && (entry.strict, entry.regions) == (log.strict, log.regions)
+                && (entry.strict, entry.regions, entry.operator) == (log.strict, log.regions, log.operator)
         });
         let seeds = arguments.first..arguments.first + arguments.seeds;
         // Run failed seeds again: the machine may have caused the failure, and if the failure is real, its report is
@@ -69,6 +72,7 @@ impl Log {
                 fault: self.fault.clone(),
                 strict: self.strict,
                 regions: self.regions,
+                operator: self.operator,
                 summary: summary.clone(),
             };
             writeln!(file, "{}", serde_json::to_string(&entry)?)?;

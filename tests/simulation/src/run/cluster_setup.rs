@@ -23,7 +23,8 @@ impl Simulation {
         self.transcript.note("op", "creates the cluster as soon as its nodes have found each other");
         let network = self.network.attach_process(self.scenario.operator_host());
         let (shared, members, deadline) = (Arc::clone(&self.shared), self.scenario.members, self.scenario.load_start());
-        let (process, region) = (Process::start("op"), self.scenario.region.clone());
+        let (process, region) =
+            (Process::start("op"), self.scenario.region.clone().filter(|_| !self.scenario.links_late()));
         process.spawn(async move {
             let created = match (init_until(network.clone(), members, deadline).await, region) {
                 (Ok(_), Some(region)) => link_all(&network, &region, deadline).await,
@@ -45,7 +46,7 @@ impl Simulation {
         if !(0..self.scenario.members).all(|index| self.serves(index)) {
             return Err("the cluster was not created in time".to_owned());
         }
-        self.ring_mismatch().or_else(|| self.missing_link()).map_or(Ok(()), Err)
+        self.ring_mismatch().or_else(|| self.missing_link().filter(|_| !self.scenario.links_late())).map_or(Ok(()), Err)
     }
 
     fn note_creation(&self) -> Result<(), String> {
@@ -64,7 +65,7 @@ impl Simulation {
 }
 
 /// Retries `init` until gossip has connected the nodes.
-async fn init_until(network: NetworkHandle, members: usize, deadline: SimTime) -> Result<Layout, String> {
+pub(super) async fn init_until(network: NetworkHandle, members: usize, deadline: SimTime) -> Result<Layout, String> {
     let mut last = String::new();
     while time::now() < deadline {
         tokio::time::sleep(Duration::from_millis(100)).await;

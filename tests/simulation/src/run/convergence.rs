@@ -121,7 +121,7 @@ impl Simulation {
     }
 
     /// The first reason why the cluster has not converged, if there is one.
-    fn divergence(&self) -> Option<String> {
+    pub(super) fn divergence(&self) -> Option<String> {
         self.wrong_standing()
             .or_else(|| self.ring_mismatch())
             .or_else(|| self.settings_mismatch())

@@ -9,9 +9,12 @@ use starling_storage::{Identity, MemoryEngine, begin_restored, inspect, salvage}
 
 use super::{DiskLoss, Simulation, lock};
 use crate::kernel::network::{HostId, Link, LinkQuality};
-use crate::kernel::time::SimTime;
+use crate::kernel::time::{SimTime, TICK};
 use crate::scenario::InjectedFault;
 use crate::witness::RollbackDetection;
+
+/// The time within which healthy peers learn of a commit.
+const PROGRESS_DELAY: Duration = Duration::from_secs(3);
 
 impl Simulation {
     pub(super) fn start_fault(&mut self, index: usize) {
@@ -33,6 +36,7 @@ impl Simulation {
             InjectedFault::Partition { cuts, .. } | InjectedFault::WanCut { cuts, .. } => {
                 cuts.iter().for_each(|link| self.network.cut(*link))
             }
+            InjectedFault::Operator(action) => return self.start_action(*action),
             InjectedFault::Kill { node } => return self.take_down(node.0, true, 1.0),
             InjectedFault::PowerLoss { nodes, unsynced_kept } => {
                 let were_up: Vec<bool> =
@@ -113,6 +117,7 @@ impl Simulation {
                 self.destroy(node.0);
                 cuts.iter().for_each(|link| self.network.repair(*link));
             }
+            InjectedFault::Operator(action) => self.end_action(*action),
             InjectedFault::LateShipments { links, .. } => self.network.delay_connections(links, Duration::ZERO),
             InjectedFault::PowerLoss { nodes, .. } => nodes.iter().for_each(|node| self.bring_up(node.0)),
             InjectedFault::Pause { node } => {
@@ -176,14 +181,14 @@ impl Simulation {
     }
 
     /// Stops the node cleanly and keeps it down.
-    fn stop(&mut self, index: usize) {
+    pub(super) fn stop(&mut self, index: usize) {
         self.supervision[index].down += 1;
         self.servers[index].terminate();
     }
 
     /// Kills the node and keeps it down. If `has_power` is false, its connections fall silent instead of being reset.
     /// Returns false if the node was already down.
-    fn take_down(&mut self, index: usize, has_power: bool, unsynced_kept: f64) -> bool {
+    pub(super) fn take_down(&mut self, index: usize, has_power: bool, unsynced_kept: f64) -> bool {
         let was_up = self.servers[index].is_up();
         self.supervision[index].down += 1;
         self.supervision[index].restart_at = None;
@@ -192,7 +197,7 @@ impl Simulation {
     }
 
     /// Starts the node, unless another fault keeps it down.
-    fn bring_up(&mut self, index: usize) {
+    pub(super) fn bring_up(&mut self, index: usize) {
         self.supervision[index].down = self.supervision[index].down.saturating_sub(1);
         self.start_unless_down(index);
     }
@@ -243,10 +248,19 @@ impl Simulation {
         let started = inspect::starts(&engine).expect("the product reads what it writes");
         let records: Vec<_> = inspect::records(&engine).filter_map(Result::ok).collect();
         let epoch = inspect::epoch(&engine).expect("the product reads what it writes");
-        let detection = lock(&self.witness).disk_rolled_back(HostId(index), started, epoch, records);
+        let is_witnessed = self.have_peers_seen_progress(index, rolled_back_to);
+        let detection = lock(&self.witness).disk_rolled_back(HostId(index), started, epoch, records, is_witnessed);
         let loss = DiskLoss { at: self.now, rolled_back_to, is_new: false, detection };
         self.disk_losses.entry(index).or_default().push(loss);
         self.start_unless_down(index);
         true
+    }
+
+    /// Whether the peers must know that the node has synced more than its copy holds (R34). Any other fault may have kept
+    /// that from them.
+    fn have_peers_seen_progress(&self, index: usize, copied: SimTime) -> bool {
+        let faults = self.scenario.faults.iter().filter(|it| !matches!(it.fault, InjectedFault::Operator(_)));
+        let reported = SimTime::from_start(self.now.since_start().saturating_sub(PROGRESS_DELAY));
+        faults.count() == 1 && lock(&self.witness).has_synced_record(HostId(index), copied + TICK..reported)
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use starling_core::clock::Clock;
-use starling_core::name::ObjectKey;
+use starling_core::name::{ObjectKey, RegionName};
 use starling_core::region::{LinkRequest, Patterns};
 use starling_proto::control::call;
 use starling_proto::region::LinkStatus;
@@ -103,7 +103,10 @@ impl Simulation {
     /// Finds a node that reports a problem or a backlog.
     pub(super) fn busy_link(&self) -> Option<String> {
         let is_busy = |link: &&LinkStatus| {
-            link.problem.is_some() || link.unshipped + link.unconfirmed + link.set_aside > 0 || link.uncompared > 0
+            link.problem.is_some()
+                || !link.link.filling.is_empty()
+                || link.unshipped + link.unconfirmed + link.set_aside > 0
+                || link.uncompared > 0
         };
         self.serving_nodes().into_iter().find_map(|index| {
             let status = self.servers[index].node()?.regions.status();
@@ -113,16 +116,23 @@ impl Simulation {
     }
 }
 
+pub(super) fn region_name(number: usize) -> RegionName {
+    names::region(number).parse().expect("a valid name")
+}
+
 /// Each link names all nodes of the other region, including those that are not members yet or that will leave.
+pub(super) fn link_request(region: &Region, other: usize) -> LinkRequest {
+    LinkRequest {
+        name: region_name(other),
+        addresses: region.nodes[other].iter().map(|node| node.address().to_string()).collect(),
+        buckets: Patterns(LINKED.iter().map(|bucket| bucket.parse().expect("a valid pattern")).collect()),
+        rate: None,
+    }
+}
+
 pub(super) async fn link_all(network: &NetworkHandle, region: &Region, deadline: SimTime) -> Result<(), String> {
     for other in region.others() {
-        let request = LinkRequest {
-            name: names::region(other).parse().expect("a valid name"),
-            addresses: region.nodes[other].iter().map(|node| node.address().to_string()).collect(),
-            buckets: Patterns(LINKED.iter().map(|bucket| bucket.parse().expect("a valid pattern")).collect()),
-            rate: None,
-        };
-        while let Err(error) = link(network, request.clone()).await {
+        while let Err(error) = link(network, link_request(region, other)).await {
             if time::now() >= deadline {
                 return Err(error);
             }

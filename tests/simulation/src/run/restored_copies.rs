@@ -23,7 +23,8 @@ impl Simulation {
         self.injected.push("all members restored from copies");
         lock(&self.witness).stop_watching();
         let earlier_losses = self.disk_losses.clone();
-        self.start_from_copies();
+        let copies = self.serving_nodes().into_iter().map(|index| (index, self.copy_directory(index))).collect();
+        self.start_from_copies(copies);
         let failure = self
             .confirm_restoration()
             .or_else(|| self.wait_until_none(|run| run.unrestored_member().or_else(|| run.rebuilding_node())))
@@ -34,9 +35,7 @@ impl Simulation {
         failure
     }
 
-    fn start_from_copies(&mut self) {
-        let copies: Vec<_> =
-            self.serving_nodes().into_iter().map(|index| (index, self.copy_directory(index))).collect();
+    pub(super) fn start_from_copies(&mut self, copies: Vec<(usize, MemoryDisk)>) {
         self.transcript.note("fault", "all members start from copies of their directories");
         for (server, supervision) in self.servers.iter_mut().zip(&mut self.supervision) {
             server.kill(&self.network, true, 1.0);
@@ -58,7 +57,7 @@ impl Simulation {
     }
 
     /// The command is refused until the copies have rejected each other.
-    fn confirm_restoration(&mut self) -> Option<String> {
+    pub(super) fn confirm_restoration(&mut self) -> Option<String> {
         let cluster = lock(&self.witness).ring().expect("the cluster exists").cluster();
         let member = self.restored_members().next().expect("the cluster has members");
         self.run_operator("restores the copies as a new cluster", |network| async move {
@@ -76,7 +75,7 @@ impl Simulation {
         })
     }
 
-    fn unrestored_member(&self) -> Option<String> {
+    pub(super) fn unrestored_member(&self) -> Option<String> {
         let old = lock(&self.witness).ring().map(|ring| ring.cluster());
         let has_moved =
             |index: usize| self.servers[index].node().is_some_and(|node| node.cluster.store.cluster() != old);
@@ -84,7 +83,7 @@ impl Simulation {
         Some(format!("n{} does not serve in the restored cluster", index + 1))
     }
 
-    fn restored_members(&self) -> impl Iterator<Item = usize> {
+    pub(super) fn restored_members(&self) -> impl Iterator<Item = usize> {
         (0..self.servers.len()).filter(|index| self.supervision[*index].down == 0)
     }
 }

@@ -34,6 +34,7 @@ impl Simulation {
         let network = self.restart_operator();
         let (shared, nodes) = (Arc::clone(&self.shared), self.scenario.nodes);
         let process = Process::start("op");
+        process.spawn(self.pursue_goals(network.clone()));
         process.spawn(async move { carry_out_requests(&network, &shared, nodes).await });
         self.operator = Some(process);
     }

@@ -1,4 +1,4 @@
-//! Watches the nodes that have lost data, because only the run can tell how long they stay faulty.
+//! Watches the nodes that have lost data or wait for a fill, because only the run can tell how long they stay faulty.
 
 use super::{Simulation, lock};
 use crate::kernel::network::HostId;
@@ -10,6 +10,13 @@ impl Simulation {
             let is_rebuilding = || server.store().is_some_and(|store| store.rebuilding_count() > 0);
             if is_damaged || (has_lost_disk && (!self.serves(index) || is_rebuilding())) {
                 lock(&self.witness).timeline.node_incomplete(server.host, self.now);
+            }
+            if self.scenario.region.is_some()
+                && lock(&self.shared).finished_clients < self.scenario.active_clients
+                && let Some(ring) = server.node().and_then(|node| node.cluster.store.ring())
+            {
+                let filling = ring.mesh().links.values().flat_map(|link| &link.filling);
+                filling.for_each(|bucket| lock(&self.witness).timeline.bucket_filling(bucket, self.now));
             }
             // One lost disk must close nothing.
             if self.disk_losses.len() > 1 {

@@ -21,6 +21,7 @@ impl InjectedFault {
                 PartitionShape::AloneWithClients => "partition: alone with clients",
                 PartitionShape::DeafNode => "partition: deaf node",
             },
+            InjectedFault::Operator(action) => action.name(),
             InjectedFault::Kill { .. } => "kill -9",
             InjectedFault::PowerLoss { .. } => "power cut",
             InjectedFault::Pause { .. } => "pause",
@@ -97,6 +98,7 @@ impl Scenario {
         let host = |host: &HostId| self.host_name(*host);
         match fault {
             InjectedFault::Partition { cuts, .. } => self.describe_links(cuts),
+            InjectedFault::Operator(action) => action.describe_parameters(),
             InjectedFault::WanCut { cuts, .. } => describe_wan(cuts),
             InjectedFault::LateShipments { links, delay } => format!("{}, by {delay:?}", describe_wan(links)),
             InjectedFault::Kill { node }

@@ -1,6 +1,7 @@
 //! Draws a scenario from its seed. Ring changes and setting changes have their own random streams, so that editing the
 //! rules for one part of the scenario does not change the other parts.
 
+mod operator;
 mod regions;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -11,9 +11,11 @@ use starling_checker::{
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
+use starling_core::wall::WallTime;
 
 use super::Evidence;
 use crate::kernel::network::HostId;
+use crate::kernel::time::SimTime;
 use crate::names;
 use crate::run::DiskLoss;
 use crate::witness::QuorumSize;
@@ -63,6 +65,19 @@ impl Evidence<'_> {
             history.record(operation).expect("operations end after they begin");
         }
         self.add_strict_operations(history);
+        self.add_witnessed_facts(history);
+    }
+
+    /// Adds what no client can know.
+    fn add_witnessed_facts(&self, history: &mut History) {
+        let nanos = |at: WallTime| at.0.saturating_sub(SimTime::default().wall().0).saturating_mul(1_000_000);
+        for (key, item, first, last) in self.witness.item_expiries() {
+            history.item_expires(key, item, self.expiry_between(nanos(first), nanos(last), Duration::ZERO));
+        }
+        for key in self.scenario.plain_keys().iter().filter(|key| self.witness.fixed_kind(key).is_none()) {
+            history.allow_both_modes(key.bucket().clone());
+        }
+        self.witness.values_in_tail.iter().for_each(|(key, value)| history.allow_return(key.clone(), *value));
     }
 
     fn add_strict_operations(&self, history: &mut History) {
@@ -211,7 +226,13 @@ impl Evidence<'_> {
             };
             losses.iter().map(move |loss| LostDisk { node: self.node(*index), at: loss.at.0, fate: fate(loss) })
         });
-        away.chain(lost).collect()
+        let rollbacks =
+            self.witness.rollbacks.iter().map(|undone| (undone.end, DiskFate::ClusterRolledBack(undone.start.0)));
+        let of_all =
+            rollbacks.chain(self.witness.incomplete_tail.map(|at| (at, DiskFate::Rebuilt))).flat_map(|(at, fate)| {
+                (0..self.scenario.nodes).map(move |index| LostDisk { node: self.node(index), at: at.0, fate })
+            });
+        away.chain(lost).chain(of_all).collect()
     }
 }
 

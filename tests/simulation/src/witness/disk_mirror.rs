@@ -14,12 +14,14 @@ use starling_storage::{Batch, Space};
 use crate::kernel::time::SimTime;
 
 /// The clocks on all earlier disks of a node.
+#[derive(Clone)]
 pub struct LostDisks {
     /// When the most recent of these disks was lost.
     pub at: SimTime,
     pub clocks: BTreeMap<ObjectKey, Clock>,
 }
 
+#[derive(Clone)]
 pub struct DiskMirror {
     pub directory: DirectoryId,
     lost: Option<LostDisks>,

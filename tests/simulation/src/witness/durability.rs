@@ -28,10 +28,11 @@ impl Witness {
     /// The nodes that have synced a write, including those that have lost the disk since. None if the witness cannot
     /// tell.
     pub(super) fn holders(&self, key: &ObjectKey, request: RequestId) -> Option<Vec<usize>> {
+        let kind = self.fixed_kind(key);
         let ledger = self.ledger();
         // In these cases a write can be superseded within the batch that adds it, so its dot may never appear on a
         // disk.
-        let may_leave_no_dot = self.kind(key) != ValueKind::Siblings || ledger.had_blind_delete(key);
+        let may_leave_no_dot = kind != Some(ValueKind::Siblings) || ledger.had_blind_delete(key);
         let dots = match ledger.dots_of(key, request) {
             Some(dots) if !(may_leave_no_dot && ledger.was_repeated(request)) => dots,
             None if !may_leave_no_dot => return Some(Vec::new()),

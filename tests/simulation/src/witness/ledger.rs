@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use starling_checker::ValueId;
 use starling_core::clock::{Clock, Dot, History};
 use starling_core::dot_generator::OwnCounter;
-use starling_core::ids::{DirectoryId, RequestId};
-use starling_core::name::ObjectKey;
+use starling_core::ids::{ClusterId, DirectoryId, RequestId};
+use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::{Object, Sibling, Value};
 use starling_core::request::ValueHash;
+use starling_core::ring::Ring;
 use starling_core::wall::WallTime;
 use starling_proto::data::SiblingView;
 
@@ -18,6 +20,7 @@ use super::Invariant;
 use crate::kernel::network::HostId;
 use crate::kernel::time::{self, SimTime};
 use crate::names::{self, Names};
+use crate::{run, workload};
 
 /// Which siblings a write may supersede.
 #[derive(Debug, Clone)]
@@ -52,9 +55,20 @@ pub struct Ledger {
     /// The clocks in old disk copies whose rollback the cluster may fail to detect. Deleted values in these copies are
     /// allowed to return.
     pub undetected_copies: BTreeMap<ObjectKey, Clock>,
+    /// The clocks that an operator has sent as a tail. Their deleted values are allowed to return too.
+    pub in_tails: BTreeMap<ObjectKey, Clock>,
+    pub item_expiries: BTreeMap<(ObjectKey, ValueId), BTreeSet<WallTime>>,
+    /// The origins of all clusters of the run.
+    pub origins: BTreeSet<ClusterId>,
+    /// The buckets whose sibling mode has changed in any cluster.
+    pub changed_modes: BTreeSet<BucketName>,
 }
 
-#[derive(Default)]
+/// Which dots were superseded and removed at some moment.
+#[derive(Clone)]
+pub struct CurrentDots(BTreeMap<ObjectKey, KeyLedger>);
+
+#[derive(Default, Clone)]
 struct KeyLedger {
     dots: BTreeMap<Dot, WrittenSibling>,
     /// The dots that no write has superseded.
@@ -88,6 +102,7 @@ impl Content {
     }
 }
 
+#[derive(Clone)]
 struct WrittenSibling {
     value_hash: ValueHash,
     request: RequestId,
@@ -107,7 +122,35 @@ impl Ledger {
             sent_counters: BTreeMap::new(),
             blindly_deleted: BTreeSet::new(),
             undetected_copies: BTreeMap::new(),
+            in_tails: BTreeMap::new(),
+            item_expiries: BTreeMap::new(),
+            origins: BTreeSet::new(),
+            changed_modes: BTreeSet::new(),
         }
+    }
+
+    pub fn ring_synced(&mut self, ring: &Ring) {
+        self.origins.insert(ring.origin());
+        let initial = run::buckets();
+        let has_changed = |bucket: &BucketName| {
+            ring.newest().rules(bucket).mode != initial.get(bucket).copied().unwrap_or_default().mode
+        };
+        self.changed_modes.extend(workload::BUCKETS.into_iter().map(workload::bucket_name).filter(has_changed));
+    }
+
+    pub fn current_dots(&self) -> CurrentDots {
+        CurrentDots(self.keys.clone())
+    }
+
+    /// Undoes the effect of all later writes. Their dots stay known, so that no node can use them again.
+    pub fn return_to(&mut self, CurrentDots(mut earlier): CurrentDots) {
+        for (name, key) in &mut self.keys {
+            *key = KeyLedger { dots: std::mem::take(&mut key.dots), ..earlier.remove(name).unwrap_or_default() };
+        }
+    }
+
+    pub fn histories(&self) -> BTreeSet<History> {
+        self.synced_counters.keys().copied().collect()
     }
 
     pub fn request_sent(&mut self, request: RequestId, supersedes: Supersedes, value: &Value) {
@@ -184,6 +227,8 @@ impl Ledger {
 
     fn insert(&mut self, key: &ObjectKey, sibling: &Sibling, clock: &Clock) -> bool {
         let Some(Request { supersedes, .. }) = self.requests.get(&sibling.request) else { return false };
+        let may_overwrite = self.changed_modes.contains(key.bucket());
+        let supersedes = if may_overwrite { &Supersedes::CoordinatorState } else { supersedes };
         let key = self.keys.entry(key.clone()).or_default();
         let is_superseded = |dot: &&Dot| match supersedes {
             Supersedes::Context(context) => context.covers(dot),

@@ -253,16 +253,16 @@ impl Witness {
     fn check_write_context(&mut self, key: &ObjectKey, request: RequestId, reply: &PutReply, at: &str) {
         let Some(clock) = reply.context.as_ref().and_then(|context| self.decode_context(key, context)) else { return };
         self.check_clock(key, &clock, at);
-        let unseen =
-            (self.kind(key) == ValueKind::Siblings).then(|| self.ledger().unseen_sibling(key, request, &clock));
+        let unseen = (self.fixed_kind(key) == Some(ValueKind::Siblings))
+            .then(|| self.ledger().unseen_sibling(key, request, &clock));
         if let Some(what) = unseen.flatten() {
             self.report_violation(Invariant::NoSiblingLost, format!("{} on {at}: {what}", names::key(key)));
         }
     }
 
-    /// The clock in a context; none if the context belongs to another key, or to a cluster that is not linked.
+    /// The clock in a context; none if the context belongs to another key.
     pub(super) fn decode_context(&self, key: &ObjectKey, context: &[u8]) -> Option<Clock> {
-        let (context, origins) = (Context::decode(context).ok()?, self.ring()?.regions());
+        let (context, origins) = (Context::decode(context).ok()?, self.ledger().origins.clone());
         let seen = origins.into_iter().find_map(|origin| context.clone().seen_of(origin, Token::of(key)).ok())?;
         Some(seen.clock)
     }
@@ -290,7 +290,7 @@ impl Witness {
     fn check_shown(&mut self, key: &ObjectKey, shown: &[SiblingView], context: Option<&[u8]>) {
         let expired_by = time::wall().after(self.clock_errors.common_time_ahead);
         let seen = context.and_then(|context| self.decode_context(key, context)).unwrap_or_default();
-        let hidden = (self.kind(key) == ValueKind::Siblings)
+        let hidden = (self.fixed_kind(key) == Some(ValueKind::Siblings))
             .then(|| self.ledger().hidden_sibling(key, shown, &seen, expired_by));
         if let Some(what) = hidden.flatten() {
             let what = format!("{}, answer to a client: {what}", names::key(key));

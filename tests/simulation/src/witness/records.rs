@@ -10,6 +10,7 @@ use starling_storage::inspect::HeldRecord;
 
 use super::{Invariant, Witness};
 use crate::kernel::network::HostId;
+use crate::kernel::time;
 use crate::names;
 
 impl Witness {
@@ -25,12 +26,17 @@ impl Witness {
         }
         let new_siblings = self.new_siblings(host, key, before, after);
         for sibling in &new_siblings {
+            self.check_history_is_open(key, &sibling.dot);
             self.check_typed_write(host, key, sibling, after.object.clock());
             if !self.ledger().add(key, sibling, after.object.clock()) {
                 let what = format!("{}: no client has requested {}", names::key(key), self.names.dot(&sibling.dot));
                 self.report_violation(Invariant::ClocksWithinHistory, what);
             }
         }
+        if let Some((_, ttl)) = self.typed_ttl.as_ref().filter(|(expiring, _)| expiring == key) {
+            self.check_typed_expiry(key, &after.object, *ttl);
+        }
+        self.record_syncs.push((host, time::now()));
         self.ledger().stored(key, after.object.clock());
         if self.names.region().is_some() {
             self.shipments.synced.entry((host, key.clone())).or_default().merge(after.object.clock());
@@ -40,7 +46,7 @@ impl Witness {
         }
         if let Some(before) = before {
             self.check_progress(host, key, &before.object, &after.object);
-            if self.kind(key) == ValueKind::LastWriteWins {
+            if self.fixed_kind(key) == Some(ValueKind::LastWriteWins) {
                 self.check_last_write_wins(host, key, &before.object, &after.object, &new_siblings);
             }
         }

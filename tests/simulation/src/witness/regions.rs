@@ -10,8 +10,11 @@ use starling_core::ring::Membership;
 use starling_storage::Identity;
 
 use super::{Invariant, Witness};
+use crate::excuse::Excuse;
 use crate::kernel::network::HostId;
 use crate::names;
+
+const OUTDATED: Excuse = Excuse("deleted value: it stays in a region that was unlinked or rolled back");
 
 /// An action of one region that is correct only in certain states of the other regions.
 pub enum RegionClaim {
@@ -82,7 +85,7 @@ impl Witness {
         self.primaries(key).into_iter().filter(is_complete).find_map(|index| {
             let older = self.resurrectable(key, &self.disks[index].record(key)?.object, tombstone)?;
             let node = names::qualified(self.names.region(), self.names.host(HostId(index)));
-            Some(format!("{node} still holds {}", self.names.dot(&older.dot)))
+            (!OUTDATED.count_if(self.is_outdated)).then(|| format!("{node} still holds {}", self.names.dot(&older.dot)))
         })
     }
 
@@ -95,7 +98,9 @@ impl Witness {
         let removed = self.ledger().removed_tombstones(key);
         let Some(dot) = self.resurrectable(key, object, &removed).map(|sibling| sibling.dot) else { return };
         let deletes = |held: &Object| held.clock().covers(&dot) && held.siblings().iter().all(|kept| kept.dot != dot);
-        if !self.disks.iter().filter_map(|disk| disk.record(key)).any(|record| deletes(&record.object)) {
+        if !self.disks.iter().filter_map(|disk| disk.record(key)).any(|record| deletes(&record.object))
+            && !OUTDATED.count_if(self.is_outdated)
+        {
             let (dot, key, host) = (self.names.dot(&dot), names::key(key), self.names.host(host));
             let what = format!("{dot} of {key} was deleted, and has reached {host} in a region without its tombstone");
             self.report_violation(Invariant::DeletedInAllRegions, what);

@@ -14,6 +14,9 @@ use crate::names;
 
 impl Witness {
     pub(super) fn ring_event(&mut self, host: HostId, event: RingEvent) {
+        if let Some(ring) = self.ring() {
+            self.ledger().ring_synced(ring);
+        }
         match event {
             RingEvent::LayoutBegun(version) => {
                 self.held_at_layout.insert((version, host.0), self.disk(host).clocks());

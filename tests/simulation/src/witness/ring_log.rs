@@ -27,6 +27,7 @@ pub enum RingEvent {
     Other,
 }
 
+#[derive(Clone)]
 pub struct RingLog {
     entries: BTreeMap<Epoch, LogEntry>,
     rings: BTreeMap<Epoch, Arc<Ring>>,
@@ -88,6 +89,12 @@ impl RingLog {
     /// Records that the disk of a host was replaced by a disk with a shorter layout log, or with no log.
     pub fn roll_back(&mut self, host: HostId, epoch: Epoch) {
         self.epochs[host.0] = epoch;
+    }
+
+    /// Records that all nodes have gone back to an earlier log. Past requests keep the rings of their time.
+    pub fn return_to(&mut self, earlier: RingLog) {
+        self.adopted.extend(earlier.newest().map(|ring| (time::now(), Arc::clone(ring))));
+        *self = RingLog { adopted: std::mem::take(&mut self.adopted), ..earlier };
     }
 
     /// Reads the entries in a synced batch. An error means that the entry contradicts the log of other nodes.

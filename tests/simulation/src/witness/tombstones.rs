@@ -14,6 +14,7 @@ use crate::kernel::time;
 use crate::names;
 
 const CLOCKS_AHEAD: Excuse = Excuse("value removed before its expiry: the clocks of all primaries are ahead");
+const IN_TAIL: Excuse = Excuse("deleted value: the operator has sent it with a tail");
 const ON_OLD_COPY: Excuse = Excuse("deleted value has returned: an old copy that peers may have missed held it");
 
 impl Witness {
@@ -82,7 +83,7 @@ impl Witness {
     }
 
     /// Finds a live sibling that the clock of a tombstone covers. Siblings from a disk rollback that may have gone
-    /// undetected are excused.
+    /// undetected, or from a tail, are excused.
     pub(super) fn resurrectable<'a>(
         &self,
         key: &ObjectKey,
@@ -90,8 +91,11 @@ impl Witness {
         tombstone: &Clock,
     ) -> Option<&'a Sibling> {
         let is_excused = |dot: &Dot| self.ledger().undetected_copies.get(key).is_some_and(|clock| clock.covers(dot));
+        let is_in_tail = |dot: &Dot| self.ledger().in_tails.get(key).is_some_and(|clock| clock.covers(dot));
         let is_covered = |sibling: &&Sibling| sibling.is_live(time::wall()) && tombstone.covers(&sibling.dot);
-        object.siblings().iter().filter(is_covered).find(|sibling| !ON_OLD_COPY.count_if(is_excused(&sibling.dot)))
+        object.siblings().iter().filter(is_covered).find(|sibling| {
+            !ON_OLD_COPY.count_if(is_excused(&sibling.dot)) && !IN_TAIL.count_if(is_in_tail(&sibling.dot))
+        })
     }
 
     pub(super) fn has_removed_tombstone(&self, index: usize, key: &ObjectKey) -> bool {

@@ -104,7 +104,7 @@ impl TypedClient {
             }
             let context = if change.context == ContextChoice::None { None } else { known.take() };
             known = self.write(&write, change, context).await.or(known);
-            if self.scenario.region.is_some() {
+            if self.scenario.is_linked_at(time::now()) {
                 known = known.and_then(|own| self.exchange(key, own));
             }
         }
@@ -117,7 +117,8 @@ impl TypedClient {
     fn request<'a>(&'a self, client: &'a Client, key: &'a ObjectKey, rng: &mut SimRng) -> TypedRequest<'a> {
         let (Levels { replicas, primaries }, timeout) =
             (draw_levels(rng), Duration::from_secs(rng.random_range(1..=3)));
-        TypedRequest { client, log: self, key, replicas, primaries, timeout }
+        let ttl = self.scenario.typed_ttl().filter(|(expiring, _)| expiring == key).map(|(_, ttl)| ttl);
+        TypedRequest { client, log: self, key, replicas, primaries, timeout, ttl }
     }
 
     async fn read(&self, request: &TypedRequest<'_>) -> Option<Context> {

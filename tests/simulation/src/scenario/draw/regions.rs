@@ -131,12 +131,12 @@ impl Scenario {
     }
 
     /// The fault ends with the load at the latest.
-    fn schedule(&mut self, start: SimTime, duration: Duration, fault: InjectedFault) {
+    pub(super) fn schedule(&mut self, start: SimTime, duration: Duration, fault: InjectedFault) {
         let duration = duration.min(self.load_end().since_start() - start.since_start());
         self.faults.push(ScheduledFault { number: 0, start, duration, fault });
     }
 
-    fn region_mut(&mut self) -> &mut Region {
+    pub(super) fn region_mut(&mut self) -> &mut Region {
         self.region.as_mut().expect("the scenario is that of a region")
     }
 }
@@ -219,12 +219,12 @@ fn add_timed_fault(regions: &mut [Scenario], keys: Vec<ObjectKey>, rng: &mut Sim
     regions[writer].region_mut().lives.extend(keys.into_iter().map(life));
 }
 
-fn any<'a>(regions: &'a mut [Scenario], rng: &mut SimRng) -> &'a mut Scenario {
+pub(super) fn any<'a>(regions: &'a mut [Scenario], rng: &mut SimRng) -> &'a mut Scenario {
     let number = rng.random_range(0..regions.len());
     &mut regions[number]
 }
 
-fn millis(range: Range<u64>, rng: &mut SimRng) -> Duration {
+pub(super) fn millis(range: Range<u64>, rng: &mut SimRng) -> Duration {
     Duration::from_millis(rng.random_range(range))
 }
 
