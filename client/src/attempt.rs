@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use starling_core::report::{Outcome, Refusal, ReplicaReport, Role};
 use starling_proto::data::{Effect, OtherError, RequestError};
+use starling_proto::feed::NO_MAJORITY;
 use starling_proto::login::{Denied, DeniedKind};
 use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
 use starling_proto::strict::PARTITION_CLOSED;
@@ -72,11 +73,14 @@ pub(crate) fn classify(error: RequestError, address: &str) -> (AttemptError, Opt
             (AttemptError::NotDone(error.to_string()), Some(PENALTY))
         }
         RequestError::Overloaded { retry_after } => overloaded(retry_after.min(PENALTY)),
-        RequestError::ReadQuorumNotMet { .. }
-        | RequestError::WriteOutcomeUnknown { .. }
-        | RequestError::Incomplete(_) => {
+        RequestError::ReadQuorumNotMet { .. } | RequestError::WriteOutcomeUnknown { .. } => {
             (AttemptError::MissedQuorum { error: client_error(error, address), unreached: Vec::new() }, None)
         }
+        // The node may be cut off. If each page of a scan or a feed asked it first, the retry budget would run out.
+        RequestError::Incomplete(_) => {
+            (AttemptError::MissedQuorum { error: client_error(error, address), unreached: Vec::new() }, Some(PENALTY))
+        }
+        RequestError::Other(other) if other.kind == NO_MAJORITY => (classify_other(*other, address), Some(PENALTY)),
         RequestError::Internal(_) => (AttemptError::Fault(client_error(error, address).into()), None),
         RequestError::Invalid(_) | RequestError::ConditionNotMet(_) => {
             (AttemptError::Final(client_error(error, address).into()), None)
@@ -156,6 +160,7 @@ mod tests {
     fn a_node_is_avoided_if_it_does_not_serve_and_not_if_only_the_request_failed() {
         let avoided = |error| classify(error, "a:1").1;
         assert_eq!(avoided(RequestError::NotServing("it is being drained".to_owned())), Some(PENALTY));
+        assert_eq!(avoided(RequestError::Incomplete(String::new())), Some(PENALTY));
         assert_eq!(avoided(RequestError::Refused(Refusal::Stopping)), Some(PENALTY));
         assert_eq!(avoided(RequestError::Refused(Refusal::Damaged)), None);
         assert_eq!(avoided(RequestError::Invalid("too many siblings".to_owned())), None);

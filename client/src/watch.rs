@@ -78,6 +78,9 @@ pub struct Page {
     pub cursor: Cursor,
     /// Whether the nodes that have answered knew of no further change.
     pub is_caught_up: bool,
+    /// Whether unreachable members could have acknowledged writes at the default quorum. Their events come after these members
+    /// have returned.
+    pub may_be_incomplete: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -154,9 +157,14 @@ impl Watch {
             let request = request.clone();
             async move { node.feed(context, request).await }
         };
-        let FeedPage { events, cursor, is_caught_up, .. } = client.router.call(&context, call).await?.answer;
+        let FeedPage { events, cursor, is_caught_up, options } = client.router.call(&context, call).await?.answer;
         self.request.from = FeedStart::After(cursor.clone());
-        Ok(Page { events: events.into_iter().map(Event::of).collect(), cursor: Cursor(cursor), is_caught_up })
+        Ok(Page {
+            events: events.into_iter().map(Event::of).collect(),
+            cursor: Cursor(cursor),
+            is_caught_up,
+            may_be_incomplete: options.may_be_incomplete,
+        })
     }
 
     /// Reads one page after another, and reconnects by itself. The stream ends only after an error: one that a retry cannot

@@ -343,6 +343,11 @@ impl Ring {
         self.former.first().copied().unwrap_or_else(|| self.cluster())
     }
 
+    /// The ids that the cluster had before it continued without a majority, the oldest first.
+    pub fn former_clusters(&self) -> &[ClusterId] {
+        &self.former
+    }
+
     /// Whether this is the cluster's id, or one that it had before it continued without a majority.
     pub fn is_or_was_cluster(&self, cluster: ClusterId) -> bool {
         cluster == self.cluster() || self.former.contains(&cluster)

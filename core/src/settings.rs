@@ -328,8 +328,10 @@ impl Settings {
     /// so a bucket whose feed is off does not count.
     pub fn backup_times(&self) -> impl Iterator<Item = (&BucketName, WallTime)> {
         self.buckets().filter_map(|(bucket, registers)| {
-            let millis = registers.get(AnySetting::LAST_BACKUP)?.text.as_deref()?.parse().ok()?;
-            self.has_feed(bucket).then_some((bucket, WallTime(millis)))
+            let register = registers.get(AnySetting::LAST_BACKUP)?;
+            // A time after the change itself comes from a fast clock.
+            let time = WallTime(register.text.as_deref()?.parse().ok()?).min(register.version.at);
+            self.has_feed(bucket).then_some((bucket, time))
         })
     }
 

@@ -12,6 +12,7 @@ use starling_core::settings::Settings;
 use starling_core::token::Partition;
 
 use crate::bulk::MAX_BULK_KEYS;
+use crate::data::ListingOptions;
 use crate::scan::ScanEntry;
 
 /// The most changes in a page.
@@ -22,6 +23,8 @@ pub const MAX_FEED_WAIT: Duration = Duration::from_secs(60);
 pub const CURSOR_EXPIRED: &str = "cursor_expired";
 /// The [kind](crate::data::OtherError::kind) of the error for a bucket whose feed is off.
 pub const FEED_OFF: &str = "feed_off";
+/// The [kind](crate::data::OtherError::kind) of the error of a node that reaches too few primaries to serve the feed.
+pub const NO_MAJORITY: &str = "no_majority";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeedRequest {
@@ -72,7 +75,7 @@ pub struct FeedPage {
     pub cursor: String,
     /// Whether the logs of the members that have answered were read to their ends.
     pub is_caught_up: bool,
-    pub options: NoOptions,
+    pub options: ListingOptions,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

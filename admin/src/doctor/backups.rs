@@ -21,11 +21,16 @@ pub fn overdue_backups(settings: Option<&Settings>, now: WallTime) -> Vec<Proble
         count => format!(", and overdue for {}", plural(count, "other bucket")),
     };
     let of_type = if bucket.is_typed() { format!(" --type {}", bucket.bucket_type()) } else { String::new() };
+    // A backup records the time 0 for a bucket that it has failed to save, or that still needs other workers.
+    let finding = match time {
+        WallTime(0) => "no backup is complete".to_owned(),
+        time => format!("the last backup is {} old", age(time.until(now))),
+    };
     vec![Problem::warning(
-        format!("the last backup is {} old for bucket {}{others}", age(time.until(now)), bucket.label()),
+        format!("{finding} for bucket {}{others}", bucket.label()),
         format!(
-            "run `starling backup create`, and find out why it has not run; if a bucket needs no more backups, `starling \
-             bucket set BUCKET{of_type} --feed off` ends this warning"
+            "run `starling backup create` on each worker, and find out why it has not succeeded; if a bucket needs no \
+             more backups, `starling bucket set BUCKET{of_type} --feed off` ends this warning"
         ),
     )]
 }
@@ -81,6 +86,15 @@ mod tests {
             let report = diagnose(Examination { settings: Some(settings(&buckets)), ..examination(&healthy()) });
             assert!(report.healthy && report.text().contains(expected), "{}", report.text());
         }
+    }
+
+    #[test]
+    fn a_time_from_a_fast_clock_counts_from_when_it_was_recorded() {
+        let mut settings = Settings::default();
+        let time = Some(NOW.after(MAX_AGE).0.to_string());
+        let changes = Changes::from([("feed".to_owned(), Some("on".to_owned())), ("last_backup".to_owned(), time)]);
+        settings.apply(&"a".parse().unwrap(), &changes, NOW.before(2 * MAX_AGE), DirectoryId(1)).unwrap();
+        assert_eq!(overdue_backups(Some(&settings), NOW).len(), 1);
     }
 
     #[test]

@@ -33,6 +33,7 @@ use starling_proto::control::PeerView;
 
 pub use self::probe::LocalProcess;
 use self::probe::NodeProbe;
+use crate::clock::ClusterClock;
 use crate::declaration::{Declaration, Declared, NoCluster, Surveyed, Viewer};
 use crate::names::Names;
 use crate::probe::STATUS_LIMIT;
@@ -106,8 +107,12 @@ impl Surveyed for DoctorReport {
 
     async fn ask(survey: &Survey, _: Vec<NodeAddress>) -> Result<Examination, NoCluster> {
         let probes = join_all(survey.peers.iter().map(|peer| NodeProbe::ask(peer, &survey.ids)));
-        let (probes, transition, settings) =
-            tokio::join!(probes, survey.control.transition(STATUS_LIMIT), survey.control.settings(STATUS_LIMIT));
+        let (probes, transition, settings, clock) = tokio::join!(
+            probes,
+            survey.control.transition(STATUS_LIMIT),
+            survey.control.settings(STATUS_LIMIT),
+            ClusterClock::read(&survey.control)
+        );
         Ok(Examination {
             probes,
             strangers: survey.strangers.clone(),
@@ -116,7 +121,7 @@ impl Surveyed for DoctorReport {
             is_ring_changing: transition.is_ok_and(|transition| transition.phase != Phase::Settled),
             names: survey.names(),
             settings: settings.ok(),
-            now: wall_time(),
+            now: clock.map_or_else(|_| wall_time(), |clock| clock.now()),
         })
     }
 

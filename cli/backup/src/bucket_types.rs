@@ -11,15 +11,22 @@ use starling_core::name::{BucketName, BucketType};
 /// # Errors
 /// Too few nodes are up for a complete list.
 pub async fn list_buckets(client: &Client) -> Result<BTreeSet<BucketName>, Error> {
+    bucket_listing(client).await.map(|(buckets, _)| buckets)
+}
+
+/// Like [`list_buckets`]. Also returns whether unreachable members may hold further buckets.
+pub(crate) async fn bucket_listing(client: &Client) -> Result<(BTreeSet<BucketName>, bool), Error> {
     let list = |bucket_type: BucketType| async move {
-        match client.buckets_of(bucket_type).await {
+        match client.bucket_listing(bucket_type).await {
             // A cluster gets typed keys only after all its nodes have been upgraded.
-            Err(error) if error.kind() == ErrorKind::Unsupported => Ok(Vec::new()),
-            listed => listed,
+            Err(error) if error.kind() == ErrorKind::Unsupported => Ok(None),
+            listed => listed.map(Some),
         }
     };
     let lists: Vec<_> = BucketType::ALL.iter().copied().filter(|of| is_backed_up(*of)).map(list).collect();
-    Ok(try_join_all(lists).await?.into_iter().flatten().collect())
+    let lists = try_join_all(lists).await?;
+    let may_be_incomplete = lists.iter().flatten().any(|list| list.may_be_incomplete);
+    Ok((lists.into_iter().flatten().flat_map(|list| list.found).collect(), may_be_incomplete))
 }
 
 /// A restored lock would give an old holder its lock back.

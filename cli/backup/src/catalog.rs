@@ -7,11 +7,17 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use starling_core::name::BucketName;
 use starling_core::wall::WallTime;
 
+use crate::coverage::Coverage;
 use crate::data_file::{DataFile, FileReader};
+use crate::dating::{CLOCK_TOLERANCE, Corrections, corrected, correction_by_store, correction_file, parse_correction};
+use crate::lineage::Lineage;
 use crate::manifest::{Manifest, PointName, Scope};
+use crate::target::ArchiveProbe;
 use crate::{BackupError, Identities, Progress, Target};
 
 const MANIFESTS_AT_ONCE: usize = 32;
+/// If this many of its last manifests are unreadable, the first manifest stands for a generation.
+const MAX_UNREADABLE_HEADS: usize = 8;
 pub(crate) const MAX_FILES_AT_ONCE: usize = 16;
 /// Files below this size are read with more concurrency, because their time is the round trip.
 const SMALL_FILE_BYTES: u64 = 1 << 20;
@@ -23,6 +29,24 @@ pub enum Check {
     Presence,
     /// Reads them, and compares their checksums. Also decodes them, unless they are encrypted and there are no identities.
     Contents(Identities),
+}
+
+#[derive(Debug)]
+pub struct TargetReport {
+    /// The oldest is first.
+    pub generations: Vec<GenerationReport>,
+    pub clusters: Vec<ClusterReport>,
+}
+
+/// What the latest intact points of one cluster hold together.
+#[derive(Debug)]
+pub struct ClusterReport {
+    pub id: String,
+    pub former_ids: BTreeSet<String>,
+    /// Of all buckets and partitions.
+    pub complete_through: WallTime,
+    /// For people: why the points are no complete backup.
+    pub gaps: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -59,67 +83,123 @@ pub(crate) struct Files {
     pub sizes: BTreeMap<String, u64>,
     /// When the newest file was written, by the clock of the store.
     pub modified: WallTime,
+    /// The corrections that later backups have left, and those that the store's times suggest.
+    redated: Corrections,
+    stored_earlier: Corrections,
+    probe: ArchiveProbe,
 }
 
-/// The generations in a target, the oldest first.
+/// The generations in a target, and what they hold of each cluster.
 ///
 /// # Errors
 /// The target cannot be read, or the identities do not fit. A fault of the files is in the report instead.
-pub async fn list(target: &Target, check: &Check, progress: &Progress) -> Result<Vec<GenerationReport>, BackupError> {
+pub async fn list(target: &Target, check: &Check, progress: &Progress) -> Result<TargetReport, BackupError> {
     let catalog = Catalog::read(target).await?;
     progress.begin("checking files", catalog.generations.values().flat_map(|files| files.sizes.values()).sum());
-    let mut reports = Vec::new();
+    let (mut generations, mut points) = (Vec::new(), Vec::new());
     for (name, files) in &catalog.generations {
-        reports.push(catalog.examine(name, files, check, progress).await?.0);
+        let (report, last) = catalog.examine(name, files, check, progress).await?;
+        generations.push(report);
+        points.extend(last.map(|(_, point)| point));
     }
-    Ok(reports)
+    // The name of a generation may come from a fast clock.
+    generations.sort_by_key(|report| {
+        let files = &catalog.generations[&report.name];
+        files.points.first().map_or(files.modified, |first| first.closed)
+    });
+    let report = |cluster: Lineage| {
+        let own = Vec::from_iter(points.iter().filter(|point| cluster.has(&point.scope.cluster)).cloned());
+        let coverage = Coverage::of(&own, None, own.first()?.scope.all_partitions());
+        let (complete_through, gaps) = (coverage.complete_through(), coverage.gaps());
+        Some(ClusterReport { id: cluster.id, former_ids: cluster.former, complete_through, gaps })
+    };
+    let clusters = Lineage::of_points(points.iter(), None).into_iter().filter_map(report).collect();
+    Ok(TargetReport { generations, clusters })
 }
 
 impl Catalog {
+    /// A listing is no snapshot. Beside a running backup, it can have a manifest and lack files that were written earlier. So
+    /// the last points come from one listing, and the files that they need from a second one.
     pub async fn read(target: &Target) -> Result<Catalog, BackupError> {
-        let mut generations = BTreeMap::<String, Files>::new();
+        let first = Catalog::glance(target).await?.generations.into_iter();
+        let ends: BTreeMap<String, WallTime> =
+            first.filter_map(|(name, files)| Some((name, files.points.last()?.dated()))).collect();
+        let mut catalog = Catalog::glance(target).await?;
+        for (name, files) in &mut catalog.generations {
+            files.points.retain(|point| ends.get(name).is_some_and(|end| point.dated() <= *end));
+        }
+        Ok(catalog)
+    }
+
+    /// One listing, which may lack files of the points that were written meanwhile.
+    pub async fn glance(target: &Target) -> Result<Catalog, BackupError> {
+        let (mut generations, mut is_store_on_time) = (BTreeMap::<String, Files>::new(), false);
         for object in target.list().await? {
             let file = object.location.as_ref();
-            let Some((name, _)) = file.split_once('/').filter(|(name, _)| is_generation(name)) else { continue };
+            let Some((name, _)) = file.split_once('/') else { continue };
+            let stored = WallTime(object.last_modified.timestamp_millis().try_into().unwrap_or(0));
             let files = generations.entry(name.to_owned()).or_default();
-            files.points.extend(PointName::parse(file));
+            if let Some(point) = PointName::parse(file) {
+                // The store's clock is a witness only if it agrees with some point.
+                is_store_on_time |= stored.until(point.closed).max(point.closed.until(stored)) <= CLOCK_TOLERANCE;
+                files.stored_earlier.extend(correction_by_store(point.closed, stored));
+                files.points.insert(point);
+            }
+            files.redated.extend(parse_correction(file));
             files.sizes.insert(file.to_owned(), object.size);
-            files.modified =
-                files.modified.max(WallTime(object.last_modified.timestamp_millis().try_into().unwrap_or(0)));
+            files.modified = files.modified.max(stored);
+            files.probe.add(&object);
+        }
+        for files in generations.values_mut() {
+            let suspects = files.points.iter().filter(|point| files.stored_earlier.contains_key(&point.closed));
+            if !is_store_on_time || last_readable(target, suspects).await?.is_none_or(|point| point.has_cluster_time) {
+                files.stored_earlier.clear();
+            }
+            files.points = corrected(std::mem::take(&mut files.points), [&files.redated, &files.stored_earlier]);
         }
         Ok(Catalog { target: target.clone(), generations })
+    }
+
+    /// Leaves a correction in each generation of the cluster that another clock has dated after the cluster's time `now`.
+    /// Returns whether there was any.
+    pub async fn redate(&self, cluster: &Lineage, now: WallTime) -> Result<bool, BackupError> {
+        let mut has_corrected = false;
+        for (name, files) in &self.generations {
+            let Some(wrong) = files.points.last().map(PointName::dated) else { continue };
+            if wrong > now
+                && !files.redated.contains_key(&wrong)
+                && let Some(head) = last_readable(&self.target, files.points.iter()).await?
+                && !head.has_cluster_time
+                && cluster.has(&head.scope.cluster)
+            {
+                self.target.put(&correction_file(name, wrong, now), Vec::new().into()).await?;
+                has_corrected = true;
+            }
+        }
+        Ok(has_corrected)
     }
 
     pub fn has_all<'a>(&self, mut files: impl Iterator<Item = &'a DataFile>) -> bool {
         files.all(|file| self.find(file).is_ok())
     }
 
-    /// The point that a backup with this scope continues. None if the newest generation of the scope has any problem, so that
-    /// a backup never builds on a hole.
-    pub async fn last_intact_point(&self, scope: &Scope) -> Result<Option<(String, Manifest)>, BackupError> {
-        for (name, files) in self.generations.iter().rev() {
-            if self.scope_of(files).await?.as_ref() == Some(scope) {
-                let (report, last) = self.examine(name, files, &Check::Presence, &Progress::default()).await?;
-                return Ok(last.filter(|_| report.problem.is_none()));
-            }
+    /// The *head* of each generation, which is its last readable manifest. The latest is last.
+    pub async fn heads(&self) -> Result<Vec<Manifest>, BackupError> {
+        let mut heads = Vec::new();
+        for files in self.generations.values() {
+            heads.extend(last_readable(&self.target, files.points.iter()).await?);
         }
-        Ok(None)
+        heads.sort_by_key(|head| head.closed);
+        Ok(heads)
     }
 
-    /// Whether the newest generation is encrypted.
-    pub async fn is_encrypted(&self) -> Result<bool, BackupError> {
-        let Some(newest) = self.generations.values().rfind(|files| !files.points.is_empty()) else { return Ok(false) };
-        Ok(self.scope_of(newest).await?.is_some_and(|scope| scope.is_encrypted()))
-    }
-
-    /// None if the last manifest of the generation is missing or unreadable.
-    pub async fn scope_of(&self, files: &Files) -> Result<Option<Scope>, BackupError> {
-        let Some(last) = files.points.last() else { return Ok(None) };
-        match Manifest::load(&self.target, &last.file).await {
-            Ok(manifest) => Ok(Some(manifest.scope)),
-            Err(error) if error.is_in_backup() => Ok(None),
-            Err(error) => Err(error),
-        }
+    /// The last point of a generation. None if the generation has any problem, so that a backup never builds on a hole or on
+    /// a wrong time.
+    pub async fn point_to_continue(&self, name: &str) -> Result<Option<(String, Manifest)>, BackupError> {
+        let is_dated_right = |files: &&Files| files.points.last().is_some_and(|last| last.closed == last.dated());
+        let Some(files) = self.generations.get(name).filter(is_dated_right) else { return Ok(None) };
+        let (report, last) = self.examine(name, files, &Check::Presence, &Progress::default()).await?;
+        Ok(last.filter(|_| report.problem.is_none()))
     }
 
     /// The manifests of these points, in the same order.
@@ -127,7 +207,7 @@ impl Catalog {
         &'a self,
         points: impl Iterator<Item = &'a PointName> + 'a,
     ) -> impl futures::Stream<Item = (&'a str, Result<Manifest, BackupError>)> + 'a {
-        let load = async |point: &'a PointName| (point.file.as_str(), Manifest::load(&self.target, &point.file).await);
+        let load = async |point: &'a PointName| (point.file.as_str(), Manifest::load(&self.target, point).await);
         stream::iter(points).map(load).buffered(MANIFESTS_AT_ONCE)
     }
 
@@ -161,6 +241,11 @@ impl Catalog {
                 Err(error) if error.is_in_backup() => drop(problem.get_or_insert(error)),
                 Err(error) => return Err(error),
             }
+        }
+        match files.probe.check(&self.target).await {
+            Err(error @ BackupError::Archived { .. }) => (intact, last, problem) = (BTreeSet::new(), None, Some(error)),
+            Err(error) if !error.is_in_backup() => return Err(error),
+            _ => {}
         }
         let manifest = last.as_ref().map(|(_, manifest)| manifest);
         let report = GenerationReport {
@@ -230,9 +315,17 @@ pub(crate) fn at_once(files: &[DataFile]) -> usize {
     if files.iter().all(|file| file.plain_bytes < SMALL_FILE_BYTES) { MAX_FILES_AT_ONCE } else { 3 }
 }
 
-/// Whether a directory has a name like `20261226T090000Z-1a2b3c4d`.
-fn is_generation(name: &str) -> bool {
-    let fits = |(letter, form): (u8, u8)| if form == b'0' { letter.is_ascii_hexdigit() } else { letter == form };
-    const FORM: &str = "00000000T000000Z-00000000";
-    name.len() == FORM.len() && name.bytes().zip(FORM.bytes()).all(fits)
+/// The last of these points whose manifest can be read.
+pub(crate) async fn last_readable<'a>(
+    target: &Target,
+    mut points: impl DoubleEndedIterator<Item = &'a PointName>,
+) -> Result<Option<Manifest>, BackupError> {
+    let first = points.next();
+    for point in points.rev().take(MAX_UNREADABLE_HEADS).chain(first) {
+        match Manifest::load(target, point).await {
+            Err(error) if error.is_in_backup() => {}
+            loaded => return loaded.map(Some),
+        }
+    }
+    Ok(None)
 }

@@ -16,18 +16,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use starling_client::ControlClient;
-use starling_client::proto::control::{SettingsChange, call};
+use starling_client::proto::control::call;
 use starling_core::layout::Layout;
 use starling_core::name::BucketName;
-use starling_core::settings::AnySetting;
 
 use self::access::SavedAccess;
 use self::bucket::SavedBucket;
-use crate::{BackupError, CALL_TIMEOUT, Point};
+use crate::{BackupError, CALL_TIMEOUT};
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Definitions {
-    /// Every bucket of the point, even if it has no rules or settings of its own.
+    /// Every bucket that the point has read, even if it has no rules or settings of its own.
     buckets: BTreeMap<BucketName, SavedBucket>,
     access: Option<SavedAccess>,
 }
@@ -42,6 +41,10 @@ impl Definitions {
         let access = if with_users { SavedAccess::read(control).await? } else { None };
         let saved = |name: &BucketName| (name.clone(), SavedBucket::of(layout.rules(name), settings.registers(name)));
         Ok(Definitions { buckets: buckets.iter().map(saved).collect(), access })
+    }
+
+    pub(crate) fn retain_buckets(&mut self, keeps: impl Fn(&BucketName) -> bool) {
+        self.buckets.retain(|name, _| keeps(name));
     }
 
     pub fn has_bucket(&self, bucket: &BucketName) -> bool {
@@ -85,20 +88,7 @@ impl Definitions {
     }
 }
 
-/// Tells the cluster about a point, for `starling doctor` and the metric `starling_backup_age_seconds`. This changes a setting
-/// of each bucket, so call it at most once a minute.
-///
-/// # Errors
-/// The cluster has failed, or the user lacks the permission `settings` on a bucket.
-pub async fn record_backup(control: &ControlClient, point: &Point) -> Result<(), BackupError> {
-    for bucket in &point.buckets {
-        let changes = [(AnySetting::LAST_BACKUP.to_owned(), Some(point.complete_through.0.to_string()))].into();
-        control.change_settings(SettingsChange { bucket: bucket.clone(), changes }, CALL_TIMEOUT).await?;
-    }
-    Ok(())
-}
-
-async fn layout_of(control: &ControlClient) -> Result<Layout, BackupError> {
+pub(crate) async fn layout_of(control: &ControlClient) -> Result<Layout, BackupError> {
     let layout = control.ask(call::layout(), CALL_TIMEOUT).await?;
     let address = control.address();
     layout.ok_or_else(|| {

@@ -55,9 +55,10 @@ pub enum BackupError {
     )]
     Uncovered { first: u16, count: usize },
     #[error(
-        "{target} holds backups of several clusters: choose one by a time with `--at`, which `starling backup list` shows"
+        "{target} holds backups of several clusters: choose one of {clusters} with `--cluster ID`; `starling backup list` \
+         shows their times"
     )]
-    SeveralClusters { target: String },
+    SeveralClusters { target: String, clusters: String },
     #[error(
         "all else is restored, but the cluster has refused {values} of the values: raise the limit, and run the same command \
          again: {example}"

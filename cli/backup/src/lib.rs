@@ -11,17 +11,20 @@
 //!
 //! Left out on purpose: flags, prompts and reports, which the CLI has.
 //!
-//! Where to read next: `manifest.rs` and `data_file.rs` for the format, `create.rs`, `restore/`, and `catalog.rs` and `prune.rs`
-//! for what a target holds.
+//! Where to read next: `manifest.rs` and `data_file.rs` for the format, `create/`, `restore/`, and `catalog.rs`,
+//! `coverage.rs` and `prune.rs` for what a target holds.
 
 mod bucket_types;
 mod catalog;
 mod checkpoint;
+mod coverage;
 mod create;
 mod data_file;
+mod dating;
 mod definitions;
 mod encryption;
 mod error;
+mod lineage;
 mod manifest;
 mod progress;
 mod prune;
@@ -35,14 +38,14 @@ use std::time::{Duration, SystemTime};
 use starling_core::wall::WallTime;
 
 pub use self::bucket_types::{list_buckets, with_each_type};
-pub use self::catalog::{Check, GenerationReport, list};
-pub use self::create::{Backup, BackupOptions, Point};
-pub use self::definitions::{Definitions, record_backup};
+pub use self::catalog::{Check, ClusterReport, GenerationReport, TargetReport, list};
+pub use self::create::{Backup, BackupOptions, Behind, IfIdle, Point, Setback};
+pub use self::definitions::Definitions;
 pub use self::encryption::{Identities, Recipients};
 pub use self::error::BackupError;
-pub use self::manifest::Scope;
+pub use self::manifest::{NO_CLAIM, Scope};
 pub use self::progress::{Progress, ProgressReport};
-pub use self::prune::{Pruned, prune};
+pub use self::prune::{PruneOutcome, Pruned, prune};
 pub use self::restore::{Counts, Restore, RestoreOptions};
 pub use self::target::Target;
 

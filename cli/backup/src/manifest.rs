@@ -16,6 +16,8 @@ use crate::{BackupError, Target};
 
 /// The format of manifests and data files.
 pub(crate) const FORMAT: u32 = 1;
+/// The time `complete_through` of a point or a bucket that is not known to be complete through any time.
+pub const NO_CLAIM: WallTime = WallTime(0);
 /// Enough for the files of more than 10 TB.
 const MAX_MANIFEST_BYTES: u64 = 256 << 20;
 
@@ -37,6 +39,18 @@ pub(crate) struct Manifest {
     /// Whether the definitions have the users and roles.
     pub has_users: bool,
     pub buckets: BTreeMap<BucketName, BucketPart>,
+    /// The ids that the cluster had before members were removed by force.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub former_clusters: BTreeSet<String>,
+    /// Whether the times come from the cluster's clock, and not from the machine that took the backup.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_cluster_time: bool,
+    /// The buckets that the point could not bring up to date. The generation has no state of those that `buckets` lacks.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub behind: BTreeSet<BucketName>,
+    /// Whether the list of buckets may have been incomplete. `listed` is then the time of the last complete list.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_list_partial: bool,
 }
 
 /// What a backup covers. A point continues only a generation with the same scope.
@@ -74,11 +88,25 @@ pub(crate) struct BucketPart {
     pub scan: Option<Vec<DataFile>>,
     /// The oldest changes are first.
     pub changes: Vec<DataFile>,
+    /// If this point has read nothing of the bucket: the manifest of the last point that has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saved_in: Option<String>,
+    /// Whether the bucket had last-write-wins at its last scan.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub overwrites: bool,
+}
+
+/// The two times of a bucket's state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct State {
+    pub closed: WallTime,
+    pub complete_through: WallTime,
 }
 
 /// What the name of a manifest says. Later points of a generation are greater.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PointName {
+    /// A catalog corrects this time if a fast clock has dated the point.
     pub closed: WallTime,
     pub sequence: u64,
     pub file: String,
@@ -91,8 +119,16 @@ impl Manifest {
         (format!("{}/{:010}-{}-{}.json", self.generation.name, self.sequence, self.closed.0, checksum(&bytes)), bytes)
     }
 
-    pub async fn load(target: &Target, file: &str) -> Result<Manifest, BackupError> {
-        Manifest::decode(file, &target.get(file, MAX_MANIFEST_BYTES).await?)
+    pub async fn load(target: &Target, name: &PointName) -> Result<Manifest, BackupError> {
+        let mut manifest = Manifest::decode(&name.file, &target.get(&name.file, MAX_MANIFEST_BYTES).await?)?;
+        if name.closed < manifest.closed {
+            // Nobody knows how fast the clock was, so its claims are void.
+            let claims =
+                manifest.buckets.values_mut().map(|part| &mut part.complete_through).chain(&mut manifest.listed);
+            claims.filter(|claim| **claim > name.closed).for_each(|claim| *claim = NO_CLAIM);
+            manifest.closed = name.closed;
+        }
+        Ok(manifest)
     }
 
     fn decode(file: &str, bytes: &[u8]) -> Result<Manifest, BackupError> {
@@ -116,7 +152,42 @@ impl Manifest {
     }
 
     pub fn complete_through(&self) -> WallTime {
-        self.buckets.values().map(|part| part.complete_through).chain(self.listed).min().unwrap_or(self.closed)
+        let claims = self.names().map(|name| self.buckets.get(name).map_or(NO_CLAIM, |part| part.complete_through));
+        claims.chain(self.listed).min().unwrap_or(self.closed)
+    }
+
+    /// The buckets that the point has saved or tried to save. A name can occur twice.
+    pub fn names(&self) -> impl Iterator<Item = &BucketName> {
+        self.buckets.keys().chain(&self.behind)
+    }
+
+    pub fn is_of_cluster(&self, id: &str) -> bool {
+        self.scope.cluster == id || self.former_clusters.contains(id)
+    }
+
+    /// Whether the bucket is in the scope. Here and below, no bucket stands for all buckets that no point names.
+    pub fn is_about(&self, bucket: Option<&BucketName>) -> bool {
+        bucket.map_or(self.scope.buckets.is_none(), |bucket| self.scope.includes(bucket))
+    }
+
+    pub fn is_behind_in(&self, bucket: Option<&BucketName>) -> bool {
+        match bucket {
+            Some(bucket) if self.behind.contains(bucket) => true,
+            Some(bucket) if self.buckets.contains_key(bucket) => false,
+            _ => self.is_list_partial,
+        }
+    }
+
+    /// None if the point knows no state of the bucket. A bucket that a complete list has not named was empty.
+    pub fn state_of(&self, bucket: Option<&BucketName>) -> Option<State> {
+        if let Some(part) = bucket.and_then(|bucket| self.buckets.get(bucket)) {
+            let closed = part.saved_in.as_deref().and_then(PointName::parse).map_or(self.closed, |name| name.closed);
+            return Some(State { closed: closed.min(self.closed), complete_through: part.complete_through });
+        }
+        let listed = self.listed.unwrap_or_else(|| self.complete_through());
+        let closed = if self.is_list_partial { listed } else { self.closed };
+        let is_known = self.is_about(bucket) && closed != NO_CLAIM && bucket.is_none_or(|of| !self.behind.contains(of));
+        is_known.then_some(State { closed, complete_through: listed })
     }
 }
 
@@ -125,17 +196,21 @@ impl Scope {
         self.first_partition..=self.last_partition
     }
 
+    pub(crate) fn all_partitions(&self) -> RangeInclusive<u16> {
+        0..=self.partition_count.all().last().expect("a ring has partitions").0
+    }
+
     pub(crate) fn includes(&self, bucket: &BucketName) -> bool {
         self.buckets.as_ref().is_none_or(|names| names.contains(&bucket.clone().with_type(BucketType::Default)))
     }
 
-    /// Whether this scope has all keys of the other one. A backup of a new cluster never replaces that of a lost cluster.
+    /// Whether this scope has all buckets and partitions of the other one.
     pub(crate) fn covers(&self, other: &Scope) -> bool {
         let has_buckets =
             other.buckets.as_ref().map_or(self.buckets.is_none(), |of| of.iter().all(|name| self.includes(name)));
         let has_partitions =
             self.first_partition <= other.first_partition && other.last_partition <= self.last_partition;
-        self.cluster == other.cluster && has_buckets && has_partitions
+        has_buckets && has_partitions
     }
 
     pub(crate) fn is_encrypted(&self) -> bool {
@@ -144,6 +219,11 @@ impl Scope {
 }
 
 impl PointName {
+    /// The closing time in the file's name, without any correction.
+    pub fn dated(&self) -> WallTime {
+        PointName::parse(&self.file).map_or(self.closed, |name| name.closed)
+    }
+
     /// None if the file is not a manifest.
     pub fn parse(file: &str) -> Option<PointName> {
         let mut parts = file.strip_suffix(".json")?.split_once('/')?.1.split('-');

@@ -1,15 +1,29 @@
 //! Deletes old generations as a whole.
 //!
 //! A prune never deletes "the files that no manifest names", because those may be the uploads of a running backup.
+//!
+//! It decides by one listing and a few manifests of each generation. It reads more only when it is about to delete.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use starling_admin::units::wall_time;
 use starling_core::wall::WallTime;
 
-use crate::catalog::{Catalog, Check, Files, GenerationReport, list};
+use crate::catalog::{Catalog, Check, Files, last_readable};
 use crate::checkpoint::MAX_CHECKPOINT_AGE;
-use crate::{BackupError, Identities, Progress, Target, now};
+use crate::dating::CLOCK_TOLERANCE;
+use crate::manifest::{Manifest, NO_CLAIM};
+use crate::{BackupError, Identities, Progress, Target};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PruneOutcome {
+    pub generations: Vec<Pruned>,
+    /// Whether the store keeps the deleted files as old versions.
+    pub is_versioned: bool,
+    /// The time from which `keep` counts back, if that is not the time of this machine.
+    pub counted_from: Option<WallTime>,
+}
 
 /// A generation that was deleted, or that would be deleted.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,59 +32,86 @@ pub struct Pruned {
     pub bytes: u64,
 }
 
-/// Deletes the generations that no restore to a time within `keep` needs. The last intact generation of each scope stays, however
+/// Deletes the generations that no restore to a time within `keep` needs. The last complete copy of each bucket stays, however
 /// old it is.
 ///
 /// # Errors
 /// The target cannot be read or changed. Running the prune again continues it.
-pub async fn prune(target: &Target, keep: Duration, is_dry_run: bool) -> Result<Vec<Pruned>, BackupError> {
-    let reports = list(target, &Check::Presence, &Progress::default()).await?;
-    // Listed again, so that a generation which has grown meanwhile counts as recent.
-    let catalog = Catalog::read(target).await?;
-    let (oldest_kept, mut verified, mut pruned) = (now().before(keep), BTreeMap::new(), Vec::new());
-    for report in &reports {
-        let Some(files) = catalog.generations.get(&report.name) else { continue };
-        let is_obsolete = match files.points.last() {
+pub async fn prune(target: &Target, keep: Duration, is_dry_run: bool) -> Result<PruneOutcome, BackupError> {
+    let catalog = Catalog::glance(target).await?;
+    let (heads, local) = (catalog.heads().await?, wall_time());
+    // The clock of this machine may be fast, and there is no cluster to ask.
+    let now = local.min(latest_time(&catalog, &heads).after(CLOCK_TOLERANCE));
+    let oldest_kept = now.before(keep);
+    // A restore to the oldest kept time uses these points, so only they can replace a generation.
+    let mut successors = Vec::new();
+    for files in catalog.generations.values().rev() {
+        successors
+            .extend(last_readable(target, files.points.iter().filter(|point| point.closed <= oldest_kept)).await?);
+    }
+    let (mut verified, mut generations) = (BTreeMap::new(), Vec::new());
+    for (name, files) in &catalog.generations {
+        let is_obsolete = match (files.points.last(), heads.iter().find(|head| head.generation.name == *name)) {
             // An interrupted first backup can still be resumed for some time.
-            None => files.modified < oldest_kept.min(now().before(MAX_CHECKPOINT_AGE)),
-            Some(last) if last.closed.max(files.modified) >= oldest_kept => false,
-            Some(last) => {
-                let replaces = |newer: &GenerationReport| replaces(newer, report, last.closed, oldest_kept);
-                has_intact_successor(&catalog, &reports, &mut verified, replaces).await?
+            (None, _) => files.modified < oldest_kept.min(now.before(MAX_CHECKPOINT_AGE)),
+            (Some(last), Some(head)) if last.closed.max(files.modified) < oldest_kept => {
+                // The backup's user may have lost the permission to read the users.
+                let first = last_readable(target, files.points.iter().take(1)).await?;
+                let has_users = head.has_users || first.is_some_and(|first| first.has_users);
+                let old = Manifest { has_users, closed: last.closed, ..head.clone() };
+                is_any_intact(&catalog, successors.iter().filter(|newer| replaces(newer, &old)), &mut verified).await?
             }
+            _ => false,
         };
         if is_obsolete {
-            if !is_dry_run {
-                delete(target, files).await?;
-            }
-            pruned.push(Pruned { generation: report.name.clone(), bytes: report.bytes });
+            generations.push(Pruned { generation: name.clone(), bytes: files.sizes.values().sum() });
         }
     }
-    Ok(pruned)
+    let is_versioned = match catalog.generations.values().filter_map(|files| files.points.last()).max() {
+        Some(newest) if !generations.is_empty() => target.keeps_deleted_files(&newest.file).await?,
+        _ => false,
+    };
+    for pruned in generations.iter().filter(|_| !is_dry_run) {
+        delete(target, &catalog.generations[&pruned.generation]).await?;
+    }
+    Ok(PruneOutcome { generations, is_versioned, counted_from: (now < local && !heads.is_empty()).then_some(now) })
 }
 
-/// A restore to the oldest kept time uses the last point before that time. So a successor has to reach back that far.
-fn replaces(newer: &GenerationReport, old: &GenerationReport, old_end: WallTime, oldest_kept: WallTime) -> bool {
-    let covers = newer.scope.as_ref().zip(old.scope.as_ref()).is_some_and(|(newer, old)| newer.covers(old));
-    let has_users = newer.has_users || !old.has_users;
-    covers && has_users && newer.restorable.is_some_and(|(first, end)| first <= oldest_kept && old_end < end)
+/// The latest time that is known to have passed, by the most reliable clock that has left a trace in the target.
+fn latest_time(catalog: &Catalog, heads: &[Manifest]) -> WallTime {
+    let of_point = heads.iter().rfind(|head| head.has_cluster_time).or(heads.last()).map(|head| head.closed);
+    of_point.or(catalog.generations.values().map(|files| files.modified).max()).unwrap_or_default()
+}
+
+/// Whether a point has a later and complete state of everything in the last point of an old generation. A backup of a new
+/// cluster never replaces that of a lost cluster.
+fn replaces(newer: &Manifest, old: &Manifest) -> bool {
+    let has_states = old.buckets.keys().all(|bucket| {
+        newer.state_of(Some(bucket)).zip(old.state_of(Some(bucket))).is_some_and(|(newer, old)| {
+            newer.closed > old.closed
+                && newer.complete_through != NO_CLAIM
+                && newer.complete_through >= old.complete_through
+        })
+    });
+    let covers = newer.is_of_cluster(&old.scope.cluster) && newer.scope.covers(&old.scope);
+    covers && has_states && newer.closed > old.closed && (newer.has_users || !old.has_users)
 }
 
 /// Reads the files of a successor first, so that a damaged generation never replaces an intact one. `verified` keeps the results.
-async fn has_intact_successor(
+async fn is_any_intact<'a>(
     catalog: &Catalog,
-    reports: &[GenerationReport],
-    verified: &mut BTreeMap<String, GenerationReport>,
-    replaces: impl Fn(&GenerationReport) -> bool,
+    successors: impl Iterator<Item = &'a Manifest>,
+    verified: &mut BTreeMap<String, bool>,
 ) -> Result<bool, BackupError> {
-    for GenerationReport { name, .. } in reports.iter().rev().filter(|newer| replaces(newer)) {
+    for successor in successors {
+        let name = &successor.generation.name;
         let Some(files) = catalog.generations.get(name) else { continue };
         if !verified.contains_key(name) {
             let (report, _) =
                 catalog.examine(name, files, &Check::Contents(Identities::default()), &Progress::default()).await?;
-            verified.insert(name.clone(), report);
+            verified.insert(name.clone(), report.restorable.is_some_and(|(_, end)| end >= successor.closed));
         }
-        if replaces(&verified[name]) {
+        if verified[name] {
             return Ok(true);
         }
     }

@@ -5,7 +5,7 @@ use jiff::tz::{Offset, TimeZone};
 use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::units::{count, moment, parse_moment, plural, size};
-use starling_backup::{GenerationReport, Point, Scope};
+use starling_backup::{Behind, ClusterReport, GenerationReport, NO_CLAIM, Point, Scope, TargetReport};
 use starling_core::name::BucketName;
 use starling_core::wall::WallTime;
 
@@ -22,9 +22,14 @@ pub struct PointReport {
     pub resumed: bool,
     /// The buckets in the point. In all reports of backups, a type follows its name, as in `views (counters)`.
     pub buckets: Vec<String>,
-    /// The buckets that had to be scanned again, because their change feeds had a gap.
+    /// The buckets that had to be scanned again, because their change feeds did not have all changes.
     pub rescanned: Vec<String>,
-    /// Every write that was acknowledged at the default quorums before this time is in the point.
+    /// The buckets that the point could not bring up to date.
+    pub behind: Vec<BucketBehind>,
+    /// Why there may be buckets that the point does not name, or `null`.
+    pub unlisted: Option<String>,
+    /// Every write that was acknowledged at the default quorums before this time is in the point. In all reports of backups,
+    /// the start of 1970 means that no such time is known.
     pub complete_through: String,
     /// Nothing that was written after this time is in the point.
     pub closed: String,
@@ -36,17 +41,43 @@ pub struct PointReport {
     pub bytes: u64,
 }
 
-/// `verify` exits with 1 if a generation has a problem.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct BucketBehind {
+    /// The name of the bucket.
+    pub bucket: String,
+    /// For people: what went wrong.
+    pub reason: String,
+    /// The time through which the point's generation has the bucket.
+    pub complete_through: String,
+}
+
+/// `verify` exits with 1 if a generation has a problem, or a cluster has a gap.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct BackupListReport {
     /// The generations, the oldest first. Their fields are `null` if they are unknown.
     pub generations: Vec<ListedGeneration>,
+    /// What the latest intact points of each cluster hold together.
+    pub clusters: Vec<BackedUpCluster>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct BackedUpCluster {
+    /// The id for `restore --cluster`.
+    pub id: String,
+    /// The ids that the cluster had before `force-remove`.
+    pub former_ids: Vec<String>,
+    /// The time through which all buckets are complete, in the partitions of all workers.
+    pub complete_through: String,
+    /// For people: the partitions and buckets that are missing or behind.
+    pub gaps: Vec<String>,
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ListedGeneration {
     /// The name of the generation's directory.
     pub name: String,
+    /// The id that the cluster had when it was backed up.
+    pub cluster: Option<String>,
     /// When the first point that can be restored was closed.
     pub from: Option<String>,
     /// When the last point that can be restored was closed.
@@ -75,6 +106,8 @@ pub struct PruneReport {
     pub dry_run: bool,
     /// The generations that were deleted, or that would be deleted.
     pub generations: Vec<PrunedGeneration>,
+    /// Whether the store keeps the deleted files as old versions.
+    pub versioned: bool,
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
@@ -117,12 +150,19 @@ pub struct RestoredReport {
 
 impl From<&Point> for PointReport {
     fn from(point: &Point) -> PointReport {
+        let behind = |Behind { bucket, setback, complete_through }: &Behind| BucketBehind {
+            bucket: bucket.label(),
+            reason: setback.to_string(),
+            complete_through: moment(*complete_through),
+        };
         PointReport {
             generation: point.generation.clone(),
             full: point.is_full,
             resumed: point.is_resumed,
             buckets: point.buckets.iter().map(BucketName::label).collect(),
             rescanned: point.rescanned.iter().map(BucketName::label).collect(),
+            behind: point.behind.iter().map(behind).collect(),
+            unlisted: point.unlisted.as_ref().map(ToString::to_string),
             complete_through: moment(point.complete_through),
             closed: moment(point.closed),
             keys: point.keys,
@@ -132,10 +172,26 @@ impl From<&Point> for PointReport {
     }
 }
 
+impl From<TargetReport> for BackupListReport {
+    fn from(TargetReport { generations, clusters }: TargetReport) -> BackupListReport {
+        let cluster = |ClusterReport { id, former_ids, complete_through, gaps }| BackedUpCluster {
+            id,
+            former_ids: Vec::from_iter(former_ids),
+            complete_through: moment(complete_through),
+            gaps,
+        };
+        BackupListReport {
+            generations: generations.into_iter().map(Into::into).collect(),
+            clusters: clusters.into_iter().map(cluster).collect(),
+        }
+    }
+}
+
 impl From<GenerationReport> for ListedGeneration {
     fn from(generation: GenerationReport) -> ListedGeneration {
         let scope = generation.scope.as_ref();
         ListedGeneration {
+            cluster: scope.map(|scope| scope.cluster.clone()),
             from: generation.restorable.map(|(from, _)| moment(from)),
             to: generation.restorable.map(|(_, to)| moment(to)),
             complete_through: generation.complete_through.map(moment),
@@ -160,8 +216,14 @@ impl Report for PointReport {
         let resumed = if self.resumed { ", resumed" } else { "" };
         page.line(format!("{kind} backup of {buckets}{resumed}: {contents}, {}", size(self.bytes)));
         page.line(both_times(&self.complete_through, &self.closed));
+        for BucketBehind { bucket, reason, complete_through } in &self.behind {
+            page.labelled("behind:", Tone::Bad, format!("{bucket} is {}: {reason}", claim(complete_through)));
+        }
+        if let Some(reason) = &self.unlisted {
+            page.labelled("behind:", Tone::Bad, format!("the list of buckets may be incomplete: {reason}"));
+        }
         if !self.rescanned.is_empty() {
-            let reason = "the change feed no longer had all changes since the last backup";
+            let reason = "the change feed did not have all changes, or the sibling mode has changed";
             page.labelled(
                 "note:",
                 Tone::Warn,
@@ -180,6 +242,7 @@ impl Report for BackupListReport {
         let partitions = |row: &ListedGeneration| Some(format!("{}-{}", row.first_partition?, row.last_partition?));
         Table::of(&self.generations)
             .left("generation", |row| row.name.clone())
+            .left("cluster", |row| row.cluster.clone())
             .left("from", |row| row.from.as_deref().map(rounded_up))
             .left("to", |row| row.to.as_deref().map(rounded_up))
             .right("points", |row| count(row.points))
@@ -193,6 +256,14 @@ impl Report for BackupListReport {
                 (None, ..) => Tone::Plain.cell(""),
             })
             .show(page);
+        for BackedUpCluster { id, former_ids, complete_through, gaps } in &self.clusters {
+            let former =
+                if former_ids.is_empty() { String::new() } else { format!(" (formerly {})", former_ids.join(", ")) };
+            page.line(format!("the backup of cluster {id}{former} is {}", claim(complete_through)));
+            for gap in gaps {
+                page.labelled("gap:", Tone::Bad, gap);
+            }
+        }
         for problem in self.generations.iter().filter_map(|generation| generation.problem.as_ref()) {
             page.labelled("problem:", Tone::Bad, problem);
         }
@@ -240,8 +311,14 @@ impl Report for RestoredReport {
 
 /// The first time is rounded down and the second one up, so that both claims stay true.
 pub fn both_times(complete_through: &str, closed: &str) -> String {
-    let complete_through = in_zone(parse_moment(complete_through).unwrap_or_default(), TimeZone::system());
-    format!("complete through {complete_through}, closed {}", rounded_up(closed))
+    format!("{}, closed {}", claim(complete_through), rounded_up(closed))
+}
+
+fn claim(complete_through: &str) -> String {
+    match parse_moment(complete_through).unwrap_or_default() {
+        NO_CLAIM => "not known to be complete".to_owned(),
+        time => format!("complete through {}", in_zone(time, TimeZone::system())),
+    }
 }
 
 /// The message for a time before the first restore point. The exact time in UTC is for scripts.
@@ -268,6 +345,7 @@ pub mod tests {
     use super::*;
 
     const GENERATION: &str = "20261226T080000Z-1a2b3c4d";
+    const CLUSTER: &str = "5f0c1e7a9b3d2468";
     const COMPLETE: &str = "2026-12-26T08:00:03.950Z";
     const CLOSED: &str = "2026-12-26T08:00:04.020Z";
 
@@ -278,6 +356,8 @@ pub mod tests {
             resumed: false,
             buckets: vec!["carts".to_owned()],
             rescanned: Vec::new(),
+            behind: Vec::new(),
+            unlisted: None,
             complete_through: COMPLETE.to_owned(),
             closed: CLOSED.to_owned(),
             keys: 42,
@@ -289,6 +369,7 @@ pub mod tests {
     pub fn listing() -> BackupListReport {
         let generation = ListedGeneration {
             name: GENERATION.to_owned(),
+            cluster: Some(CLUSTER.to_owned()),
             from: Some(CLOSED.to_owned()),
             to: Some(CLOSED.to_owned()),
             complete_through: Some(COMPLETE.to_owned()),
@@ -300,11 +381,21 @@ pub mod tests {
             encrypted: Some(false),
             problem: None,
         };
-        BackupListReport { generations: vec![generation] }
+        let cluster = BackedUpCluster {
+            id: CLUSTER.to_owned(),
+            former_ids: Vec::new(),
+            complete_through: COMPLETE.to_owned(),
+            gaps: Vec::new(),
+        };
+        BackupListReport { generations: vec![generation], clusters: vec![cluster] }
     }
 
     pub fn pruned() -> PruneReport {
-        PruneReport { dry_run: false, generations: vec![PrunedGeneration { name: GENERATION.to_owned(), bytes: 3072 }] }
+        PruneReport {
+            dry_run: false,
+            versioned: false,
+            generations: vec![PrunedGeneration { name: GENERATION.to_owned(), bytes: 3072 }],
+        }
     }
 
     pub fn restored() -> RestoredReport {

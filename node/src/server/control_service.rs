@@ -44,6 +44,7 @@ use starling_proto::{BUILD, ServerError};
 use crate::node::Node;
 use crate::runtime::chaos::Chaos;
 use crate::services::closed_partitions;
+use crate::services::coordinator::covers;
 use crate::services::regions::Gateway;
 use crate::services::ring_change::rejoin::start_as_new_node;
 use crate::services::stats;
@@ -121,6 +122,18 @@ impl ControlService for Control {
 
     async fn time(self) -> WallTime {
         self.node.cluster.expiry_time().now
+    }
+
+    async fn former_cluster_ids(self) -> Vec<ClusterId> {
+        self.node.cluster.store.ring().map(|ring| ring.former_clusters().to_vec()).unwrap_or_default()
+    }
+
+    async fn is_cut_off(self) -> bool {
+        let Ok(ring) = self.node.cluster.serving_ring() else { return true };
+        let available = ring.members().into_keys().filter(|node| self.node.cluster.is_available(*node)).collect();
+        let layout = ring.read();
+        let copies = layout.replicas().at_most(layout.members().len());
+        !layout.partitions().all().all(|partition| covers(layout, copies, partition, &available))
     }
 
     async fn init(self, request: Init) -> Result<Layout, ControlError> {

@@ -79,6 +79,10 @@ calls! {
     45 => fn problems() -> Vec<NodeProblem> { needs: Metrics }
     /// The common time of the cluster, by which this node decides what has expired (R12).
     66 => fn time() -> WallTime { needs: Login }
+    /// The ids that the cluster had before members were removed by force.
+    70 => fn former_cluster_ids() -> Vec<ClusterId> { needs: Login }
+    /// Whether this node does not serve, or cannot reach a majority of the primaries of some partition.
+    71 => fn is_cut_off() -> bool { needs: Login }
 
     // The ring and the settings.
 

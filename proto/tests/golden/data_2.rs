@@ -93,7 +93,7 @@ fn add_responses(table: &mut Table) {
             events: vec![FeedEvent::Change(entry()), FeedEvent::Scanned],
             cursor: "cursor".to_owned(),
             is_caught_up: true,
-            options: NoOptions {},
+            options: ListingOptions::default(),
         })),
     });
     let other =

@@ -1,5 +1,6 @@
 //! `starling backup` and `starling restore`, with a directory as the target. `tests/interop/test_backup.py` uses S3.
 
+mod claims;
 mod data_types;
 mod encryption;
 mod faults;

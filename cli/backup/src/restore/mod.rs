@@ -111,6 +111,7 @@ impl Restore {
     /// The backup does not reach the time, lacks a bucket or a partition, or has a broken chain.
     pub async fn plan(
         client: Client,
+        control: &starling_client::ControlClient,
         target: Target,
         options: RestoreOptions,
         progress: Progress,
@@ -121,7 +122,10 @@ impl Restore {
         let is_same = |saved: &Saved| saved.restore == options.fingerprint(&client, &target);
         let saved = saved.filter(|saved| is_same(saved) && saved.saved_at.until(now()) < MAX_CHECKPOINT_AGE);
         let at = options.at.or(saved.as_ref().map(|saved| saved.at));
-        let sources = plan::choose(&catalog, at, options.buckets.as_ref(), options.partitions.clone()).await?;
+        let (own, buckets) = (&crate::lineage::Lineage::read(control).await?, options.buckets.as_ref());
+        let (partitions, replaces) = (options.partitions.clone(), options.replaces);
+        let wanted = plan::Wanted { at, buckets, partitions, cluster: None, own, now: now(), replaces };
+        let sources = plan::choose(&catalog, &wanted).await?.sources;
         let resumed = saved.filter(|saved| saved.points.iter().eq(sources.iter().map(|source| &source.name)));
         let restore = Restore { client, catalog, sources, options, progress, resumed };
         let names = BTreeSet::from_iter(restore.buckets().into_iter().map(|(bucket, _)| bucket.to_string()));

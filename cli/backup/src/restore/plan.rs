@@ -1,19 +1,50 @@
-//! Chooses the files for a restore.
-//!
-//! Each partition of each bucket comes from the latest point that covers it and was closed by the chosen time. That one rule
-//! serves several workers, backups of single buckets, and two backups that ran at once.
+//! Chooses the cluster, the points and the files for a restore. `coverage.rs` has the rule for the points.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use futures::StreamExt as _;
 use starling_core::name::BucketName;
 use starling_core::wall::WallTime;
 
 use crate::catalog::{Catalog, Files};
+use crate::coverage::{Coverage, Shares};
 use crate::data_file::DataFile;
-use crate::manifest::{Manifest, PointName, Scope, partitions_in};
+use crate::dating::CLOCK_TOLERANCE;
+use crate::error::utc;
+use crate::lineage::Lineage;
+use crate::manifest::{Manifest, PointName, partitions_in};
 use crate::{BackupError, with_each_type};
+
+/// A bucket gets a note if some of its partitions were saved this long before the newest point.
+const NOTABLE_AGE: Duration = Duration::from_secs(10 * 60);
+
+pub(super) struct Wanted<'a> {
+    pub at: Option<WallTime>,
+    pub buckets: Option<&'a BTreeSet<BucketName>>,
+    pub partitions: Option<RangeInclusive<u16>>,
+    /// The id of the cluster whose backup the user has chosen.
+    pub cluster: Option<&'a str>,
+    /// The cluster that is restored, and its time.
+    pub own: &'a Lineage,
+    pub now: WallTime,
+    pub replaces: bool,
+}
+
+pub(super) struct Plan {
+    /// The newest is first.
+    pub sources: Vec<Source>,
+    /// The id of the cluster that was backed up.
+    pub cluster: String,
+    pub is_own_cluster: bool,
+    pub complete_through: WallTime,
+    /// For people: the buckets that come from an older state, with their times.
+    pub notes: Vec<String>,
+    /// The buckets that existed, but that no backup could save whole.
+    pub missing: Vec<BucketName>,
+}
 
 /// A point, and what is restored from it.
 pub(super) struct Source {
@@ -30,121 +61,152 @@ pub(super) struct BucketFiles {
     pub scan: Vec<DataFile>,
 }
 
-/// The partitions that no chosen point covers yet.
-struct Uncovered {
-    /// The cluster of the newest point. Points of other clusters are never mixed in.
-    cluster: String,
-    of_buckets: BTreeMap<BucketName, BTreeSet<u16>>,
-    /// Of the buckets that no point has named yet; none if only the buckets above are restored.
-    of_others: Option<BTreeSet<u16>>,
-}
+/// A point, and the files of its generation.
+type Candidate<'a> = (&'a PointName, &'a Files);
 
-/// The points to restore from, the newest first.
-pub(super) async fn choose(
-    catalog: &Catalog,
-    at: Option<WallTime>,
-    buckets: Option<&BTreeSet<BucketName>>,
-    partitions: Option<RangeInclusive<u16>>,
-) -> Result<Vec<Source>, BackupError> {
-    if at.is_none() {
-        check_one_cluster(catalog).await?;
-    }
-    let (mut sources, mut uncovered) = (Vec::<Source>::new(), None::<Uncovered>);
-    for (name, files) in candidates(catalog, at)? {
-        let point = Manifest::load(&catalog.target, &name.file).await?;
-        let uncovered = match &mut uncovered {
-            Some(uncovered) => uncovered,
-            None => uncovered.insert(Uncovered::all(&point.scope, buckets, partitions.clone())?),
-        };
-        if let Some(buckets) = uncovered.take(&point) {
-            let mut source = Source { name: name.file.clone(), point, buckets };
-            source.find_files(catalog, files, name).await?;
-            sources.push(source);
-        }
-        if uncovered.is_empty() {
-            break;
+pub(super) async fn choose(catalog: &Catalog, wanted: &Wanted<'_>) -> Result<Plan, BackupError> {
+    let heads = catalog.heads().await?;
+    let cluster = choose_cluster(catalog, &heads, wanted)?;
+    let (mut found, mut points, mut unreadable) = (Vec::new(), Vec::new(), None);
+    for (name, files) in candidates(catalog, &heads, &cluster, wanted.at)? {
+        match Manifest::load(&catalog.target, name).await {
+            Ok(point) if cluster.has(&point.scope.cluster) => {
+                found.push((name, files));
+                points.push(point);
+            }
+            Ok(_) => {}
+            Err(error) if error.is_in_backup() => drop(unreadable.get_or_insert((name.closed, error))),
+            Err(error) => return Err(error),
         }
     }
-    let known: BTreeSet<BucketName> = sources.iter().flat_map(|source| source.point.buckets.keys()).cloned().collect();
-    let is_unknown = |name: &&BucketName| !with_each_type(name).any(|bucket| known.contains(&bucket));
-    if let Some(name) = buckets.into_iter().flatten().find(is_unknown) {
+    let Some(newest) = points.first() else {
+        return Err(unreadable.map_or(BackupError::NoBackup { target: catalog.target.to_string() }, |(_, error)| error));
+    };
+    check_order(&points, wanted)?;
+    let partitions = partitions_in(wanted.partitions.clone(), newest.scope.partition_count)?;
+    let coverage = Coverage::of(&points, wanted.buckets, partitions);
+    // An unreadable point is harmless only if later points have everything. Otherwise another time would be restored silently.
+    if let Some((closed, error)) = unreadable {
+        let knows_all_buckets = wanted.buckets.is_some() || points.iter().any(|point| point.is_about(None));
+        if !knows_all_buckets || coverage.all().any(|of| !of.is_whole || of.oldest() <= Some(closed)) {
+            return Err(error);
+        }
+    }
+    let is_unknown = |name: &&BucketName| !with_each_type(name).any(|bucket| coverage.buckets.contains_key(&bucket));
+    if let Some(name) = wanted.buckets.into_iter().flatten().find(is_unknown) {
         return Err(BackupError::NoBucket(name.clone()));
     }
-    // A type that the backup does not have stays as it is, like any other bucket that the backup does not have.
-    sources.iter_mut().for_each(|source| source.buckets.retain(|bucket, _| known.contains(bucket)));
-    let has_all_buckets = sources.iter().any(|source| source.point.scope.buckets.is_none());
-    uncovered.map_or(Ok(()), |uncovered| uncovered.check(has_all_buckets)).map(|()| sources)
-}
-
-/// After the loss of a cluster, a timer may back up its empty successor. The latest point would then restore nothing.
-async fn check_one_cluster(catalog: &Catalog) -> Result<(), BackupError> {
-    let mut clusters = BTreeSet::new();
-    for files in catalog.generations.values() {
-        clusters.extend(catalog.scope_of(files).await?.map(|scope| scope.cluster));
+    if let Some((first, count)) = coverage.uncovered() {
+        return Err(BackupError::Uncovered { first, count });
     }
-    if clusters.len() > 1 { Err(BackupError::SeveralClusters { target: catalog.target.to_string() }) } else { Ok(()) }
+    let sources = sources(catalog, &coverage, &found, &points).await?;
+    let recent = sources.first().map(|source| source.point.closed.before(NOTABLE_AGE));
+    let older = coverage.buckets.iter().filter(|(_, of)| of.is_whole && (of.is_behind || of.oldest() < recent));
+    let note = |(bucket, of): (&BucketName, &Shares)| format!("the bucket {} {}", bucket.label(), of.describe());
+    Ok(Plan {
+        sources,
+        is_own_cluster: wanted.own.has(&newest.scope.cluster),
+        cluster: newest.scope.cluster.clone(),
+        complete_through: coverage.complete_through(),
+        notes: older.map(note).chain(coverage.unlisted()).collect(),
+        missing: coverage.buckets.iter().filter(|(_, of)| !of.is_whole).map(|(bucket, _)| bucket.clone()).collect(),
+    })
 }
 
-/// The last point of each generation that was closed by that time, the newest first.
-fn candidates(catalog: &Catalog, at: Option<WallTime>) -> Result<Vec<(&PointName, &Files)>, BackupError> {
-    let first = catalog.generations.values().filter_map(|files| files.points.first()).map(|point| point.closed).min();
+/// The restored cluster's own backup is no safe default: after the loss of a cluster, a timer may back up its empty successor.
+fn choose_cluster(catalog: &Catalog, heads: &[Manifest], wanted: &Wanted<'_>) -> Result<Lineage, BackupError> {
+    let all = Lineage::of_points(heads.iter(), Some(wanted.own));
+    let is_own = |cluster: &Lineage| cluster.id == wanted.own.id;
+    let fits = |cluster: &&Lineage| match wanted.cluster {
+        Some(id) => cluster.has(id),
+        None => all.len() == 1 || candidates(catalog, heads, cluster, wanted.at).is_ok(),
+    };
+    let describe =
+        |cluster: &Lineage| format!("{}{}", cluster.id, if is_own(cluster) { " (this cluster)" } else { "" });
+    let (target, clusters) = (catalog.target.to_string(), Vec::from_iter(all.iter().map(describe)).join(", "));
+    match (Vec::from_iter(all.iter().filter(fits)).as_slice(), wanted.cluster) {
+        _ if all.is_empty() => Ok(wanted.own.clone()),
+        // A time at which only one cluster had backups is a choice too, but too weak a choice to delete keys.
+        ([only], named) if named.is_some() || all.len() == 1 || is_own(only) || !wanted.replaces => Ok((*only).clone()),
+        ([], Some(id)) => {
+            Err(BackupError::Invalid(format!("{target} holds no backup of cluster {id}, only of {clusters}")))
+        }
+        _ => Err(BackupError::SeveralClusters { target, clusters }),
+    }
+}
+
+/// The last point of each generation that was closed by that time, the newest first. A generation without a head may be of any
+/// cluster.
+fn candidates<'a>(
+    catalog: &'a Catalog,
+    heads: &[Manifest],
+    cluster: &Lineage,
+    at: Option<WallTime>,
+) -> Result<Vec<Candidate<'a>>, BackupError> {
+    let is_foreign =
+        |name: &str| heads.iter().any(|head| head.generation.name == name && !cluster.has(&head.scope.cluster));
+    let own = Vec::from_iter(catalog.generations.iter().filter(|(name, _)| !is_foreign(name)).map(|(_, files)| files));
+    let first = own.iter().filter_map(|files| files.points.first()).map(|point| point.closed).min();
     let first = first.ok_or_else(|| BackupError::NoBackup { target: catalog.target.to_string() })?;
     if let Some(at) = at.filter(|at| *at < first) {
         return Err(BackupError::TooEarly { at, first });
     }
     let is_closed = |point: &&PointName| at.is_none_or(|at| point.closed <= at);
-    let last = catalog.generations.values().filter_map(|files| Some((files.points.iter().rfind(is_closed)?, files)));
-    let mut last: Vec<(&PointName, &Files)> = last.collect();
-    last.sort_by(|(one, _), (other, _)| other.cmp(one));
+    let mut last =
+        Vec::from_iter(own.into_iter().filter_map(|files| Some((files.points.iter().rfind(is_closed)?, files))));
+    last.sort_by_key(|(point, _)| Reverse(*point));
     Ok(last)
 }
 
-impl Uncovered {
-    fn all(
-        newest: &Scope,
-        buckets: Option<&BTreeSet<BucketName>>,
-        partitions: Option<RangeInclusive<u16>>,
-    ) -> Result<Uncovered, BackupError> {
-        let all: BTreeSet<u16> = partitions_in(partitions, newest.partition_count)?.collect();
-        let of_buckets =
-            buckets.into_iter().flatten().flat_map(with_each_type).map(|bucket| (bucket, all.clone())).collect();
-        Ok(Uncovered { cluster: newest.cluster.clone(), of_buckets, of_others: buckets.is_none().then_some(all) })
+/// If nothing has corrected the time of a fast clock, nobody knows whether its point is the latest.
+fn check_order(points: &[Manifest], wanted: &Wanted<'_>) -> Result<(), BackupError> {
+    let is_ahead = |point: &&Manifest| !point.has_cluster_time && wanted.now.until(point.closed) > CLOCK_TOLERANCE;
+    match points.iter().find(is_ahead).filter(|_| wanted.at.is_none() && points.len() > 1) {
+        Some(point) => Err(BackupError::Invalid(format!(
+            "a fast clock has dated a restore point {}, so the latest point is unknown: choose a time with `--at`",
+            utc(point.closed)
+        ))),
+        None => Ok(()),
     }
+}
 
-    /// Takes what the point covers; none if it covers nothing new. A point of all buckets also covers a bucket that it does not
-    /// name, because that bucket was empty. For the same reason, a point covers all types of a name.
-    fn take(&mut self, point: &Manifest) -> Option<BTreeMap<BucketName, BucketFiles>> {
-        let scope = &point.scope;
-        if scope.cluster != self.cluster {
-            return None;
-        }
-        let take = |open: &mut BTreeSet<u16>| open.extract_if(scope.partitions(), |_| true).collect::<BTreeSet<u16>>();
-        let mut covers_others = false;
-        if let Some(others) = &mut self.of_others {
-            for bucket in point.buckets.keys().flat_map(with_each_type) {
-                self.of_buckets.entry(bucket).or_insert_with(|| others.clone());
-            }
-            covers_others = scope.buckets.is_none() && !take(others).is_empty();
-        }
-        let included = self.of_buckets.iter_mut().filter(|(bucket, _)| scope.includes(bucket));
-        let taken = included
-            .map(|(bucket, open)| (bucket.clone(), BucketFiles { partitions: take(open), ..BucketFiles::default() }));
-        let taken: BTreeMap<BucketName, BucketFiles> =
-            taken.filter(|(_, files)| !files.partitions.is_empty()).collect();
-        (covers_others || !taken.is_empty()).then_some(taken)
-    }
-
-    fn is_empty(&self) -> bool {
-        self.of_buckets.values().chain(&self.of_others).all(BTreeSet::is_empty)
-    }
-
-    fn check(&self, has_all_buckets: bool) -> Result<(), BackupError> {
-        let of_others = self.of_others.iter().filter(|_| has_all_buckets);
-        match self.of_buckets.values().chain(of_others).find_map(|open| Some((*open.first()?, open.len()))) {
-            Some((first, count)) => Err(BackupError::Uncovered { first, count }),
-            None => Ok(()),
+/// A bucket comes from the last point that has read it, because only that point has the bucket's definitions.
+async fn sources(
+    catalog: &Catalog,
+    coverage: &Coverage,
+    found: &[Candidate<'_>],
+    points: &[Manifest],
+) -> Result<Vec<Source>, BackupError> {
+    let mut chosen = BTreeMap::<&PointName, (&Files, BTreeMap<BucketName, BucketFiles>)>::new();
+    for (bucket, of) in &coverage.buckets {
+        for share in &of.shares {
+            let (last, files) = found[share.point];
+            let name = match points[share.point].buckets.get(bucket).map(|part| &part.saved_in) {
+                Some(Some(file)) => {
+                    let name = files.points.iter().rfind(|name| name.file == *file);
+                    name.ok_or_else(|| BackupError::Missing { file: file.clone() })?
+                }
+                // `--replace` must not empty a bucket that the backup has failed to save.
+                None if !of.is_whole => continue,
+                _ => last,
+            };
+            let part = BucketFiles { partitions: share.partitions.clone(), ..BucketFiles::default() };
+            chosen.entry(name).or_insert((files, BTreeMap::new())).1.insert(bucket.clone(), part);
         }
     }
+    // A point without any bucket can still have users.
+    for share in coverage.others.iter().flat_map(|of| &of.shares) {
+        let (name, files) = found[share.point];
+        chosen.entry(name).or_insert((files, BTreeMap::new()));
+    }
+    let mut sources = Vec::new();
+    for (name, (files, buckets)) in chosen.into_iter().rev() {
+        let mut source =
+            Source { name: name.file.clone(), point: Manifest::load(&catalog.target, name).await?, buckets };
+        source.find_files(catalog, files, name).await?;
+        sources.push(source);
+    }
+    Ok(sources)
 }
 
 impl Source {

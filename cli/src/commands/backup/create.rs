@@ -6,21 +6,21 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use jiff::tz::TimeZone;
+use starling_admin::clock::ClusterClock;
 use starling_admin::probe::STATUS_LIMIT;
 use starling_admin::units::wall_time;
 use starling_backup::{
-    Backup, BackupError, BackupOptions, Point, Progress, Recipients, Target, list_buckets, record_backup,
+    Backup, BackupError, BackupOptions, IfIdle, Point, Progress, Recipients, Setback, Target, list_buckets,
     with_each_type,
 };
 use starling_client::ControlClient;
 use starling_core::access::{BucketPattern, Permission};
-use starling_core::wall::WallTime;
 use starling_proto::control::call;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::Cluster;
 use super::options::JobArgs;
 use super::progress::with_bar;
+use super::{Cluster, is_in_touch};
 use crate::args::{Global, parse_duration};
 use crate::connect::login;
 use crate::output::{Failure, Kind, Out, listen_for_ctrl_c};
@@ -34,12 +34,18 @@ Examples:
   starling backup create s3://backups/shop --encrypt-to age1…
 
 The first backup turns the change feed of each bucket on, and scans the bucket. Later backups store only the changes. After \
-an interruption, the same command continues.
+an interruption, the same command continues. If some buckets cannot be read, the command saves the others, and \
+then fails.
 
 With --follow, the command runs until SIGINT or SIGTERM. If the cluster or the target fails, it keeps trying for an hour.";
 
 /// Without `--follow`, the command fails if none of this many points is complete through its start.
 const MOST_POINTS: usize = 10;
+/// Without `--follow`, further points try the buckets that are behind for this long.
+const RETRY_BUCKETS_FOR: Duration = Duration::from_secs(8);
+/// While nothing changes, `--follow` writes a point only after this many intervals, or after the longest idle time.
+const IDLE_INTERVALS: u32 = 60;
+const LONGEST_IDLE: Duration = Duration::from_secs(5 * 60);
 /// How long a point is tried again, without and with `--follow`.
 const RETRY_FOR: Duration = Duration::from_secs(60);
 const FOLLOW_RETRY_FOR: Duration = Duration::from_secs(60 * 60);
@@ -48,8 +54,9 @@ const LEAST_ATTEMPTS: u32 = 5;
 /// The pause after a failure grows by one step each time, up to the longest pause.
 const PAUSE_STEP: Duration = Duration::from_millis(500);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
-/// With `--follow`, the cluster is told about a point this often.
+/// With `--follow`, the cluster is told about a point this often. One of several workers has to list the target for that.
 const RECORD_EVERY: Duration = Duration::from_secs(60);
+const WORKER_RECORDS_EVERY: Duration = Duration::from_secs(10 * 60);
 /// With `--follow`, the text shows a point that lacks the writes of this long before it was closed.
 const NOTABLE_LAG: Duration = Duration::from_secs(60);
 /// A point that makes no progress for this long gets a note. The library waits out an outage in silence.
@@ -84,24 +91,26 @@ struct Job<'a> {
     progress: Progress,
     follows: bool,
     has_point: bool,
+    /// The connections so far. Each one begins with another node.
+    connections: usize,
     out: &'a Out,
 }
 
 pub async fn run(args: CreateArgs, global: &Global, out: &Out) -> Result<(), Failure> {
     if !args.follow {
-        let began = wall_time();
-        return Job::open(&args, global, out).await?.complete_through(began).await;
+        return Job::open(&args, global, out).await?.complete().await;
     }
     let mut interrupts = listen_for_ctrl_c()?;
     let mut terminations =
         signal(SignalKind::terminate()).map_err(|error| Failure::io("listen for SIGTERM", &error))?;
+    let mut shortfall = None;
     tokio::select! {
-        ended = async { Job::open(&args, global, out).await?.follow(args.interval).await } => return ended,
+        ended = async { Job::open(&args, global, out).await?.follow(args.interval, &mut shortfall).await } => return ended,
         _ = interrupts.recv() => {}
         _ = terminations.recv() => {}
     }
     out.note(with_time("stopped; the same command continues after the last restore point"));
-    Ok(())
+    shortfall.map_or(Ok(()), |shortfall| Err(incomplete(shortfall)))
 }
 
 impl<'a> Job<'a> {
@@ -119,9 +128,17 @@ impl<'a> Job<'a> {
             checkpoint: args.job.checkpoint("backup", &cluster.client, (args.full, &args.encrypt_to))?,
         };
         let (target, progress) = (Target::create(&args.job.target.name)?, args.job.rate.progress());
-        let backup = Backup::open(cluster.client.clone(), target, options, progress.clone()).await?;
-        let control = cluster.control(0).await.ok();
-        let job = Job { backup, cluster, control, progress, follows: args.follow, has_point: false, out };
+        let control = cluster.control(0).await?;
+        let clock = ClusterClock::read(&control).await.map_err(BackupError::from)?;
+        let backup = Backup::open(cluster.client.clone(), &control, target, options, progress.clone()).await?;
+        let (control, follows) = (Some(control), args.follow);
+        let job = Job { backup, cluster, control, progress, follows, has_point: false, connections: 0, out };
+        if let Some(warning) = clock.warning() {
+            job.warn(warning);
+        }
+        for id in job.backup.other_clusters() {
+            job.warn(&format!("the target also holds backups of cluster {id}, so a restore will need `--cluster`"));
+        }
         job.warn_of_empty_buckets(&args.job).await;
         job.warn_of_missing_users(&args.job).await;
         Ok(job)
@@ -151,14 +168,25 @@ impl<'a> Job<'a> {
         }
     }
 
-    /// Takes points until one has every write that was acknowledged before `began`.
-    async fn complete_through(mut self, began: WallTime) -> Result<(), Failure> {
-        for _ in 0..MOST_POINTS {
-            let point = self.next_point().await?;
+    /// Takes points until one has every write that was acknowledged before the first one began.
+    async fn complete(mut self) -> Result<(), Failure> {
+        let (mut began, mut behind_since) = (None, None::<Instant>);
+        for number in 1..=MOST_POINTS {
+            let point = self.next_point(IfIdle::Write).await?.expect("the point is not skipped");
             self.out.print(&PointReport::from(&point))?;
-            if point.complete_through >= began {
-                self.record(&point).await;
-                return Ok(());
+            self.record().await;
+            let began = *began.get_or_insert(point.began);
+            match shortfall_of(&point) {
+                None if point.complete_through >= began => return Ok(()),
+                None => {}
+                Some(shortfall) => {
+                    let is_late = behind_since.get_or_insert_with(Instant::now).elapsed() > RETRY_BUCKETS_FOR;
+                    if is_late || number == MOST_POINTS || !point.setbacks().any(Setback::is_temporary) {
+                        return Err(incomplete(shortfall));
+                    }
+                    self.control = None;
+                    tokio::time::sleep(2 * PAUSE_STEP).await;
+                }
             }
         }
         let message =
@@ -169,39 +197,50 @@ impl<'a> Job<'a> {
         ))
     }
 
-    /// Ends only with a failure.
-    async fn follow(mut self, interval: Duration) -> Result<(), Failure> {
+    /// Ends only with a failure. `shortfall` always says what the last point lacks.
+    async fn follow(mut self, interval: Duration, shortfall: &mut Option<String>) -> Result<(), Failure> {
         self.note(&format!("taking a restore point every {}, until ctrl-C", humantime::format_duration(interval)));
-        let (mut next_record, mut may_record) = (Instant::now(), true);
+        let record_every = if self.backup.is_one_of_several_workers() { WORKER_RECORDS_EVERY } else { RECORD_EVERY };
+        let (mut next_write, mut next_record, mut had_users) = (Instant::now(), Instant::now(), false);
         loop {
             let (began, is_first) = (Instant::now(), !self.has_point);
-            let point = self.next_point().await?;
-            let lags = point.complete_through.until(point.closed) >= NOTABLE_LAG;
-            let is_trouble = lags || !point.rescanned.is_empty() || began.elapsed() >= NOTABLE_STALL;
-            if self.out.is_json() || is_first || point.is_full || is_trouble {
-                self.out.print(&PointReport::from(&point))?;
-            }
-            if may_record && next_record <= Instant::now() {
-                may_record = self.record(&point).await;
-                next_record = Instant::now() + RECORD_EVERY;
+            if let Some(point) = self.next_point(if began < next_write { IfIdle::Skip } else { IfIdle::Write }).await? {
+                next_write = began + LONGEST_IDLE.min(IDLE_INTERVALS * interval);
+                let has_changed = std::mem::replace(shortfall, shortfall_of(&point)) != *shortfall;
+                let lags = shortfall.is_none() && point.complete_through.until(point.closed) >= NOTABLE_LAG;
+                let is_trouble = has_changed || lags || !point.rescanned.is_empty() || began.elapsed() >= NOTABLE_STALL;
+                if self.out.is_json() || is_first || point.is_full || is_trouble {
+                    self.out.print(&PointReport::from(&point))?;
+                }
+                match shortfall {
+                    Some(shortfall) if has_changed => self.warn(&format!("{shortfall}; each point tries again")),
+                    None if has_changed => self.note("the backup is complete again"),
+                    _ => {}
+                }
+                if std::mem::replace(&mut had_users, point.has_users) && !point.has_users {
+                    self.warn("the backup no longer has users and roles, because you lack the permission `admin`");
+                }
+                if next_record <= Instant::now() {
+                    next_record = Instant::now() + if self.record().await { record_every } else { FOLLOW_RETRY_FOR };
+                }
             }
             tokio::time::sleep(interval.saturating_sub(began.elapsed())).await;
         }
     }
 
-    async fn next_point(&mut self) -> Result<Point, Failure> {
+    async fn next_point(&mut self, if_idle: IfIdle) -> Result<Option<Point>, Failure> {
         let (progress, out) = (self.progress.clone(), self.out);
         tokio::select! {
-            point = self.attempt_with_retries() => point,
+            point = self.attempt_with_retries(if_idle) => point,
             () = warn_of_stalls(&progress, out) => unreachable!("stalls are reported until the point ends"),
         }
     }
 
-    async fn attempt_with_retries(&mut self) -> Result<Point, Failure> {
+    async fn attempt_with_retries(&mut self, if_idle: IfIdle) -> Result<Option<Point>, Failure> {
         let retry_for = if self.follows { FOLLOW_RETRY_FOR } else { RETRY_FOR };
         let (mut failures, mut first_failure) = (0, None::<Instant>);
         loop {
-            let error = match self.attempt(failures).await {
+            let error = match self.attempt(if_idle).await {
                 Ok(point) => {
                     if failures > 0 {
                         self.note("the backup works again");
@@ -223,12 +262,15 @@ impl<'a> Job<'a> {
         }
     }
 
-    async fn attempt(&mut self, failures: u32) -> Result<Point, BackupError> {
+    async fn attempt(&mut self, if_idle: IfIdle) -> Result<Option<Point>, BackupError> {
         let control = match self.control.take() {
-            Some(control) => control,
-            None => self.cluster.control(failures as usize).await?,
+            Some(control) if is_in_touch(&control).await => control,
+            _ => {
+                self.connections += 1;
+                self.cluster.control(self.connections).await?
+            }
         };
-        let point = with_bar(self.backup.take_point(&control), &self.progress, self.out).await?;
+        let point = with_bar(self.backup.take_point(&control, if_idle), &self.progress, self.out).await?;
         self.control = Some(control);
         Ok(point)
     }
@@ -246,10 +288,10 @@ impl<'a> Job<'a> {
         }
     }
 
-    /// Tells the cluster about the point. A failure does not harm the backup. Returns whether later calls can succeed.
-    async fn record(&self, point: &Point) -> bool {
+    /// Tells the cluster about the last point. A failure does not harm the backup. Returns whether to try again soon.
+    async fn record(&self) -> bool {
         let Some(control) = &self.control else { return true };
-        let Err(error) = record_backup(control, point).await else { return true };
+        let Err(error) = self.backup.record(control).await else { return true };
         self.warn(&format!("the restore point is stored, but `starling doctor` does not know of it: {error}"));
         self.is_temporary(&error)
     }
@@ -261,6 +303,21 @@ impl<'a> Job<'a> {
     fn warn(&self, text: &str) {
         self.out.warn(if self.follows { with_time(text) } else { text.to_owned() });
     }
+}
+
+/// What a point lacks. The text stays the same while the same buckets are behind.
+fn shortfall_of(point: &Point) -> Option<String> {
+    let behind = point.behind.iter().map(|behind| behind.bucket.label());
+    let parts =
+        Vec::from_iter(behind.chain(point.unlisted.iter().map(|_| "any bucket that it could not list".to_owned())));
+    (!parts.is_empty()).then(|| format!("the backup is incomplete for {}", parts.join(", ")))
+}
+
+fn incomplete(shortfall: String) -> Failure {
+    Failure::new(Kind::Incomplete, shortfall).hint(
+        "all else is saved; `starling doctor` shows what is down or closed, and `starling whoami` shows your permissions. \
+         The same command continues",
+    )
 }
 
 /// The cluster lists only the buckets that a user may list. A backup of these buckets would count as a backup of all buckets.
@@ -290,8 +347,8 @@ async fn warn_of_stalls(progress: &Progress, out: &Out) {
         } else if !has_warned && since.elapsed() >= NOTABLE_STALL {
             has_warned = true;
             out.warn(with_time(&format!(
-                "the backup has made no progress for {}, and keeps trying; `starling cluster status` shows whether nodes \
-                 are down",
+                "the backup has made no progress for {}, and keeps trying: the target may be slow or unavailable, or \
+                 nodes may be down, which `starling cluster status` shows",
                 humantime::format_duration(NOTABLE_STALL)
             )));
         }

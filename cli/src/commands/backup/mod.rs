@@ -11,9 +11,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use jiff::tz::TimeZone;
 use starling_admin::network;
-use starling_backup::{BackupError, Check, Progress, Pruned, Target};
-use starling_client::{Client, ControlClient};
+use starling_admin::probe::STATUS_LIMIT;
+use starling_backup::{BackupError, Check, Progress, PruneOutcome, Pruned, Target};
+use starling_client::{Client, ControlClient, ErrorKind};
+use starling_proto::control::call;
 
 use self::create::CreateArgs;
 use self::options::{IdentityArg, RateArg, TargetArg};
@@ -22,7 +25,7 @@ use crate::args::{Global, parse_duration};
 use crate::connect::login::log_in;
 use crate::connect::session::Session;
 use crate::output::{Failure, Out};
-use crate::report::backup::{BackupListReport, PruneReport, PrunedGeneration};
+use crate::report::backup::{BackupListReport, PruneReport, PrunedGeneration, in_zone};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -49,14 +52,15 @@ Examples:
   starling backup verify s3://backups/shop --identity backup.key --rate 50MiB
 
 Without --identity, encrypted files are only compared with their checksums. The command exits with 1 if a generation has a \
-problem.";
+problem, or if the latest backup lacks partitions or buckets.";
 
 const PRUNE_EXAMPLES: &str = "\
 Examples:
   starling backup prune /mnt/backups --keep 14d --dry-run
   starling backup prune s3://backups/shop --keep 14d
 
-A generation is deleted as a whole, and only after a newer one has replaced it. So the last backup stays, however old it is.";
+A generation is deleted as a whole, and only after a newer one has replaced it. So the last complete copy of each \
+bucket stays, however old it is. --keep counts back from the newest restore point.";
 
 /// The longest time for each request to the cluster.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -122,18 +126,13 @@ pub async fn run(args: BackupArgs, global: &Global, out: &Out) -> Result<ExitCod
             out.print(&list(&target.open()?, &Check::Presence, &Progress::default(), out).await?)?;
         }
         BackupCommand::Verify { target, identity, rate } => verify(&target.open()?, &identity, &rate, out).await?,
-        BackupCommand::Prune { target, keep, dry_run } => {
-            let pruned = starling_backup::prune(&target.open()?, keep, dry_run).await?;
-            let reported = |Pruned { generation, bytes }| PrunedGeneration { name: generation, bytes };
-            out.print(&PruneReport { dry_run, generations: pruned.into_iter().map(reported).collect() })?;
-        }
+        BackupCommand::Prune { target, keep, dry_run } => prune(&target.open()?, keep, dry_run, out).await?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
 async fn list(target: &Target, check: &Check, progress: &Progress, out: &Out) -> Result<BackupListReport, Failure> {
-    let generations = with_bar(starling_backup::list(target, check, progress), progress, out).await?;
-    Ok(BackupListReport { generations: generations.into_iter().map(Into::into).collect() })
+    Ok(with_bar(starling_backup::list(target, check, progress), progress, out).await?.into())
 }
 
 async fn verify(target: &Target, identity: &IdentityArg, rate: &RateArg, out: &Out) -> Result<(), Failure> {
@@ -145,9 +144,31 @@ async fn verify(target: &Target, identity: &IdentityArg, rate: &RateArg, out: &O
     if report.generations.iter().all(|generation| generation.points == 0) {
         return Err(BackupError::NoBackup { target: target.to_string() }.into());
     }
+    if let Some((id, gap)) = report.clusters.iter().find_map(|cluster| Some((&cluster.id, cluster.gaps.first()?))) {
+        return Err(Failure::failed(format!("the files are intact, but the backup of cluster {id} has a gap: {gap}"))
+            .hint("run `starling backup create` on each worker; it says why it cannot save a bucket"));
+    }
     out.note("all files of the restore points are intact");
     if identity.identity.is_none() && report.generations.iter().any(|generation| generation.encrypted == Some(true)) {
         out.warn("encrypted files were only compared with their checksums; `--identity` also decrypts them");
+    }
+    Ok(())
+}
+
+async fn prune(target: &Target, keep: Duration, dry_run: bool, out: &Out) -> Result<(), Failure> {
+    let PruneOutcome { generations, is_versioned, counted_from } =
+        starling_backup::prune(target, keep, dry_run).await?;
+    let reported = |Pruned { generation, bytes }| PrunedGeneration { name: generation, bytes };
+    let generations = generations.into_iter().map(reported).collect();
+    out.print(&PruneReport { dry_run, generations, versioned: is_versioned })?;
+    if let Some(time) = counted_from.map(|time| in_zone(time, TimeZone::system())) {
+        out.note(format!("--keep counts back from {time}, just after the newest restore point"));
+    }
+    if is_versioned {
+        out.warn(
+            "the store has versions of its files, so the deleted files may still take space and be readable: let a \
+             lifecycle rule expire noncurrent versions",
+        );
     }
     Ok(())
 }
@@ -159,7 +180,7 @@ impl Cluster {
     }
 
     /// Connects to any member. Each attempt begins with another node, in case a node accepts connections but fails
-    /// its calls.
+    /// its calls. A member that is cut off is the last resort, because its settings do not reach the others.
     async fn control(&self, attempt: usize) -> Result<ControlClient, BackupError> {
         let mut addresses: Vec<String> =
             self.client.layout().members().iter().map(|member| member.address.clone()).collect();
@@ -167,6 +188,23 @@ impl Cluster {
         addresses.extend(self.seeds.iter().cloned());
         let first = attempt % addresses.len();
         addresses.rotate_left(first);
-        Ok(network::connect_first(&addresses).await?)
+        let mut control = network::connect_first(&addresses).await?;
+        for _ in 0..addresses.len() {
+            addresses.retain(|address| address != control.address());
+            if addresses.is_empty() || is_in_touch(&control).await {
+                break;
+            }
+            let Ok(other) = network::connect_first(&addresses).await else { break };
+            control = other;
+        }
+        Ok(control)
+    }
+}
+
+/// Whether the node answers, and is not known to be cut off from the other members.
+async fn is_in_touch(control: &ControlClient) -> bool {
+    match control.ask(call::is_cut_off(), STATUS_LIMIT).await {
+        Ok(is_cut_off) => !is_cut_off,
+        Err(error) => matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::Denied),
     }
 }

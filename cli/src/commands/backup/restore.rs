@@ -97,7 +97,8 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCo
         identities,
         checkpoint: checkpoint.clone(),
     };
-    let restore = Restore::plan(cluster.client.clone(), target, options, progress.clone()).await?;
+    let restore =
+        Restore::plan(cluster.client.clone(), &cluster.control(0).await?, target, options, progress.clone()).await?;
     restore.check_unlinked(&cluster.control(0).await?).await?;
     let definitions = restore.definitions().await?;
     let users = definitions.iter().find(|definitions| definitions.user_count().is_some()).filter(|_| args.users);

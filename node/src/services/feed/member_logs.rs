@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use starling_core::completeness::WriteQuorums;
 use starling_core::fault::{self, Fault};
 use starling_core::feed::{Cursor, LogGap, LogPage, LogPosition, Selection};
 use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::report::{Failure, Refusal};
-use starling_proto::data::{Effect, RequestError};
-use starling_proto::feed::{LogEnd, ReadLog};
+use starling_proto::data::{Effect, ListingOptions, RequestError};
+use starling_proto::feed::{LogEnd, NO_MAJORITY, ReadLog};
 use starling_proto::hello::{Class, Features};
 use starling_proto::peer::PeerClient;
 use tokio::time::{Instant, timeout};
@@ -51,7 +52,7 @@ impl<T> Answers<T> {
         let reasons = reasons.collect::<Vec<_>>().join("; ");
         let message =
             format!("the feed needs a majority of each partition's primaries, and loses nothing meanwhile: {reasons}");
-        Err(RequestError::other("no_majority", Effect::TryElsewhere, message))
+        Err(RequestError::other(NO_MAJORITY, Effect::TryElsewhere, message))
     }
 
     pub fn silent(&self) -> BTreeSet<NodeId> {
@@ -63,6 +64,14 @@ impl<T> Answers<T> {
         let has_occurred =
             |refusal: &Refusal| self.failed.values().any(|failure| *failure == Failure::Refused(*refusal));
         [Refusal::OtherLayout, Refusal::Overloaded].into_iter().find(has_occurred)
+    }
+
+    /// Tells the consumer whether the members without a reply could have acknowledged writes among themselves.
+    pub fn completeness(&self, cluster: &Cluster, request: &Request, selection: &Selection) -> ListingOptions {
+        let (silent, partitions) = (self.silent(), selection.first..=selection.last);
+        let quorums =
+            || WriteQuorums::of_bucket(request.ring.read(), &cluster.store.settings(), &selection.bucket, partitions);
+        ListingOptions { may_be_incomplete: !silent.is_empty() && quorums().may_hide_writes(&silent) }
     }
 
     fn has_majorities(&self, request: &Request, selection: &Selection) -> bool {

@@ -20,10 +20,9 @@ use bytes::Bytes;
 use starling_core::feed::{Advanced, Cursor, Delivered, InvalidCursor, LogGap, Round, Selection};
 use starling_core::ids::DirectoryId;
 use starling_core::name::MAX_KEY_BYTES;
-use starling_core::options::NoOptions;
 use starling_core::report::Refusal;
 use starling_core::ring::Ring;
-use starling_proto::data::{Effect, RequestError};
+use starling_proto::data::{Effect, ListingOptions, RequestError};
 use starling_proto::feed::{
     CURSOR_EXPIRED, FEED_OFF, FeedEvent, FeedPage, FeedRequest, FeedStart, MAX_FEED_KEYS, MAX_FEED_WAIT,
 };
@@ -77,6 +76,7 @@ struct Progress {
     read_to_end: BTreeSet<DirectoryId>,
     /// Why some changes cannot be delivered now.
     failure: Option<RequestError>,
+    completeness: ListingOptions,
 }
 
 impl Feed {
@@ -96,7 +96,10 @@ impl Feed {
         self.coordinator.check_served(&feed.bucket)?;
         let query = Query::of(&feed, &request.ring, trace, deadline)?;
         let page = match &feed.from {
-            FeedStart::Now => page_of(Vec::new(), &self.begin(&request, &query.selection).await?, true),
+            FeedStart::Now => {
+                let (cursor, completeness) = self.begin(&request, &query.selection).await?;
+                page_of(Vec::new(), &cursor, true, completeness)
+            }
             FeedStart::Start => self.begin_scan(&request, &query.selection).await?,
             FeedStart::After(text) => {
                 let mut cursor = decode(text, &request.ring, &query.selection)?;
@@ -118,7 +121,7 @@ impl Feed {
     }
 
     /// A cursor at the ends of all logs.
-    async fn begin(&self, request: &Request, selection: &Selection) -> Result<Cursor, RequestError> {
+    async fn begin(&self, request: &Request, selection: &Selection) -> Result<(Cursor, ListingOptions), RequestError> {
         if !self.has_feed(request, selection).await? {
             let (bucket, arguments) = (selection.bucket.label(), selection.bucket.as_arguments());
             let message = format!(
@@ -128,11 +131,12 @@ impl Feed {
         }
         let ends = self.log_ends(request, selection).await;
         ends.check_coverage(&self.cluster, request, selection)?;
+        let completeness = ends.completeness(&self.cluster, request, selection);
         let silent = ends.silent();
         let mut cursor = Cursor::at_ends(&request.ring, selection, &BTreeMap::from_iter(ends.replies));
         // A new cursor has no watermark that could be lost. This only takes its first watermarks.
         self.is_rolled_back(request, selection, &mut cursor, &silent).await?;
-        Ok(cursor)
+        Ok((cursor, completeness))
     }
 
     /// Another node may have turned the feed on a moment ago, or while this node was down. So if the feed seems to be
@@ -152,9 +156,9 @@ impl Feed {
 
     /// The logs are read from before the scan, so they have every write that the scan misses.
     async fn begin_scan(&self, request: &Request, selection: &Selection) -> Result<FeedPage, RequestError> {
-        let mut cursor = self.begin(request, selection).await?;
+        let (mut cursor, completeness) = self.begin(request, selection).await?;
         cursor.scan = Some((selection.first, Bytes::new()));
-        Ok(page_of(vec![FeedEvent::Reset], &cursor, false))
+        Ok(page_of(vec![FeedEvent::Reset], &cursor, false, completeness))
     }
 
     async fn rescan(&self, request: &Request, selection: &Selection) -> Result<FeedPage, RequestError> {
@@ -183,7 +187,7 @@ impl Feed {
         }
         cursor.scan = page.next.map(|next| (next.partition, next.key));
         let end = cursor.scan.is_none().then_some(FeedEvent::Scanned);
-        Ok(page_of(page.entries.into_iter().map(FeedEvent::Change).chain(end).collect(), &cursor, false))
+        Ok(page_of(page.entries.into_iter().map(FeedEvent::Change).chain(end).collect(), &cursor, false, page.options))
     }
 
     async fn follow(&self, query: &Query, mut cursor: Cursor) -> Result<FeedPage, RequestError> {
@@ -208,7 +212,7 @@ impl Feed {
             let Some(progress) = self.round(&request, query, &mut cursor, &mut delivered).await? else {
                 return self.rescan(&request, &query.selection).await;
             };
-            let Progress { changes, has_more, is_caught_up, read_to_end, failure } = progress;
+            let Progress { changes, has_more, is_caught_up, read_to_end, failure, completeness } = progress;
             let time_left = query.wait_until.saturating_duration_since(Instant::now());
             match failure.filter(|_| changes.is_empty() && !has_more) {
                 Some(failure) if time_left.is_zero() || last_success.elapsed() > RETRY_ROUNDS_FOR => {
@@ -217,7 +221,12 @@ impl Feed {
                 Some(_) => {}
                 None if time_left.is_zero() || !changes.is_empty() => {
                     cursor.session = self.sessions.keep(delivered, self.consumers());
-                    return Ok(page_of(changes.into_iter().map(FeedEvent::Change).collect(), &cursor, is_caught_up));
+                    return Ok(page_of(
+                        changes.into_iter().map(FeedEvent::Change).collect(),
+                        &cursor,
+                        is_caught_up,
+                        completeness,
+                    ));
                 }
                 None => last_success = Instant::now(),
             }
@@ -245,6 +254,7 @@ impl Feed {
         delivered: &mut Delivered,
     ) -> Result<Option<Progress>, RequestError> {
         let logs = self.read_logs(request, selection, cursor, *limit).await;
+        let completeness = logs.completeness(&self.cluster, request, selection);
         let uncovered = logs.check_coverage(&self.cluster, request, selection).err();
         let (silent, Answers { replies, .. }) = (logs.silent(), logs);
         let (answered, mut pages) =
@@ -270,7 +280,7 @@ impl Feed {
         let has_more = has_more || cursor.needs_rescan(&request.ring);
         let is_caught_up = !has_more && uncovered.is_none() && read_to_end == answered;
         let failure = uncovered.or(states.failure).filter(|_| !is_caught_up);
-        Ok(Some(Progress { changes, has_more, is_caught_up, read_to_end, failure }))
+        Ok(Some(Progress { changes, has_more, is_caught_up, read_to_end, failure, completeness }))
     }
 
     fn expired(&self, gap: LogGap) -> RequestError {
@@ -304,8 +314,8 @@ impl Query {
     }
 }
 
-fn page_of(events: Vec<FeedEvent>, cursor: &Cursor, is_caught_up: bool) -> FeedPage {
-    FeedPage { events, cursor: URL_SAFE_NO_PAD.encode(cursor.encode()), is_caught_up, options: NoOptions {} }
+fn page_of(events: Vec<FeedEvent>, cursor: &Cursor, is_caught_up: bool, options: ListingOptions) -> FeedPage {
+    FeedPage { events, cursor: URL_SAFE_NO_PAD.encode(cursor.encode()), is_caught_up, options }
 }
 
 fn decode(text: &str, ring: &Ring, selection: &Selection) -> Result<Cursor, RequestError> {

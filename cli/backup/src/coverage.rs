@@ -1,0 +1,155 @@
+//! What the points of one cluster hold together. `restore`, `verify` and the age of backups share this rule:
+//!
+//! Each partition of each bucket comes from the point with the latest state of that bucket. The rule serves several workers,
+//! backups of single buckets, two backups that ran at once, and points that could not read a bucket.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use starling_admin::units::plural;
+use starling_core::name::BucketName;
+use starling_core::wall::WallTime;
+
+use crate::error::utc;
+use crate::manifest::{Manifest, NO_CLAIM, State};
+use crate::with_each_type;
+
+/// A worker counts as stopped if another worker is this far ahead. `doctor` allows a backup the same age.
+const MAX_WORKER_LAG: Duration = Duration::from_secs(2 * 24 * 60 * 60);
+
+pub(crate) struct Coverage {
+    /// The buckets that existed at their latest states.
+    pub buckets: BTreeMap<BucketName, Shares>,
+    /// The evidence that no other wanted bucket had keys.
+    pub others: Vec<Shares>,
+}
+
+/// Where the partitions of a bucket come from.
+pub(crate) struct Shares {
+    /// The latest state is first.
+    pub shares: Vec<Share>,
+    /// Whether each partition has a state.
+    pub is_whole: bool,
+    /// The partitions that no worker has tried to save.
+    pub uncovered: BTreeSet<u16>,
+    /// Whether the latest attempt for some partition has failed, or has held its claim back.
+    pub is_behind: bool,
+}
+
+pub(crate) struct Share {
+    /// An index into the points.
+    pub point: usize,
+    pub partitions: BTreeSet<u16>,
+    pub state: State,
+}
+
+impl Coverage {
+    /// `points` has at most one point of each generation. `names` is none for all buckets.
+    pub fn of(points: &[Manifest], names: Option<&BTreeSet<BucketName>>, partitions: RangeInclusive<u16>) -> Coverage {
+        let wanted: BTreeSet<BucketName> = match names {
+            Some(names) => names.iter().flat_map(with_each_type).collect(),
+            None => points.iter().flat_map(Manifest::names).flat_map(with_each_type).collect(),
+        };
+        let (mut buckets, mut others) = (BTreeMap::new(), Vec::new());
+        for bucket in wanted {
+            let of = Shares::of(points, Some(&bucket), &partitions);
+            let is_saved = of.shares.iter().any(|share| points[share.point].buckets.contains_key(&bucket));
+            if is_saved || (of.is_behind && points.iter().any(|point| point.behind.contains(&bucket))) {
+                buckets.insert(bucket, Shares { is_whole: of.is_whole && is_saved, ..of });
+            } else {
+                others.push(of);
+            }
+        }
+        if names.is_none() && points.iter().any(|point| point.scope.buckets.is_none()) {
+            others.push(Shares::of(points, None, &partitions));
+        }
+        Coverage { buckets, others }
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &Shares> {
+        self.buckets.values().chain(&self.others)
+    }
+
+    pub fn complete_through(&self) -> WallTime {
+        self.all().map(Shares::complete_through).min().unwrap_or(NO_CLAIM)
+    }
+
+    /// The first partition that no worker has tried to save, and the number of such partitions.
+    pub fn uncovered(&self) -> Option<(u16, usize)> {
+        self.all().find_map(|of| Some((*of.uncovered.first()?, of.uncovered.len())))
+    }
+
+    /// For people: why the points are no complete backup.
+    pub fn gaps(&self) -> Vec<String> {
+        let uncovered = self
+            .uncovered()
+            .map(|(first, count)| format!("no worker has saved {}, from {first} on", plural(count, "partition")));
+        let behind = self.buckets.iter().filter(|(_, of)| of.is_behind);
+        let behind = behind.map(|(bucket, of)| format!("the bucket {} {}", bucket.label(), of.describe()));
+        let stopped = self.buckets.values().find_map(Shares::stopped_worker);
+        uncovered.into_iter().chain(stopped).chain(behind).chain(self.unlisted()).collect()
+    }
+
+    /// For people: a remark if there may be buckets that the points do not name.
+    pub fn unlisted(&self) -> Option<String> {
+        let remark = "the backup could not list all buckets, so it may lack new buckets";
+        self.others.iter().any(|of| of.is_behind).then(|| remark.to_owned())
+    }
+}
+
+impl Shares {
+    /// No bucket stands for all buckets that the points do not name.
+    fn of(points: &[Manifest], bucket: Option<&BucketName>, partitions: &RangeInclusive<u16>) -> Shares {
+        let (shares, open) = assign(points, partitions, |point| point.state_of(bucket));
+        let (attempts, uncovered) = assign(points, partitions, |point| {
+            point.is_about(bucket).then_some(State { closed: point.closed, complete_through: NO_CLAIM })
+        });
+        let is_behind = attempts.iter().any(|attempt| points[attempt.point].is_behind_in(bucket));
+        Shares { shares, is_whole: open.is_empty(), uncovered, is_behind }
+    }
+
+    pub fn complete_through(&self) -> WallTime {
+        self.shares.iter().map(|share| share.state.complete_through).min().filter(|_| self.is_whole).unwrap_or(NO_CLAIM)
+    }
+
+    /// When the oldest of the states was saved.
+    pub fn oldest(&self) -> Option<WallTime> {
+        self.shares.last().map(|share| share.state.closed)
+    }
+
+    /// The end of a sentence about the bucket.
+    pub fn describe(&self) -> String {
+        match (self.oldest().filter(|_| self.is_whole), self.complete_through()) {
+            (None, _) => "could not be saved".to_owned(),
+            (Some(saved), NO_CLAIM) => format!("was last saved at {}, and is not known to be complete", utc(saved)),
+            (Some(saved), time) => format!("was last saved at {}, and is complete through {}", utc(saved), utc(time)),
+        }
+    }
+
+    fn stopped_worker(&self) -> Option<String> {
+        let (Share { partitions, state, .. }, newest) = (self.shares.last()?, self.shares.first()?);
+        let (first, last) = (partitions.first()?, partitions.last()?);
+        (state.closed.until(newest.state.closed) > MAX_WORKER_LAG)
+            .then(|| format!("no worker has saved the partitions {first}-{last} since {}", utc(state.closed)))
+    }
+}
+
+/// Gives each partition to the point with the latest state. Also returns the partitions that are left.
+fn assign(
+    points: &[Manifest],
+    partitions: &RangeInclusive<u16>,
+    state_of: impl Fn(&Manifest) -> Option<State>,
+) -> (Vec<Share>, BTreeSet<u16>) {
+    let mut states = Vec::from_iter(points.iter().enumerate().filter_map(|(at, point)| Some((at, state_of(point)?))));
+    states.sort_by_key(|(_, state)| Reverse(state.closed));
+    let (mut shares, mut open) = (Vec::new(), BTreeSet::from_iter(partitions.clone()));
+    for (point, state) in states {
+        let partitions: BTreeSet<u16> = open.extract_if(points[point].scope.partitions(), |_| true).collect();
+        if !partitions.is_empty() {
+            shares.push(Share { point, partitions, state });
+        }
+    }
+    (shares, open)
+}

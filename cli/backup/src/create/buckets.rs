@@ -1,0 +1,83 @@
+//! Finds the buckets of a point. A listing silently leaves out the buckets that the user may not list, and those that only
+//! unreachable members hold. So a bucket leaves the backup only if the cluster says that its feed is off.
+
+use std::collections::BTreeSet;
+
+use starling_client::ControlClient;
+use starling_client::proto::access::LoginMethod;
+use starling_client::proto::control::call;
+use starling_client::proto::feed::FEED_OFF;
+use starling_core::access::{BucketPattern, Need, Permission, Rights};
+use starling_core::layout::Layout;
+use starling_core::name::BucketName;
+use starling_core::settings::{BucketSettings, Settings};
+
+use super::{Backup, Setback};
+use crate::bucket_types::{bucket_listing, is_backed_up};
+use crate::definitions::layout_of;
+use crate::retry::Outage;
+use crate::{BackupError, CALL_TIMEOUT, with_each_type};
+
+pub(super) struct Buckets {
+    pub names: BTreeSet<BucketName>,
+    /// Why there may be further buckets.
+    pub unlisted: Option<Setback>,
+    pub layout: Layout,
+    pub settings: Settings,
+}
+
+impl Backup {
+    /// A bucket without keys is included if it has settings or rules. So a bucket stays in the backup after its last key is gone,
+    /// until its feed is turned off.
+    pub(super) async fn buckets(&self, control: &ControlClient) -> Result<Buckets, BackupError> {
+        let (could_list, mut outage) = (self.may_list(control).await?, Outage::default());
+        let (listed, may_be_incomplete) = loop {
+            match bucket_listing(&self.client).await {
+                Ok(listing) => break listing,
+                Err(error) => outage.wait(error).await?,
+            }
+        };
+        let (layout, settings) = (layout_of(control).await?, control.settings(CALL_TIMEOUT).await?);
+        let unlisted = if could_list && self.may_list(control).await? {
+            may_be_incomplete.then_some(Setback::HiddenWrites)
+        } else {
+            Some(Setback::MayNotList)
+        };
+        let has_settings =
+            |bucket: &&BucketName| settings.has_feed(bucket) || settings.of(bucket) != BucketSettings::default();
+        let with_settings = settings.buckets().map(|(bucket, _)| bucket).filter(has_settings);
+        let existing = listed.iter().chain(with_settings).chain(layout.buckets().keys());
+        let mut names: BTreeSet<BucketName> = existing
+            .filter(|bucket| is_backed_up(bucket.bucket_type()) && self.scope.includes(bucket))
+            .cloned()
+            .collect();
+        for bucket in &self.known_buckets - &names {
+            if unlisted.is_some() || !self.is_feed_off(&bucket).await {
+                names.insert(bucket);
+            }
+        }
+        // A name without any bucket is backed up as an empty plain bucket, so that a restore finds the name.
+        for name in self.scope.buckets.iter().flatten() {
+            if !with_each_type(name).any(|bucket| names.contains(&bucket)) {
+                names.insert(name.clone());
+            }
+        }
+        Ok(Buckets { names, unlisted, layout, settings })
+    }
+
+    async fn may_list(&self, control: &ControlClient) -> Result<bool, BackupError> {
+        let caller = control.ask(call::whoami(), CALL_TIMEOUT).await?;
+        Ok(match &self.scope.buckets {
+            _ if caller.method == LoginMethod::None => true,
+            None => caller.grants.iter().any(|grant| grant.includes(&Permission::List(BucketPattern::ALL))),
+            Some(names) => {
+                let rights = Rights::of_user(caller.grants);
+                names.iter().all(|name| rights.allows(&Need::List(name.clone())))
+            }
+        })
+    }
+
+    async fn is_feed_off(&self, bucket: &BucketName) -> bool {
+        self.watch(bucket).page().await.is_err_and(|error| error.code() == Some(FEED_OFF))
+    }
+}

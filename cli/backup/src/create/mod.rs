@@ -1,0 +1,430 @@
+//! Takes a restore point.
+//!
+//! 1. List the buckets (`buckets.rs`), and turn their feeds on. A bucket that appears later is found by the next point.
+//! 2. Scan each bucket that the parent does not have (`reading.rs`).
+//! 3. Read the feed of each bucket until it has caught up. If a feed has a gap, scan that bucket again.
+//! 4. Write the definitions, and then the manifest.
+//!
+//! A bucket that cannot be read keeps its last state and its last claim. The point names such a bucket as *behind*.
+
+mod buckets;
+mod draft;
+mod reading;
+mod record;
+mod setback;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use starling_admin::clock::ClusterClock;
+use starling_client::proto::control::SettingsChange;
+use starling_client::watch::Watch;
+use starling_client::{Client, ControlClient, Error};
+use starling_core::name::BucketName;
+use starling_core::settings::AnySetting;
+use starling_core::wall::WallTime;
+
+use self::buckets::Buckets;
+use self::draft::{Draft, SuspendedScans, first_point, point_after};
+use self::reading::Reading;
+use self::setback::Patience;
+pub use self::setback::Setback;
+use crate::catalog::Catalog;
+use crate::checkpoint::{Checkpoint, MAX_CHECKPOINT_AGE};
+use crate::data_file::DataFile;
+use crate::dating::CLOCK_TOLERANCE;
+use crate::lineage::Lineage;
+use crate::manifest::{BucketPart, Generation, Manifest, NO_CLAIM, Scope, partitions_in};
+use crate::{BackupError, CALL_TIMEOUT, Definitions, Progress, Recipients, Target};
+
+/// A new generation begins after this time. Otherwise a prune could never free anything.
+const MAX_GENERATION_AGE: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+/// A new generation also begins when the later points together exceed both the first point and this size.
+const MIN_OUTGROWN_BYTES: u64 = 64 << 20;
+/// The users are read again only after this time, because each reading is a line in the audit log.
+const USERS_INTERVAL: Duration = Duration::from_secs(60);
+
+pub struct BackupOptions {
+    /// Each name stands for its buckets of all types. None for all buckets, including those that appear later.
+    pub buckets: Option<BTreeSet<BucketName>>,
+    /// The part of one worker; none for all partitions.
+    pub partitions: Option<RangeInclusive<u16>>,
+    pub recipients: Recipients,
+    /// Begins a new generation even if the last one could be continued.
+    pub is_full: bool,
+    /// A local file for the progress of scans.
+    pub checkpoint: PathBuf,
+}
+
+/// Takes one restore point after another.
+pub struct Backup {
+    client: Client,
+    target: Target,
+    scope: Scope,
+    recipients: Recipients,
+    checkpoint: Checkpoint,
+    progress: Progress,
+    /// The last point, with the name of its manifest.
+    last: Option<(String, Manifest)>,
+    /// The buckets of the last point with this scope, even if the next point begins a new generation.
+    known_buckets: BTreeSet<BucketName>,
+    /// The latest closing time of the cluster's points. A later point has to sort later, even if a clock was set back.
+    latest: WallTime,
+    /// The scans that the last point has left unfinished. None if only the checkpoint knows them.
+    suspended: Option<SuspendedScans>,
+    read_definitions: Option<ReadDefinitions>,
+    /// The definitions in the last point, if this process has written that point.
+    written_definitions: Option<Definitions>,
+    other_clusters: Vec<String>,
+}
+
+struct ReadDefinitions {
+    without_users: Definitions,
+    all: Definitions,
+    at: Instant,
+}
+
+/// What to do with a point in which nothing has changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum IfIdle {
+    Write,
+    /// Sends no request to the target.
+    Skip,
+}
+
+/// A restore point that was written.
+#[derive(Debug, Clone)]
+pub struct Point {
+    pub generation: String,
+    /// Whether the point begins its generation.
+    pub is_full: bool,
+    /// Whether the point continues the scans of an interrupted backup.
+    pub is_resumed: bool,
+    pub buckets: Vec<BucketName>,
+    /// The buckets that had to be scanned again, because their feeds did not have all changes.
+    pub rescanned: Vec<BucketName>,
+    pub behind: Vec<Behind>,
+    /// Why there may be buckets that the point does not name.
+    pub unlisted: Option<Setback>,
+    pub has_users: bool,
+    pub began: WallTime,
+    /// Every write that was acknowledged at the default quorums before this time is in the point.
+    pub complete_through: WallTime,
+    /// Nothing that was written after this time is in the point.
+    pub closed: WallTime,
+    /// The keys that were scanned.
+    pub keys: u64,
+    /// The events of the feeds. A key can count in both `keys` and `changes`.
+    pub changes: u64,
+    /// The size of the point's own files.
+    pub bytes: u64,
+}
+
+/// A bucket that a point could not bring up to date.
+#[derive(Debug, Clone)]
+pub struct Behind {
+    pub bucket: BucketName,
+    pub setback: Setback,
+    pub complete_through: WallTime,
+}
+
+impl Backup {
+    /// Finds the point in the target that the next point continues.
+    ///
+    /// # Errors
+    /// The target cannot be read, the cluster has failed, or the cluster lacks the partitions.
+    pub async fn open(
+        client: Client,
+        control: &ControlClient,
+        target: Target,
+        options: BackupOptions,
+        progress: Progress,
+    ) -> Result<Backup, BackupError> {
+        let (cluster, clock) = (Lineage::read(control).await?, ClusterClock::read(control).await?);
+        let partition_count = client.layout().partitions();
+        let partitions = partitions_in(options.partitions, partition_count)?;
+        let scope = Scope {
+            cluster: cluster.id.clone(),
+            partition_count,
+            first_partition: *partitions.start(),
+            last_partition: *partitions.end(),
+            buckets: options.buckets,
+            recipients: options.recipients.names(),
+        };
+        let mut catalog = Catalog::read(&target).await?;
+        if clock.warning().is_none() && catalog.redate(&cluster, clock.latest()).await? {
+            catalog = Catalog::read(&target).await?;
+        }
+        let heads = catalog.heads().await?;
+        let (own, others): (Vec<_>, Vec<_>) = heads.iter().partition(|head| cluster.has(&head.scope.cluster));
+        let was_encrypted = own.last().or(others.last()).is_some_and(|head| head.scope.is_encrypted());
+        if was_encrypted && !scope.is_encrypted() && !options.is_full {
+            let advice = "pass `--encrypt-to`, or `--full` to begin a generation without encryption";
+            return Err(BackupError::Invalid(format!("the last backup in {target} is encrypted: {advice}")));
+        }
+        let previous = own.iter().rfind(|head| head.scope == scope);
+        let last = match previous.filter(|_| !options.is_full) {
+            Some(head) => catalog.point_to_continue(&head.generation.name).await?,
+            None => None,
+        };
+        Ok(Backup {
+            client,
+            target,
+            scope,
+            recipients: options.recipients,
+            checkpoint: Checkpoint(options.checkpoint),
+            progress,
+            last,
+            known_buckets: previous.iter().flat_map(|head| head.names()).cloned().collect(),
+            latest: own.last().map(|head| head.closed).unwrap_or_default(),
+            suspended: None,
+            read_definitions: None,
+            written_definitions: None,
+            other_clusters: Lineage::of_points(others.into_iter(), None).into_iter().map(|other| other.id).collect(),
+        })
+    }
+
+    /// The ids of the other clusters that have backups in the target.
+    pub fn other_clusters(&self) -> &[String] {
+        &self.other_clusters
+    }
+
+    /// Takes the next point. None if the point was skipped. After an error, the next call tries again.
+    ///
+    /// # Errors
+    /// The cluster as a whole or the target has failed, or the point would have none of its buckets.
+    pub async fn take_point(&mut self, control: &ControlClient, if_idle: IfIdle) -> Result<Option<Point>, BackupError> {
+        let (cluster, clock) = (Lineage::read(control).await?, ClusterClock::read(control).await?);
+        let began = clock.now();
+        self.end_generation_if_due(&cluster, began)?;
+        let (mut draft, is_resumed) = self.draft(began).await?;
+        let buckets = self.buckets(control).await?;
+        let mut setbacks = turn_feeds_on(control, &buckets).await?;
+        // Read before the keys: if the user can still read a bucket's keys, the user could see its settings too.
+        let mut definitions = self.definitions(control, &buckets.names).await?;
+        draft.manifest.buckets.retain(|name, _| buckets.names.contains(name) && !setbacks.contains_key(name));
+        draft.suspended.retain(|name, _| buckets.names.contains(name));
+        self.target.prepare(&draft.manifest.generation.name)?;
+        let patience = Patience::default();
+        let reading =
+            Reading { backup: self, buckets: &buckets, clock, draft: &mut draft, setbacks: &mut setbacks, patience };
+        let rescanned = reading.read_all().await?;
+
+        let Draft { mut manifest, suspended, .. } = draft;
+        let behind = self.keep_last_states(&mut manifest, setbacks)?;
+        definitions.retain_buckets(|name| manifest.buckets.get(name).is_some_and(|part| part.saved_in.is_none()));
+        (manifest.former_clusters, manifest.is_list_partial) = (cluster.former, buckets.unlisted.is_some());
+        if !manifest.is_list_partial {
+            manifest.listed = Some(began);
+        }
+        let point = if if_idle == IfIdle::Skip && self.is_idle(&manifest, &definitions) {
+            self.keep_cursors(manifest);
+            None
+        } else {
+            let point = self.close(control, manifest, definitions).await?;
+            Some(Point { is_resumed, rescanned, behind, unlisted: buckets.unlisted, began, ..point })
+        };
+        self.known_buckets = buckets.names;
+        self.keep_scans(suspended, clock.now()).map(|()| point)
+    }
+
+    fn end_generation_if_due(&mut self, cluster: &Lineage, now: WallTime) -> Result<(), BackupError> {
+        if !cluster.has(&self.scope.cluster) {
+            return Err(BackupError::Invalid(format!(
+                "the backup is of cluster {}, but a node of cluster {} has answered: check `--node`, and start it again",
+                self.scope.cluster, cluster.id
+            )));
+        }
+        self.scope.cluster.clone_from(&cluster.id);
+        if self.last.take_if(|(_, last)| last.generation.is_due(now) || last.scope != self.scope).is_some() {
+            self.suspended = None;
+        }
+        Ok(())
+    }
+
+    /// The next point as far as it is known, and whether it comes from the checkpoint.
+    async fn draft(&mut self, now: WallTime) -> Result<(Draft, bool), BackupError> {
+        if let Some(suspended) = self.suspended.take() {
+            return Ok((self.new_draft(suspended, now), false));
+        }
+        let new = self.new_draft(SuspendedScans::new(), now);
+        let fits = |draft: &Draft| {
+            let is_recent = (now.before(MAX_CHECKPOINT_AGE)..now.after(CLOCK_TOLERANCE)).contains(&draft.saved_at);
+            is_recent && draft.manifest.scope == self.scope && draft.manifest.parent == new.manifest.parent
+        };
+        if let Some(mut draft) = self.checkpoint.load().filter(fits)
+            && Catalog::glance(&self.target).await?.has_all(draft.files())
+        {
+            draft.suspend_scan();
+            return Ok((draft, true));
+        }
+        Ok((new, false))
+    }
+
+    fn new_draft(&self, suspended: SuspendedScans, now: WallTime) -> Draft {
+        let manifest = self.unread_point().unwrap_or_else(|| first_point(&self.scope, now));
+        Draft { manifest, saved_at: now, scanning: None, suspended }
+    }
+
+    fn unread_point(&self) -> Option<Manifest> {
+        self.last.as_ref().map(|(name, last)| point_after(name, last))
+    }
+
+    async fn definitions(
+        &mut self,
+        control: &ControlClient,
+        buckets: &BTreeSet<BucketName>,
+    ) -> Result<Definitions, BackupError> {
+        let without_users = Definitions::read(control, buckets, false).await?;
+        match &self.read_definitions {
+            _ if self.scope.buckets.is_some() => Ok(without_users),
+            Some(read) if read.without_users == without_users && read.at.elapsed() < USERS_INTERVAL => {
+                Ok(read.all.clone())
+            }
+            _ => {
+                let all = Definitions::read(control, buckets, true).await?;
+                self.read_definitions = Some(ReadDefinitions { without_users, all: all.clone(), at: Instant::now() });
+                Ok(all)
+            }
+        }
+    }
+
+    /// Names the buckets that are behind. A bucket of which nothing could be read keeps its state in the parent.
+    fn keep_last_states(
+        &self,
+        manifest: &mut Manifest,
+        setbacks: BTreeMap<BucketName, Setback>,
+    ) -> Result<Vec<Behind>, BackupError> {
+        manifest.behind = setbacks.keys().cloned().collect();
+        let last_states = self.unread_point().into_iter().flat_map(|point| point.buckets);
+        for (bucket, part) in last_states.filter(|(bucket, _)| setbacks.contains_key(bucket)) {
+            manifest.buckets.entry(bucket).or_insert(part);
+        }
+        if let Some(Setback::Cluster(error)) = setbacks.values().next().filter(|_| manifest.buckets.is_empty())
+            && !setbacks.values().any(Setback::is_temporary)
+        {
+            return Err(error.clone().into());
+        }
+        let behind = |(bucket, setback): (BucketName, Setback)| {
+            let complete_through = manifest.buckets.get(&bucket).map_or(NO_CLAIM, |part| part.complete_through);
+            Behind { bucket, setback, complete_through }
+        };
+        Ok(setbacks.into_iter().map(behind).collect())
+    }
+
+    /// Whether the point says nothing new, except for later times. A point with data may hold writes that are later than its
+    /// claim, so its successor is not idle.
+    fn is_idle(&self, point: &Manifest, definitions: &Definitions) -> bool {
+        let Some((_, last)) = &self.last else { return false };
+        let has_data = |part: &BucketPart| part.scan.is_some() || !part.changes.is_empty();
+        !point.buckets.values().chain(last.buckets.values()).any(has_data)
+            && point.names().eq(last.names())
+            && point.is_list_partial == last.is_list_partial
+            && self.written_definitions.as_ref() == Some(definitions)
+    }
+
+    /// The next point need not read the same part of the change logs again.
+    fn keep_cursors(&mut self, skipped: Manifest) {
+        let parts = self.last.iter_mut().flat_map(|(_, last)| last.buckets.values_mut());
+        parts.zip(skipped.buckets.into_values()).for_each(|(part, later)| part.cursor = later.cursor);
+    }
+
+    fn keep_scans(&mut self, suspended: SuspendedScans, now: WallTime) -> Result<(), BackupError> {
+        let next = self.new_draft(suspended, now);
+        let saved = if next.suspended.is_empty() { self.checkpoint.remove() } else { self.checkpoint.save(&next) };
+        self.suspended = Some(next.suspended);
+        saved
+    }
+
+    async fn close(
+        &mut self,
+        control: &ControlClient,
+        mut manifest: Manifest,
+        definitions: Definitions,
+    ) -> Result<Point, BackupError> {
+        let clock = ClusterClock::read(control).await?;
+        let now = clock.latest();
+        manifest.closed = now.max(self.latest.after(Duration::from_millis(1)));
+        (manifest.has_users, manifest.has_cluster_time) =
+            (definitions.user_count().is_some(), clock.warning().is_none());
+        if manifest.definitions.is_none() || self.written_definitions.as_ref() != Some(&definitions) {
+            let contents = serde_json::to_vec(&definitions).expect("definitions have only text as keys");
+            let file = DataFile::write(&self.target, &manifest.generation.name, self.recipients.clone(), contents);
+            manifest.definitions = Some(file.await?);
+        }
+        let (is_full, plain_bytes) =
+            (manifest.parent.is_none(), manifest.files().map(|file| file.plain_bytes).sum::<u64>());
+        // A scan that the first point could not finish belongs to the base too.
+        let is_base = self.last.as_ref().is_none_or(|(_, last)| {
+            last.behind.iter().any(|name| !last.buckets.contains_key(name) && manifest.buckets.contains_key(name))
+        });
+        *(if is_base { &mut manifest.generation.base_bytes } else { &mut manifest.generation.later_bytes }) +=
+            plain_bytes;
+        let (name, contents) = manifest.encode();
+        self.target.put(&name, contents.into()).await?;
+        // A prune may have deleted the generation meanwhile. The next point then begins a new one.
+        if let Some(parent) = &manifest.parent
+            && !self.target.exists(parent).await?
+        {
+            self.last = None;
+            self.target.delete(vec![name]).await?;
+            return Err(BackupError::Missing { file: parent.clone() });
+        }
+        // Waits out the uncertainty of the clock, so that a restore to any later moment finds this point.
+        tokio::time::sleep(clock.now().until(now)).await;
+        let parts = || manifest.buckets.values();
+        let point = Point {
+            generation: manifest.generation.name.clone(),
+            is_full,
+            is_resumed: false,
+            buckets: manifest.buckets.keys().cloned().collect(),
+            rescanned: Vec::new(),
+            behind: Vec::new(),
+            unlisted: None,
+            has_users: manifest.has_users,
+            began: manifest.closed,
+            complete_through: manifest.complete_through(),
+            closed: manifest.closed,
+            keys: parts().flat_map(|part| part.scan.iter().flatten()).map(|file| file.records).sum(),
+            changes: parts().flat_map(|part| &part.changes).map(|file| file.records).sum(),
+            bytes: manifest.files().map(|file| file.bytes).sum(),
+        };
+        (self.latest, self.last, self.written_definitions) = (point.closed, Some((name, manifest)), Some(definitions));
+        Ok(point)
+    }
+
+    fn watch(&self, name: &BucketName) -> Watch {
+        self.client.bucket_named(name.clone()).watch().partitions(self.scope.partitions()).wait(Duration::ZERO)
+    }
+}
+
+impl Point {
+    /// Why the point is incomplete.
+    pub fn setbacks(&self) -> impl Iterator<Item = &Setback> {
+        self.behind.iter().map(|behind| &behind.setback).chain(&self.unlisted)
+    }
+}
+
+impl Generation {
+    /// Whether the next point should begin a new generation.
+    fn is_due(&self, now: WallTime) -> bool {
+        self.began.until(now) > MAX_GENERATION_AGE || self.later_bytes > self.base_bytes.max(MIN_OUTGROWN_BYTES)
+    }
+}
+
+/// Returns the buckets for which the node has refused.
+async fn turn_feeds_on(control: &ControlClient, buckets: &Buckets) -> Result<BTreeMap<BucketName, Setback>, Error> {
+    let mut refused = BTreeMap::new();
+    for bucket in buckets.names.iter().filter(|bucket| !buckets.settings.has_feed(bucket)) {
+        let changes = [(AnySetting::FEED.to_owned(), Some("on".to_owned()))].into();
+        let changed = control.change_settings(SettingsChange { bucket: bucket.clone(), changes }, CALL_TIMEOUT);
+        match changed.await.map_err(Error::from) {
+            Ok(_) => {}
+            Err(error) if error.kind().is_temporary() => return Err(error),
+            Err(error) => drop(refused.insert(bucket.clone(), error.into())),
+        }
+    }
+    Ok(refused)
+}

@@ -1,0 +1,68 @@
+//! Why a point falls short of a complete backup, and how long it waits before it does.
+
+use std::time::{Duration, Instant};
+
+use starling_client::proto::feed::FEED_OFF;
+use starling_client::{Error, ErrorKind};
+
+/// How long a bucket may fail before the point goes on without it. The next point tries the bucket again.
+pub(super) const PATIENCE: Duration = Duration::from_secs(3);
+const PAUSE: Duration = Duration::from_millis(200);
+
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum Setback {
+    #[error(transparent)]
+    Cluster(#[from] Error),
+    #[error("members that are down or cut off may have acknowledged further writes")]
+    HiddenWrites,
+    #[error("the user lacks the permission `list` for some of them")]
+    MayNotList,
+    #[error("its feed waits for a write to reach a majority of the replicas")]
+    FeedWaits,
+    #[error("its feed has another gap after a new scan")]
+    Gap,
+}
+
+impl Setback {
+    /// Whether the next point may succeed without the help of an operator.
+    pub fn is_temporary(&self) -> bool {
+        match self {
+            // The node that has turned the feed on may be cut off.
+            Setback::Cluster(error) => error.kind().is_temporary() || error.code() == Some(FEED_OFF),
+            Setback::MayNotList => false,
+            Setback::HiddenWrites | Setback::FeedWaits | Setback::Gap => true,
+        }
+    }
+
+    pub(super) fn is_denial(&self) -> bool {
+        matches!(self, Setback::Cluster(error) if error.kind() == ErrorKind::Denied)
+    }
+}
+
+/// Rides out brief setbacks. After one bucket has used up the patience, each further request of the point is repeated only
+/// once. So a fault of many buckets does not hold up the others for minutes.
+#[derive(Default)]
+pub(super) struct Patience {
+    failing_since: Option<Instant>,
+    is_used_up: bool,
+}
+
+impl Patience {
+    /// Pauses, and returns whether to try again.
+    pub async fn retries(&mut self, setback: &Setback) -> bool {
+        let is_over = self.failing_since.is_some_and(|since| self.is_used_up || since.elapsed() > PATIENCE);
+        if is_over || !setback.is_temporary() {
+            *self = Patience { failing_since: None, is_used_up: self.is_used_up || is_over };
+            return false;
+        }
+        self.failing_since.get_or_insert_with(Instant::now);
+        if !self.is_used_up {
+            tokio::time::sleep(PAUSE).await;
+        }
+        true
+    }
+
+    pub fn note_success(&mut self) {
+        self.failing_since = None;
+    }
+}

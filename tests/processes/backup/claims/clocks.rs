@@ -1,0 +1,77 @@
+//! The machine that runs the CLI has a fast clock.
+
+use std::fs::{self, File};
+use std::time::{Duration, SystemTime};
+
+use serde_json::Value;
+use starling_proto::control::{InjectedFaults, call};
+use starling_tests::{Cluster, Starling, text};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::{closed, manifests};
+use crate::backup::{Target, contents, run, set, single_node};
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn create_prune_and_doctor_go_by_the_time_of_the_cluster() {
+    let cluster = Cluster::start_with_flags(1, &["--chaos"]).await;
+    let faults = InjectedFaults { clock_ms: -3 * DAY.as_millis() as i64, ..InjectedFaults::default() };
+    let control = cluster.control(1).await.unwrap();
+    control.try_ask(call::inject_faults(Some(faults)), Duration::from_secs(60)).await.unwrap();
+    let starling = Starling::of(&cluster);
+    let target = Target::new(&starling, "backups");
+    run(&starling, "put carts alice apples");
+    let time = closed(&target.create(&[]));
+    assert!(time < SystemTime::now() - 2 * DAY);
+    target.create(&["--full"]);
+    set_times_of_store(&target, time);
+    assert!(target.generations(0, "prune", &["--keep", "1h"]).is_empty());
+    let doctor = starling.run(&["doctor"]).text();
+    assert!(doctor.contains("ok: backups: the last backup of 1 bucket"), "{doctor}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_point_that_a_fast_clock_has_dated_does_not_hide_later_backups() {
+    let (_cluster, starling, client) = single_node().await;
+    let (target, carts) = (Target::new(&starling, "backups"), client.bucket("carts").unwrap());
+    set(&carts, "alice", "apples").await;
+    let first = target.create(&[]);
+    set(&carts, "alice", "beans").await;
+    target.create(&["--full"]);
+    date_a_day_ahead(&target, text(&first["generation"]));
+    target.restore(&["--into", "by-store"]);
+    assert_eq!(contents(&client, "by-store").await, ["alice=beans"]);
+
+    // Now the store cannot tell, as after a copy of the target.
+    set_times_of_store(&target, SystemTime::now() + 2 * DAY);
+    let refusal = starling.error(2, &target.restore_args(&[]));
+    assert!(text(&refusal["message"]).contains("a fast clock"), "{refusal}");
+    set(&carts, "alice", "corn").await;
+    let point = target.create(&[]);
+    assert!(closed(&point) < SystemTime::now() + DAY / 2, "{point}");
+    assert_eq!(target.restore(&["--bucket", "carts", "--into", "redated"])["closed"], point["closed"]);
+    assert_eq!(contents(&client, "redated").await, ["alice=corn"]);
+    let generations = target.generations(0, "verify", &[]);
+    assert!(generations.iter().all(|listed| text(&listed["to"]) <= text(&point["closed"])), "{generations:?}");
+}
+
+fn set_times_of_store(target: &Target<'_>, time: SystemTime) {
+    target.files().iter().for_each(|file| File::open(file).unwrap().set_modified(time).unwrap());
+}
+
+/// Rewrites the only point of a generation, as if a machine with a fast clock had dated it.
+fn date_a_day_ahead(target: &Target<'_>, generation: &str) {
+    let file = manifests(target).into_iter().find(|file| file.parent().unwrap().ends_with(generation)).unwrap();
+    let mut manifest: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+    manifest.as_object_mut().unwrap().remove("has_cluster_time");
+    for field in ["/closed", "/listed", "/generation/began", "/buckets/carts/complete_through"] {
+        let time = manifest.pointer_mut(field).unwrap();
+        *time = (time.as_u64().unwrap() + DAY.as_millis() as u64).into();
+    }
+    let bytes = manifest.to_string().into_bytes();
+    let dated = file.with_file_name(format!("0000000000-{}-{:032x}.json", manifest["closed"], xxh3_128(&bytes)));
+    fs::write(&dated, bytes).unwrap();
+    File::open(dated).unwrap().set_modified(file.metadata().unwrap().modified().unwrap()).unwrap();
+    fs::remove_file(file).unwrap();
+}

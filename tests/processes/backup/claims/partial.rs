@@ -1,0 +1,109 @@
+//! A backup can read only a part of the cluster.
+
+use serde_json::{Value, json};
+use starling_tests::{Cluster, Starling, eventually, level, list, text};
+
+use super::{Follower, behind, last_point};
+use crate::backup::{Target, contents, run, set, setting_of};
+use crate::network_partition::wait_seen;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bucket_that_the_user_may_no_longer_read_keeps_its_last_state_and_its_settings() {
+    let cluster = Cluster::start_secure(1).await;
+    cluster.add_user("saver", &["read:*", "list:*", "settings:*"], None).await;
+    let (root, client, _) = (Starling::of(&cluster), cluster.patient_client().await, cluster.tls_of("saver"));
+    let target = Target::new(&root, "backups");
+    for line in ["put carts alice figs", "put orders 17 paid", "bucket set orders --max-siblings 5"] {
+        run(&root, line);
+    }
+    let follower = Follower::start(&target, &["--user", "saver"]);
+    follower.wait_until("there is a point", |points| !points.is_empty()).await;
+    run(&root, &format!("role set {} read:carts list:carts settings:carts", Cluster::role_of("saver")));
+    let is_behind =
+        |points: &[Value]| points.last().is_some_and(|last| behind(last) == ["orders"] && last["unlisted"].is_string());
+    follower.wait_until("a point names the bucket", is_behind).await;
+    run(&root, "put carts bob beans");
+    follower.wait_until("the other bucket is saved", |points| points.iter().any(|point| point["changes"] == 1)).await;
+
+    target.generations(1, "verify", &[]);
+    let restored = target.restore(&["--bucket", "orders", "--into", "copy"]);
+    assert!(restored["notes"].to_string().contains("orders was last saved at 20"), "{restored}");
+    assert_eq!(contents(&client, "copy").await, ["17=paid"]);
+    assert_eq!(setting_of(&root, "copy", "max_siblings"), "5");
+
+    // The later points of the follower must not hide a backup that has read the bucket.
+    run(&root, "put orders 18 open");
+    target.create(&["--bucket", "orders"]);
+    run(&root, "put carts carol corn");
+    let has_both = |points: &[Value]| points.iter().filter(|point| point["changes"] == 1).count() >= 2;
+    follower.wait_until("the follower has a later point", has_both).await;
+    target.restore(&["--bucket", "orders", "--into", "copy"]);
+    assert_eq!(contents(&client, "copy").await, ["17=paid", "18=open"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_closed_partition_after_a_forced_removal_stops_only_its_strict_bucket_whose_last_copy_stays() {
+    let mut cluster = Cluster::builder(3).partitions(8).start().await;
+    let (starling, client) = (Starling::of_node(&cluster, 1), cluster.patient_client().await);
+    let target = Target::new(&starling, "backups");
+    run(&starling, "strict add stock figs 5");
+    run(&starling, "put carts alice apples --w all");
+    let old = last_point(&target, 0, &[]);
+    cluster.kill(2);
+    cluster.kill(3);
+    wait_seen(&cluster, &[1], &[2, 3], false).await;
+    run(&starling, &format!("cluster force-remove n2 n3 --wait --cluster {}", client.layout().cluster()));
+    run(&starling, "put carts bob beans");
+
+    let point = last_point(&target, 4, &[]);
+    assert_eq!((behind(&point), &point["buckets"]), (vec!["stock (strict)"], &json!(["carts"])));
+    assert!(target.generations(0, "prune", &["--keep", "1ms"]).is_empty());
+    let verified = starling.json(1, &target.backup_args("verify", &[]));
+    assert_eq!(list(&verified["clusters"]).len(), 1, "{verified}");
+
+    run(&starling, &format!("cluster reopen-strict --cluster {}", text(&verified["clusters"][0]["id"])));
+    run(&starling, "strict add stock figs 1");
+    run(&starling, "delete carts bob");
+    let restored = target.restore(&["--replace"]);
+    assert!(restored["notes"].to_string().contains(text(&old["closed"])), "{restored}");
+    assert_eq!(starling.run(&["strict", "get", "stock", "figs", "--raw"]).text(), "5");
+    assert_eq!(starling.run(&["get", "carts", "bob", "--raw"]).text(), "beans");
+
+    last_point(&target, 0, &[]);
+    let pruned = eventually("a complete point replaces the old generation", || async {
+        target.generations(0, "prune", &["--keep", "1ms"]).pop().ok_or("it is kept".to_owned())
+    });
+    assert_eq!(pruned.await["name"], old["generation"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cut_off_node_holds_the_claim_back_only_where_it_can_acknowledge_writes() {
+    let cluster = Cluster::start_with_relay(3).await;
+    let (starling, client) = (Starling::of_node(&cluster, 3), cluster.patient_client().await);
+    let (target, begun_in_cut) = (Target::new(&starling, "backups"), Target::new(&starling, "begun"));
+    for bucket in ["carts", "orders"] {
+        set(&client.bucket(bucket).unwrap(), "first", "1").await;
+    }
+    cluster.cut(&[3]);
+    wait_seen(&cluster, &[3], &[1, 2], false).await;
+    wait_seen(&cluster, &[1, 2], &[3], false).await;
+    let complete = last_point(&target, 0, &[]);
+
+    for index in 1..=3 {
+        run(&Starling::of_node(&cluster, index), "bucket set orders --w 1");
+    }
+    let alone = cluster.client_reaching(&[3]).await;
+    alone.bucket("orders").unwrap().put("late", "2").w(level("1")).await.unwrap();
+    let follower = Follower::start(&begun_in_cut, &[]);
+    let point = last_point(&target, 4, &[]);
+    assert_eq!((behind(&point), &point["complete_through"]), (vec!["orders"], &complete["complete_through"]));
+    let points = follower.wait_until("there is a point", |points| !points.is_empty()).await;
+    assert!(points[0]["keys"] == 2 && text(&points[0]["complete_through"]).starts_with("1970"), "{points:?}");
+
+    cluster.heal();
+    let has_claim = |points: &[Value]| points.iter().any(|point| !text(&point["complete_through"]).starts_with("1970"));
+    follower.wait_until("a point is complete", has_claim).await;
+    drop(follower);
+    begun_in_cut.restore(&["--bucket", "orders", "--into", "copy"]);
+    assert_eq!(contents(&client, "copy").await, ["first=1", "late=2"]);
+}
