@@ -73,6 +73,7 @@ impl Simulation {
     }
 
     fn expected_listings(&self, away: &BTreeSet<usize>) -> ExpectedListings {
+        let lacks_member = self.lacks_member();
         let witness = lock(&self.witness);
         let mut keys: BTreeMap<&'static str, Vec<Bytes>> = BTreeMap::new();
         for key in &self.scenario.keys {
@@ -84,7 +85,7 @@ impl Simulation {
         keys.values_mut().for_each(|keys| keys.sort());
         // The scans may be the first to read a damaged record. Its node then stops serving.
         let has_damage = self.servers.iter().any(|server| server.disk.memory.is_damaged());
-        ExpectedListings { keys, no_node_away: !self.lacks_member() && !has_damage }
+        ExpectedListings { keys, no_node_away: !lacks_member && !has_damage }
     }
 }
 
