@@ -41,7 +41,7 @@ async fn check_all_listings(cluster: &Cluster, may_be_incomplete: bool) {
         let flags = [text.stderr.contains("may be incomplete"), json.text().contains(FLAG)];
         assert_eq!(flags, [may_be_incomplete; 2], "{command:?}");
     }
-    let file = starling.home().join("carts.jsonl").display().to_string();
+    let file = starling.home().join(format!("{may_be_incomplete}.jsonl")).display().to_string();
     let exported = starling.json(0, &["export", "carts", &file]);
     assert_eq!((exported["keys"].as_u64(), exported["may_be_incomplete"] == true), (Some(1), may_be_incomplete));
     starling.json(0, &["import", "copy", &file]);
