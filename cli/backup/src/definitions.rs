@@ -21,7 +21,8 @@ use starling_core::layout::Layout;
 use starling_core::name::BucketName;
 
 use self::access::SavedAccess;
-use self::bucket::SavedBucket;
+pub(crate) use self::bucket::{Destination, Resets, SavedBucket};
+pub(crate) use self::spread::wait_for_members;
 use crate::{BackupError, CALL_TIMEOUT};
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -57,22 +58,8 @@ impl Definitions {
         self.access.as_ref().map(SavedAccess::user_count)
     }
 
-    /// Gives `into` the settings and rules that `bucket` had, except its feed. Without `replaces`, `into` keeps the rules and
-    /// settings that it has set or cleared itself. Waits until the cluster uses the result. Returns notes for the user, such as
-    /// what could not be applied. Several workers may call this at once.
-    ///
-    /// # Errors
-    /// The cluster has failed, or a change is necessary and the user lacks the permission: `settings` for settings, and
-    /// `operate` for rules.
-    pub async fn restore_bucket(
-        &self,
-        control: &ControlClient,
-        bucket: &BucketName,
-        into: &BucketName,
-        replaces: bool,
-    ) -> Result<Vec<String>, BackupError> {
-        let saved = self.buckets.get(bucket).ok_or_else(|| BackupError::NoBucket(bucket.clone()))?;
-        saved.restore(control, into, replaces).await
+    pub(crate) fn bucket(&self, bucket: &BucketName) -> Option<&SavedBucket> {
+        self.buckets.get(bucket)
     }
 
     /// Adds the users and roles that the cluster lacks. With `replaces`, also resets those that it has, except the caller's own.

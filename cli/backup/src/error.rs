@@ -59,16 +59,8 @@ pub enum BackupError {
          shows their times"
     )]
     SeveralClusters { target: String, clusters: String },
-    #[error(
-        "all else is restored, but the cluster has refused {values} of the values: raise the limit, and run the same command \
-         again: {example}"
-    )]
-    Refused { values: u64, example: starling_client::Error },
-    #[error(
-        "the bucket {} is linked to other regions, where a restore would duplicate or overwrite values: restore into a bucket \
-         that is not linked with `--into`, or into another cluster; `starling region status` shows the linked buckets", .0.label()
-    )]
-    Linked(BucketName),
+    #[error(transparent)]
+    Unfinished(#[from] crate::Unfinished),
     #[error("cannot keep the progress in {}: {source}", path.display())]
     Checkpoint { path: PathBuf, source: io::Error },
 }

@@ -30,12 +30,11 @@ mod progress;
 mod prune;
 mod restore;
 mod retry;
+mod saved_value;
 mod target;
 mod uploads;
 
-use std::time::{Duration, SystemTime};
-
-use starling_core::wall::WallTime;
+use std::time::Duration;
 
 pub use self::bucket_types::{list_buckets, with_each_type};
 pub use self::catalog::{Check, ClusterReport, GenerationReport, TargetReport, list};
@@ -46,16 +45,12 @@ pub use self::error::BackupError;
 pub use self::manifest::{NO_CLAIM, Scope};
 pub use self::progress::{Progress, ProgressReport};
 pub use self::prune::{PruneOutcome, Pruned, prune};
-pub use self::restore::{Counts, Restore, RestoreOptions};
+pub use self::restore::{Counts, Restore, RestoreOptions, Unfinished};
+pub use self::saved_value::SavedValue;
 pub use self::target::Target;
 
 /// The time limit of a call of the control service.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The times of a backup come from the clock of the machine that takes it.
-fn now() -> WallTime {
-    WallTime(0).after(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
-}
 
 /// Runs work that takes milliseconds of CPU time, beside the tasks that wait for the network.
 async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {

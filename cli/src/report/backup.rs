@@ -1,4 +1,4 @@
-//! The results of `backup` and `restore`. JSON has times in UTC, and text has them in the zone of this machine.
+//! The results of `backup`. JSON has times in UTC, and text has them in the zone of this machine.
 
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
@@ -116,36 +116,6 @@ pub struct PrunedGeneration {
     pub name: String,
     /// The size of its files.
     pub bytes: u64,
-}
-
-#[derive(Debug, Serialize, JsonSchema)]
-pub struct RestoredReport {
-    /// With `--dry-run`, nothing was changed, and the counts say what a restore would do.
-    pub dry_run: bool,
-    /// Whether the restore continues an interrupted one. The counts leave out the files that were done before.
-    pub resumed: bool,
-    /// Every write that was acknowledged at the default quorums before this time is restored.
-    pub complete_through: String,
-    /// Nothing that was written after this time is restored.
-    pub closed: String,
-    /// The restored buckets, by their names in the backup.
-    pub buckets: Vec<String>,
-    /// The bucket of `--into`, or `null`.
-    pub into: Option<String>,
-    /// Keys that had no value.
-    pub created: u64,
-    /// Keys that had other values.
-    pub changed: u64,
-    /// Keys that had no value at the restored time.
-    pub deleted: u64,
-    /// Keys that had the values of the backup already.
-    pub unchanged: u64,
-    /// Keys that keep other values, because the restore has no `--replace`.
-    pub kept: u64,
-    /// Values that were left out, because they have expired.
-    pub expired: u64,
-    /// For people: remarks about the settings of buckets, and about users.
-    pub notes: Vec<String>,
 }
 
 impl From<&Point> for PointReport {
@@ -281,34 +251,6 @@ impl Report for PruneReport {
     }
 }
 
-impl Report for RestoredReport {
-    fn show(&self, page: &mut Page) {
-        let verb = if self.dry_run { "would restore" } else { "restored" };
-        let into = self.into.as_ref().map(|into| format!(" into {into}")).unwrap_or_default();
-        page.line(format!("{verb} {}{into} as of {}", plural(self.buckets.len(), "bucket"), rounded_up(&self.closed)));
-        let [created, changed, deleted, unchanged] =
-            [self.created, self.changed, self.deleted, self.unchanged].map(count);
-        page.line(format!("keys: {created} created, {changed} changed, {deleted} deleted, {unchanged} unchanged"));
-        for note in &self.notes {
-            page.labelled("note:", Tone::Warn, note);
-        }
-        if self.kept > 0 {
-            let kept = plural(self.kept, "key");
-            let note = format!("kept {kept} with other values than in the backup; `--replace` overwrites such keys");
-            page.labelled("note:", Tone::Warn, note);
-        }
-        if !self.resumed && [self.created, self.changed, self.deleted] == [0; 3] {
-            page.labelled("note:", Tone::Warn, "no key to write; if you expected some, check `--at` and `--prefix`");
-        }
-        if self.expired > 0 {
-            let expired = plural(self.expired, "expired value");
-            page.next(format!(
-                "left out {expired}; `--revive-expired` restores values with the TTL that they had left"
-            ));
-        }
-    }
-}
-
 /// The first time is rounded down and the second one up, so that both claims stay true.
 pub fn both_times(complete_through: &str, closed: &str) -> String {
     format!("{}, closed {}", claim(complete_through), rounded_up(closed))
@@ -335,7 +277,7 @@ pub fn in_zone(at: WallTime, zone: TimeZone) -> String {
 }
 
 /// `--at` selects the last point that was closed by its time. A time that was rounded down would miss its own point.
-fn rounded_up(closed: &str) -> String {
+pub fn rounded_up(closed: &str) -> String {
     let closed = parse_moment(closed).unwrap_or_default();
     in_zone(WallTime(closed.0.next_multiple_of(1000)), TimeZone::system())
 }
@@ -398,24 +340,6 @@ pub mod tests {
         }
     }
 
-    pub fn restored() -> RestoredReport {
-        RestoredReport {
-            dry_run: false,
-            resumed: false,
-            complete_through: COMPLETE.to_owned(),
-            closed: CLOSED.to_owned(),
-            buckets: vec!["carts".to_owned()],
-            into: None,
-            created: 38,
-            changed: 0,
-            deleted: 0,
-            unchanged: 1,
-            kept: 2,
-            expired: 1,
-            notes: Vec::new(),
-        }
-    }
-
     #[test]
     fn a_closing_time_is_rounded_up_and_a_complete_time_down() {
         let local = |time| in_zone(parse_moment(time).unwrap(), TimeZone::system());
@@ -436,19 +360,5 @@ pub mod tests {
     fn a_point_names_the_buckets_that_were_scanned_again() {
         let point = PointReport { rescanned: vec!["carts".to_owned()], ..point() };
         assert!(point.text().contains("note: scanned carts again"));
-    }
-
-    #[test]
-    fn a_restore_offers_the_flags_for_what_it_has_left_out() {
-        let text = restored().text();
-        assert!(text.contains("kept 2 keys") && text.contains("`--replace`"), "{text}");
-        assert!(text.contains("1 expired value;") && text.contains("`--revive-expired`"), "{text}");
-        assert!(!RestoredReport { kept: 0, expired: 0, ..restored() }.text().contains("next:"));
-    }
-
-    #[test]
-    fn a_restore_that_writes_nothing_suggests_a_check_of_its_flags() {
-        assert!(RestoredReport { created: 0, ..restored() }.text().contains("note: no key to write"));
-        assert!(!restored().text().contains("no key to write"));
     }
 }

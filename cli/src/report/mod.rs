@@ -39,6 +39,7 @@ pub mod region;
 pub mod region_tail;
 pub mod repair;
 pub mod restore;
+pub mod restored;
 pub mod ring;
 pub mod state;
 pub mod strict;

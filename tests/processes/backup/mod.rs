@@ -8,7 +8,10 @@ mod golden;
 mod interruptions;
 mod operator;
 mod points;
+mod repeated;
 mod restores;
+mod saved_values;
+mod sibling_mode;
 mod targets;
 
 use std::collections::BTreeMap;

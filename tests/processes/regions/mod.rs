@@ -8,6 +8,7 @@ mod guards;
 mod limits;
 mod outages;
 mod replication;
+mod restores;
 mod rollbacks;
 mod slow_links;
 mod status;

@@ -90,7 +90,7 @@ async fn a_link_needs_a_user_of_the_other_region_who_can_do_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_user_restores_into_a_linked_bucket_and_a_restored_bucket_is_not_linked_to_a_used_one() {
+async fn no_user_restores_past_an_undrained_link_and_a_restored_bucket_is_not_linked_to_a_used_one() {
     let (eu, us) = tokio::join!(secure_node(), secure_node());
     add_link_user(&us, USER, "*").await;
     copy_certificates(&eu, "us", &us);
@@ -101,12 +101,14 @@ async fn no_user_restores_into_a_linked_bucket_and_a_restored_bucket_is_not_link
     let target = target.to_str().unwrap();
     starling.json(0, &["backup", "create", target]);
 
-    assert!(text(&starling.error(1, &["restore", target])["message"]).contains("is linked"));
-    // This user cannot see the links, so only the node can refuse.
+    assert!(
+        text(&starling.error(1, &["restore", target, "--link-timeout", "1ms"])["message"]).contains("have not drained")
+    );
+    // This user cannot see the links, and has to wait for them too.
     eu.tls_of("alice");
     eu.add_user("alice", &["read", "write", "list", "settings"], None).await;
-    let refused = starling.run(&["restore", target, "--user", "alice"]);
-    assert!(refused.code != Some(0) && refused.stderr.contains("is linked"), "{}", refused.stderr);
+    let refused = starling.run(&["restore", target, "--link-timeout", "1ms", "--user", "alice"]);
+    assert!(refused.code != Some(0) && refused.stderr.contains("have not drained"), "{}", refused.stderr);
 
     starling.json(0, &["restore", target, "--into", "copy"]);
     assert_eq!(starling.json(0, &["bucket", "show", "copy"])["settings"], json!([]));

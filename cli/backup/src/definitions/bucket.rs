@@ -11,7 +11,7 @@ use starling_core::layout::BucketRules;
 use starling_core::name::BucketName;
 use starling_core::object::SiblingMode;
 use starling_core::quorum::ReplicaCount;
-use starling_core::settings::{AnySetting, Changes, Registers};
+use starling_core::settings::{AnySetting, Changes, Registers, Setting};
 
 use super::{CALL_TIMEOUT, layout_of, spread};
 use crate::BackupError;
@@ -23,13 +23,30 @@ const MAX_PROPOSALS: usize = 20;
 const PAUSE: Duration = Duration::from_millis(250);
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct SavedBucket {
+pub(crate) struct SavedBucket {
     /// None if the bucket had as many replicas as the cluster.
     replicas: Option<u8>,
     /// `keep` or `last-write-wins`.
     siblings: String,
     /// The settings that had a value, as the nodes store them.
     settings: BTreeMap<String, String>,
+}
+
+/// The bucket that gets the saved rules and settings.
+pub(crate) struct Destination<'a> {
+    pub bucket: &'a BucketName,
+    pub resets: Resets,
+    pub is_linked: bool,
+    pub is_dry_run: bool,
+}
+
+/// Which rules and settings of a bucket a restore may change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Resets {
+    Nothing,
+    /// Those that the bucket has neither set nor cleared.
+    Unset,
+    Everything,
 }
 
 impl SavedBucket {
@@ -42,17 +59,36 @@ impl SavedBucket {
         }
     }
 
+    pub fn setting(&self, name: &str) -> Option<&String> {
+        self.settings.get(name)
+    }
+
+    /// Waits until the cluster uses the result. Returns a note for each rule or setting that differs from the backup then.
     pub async fn restore(
         &self,
         control: &ControlClient,
-        into: &BucketName,
-        replaces: bool,
+        destination: Destination<'_>,
     ) -> Result<Vec<String>, BackupError> {
+        let Destination { bucket: into, resets, is_linked, is_dry_run } = destination;
         let (layout, settings) = (layout_of(control).await?, control.settings(CALL_TIMEOUT).await?);
         let (own_rules, mut notes) = (layout.buckets().get(into).copied(), Vec::new());
         let mut registers = settings.registers(into).cloned().unwrap_or_default();
-        let rules = self.rules_for(own_rules, layout.replicas(), replaces, &mut notes);
-        let changes = self.changes_for(&registers, replaces, &mut notes);
+        let mut rules = self.rules_for(own_rules, layout.replicas(), resets, &mut notes);
+        let changes = self.changes_for(&registers, resets, &mut notes);
+        if is_linked && rules.mode != layout.rules(into).mode {
+            notes.push(format!(
+                "the sibling mode `{}` is not restored, because all regions need the same mode",
+                self.siblings
+            ));
+            rules.mode = layout.rules(into).mode;
+        }
+        if is_linked && !changes.is_empty() {
+            notes.push("its settings are restored only in this region".to_owned());
+        }
+        let named = |note: String| format!("bucket {}: {note}", into.label());
+        if is_dry_run || resets == Resets::Nothing {
+            return Ok(notes.into_iter().map(named).collect());
+        }
         let needs_new_rules = rules != own_rules.unwrap_or_default();
         if needs_new_rules {
             change_rules(control, into, rules).await?;
@@ -65,7 +101,7 @@ impl SavedBucket {
         if needs_new_rules || own_rules.is_some() || !registers.is_empty() {
             notes.extend(spread::wait_for_members(control, into, &registers).await?);
         }
-        Ok(notes.into_iter().map(|note| format!("bucket {}: {note}", into.label())).collect())
+        Ok(notes.into_iter().map(named).collect())
     }
 
     /// The rules that the bucket should have, in a cluster that keeps `most` replicas.
@@ -73,7 +109,7 @@ impl SavedBucket {
         &self,
         own: Option<BucketRules>,
         most: ReplicaCount,
-        replaces: bool,
+        resets: Resets,
         notes: &mut Vec<String>,
     ) -> BucketRules {
         let modes = [SiblingMode::Keep, SiblingMode::LastWriteWins];
@@ -87,8 +123,17 @@ impl SavedBucket {
         let possible =
             self.replicas.and_then(|count| ReplicaCount::try_from(count).ok()).filter(|count| *count <= most);
         let saved = BucketRules { replicas: possible, mode };
-        if let Some(own) = own.filter(|own| !replaces && *own != saved) {
-            notes.push("it keeps its own replicas and sibling mode, which differ from those in the backup".to_owned());
+        let kept = match resets {
+            Resets::Nothing => Some(own.unwrap_or_default()),
+            Resets::Unset => own,
+            Resets::Everything => None,
+        };
+        if let Some(own) = kept.filter(|own| *own != saved) {
+            let replicas = self.replicas.map_or("default".to_owned(), |count| count.to_string());
+            notes.push(format!(
+                "it keeps its own rules; the backup has replicas={replicas} and siblings={}",
+                self.siblings
+            ));
             return own;
         }
         if let (Some(count), None) = (self.replicas, possible) {
@@ -98,7 +143,7 @@ impl SavedBucket {
     }
 
     /// The changes for a bucket that has the settings `own`.
-    fn changes_for(&self, own: &Registers, replaces: bool, notes: &mut Vec<String>) -> Changes {
+    fn changes_for(&self, own: &Registers, resets: Resets, notes: &mut Vec<String>) -> Changes {
         let mut changes = Changes::new();
         for (name, text) in self.settings.iter().filter(|(name, _)| is_saved(name)) {
             let is_valid = name.parse::<AnySetting>().is_ok_and(|setting| setting.check(text).is_ok());
@@ -107,7 +152,10 @@ impl SavedBucket {
                 _ if !is_valid => {
                     notes.push(format!("{name:?} is not restored, because this build cannot set it to {text:?}"))
                 }
-                Some(_) if !replaces => notes.push(format!("it keeps its own `{name}`, which is {text} in the backup")),
+                own if resets == Resets::Nothing || (resets == Resets::Unset && own.is_some()) => {
+                    let unit = if name == Setting::Ttl.name() { "ms" } else { "" };
+                    notes.push(format!("`{name}` is not restored; it is {text}{unit} in the backup"));
+                }
                 Some(_) | None => {
                     changes.insert(name.clone(), Some(text.clone()));
                 }
@@ -115,8 +163,13 @@ impl SavedBucket {
         }
         for (name, register) in own {
             let is_added = register.text.is_some() && !self.settings.contains_key(name);
-            if replaces && is_added && is_saved(name) && name.parse::<AnySetting>().is_ok() {
-                changes.insert(name.clone(), None);
+            if is_added && is_saved(name) && name.parse::<AnySetting>().is_ok() {
+                match resets {
+                    Resets::Everything => drop(changes.insert(name.clone(), None)),
+                    Resets::Nothing | Resets::Unset => {
+                        notes.push(format!("it keeps its own `{name}`, which is not set in the backup"))
+                    }
+                }
             }
         }
         changes
@@ -186,19 +239,25 @@ mod tests {
         let saved = SavedBucket::of(BucketRules::default(), Some(&set));
         let own = registers(&[("w", Some("one")), ("ttl", None), ("max_siblings", Some("5")), ("feed", Some("on"))]);
         let mut notes = Vec::new();
-        assert_eq!(saved.changes_for(&own, false, &mut notes), changes(&[("r", Some("one"))]));
-        assert_eq!(notes.len(), 3, "{notes:?}");
+        assert_eq!(saved.changes_for(&own, Resets::Unset, &mut notes), changes(&[("r", Some("one"))]));
+        assert_eq!(notes.len(), 4, "{notes:?}");
+        assert_eq!(saved.changes_for(&own, Resets::Nothing, &mut notes), Changes::new());
+        assert_eq!(notes.len(), 4 + 5, "{notes:?}");
         let all = changes(&[("r", Some("one")), ("w", Some("all")), ("ttl", Some("60000")), ("max_siblings", None)]);
-        assert_eq!(saved.changes_for(&own, true, &mut notes), all);
+        assert_eq!(saved.changes_for(&own, Resets::Everything, &mut notes), all);
     }
 
     #[test]
     fn only_a_replacing_restore_changes_the_rules_of_a_bucket_that_has_its_own() {
         let (before, own) = (rules(Some(2), SiblingMode::LastWriteWins), rules(None, SiblingMode::Keep));
         let saved = SavedBucket::of(before, None);
-        let restored = |own, replaces| saved.rules_for(own, ReplicaCount::DEFAULT, replaces, &mut Vec::new());
+        let restored = |own, resets| saved.rules_for(own, ReplicaCount::DEFAULT, resets, &mut Vec::new());
         assert_eq!(
-            [restored(None, false), restored(Some(own), false), restored(Some(own), true)],
+            [
+                restored(None, Resets::Unset),
+                restored(Some(own), Resets::Unset),
+                restored(Some(own), Resets::Everything)
+            ],
             [before, own, before]
         );
     }
@@ -207,7 +266,7 @@ mod tests {
     fn a_smaller_cluster_gives_the_bucket_all_the_replicas_that_it_keeps() {
         let (saved, mut notes) = (SavedBucket::of(rules(Some(5), SiblingMode::LastWriteWins), None), Vec::new());
         assert_eq!(
-            saved.rules_for(None, ReplicaCount::DEFAULT, false, &mut notes),
+            saved.rules_for(None, ReplicaCount::DEFAULT, Resets::Unset, &mut notes),
             rules(None, SiblingMode::LastWriteWins)
         );
         assert_eq!(notes, ["it had 5 replicas, but this cluster keeps only 3"]);

@@ -1,42 +1,124 @@
-//! Keeps restored values away from links. Restored values are new writes. In a region that still has the originals,
-//! they would double counters, and replace newer last-write-wins values.
+//! Restores into buckets that are linked to other regions.
+//!
+//! Restored values are new writes, and replace only what this region has seen. An original that is still on its way would
+//! double a counter, and a delete on its way would remove a key that the restore has found intact. So the links are drained in
+//! both directions before the first key is compared. They are drained again after the last write, and the keys are compared
+//! once more. That finds what other regions have written meanwhile.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use starling_client::proto::control::{SettingsChange, call};
+use starling_client::proto::region::{DRAIN_TIMEOUT, Directions};
 use starling_client::{ControlClient, ErrorKind};
+use starling_core::name::BucketName;
 use starling_core::settings::AnySetting;
 
-use super::Restore;
-use crate::{BackupError, CALL_TIMEOUT, now};
+use super::{Restore, Unfinished};
+use crate::{BackupError, CALL_TIMEOUT};
+
+/// Before the first write, giving up costs little. Afterwards the links have to carry all restored values.
+const WAIT_BEFORE: Duration = Duration::from_secs(30);
+const WAIT_AFTER: Duration = Duration::from_secs(60 * 60);
+const PAUSE: Duration = Duration::from_secs(1);
 
 impl Restore {
-    /// Fails early if a bucket is linked. A user without the permission `metrics` cannot see the links, and is stopped by
-    /// [`Restore::mark_buckets`] instead.
-    ///
-    /// # Errors
-    /// [`BackupError::Linked`], or the cluster has failed.
-    pub async fn check_unlinked(&self, control: &ControlClient) -> Result<(), BackupError> {
-        let linked = match control.ask(call::regions(), CALL_TIMEOUT).await {
-            Ok(status) => status.buckets,
-            Err(error) if matches!(error.kind(), ErrorKind::Denied | ErrorKind::Unsupported) => return Ok(()),
-            Err(error) => return Err(error.into()),
-        };
-        let found = self.buckets().into_iter().find(|(_, into)| linked.include(into));
-        found.map_or(Ok(()), |(_, into)| Err(BackupError::Linked(into)))
+    /// The buckets in the cluster that are known to be linked. A user without the permission `metrics` learns them only from
+    /// [`Restore::mark_buckets`].
+    pub fn linked(&self) -> impl Iterator<Item = &BucketName> {
+        self.linked.iter().flatten()
     }
 
-    /// Marks the buckets as restored, so that they can be linked only to empty buckets. Call this before any other change.
+    /// Waits until all regions have the same writes, if a bucket is linked. Call this before [`Restore::count`].
     ///
     /// # Errors
-    /// A bucket is linked, the user lacks the permission `settings`, or the cluster has failed.
-    pub async fn mark_buckets(&self, control: &ControlClient) -> Result<(), BackupError> {
+    /// [`Unfinished::UndrainedBefore`], a node of either region needs an upgrade, or the cluster has failed.
+    pub async fn drain_links(&self) -> Result<(), BackupError> {
+        // A link drains for all its buckets at once.
+        let buckets = match &self.linked {
+            Some(linked) => Vec::from_iter(linked.first().cloned()),
+            None => self.buckets().into_iter().map(|(_, into)| into).collect(),
+        };
+        for bucket in &buckets {
+            match self.drain(bucket, WAIT_BEFORE, Unfinished::UndrainedBefore).await {
+                // If the bucket is linked, such a node refuses its mark.
+                Err(BackupError::Cluster(error)) if error.kind() == ErrorKind::Unsupported && self.linked.is_none() => {
+                }
+                drained => drained?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Marks the buckets as copies, so that they can be linked only to empty buckets. Call this before any other change.
+    ///
+    /// # Errors
+    /// A bucket is linked and the node needs an upgrade, or the cluster has failed.
+    pub async fn mark_buckets(&mut self) -> Result<(), BackupError> {
+        let (control, mut linked) = (self.control().await?, BTreeSet::new());
+        for (_, bucket) in self.buckets() {
+            match control.try_ask(call::mark_copied(bucket.clone()), CALL_TIMEOUT).await {
+                Err(error) if error.kind() == ErrorKind::Unsupported => self.mark_by_setting(&control, bucket).await?,
+                is_linked => linked.extend(is_linked?.then_some(bucket)),
+            }
+        }
+        self.linked = Some(linked);
+        Ok(())
+    }
+
+    /// None if the user may not see the links.
+    pub(super) async fn find_linked(
+        &self,
+        control: &ControlClient,
+    ) -> Result<Option<BTreeSet<BucketName>>, BackupError> {
+        let patterns = match control.ask(call::regions(), CALL_TIMEOUT).await {
+            Err(error) if matches!(error.kind(), ErrorKind::Denied | ErrorKind::Unsupported) => return Ok(None),
+            status => status?.buckets,
+        };
+        Ok(Some(self.buckets().into_iter().map(|(_, into)| into).filter(|into| patterns.include(into)).collect()))
+    }
+
+    /// `bucket` has its name in the backup.
+    pub(super) fn is_linked(&self, bucket: &BucketName) -> bool {
+        self.linked.as_ref().is_some_and(|linked| linked.contains(&self.options.destination_of(bucket)))
+    }
+
+    pub(super) async fn drain_restored(&self) -> Result<(), BackupError> {
+        let Some(bucket) = self.linked().next() else { return Ok(()) };
+        self.drain(bucket, WAIT_AFTER, Unfinished::UndrainedAfter).await
+    }
+
+    async fn drain(
+        &self,
+        bucket: &BucketName,
+        usual: Duration,
+        failure: fn(String) -> Unfinished,
+    ) -> Result<(), BackupError> {
+        let began = Instant::now();
+        self.progress.begin("draining the links", 0);
+        loop {
+            let call = call::drain_links(bucket.clone(), Directions::Both);
+            let left = match self.control().await?.try_ask(call, DRAIN_TIMEOUT).await {
+                Ok(None) => return Ok(()),
+                Ok(Some(left)) => left,
+                Err(error) if error.kind().is_temporary() => error.to_string(),
+                Err(error) => return Err(error.into()),
+            };
+            if began.elapsed() >= self.options.link_timeout.unwrap_or(usual) {
+                return Err(failure(left).into());
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// For a node without the call `mark_copied`. Such a node refuses the setting for a linked bucket.
+    async fn mark_by_setting(&self, control: &ControlClient, bucket: BucketName) -> Result<(), BackupError> {
         // A release without regions does not know the mark.
         if control.ask(call::regions(), CALL_TIMEOUT).await.is_err_and(|error| error.kind() == ErrorKind::Unsupported) {
             return Ok(());
         }
-        for (_, bucket) in self.buckets() {
-            let changes = [(AnySetting::RESTORED.to_owned(), Some(now().0.to_string()))].into();
-            control.change_settings(SettingsChange { bucket, changes }, CALL_TIMEOUT).await?;
-        }
+        let changes = [(AnySetting::RESTORED.to_owned(), Some(self.clock.now().0.to_string()))].into();
+        control.change_settings(SettingsChange { bucket, changes }, CALL_TIMEOUT).await?;
         Ok(())
     }
 }

@@ -1,21 +1,24 @@
 //! `starling restore`. It reads all files before it changes anything, so a faulty backup leaves the cluster as it was.
 
-use std::collections::BTreeSet;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
+use starling_admin::clock::ClusterClock;
 use starling_admin::units::{moment, plural, wall_time};
-use starling_backup::{BackupError, Counts, Definitions, Restore, RestoreOptions, list_buckets};
+use starling_backup::{BackupError, Counts, Progress, Restore, RestoreOptions};
 use starling_core::name::BucketName;
+use starling_core::wall::WallTime;
 
 use super::Cluster;
 use super::options::{IdentityArg, JobArgs};
 use super::progress::with_bar;
 use crate::args::time::{local_zone, parse_time};
-use crate::args::{Global, bytes_parser};
+use crate::args::{Global, bytes_parser, parse_duration};
 use crate::output::{Failure, Kind, Out};
-use crate::report::backup::{RestoredReport, both_times};
+use crate::report::backup::both_times;
+use crate::report::restored::{RestoredReport, source};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -25,7 +28,9 @@ Examples:
   starling restore /mnt/backups --at 09:00 --bucket carts --into carts-old
 
 The command restores the last point that was closed by the time of --at. A time without an offset or `UTC` is in the zone of \
-this machine. Without --replace, only keys that have no value are written. After an interruption, the same command continues.";
+this machine. Without --replace, only keys that have no value are written. After an interruption, the same command continues.
+
+Restore a linked bucket in one region at a time. The links carry the restored values to the other regions.";
 
 const CONTINUES: &str = "a part may be restored already; the same command continues";
 const RESTORES_SETTINGS: &str = "--replace also restores the rules and settings of each bucket";
@@ -37,6 +42,9 @@ pub struct RestoreArgs {
     /// The time, such as '2026-12-26 09:00', 09:00, 'yesterday 18:30' or '2h ago' [default: the last restore point]
     #[arg(long, value_name = "TIME")]
     at: Option<String>,
+    /// The cluster whose backup is restored, if the target has backups of several; `backup list` shows the ids
+    #[arg(long, value_name = "ID")]
+    cluster: Option<String>,
     #[command(flatten)]
     job: JobArgs,
     /// Only keys with this prefix
@@ -56,6 +64,9 @@ pub struct RestoreArgs {
     revive_expired: bool,
     #[command(flatten)]
     identity: IdentityArg,
+    /// The longest wait for the links of linked buckets to drain [default: 30s before the first write, and 1h afterwards]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    link_timeout: Option<Duration>,
     /// Count the keys, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -69,25 +80,72 @@ impl RestoreArgs {
         (!self.dry_run).then(|| CONTINUES.to_owned())
     }
 
-    /// Settings also apply to the keys outside a prefix.
-    fn replaces_settings(&self) -> bool {
-        self.replace && self.prefix.is_empty()
+    fn time(&self, now: WallTime) -> Result<Option<WallTime>, Failure> {
+        let at = self.at.as_deref().map(|text| parse_time(text, now, &local_zone())).transpose();
+        at.map_err(|reason| Failure::usage(format!("--at: {reason}")))
     }
 }
 
 pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
-    let at = args.at.as_deref().map(|text| parse_time(text, wall_time(), &local_zone())).transpose();
-    let at = at.map_err(|reason| Failure::usage(format!("--at: {reason}")))?;
     if args.replace && !args.dry_run && !args.yes && !out.can_ask() {
         return Err(Failure::usage("there is no terminal to ask for a confirmation")
             .hint("use -y to replace without a question, or --dry-run to count the keys"));
     }
-    let (identities, target) = (args.identity.read()?, args.job.target.open()?);
-    let (cluster, progress) = (Cluster::connect(global).await?, args.job.rate.progress());
+    let progress = args.job.rate.progress();
+    let (cluster, mut restore) = plan(&args, &progress, global, out).await?;
+    if args.users && restore.users().is_none() {
+        return Err(Failure::failed("the backup has no users").hint(
+            "leave out --users; only a backup of all buckets of a secure cluster, taken by an administrator, has users",
+        ));
+    }
+    let (counts, notes) = if args.dry_run {
+        let mut notes = restore.restore_settings(true).await?;
+        notes.extend(restore.replaces_settings().then(|| RESTORES_SETTINGS.to_owned()));
+        (with_bar(restore.count(), &progress, out).await?, notes)
+    } else {
+        with_bar(restore.drain_links(), &progress, out).await?;
+        if args.replace {
+            confirm(&args, &restore, with_bar(restore.count(), &progress, out).await?, out)?;
+        } else {
+            with_bar(restore.verify(), &progress, out).await?;
+        }
+        let notes = restore_definitions(&args, &cluster, &mut restore).await.map_err(ended_early)?;
+        let written = with_bar(restore.write(), &progress, out).await;
+        // A failed restore has no report that would show the notes.
+        (written.inspect_err(|_| notes.iter().for_each(|note| out.warn(note))).map_err(ended_early)?, notes)
+    };
+    let report = report(&args, &restore, counts, notes);
+    out.print(&report)?;
+    if !report.missing.is_empty() {
+        return Err(Failure::failed(format!(
+            "no backup had saved all keys of {} by that time",
+            report.missing.join(", ")
+        ))
+        .hint("`starling backup list` shows what the backups lack; `--bucket` restores only the named buckets"));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Chooses the restore point, and tells the user about it.
+async fn plan(
+    args: &RestoreArgs,
+    progress: &Progress,
+    global: &Global,
+    out: &Out,
+) -> Result<(Cluster, Restore), Failure> {
+    // Only the cluster knows whether a time is in the future. But a mistyped time is reported even without a cluster.
+    let or_mistyped = |failure: Failure| args.time(wall_time()).err().unwrap_or(failure);
+    let (identities, target) = (args.identity.read()?, args.job.target.open().map_err(or_mistyped)?);
+    let cluster = Cluster::connect(global).await.map_err(or_mistyped)?;
+    let control = cluster.control(0).await?;
+    let clock = ClusterClock::read(&control).await.map_err(BackupError::from)?;
+    if let Some(warning) = clock.warning() {
+        out.warn(warning);
+    }
     let others = (&args.at, &args.prefix, &args.into, args.replace, args.revive_expired);
     let checkpoint = args.job.checkpoint("restore", &cluster.client, others)?;
     let options = RestoreOptions {
-        at,
+        at: args.time(clock.latest())?,
         buckets: args.job.buckets(),
         prefix: args.prefix.clone(),
         partitions: args.job.partitions.clone(),
@@ -96,88 +154,73 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCo
         revives_expired: args.revive_expired,
         identities,
         checkpoint: checkpoint.clone(),
+        cluster: args.cluster.clone(),
+        link_timeout: args.link_timeout,
     };
-    let restore =
-        Restore::plan(cluster.client.clone(), &cluster.control(0).await?, target, options, progress.clone()).await?;
-    restore.check_unlinked(&cluster.control(0).await?).await?;
-    let definitions = restore.definitions().await?;
-    let users = definitions.iter().find(|definitions| definitions.user_count().is_some()).filter(|_| args.users);
-    if args.users && users.is_none() {
-        return Err(Failure::failed("the backup has no users").hint(
-            "leave out --users; only a backup of all buckets of a secure cluster, taken by an administrator, has users",
-        ));
-    }
-    out.note(format!(
-        "the restore point is {}",
-        both_times(&moment(restore.complete_through()), &moment(restore.closed()))
-    ));
+    let restore = Restore::plan(cluster.client.clone(), &control, clock, target, options, progress.clone()).await?;
+    let times = both_times(&moment(restore.complete_through()), &moment(restore.closed()));
+    out.note(format!("the restore point is {times}"));
     if restore.is_resumed() {
         out.note(format!("continuing an interrupted restore; to start over, delete {}", checkpoint.display()));
     }
-
-    if args.dry_run {
-        let counts = with_bar(restore.count(), &progress, out).await?;
-        let notes = Vec::from_iter(args.replaces_settings().then(|| RESTORES_SETTINGS.to_owned()));
-        out.print(&report(&args, &restore, counts, notes))?;
-        return Ok(ExitCode::SUCCESS);
+    if restore.linked().next().is_some() {
+        let linked = plural(restore.linked().count(), "linked bucket");
+        out.note(format!("the restore changes {linked} in all regions, and waits for the links to drain"));
     }
-    if args.replace {
-        confirm(&args, with_bar(restore.count(), &progress, out).await?, out)?;
-    } else {
-        with_bar(restore.verify(), &progress, out).await?;
-    }
-
-    let notes = restore_definitions(&args, &cluster, &restore, &definitions, users).await.map_err(ended_early)?;
-    let counts = with_bar(restore.write(), &progress, out).await.map_err(ended_early)?;
-    out.print(&report(&args, &restore, counts, notes))?;
-    Ok(ExitCode::SUCCESS)
+    Ok((cluster, restore))
 }
 
-fn confirm(args: &RestoreArgs, counts: Counts, out: &Out) -> Result<(), Failure> {
+fn confirm(args: &RestoreArgs, restore: &Restore, counts: Counts, out: &Out) -> Result<(), Failure> {
     let [created, changed, deleted] = [counts.created, counts.changed, counts.deleted].map(|keys| plural(keys, "key"));
     let users = if args.users { ", and reset the users and roles that the backup has" } else { "" };
+    restore.notes().iter().for_each(|note| out.note(note));
     out.note(format!("the restore will create {created}, change {changed} and delete {deleted}{users}"));
-    if args.replaces_settings() {
+    if restore.replaces_settings() {
         out.note(RESTORES_SETTINGS);
     }
-    if args.yes { Ok(()) } else { out.confirm("Restore?", "nothing was changed") }
+    let (cluster, is_own) = restore.cluster();
+    if args.yes {
+        Ok(())
+    } else {
+        out.confirm(&format!("Restore from {}?", source(cluster, is_own)), "nothing was changed")
+    }
 }
 
-/// Restores the settings of the buckets and the users, and returns notes. The settings come before the keys, because they
-/// decide which values a bucket accepts.
+/// Restores the settings of the buckets and the users, and returns notes.
 async fn restore_definitions(
     args: &RestoreArgs,
     cluster: &Cluster,
-    restore: &Restore,
-    definitions: &[Definitions],
-    users: Option<&Definitions>,
+    restore: &mut Restore,
 ) -> Result<Vec<String>, BackupError> {
-    let (control, mut notes) = (cluster.control(0).await?, Vec::new());
-    restore.mark_buckets(&control).await?;
-    let replaces_settings = args.replaces_settings();
-    // A bucket that has keys is in use. A restored TTL or sibling mode would change what its next writes do.
-    let in_use = if replaces_settings { BTreeSet::new() } else { list_buckets(&cluster.client).await? };
-    for (bucket, into) in restore.buckets().into_iter().filter(|(_, into)| !in_use.contains(into)) {
-        if let Some(definitions) = definitions.iter().find(|definitions| definitions.has_bucket(bucket)) {
-            notes.extend(definitions.restore_bucket(&control, bucket, &into, replaces_settings).await?);
-        }
-    }
-    if let Some(users) = users {
-        notes.extend(users.restore_users(&control, args.replace).await?);
+    restore.mark_buckets().await?;
+    let mut notes = restore.restore_settings(false).await?;
+    if let Some(users) = restore.users().filter(|_| args.users) {
+        notes.extend(users.restore_users(&cluster.control(0).await?, args.replace).await?);
     }
     Ok(notes)
 }
 
 /// A failure after changes have begun. Its exit code must not claim that nothing was done.
 fn ended_early(error: BackupError) -> Failure {
+    // These messages say what is restored, and what to do next.
+    if matches!(error, BackupError::Unfinished(_)) {
+        return error.into();
+    }
     let failure = Failure::from(error);
     let kind = if failure.kind == Kind::Unreachable { Kind::Failed } else { failure.kind };
     Failure { kind, ..failure }.hint_for(Kind::Failed, CONTINUES)
 }
 
-fn report(args: &RestoreArgs, restore: &Restore, counts: Counts, notes: Vec<String>) -> RestoredReport {
+fn report(args: &RestoreArgs, restore: &Restore, counts: Counts, mut notes: Vec<String>) -> RestoredReport {
     let Counts { created, changed, deleted, unchanged, kept, expired } = counts;
+    if !args.users && args.job.buckets().is_none() && restore.users().is_some() {
+        notes.push("the users and roles in the backup are not restored; `--users` adds them".to_owned());
+    }
+    let (cluster, own_cluster) = restore.cluster();
     RestoredReport {
+        cluster: cluster.to_owned(),
+        own_cluster,
+        missing: restore.missing().iter().map(BucketName::label).collect(),
         dry_run: args.dry_run,
         resumed: restore.is_resumed(),
         complete_through: moment(restore.complete_through()),
@@ -190,6 +233,6 @@ fn report(args: &RestoreArgs, restore: &Restore, counts: Counts, notes: Vec<Stri
         unchanged,
         kept,
         expired,
-        notes,
+        notes: [restore.notes(), &notes].concat(),
     }
 }

@@ -91,7 +91,7 @@ fn data() -> Vec<Section> {
         Section::of("backup create", &backup::tests::point()),
         Section::of("backup list, verify", &backup::tests::listing()),
         Section::of("backup prune", &backup::tests::pruned()),
-        Section::of("restore", &backup::tests::restored()),
+        Section::of("restore", &super::restored::tests::restored()),
     ]
 }
 

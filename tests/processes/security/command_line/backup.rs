@@ -28,7 +28,8 @@ async fn a_removed_user_returns_with_its_password_and_role_only_if_the_restore_a
     root.json(0, &["user", "remove", "alice"]);
     root.json(0, &["role", "remove", "carts"]);
 
-    root.json(0, &["restore", target, "-y"]);
+    let notes = root.json(0, &["restore", target, "-y"])["notes"].to_string();
+    assert!(notes.contains("`--users`"), "{notes}");
     let control = cluster.control(1).await.unwrap();
     let (roles, password_hash) = ([].into(), Some(Secret::new("$argon2id$v=19$m=4000000,t=2,p=1$hush")));
     let costly = AccessCommand::RestoreUser { user: "alice".parse().unwrap(), roles, password_hash, replaces: true };

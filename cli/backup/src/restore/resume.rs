@@ -1,0 +1,70 @@
+//! The checkpoint of a restore. It holds the chosen time, and the files whose keys may have only some of their siblings.
+//!
+//! It never lets a restore skip a file, because the keys of that file may have been deleted since.
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+use starling_client::Client;
+use starling_core::codec;
+use starling_core::wall::WallTime;
+
+use super::plan::Plan;
+use super::{Restore, RestoreOptions};
+use crate::catalog::MAX_FILES_AT_ONCE;
+use crate::checkpoint::{Checkpoint, MAX_CHECKPOINT_AGE};
+use crate::data_file::checksum;
+use crate::{BackupError, Target};
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Saved {
+    /// See [`fingerprint`].
+    restore: String,
+    saved_at: WallTime,
+    pub at: WallTime,
+    points: Vec<String>,
+    /// The files are restored in a fixed order. This many are done, and none of their values was refused.
+    files_done: usize,
+    /// No key of a later file was written.
+    files_begun: usize,
+}
+
+impl Saved {
+    /// The checkpoint of a recent run with the same options.
+    pub fn load(options: &RestoreOptions, client: &Client, target: &Target, now: WallTime) -> Option<Saved> {
+        let saved: Saved = Checkpoint(options.checkpoint.clone()).load()?;
+        let is_recent = saved.saved_at.until(now) < MAX_CHECKPOINT_AGE;
+        (is_recent && saved.restore == fingerprint(options, client, target)).then_some(saved)
+    }
+
+    pub fn has_points_of(&self, plan: &Plan) -> bool {
+        self.points.iter().eq(plan.sources.iter().map(|source| &source.name))
+    }
+}
+
+impl Restore {
+    /// The numbers of the files that an interrupted run may have begun, but has not finished.
+    pub(super) fn interrupted_files(&self) -> Range<usize> {
+        self.resumed.as_ref().map_or(0..0, |saved| saved.files_done..saved.files_begun)
+    }
+
+    pub(super) fn save(&self, files_done: usize, files_read: usize) -> Result<(), BackupError> {
+        Checkpoint(self.options.checkpoint.clone()).save(&Saved {
+            restore: fingerprint(&self.options, &self.client, &self.catalog.target),
+            saved_at: self.clock.now(),
+            at: self.closed(),
+            points: self.plan.sources.iter().map(|source| source.name.clone()).collect(),
+            files_done,
+            files_begun: self.interrupted_files().end.max(files_read + MAX_FILES_AT_ONCE),
+        })
+    }
+}
+
+/// A hash of the cluster, the target, and the options that decide what is written.
+fn fingerprint(options: &RestoreOptions, client: &Client, target: &Target) -> String {
+    let RestoreOptions { at, buckets, prefix, partitions, into, replaces, revives_expired, cluster, .. } = options;
+    let options = (at, buckets, prefix, partitions, into, replaces, revives_expired);
+    let mut bytes = codec::encode(&(client.layout().cluster(), target.to_string(), options));
+    bytes.extend(cluster.iter().flat_map(|cluster| cluster.bytes()));
+    checksum(&bytes)
+}

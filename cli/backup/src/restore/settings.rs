@@ -1,0 +1,90 @@
+//! Restores the rules and settings of the buckets, and names what it leaves out.
+
+use std::collections::BTreeSet;
+
+use starling_core::name::{BucketName, BucketType};
+
+use super::{Restore, labels};
+use crate::definitions::{Destination, Resets, SavedBucket};
+use crate::{BackupError, CALL_TIMEOUT, Definitions, list_buckets};
+
+impl Restore {
+    /// Settings also apply to the keys outside a prefix.
+    pub fn replaces_settings(&self) -> bool {
+        self.options.replaces && self.options.prefix.is_empty()
+    }
+
+    /// The newest definitions that have users.
+    pub fn users(&self) -> Option<&Definitions> {
+        self.definitions.iter().flatten().find(|definitions| definitions.user_count().is_some())
+    }
+
+    /// Waits until the cluster uses the result, and returns notes for the user. Call this before [`Restore::write`], because
+    /// the settings decide which values a bucket accepts. Several workers may call this at once.
+    ///
+    /// # Errors
+    /// The cluster has failed, or a change is necessary and the user lacks the permission: `settings` for settings, and
+    /// `operate` for rules.
+    pub async fn restore_settings(&self, is_dry_run: bool) -> Result<Vec<String>, BackupError> {
+        let (control, mut notes) = (self.control().await?, Vec::new());
+        let in_use = match list_buckets(&self.client).await {
+            // The list serves only a note then.
+            Err(_) if self.replaces_settings() => BTreeSet::new(),
+            listed => listed?,
+        };
+        for (bucket, into) in self.buckets() {
+            let Some(saved) = self.saved_bucket(bucket) else { continue };
+            let resets = match (self.replaces_settings(), in_use.contains(&into)) {
+                (true, _) => Resets::Everything,
+                // A restored TTL or sibling mode would change what the next writes of the application do.
+                (false, true) => Resets::Nothing,
+                (false, false) => Resets::Unset,
+            };
+            let destination = Destination { bucket: &into, resets, is_linked: self.is_linked(bucket), is_dry_run };
+            notes.extend(saved.restore(&control, destination).await?);
+        }
+        let restored: BTreeSet<BucketName> = self.buckets().into_iter().map(|(_, into)| into).collect();
+        let settings = control.settings(CALL_TIMEOUT).await?;
+        let without_feed = labels(restored.iter().filter(|bucket| !settings.has_feed(bucket)));
+        if !without_feed.is_empty() && self.options.into.is_none() {
+            notes.push(format!(
+                "the feed stays off for {without_feed}; `starling bucket set BUCKET --feed on` turns it on"
+            ));
+        }
+        let others = labels(in_use.difference(&restored).filter(|bucket| self.was_asked_to_replace(bucket)));
+        if !others.is_empty() {
+            notes.push(format!("not in the restore point, and left unchanged: {others}"));
+        }
+        Ok(notes)
+    }
+
+    /// Fails if no identity fits.
+    pub(super) async fn read_definitions(&self) -> Result<Vec<Option<Definitions>>, BackupError> {
+        let mut all = Vec::new();
+        for source in &self.plan.sources {
+            let mut definitions = None;
+            if let Some(file) = &source.point.definitions {
+                let parsed = serde_json::from_slice(&self.reader(source).contents(file.clone()).await?);
+                definitions = Some(parsed.map_err(|_| BackupError::damaged(&file.name, "it is not valid JSON"))?);
+            }
+            all.push(definitions);
+        }
+        Ok(all)
+    }
+
+    /// The rules and settings in the newest point that gives the bucket its keys.
+    pub(super) fn saved_bucket(&self, bucket: &BucketName) -> Option<&SavedBucket> {
+        let sources = self.plan.sources.iter().zip(&self.definitions);
+        let mut with_keys = sources.filter(|(source, _)| source.buckets.contains_key(bucket));
+        with_keys.find_map(|(_, definitions)| definitions.as_ref()?.bucket(bucket))
+    }
+
+    fn was_asked_to_replace(&self, bucket: &BucketName) -> bool {
+        let name = bucket.clone().with_type(BucketType::Default);
+        let is_named = match &self.options.into {
+            Some(into) => *into == name,
+            None => self.options.buckets.as_ref().is_none_or(|names| names.contains(&name)),
+        };
+        self.options.replaces && is_named
+    }
+}

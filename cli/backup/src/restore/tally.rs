@@ -1,0 +1,138 @@
+//! What a restore has done to the keys, and whether that is a success.
+
+use std::collections::{BTreeSet, HashSet};
+use std::fmt;
+use std::ops::AddAssign;
+
+use starling_admin::units::plural;
+use starling_client::Error;
+use starling_core::name::BucketName;
+
+/// What a restore has done to the keys, or would do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Counts {
+    /// Keys that had no value.
+    pub created: u64,
+    /// Keys that had other values.
+    pub changed: u64,
+    /// Keys that had no value at the restored time.
+    pub deleted: u64,
+    /// Keys that have the values of the backup already.
+    pub unchanged: u64,
+    /// Keys that have other values, and keep them because the restore does not replace.
+    pub kept: u64,
+    /// Values that have expired while they lay in the backup, and are left out.
+    pub expired: u64,
+}
+
+/// Why a restore is no success, although the backup is intact and the cluster answers.
+#[derive(Debug, thiserror::Error)]
+pub enum Unfinished {
+    #[error(
+        "all else is restored, but the cluster has refused {values} of the values: raise the limit, and run the same command \
+         again: {example}"
+    )]
+    Refused { values: u64, example: Error },
+    #[error(
+        "all else is restored, but not {0}: the backup has siblings there, the bucket is last-write-wins, and the backup does \
+         not say which sibling was written last. To get all siblings, run `starling bucket set COPY --siblings keep` and \
+         `starling cluster commit`, and restore with `--into COPY` and without `--replace`"
+    )]
+    Ambiguous(KeyCount),
+    #[error(
+        "all else is restored, but unreachable members may hold newer keys, which `--replace` has to delete: run the same \
+         command again when `starling cluster status` shows them as up"
+    )]
+    HiddenKeys,
+    #[error(
+        "no key was restored, because the links to other regions have not drained: {0}. See `starling region status` in each \
+         region, and run the same command again; `--link-timeout` waits longer"
+    )]
+    UndrainedBefore(String),
+    #[error(
+        "keys are restored in this region, but the links to other regions have not drained: {0}. See `starling region status` \
+         in each region, and run the same command again in this region"
+    )]
+    UndrainedAfter(String),
+    #[error(
+        "the keys were written, but clients or a restore in another region have changed {0} meanwhile: restore in one region \
+         at a time, stop the writers in all regions, and run the command again; only `--replace` resets keys that have a value"
+    )]
+    Diverged(KeyCount),
+}
+
+/// A number of keys, and the buckets in which they are.
+#[derive(Debug, Default)]
+pub struct KeyCount {
+    keys: u64,
+    buckets: BTreeSet<BucketName>,
+}
+
+#[derive(Default)]
+pub(super) struct Tally {
+    pub counts: Counts,
+    /// The values that exceed a limit of the cluster, and the error for one of them.
+    pub refused: u64,
+    pub refusal: Option<Error>,
+    pub ambiguous: KeyCount,
+    pub diverged: KeyCount,
+    /// The search for keys to delete may have missed some.
+    pub may_hide_keys: bool,
+    /// The hashes of the written keys that have to be compared again.
+    pub written: HashSet<u128>,
+}
+
+impl Tally {
+    pub fn verdict(self) -> Result<Counts, Unfinished> {
+        match self.refusal {
+            Some(example) => Err(Unfinished::Refused { values: self.refused, example }),
+            None if self.ambiguous.keys > 0 => Err(Unfinished::Ambiguous(self.ambiguous)),
+            None if self.diverged.keys > 0 => Err(Unfinished::Diverged(self.diverged)),
+            None if self.may_hide_keys => Err(Unfinished::HiddenKeys),
+            None => Ok(self.counts),
+        }
+    }
+}
+
+impl KeyCount {
+    pub(super) fn count(&mut self, bucket: &BucketName) {
+        self.keys += 1;
+        self.buckets.insert(bucket.clone());
+    }
+}
+
+impl fmt::Display for KeyCount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {}", plural(self.keys, "key"), super::labels(&self.buckets))
+    }
+}
+
+impl AddAssign for Tally {
+    fn add_assign(&mut self, other: Tally) {
+        self.counts += other.counts;
+        self.refused += other.refused;
+        self.refusal = self.refusal.take().or(other.refusal);
+        self.ambiguous += other.ambiguous;
+        self.diverged += other.diverged;
+        self.may_hide_keys |= other.may_hide_keys;
+        self.written.extend(other.written);
+    }
+}
+
+impl AddAssign for KeyCount {
+    fn add_assign(&mut self, other: KeyCount) {
+        self.keys += other.keys;
+        self.buckets.extend(other.buckets);
+    }
+}
+
+impl AddAssign for Counts {
+    fn add_assign(&mut self, other: Counts) {
+        self.created += other.created;
+        self.changed += other.changed;
+        self.deleted += other.deleted;
+        self.unchanged += other.unchanged;
+        self.kept += other.kept;
+        self.expired += other.expired;
+    }
+}
