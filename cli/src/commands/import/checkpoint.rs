@@ -37,6 +37,10 @@ impl Checkpoint {
         number > self.done || self.failures.get(&number).is_some_and(|failure| failure.again)
     }
 
+    pub fn has_imported(&self, number: u64) -> bool {
+        number <= self.done && !self.failures.contains_key(&number)
+    }
+
     /// The records that succeeded, up to `done`.
     pub fn succeeded(&self) -> u64 {
         self.done.saturating_sub(self.failures.range(..=self.done).count() as u64)

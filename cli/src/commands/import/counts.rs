@@ -9,6 +9,8 @@ use crate::report::import::Problem;
 #[derive(Debug, Default)]
 pub struct Counts {
     pub records: u64,
+    /// The records of earlier runs, which do not count in `records`.
+    pub skipped: u64,
     pub stored: u64,
     pub bytes: u64,
     pub with_siblings: u64,
@@ -28,7 +30,7 @@ pub struct Counts {
 
 impl Counts {
     pub fn add(&mut self, outcome: &Outcome) {
-        self.records += 1;
+        self.records += u64::from(!matches!(outcome, Outcome::Skipped));
         match outcome {
             Outcome::Failed(failure, _) if failure.kind == Problem::Malformed => {}
             Outcome::Failed(_, Some(cause)) if cause.kind.is_transient() => self.unanswered += 1,
@@ -40,6 +42,7 @@ impl Counts {
                 self.bytes += bytes;
                 self.with_siblings += u64::from(*siblings > 1);
             }
+            Outcome::Skipped => self.skipped += 1,
             Outcome::Repeated => self.repeated += 1,
             Outcome::Unchanged => self.unchanged += 1,
             Outcome::Kept => self.kept += 1,

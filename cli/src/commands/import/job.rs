@@ -12,13 +12,11 @@ use starling_admin::blob::Blob;
 use starling_admin::clock::ClusterClock;
 use starling_admin::names::Names;
 use starling_admin::units::plural;
-use starling_client::{Batcher, Bucket, ClientError, Context, Fetched, KeyedRequest, Metadata, Stored};
-use starling_core::ids::RequestId;
+use starling_backup::SavedValue;
+use starling_client::{Batcher, Bucket, ClientError, Context, Fetched, KeyedRequest, Stored};
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
-use starling_core::wall::Lifetime;
 use starling_import::{Content, Expiry, Record};
-use xxhash_rust::xxh3::Xxh3;
 
 use crate::commands::import::ImportArgs;
 use crate::connect::session::Session;
@@ -45,6 +43,8 @@ pub enum Outcome {
         siblings: usize,
     },
     Repeated,
+    /// An interrupted run has imported the record, and it is still stored.
+    Skipped,
     /// The key already had this value.
     Unchanged,
     /// A counter, a set, a map or a strict key has another value, and keeps it.
@@ -58,6 +58,8 @@ pub enum Outcome {
 
 pub struct Job {
     pub record: Record,
+    /// The checkpoint says that an earlier run has imported the record.
+    pub was_imported: bool,
     pub worker: Arc<Worker>,
 }
 
@@ -83,7 +85,7 @@ impl IntoFuture for Job {
         async move {
             let Record { number, line, end, content } = self.record;
             let outcome = match content {
-                Ok(content) => self.worker.import(number, line, &content).await?,
+                Ok(content) => self.worker.import(number, line, &content, self.was_imported).await?,
                 Err(reason) => malformed(number, line, reason),
             };
             Some(RecordResult { number, end, outcome })
@@ -107,6 +109,8 @@ pub struct Worker {
     timeout: Duration,
     clock: ClusterClock,
     stop: Arc<AtomicBool>,
+    /// A key that an earlier run has imported was found without a value.
+    has_lost_records: AtomicBool,
     batcher: OnceLock<Batcher>,
     /// The pause before a second attempt, with jitter. All records pause equally long, so that they are retried in bulk.
     first_pause: Duration,
@@ -139,13 +143,14 @@ impl Worker {
             timeout: args.timeout,
             clock,
             stop,
+            has_lost_records: AtomicBool::new(false),
             batcher: OnceLock::new(),
             first_pause: FIRST_PAUSE.mul_f64(rand::random_range(0.5..1.5)),
         }
     }
 
     /// None if the import was interrupted, and the record was certainly not written.
-    async fn import(&self, number: u64, line: u64, content: &Content) -> Option<Outcome> {
+    async fn import(&self, number: u64, line: u64, content: &Content, mut was_imported: bool) -> Option<Outcome> {
         let mut pause = self.first_pause;
         // Keeps the first failure that may have written the record. A later failure would hide that possibility.
         let mut doubt: Option<Failure> = None;
@@ -159,7 +164,7 @@ impl Worker {
                 return doubt.map(given_up);
             }
             typed_read.take_if(|_| doubt.is_none() || self.bucket.name().is_strict());
-            match self.attempt(content, attempt == 1, &mut typed_read).await {
+            match self.attempt(content, attempt == 1, &mut was_imported, &mut typed_read).await {
                 Ok(Attempt::Done(outcome)) => return Some(outcome),
                 Ok(Attempt::Mismatch(problem, message)) => {
                     return Some(Outcome::Failed(failed(problem, message), None));
@@ -185,6 +190,7 @@ impl Worker {
         &self,
         content: &Content,
         is_first: bool,
+        was_imported: &mut bool,
         typed_read: &mut Option<Fetched>,
     ) -> Result<Attempt, Failure> {
         if let Expiry::At(until) = content.expiry
@@ -192,6 +198,11 @@ impl Worker {
         {
             return Ok(Attempt::Done(Outcome::Expired));
         }
+        if *was_imported && self.is_still_stored(content).await? {
+            return Ok(Attempt::Done(Outcome::Skipped));
+        }
+        // A later read could find this run's own write, although that write has missed its quorum.
+        *was_imported = false;
         match self.action {
             Action::Compare => Ok(compare(&self.read(content).await?, content)),
             // A put adds up with whatever its context has not seen, so a typed key is read first.
@@ -234,6 +245,17 @@ impl Worker {
         }
     }
 
+    /// The checkpoint is not trusted, because the bucket may have been emptied since the interrupted run.
+    async fn is_still_stored(&self, content: &Content) -> Result<bool, Failure> {
+        let read = self.read(content).await?;
+        if matches!(self.action, Action::Store { replace: true, .. }) {
+            return Ok(read.siblings().len() == 1 && holds(&read, content));
+        }
+        // Another value comes from a client or from a later record, unless this run has just written the key again.
+        let has_lost_records = self.has_lost_records.fetch_or(!read.is_found(), Ordering::Relaxed);
+        Ok(holds(&read, content) || (read.is_found() && !has_lost_records && !content.is_exported()))
+    }
+
     /// Handles a record that was imported before. The record is written again if it was deleted since, so that deleted
     /// data can be restored. If an exported value has since been replaced, it is written again as a sibling of the new
     /// value.
@@ -261,18 +283,18 @@ impl Worker {
         pw: Level,
     ) -> Result<Stored, Failure> {
         let Content { key, value, expiry, metadata } = content;
-        let request = request_id(self.bucket.name().as_str(), key, (value, metadata), after.as_ref());
+        let saved = SavedValue { key, value, metadata };
+        let request = saved.request_id(self.bucket.name().as_str(), after.as_ref());
         let put = || {
-            let put = self.bucket.put(key.clone(), value.clone()).metadata(metadata.clone());
+            let put = match expiry {
+                Expiry::BucketDefault => saved.put(&self.bucket, &self.clock),
+                Expiry::Never => saved.put_until(&self.bucket, &self.clock, None),
+                Expiry::At(until) => saved.put_until(&self.bucket, &self.clock, Some(*until)),
+            };
             // A strict key could take a fixed id for a retry of an earlier import. The condition makes a repetition harmless.
             let put = match self.bucket.name().is_strict() {
                 true => put.if_unchanged(context.clone()),
                 false => put.context(context.clone()).request(request),
-            };
-            let put = match expiry {
-                Expiry::BucketDefault => put,
-                Expiry::Never => put.for_good(),
-                Expiry::At(until) => put.ttl(self.clock.now().until(*until).max(Lifetime::LEAST)),
             };
             put.w(w).pw(pw).timeout(self.timeout)
         };
@@ -341,45 +363,4 @@ fn compare(read: &Fetched, content: &Content) -> Attempt {
 
 fn record_failure(record: u64, line: u64, content: &Content, kind: Problem, message: String) -> RecordFailure {
     RecordFailure { record, line, key: Some(Blob(content.key.clone())), kind, message, again: true }
-}
-
-/// The same record gets the same id, so importing it twice is one write. If the write replaces something, its context
-/// is part of the id, which makes it a different write.
-fn request_id(
-    bucket: &str,
-    key: &Bytes,
-    (value, metadata): (&Bytes, &Metadata),
-    context: Option<&Context>,
-) -> RequestId {
-    let mut hash = Xxh3::new();
-    let context = context.map(|context| context.as_bytes().as_ref()).unwrap_or_default();
-    for part in [b"starling import 1", bucket.as_bytes(), key, value, context] {
-        hash.update(&(part.len() as u64).to_le_bytes());
-        hash.update(part);
-    }
-    hash.update(metadata.as_bytes());
-    RequestId(hash.digest128())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_same_record_is_the_same_write() {
-        let id = |key: &'static str, value: &'static str| {
-            request_id("b", &key.into(), (&value.into(), &Metadata::default()), None)
-        };
-        assert_eq!(id("k", "v"), id("k", "v"));
-        assert_ne!(id("k", "v"), id("k", "w"));
-        assert_ne!(id("kv", ""), id("k", "v"));
-        let context = Context::from_bytes(vec![1]);
-        assert_ne!(request_id("b", &"k".into(), (&"v".into(), &Metadata::default()), Some(&context)), id("k", "v"));
-    }
-
-    #[test]
-    fn ids_are_frozen_because_a_newer_build_may_repeat_an_import() {
-        let id = request_id("b", &"k".into(), (&"v".into(), &Metadata::default()), None);
-        assert_eq!(id.to_string(), "b392cd14c67dc49f5d86b8caa572849f");
-    }
 }

@@ -3,7 +3,7 @@
 //! `starling-import` parses the file, on a thread of its own (`reader.rs`). In `pipeline.rs` each record becomes a job (`job.rs`).
 //! The client runs thousands of jobs at once, and combines their requests into bulk calls. It runs the jobs of one key in the
 //! order of the file. The results are counted (`counts.rs`) and advance the checkpoint (`checkpoint.rs`), which is saved in a file
-//! (`state.rs`). An interrupted import resumes after the checkpoint.
+//! (`state.rs`). An interrupted import reads the records up to the checkpoint back, and writes only those that are gone.
 //!
 //! The request id of a record is a hash of its bucket, key and value. So a record that is sent again makes no sibling.
 //!
@@ -17,6 +17,7 @@ mod pipeline;
 pub(super) mod progress;
 mod reader;
 mod regions;
+mod siblings;
 mod state;
 
 use std::fmt::Write as _;
@@ -29,6 +30,7 @@ use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use starling_admin::clock::ClusterClock;
 use starling_client::DEFAULT_BULK_CONCURRENCY;
 use starling_core::name::BucketType;
+use starling_core::object::SiblingMode;
 use starling_core::quorum::Level;
 use starling_import::{Encoding, ImportError, ImportFile, ReadOptions, RecordFormat, parse_encoding};
 
@@ -173,6 +175,10 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
     let session = Session::open(global, args.timeout).await?;
     session.check_read(&bucket, args.r, args.pr)?;
     session.check_write(&bucket, args.write.w, args.write.pw)?;
+    let overwrites = session.layout().rules(&bucket).mode == SiblingMode::LastWriteWins;
+    if format == RecordFormat::Export && overwrites && !args.verify {
+        siblings::refuse_any(input.records()?, &file, &bucket)?;
+    }
     // Exported values have expiry times, and strict writes have dates.
     let has_times = format == RecordFormat::Export || bucket.is_strict();
     let clock = if has_times { clock::read(global, out).await? } else { ClusterClock::local() };

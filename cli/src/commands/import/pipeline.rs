@@ -48,8 +48,10 @@ pub struct Import {
     /// None for a verification.
     state: Option<StateFile>,
     checkpoint: Checkpoint,
-    /// Records that earlier runs have imported.
-    skipped: u64,
+    /// Whether the records of earlier runs are read back.
+    checks_earlier: bool,
+    /// A record was left unfinished. The checkpoint does not show that for a record of an earlier run.
+    has_gaps: bool,
     counts: Counts,
     repeated_header: RepeatedHeader,
     end: End,
@@ -90,14 +92,15 @@ impl Import {
             out.note(format!("continuing after record {} of an earlier import", checkpoint.done));
         }
         let progress = Progress::new(input.size, out.shows_progress());
-        let (skipped, counts, started) = (checkpoint.succeeded(), Counts::default(), Instant::now());
+        let (counts, started) = (Counts::default(), Instant::now());
         let most_unanswered = u64::from(args.concurrency).clamp(FEWEST_UNANSWERED, MOST_UNANSWERED);
         Ok(Import {
             input,
             format,
             state,
             checkpoint,
-            skipped,
+            checks_earlier: true,
+            has_gaps: false,
             counts,
             repeated_header: RepeatedHeader::default(),
             end: End::Early,
@@ -117,6 +120,10 @@ impl Import {
         out: &Out,
     ) -> Result<ExitCode, Failure> {
         let file = args.file.display();
+        if self.checkpoint.done > 0 && !may_read(args, session).await {
+            out.warn("the records of the earlier import are not checked, because that needs the permission `read`");
+            (self.checks_earlier, self.counts.skipped) = (false, self.checkpoint.succeeded());
+        }
         let halted = self.work(args, source, session, clock).await?;
         if let RepeatedHeader { rows: rows @ 1.., line } = self.repeated_header {
             self.progress.clear();
@@ -153,11 +160,17 @@ impl Import {
         let worker = Arc::new(Worker::new(args, session, clock, Arc::clone(&stop)));
         let (sender, records) = reader::channel();
         let (checkpoint, reader_stop) = (self.checkpoint.clone(), Arc::clone(&stop));
+        let (earlier, checks_earlier) = (checkpoint.clone(), self.checks_earlier);
+        let wants = move |number| checkpoint.wants(number) || (checks_earlier && checkpoint.has_imported(number));
         let reader = tokio::task::spawn_blocking(move || {
-            let read = reader::read(&mut source, &checkpoint, &sender, &reader_stop);
+            let read = reader::read(&mut source, wants, &sender, &reader_stop);
             (read, source.repeated_header())
         });
-        let jobs = Many::of(records.map(move |record| Job { record, worker: Arc::clone(&worker) }));
+        let jobs = Many::of(records.map(move |record| Job {
+            was_imported: earlier.has_imported(record.number),
+            record,
+            worker: Arc::clone(&worker),
+        }));
         let halted = self.collect(jobs.at_once(args.concurrency.into()).outcomes(), &stop).await?;
         let (read, repeated_header) =
             reader.await.map_err(|_| Failure::failed("the thread that reads the file has panicked"))?;
@@ -166,7 +179,7 @@ impl Import {
         self.end = match (&unchanged, &read) {
             (Err(_), _) => End::Outdated,
             // Unless every record was finished, the import is not complete.
-            (Ok(()), Ok(Some(records))) if *records == self.checkpoint.done => End::Complete,
+            (Ok(()), Ok(Some(records))) if *records == self.checkpoint.done && !self.has_gaps => End::Complete,
             (Ok(()), _) => End::Early,
         };
         // An interrupt after the last record changes nothing.
@@ -216,13 +229,14 @@ impl Import {
         for _ in 0..RESULTS_AT_ONCE {
             match outcomes.next().await {
                 None => return false,
-                Some(None) => {}
+                Some(None) => self.has_gaps = true,
                 // Thousands of records may be in flight when the import halts. Failures beyond the limit stay
                 // unfinished, so the next run reads these records again.
                 Some(Some(RecordResult { outcome: Outcome::Failed(failure, _), .. }))
                     if (halted.is_some() || self.interrupted) && self.failed() > MOST_FAILED as u64 =>
                 {
                     self.counts.note_doubt(failure.kind);
+                    self.has_gaps = true;
                 }
                 Some(Some(result)) => {
                     // After an interrupt, records fail only because they get no further attempt.
@@ -322,7 +336,7 @@ impl Import {
             file: args.file.display().to_string(),
             complete: self.end == End::Complete,
             records: self.counts.records,
-            skipped: self.skipped,
+            skipped: self.counts.skipped,
             stored: self.counts.stored,
             repeated: self.counts.repeated,
             unchanged: self.counts.unchanged,
@@ -363,6 +377,10 @@ impl Import {
             per_second,
         }
     }
+}
+
+async fn may_read(args: &ImportArgs, session: &Session) -> bool {
+    !session.bucket(&args.bucket.name()).get("any key").await.is_err_and(|error| error.is_denied())
 }
 
 fn too_many() -> Failure {

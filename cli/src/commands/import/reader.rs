@@ -7,7 +7,6 @@ use futures::stream::{self, Stream, StreamExt as _};
 use starling_import::{Record, Source};
 use tokio::sync::mpsc;
 
-use crate::commands::import::checkpoint::Checkpoint;
 use crate::output::Failure;
 
 /// A chunk ends at either limit.
@@ -24,11 +23,11 @@ pub fn channel() -> (Chunks, impl Stream<Item = Record>) {
     (sender, stream::poll_fn(move |cx| chunks.poll_recv(cx)).flat_map(stream::iter))
 }
 
-/// Reads the records that are not imported yet. Returns the number of all records, or none if it was stopped before the
+/// Reads the records whose numbers are wanted. Returns the number of all records, or none if it was stopped before the
 /// end.
 pub fn read(
     source: &mut Source,
-    checkpoint: &Checkpoint,
+    wants: impl Fn(u64) -> bool,
     chunks: &Chunks,
     stop: &AtomicBool,
 ) -> Result<Option<u64>, Failure> {
@@ -43,7 +42,7 @@ pub fn read(
             }
         };
         number = record.number;
-        if checkpoint.wants(number) {
+        if wants(number) {
             bytes += record.bytes();
             chunk.push(record);
         }
