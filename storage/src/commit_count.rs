@@ -17,6 +17,13 @@ pub(crate) struct CommitCount {
     synced: watch::Sender<u64>,
 }
 
+/// The slot of a batch that is under way.
+#[must_use]
+pub(crate) struct Slot {
+    index: usize,
+    before: u64,
+}
+
 impl CommitCount {
     pub fn read(engine: &dyn Engine) -> Result<CommitCount, EngineError> {
         let stored = meta::read_commit_slots(engine)?;
@@ -33,13 +40,18 @@ impl CommitCount {
         self.synced.subscribe()
     }
 
-    /// Commits the batch together with its count.
-    pub fn count<E>(&self, mut batch: Batch, commit: impl FnOnce(Batch) -> Result<(), E>) -> Result<(), E> {
-        let (slot, before) = self.take_slot();
-        meta::write_commit_slot(&mut batch, slot, before + 1);
-        let committed = commit(batch);
-        lock(&self.slots)[slot] = Some(before + u64::from(committed.is_ok()));
-        committed.inspect(|()| self.synced.send_modify(|synced| *synced += 1))
+    /// Adds the count to a batch.
+    pub fn begin(&self, batch: &mut Batch) -> Slot {
+        let (index, before) = self.take_slot();
+        meta::write_commit_slot(batch, index, before + 1);
+        Slot { index, before }
+    }
+
+    pub fn end(&self, Slot { index, before }: Slot, is_synced: bool) {
+        lock(&self.slots)[index] = Some(before + u64::from(is_synced));
+        if is_synced {
+            self.synced.send_modify(|synced| *synced += 1);
+        }
     }
 
     fn take_slot(&self) -> (usize, u64) {

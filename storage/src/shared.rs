@@ -20,7 +20,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::change_log::ChangeLog;
-use crate::commit_count::CommitCount;
+use crate::commit_count::{CommitCount, Slot};
 use crate::directory::Identity;
 use crate::disk_space::DiskSpace;
 use crate::engine::{Batch, Engine, EngineError};
@@ -170,9 +170,16 @@ impl Shared {
     }
 
     /// Commits a batch. If that fails, the store stops. A batch for which the disk has no room is refused.
-    pub fn commit(&self, batch: Batch) -> Result<(), StoreError> {
-        self.record_runs()?;
-        self.commits.count(batch, |batch| self.commit_alone(batch))
+    pub fn commit(&self, mut batch: Batch) -> Result<(), StoreError> {
+        let slot = self.commits.begin(&mut batch);
+        self.commit_counted(batch, slot)
+    }
+
+    /// [`Shared::commit`] for a batch that has its count already.
+    pub fn commit_counted(&self, batch: Batch, slot: Slot) -> Result<(), StoreError> {
+        let committed = self.record_runs().and_then(|()| self.commit_alone(batch));
+        self.commits.end(slot, committed.is_ok());
+        committed
     }
 
     /// Stores the runs that peers have begun while the disk was full. This happens before any other commit. A node that

@@ -41,6 +41,7 @@ use self::job::Outcome;
 pub(crate) use self::job::{Change, Job};
 use self::queue::JobReceiver;
 pub(crate) use self::queue::{BulkKind, JobSender, job_queue};
+use crate::commit_count::{CommitCount, Slot};
 use crate::engine::{Batch, Space};
 use crate::error::StoreError;
 use crate::keys::RecordKey;
@@ -69,7 +70,8 @@ pub struct Prepared {
 
 /// What has to be done before the callers are answered.
 enum Work {
-    Commit(Changes),
+    /// An empty batch has no slot, and is not committed.
+    Commit(Changes, Option<Slot>),
     /// Another process uses a copy of this directory. Nothing of the batch may be stored.
     Retire(String),
 }
@@ -78,15 +80,19 @@ impl Prepared {
     /// The batch that will be committed; none if nothing changes.
     pub fn batch(&self) -> Option<&Batch> {
         match &self.work {
-            Work::Commit(changes) => Some(&changes.batch).filter(|batch| !batch.is_empty()),
+            Work::Commit(changes, _) => Some(&changes.batch).filter(|batch| !batch.is_empty()),
             Work::Retire(_) => None,
         }
     }
 
-    fn of(records: RecordBatch, outcomes: Vec<Outcome>) -> Prepared {
+    fn of(records: RecordBatch, outcomes: Vec<Outcome>, commits: &CommitCount) -> Prepared {
         let work = match outcomes.iter().find_map(Outcome::directory_copied) {
             Some(copied) => Work::Retire(copied.to_string()),
-            None => Work::Commit(records.finish()),
+            None => {
+                let mut changes = records.finish();
+                let slot = (!changes.batch.is_empty()).then(|| commits.begin(&mut changes.batch));
+                Work::Commit(changes, slot)
+            }
         };
         if fault::is_on(Fault::AcknowledgeBeforeSync) {
             outcomes.into_iter().for_each(|outcome| outcome.send(None));
@@ -98,7 +104,7 @@ impl Prepared {
     /// Refuses all these jobs, and returns an empty batch.
     fn refused(jobs: Vec<Job>, refusal: Refusal) -> Prepared {
         jobs.into_iter().for_each(|job| job.refuse(refusal));
-        Prepared { work: Work::Commit(Changes::default()), outcomes: Vec::new(), sent: Vec::new() }
+        Prepared { work: Work::Commit(Changes::default(), None), outcomes: Vec::new(), sent: Vec::new() }
     }
 }
 
@@ -157,7 +163,7 @@ impl Writer {
         let (jobs, acceptor) = (jobs.into_iter().zip(slots), &self.shared.acceptor.shards[self.shard]);
         let outcomes =
             jobs.map(|(job, at)| job.apply(at, &mut records, &mut early_sends, acceptor, limits_of)).collect();
-        let mut prepared = Prepared::of(records, outcomes);
+        let mut prepared = Prepared::of(records, outcomes, &self.shared.commits);
         if prepared.batch().is_some() && !self.shared.ended_histories.is_full() {
             prepared.sent = early_sends.births();
             self.wake_callers(prepared.sent.len(), || early_sends.release());
@@ -186,10 +192,10 @@ impl Writer {
 
     fn make_durable(&self, work: Work, jobs: usize) -> Result<(), StoreError> {
         match work {
-            Work::Commit(Changes { batch, trees, linked_trees, hints, logged }) => {
-                if !batch.is_empty() {
+            Work::Commit(Changes { batch, trees, linked_trees, hints, logged }, slot) => {
+                if let Some(slot) = slot {
                     let began = Instant::now();
-                    let commit = || self.shared.sums.write_through(&trees, || self.shared.commit(batch));
+                    let commit = || self.shared.sums.write_through(&trees, || self.shared.commit_counted(batch, slot));
                     self.shared.linked_sums.load().write_through(&linked_trees, commit)?;
                     self.shared.metrics.sync_seconds.observe(began.elapsed().as_secs_f64());
                     self.shared.metrics.batch_changes.observe(jobs as f64);
