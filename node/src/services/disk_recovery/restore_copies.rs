@@ -130,7 +130,7 @@ impl Restoration {
             let status = control.ask(call_within(CALL_TIMEOUT), &call::status()).await.ok()?;
             // The new log has to be longer than the log of every copy (R23).
             let log = self.cluster.fetch_log(&status.address, Epoch(0)).await.ok()?;
-            Some((node, copy_state(&status.standing, self.is_rebuilding(node)), log))
+            Some((node, copy_state(&status.standing, status.conditions().rebuilding_partitions > 0), log))
         });
         let own_state = copy_state(&self.cluster.standing(), self.cluster.store.rebuilding_count() > 0);
         let mut reports = Reports { states: [(self.cluster.id(), own_state)].into(), logs: vec![own] };
@@ -139,10 +139,6 @@ impl Restoration {
             reports.logs.push(log);
         }
         reports
-    }
-
-    fn is_rebuilding(&self, node: NodeId) -> bool {
-        self.cluster.view().peer(node).is_some_and(|peer| peer.announcement.is_rebuilding)
     }
 
     /// # Errors

@@ -9,7 +9,7 @@ use starling_core::replacement::{Claim, Holder, NotNow};
 use starling_core::ring::{LogDecree, Ring};
 use starling_gossip::{Conflict, Standing};
 use starling_proto::call_within;
-use starling_proto::control::{Registration, RegistrationError, call};
+use starling_proto::control::{NodeStanding, Registration, RegistrationError, call};
 use starling_proto::hello::Class;
 
 use super::{DiskReplacement, member_named};
@@ -46,10 +46,10 @@ impl DiskReplacement {
             (false, false) => Claim::Newcomer,
         };
         self.check_claim(claim, node, directory, replaces_registered).map_err(|not| self.explain(not, &name))?;
-        if replaces_registered && !is_confirmed {
-            self.check_others_have_data(&ring, node)?;
-        }
         let deadline = Instant::now() + PROPOSAL_TIMEOUT;
+        if replaces_registered && !is_confirmed {
+            self.check_others_have_data(&ring, node).await?;
+        }
         if matches!(claim, Claim::Newcomer | Claim::Confirmed) {
             self.check_majority_misses(&ring, node, &name).await?;
         }
@@ -74,15 +74,10 @@ impl DiskReplacement {
     }
 
     /// An old copy starts empty only while no other member has lost data. Several old copies may hold all replicas of a key.
-    fn check_others_have_data(&self, ring: &Ring, node: NodeId) -> Result<(), RegistrationError> {
-        let view = self.cluster.view();
-        let lacks_data = |other: &NodeId| {
-            view.peer(*other).map(|peer| &peer.announcement).is_some_and(|announced| {
-                let is_replaced = Some(announced.run.directory) != ring.directory_of(*other);
-                is_replaced || announced.is_rebuilding || matches!(announced.standing, Standing::Retired { .. })
-            })
-        };
-        let lacking: Vec<NodeId> = ring.survivors(&[node].into()).into_iter().filter(lacks_data).collect();
+    async fn check_others_have_data(&self, ring: &Ring, node: NodeId) -> Result<(), RegistrationError> {
+        let others = ring.survivors(&[node].into()).into_iter();
+        let asked = others.map(|other| async move { self.has_lost_data(ring, other).await.then_some(other) });
+        let lacking: Vec<NodeId> = futures::future::join_all(asked).await.into_iter().flatten().collect();
         if lacking.is_empty() {
             return Ok(());
         }
@@ -91,6 +86,27 @@ impl DiskReplacement {
              an empty directory",
             self.cluster.names_in(ring, &lacking).join(", ")
         )))
+    }
+
+    /// Asks the member itself, because gossip is seconds behind when nodes start together.
+    async fn has_lost_data(&self, ring: &Ring, node: NodeId) -> bool {
+        let (store, registered) = (&self.cluster.store, ring.directory_of(node));
+        if node == self.cluster.id() {
+            return store.rebuilding_count() > 0;
+        }
+        let ask =
+            async { self.cluster.control_of(node).await?.0.ask(call_within(VIEW_TIMEOUT), &call::status()).await.ok() };
+        match tokio::time::timeout(VIEW_TIMEOUT, ask).await.ok().flatten() {
+            Some(status) => {
+                let is_unused = matches!(status.standing, NodeStanding::Excluded(_) | NodeStanding::Uninitialised);
+                is_unused || Some(status.run.directory) != registered || status.conditions().rebuilding_partitions > 0
+            }
+            // The member may be restarting with the empty directory that was registered a moment ago.
+            None => {
+                let was_rebuilding = self.cluster.view().peer(node).is_some_and(|peer| peer.announcement.is_rebuilding);
+                was_rebuilding || registered.and_then(|directory| store.last_run_of(directory)).is_none()
+            }
+        }
     }
 
     fn explain(&self, not: NotNow, name: &NodeName) -> RegistrationError {
