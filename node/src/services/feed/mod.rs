@@ -263,6 +263,10 @@ impl Feed {
             match page {
                 Ok(page) => pages.push((directory, page)),
                 Err(LogGap::RolledBack) => return Ok(None),
+                // A rollback can also undo the start of a feed.
+                Err(_) if self.is_rolled_back(request, selection, cursor, &silent).await == Ok(true) => {
+                    return Ok(None);
+                }
                 Err(gap) => cursor.note_gap(directory, gap).map_err(|gap| self.expired(gap))?,
             }
         }
