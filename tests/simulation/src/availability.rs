@@ -33,11 +33,13 @@ const FAILOVER: Duration = Duration::from_secs(2);
 const SIBLING_LIMIT: Excuse = Excuse("failed write: refused at a limit of three siblings");
 const STALE_CONTEXT: Excuse = Excuse("failed removal: its context covers collected, lost or distant writes");
 const NO_MEMBER: Excuse = Excuse("failed request: sent directly to a node that has left");
+const JOINING: Excuse = Excuse("failed request: the members have not connected to a joining primary yet");
 const FAULTY_TARGET: Excuse = Excuse("failed request: sent directly to a faulty node, or on a silenced connection");
 const BAD_LINKS: Excuse = Excuse("failed request: faulty links among its client and its primaries");
 const LOST_PACKETS: Excuse = Excuse("failed request: lost packets among its client and its primaries");
 const NO_QUORUM: Excuse = Excuse("failed request: too few healthy nodes for its quorum");
-const SEVERAL_FAILOVERS: Excuse = Excuse("failed request: had to get past several faulty hosts");
+const SEVERAL_FAILOVERS: Excuse =
+    Excuse("failed request: had to get past a faulty host and another faulty or departed one");
 const NO_TIME: Excuse = Excuse("failed request: less than 2 s to get past a fault");
 const WRONG_CLOCKS: Excuse = Excuse("failed write: several clocks are wrong");
 const SCAN: Excuse = Excuse("failed scan: a faulty node may hold hints");
@@ -70,6 +72,7 @@ impl Circumstances<'_> {
             && self.timeline.lost_packets(&hosts, &request.during) > tolerated_losses;
         self.excuse_by_rule(request, placement, &faults)
             .or_else(|| self.excuse_by_fault(request, placement, &faults, &hosts))
+            .or_else(|| self.excuse_by_join(request, placement, faults, &hosts))
             .or(has_lost_packets.then_some(LOST_PACKETS))
     }
 
@@ -106,6 +109,7 @@ impl Circumstances<'_> {
             return None;
         }
         let faulty = faults.hosts.intersection(hosts).count();
+        let has_left = |node: &HostId| !placement.members.contains(node) && !faults.hosts.contains(node);
         let needs_first_primary = request.access == Access::AtFirstPrimary;
         let is_stalled = placement.layouts.iter().any(|primaries| faults.stalled.contains(&primaries[0]));
         let may_refuse_retry = needs_first_primary || (self.has_sibling_limit() && !request.key.bucket().is_typed());
@@ -115,12 +119,24 @@ impl Circumstances<'_> {
             (BAD_LINKS, faults.links.iter().any(|(from, to)| hosts.contains(from) && hosts.contains(to))),
             (NO_QUORUM, !has_quorum(request, placement, faults)),
             (SCAN, request.access == Access::Scan),
-            (SEVERAL_FAILOVERS, faulty > 1),
+            (SEVERAL_FAILOVERS, faulty > 1 || (faulty == 1 && placement.known_primaries.iter().any(has_left))),
             (WRONG_CLOCKS, faults.wrong_clocks.len() > 1 && request.access != Access::Read),
             (STALLED, needs_first_primary && is_stalled),
             (NO_TIME, request.timeout < FAILOVER),
             (UNCONFIRMED, faulty > 0 && may_refuse_retry && request.failure == Some(Failure::Unknown)),
         ])
+    }
+
+    /// The members write to a new layout at once, but a joining node refuses them until gossip has told it of that layout.
+    fn excuse_by_join(
+        &self,
+        request: &Request,
+        placement: &Placement,
+        mut faults: Faults,
+        hosts: &BTreeSet<HostId>,
+    ) -> Option<Excuse> {
+        faults.hosts.extend(hosts.iter().filter(|host| self.timeline.is_joining(**host, &request.during)));
+        self.excuse_by_fault(request, placement, &faults, hosts).filter(|excuse| *excuse != NO_TIME).map(|_| JOINING)
     }
 
     fn has_sibling_limit(&self) -> bool {

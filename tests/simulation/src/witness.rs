@@ -320,7 +320,7 @@ impl Witness {
                 self.ledger().undetected_copies.entry(key).or_default().merge(&clock);
             }
         }
-        self.note_forgotten_keys(host, &disk);
+        self.note_forgotten_keys(host, &disk, is_witnessed);
         self.disks[host.0] = disk;
         detection
     }

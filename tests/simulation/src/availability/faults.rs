@@ -13,7 +13,7 @@ use crate::scenario::{InjectedFault, Scenario, ScheduledFault};
 pub const RECOVERY: Duration = Duration::from_secs(12);
 
 /// The time within which nodes replace connections that were reset or fell silent.
-const RECONNECT: Duration = Duration::from_secs(3);
+pub const RECONNECT: Duration = Duration::from_secs(3);
 
 /// How long a silenced client connection can go unnoticed. The client notices at its next request. Without a request,
 /// TCP closes the connection after this time.

@@ -124,6 +124,17 @@ fn a_ring_change_needs_a_quorum_in_each_layout_and_a_member_to_ask() {
 }
 
 #[test]
+fn a_joining_node_briefly_excuses_the_quorums_that_need_it() {
+    let (scenario, mut timeline) = (scenario([]), Timeline::default());
+    timeline.node_joining(node(4), SimTime(5 * SECOND));
+    assert_eq!(
+        [5, 9].map(|at| excuse_in(&scenario, &timeline, &[&[1, 2], &[1, 4]], &write(at))),
+        [Some(JOINING), None]
+    );
+    assert_eq!(excuse_in(&scenario, &timeline, &[&[1, 2, 3], &[1, 2, 4]], &write(5)), None);
+}
+
+#[test]
 fn a_node_that_lost_its_disk_is_faulty_until_it_has_its_data() {
     let wiped = scenario([(10, 11, InjectedFault::DiskWipe { node: node(2) }), pause(40, 41, 3)]);
     assert_eq!(excuse(&wiped, &read(40)), None);

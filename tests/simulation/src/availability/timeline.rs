@@ -8,7 +8,7 @@ use std::time::Duration;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::token::Partition;
 
-use super::faults::RECOVERY;
+use super::faults::{RECONNECT, RECOVERY};
 use crate::kernel::network::{HostId, Link};
 use crate::kernel::time::SimTime;
 use crate::workload;
@@ -22,6 +22,8 @@ pub struct Timeline {
     fills: BTreeMap<BucketName, (SimTime, SimTime)>,
     /// The first and the last time at which each node lacked data, after a lost or damaged disk.
     incomplete: BTreeMap<HostId, (SimTime, SimTime)>,
+    /// The first and the last time at which each node was a member without knowing it.
+    joining: BTreeMap<HostId, (SimTime, SimTime)>,
     closed: BTreeMap<Partition, SimTime>,
     /// When tombstone GC or a lost disk first took a copy of each key.
     dropped: BTreeMap<ObjectKey, SimTime>,
@@ -53,6 +55,10 @@ impl Timeline {
         self.incomplete.entry(node).or_insert((now, now)).1 = now;
     }
 
+    pub fn node_joining(&mut self, node: HostId, now: SimTime) {
+        self.joining.entry(node).or_insert((now, now)).1 = now;
+    }
+
     pub fn partition_closed(&mut self, partition: Partition, now: SimTime) {
         self.closed.entry(partition).or_insert(now);
     }
@@ -68,6 +74,12 @@ impl Timeline {
     pub(super) fn incomplete_nodes(&self, during: &RangeInclusive<u64>) -> Vec<HostId> {
         let overlaps = |(from, to): (SimTime, SimTime)| from.0 <= *during.end() && *during.start() <= (to + RECOVERY).0;
         self.incomplete.iter().filter(|(_, period)| overlaps(**period)).map(|(node, _)| *node).collect()
+    }
+
+    pub(super) fn is_joining(&self, node: HostId, during: &RangeInclusive<u64>) -> bool {
+        self.joining
+            .get(&node)
+            .is_some_and(|(from, to)| from.0 <= *during.end() && *during.start() <= (*to + RECONNECT).0)
     }
 
     pub(super) fn is_closed(&self, key: &ObjectKey, at: u64) -> bool {

@@ -24,7 +24,7 @@ impl Scenario {
     pub(super) fn make_strict(&mut self) {
         let rng = &mut rng_for(self.seed, "strict faults");
         self.keys.extend(workload::strict_keys());
-        self.faults.iter_mut().for_each(|scheduled| adapt(&mut scheduled.fault, rng));
+        self.faults.iter_mut().for_each(|scheduled| adapt(&mut scheduled.fault));
         if rng.random_bool(0.5) {
             self.add_write_stall(rng);
         }
@@ -98,13 +98,10 @@ fn damaged_record(node: HostId, rng: &mut SimRng) -> InjectedFault {
     InjectedFault::DamagedRecord { node, position: rng.random_range(0.0..1.0) }
 }
 
-fn adapt(fault: &mut InjectedFault, rng: &mut SimRng) {
-    *fault = match *fault {
-        // Peers cannot detect the copy of a running directory, so it would excuse the rest of the run.
-        InjectedFault::DiskRollback { node, stopped: false } => damaged_record(node, rng),
-        InjectedFault::ReplicaCountChange { bucket: workload::CARTS, replicas } => {
-            InjectedFault::ReplicaCountChange { bucket: workload::STRICT, replicas }
-        }
-        _ => return,
-    };
+fn adapt(fault: &mut InjectedFault) {
+    if let InjectedFault::ReplicaCountChange { bucket, .. } = fault
+        && *bucket == workload::CARTS
+    {
+        *bucket = workload::STRICT;
+    }
 }

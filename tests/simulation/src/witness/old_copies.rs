@@ -9,14 +9,18 @@ use crate::kernel::network::HostId;
 use crate::kernel::time::{self, SimTime};
 
 impl Witness {
-    /// Runs just before `copy` replaces the node's disk.
-    pub(super) fn note_forgotten_keys(&mut self, host: HostId, copy: &DiskMirror) {
+    /// Runs just before `copy` replaces the node's disk. If all peers know of a later commit, none may work with the
+    /// copy (R34), so it excuses nothing.
+    pub(super) fn note_forgotten_keys(&mut self, host: HostId, copy: &DiskMirror, is_witnessed: bool) {
+        self.strict.disk_rolled_back(host, copy, is_witnessed);
+        if is_witnessed {
+            return;
+        }
         let (before, after) = (self.disks[host.0].clocks(), copy.clocks());
         let keys: BTreeSet<&ObjectKey> = before.keys().chain(after.keys()).collect();
         for key in keys.into_iter().filter(|key| before.get(key) != after.get(key)) {
             self.forgotten.entry(key.clone()).or_insert_with(time::now);
         }
-        self.strict.disk_rolled_back(host, copy);
     }
 
     /// Whether a disk had gone back to an earlier state of the key by that time.

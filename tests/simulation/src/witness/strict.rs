@@ -46,8 +46,8 @@ impl StrictKeys {
     }
 
     /// Runs after [`StrictKeys::disk_lost`]. The node has not forgotten the ballots that its old copy holds.
-    pub(super) fn disk_rolled_back(&mut self, host: HostId, copy: &DiskMirror) {
-        self.forgotten.entry(host).or_default().retain(|key, highest| ballot_on(copy, key) < *highest);
+    pub(super) fn disk_rolled_back(&mut self, host: HostId, copy: &DiskMirror, is_witnessed: bool) {
+        self.forgotten.entry(host).or_default().retain(|key, highest| !is_witnessed && ballot_on(copy, key) < *highest);
     }
 
     fn excuse_forgotten_keys(&mut self, host: HostId) {
