@@ -229,3 +229,35 @@ def test_federated_credentials_of_google_get_advice_that_works(cluster: Cluster,
     assert "GOOGLE_BEARER_TOKEN" in failure(cluster, "backup", "list", "gs://backups/shop")
     cluster.env["GOOGLE_BEARER_TOKEN"] = "made-up"
     assert cluster.json("backup", "list", "gs://backups/shop")["generations"] == []
+
+
+def test_a_prune_with_nothing_to_delete_reads_one_manifest(cluster: Cluster, store: Store) -> None:
+    for _ in range(4):
+        cluster.run("backup", "create", TARGET)
+    requested: list[str] = []
+    store.rule = lambda request: requested.append(request.key)
+    cluster.run("backup", "prune", TARGET, "--keep", "14d")
+    assert len([key for key in requested if key in store.files]) == 1
+
+
+def test_a_listing_may_have_a_new_manifest_without_its_files(
+    cluster: Cluster, store: Store, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster.run("backup", "create", TARGET)
+    whole, list_below = dict(store.files), Request.list_below
+    overtaken: list[str] = []
+
+    def list_beside_a_backup(request: Request, prefix: str, has_delimiter: bool) -> None:
+        if has_delimiter or overtaken:
+            list_below(request, prefix, has_delimiter)
+            return
+        overtaken.append(prefix)
+        manifest = next(key for key in whole if key.endswith(".json"))
+        row = f"<Key>{manifest}</Key><Size>1</Size><LastModified>2020-01-01T00:00:00Z</LastModified>"
+        request.answer(200, f"<ListBucketResult><Contents>{row}</Contents></ListBucketResult>".encode())
+
+    monkeypatch.setattr(Request, "list_below", list_beside_a_backup)
+    cluster.run("backup", "verify", TARGET)
+    overtaken.clear()
+    cluster.run("restore", TARGET, "--dry-run")
+    assert overtaken

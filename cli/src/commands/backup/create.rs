@@ -149,8 +149,8 @@ impl<'a> Job<'a> {
         let Ok(listed) = list_buckets(&self.cluster.client).await else { return };
         for bucket in wanted.iter().filter(|name| !with_each_type(name).any(|bucket| listed.contains(&bucket))) {
             self.warn(&format!(
-                "the bucket {bucket} has no keys, or only locks, which are never backed up: compare its name with \
-                 `starling buckets`"
+                "the bucket {bucket} has no keys that you may list, or only locks, which are never backed up: \
+                 compare its name with `starling buckets`"
             ));
         }
     }

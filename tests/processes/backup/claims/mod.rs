@@ -3,6 +3,7 @@
 mod clocks;
 mod clusters;
 mod partial;
+mod rollback;
 mod upkeep;
 
 use std::fs::{self, File};

@@ -4,7 +4,8 @@ use serde_json::{Value, json};
 use starling_tests::{Cluster, Starling, eventually, level, list, text};
 
 use super::{Follower, behind, last_point};
-use crate::backup::{Target, contents, run, set, setting_of};
+use crate::backup::{Target, contents, run, set, setting_of, single_node};
+use crate::backup::golden::copy_fixture;
 use crate::network_partition::wait_seen;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -106,4 +107,26 @@ async fn a_cut_off_node_holds_the_claim_back_only_where_it_can_acknowledge_write
     drop(follower);
     begun_in_cut.restore(&["--bucket", "orders", "--into", "copy"]);
     assert_eq!(contents(&client, "copy").await, ["first=1", "late=2"]);
+}
+
+/// If this test fails, change the code, not the fixture.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_fixture_with_a_bucket_that_is_behind_is_restored() {
+    let (_cluster, starling, client) = single_node().await;
+    let target = Target { starling: &starling, path: copy_fixture(&starling, "fixture") + "/partial" };
+    let generations = target.generations(1, "verify", &[]);
+    let restored = target.restore(&[]);
+    let note = format!("orders was last saved at {}", text(&generations[0]["from"]));
+    assert!(restored["notes"].to_string().contains(&note), "{restored}");
+    assert_eq!(contents(&client, "carts").await, ["alice=figs", "bob=beans", "carol=corn"]);
+    assert_eq!(contents(&client, "orders").await, ["17=paid"]);
+    assert_eq!(setting_of(&starling, "orders", "max_siblings"), "5");
+
+    // Without the first generation, no point has the bucket.
+    std::fs::remove_dir_all(format!("{}/{}", target.path, text(&generations[0]["name"]))).unwrap();
+    run(&starling, "delete carts bob");
+    let done = starling.run(&target.restore_args(&["--replace"]));
+    assert!(done.code != Some(0) && done.stderr.contains("orders"), "{}", done.stderr);
+    assert_eq!(contents(&client, "carts").await.len(), 3);
+    assert_eq!(contents(&client, "orders").await, ["17=paid"]);
 }
