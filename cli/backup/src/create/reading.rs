@@ -161,7 +161,10 @@ impl Reading<'_> {
             let asked_at = self.clock.now();
             let page = match self.page(&mut watch, name, Some(&part.cursor)).await {
                 Ok(page) => page,
-                Err(Setback::Cluster(error)) if error.kind() == ErrorKind::CursorExpired => {
+                // After a downgrade, the nodes refuse the cursor as invalid.
+                Err(Setback::Cluster(error))
+                    if matches!(error.kind(), ErrorKind::CursorExpired | ErrorKind::Invalid) =>
+                {
                     return Ok(Some(Setback::Gap));
                 }
                 Err(setback) => break Some(setback),

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 use starling_tests::{Cluster, Starling, eventually, level, list, text};
 
 use super::{Follower, behind, last_point};
-use crate::backup::{Target, contents, run, set, setting_of, single_node};
 use crate::backup::golden::copy_fixture;
+use crate::backup::{Target, contents, run, set, setting_of, single_node};
 use crate::network_partition::wait_seen;
 
 #[tokio::test(flavor = "multi_thread")]
