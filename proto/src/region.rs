@@ -159,7 +159,7 @@ pub struct TailPage {
     pub keys: Vec<TailKey>,
     /// None after the last page.
     pub next: Option<LogPosition>,
-    /// Whether unshipped changes were trimmed from the log.
+    /// Whether unshipped changes were trimmed from the log, or a comparison was still due.
     pub has_gap: bool,
 }
 

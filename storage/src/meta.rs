@@ -16,6 +16,7 @@
 //! | `ballot-ceiling`, `losses` | strict keys: the upper limit of all promises, and the closed partitions |
 //! | `settings/` + bucket | the settings of a bucket; the name of a typed bucket follows its type and a zero byte |
 //! | `feeds`, `change-ledger`, `change/` + position | the change log (`change_log.rs`) |
+//! | `compared/` + origin | the last complete comparison with another region (`store/regions.rs`) |
 //! | `shipped/` + origin | the position up to which the change log is shipped to another region (`store/regions.rs`) |
 //! | `trees` | format 1 if the saved sums of the hash trees are current, and 2 if they are outdated |
 //!

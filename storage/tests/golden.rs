@@ -17,6 +17,7 @@ use starling_core::layout::LayoutVersion;
 use starling_core::metadata::Metadata;
 use starling_core::object::Value;
 use starling_core::paxos::Ballot;
+use starling_core::region::LastComparison;
 use starling_core::report::Role;
 use starling_core::ring::{Epoch, LogDecree};
 use starling_core::rollback::{RegionRecord, Watermark};
@@ -518,11 +519,16 @@ fn the_last_addresses_of_members() {
 }
 
 #[test]
-fn the_position_of_a_link_is_frozen() {
+fn the_progress_of_a_link_is_frozen() {
     let engine = Arc::new(MemoryEngine::open(MemoryDisk::default()));
     let store = Store::open_engine(engine.clone(), identity(), StoreLimits::default()).unwrap();
     let (region, position) = (starling_core::ids::ClusterId(7), LogPosition { run: 2, number: 9 });
     store.note_shipped(region, position).unwrap();
     assert_eq!(engine.get(Space::Meta, b"shipped/\0\0\0\0\0\0\0\x07").unwrap().unwrap()[..], [1, 2, 9]);
     assert_eq!(store.shipped_to(region), Ok(position));
+
+    let comparison = LastComparison { revision: Epoch(3), directories: [DirectoryId(5)].into() };
+    store.note_comparison(region, &comparison).unwrap();
+    assert_eq!(engine.get(Space::Meta, b"compared/\0\0\0\0\0\0\0\x07").unwrap().unwrap()[..], [1, 3, 1, 5]);
+    assert_eq!(store.last_comparison(region), Ok(Some(comparison)));
 }

@@ -27,7 +27,7 @@ pub struct TailReport {
     pub keys: Vec<UnshippedKey>,
     /// There are more keys than `--limit`.
     pub more: bool,
-    /// The members whose change logs no longer have all unshipped writes.
+    /// The members whose change logs may lack unshipped writes, because the log was trimmed or a comparison was due.
     pub gaps: Vec<String>,
     /// The members whose change logs could not be read to the end.
     pub silent: Vec<SilentNode>,
@@ -144,7 +144,11 @@ impl Report for TailReport {
             page.next("a higher --limit lists more keys");
         }
         for node in &self.gaps {
-            page.labelled(&format!("{node}:"), Tone::Bad, "its change log no longer has all unshipped writes");
+            page.labelled(
+                &format!("{node}:"),
+                Tone::Bad,
+                "its change log may lack unshipped writes: it was trimmed, or a comparison was still due",
+            );
         }
         show_silent(&self.silent, page);
     }

@@ -3,9 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::ids::NodeId;
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{DirectoryId, NodeId};
 use crate::layout::Layout;
-use crate::ring::Ring;
+use crate::ring::{Epoch, Ring};
 use crate::token::Partition;
 use crate::tree::{Branch, Sum};
 
@@ -20,6 +22,26 @@ pub enum Descent {
     Done,
     OfferKeys,
     CompareChildren,
+}
+
+/// The conditions of a node's last complete comparison. The writes since then are in the change logs of these directories.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastComparison {
+    /// The [revision](super::RegionLink::revision) of the link.
+    pub revision: Epoch,
+    pub directories: BTreeSet<DirectoryId>,
+}
+
+impl LastComparison {
+    pub fn new(ring: &Ring, revision: Epoch) -> LastComparison {
+        let directories = ring.members().into_keys().filter_map(|node| ring.directory_of(node)).collect();
+        LastComparison { revision, directories }
+    }
+
+    /// Whether the logs of the present members have all writes that the other region may lack.
+    pub fn is_continued_by(&self, ring: &Ring, revision: Epoch) -> bool {
+        self.revision == revision && self.directories.is_subset(&LastComparison::new(ring, revision).directories)
+    }
 }
 
 impl Descent {

@@ -28,7 +28,7 @@ mod window;
 
 pub use self::admission::{Fills, LinkCheck};
 pub use self::backlog::{Lane, MAX_SET_ASIDE, SetAside};
-pub use self::comparison::{Descent, comparison_order, filled_partitions};
+pub use self::comparison::{Descent, LastComparison, comparison_order, filled_partitions};
 pub use self::mesh::{
     LinkChange, LinkError, LinkRequest, LinkStanding, MAX_ADDRESSES, MAX_PATTERNS, MAX_REGIONS, MIN_RATE, Mesh,
     Patterns, RegionId, RegionLink,

@@ -45,7 +45,9 @@ pub enum Undelivered {
     /// Tombstone GC has removed the version, or only other fallbacks have it.
     #[error("no primary in this region has the write")]
     NotHeld,
-    #[error("the other region does not link the bucket, or gives it another sibling mode")]
+    #[error(
+        "the other region does not link the bucket, gives it another sibling mode, or has imported or restored it since an unlink"
+    )]
     Mismatch,
     #[error("the object is too large for a link")]
     TooLarge,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use starling_core::feed::{LogItem, LogPage, LogPosition};
 use starling_core::ids::{ClusterId, DirectoryId};
 use starling_core::name::{BucketName, RegionName};
+use starling_core::region::LastComparison;
 use starling_core::report::Refusal;
 use starling_core::ring::{Epoch, Ring};
 use starling_core::rollback::RegionRecord;
@@ -19,6 +20,7 @@ use crate::shared::lock;
 use crate::trees::{PartitionTree, SumCache};
 
 const SHIPPED: &[u8] = b"shipped/";
+const COMPARED: &[u8] = b"compared/";
 
 impl Store {
     /// The region that still has to fill this bucket. Every request asks, so this reads only memory.
@@ -89,6 +91,19 @@ impl Store {
         }
     }
 
+    /// # Errors
+    /// [`StoreError::Damaged`].
+    pub fn last_comparison(&self, region: ClusterId) -> Result<Option<LastComparison>, StoreError> {
+        Ok(meta::read(&*self.shared.engine, &comparison_key(region))?)
+    }
+
+    /// # Errors
+    /// [`StoreError`] if the comparison could not be recorded durably.
+    pub fn note_comparison(&self, region: ClusterId, comparison: &LastComparison) -> Result<(), StoreError> {
+        self.check_health()?;
+        self.write_meta(|batch| meta::write(batch, &comparison_key(region), comparison))
+    }
+
     /// Waits for the batches that the writers have begun. These batches may have checked an earlier GC fence.
     pub async fn wait_for_writers(&self) {
         self.shared.wait_for_current_batches().await;
@@ -125,6 +140,10 @@ impl Store {
             self.shared.linked_sums.store(Arc::new(SumCache::of_linked(buckets.clone())));
         }
     }
+}
+
+fn comparison_key(region: ClusterId) -> Vec<u8> {
+    [COMPARED, &region.0.to_be_bytes()].concat()
 }
 
 fn key_of(region: ClusterId) -> Vec<u8> {

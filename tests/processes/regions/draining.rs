@@ -5,6 +5,7 @@ use starling_core::layout::BucketRules;
 use starling_proto::region::Directions;
 
 use super::*;
+use crate::typed_commands::Cli;
 
 /// A region with a single replica of each key of `carts`, and without periodic comparisons.
 async fn region_with_one_replica(nodes: usize) -> Cluster {
@@ -46,18 +47,33 @@ async fn what_the_other_region_has_lost_with_a_disk_is_shipped_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hinted_write_from_before_the_link_holds_up_the_drain() {
-    let (mut eu, us) = tokio::join!(region_with_one_replica(3), region(1, &[]));
-    eu.kill(3);
-    eu.wait_noticed_dead(3).await;
-    put_keys(&eu, "carts", 0..30).await;
-    link(&us, "eu", &eu).await;
+    let (mut eu, us) = tokio::join!(region(4, &["--handoff-rate", "64KiB"]), region(1, &[]));
+    let client = eu.patient_client().await;
+    let keys = (0..1000).map(|key| key.to_string()).filter(|key| !eu.primaries(&client, "carts", key).contains(&4));
+    let keys: Vec<String> = keys.take(6).collect();
+    (1..=3).for_each(|index| eu.kill(index));
+    for key in &keys {
+        client.bucket("carts").unwrap().put(key.clone(), vec![0_u8; 64 << 10]).w(level("one")).await.unwrap();
+    }
+    eu.kill(4);
+    eu.restart_all().await;
+    eventually("eu answers", || async { try_link(&us, "eu", &eu).await.map_err(|error| error.to_string()) }).await;
     link(&eu, "us", &us).await;
-    wait_for_links(&eu, "all partitions are compared", |link| link.uncompared == 0).await;
-    assert!(links(&eu).await.concat().iter().any(|link| link.set_aside > 0));
-
-    eu.restart(3).await;
     tokio::join!(drained(&eu), drained(&us));
-    assert_keys(&us, "carts", 0..30).await;
+    let reads = us.patient_client().await.bucket("carts").unwrap().get_many(keys).await;
+    assert!(reads.into_iter().all(|read| read.unwrap().is_found()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_tail_of_an_unfinished_fill_is_not_complete() {
+    let ((eu, in_eu), us) = tokio::join!(Cli::with_nodes(1), region(1, &[]));
+    put_keys(&eu, "carts", 0..1).await;
+    link(&us, "eu", &eu).await;
+    change(&us, "eu", LinkChange::Pause).await;
+    link(&eu, "us", &us).await;
+    ask(&us, call::unlink_region("eu".parse().unwrap())).await.unwrap();
+    wait_for_links(&eu, "eu knows", |link| link.problem.as_ref().is_some_and(|why| why.contains("has unlinked"))).await;
+    assert!(in_eu.text(4, "region tail us").contains("may lack unshipped writes"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

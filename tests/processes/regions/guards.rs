@@ -64,3 +64,16 @@ async fn an_unlinked_region_returns_neither_to_an_empty_region_nor_through_one()
     link(&ap, "eu", &eu).await;
     assert_refused(&ap, "us", &us, "was unlinked earlier").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tail_holds_back_the_counters_that_were_rescued_by_an_import() {
+    let ((eu, in_eu), (us, in_us)) = tokio::join!(Cli::with_nodes(1), Cli::with_nodes(1));
+    link_both(&eu, &us).await;
+    unlink(&eu, "us").await;
+    wait_for_links(&us, "us knows", |link| link.problem.as_ref().is_some_and(|why| why.contains("has unlinked"))).await;
+    in_eu.json(0, &export_counter(&in_us));
+    in_us.json(0, "counters add carts orders 7");
+    in_us.text(4, "region tail eu --send -y");
+    assert_eq!(in_eu.value("counters get carts visits"), 100);
+    assert_eq!(in_eu.value("counters get carts orders"), 7);
+}

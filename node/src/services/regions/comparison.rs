@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures::{StreamExt as _, stream};
 use starling_core::name::ObjectKey;
-use starling_core::region::{Descent, Undelivered};
+use starling_core::region::{Descent, LastComparison, Undelivered};
 use starling_core::ring::Ring;
 use starling_core::token::Partition;
 use starling_core::tree::{Branch, Tree as _};
@@ -41,7 +41,7 @@ struct Failed {
 impl Sender {
     pub(super) async fn compare_regularly(&self) {
         let interval = self.cluster.config.anti_entropy_interval.saturating_mul(SLOWDOWN);
-        let (mut last_full, mut backoff) = (Instant::now(), Duration::ZERO);
+        let (mut last_full, mut backoff, mut recorded) = (Instant::now(), Duration::ZERO, None);
         loop {
             tokio::time::sleep(backoff).await;
             self.remote.next_heartbeat().await;
@@ -61,8 +61,25 @@ impl Sender {
             let are_offered = !self.has_unoffered_hints(Some(era)) || self.offer_hints(&ring).await.unwrap_or(false);
             self.progress().hints_offered = are_offered.then_some(era);
             let is_complete = are_offered && self.uncompared(&ring, Some(era)).is_empty();
+            let comparison = LastComparison::new(&ring, era.own_revision);
+            if is_complete && recorded.as_ref() != Some(&comparison) {
+                recorded = self.record(comparison).await;
+            }
             backoff = if is_complete { Duration::ZERO } else { (2 * backoff).clamp(MAX_BACKOFF / 64, MAX_BACKOFF) };
         }
+    }
+
+    /// Stores that a tail needs only the change logs. Keys that are set aside may be older than these logs.
+    async fn record(&self, comparison: LastComparison) -> Option<LastComparison> {
+        if self.progress().set_aside.count() > 0 {
+            return None;
+        }
+        let region = self.remote.id.origin;
+        self.cluster
+            .store
+            .change(move |store| store.note_comparison(region, &comparison).map(|()| comparison))
+            .await
+            .ok()
     }
 
     /// Only one primary of each partition repeats a comparison.

@@ -100,7 +100,8 @@ impl Regions {
 
     async fn prepare_check(&self, mesh: &Mesh, request: &LinkRequest) -> Result<LinkCheck, ControlError> {
         let buckets = mesh.buckets_after(request).map_err(invalid)?;
-        let other = self.ask_inventory(&request.name, &request.addresses, &buckets).await?;
+        let other = self.ask_inventory(&request.name, &request.addresses, &buckets).await;
+        let other = other.map_err(|error| invalid(format!("cannot link {}: {error}", request.name)))?;
         let mut own = self.inventory(&buckets).await.map_err(invalid)?;
         let id = other.profile.id;
         // `cluster restore-copies` gives a region old values and a new id, and removes its links.
@@ -128,7 +129,7 @@ impl Regions {
         Ok(check)
     }
 
-    async fn ask_inventory(
+    pub(super) async fn ask_inventory(
         &self,
         name: &RegionName,
         addresses: &[String],
@@ -143,6 +144,6 @@ impl Regions {
             })
         };
         let first = select_ok(addresses.iter().cloned().map(ask)).await;
-        first.map(|(inventory, _)| inventory).map_err(|error| invalid(format!("cannot link {name}: {error}")))
+        first.map(|(inventory, _)| inventory)
     }
 }

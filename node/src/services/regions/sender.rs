@@ -44,7 +44,7 @@ pub(super) struct Progress {
 /// The conditions under which a comparison was made. If any field changes, all partitions are compared again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Era {
-    own_revision: Epoch,
+    pub own_revision: Epoch,
     their_revision: Epoch,
     /// A ring change copies records without logging them, and a node that leaves takes its log along.
     layout: LayoutVersion,
