@@ -226,7 +226,7 @@ impl fmt::Display for Target {
 }
 
 /// Whether a directory has a name like `20261226T090000Z-1a2b3c4d`.
-pub(crate) fn is_generation(name: &str) -> bool {
+fn is_generation(name: &str) -> bool {
     let fits = |(letter, form): (u8, u8)| if form == b'0' { letter.is_ascii_hexdigit() } else { letter == form };
     const FORM: &str = "00000000T000000Z-00000000";
     name.len() == FORM.len() && name.bytes().zip(FORM.bytes()).all(fits)

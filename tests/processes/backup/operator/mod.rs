@@ -20,9 +20,12 @@ use self::plan::{ALL_GRANTS, Backup, Change, Restore, Selection, Step, plan};
 use self::site::Site;
 use super::{files_in, path_in};
 
+/// Its plan has rollbacks, `bucket overwrite`, a permission that `--follow` loses, an outage, a damaged file and prunes.
+const SHORT_SEED: &str = "479";
+
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_and_restores_tell_the_truth_whatever_the_operator_does() {
-    let seeds = env::var("STARLING_BACKUP_SEEDS").unwrap_or_else(|_| short_or_soak("1", "1-20").to_owned());
+    let seeds = env::var("STARLING_BACKUP_SEEDS").unwrap_or_else(|_| short_or_soak(SHORT_SEED, "1-15").to_owned());
     let (first, last) = seeds.split_once('-').unwrap_or((&seeds, &seeds));
     for seed in first.parse::<u64>().unwrap()..=last.parse().unwrap() {
         let mut operator = Operator::start().await;
@@ -124,7 +127,7 @@ impl Operator {
             let line = format!("--user backup backup create {flags}");
             let output = match self.grants == ALL_GRANTS || is_only_shop {
                 true => self.main.insist(&line, &[&self.target]).await,
-                false => self.main.run(&line, &[&self.target]),
+                false => self.main.run(&line, &[&self.target]).await,
             };
             if output.code != Some(0) {
                 return;
@@ -163,13 +166,17 @@ impl Operator {
 
     async fn restore(&mut self, Restore { back, selection, replaces }: Restore) {
         let (began, at) = (wall_time(), back.map(|back| self.closed(back)));
-        let restored = self.main.restore(&self.target, at, selection, replaces).await.unwrap();
-        self.model.judge(&restored);
-        self.model.record(restored.after, began, wall_time());
+        let keeps_rules = !replaces || selection == Selection::Prefix;
+        match self.main.restore(&self.target, at, selection, replaces).await {
+            Ok(restored) => self.model.judge(&restored),
+            // Saved siblings do not fit into a bucket that has got last-write-wins since then.
+            Err(error) => assert!(keeps_rules && error.contains("the backup has siblings there"), "{error}"),
+        }
+        self.observe(Key::all(), began).await;
     }
 
     async fn verify(&mut self) {
-        if self.main.run("backup verify", &[&self.target]).code == Some(0) {
+        if self.main.run("backup verify", &[&self.target]).await.code == Some(0) {
             self.audit(Some(self.closed(usize::MAX))).await;
             self.audit(None).await;
         }

@@ -43,8 +43,6 @@ pub struct Restored {
     pub report: Value,
     pub before: State,
     pub after: State,
-    /// The buckets that have last-write-wins afterwards.
-    pub overwriting: BTreeSet<BucketName>,
 }
 
 #[derive(Default)]
@@ -107,10 +105,7 @@ impl Model {
         }
         let complete_through = claimed.max(time(&restored.report["complete_through"]));
         let saved = self.between(source, complete_through, closed);
-        // A bucket that keeps its own rules may have room for only one of the siblings.
-        let keeps_rules = !restored.replaces || restored.selection == Selection::Prefix;
-        let takes_one = keeps_rules && restored.overwriting.contains(&key.bucket_name()) && after.len() == 1;
-        if saved.iter().any(|values| *values == after || (takes_one && after.is_subset(values))) {
+        if saved.contains(&after) {
             return Ok(());
         }
         Err(format!("{key} is {after:?}, but from {} to {} it had {saved:?}", moment(complete_through), moment(closed)))

@@ -1,19 +1,17 @@
 //! A cluster with its CLI and its client: reads the keys, and carries out changes and restores.
 
-use std::collections::BTreeSet;
 use std::error::Error;
-use std::fs;
+use std::fs::{self, File};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join_all, ready};
 use starling_admin::units::moment;
 use starling_client::{BucketType, Client, Metadata};
 use starling_core::ids::RequestId;
-use starling_core::object::SiblingMode;
 use starling_core::wall::WallTime;
 use starling_proto::data::PutRequest;
-use starling_tests::{Cluster, CommandOutput, Starling, copy_directory, eventually, level, put_request};
+use starling_tests::{Cluster, CommandOutput, Process, Starling, copy_directory, eventually, level, put_request};
 
 use super::model::{Key, Restored, State, Values};
 use super::plan::{Selection, Write, WriteKind};
@@ -31,10 +29,16 @@ impl Site {
         Site { starling: Starling::of(&cluster), client: cluster.patient_client().await, cluster }
     }
 
-    /// Runs a command whose words have no spaces, with further arguments that may have some.
-    pub fn run(&self, line: &str, further: &[&str]) -> CommandOutput {
+    /// Runs a command whose words have no spaces, with further arguments that may have some. A hang fails the test.
+    pub async fn run(&self, line: &str, further: &[&str]) -> CommandOutput {
         let words = Vec::from_iter(line.split_whitespace().chain(further.iter().copied()).chain(["-o", "json"]));
-        let output = self.starling.run(&words);
+        let [stdout, stderr] = ["stdout", "stderr"].map(|name| self.starling.home().join(name));
+        let mut command = self.starling.command(&words);
+        command.stdout(File::create(&stdout).unwrap()).stderr(File::create(&stderr).unwrap());
+        let (mut process, errors) = (Process(command.spawn().unwrap()), || fs::read_to_string(&stderr).unwrap());
+        let ended = || ready(process.0.try_wait().unwrap().ok_or_else(errors));
+        let code = eventually(&format!("`{line}` ends"), ended).await.code();
+        let output = CommandOutput { code, stdout: fs::read(&stdout).unwrap(), stderr: errors() };
         println!("  $ {line}: {:?} {} {}", output.code, output.text().trim(), output.stderr.trim());
         output
     }
@@ -42,7 +46,7 @@ impl Site {
     /// Repeats a command until it succeeds, as an operator does shortly after a restart.
     pub async fn insist(&self, line: &str, further: &[&str]) -> CommandOutput {
         eventually(&format!("`{line}` succeeds"), || async {
-            let output = self.run(line, further);
+            let output = self.run(line, further).await;
             if output.code == Some(0) { Ok(output) } else { Err(output.stderr) }
         })
         .await
@@ -128,22 +132,20 @@ impl Site {
         let time = at.map(|at| format!("--at {}", moment(at))).unwrap_or_default();
         let replace = if replaces { "--replace -y" } else { "" };
         let before = self.read(Key::all()).await;
-        let output = self.run(&format!("restore {keys} {time} {replace}"), &[target]);
+        let output = self.run(&format!("restore {keys} {time} {replace}"), &[target]).await;
         if output.code != Some(0) {
             return Err(output.stderr);
         }
         self.settle().await;
         self.cluster.wait_hints_drained().await;
-        let (after, layout) = (self.read(Key::all()).await, self.client.layout());
-        let mut overwriting: BTreeSet<_> = Key::all().map(Key::bucket_name).collect();
-        overwriting.retain(|bucket| layout.rules(bucket).mode == SiblingMode::LastWriteWins);
-        Ok(Restored { at, selection, replaces, report: output.json(), before, after, overwriting })
+        let after = self.read(Key::all()).await;
+        Ok(Restored { at, selection, replaces, report: output.json(), before, after })
     }
 
     /// Stages and commits rules. The commands refuse rules that are in place already.
     pub async fn set_rules(&mut self, line: &str) {
-        if self.run(line, &[]).code == Some(0) && self.run("cluster commit -y", &[]).code != Some(0) {
-            self.run("cluster unstage", &[]);
+        if self.run(line, &[]).await.code == Some(0) && self.run("cluster commit -y", &[]).await.code != Some(0) {
+            self.run("cluster unstage", &[]).await;
         }
         self.settle().await;
     }

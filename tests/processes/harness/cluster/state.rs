@@ -119,8 +119,8 @@ impl Cluster {
     /// Whether `seen_by` considers `index` alive.
     pub async fn sees_alive(&self, seen_by: usize, index: usize) -> Result<bool, String> {
         let view = self.view(seen_by).await?;
-        let peer = view.peers.into_iter().find(|peer| peer.address == self.address(index));
-        Ok(peer.is_some_and(|peer| peer.alive))
+        // After a lost disk, the view also has the dead id under which the node first came back.
+        Ok(view.peers.iter().any(|peer| peer.alive && peer.address == self.address(index)))
     }
 
     /// Waits until `seen_by` considers `index` alive, or dead.
