@@ -62,6 +62,10 @@ impl Cluster {
         }
     }
 
+    pub fn has_ring_after(&self, epoch: Epoch) -> bool {
+        self.store.ring().is_some_and(|ring| ring.epoch() > epoch)
+    }
+
     /// If a peer refused because of its epoch or its GC rounds, one of the two nodes is behind, so this schedules a
     /// check.
     pub fn note_failure(&self, peer: NodeId, failure: Failure) {

@@ -27,6 +27,7 @@ use starling_proto::bulk::{MAX_BULK_KEYS, Results};
 use starling_proto::calls::server::serve;
 use starling_proto::compat::PROTOCOL;
 use starling_proto::connection::{ReceiveBudget, UnsentAnswers};
+use starling_proto::control::NodeStanding;
 use starling_proto::data::{PutReply, PutRequest, RequestError, WithOptions};
 use starling_proto::feed::{LogEnd, LogEndReply, ReadLog};
 use starling_proto::hello::Class;
@@ -401,10 +402,17 @@ impl Peer {
     /// The ring, if this node serves in the caller's epoch. If this node is behind, it first fetches the newer entries from
     /// the caller.
     async fn ring(&self, epoch: Epoch) -> Result<Arc<Ring>, PeerError> {
-        let mut ring = self.node.cluster.serving_ring()?;
+        let cluster = &self.node.cluster;
+        let mut ring = match cluster.serving_ring() {
+            // The caller does not know yet that this node has left. It can repeat its request in the newer ring.
+            Err(_) if cluster.standing() == NodeStanding::Left && cluster.has_ring_after(epoch) => {
+                return Err(PeerError::Refused(Refusal::OtherLayout));
+            }
+            ring => ring?,
+        };
         if ring.epoch() < epoch {
             Box::pin(self.catch_up()).await;
-            ring = self.node.cluster.serving_ring()?;
+            ring = cluster.serving_ring()?;
         }
         let is_same = ring.epoch() == epoch && ring.cluster() == self.cluster;
         if is_same { Ok(ring) } else { Err(PeerError::Refused(Refusal::OtherLayout)) }

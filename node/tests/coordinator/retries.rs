@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use crate::clock::{ms, settle, timed};
 use crate::listings::keys;
-use crate::mock_peer::Call;
+use crate::mock_peer::{Call, SILENT};
 use crate::test_node::{OWN, TestNode, get, object, put};
 
 async fn behind_its_peers() -> TestNode {
@@ -42,6 +42,20 @@ async fn a_request_is_repeated_as_soon_as_the_node_has_adopted_the_ring_of_its_p
             node.begin_ring_change().await;
         };
         assert_eq!(join(timed(send(&node, verb, 5000)), adopt).await.0, (Ok(()), 100), "{verb}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_misses_its_quorum_is_repeated_if_the_ring_has_changed_meanwhile() {
+    for verb in ["get", "keys", "buckets"] {
+        let node = TestNode::start().await;
+        node.peers.iter().for_each(|peer| peer.script().delay = SILENT);
+        let adopt = async {
+            sleep(ms(100)).await;
+            node.begin_ring_change().await;
+            node.peers.iter().for_each(|peer| peer.script().delay = ms(1));
+        };
+        assert_eq!(join(send(&node, verb, 5000), adopt).await.0, Ok(()), "{verb}");
     }
 }
 

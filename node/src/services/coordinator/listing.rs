@@ -197,7 +197,8 @@ impl Coordinator {
         if !request.time_left().is_zero() && self.hint_holders(layout, copies) != *holders {
             return Ok(request.clone());
         }
-        let is_outdated = failed.values().any(|failure| *failure == Failure::Refused(Refusal::OtherLayout));
+        let is_outdated = self.is_overtaken(request)
+            || failed.values().any(|failure| *failure == Failure::Refused(Refusal::OtherLayout));
         let outdated = is_outdated.then_some(RequestError::Refused(Refusal::OtherLayout));
         self.retry_by_newer_ring(request, outdated.as_ref()).await.ok_or_else(|| incomplete(layout, bucket, &failed))
     }

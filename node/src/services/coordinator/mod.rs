@@ -143,7 +143,11 @@ impl Coordinator {
     /// Prepares a retry of a request that failed because a replica has a newer ring, or has ended a newer GC round. Waits
     /// until this node has caught up. None if the request is not worth repeating.
     async fn retry_by_newer_ring(&self, request: &Request, error: Option<&RequestError>) -> Option<Request> {
-        if !error.is_some_and(|error| is_refused_for(error, Refusal::OtherLayout)) {
+        // Adopting a ring ends the calls to the nodes that have left, so a quorum can be missed without any refusal.
+        let is_outdated = |error: &RequestError| {
+            is_refused_for(error, Refusal::OtherLayout) || (!error.replicas().is_empty() && self.is_overtaken(request))
+        };
+        if !error.is_some_and(is_outdated) {
             return self.retry_after_gc(request, error).await;
         }
         let (epoch, mut rings) = (request.ring.epoch(), self.cluster.watch_ring());
@@ -152,6 +156,11 @@ impl Coordinator {
         // This node may no longer be a member in the newer ring. The client then has to ask another node.
         self.cluster.serving_ring().ok()?;
         Some(Request { ring, fences: self.cluster.store.fences(), ..request.clone() })
+    }
+
+    /// Whether this node has adopted a newer ring during the request, which has time for another attempt.
+    fn is_overtaken(&self, request: &Request) -> bool {
+        self.cluster.has_ring_after(request.ring.epoch()) && !request.time_left().is_zero()
     }
 
     /// As [`Coordinator::retry_by_newer_ring`], for GC rounds only.

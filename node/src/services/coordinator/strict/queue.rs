@@ -79,14 +79,14 @@ impl Coordinator {
                     batch.answer(chosen);
                     backoff = Duration::ZERO;
                 }
-                Err(NotChosen { error, was_overtaken: true }) => {
+                Err(NotChosen { error, was_overtaken }) if was_overtaken || self.is_overtaken(&request) => {
                     self.counters.strict_rounds_overtaken.add(1);
                     let (pause, took) = (backoff.mul_f64(rand::random()), began.elapsed());
                     tokio::time::sleep(pause.min(request.time_left())).await;
                     (backoff, last_error) =
                         ((2 * backoff + Duration::from_millis(1)).min(MAX_BACKOFF).max(2 * took), error);
                 }
-                Err(NotChosen { error, was_overtaken: false }) => {
+                Err(NotChosen { error, .. }) => {
                     self.counters.quorums_missed.add(1);
                     // If the most urgent command has cut the round short, the other commands get another round.
                     batch.fail_if(&error, |_| !request.time_left().is_zero());
