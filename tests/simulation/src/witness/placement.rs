@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
@@ -11,6 +12,9 @@ use super::Witness;
 use crate::availability::Placement;
 use crate::kernel::network::HostId;
 
+/// A coordinator may use a ring for this long after another node has adopted the next one.
+const GOSSIP_DELAY: Duration = Duration::from_secs(2);
+
 impl Witness {
     pub fn is_member(&self, host: HostId) -> bool {
         self.ring().is_some_and(|ring| ring.is_member(self.identities[host.0].node))
@@ -19,7 +23,8 @@ impl Witness {
     /// `during` is in nanoseconds since the start of the run.
     pub fn placement(&self, key: &ObjectKey, during: &RangeInclusive<u64>) -> Placement {
         let hosts = |nodes: &Vec<NodeId>| self.indexes(nodes).into_iter().map(HostId).collect::<Vec<_>>();
-        let (rings, so_far) = (self.ring_log.rings_during(during), self.ring_log.rings_during(&(0..=*during.end())));
+        let in_use = during.start().saturating_sub(GOSSIP_DELAY.as_nanos() as u64)..=*during.end();
+        let (rings, so_far) = (self.ring_log.rings_during(&in_use), self.ring_log.rings_during(&(0..=*during.end())));
         let mut layouts = BTreeSet::new();
         for ring in &rings {
             layouts.extend(ring.primaries(key).written().iter().map(hosts));
