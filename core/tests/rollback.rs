@@ -77,9 +77,10 @@ fn a_new_run_replaces_a_watermark_only_after_the_directory_was_asked_about_it() 
 }
 
 #[test]
-fn another_member_fills_the_gaps_of_a_record_and_replaces_nothing() {
-    let mut record = RegionRecord { watermarks: vec![at(1, 9)], is_rolled_back: false };
-    record.complete(RegionRecord { watermarks: vec![at(2, 20), of_directory(102)], is_rolled_back: true });
+fn a_member_that_was_down_learns_the_later_watermarks_and_the_verdict() {
+    let mut record = RegionRecord { watermarks: vec![at(1, 4)], is_rolled_back: false };
+    record.merge(RegionRecord { watermarks: vec![at(1, 9)], is_rolled_back: false });
+    record.merge(RegionRecord { watermarks: vec![at(1, 6), of_directory(102)], is_rolled_back: true });
     assert_eq!(record, RegionRecord { watermarks: vec![at(1, 9), of_directory(102)], is_rolled_back: true });
     assert!(record.has_restarted(&[at(2, 20)]) && !record.has_restarted(&[at(2, 20), of_directory(102)]));
     record.renew(vec![at(2, 20)]);
@@ -89,7 +90,8 @@ fn another_member_fills_the_gaps_of_a_record_and_replaces_nothing() {
 #[test]
 fn one_old_disk_does_not_stop_a_link_and_a_majority_stops_it_for_good() {
     let audit = |members, checks: &[WatermarkCheck]| {
-        Audit::of(&ring_of(1..=members), &(1..).map(NodeId).zip(checks.iter().copied()).collect())
+        let seen: Vec<_> = (101..=105).map(of_directory).collect();
+        Audit::of(&ring_of(1..=members), &seen, &(1..).map(NodeId).zip(checks.iter().copied()).collect())
     };
     let kept = Kept(None);
     assert_eq!([audit(3, &[kept, kept]), audit(3, &[Lost, kept, kept])], [Audit::Passed, Audit::Passed]);
@@ -97,6 +99,12 @@ fn one_old_disk_does_not_stop_a_link_and_a_majority_stops_it_for_good() {
     assert_eq!(audit(3, &[Lost, kept]), Audit::OldCopies(vec!["n1".parse().unwrap()]));
     assert!(matches!(audit(5, &[Lost, Lost, kept, kept, kept]), Audit::OldCopies(_)));
     assert_eq!([audit(3, &[Lost, Lost]), audit(1, &[Lost])], [Audit::RolledBack, Audit::RolledBack]);
+}
+
+#[test]
+fn members_that_have_joined_after_a_rollback_do_not_hide_it() {
+    let checks = [(NodeId(1), Lost), (NodeId(2), Kept(None)), (NodeId(3), Kept(None))].into();
+    assert_eq!(Audit::of(&ring_of(1..=3), &[at(1, 9)], &checks), Audit::RolledBack);
 }
 
 #[test]

@@ -519,13 +519,18 @@ async fn histories_after_an_unrecorded_restart() -> usize {
         let minted = store.coordinate(store.ring().unwrap().epoch(), key.clone(), write(number), None).await.unwrap();
         minted.object.clock().entries().count()
     };
-    assert_eq!(histories_after_write(&members[1], 1).await, 1);
-    join_all(members.map(stop)).await;
+    let is_connected = |member: &Started| member.node.cluster.links.connected().len() == 1;
+    let [peer, member] = members;
+    assert_eq!(histories_after_write(&member, 1).await, 1);
+    stop(peer).await;
     disks[0].refuse_writes(true);
-    let members = [cluster.start(1, &disks[0]).await, cluster.start(2, &disks[1]).await];
-    let is_connected = || members[1].node.cluster.links.connected() == [NodeId(1)];
-    tokio::time::timeout(TIMEOUT, wait_until(is_connected)).await.unwrap();
-    histories_after_write(&members[1], 2).await
+    // The peer's new process meets the member's run, so only the full disk keeps the peer from confirming the next run.
+    let peer = cluster.start(1, &disks[0]).await;
+    tokio::time::timeout(TIMEOUT, wait_until(|| is_connected(&peer))).await.unwrap();
+    stop(member).await;
+    let member = cluster.start(2, &disks[1]).await;
+    tokio::time::timeout(TIMEOUT, wait_until(|| is_connected(&member))).await.unwrap();
+    histories_after_write(&member, 2).await
 }
 
 #[tokio::test]

@@ -19,7 +19,7 @@ pub struct Exchange {
     /// The caller's run.
     pub run: Run,
     pub watermarks: Watermarks,
-    /// Asks for [`Exchanged::regions`].
+    /// Without this, [`Exchanged::regions`] has only the regions that were rolled back.
     pub wants_regions: bool,
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::WatermarkCheck;
+use super::{Watermark, WatermarkCheck};
 use crate::ids::NodeId;
 use crate::name::NodeName;
 use crate::region::is_current;
@@ -23,15 +23,19 @@ pub enum Audit {
 }
 
 impl Audit {
-    /// `checks` has the members that have answered.
-    pub fn of(ring: &Ring, checks: &BTreeMap<NodeId, WatermarkCheck>) -> Audit {
+    /// `checks` has the members that have answered about `seen`.
+    pub fn of(ring: &Ring, seen: &[Watermark], checks: &BTreeMap<NodeId, WatermarkCheck>) -> Audit {
         let (lost, kept): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
             checks.keys().partition(|node| checks[node] == WatermarkCheck::Lost);
+        // A new directory has no watermark to lose, and may have copied old values. So it cannot speak for its region.
+        let is_seen = |node: &NodeId| seen.iter().any(|seen| Some(seen.run.directory) == ring.directory_of(*node));
+        let witnessed: BTreeSet<NodeId> = ring.survivors(&BTreeSet::new()).into_iter().filter(is_seen).collect();
+        let is_majority = |nodes: &BTreeSet<NodeId>| 2 * nodes.intersection(&witnessed).count() > witnessed.len();
         match lost.len() {
             0 if is_current(ring, &kept) => Audit::Passed,
             0 => Audit::TooFewAnswers,
-            1 if ring.has_majority_in(&kept) => Audit::Passed,
-            _ if ring.has_majority_in(&lost) => Audit::RolledBack,
+            1 if is_majority(&kept) => Audit::Passed,
+            _ if is_majority(&lost) => Audit::RolledBack,
             _ => {
                 let copies = ring.members().into_values().filter(|member| lost.contains(&member.node));
                 Audit::OldCopies(copies.map(|member| member.name.clone()).collect())

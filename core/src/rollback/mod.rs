@@ -61,7 +61,7 @@ impl RunChain {
     pub fn has_reached(&self, seen: Watermark, commits: u64) -> bool {
         let end = match self.0.iter().position(|start| start.run == seen.run) {
             Some(at) => self.0.get(at + 1).map_or(commits, |next| next.commits),
-            // Only the count can speak against a run that the chain has dropped.
+            // The chain has dropped this run, so only the count is compared.
             None if self.0.len() == MAX_RUNS && seen.run.counter < self.0[0].run.counter => self.0[0].commits,
             None => return false,
         };

@@ -64,9 +64,14 @@ impl RegionRecord {
         self.add_missing(present.into_iter().chain(earlier));
     }
 
-    /// Takes over from another member's record what this record lacks.
-    pub fn complete(&mut self, other: RegionRecord) {
+    /// Takes the verdict and the later watermarks of another member's record. That member has audited its watermarks too.
+    pub fn merge(&mut self, other: RegionRecord) {
         self.is_rolled_back |= other.is_rolled_back;
+        let order = |of: &Watermark| (of.run.counter, of.commits);
+        for held in &mut self.watermarks {
+            let is_later = |new: &&Watermark| new.run.directory == held.run.directory && order(new) > order(held);
+            *held = other.watermarks.iter().find(is_later).copied().unwrap_or(*held);
+        }
         self.add_missing(other.watermarks.into_iter());
     }
 

@@ -49,14 +49,13 @@ impl Cluster {
             self.store.witnessed(|witnessed| witnessed.advance(peer, theirs));
             self.witness.meet(peer, theirs.run);
         }
-        let ring = self.store.ring().filter(|_| wants_regions);
-        let regions = ring.iter().flat_map(|ring| ring.mesh().links.values());
+        let ring = self.store.ring();
+        let links = ring.iter().flat_map(|ring| ring.mesh().links.values());
+        let regions = links.map(|link| (link.id.origin, link.revision, self.store.region_record(link.id.origin)));
         Ok(Exchanged {
             watermarks: self.watermarks_for(run.directory),
             met_runs: lock(&self.witness.met_runs).get(&peer).cloned().unwrap_or_default(),
-            regions: regions
-                .map(|link| (link.id.origin, link.revision, self.store.record_of(link.id.origin)))
-                .collect(),
+            regions: regions.filter(|(.., record)| wants_regions || record.is_rolled_back).collect(),
         })
     }
 
@@ -101,10 +100,6 @@ impl Cluster {
         {
             self.note_confirmation(peer);
         }
-        // A new member becomes a gateway at once, and must know the regions that are away.
-        for (origin, revision, record) in reply.regions {
-            self.store.change_record(origin, revision, |own| own.complete(record));
-        }
         true
     }
 
@@ -136,6 +131,10 @@ impl Cluster {
         if let Some(theirs) = reply.watermarks.of_sender {
             self.store.witnessed(|witnessed| witnessed.renew(peer, watermarks.of_receiver, theirs));
             self.witness.meet(peer, theirs.run);
+        }
+        // Any member can be a gateway, so a member that is new or was down has to learn what the other members have seen.
+        for (origin, revision, record) in &reply.regions {
+            self.store.change_region_record(*origin, *revision, |own| own.merge(record.clone()));
         }
         Some(reply)
     }

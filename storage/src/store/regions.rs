@@ -80,12 +80,12 @@ impl Store {
     }
 
     /// What this node remembers of the region with this origin.
-    pub fn record_of(&self, region: ClusterId) -> RegionRecord {
+    pub fn region_record(&self, region: ClusterId) -> RegionRecord {
         self.witnessed(|witnessed| witnessed.regions.get(&region).cloned()).unwrap_or_default()
     }
 
     /// Does nothing unless the link has this revision, so that the verdict on an earlier link does not stop a new link.
-    pub fn change_record(&self, region: ClusterId, revision: Epoch, change: impl FnOnce(&mut RegionRecord)) {
+    pub fn change_region_record(&self, region: ClusterId, revision: Epoch, change: impl FnOnce(&mut RegionRecord)) {
         if self.ring().and_then(|ring| Some(ring.mesh().link_to(region)?.1.revision)) == Some(revision) {
             self.witnessed(|witnessed| change(witnessed.regions.entry(region).or_default()));
         }

@@ -29,6 +29,13 @@ const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(250);
 /// One round in this many waits for all members, so that the log of a slow member is read too.
 const WAIT_FOR_ALL_EVERY: u32 = 16;
 
+/// Whether a rollback has undone something that a consumer has seen.
+#[derive(PartialEq, Eq)]
+pub(super) enum Past {
+    Intact,
+    Undone,
+}
+
 /// What the members have answered.
 pub(super) struct Answers<T> {
     pub replies: Vec<(DirectoryId, T)>,
@@ -129,16 +136,16 @@ impl Feed {
     ///
     /// # Errors
     /// Too few members answer.
-    pub(super) async fn is_rolled_back(
+    pub(super) async fn renew_watermarks(
         &self,
         request: &Request,
         selection: &Selection,
         cursor: &mut Cursor,
         silent: &BTreeSet<NodeId>,
-    ) -> Result<bool, RequestError> {
+    ) -> Result<Past, RequestError> {
         // An older node could not read a cursor with watermarks.
         if !cursor.has_watermarks() && self.cluster.member_without(Features::WATERMARKS).is_some() {
-            return Ok(false);
+            return Ok(Past::Intact);
         }
         let (seen, timeout) = (&*cursor, self.member_timeout(request));
         let check = |node, directory| async move {
@@ -150,9 +157,9 @@ impl Feed {
         let answers = self.ask_members(request, check, |answers| answers.has_majorities(request, selection)).await;
         let checks: Vec<_> = answers.replies.iter().map(|(_, check)| *check).collect();
         if cursor.renew_watermarks(&request.ring, &checks).is_err() {
-            return Ok(true);
+            return Ok(Past::Undone);
         }
-        answers.check_coverage(&self.cluster, request, selection).map(|()| false)
+        answers.check_coverage(&self.cluster, request, selection).map(|()| Past::Intact)
     }
 
     /// Returns when one of these logs has something for the consumer after its end, when the ring changes or the node stops, or

@@ -30,7 +30,7 @@ use starling_proto::scan::{ScanContents, ScanEntry, ScanPosition, ScanRequest};
 use starling_proto::trace::Trace;
 use tokio::sync::Semaphore;
 
-use self::member_logs::Answers;
+use self::member_logs::{Answers, Past};
 use self::metrics::FeedMetrics;
 use self::sessions::Sessions;
 use crate::cluster::Cluster;
@@ -134,8 +134,7 @@ impl Feed {
         let completeness = ends.completeness(&self.cluster, request, selection);
         let silent = ends.silent();
         let mut cursor = Cursor::at_ends(&request.ring, selection, &BTreeMap::from_iter(ends.replies));
-        // A new cursor has no watermark that could be lost. This only takes its first watermarks.
-        self.is_rolled_back(request, selection, &mut cursor, &silent).await?;
+        self.renew_watermarks(request, selection, &mut cursor, &silent).await?;
         Ok((cursor, completeness))
     }
 
@@ -182,7 +181,7 @@ impl Feed {
             ..ScanRequest::new(selection.bucket.clone())
         };
         let page = Arc::clone(&self.coordinator).scan(request.clone(), scan).await?;
-        if self.is_rolled_back(&request, selection, &mut cursor, &BTreeSet::new()).await? {
+        if self.renew_watermarks(&request, selection, &mut cursor, &BTreeSet::new()).await? == Past::Undone {
             return self.rescan(&request, selection).await;
         }
         cursor.scan = page.next.map(|next| (next.partition, next.key));
@@ -198,7 +197,9 @@ impl Feed {
             let predates_mode = cursor.predates_mode(&request.ring, &query.selection);
             if !cursor.adopt(&request.ring) {
                 // Either this node is behind, or a rollback has undone the cursor's ring.
-                if self.is_rolled_back(&request, &query.selection, &mut cursor, &BTreeSet::new()).await == Ok(true) {
+                if self.renew_watermarks(&request, &query.selection, &mut cursor, &BTreeSet::new()).await
+                    == Ok(Past::Undone)
+                {
                     return self.rescan(&request, &query.selection).await;
                 }
                 return Err(RequestError::Refused(Refusal::OtherLayout));
@@ -264,7 +265,7 @@ impl Feed {
                 Ok(page) => pages.push((directory, page)),
                 Err(LogGap::RolledBack) => return Ok(None),
                 // A rollback can also undo the start of a feed.
-                Err(_) if self.is_rolled_back(request, selection, cursor, &silent).await == Ok(true) => {
+                Err(_) if self.renew_watermarks(request, selection, cursor, &silent).await == Ok(Past::Undone) => {
                     return Ok(None);
                 }
                 Err(gap) => cursor.note_gap(directory, gap).map_err(|gap| self.expired(gap))?,
@@ -272,8 +273,8 @@ impl Feed {
         }
         let mut round = Round::new(pages, delivered);
         let mut states = self.read_states(request, &mut round, *limit).await;
-        let uncovered = match self.is_rolled_back(request, selection, cursor, &silent).await {
-            Ok(true) => return Ok(None),
+        let uncovered = match self.renew_watermarks(request, selection, cursor, &silent).await {
+            Ok(Past::Undone) => return Ok(None),
             checked => uncovered.or(checked.err()),
         };
         let Advanced { events, read_to_end, has_more, lag } = round.finish(cursor, &request.ring);

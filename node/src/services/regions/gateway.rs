@@ -65,7 +65,7 @@ impl Gateway {
     pub fn heartbeat(self, security: &Security, known: Option<u64>) -> Result<Heartbeat, RegionError> {
         let Gateway { cluster, ring, buckets, standing } = self;
         if !is_current(&ring, &ring.acceptors().into_iter().filter(|node| cluster.is_available(*node)).collect()) {
-            return Err(unavailable("most of its nodes are down"));
+            return Err(unavailable("most of its nodes are down, or run on old copies of their disks"));
         }
         let ticket = Ticket { epoch: ring.epoch(), fences: cluster.store.fences().all(ring.epoch()) };
         let context_keys =
@@ -151,8 +151,8 @@ impl Gateway {
             WatermarkCheck::Kept(present) => *present,
             WatermarkCheck::Lost => None,
         });
-        let of_caller = self.cluster.store.record_of(from.origin).only_of(directories);
-        Ok(Audited { audit: Audit::of(&self.ring, &checks), present: present.collect(), of_caller })
+        let of_caller = self.cluster.store.region_record(from.origin).only_of(directories);
+        Ok(Audited { audit: Audit::of(&self.ring, seen, &checks), present: present.collect(), of_caller })
     }
 
     /// Returns when each object has its majority, or cannot get one. The slower primaries still get their copies.

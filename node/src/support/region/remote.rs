@@ -213,7 +213,7 @@ impl Remote {
         }
         Err(LinkFailure::Connection(format!(
             "another cluster answers at {address}: if the region has a new id after `cluster force-remove`, run \
-             `starling region link` again"
+             `starling region link` again; if it was restored with `cluster restore-copies`, unlink it"
         )))
     }
 

@@ -22,7 +22,10 @@ use super::members::check_watermarks;
 use super::remote::Session;
 use super::{LinkFailure, Remote};
 
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause between two audits is within these times.
+const RENEWAL_INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+/// Each node asks about each node of the other region. This pause for each such pair keeps all audits at about 5 kB/s.
+const PAUSE_PER_PAIR: Duration = Duration::from_millis(10);
 
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Rollback {
@@ -37,8 +40,8 @@ pub enum Rollback {
     )]
     OfOtherRegion(RegionName),
     #[error(
-        "some nodes of {region} were rolled back to snapshots ({}): start all its other nodes; if those have not gone back \
-         too, replace the old disks with empty ones",
+        "some nodes of {region} were rolled back to snapshots ({}): start all its other nodes; if they were not rolled \
+         back, replace the old disks with empty ones",
         nodes.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ")
     )]
     OfNodes { region: String, nodes: Vec<NodeName> },
@@ -51,7 +54,7 @@ impl Remote {
         let seen = self.audit_other(session, ring.directories().collect()).await?;
         let checks = check_watermarks(&self.cluster, &ring, &seen).await;
         let has_lost = checks.get(&self.cluster.id()) == Some(&WatermarkCheck::Lost);
-        match Audit::of(&ring, &checks) {
+        match Audit::of(&ring, &seen, &checks) {
             Audit::Passed if has_lost => {
                 let reason =
                     format!("region {} has seen a later state of this directory, so it is an old copy", self.name);
@@ -68,13 +71,19 @@ impl Remote {
     /// Renews the watermarks of the other region, until an audit finds a rollback. Heartbeats deal with all other failures.
     pub(super) async fn keep_auditing(&self) -> LinkFailure {
         loop {
-            tokio::time::sleep(RENEWAL_INTERVAL).await;
+            tokio::time::sleep(self.renewal_interval()).await;
             if let Ok(session) = self.contact()
                 && let Err(failure @ LinkFailure::RolledBack(_)) = self.audit_other(&session, BTreeSet::new()).await
             {
                 return failure;
             }
         }
+    }
+
+    fn renewal_interval(&self) -> Duration {
+        let own = self.cluster.store.layout().map_or(0, |layout| layout.members().len());
+        let theirs = self.contact().map_or(0, |session| session.terms.profile.directories.len());
+        (PAUSE_PER_PAIR * (own * theirs) as u32).clamp(RENEWAL_INTERVALS.0, RENEWAL_INTERVALS.1)
     }
 
     /// Returns what the other region remembers of the directories `own`.
@@ -86,7 +95,7 @@ impl Remote {
         }
         let (store, origin, directories) = (&self.cluster.store, self.id.origin, &session.terms.profile.directories);
         let revision = self.with_link(|link| link.revision).ok_or(LinkFailure::Connecting)?;
-        let record = store.record_of(origin).only_of(directories);
+        let record = store.region_record(origin).only_of(directories);
         if record.is_rolled_back {
             return Err(Rollback::OfOtherRegion(self.name.clone()).into());
         }
@@ -98,7 +107,7 @@ impl Remote {
                 // Any other directory was not asked about its remembered watermark.
                 present.retain(|watermark| directories.contains(&watermark.run.directory));
                 self.restarts.fetch_add(record.has_restarted(&present).into(), Ordering::Relaxed);
-                store.change_record(origin, revision, |record| record.renew(present));
+                store.change_region_record(origin, revision, |record| record.renew(present));
                 Ok(of_caller.watermarks)
             }
             Audit::TooFewAnswers => {
@@ -108,7 +117,7 @@ impl Remote {
             Audit::RolledBack => {
                 let rollback = Rollback::OfOtherRegion(self.name.clone());
                 tracing::error!(%rollback, "a link has stopped");
-                store.change_record(origin, revision, |record| record.is_rolled_back = true);
+                store.change_region_record(origin, revision, |record| record.is_rolled_back = true);
                 Err(rollback.into())
             }
         }
