@@ -25,8 +25,4 @@ impl Outage {
         tokio::time::sleep(PAUSE).await;
         Ok(())
     }
-
-    pub fn end(&mut self) {
-        self.since = None;
-    }
 }
