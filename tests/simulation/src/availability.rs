@@ -46,6 +46,7 @@ const SCAN: Excuse = Excuse("failed scan: a faulty node may hold hints");
 const STALLED: Excuse = Excuse("failed conditional write or update: its first primary is stalled");
 const UNCONFIRMED: Excuse = Excuse("unknown write: a faulty primary may have applied it, and a retry can be refused");
 const CLOSED: Excuse = Excuse("failed strict request: its partition is closed after two lost disks");
+const NOT_LINKED: Excuse = Excuse("failed write: its context has arrived before a late link");
 const FILLING: Excuse = Excuse("failed request: a new link still fills its bucket");
 const OTHER_REGION: Excuse = Excuse("failed write across regions: a region or the WAN is faulty");
 
@@ -92,6 +93,10 @@ impl Circumstances<'_> {
             (STALE_CONTEXT, request.failure == Some(Failure::StaleContext) && may_lack_context),
             (NO_MEMBER, request.direct.is_some_and(|node| !placement.members.contains(&node))),
             (CLOSED, self.timeline.is_closed(&request.key, *request.during.end())),
+            (
+                NOT_LINKED,
+                request.failure == Some(Failure::UnlinkedContext) && self.scenario.links_late() && has_faulty_region(),
+            ),
             (FILLING, self.timeline.was_filling(request.key.bucket(), &request.during)),
             (OTHER_REGION, request.access == Access::AcrossRegions && has_faulty_region()),
         ])

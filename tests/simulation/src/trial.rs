@@ -41,7 +41,7 @@ const SLOW_TO_FIND: [Fault; 10] = [
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 35] = [
+const KNOWN_SEEDS: [(Fault, u64); 36] = [
     (Fault::ReadBeforeSync, 33),
     (Fault::MintAfterRestore, 35),
     (Fault::BatchFromOneBase, 80),
@@ -77,6 +77,7 @@ const KNOWN_SEEDS: [(Fault, u64); 35] = [
     (Fault::ShipAnyCopy, 9),
     (Fault::ShipAfterRemoval, 3),
     (Fault::SurveyOfQuorum, 11),
+    (Fault::IgnoreCommitCount, 3),
 ];
 
 /// The distance between the first seeds of two searches.

@@ -42,6 +42,8 @@ pub enum Access {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Failure {
     TooManySiblings,
+    /// The context is from a region that is not linked.
+    UnlinkedContext,
     /// The coordinator lacks writes that the context covers (R21).
     StaleContext,
     /// The write may have been applied.
@@ -103,6 +105,7 @@ impl Failure {
         match result {
             WriteResult::Acknowledged { .. } | WriteResult::ConditionNotMet => None,
             WriteResult::TooManySiblings => Some(Failure::TooManySiblings),
+            WriteResult::UnlinkedContext => Some(Failure::UnlinkedContext),
             WriteResult::Unknown => Some(Failure::Unknown),
             WriteResult::NotApplied => Some(Failure::Other),
         }

@@ -21,6 +21,7 @@ const SHORT_RETENTION: Duration = Duration::from_secs(4);
 const MEMBER_AWAY: Excuse = Excuse("feed not checked: a member with a lost disk does not serve");
 const SLOW_CONSUMER: Excuse = Excuse("expired cursor: the consumer was further behind than the short logs last");
 const UNREAD_LOG: Excuse = Excuse("expired cursor: a fault may have kept it from a short log");
+const FEED_UNDONE: Excuse = Excuse("expired cursor: a rollback has turned its feed off");
 const OLDER_EVENT: Excuse = Excuse("older event: an old copy has forgotten a write of its key");
 const ONLY_SCANNED: Excuse =
     Excuse("consumer differs: only a scan has shown the value, and a disk with its key is lost");
@@ -59,6 +60,15 @@ impl Simulation {
         None
     }
 
+    /// Runs after a rollback of the cluster. Later writes often repair a copy, and would hide a missing reset (R35).
+    pub(super) fn demand_resets(&self) {
+        for key in &self.scenario.keys {
+            let Some(mut copy) = self.consumers.get(workload::bucket(key)).map(|copy| copy.lock()) else { continue };
+            let is_undone = copy.clock(key).is_some_and(|clock| lock(&self.witness).is_undone(key, clock));
+            copy.awaits_reset |= is_undone;
+        }
+    }
+
     fn unfinished_consumer(&self) -> Option<String> {
         let (bucket, _) = self.consumers.iter().find(|(_, copy)| !copy.lock().has_finished)?;
         Some(format!("the consumer of {bucket} does not catch up"))
@@ -68,10 +78,17 @@ impl Simulation {
         let keys = self.scenario.keys.iter().filter(|key| workload::bucket(key) == bucket);
         let of_keys = keys.flat_map(|key| [self.difference(key, copy), self.regression(key, copy)]).flatten();
         let expiries = copy.expiries.iter().filter(|expiry| !self.may_expire(expiry));
-        of_keys.chain(expiries.map(|Expiry { at, error, .. }| format!("at {at} s, {error}"))).collect()
+        let no_reset =
+            copy.awaits_reset.then(|| "a rollback has undone its events, and no reset has followed".to_owned());
+        of_keys.chain(no_reset).chain(expiries.map(|Expiry { at, error, .. }| format!("at {at} s, {error}"))).collect()
     }
 
     fn may_expire(&self, expiry: &Expiry) -> bool {
+        let during = expiry.current_at..=expiry.at;
+        let had_rollback = lock(&self.witness).rollbacks.iter().any(|undone| during.contains(&undone.end));
+        if FEED_UNDONE.count_if(had_rollback && expiry.error.contains("feed has not been on")) {
+            return true;
+        }
         let had_fault = self.scenario.faults.iter().any(|scheduled| scheduled.start <= expiry.at);
         self.scenario.has_short_logs()
             && (SLOW_CONSUMER.count_if(expiry.current_at + SHORT_RETENTION <= expiry.at)

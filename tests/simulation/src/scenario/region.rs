@@ -17,6 +17,8 @@ pub struct Region {
     pub run_seed: u64,
     /// The public ids of the nodes of each region.
     pub nodes: Vec<Vec<HostId>>,
+    /// How many of these nodes are members at the start.
+    pub members: Vec<usize>,
     pub wan: LinkQuality,
     /// The short-lived keys that this region writes.
     pub lives: Vec<ShortLife>,
@@ -46,6 +48,11 @@ pub enum WanCut {
 impl Region {
     pub fn others(&self) -> Vec<usize> {
         (0..self.nodes.len()).filter(|other| *other != self.number).collect()
+    }
+
+    /// Leaves out the nodes that may never join.
+    pub fn foreign_members(&self) -> Vec<HostId> {
+        self.others().into_iter().flat_map(|other| &self.nodes[other][..self.members[other]]).copied().collect()
     }
 
     pub fn foreign_nodes(&self) -> Vec<HostId> {

@@ -251,6 +251,9 @@ fn write_outcome(outcome: &WriteResult) -> WriteOutcome {
             stored_by: stored_by.clone(),
         }),
         WriteResult::Unknown => WriteOutcome::Unknown,
-        WriteResult::NotApplied | WriteResult::TooManySiblings | WriteResult::ConditionNotMet => WriteOutcome::Failed,
+        WriteResult::NotApplied
+        | WriteResult::TooManySiblings
+        | WriteResult::UnlinkedContext
+        | WriteResult::ConditionNotMet => WriteOutcome::Failed,
     }
 }

@@ -88,6 +88,13 @@ impl Witness {
         }
     }
 
+    /// Whether the clock covers a write that no disk has, and that tombstone GC has not removed.
+    pub fn is_undone(&self, key: &ObjectKey, clock: &Clock) -> bool {
+        let mut known = self.ledger().removed_tombstones(key);
+        self.disks.iter().filter_map(|disk| disk.record(key)).for_each(|record| known.merge(record.object.clock()));
+        !known.covers_all(clock)
+    }
+
     /// A tail may bring back what this region holds of the keys whose tombstones were removed.
     pub fn tail_begins(&mut self) {
         let mut values = BTreeSet::new();

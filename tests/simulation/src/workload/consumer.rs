@@ -12,6 +12,7 @@ use rand::seq::IndexedRandom as _;
 use starling_client::scan::Entry;
 use starling_client::watch::{Cursor, Event, Page, Watch};
 use starling_client::{Bucket, Client, ClientOptions, ControlClient, ErrorKind};
+use starling_core::clock::Clock;
 use starling_core::name::ObjectKey;
 use starling_core::settings::AnySetting;
 use starling_core::wall::WallTime;
@@ -44,6 +45,8 @@ pub struct CopyState {
     pub expiries: Vec<Expiry>,
     /// The keys of events that went back in time.
     pub regressions: Vec<(Bytes, SimTime)>,
+    /// Whether a rollback has undone a write in this copy, and no reset has followed yet.
+    pub awaits_reset: bool,
 }
 
 /// A cursor has expired.
@@ -200,13 +203,20 @@ impl CopyState {
             .collect()
     }
 
+    pub fn clock(&self, key: &ObjectKey) -> Option<&Clock> {
+        self.keys.get(key.key())?.clock()
+    }
+
     pub fn is_from_scan(&self, key: &ObjectKey) -> bool {
         self.scanned.contains(key.key())
     }
 
     fn apply(&mut self, event: Event) {
         match event {
-            Event::Reset => (self.keys, self.scanned, self.is_scanning) = (BTreeMap::new(), BTreeSet::new(), true),
+            Event::Reset => {
+                (self.keys, self.scanned) = (BTreeMap::new(), BTreeSet::new());
+                (self.is_scanning, self.awaits_reset) = (true, false);
+            }
             Event::Scanned => self.is_scanning = false,
             Event::Change(entry) => {
                 let key = entry.key().clone();

@@ -98,6 +98,8 @@ pub enum WriteResult {
     Unknown,
     ConditionNotMet,
     TooManySiblings,
+    /// The context is from a region that is not linked.
+    UnlinkedContext,
     NotApplied,
 }
 
@@ -108,6 +110,7 @@ impl fmt::Display for WriteResult {
             WriteResult::Unknown => f.write_str("unknown"),
             WriteResult::ConditionNotMet => f.write_str("condition not met"),
             WriteResult::TooManySiblings => f.write_str("too many siblings"),
+            WriteResult::UnlinkedContext => f.write_str("context of another cluster"),
             WriteResult::NotApplied => f.write_str("not applied"),
         }
     }

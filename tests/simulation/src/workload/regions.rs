@@ -34,7 +34,7 @@ impl WorkloadClient {
         let value = rng.random_bool(0.8).then(|| Bytes::from(parameters.label.clone()));
         let write = WriteRequest::new(RequestId(rng.random()), &parameters, value, self.known_context(&parameters.key));
         let own = HostId(rng.random_range(0..scenario.members));
-        let foreign = *region.foreign_nodes().choose(rng).expect("not empty");
+        let foreign = *region.foreign_members().choose(rng).expect("not empty");
         let awaited = u8::try_from(rng.random_range(2..=region.nodes.len())).ok();
         let (nodes, regions) = match rng.random_range(0..8) {
             0..2 => (vec![foreign], None),

@@ -20,6 +20,7 @@ use crate::kernel::time;
 
 /// The refusal at the limit of siblings has no code, so only its text tells it from other invalid requests.
 const TOO_MANY_SIBLINGS: &str = "read it and write a resolution";
+const UNLINKED_CONTEXT: &str = "comes from another cluster";
 
 #[derive(Clone)]
 pub(super) struct WriteRequest {
@@ -119,6 +120,7 @@ impl WorkloadClient {
                 WriteResult::Acknowledged { .. }
                 | WriteResult::Unknown
                 | WriteResult::TooManySiblings
+                | WriteResult::UnlinkedContext
                 | WriteResult::NotApplied => {}
             }
         }
@@ -213,6 +215,7 @@ pub fn result_of_reply(reply: Result<Result<PutReply, RequestError>, NoReply>) -
         },
         Ok(Err(RequestError::ConditionNotMet(_))) => WriteResult::ConditionNotMet,
         Ok(Err(RequestError::Invalid(reason))) if reason.contains(TOO_MANY_SIBLINGS) => WriteResult::TooManySiblings,
+        Ok(Err(RequestError::Invalid(reason))) if reason.contains(UNLINKED_CONTEXT) => WriteResult::UnlinkedContext,
         Ok(Err(RequestError::Invalid(_) | RequestError::Refused(_) | RequestError::NotServing(_)))
         | Err(NoReply::NotSent) => WriteResult::NotApplied,
         Ok(Err(_)) | Err(NoReply::Sent) => WriteResult::Unknown,
@@ -222,6 +225,7 @@ pub fn result_of_reply(reply: Result<Result<PutReply, RequestError>, NoReply>) -
 pub fn result_of_error(error: &ClientError) -> WriteResult {
     match error {
         ClientError::Invalid(reason) if reason.contains(TOO_MANY_SIBLINGS) => WriteResult::TooManySiblings,
+        ClientError::Invalid(reason) if reason.contains(UNLINKED_CONTEXT) => WriteResult::UnlinkedContext,
         ClientError::Invalid(_)
         | ClientError::Unavailable { .. }
         | ClientError::Overloaded { .. }
@@ -247,6 +251,7 @@ pub fn combine(earlier: WriteResult, latest: WriteResult) -> WriteResult {
         (WriteResult::Unknown, _) | (_, WriteResult::Unknown) => WriteResult::Unknown,
         (WriteResult::ConditionNotMet, _) | (_, WriteResult::ConditionNotMet) => WriteResult::ConditionNotMet,
         (WriteResult::TooManySiblings, _) | (_, WriteResult::TooManySiblings) => WriteResult::TooManySiblings,
+        (WriteResult::UnlinkedContext, _) | (_, WriteResult::UnlinkedContext) => WriteResult::UnlinkedContext,
         (WriteResult::NotApplied, WriteResult::NotApplied) => WriteResult::NotApplied,
     }
 }

@@ -31,6 +31,7 @@ impl Simulation {
         self.servers.iter().zip(&snapshot.disks).for_each(|(server, copy)| server.disk.memory.restore(copy));
         lock(&self.witness).cluster_rolled_back(snapshot.witnessed.clone());
         lock(&self.shared).acknowledged_settings.truncate(snapshot.acknowledged_settings);
+        self.demand_resets();
         true
     }
 }

@@ -67,6 +67,9 @@ impl Scenario {
             }
             if rng.random_bool(0.4) {
                 self.add_rolling_restart(back);
+            } else if rng.random_bool(0.4) {
+                // Few later writes hide what this rollback leaves behind.
+                self.act(self.load_start() + (LOAD - millis(1_500..4_000, rng)), DOWNTIME, OperatorAction::Rollback);
             }
         }
         if rng.random_bool(0.3) {

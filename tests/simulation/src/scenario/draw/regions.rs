@@ -172,6 +172,7 @@ fn without_faults(run_seed: u64, has_spares: bool, rng: &mut SimRng) -> Vec<Scen
             number,
             run_seed,
             nodes: nodes.clone(),
+            members: sizes.clone(),
             wan,
             lives: Vec::new(),
             other_clocks: Vec::new(),
@@ -184,7 +185,7 @@ fn without_faults(run_seed: u64, has_spares: bool, rng: &mut SimRng) -> Vec<Scen
         load,
         faults: Vec::new(),
     };
-    sizes.into_iter().enumerate().map(scenario).collect()
+    sizes.iter().copied().enumerate().map(scenario).collect()
 }
 
 fn short_lived_keys() -> Vec<ObjectKey> {
