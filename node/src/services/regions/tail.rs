@@ -47,6 +47,8 @@ impl Regions {
         };
         let keys = versions.into_iter().zip(theirs).zip(outcomes);
         let lacking = keys.filter(|((_, theirs), _)| *theirs != Holding::Covers);
+        // Tombstone GC has removed these versions. A fallback that still holds a version reports it from its own log.
+        let lacking = lacking.filter(|(_, outcome)| *outcome != Err(Undelivered::NotHeld));
         let lacking: Vec<_> = lacking.map(|(((key, _), theirs), outcome)| (key, theirs, outcome.err())).collect();
         let describe = move |store: &Store| {
             let keys = lacking.into_iter().map(|(key, theirs, failure)| {
