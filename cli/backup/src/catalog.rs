@@ -121,10 +121,10 @@ impl Catalog {
     /// A listing is no snapshot. Beside a running backup, it can have a manifest and lack files that were written earlier. So
     /// the last points come from one listing, and the files that they need from a second one.
     pub async fn read(target: &Target) -> Result<Catalog, BackupError> {
-        let first = Catalog::glance(target).await?.generations.into_iter();
+        let first = Catalog::list_once(target).await?.generations.into_iter();
         let ends: BTreeMap<String, WallTime> =
             first.filter_map(|(name, files)| Some((name, files.points.last()?.dated()))).collect();
-        let mut catalog = Catalog::glance(target).await?;
+        let mut catalog = Catalog::list_once(target).await?;
         for (name, files) in &mut catalog.generations {
             files.points.retain(|point| ends.get(name).is_some_and(|end| point.dated() <= *end));
         }
@@ -132,7 +132,7 @@ impl Catalog {
     }
 
     /// One listing, which may lack files of the points that were written meanwhile.
-    pub async fn glance(target: &Target) -> Result<Catalog, BackupError> {
+    pub async fn list_once(target: &Target) -> Result<Catalog, BackupError> {
         let (mut generations, mut is_store_on_time) = (BTreeMap::<String, Files>::new(), false);
         for object in target.list().await? {
             let file = object.location.as_ref();

@@ -100,11 +100,11 @@ impl Coverage {
 }
 
 impl Shares {
-    /// No bucket stands for all buckets that the points do not name.
+    /// `None` means the buckets that no point names.
     fn of(points: &[Manifest], bucket: Option<&BucketName>, partitions: &RangeInclusive<u16>) -> Shares {
         let (shares, open) = assign(points, partitions, |point| point.state_of(bucket));
         let (attempts, uncovered) = assign(points, partitions, |point| {
-            point.is_about(bucket).then_some(State { closed: point.closed, complete_through: NO_CLAIM })
+            point.has_in_scope(bucket).then_some(State { closed: point.closed, complete_through: NO_CLAIM })
         });
         let is_behind = attempts.iter().any(|attempt| points[attempt.point].is_behind_in(bucket));
         Shares { shares, is_whole: open.is_empty(), uncovered, is_behind }

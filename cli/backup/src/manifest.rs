@@ -165,8 +165,8 @@ impl Manifest {
         self.scope.cluster == id || self.former_clusters.contains(id)
     }
 
-    /// Whether the bucket is in the scope. Here and below, no bucket stands for all buckets that no point names.
-    pub fn is_about(&self, bucket: Option<&BucketName>) -> bool {
+    /// Whether the bucket is in the scope. Here and below, `None` means the buckets that no point names.
+    pub fn has_in_scope(&self, bucket: Option<&BucketName>) -> bool {
         bucket.map_or(self.scope.buckets.is_none(), |bucket| self.scope.includes(bucket))
     }
 
@@ -186,7 +186,8 @@ impl Manifest {
         }
         let listed = self.listed.unwrap_or_else(|| self.complete_through());
         let closed = if self.is_list_partial { listed } else { self.closed };
-        let is_known = self.is_about(bucket) && closed != NO_CLAIM && bucket.is_none_or(|of| !self.behind.contains(of));
+        let is_known =
+            self.has_in_scope(bucket) && closed != NO_CLAIM && bucket.is_none_or(|of| !self.behind.contains(of));
         is_known.then_some(State { closed, complete_through: listed })
     }
 }

@@ -38,7 +38,7 @@ pub struct Pruned {
 /// # Errors
 /// The target cannot be read or changed. Running the prune again continues it.
 pub async fn prune(target: &Target, keep: Duration, is_dry_run: bool) -> Result<PruneOutcome, BackupError> {
-    let catalog = Catalog::glance(target).await?;
+    let catalog = Catalog::list_once(target).await?;
     let (heads, local) = (catalog.heads().await?, wall_time());
     // The clock of this machine may be fast, and there is no cluster to ask.
     let now = local.min(latest_time(&catalog, &heads).after(CLOCK_TOLERANCE));

@@ -12,10 +12,10 @@ use starling_core::layout::Layout;
 use starling_core::name::BucketName;
 use starling_core::settings::{BucketSettings, Settings};
 
-use super::{Backup, Setback};
+use super::Backup;
+use super::setback::{Patience, Setback};
 use crate::bucket_types::{bucket_listing, is_backed_up};
 use crate::definitions::layout_of;
-use crate::retry::Outage;
 use crate::{BackupError, CALL_TIMEOUT, with_each_type};
 
 pub(super) struct Buckets {
@@ -30,19 +30,19 @@ impl Backup {
     /// A bucket without keys is included if it has settings or rules. So a bucket stays in the backup after its last key is gone,
     /// until its feed is turned off.
     pub(super) async fn buckets(&self, control: &ControlClient) -> Result<Buckets, BackupError> {
-        let (could_list, mut outage) = (self.may_list(control).await?, Outage::default());
-        let (listed, may_be_incomplete) = loop {
-            match bucket_listing(&self.client).await {
-                Ok(listing) => break listing,
-                Err(error) => outage.wait(error).await?,
+        let (could_list, mut patience) = (self.may_list(control).await?, Patience::default());
+        let (listed, setback) = loop {
+            let setback = match bucket_listing(&self.client).await {
+                Ok((listed, may_be_incomplete)) => break (listed, may_be_incomplete.then_some(Setback::HiddenWrites)),
+                Err(error) => Setback::from(error),
+            };
+            // A listing needs all partitions. Those of this worker may still be readable.
+            if !patience.retries(&setback).await {
+                break (BTreeSet::new(), Some(setback));
             }
         };
         let (layout, settings) = (layout_of(control).await?, control.settings(CALL_TIMEOUT).await?);
-        let unlisted = if could_list && self.may_list(control).await? {
-            may_be_incomplete.then_some(Setback::HiddenWrites)
-        } else {
-            Some(Setback::MayNotList)
-        };
+        let unlisted = if could_list && self.may_list(control).await? { setback } else { Some(Setback::MayNotList) };
         let has_settings =
             |bucket: &&BucketName| settings.has_feed(bucket) || settings.of(bucket) != BucketSettings::default();
         let with_settings = settings.buckets().map(|(bucket, _)| bucket).filter(has_settings);

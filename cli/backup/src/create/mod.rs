@@ -211,6 +211,12 @@ impl Backup {
         let reading =
             Reading { backup: self, buckets: &buckets, clock, draft: &mut draft, setbacks: &mut setbacks, patience };
         let rescanned = reading.read_all().await?;
+        // If nothing at all can be read, the caller waits for the cluster.
+        if let Some(Setback::Cluster(error)) = &buckets.unlisted
+            && buckets.names.iter().all(|name| matches!(setbacks.get(name), Some(Setback::Cluster(_))))
+        {
+            return Err(error.clone().into());
+        }
 
         let Draft { mut manifest, suspended, .. } = draft;
         let behind = self.keep_last_states(&mut manifest, setbacks)?;
@@ -255,7 +261,7 @@ impl Backup {
             is_recent && draft.manifest.scope == self.scope && draft.manifest.parent == new.manifest.parent
         };
         if let Some(mut draft) = self.checkpoint.load().filter(fits)
-            && Catalog::glance(&self.target).await?.has_all(draft.files())
+            && Catalog::list_once(&self.target).await?.has_all(draft.files())
         {
             draft.suspend_scan();
             return Ok((draft, true));

@@ -42,7 +42,7 @@ impl Reading<'_> {
     pub async fn read_all(mut self) -> Result<Vec<BucketName>, BackupError> {
         let all = Vec::from_iter(self.buckets.names.iter().filter(|name| !self.setbacks.contains_key(*name)).cloned());
         self.read(&all).await?;
-        let has_gap = |_: &BucketName, setback: &mut Setback| matches!(setback, Setback::Gap);
+        let has_gap = |_: &BucketName, setback: &mut Setback| matches!(setback, Setback::FeedGap);
         let mut gaps = Vec::from_iter(self.setbacks.extract_if(.., has_gap).map(|(name, _)| name));
         if !gaps.is_empty() {
             self.read(&gaps).await?;
@@ -70,7 +70,7 @@ impl Reading<'_> {
             let Some(mut part) = self.draft.manifest.buckets.remove(name) else { continue };
             let setback = self.catch_up(name, &mut part).await?;
             // After a denial, the definitions of this point may lack the bucket's rules and settings.
-            if !setback.as_ref().is_some_and(|setback| matches!(setback, Setback::Gap) || setback.is_denial()) {
+            if !setback.as_ref().is_some_and(|setback| matches!(setback, Setback::FeedGap) || setback.is_denial()) {
                 self.draft.manifest.buckets.insert(name.clone(), part);
             }
             self.setbacks.extend(setback.map(|setback| (name.clone(), setback)));
@@ -149,11 +149,11 @@ impl Reading<'_> {
         self.save().map(|()| failure)
     }
 
-    /// Adds the changes since the cursor. After [`Setback::Gap`], the bucket needs a new scan.
+    /// Adds the changes since the cursor. After [`Setback::FeedGap`], the bucket needs a new scan.
     async fn catch_up(&mut self, name: &BucketName, part: &mut BucketPart) -> Result<Option<Setback>, BackupError> {
         // A new sibling mode changes what reads return, without any event in the feed.
         if part.overwrites != self.overwrites(name) {
-            return Ok(Some(Setback::Gap));
+            return Ok(Some(Setback::FeedGap));
         }
         let (mut watch, mut uploads) = (self.backup.watch(name), self.uploads(name));
         let (began, mut advanced) = (Instant::now(), Instant::now());
@@ -165,15 +165,15 @@ impl Reading<'_> {
                 Err(Setback::Cluster(error))
                     if matches!(error.kind(), ErrorKind::CursorExpired | ErrorKind::Invalid) =>
                 {
-                    return Ok(Some(Setback::Gap));
+                    return Ok(Some(Setback::FeedGap));
                 }
                 Err(setback) => break Some(setback),
             };
             // The feed does not make up for what a scan without a claim has missed.
-            let can_scan_all = part.complete_through == NO_CLAIM && page.is_caught_up && !page.may_be_incomplete;
+            let needs_rescan = part.complete_through == NO_CLAIM && page.is_caught_up && !page.may_be_incomplete;
             let change = |event| if let Event::Change(entry) = event { Some(entry) } else { None };
             let entries: Option<Vec<Entry>> = page.events.into_iter().map(change).collect();
-            let Some(entries) = entries.filter(|_| !can_scan_all) else { return Ok(Some(Setback::Gap)) };
+            let Some(entries) = entries.filter(|_| !needs_rescan) else { return Ok(Some(Setback::FeedGap)) };
             let is_empty = entries.is_empty();
             part.changes.extend(uploads.add(self.records_of(entries).await, ()).await?.map(|(file, ())| file));
             part.cursor = page.cursor.to_string();

@@ -26,7 +26,7 @@ impl Backup {
         let Some((_, last)) = &self.last else { return Ok(()) };
         let mut points = vec![last.clone()];
         if self.is_one_of_several_workers() {
-            points = Catalog::glance(&self.target).await?.heads().await?;
+            points = Catalog::list_once(&self.target).await?.heads().await?;
             points.retain(|point| last.is_of_cluster(&point.scope.cluster));
         }
         let coverage = Coverage::of(&points, self.scope.buckets.as_ref(), self.scope.all_partitions());

@@ -15,12 +15,12 @@ pub enum Setback {
     Cluster(#[from] Error),
     #[error("members that are down or cut off may have acknowledged further writes")]
     HiddenWrites,
-    #[error("the user lacks the permission `list` for some of them")]
+    #[error("the user lacks the permission `list` for some buckets")]
     MayNotList,
     #[error("its feed waits for a write to reach a majority of the replicas")]
     FeedWaits,
     #[error("its feed has another gap after a new scan")]
-    Gap,
+    FeedGap,
 }
 
 impl Setback {
@@ -30,7 +30,7 @@ impl Setback {
             // The node that has turned the feed on may be cut off.
             Setback::Cluster(error) => error.kind().is_temporary() || error.code() == Some(FEED_OFF),
             Setback::MayNotList => false,
-            Setback::HiddenWrites | Setback::FeedWaits | Setback::Gap => true,
+            Setback::HiddenWrites | Setback::FeedWaits | Setback::FeedGap => true,
         }
     }
 

@@ -15,7 +15,7 @@ use crate::data_file::DataFile;
 use crate::dating::CLOCK_TOLERANCE;
 use crate::error::utc;
 use crate::lineage::Lineage;
-use crate::manifest::{Manifest, PointName, partitions_in};
+use crate::manifest::{Manifest, NO_CLAIM, PointName, partitions_in};
 use crate::{BackupError, with_each_type};
 
 /// A bucket gets a note if some of its partitions were saved this long before the newest point.
@@ -87,7 +87,7 @@ pub(super) async fn choose(catalog: &Catalog, wanted: &Wanted<'_>) -> Result<Pla
     let coverage = Coverage::of(&points, wanted.buckets, partitions);
     // An unreadable point is harmless only if later points have everything. Otherwise another time would be restored silently.
     if let Some((closed, error)) = unreadable {
-        let knows_all_buckets = wanted.buckets.is_some() || points.iter().any(|point| point.is_about(None));
+        let knows_all_buckets = wanted.buckets.is_some() || points.iter().any(|point| point.has_in_scope(None));
         if !knows_all_buckets || coverage.all().any(|of| !of.is_whole || of.oldest() <= Some(closed)) {
             return Err(error);
         }
@@ -99,6 +99,7 @@ pub(super) async fn choose(catalog: &Catalog, wanted: &Wanted<'_>) -> Result<Pla
     if let Some((first, count)) = coverage.uncovered() {
         return Err(BackupError::Uncovered { first, count });
     }
+    check_replacement(&coverage, wanted)?;
     let sources = sources(catalog, &coverage, &found, &points).await?;
     let recent = sources.first().map(|source| source.point.closed.before(NOTABLE_AGE));
     let older = coverage.buckets.iter().filter(|(_, of)| of.is_whole && (of.is_behind || of.oldest() < recent));
@@ -121,13 +122,21 @@ fn choose_cluster(catalog: &Catalog, heads: &[Manifest], wanted: &Wanted<'_>) ->
         Some(id) => cluster.has(id),
         None => all.len() == 1 || candidates(catalog, heads, cluster, wanted.at).is_ok(),
     };
+    let has_ended_first = |cluster: &Lineage| {
+        let end = heads.iter().rfind(|head| cluster.has(&head.scope.cluster)).map(|head| head.closed);
+        all.iter().all(|other| other == cluster || candidates(catalog, heads, other, end).is_err())
+    };
     let describe =
         |cluster: &Lineage| format!("{}{}", cluster.id, if is_own(cluster) { " (this cluster)" } else { "" });
     let (target, clusters) = (catalog.target.to_string(), Vec::from_iter(all.iter().map(describe)).join(", "));
     match (Vec::from_iter(all.iter().filter(fits)).as_slice(), wanted.cluster) {
         _ if all.is_empty() => Ok(wanted.own.clone()),
-        // A time at which only one cluster had backups is a choice too, but too weak a choice to delete keys.
-        ([only], named) if named.is_some() || all.len() == 1 || is_own(only) || !wanted.replaces => Ok((*only).clone()),
+        // A time can choose the lost predecessor of a cluster, but is too weak a choice to delete keys.
+        ([only], named)
+            if named.is_some() || all.len() == 1 || is_own(only) || (has_ended_first(only) && !wanted.replaces) =>
+        {
+            Ok((*only).clone())
+        }
         ([], Some(id)) => {
             Err(BackupError::Invalid(format!("{target} holds no backup of cluster {id}, only of {clusters}")))
         }
@@ -163,8 +172,22 @@ fn check_order(points: &[Manifest], wanted: &Wanted<'_>) -> Result<(), BackupErr
     let is_ahead = |point: &&Manifest| !point.has_cluster_time && wanted.now.until(point.closed) > CLOCK_TOLERANCE;
     match points.iter().find(is_ahead).filter(|_| wanted.at.is_none() && points.len() > 1) {
         Some(point) => Err(BackupError::Invalid(format!(
-            "a fast clock has dated a restore point {}, so the latest point is unknown: choose a time with `--at`",
+            "a restore point has the future time {} from a fast clock, so the latest point is unknown: choose a time with `--at`",
             utc(point.closed)
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// A scan that has missed some members may lack keys, and `--replace` would delete these keys.
+fn check_replacement(coverage: &Coverage, wanted: &Wanted<'_>) -> Result<(), BackupError> {
+    let doubtful =
+        coverage.buckets.iter().find(|(_, of)| of.is_whole && of.is_behind && of.complete_through() == NO_CLAIM);
+    match doubtful.filter(|_| wanted.replaces && wanted.at.is_none()) {
+        Some((bucket, of)) => Err(BackupError::Invalid(format!(
+            "the bucket {} {}: leave out `--replace`, choose an earlier time with `--at`, or accept this state with `--at now`",
+            bucket.label(),
+            of.describe()
         ))),
         None => Ok(()),
     }

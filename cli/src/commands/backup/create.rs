@@ -20,7 +20,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::options::JobArgs;
 use super::progress::with_bar;
-use super::{Cluster, is_in_touch};
+use super::{Cluster, reaches_cluster};
 use crate::args::{Global, parse_duration};
 use crate::connect::login;
 use crate::output::{Failure, Kind, Out, listen_for_ctrl_c};
@@ -47,7 +47,7 @@ const RETRY_BUCKETS_FOR: Duration = Duration::from_secs(8);
 const IDLE_INTERVALS: u32 = 60;
 const LONGEST_IDLE: Duration = Duration::from_secs(5 * 60);
 /// How long a point is tried again, without and with `--follow`.
-const RETRY_FOR: Duration = Duration::from_secs(60);
+const RETRY_FOR: Duration = Duration::from_secs(5 * 60);
 const FOLLOW_RETRY_FOR: Duration = Duration::from_secs(60 * 60);
 /// One attempt can scan for hours. So a point gets this many attempts, however long they take.
 const LEAST_ATTEMPTS: u32 = 5;
@@ -206,7 +206,8 @@ impl<'a> Job<'a> {
             let (began, is_first) = (Instant::now(), !self.has_point);
             if let Some(point) = self.next_point(if began < next_write { IfIdle::Skip } else { IfIdle::Write }).await? {
                 next_write = began + LONGEST_IDLE.min(IDLE_INTERVALS * interval);
-                let has_changed = std::mem::replace(shortfall, shortfall_of(&point)) != *shortfall;
+                let previous = std::mem::replace(shortfall, shortfall_of(&point));
+                let has_changed = previous != *shortfall;
                 let lags = shortfall.is_none() && point.complete_through.until(point.closed) >= NOTABLE_LAG;
                 let is_trouble = has_changed || lags || !point.rescanned.is_empty() || began.elapsed() >= NOTABLE_STALL;
                 if self.out.is_json() || is_first || point.is_full || is_trouble {
@@ -264,7 +265,7 @@ impl<'a> Job<'a> {
 
     async fn attempt(&mut self, if_idle: IfIdle) -> Result<Option<Point>, BackupError> {
         let control = match self.control.take() {
-            Some(control) if is_in_touch(&control).await => control,
+            Some(control) if reaches_cluster(&control).await => control,
             _ => {
                 self.connections += 1;
                 self.cluster.control(self.connections).await?

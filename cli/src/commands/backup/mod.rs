@@ -146,7 +146,10 @@ async fn verify(target: &Target, identity: &IdentityArg, rate: &RateArg, out: &O
     }
     if let Some((id, gap)) = report.clusters.iter().find_map(|cluster| Some((&cluster.id, cluster.gaps.first()?))) {
         return Err(Failure::failed(format!("the files are intact, but the backup of cluster {id} has a gap: {gap}"))
-            .hint("run `starling backup create` on each worker; it says why it cannot save a bucket"));
+            .hint(
+                "run `starling backup create` on each worker; if that cluster no longer exists, move the directories \
+                 of its generations to another path",
+            ));
     }
     out.note("all files of the restore points are intact");
     if identity.identity.is_none() && report.generations.iter().any(|generation| generation.encrypted == Some(true)) {
@@ -191,7 +194,7 @@ impl Cluster {
         let mut control = network::connect_first(&addresses).await?;
         for _ in 0..addresses.len() {
             addresses.retain(|address| address != control.address());
-            if addresses.is_empty() || is_in_touch(&control).await {
+            if addresses.is_empty() || reaches_cluster(&control).await {
                 break;
             }
             let Ok(other) = network::connect_first(&addresses).await else { break };
@@ -202,7 +205,7 @@ impl Cluster {
 }
 
 /// Whether the node answers, and is not known to be cut off from the other members.
-async fn is_in_touch(control: &ControlClient) -> bool {
+async fn reaches_cluster(control: &ControlClient) -> bool {
     match control.ask(call::is_cut_off(), STATUS_LIMIT).await {
         Ok(is_cut_off) => !is_cut_off,
         Err(error) => matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::Denied),

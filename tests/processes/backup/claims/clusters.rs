@@ -16,6 +16,7 @@ async fn a_restore_never_chooses_between_clusters_by_itself() {
         let refusal = target.refusal(&["--at", text(&point["closed"]), "--replace"]);
         assert!(refusal.contains("--cluster") && refusal.contains(&format!("{own} (this cluster)")), "{refusal}");
     }
+    assert!(target.refusal(&["--at", text(&first["closed"])]).contains("--cluster"));
 
     let generations = target.generations(0, "list", &[]);
     assert_eq!(generations[1]["cluster"], own);

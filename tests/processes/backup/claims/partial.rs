@@ -100,6 +100,8 @@ async fn a_cut_off_node_holds_the_claim_back_only_where_it_can_acknowledge_write
     assert_eq!((behind(&point), &point["complete_through"]), (vec!["orders"], &complete["complete_through"]));
     let points = follower.wait_until("there is a point", |points| !points.is_empty()).await;
     assert!(points[0]["keys"] == 2 && text(&points[0]["complete_through"]).starts_with("1970"), "{points:?}");
+    let refusal = starling.error(2, &begun_in_cut.restore_args(&["--replace"]));
+    assert!(text(&refusal["message"]).contains("not known to be complete"), "{refusal}");
 
     cluster.heal();
     let has_claim = |points: &[Value]| points.iter().any(|point| !text(&point["complete_through"]).starts_with("1970"));
