@@ -88,4 +88,9 @@ async fn one_region_waits_for_the_writes_of_both_regions() {
     change(&us, "eu", LinkChange::Resume).await;
     eventually("the writes have crossed", || async { left("carts").await.map_or(Ok(()), Err) }).await;
     tokio::join!(assert_keys(&us, "carts", 0..10), assert_keys(&eu, "carts", 10..20));
+
+    let ap = region(1, &[]).await;
+    link(&eu, "ap", &ap).await;
+    wait_for_links(&us, "us knows of the third region", |link| !link.mismatches.is_empty()).await;
+    assert!(left("carts").await.unwrap().contains("has linked a further region"));
 }

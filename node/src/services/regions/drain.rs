@@ -98,6 +98,10 @@ impl Regions {
         let name = &remote.name;
         let session = match remote.session(Purpose::Awaited) {
             Ok(session) if !session.has(Features::LINKS_2) => return Err(needs_upgrade(format!("the region {name}"))),
+            // A region that only the other region has linked may have writes too, and cannot be asked.
+            Ok(session) if !session.terms.profile.regions.is_subset(&ring.regions()) => {
+                return Ok(Some(format!("{name} has linked a further region: link or unlink that region everywhere")));
+            }
             Ok(session) if session.terms.profile.buckets == ring.mesh().buckets => session,
             Ok(_) => return Ok(Some(format!("{name}: {}", Mismatch::Buckets))),
             Err(failure) => return Ok(Some(format!("{name}: {failure}"))),
