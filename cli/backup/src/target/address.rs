@@ -56,7 +56,7 @@ pub(super) fn refuse_mistyped(directory: &str) -> Result<(), BackupError> {
         return Ok(());
     }
     Err(BackupError::Invalid(format!(
-        "the target looks like a mistyped address: write {FORMS}, or begin the name of a local directory with `./`"
+        "the target looks like a mistyped address: write {FORMS}, or begin the name of a local directory with `/` or `./`"
     )))
 }
 
@@ -66,9 +66,9 @@ fn looks_remote(name: &str) -> bool {
     let has_scheme = SCHEMES.iter().any(|scheme| name.strip_prefix(scheme).is_some_and(follows_scheme));
     let first = name.split('/').next().unwrap_or_default();
     let has_host = first.split_once(':').is_some_and(|(before, after)| !is_time_of_day(before, after));
-    // A unit of systemd or a pod passes a variable on as it is written, unless it has exactly their syntax.
-    let is_variable = first.starts_with('$');
-    has_scheme || has_host || is_variable || DOMAINS.iter().any(|domain| first.ends_with(domain))
+    // systemd and Kubernetes do not expand `~` or a mistyped variable.
+    let is_unexpanded = first.starts_with(['$', '~']);
+    has_scheme || has_host || is_unexpanded || DOMAINS.iter().any(|domain| first.ends_with(domain))
 }
 
 /// Whether the colon between these texts is like the one in `backup-09:30`.
@@ -84,8 +84,8 @@ mod tests {
     #[test]
     fn a_mistyped_address_is_no_directory() {
         let schemes = ["s3:backups/shop", "s3//backups", "S3;//backups", r"gs:\\backups", " az//backups", "s3:26"];
-        let hosts = ["me@nas:backups", "10.0.0.1:9000/b", "arn:aws:s3:::b", "b.s3.amazonaws.com/shop", "$(TARGET)"];
-        for name in schemes.into_iter().chain(hosts) {
+        let hosts = ["me@nas:backups", "10.0.0.1:9000/b", "arn:aws:s3:::b", "b.s3.amazonaws.com/shop"];
+        for name in schemes.into_iter().chain(hosts).chain(["$(TARGET)", "~/backups"]) {
             assert!(refuse_mistyped(name).is_err(), "{name}");
         }
     }

@@ -128,8 +128,8 @@ impl Target {
         self.with_retries(|| self.delete_once(paths.clone())).await.map_err(|error| self.failure(error))
     }
 
-    /// Waits out an outage of the store. The retries within `object_store` end after a few seconds. More of those would not
-    /// serve, because they also delay the error for a wrong endpoint, and repeat a signature that expires.
+    /// Waits out an outage of the store. The retries within `object_store` end after a few seconds. Raising their number
+    /// would delay the error for a wrong endpoint, and resend an expired signature.
     async fn with_retries<T, F>(&self, request: impl Fn() -> F) -> object_store::Result<T>
     where
         F: Future<Output = object_store::Result<T>>,
