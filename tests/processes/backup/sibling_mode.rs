@@ -45,6 +45,7 @@ async fn neither_a_restore_nor_an_import_chooses_among_saved_siblings() {
     assert_eq!(contents(&client, "prices").await, ["figs=new", "plums=only"]);
 
     run(&starling, "delete-all prices -y");
+    assert!(target.restore(&["--dry-run"])["notes"].to_string().contains("will fail for 1 key"));
     assert!(target.refusal(&[]).contains("but not 1 key of prices"));
     assert_eq!(contents(&client, "prices").await, ["plums=only"]);
     target.restore(&["--replace"]);

@@ -59,6 +59,10 @@ impl SavedBucket {
         }
     }
 
+    pub fn overwrites(&self) -> bool {
+        self.siblings == SiblingMode::LastWriteWins.flag()
+    }
+
     pub fn setting(&self, name: &str) -> Option<&String> {
         self.settings.get(name)
     }

@@ -11,7 +11,7 @@ pub(super) const EXPIRY_TOLERANCE: Duration = Duration::from_secs(10);
 
 /// What holds for all keys of a bucket.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Rules {
+pub(super) struct Policy {
     pub replaces: bool,
     /// The bucket in the cluster is last-write-wins.
     pub overwrites: bool,
@@ -33,7 +33,7 @@ pub(super) enum Action {
     Ambiguous,
 }
 
-impl Rules {
+impl Policy {
     /// With `is_begun`, this restore may have written some of the saved siblings.
     pub fn action(self, saved: &[Sibling], live: &[Sibling], is_begun: bool) -> Action {
         let is_ambiguous = self.overwrites && saved.iter().skip(1).any(|sibling| !is_same(sibling, &saved[0]));
@@ -89,7 +89,7 @@ fn has_same_contents(one: &Sibling, other: &Sibling) -> bool {
 mod tests {
     use super::*;
 
-    const PLAIN: Rules = Rules { replaces: false, overwrites: false, bucket_type: BucketType::Default };
+    const PLAIN: Policy = Policy { replaces: false, overwrites: false, bucket_type: BucketType::Default };
 
     /// One sibling for each letter.
     fn siblings(letters: &str) -> Vec<Sibling> {
@@ -99,8 +99,8 @@ mod tests {
 
     #[test]
     fn a_restore_never_chooses_among_siblings_for_an_overwriting_bucket() {
-        let rules = Rules { replaces: true, overwrites: true, ..PLAIN };
-        let action = |saved, live| rules.action(&siblings(saved), &siblings(live), true);
+        let policy = Policy { replaces: true, overwrites: true, ..PLAIN };
+        let action = |saved, live| policy.action(&siblings(saved), &siblings(live), true);
         assert_eq!([action("ab", "a"), action("ab", "b")], [Action::Nothing, Action::Nothing]);
         assert_eq!([action("ab", ""), action("ab", "c")], [Action::Ambiguous, Action::Ambiguous]);
         assert_eq!([action("aa", ""), action("a", "c")], [Action::Write, Action::Write]);
@@ -108,9 +108,9 @@ mod tests {
 
     #[test]
     fn a_key_that_is_gone_or_restored_twice_has_diverged_but_a_clients_value_only_after_replace() {
-        let diverged = |rules: Rules, live| rules.has_diverged(&siblings("a"), &siblings(live));
+        let diverged = |policy: Policy, live| policy.has_diverged(&siblings("a"), &siblings(live));
         assert_eq!(["a", "", "aa", "b", "ab"].map(|live| diverged(PLAIN, live)), [false, true, true, false, false]);
-        assert!(diverged(Rules { replaces: true, ..PLAIN }, "b"));
-        assert!(diverged(Rules { bucket_type: BucketType::Counters, ..PLAIN }, "b"));
+        assert!(diverged(Policy { replaces: true, ..PLAIN }, "b"));
+        assert!(diverged(Policy { bucket_type: BucketType::Counters, ..PLAIN }, "b"));
     }
 }

@@ -13,7 +13,7 @@ use starling_core::quorum::Level;
 use starling_core::wall::WallTime;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use super::compare::{Action, EXPIRY_TOLERANCE, Rules};
+use super::compare::{Action, EXPIRY_TOLERANCE, Policy};
 use super::limits::Limits;
 use super::tally::{Counts, Tally};
 use crate::BackupError;
@@ -24,7 +24,7 @@ use crate::saved_value::{SavedValue, redated_request};
 /// How the keys of one bucket are restored.
 pub(super) struct KeyWriter<'a> {
     pub bucket: Bucket,
-    pub rules: Rules,
+    pub policy: Policy,
     pub is_dry_run: bool,
     /// Whether [`Tally::written`] is filled.
     pub remembers_keys: bool,
@@ -56,7 +56,7 @@ impl KeyWriter<'_> {
     /// With `is_begun`, an earlier run may have written only some siblings of these keys.
     pub async fn restore(&self, mut records: Vec<Record>, is_begun: bool) -> Result<Tally, BackupError> {
         let expired = records.iter_mut().map(|record| self.drop_expired(record)).sum();
-        records.retain(|record| self.rules.replaces || !record.siblings.is_empty());
+        records.retain(|record| self.policy.replaces || !record.siblings.is_empty());
         let (mut outage, mut first_tally, mut was_refused) = (Outage::default(), None, false);
         let mut states = vec![KeyState { is_begun, first_context: None }; records.len()];
         let refused = loop {
@@ -81,7 +81,7 @@ impl KeyWriter<'_> {
         Ok(Tally { refused: refused.len() as u64, refusal: refused.into_iter().next(), ..tally })
     }
 
-    /// Counts the keys that [have diverged](Rules::has_diverged).
+    /// Counts the keys that [have diverged](Policy::has_diverged).
     pub async fn check(&self, records: Vec<Record>) -> Result<Tally, BackupError> {
         let mut outage = Outage::default();
         loop {
@@ -103,8 +103,9 @@ impl KeyWriter<'_> {
             let live = siblings_of(&found.next().await.expect("each get has an outcome")?);
             // A value near or past its expiry time may rightly be there or be gone.
             let soon = self.clock.now().after(EXPIRY_TOLERANCE);
-            let lasts = record.siblings.iter().all(|sibling| sibling.expires.is_none_or(|expires| soon < expires));
-            if lasts && self.rules.has_diverged(&record.siblings, &live) {
+            let is_far_from_expiry =
+                record.siblings.iter().all(|sibling| sibling.expires.is_none_or(|expires| soon < expires));
+            if is_far_from_expiry && self.policy.has_diverged(&record.siblings, &live) {
                 tally.diverged.count(self.bucket.name());
             }
         }
@@ -150,12 +151,11 @@ impl KeyWriter<'_> {
     fn plan(&self, record: &Record, live: &[Sibling], context: Option<Context>, is_begun: bool, writes: &mut Writes) {
         let Writes { puts, deletes, tally } = writes;
         let (counts, puts_before) = (&mut tally.counts, puts.len());
-        match self.rules.action(&record.siblings, live, is_begun) {
+        match self.policy.action(&record.siblings, live, is_begun) {
             Action::Nothing => counts.unchanged += u64::from(!live.is_empty()),
             Action::Keep => counts.kept += 1,
-            // A dry run counts such a key as written, because the bucket has not got the saved sibling mode yet.
-            Action::Ambiguous if !self.is_dry_run => tally.ambiguous.count(self.bucket.name()),
-            Action::Write | Action::Ambiguous => {
+            Action::Ambiguous => tally.ambiguous.count(self.bucket.name()),
+            Action::Write => {
                 *(if live.is_empty() { &mut counts.created } else { &mut counts.changed }) += 1;
                 // All siblings have the same context, so none of them replaces another.
                 puts.extend((0..record.siblings.len()).map(|at| self.put(record, at, context.clone())));
@@ -180,7 +180,7 @@ impl KeyWriter<'_> {
         let saved = SavedValue { key: &record.key, value, metadata };
         let put = saved.put_until(&self.bucket, &self.clock, *expires);
         if name.is_strict() {
-            return if self.rules.replaces { put } else { put.if_absent() };
+            return if self.policy.replaces { put } else { put.if_absent() };
         }
         // Concurrent puts of a counter add up. So all runs that find a typed key in the same state make the same request.
         let request = if name.is_mergeable() {

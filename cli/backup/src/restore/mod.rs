@@ -177,17 +177,18 @@ impl Restore {
         Ok(())
     }
 
-    /// What [`Restore::write`] would do now. This reads every file, so it also does the work of [`Restore::verify`].
+    /// What [`Restore::write`] would do now, and a note if it would leave keys out. This reads every file,
+    /// so it also does the work of [`Restore::verify`].
     ///
     /// # Errors
     /// A file is missing or damaged, or the cluster has failed.
-    pub async fn count(&self) -> Result<Counts, BackupError> {
+    pub async fn count(&self) -> Result<(Counts, Option<String>), BackupError> {
         let (slices, mut pass) = (self.slices(KEYS_PER_SLICE), Pass::begin(self, Purpose::Count).await?);
         self.progress.begin("comparing", total_bytes(&slices));
         for slice in &slices {
             pass.run(slice).await?;
         }
-        Ok(pass.tally.counts)
+        Ok((pass.tally.counts, pass.tally.forecast()))
     }
 
     /// Restores the keys. Call [`Restore::mark_buckets`] first.

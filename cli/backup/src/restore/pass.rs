@@ -4,27 +4,28 @@
 //! state, which goes to `keys.rs`. A restore that replaces finally scans the bucket in the cluster, for the keys that the backup
 //! has not named.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use starling_client::Bucket;
 use starling_client::scan::{Cursor, Page, Scan};
 use starling_core::layout::Layout;
+use starling_core::name::BucketName;
 use starling_core::object::SiblingMode;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::Restore;
-use super::compare::Rules;
+use super::compare::Policy;
 use super::keys::KeyWriter;
 use super::limits::Limits;
 use super::slice::Slice;
 use super::tally::Tally;
-use crate::BackupError;
 use crate::catalog::at_once;
 use crate::data_file::{DataFile, Record};
 use crate::definitions::layout_of;
 use crate::retry::Outage;
 use crate::uploads::partition_of;
+use crate::{BackupError, list_buckets};
 
 /// Keys are written in batches of this size, so that a rate limit is smooth.
 const BATCH_KEYS: usize = 4000;
@@ -41,6 +42,8 @@ pub(super) struct Pass<'a> {
     restore: &'a Restore,
     purpose: Purpose<'a>,
     layout: Layout,
+    /// The buckets that have keys, if a count needs to know them.
+    in_use: BTreeSet<BucketName>,
     pub tally: Tally,
     files_read: usize,
     /// Stops at the first file with a refused value, so that the next run completes that value's key.
@@ -51,13 +54,15 @@ impl<'a> Pass<'a> {
     pub async fn begin(restore: &'a Restore, purpose: Purpose<'a>) -> Result<Pass<'a>, BackupError> {
         // The client's layout may lack the sibling modes that the restore has just set.
         let layout = layout_of(&restore.control().await?).await?;
-        Ok(Pass { restore, purpose, layout, tally: Tally::default(), files_read: 0, files_done: 0 })
+        let needs_list = matches!(purpose, Purpose::Count) && !restore.replaces_settings();
+        let in_use = if needs_list { list_buckets(&restore.client).await? } else { BTreeSet::new() };
+        Ok(Pass { restore, purpose, layout, in_use, tally: Tally::default(), files_read: 0, files_done: 0 })
     }
 
     pub async fn run(&mut self, slice: &Slice<'_>) -> Result<(), BackupError> {
         let writer = self.writer(slice);
         let outcome = match self.visit_files(slice, &writer).await {
-            Ok(seen) if writer.rules.replaces => self.visit_others(slice, &writer, &seen).await,
+            Ok(seen) if writer.policy.replaces => self.visit_others(slice, &writer, &seen).await,
             outcome => outcome.map(drop),
         };
         outcome.and(writer.limits.put_back().await)
@@ -66,10 +71,13 @@ impl<'a> Pass<'a> {
     fn writer(&self, slice: &Slice<'_>) -> KeyWriter<'a> {
         let (restore, writes) = (self.restore, matches!(self.purpose, Purpose::Write));
         let (name, replaces) = (restore.options.destination_of(slice.bucket), restore.options.replaces);
-        let overwrites = self.layout.rules(&name).mode == SiblingMode::LastWriteWins;
+        let overwrites = match restore.saved_bucket(slice.bucket) {
+            Some(saved) if self.awaits_saved_mode(slice) => saved.overwrites(),
+            Some(_) | None => self.layout.rules(&name).mode == SiblingMode::LastWriteWins,
+        };
         KeyWriter {
             bucket: restore.client.bucket_named(name.clone()),
-            rules: Rules { replaces, overwrites, bucket_type: name.bucket_type() },
+            policy: Policy { replaces, overwrites, bucket_type: name.bucket_type() },
             is_dry_run: !writes,
             remembers_keys: writes && !replaces && restore.is_linked(slice.bucket),
             revives_from: restore.options.revives_expired.then_some(slice.source.point.closed),
@@ -77,6 +85,14 @@ impl<'a> Pass<'a> {
             limits: Limits::new(restore, name, restore.saved_bucket(slice.bucket)),
             run: rand::random(),
         }
+    }
+
+    /// A count comes before the bucket gets the sibling mode of the backup.
+    fn awaits_saved_mode(&self, slice: &Slice<'_>) -> bool {
+        let (restore, name) = (self.restore, self.restore.options.destination_of(slice.bucket));
+        let is_new = !self.in_use.contains(&name) && !self.layout.buckets().contains_key(&name);
+        let gets_mode = !restore.is_linked(slice.bucket) && (restore.replaces_settings() || is_new);
+        gets_mode && matches!(self.purpose, Purpose::Count)
     }
 
     /// Returns the hashes of the keys that it has tracked.

@@ -41,7 +41,7 @@ impl Restore {
         };
         for bucket in &buckets {
             match self.drain(bucket, WAIT_BEFORE, Unfinished::UndrainedBefore).await {
-                // If the bucket is linked, such a node refuses its mark.
+                // A node that cannot drain refuses to mark a linked bucket, so the restore fails there.
                 Err(BackupError::Cluster(error)) if error.kind() == ErrorKind::Unsupported && self.linked.is_none() => {
                 }
                 drained => drained?,

@@ -28,7 +28,7 @@ impl Restore {
     pub async fn restore_settings(&self, is_dry_run: bool) -> Result<Vec<String>, BackupError> {
         let (control, mut notes) = (self.control().await?, Vec::new());
         let in_use = match list_buckets(&self.client).await {
-            // The list serves only a note then.
+            // With `--replace`, the list is needed only for a note.
             Err(_) if self.replaces_settings() => BTreeSet::new(),
             listed => listed?,
         };

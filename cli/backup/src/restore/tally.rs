@@ -83,6 +83,12 @@ pub(super) struct Tally {
 }
 
 impl Tally {
+    /// What a dry run says about the keys that a restore would leave out.
+    pub fn forecast(&self) -> Option<String> {
+        let reason = "the backup has siblings there, and the bucket is last-write-wins";
+        (self.ambiguous.keys > 0).then(|| format!("the restore will fail for {}: {reason}", self.ambiguous))
+    }
+
     pub fn verdict(self) -> Result<Counts, Unfinished> {
         match self.refusal {
             Some(example) => Err(Unfinished::Refused { values: self.refused, example }),

@@ -101,11 +101,15 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCo
     let (counts, notes) = if args.dry_run {
         let mut notes = restore.restore_settings(true).await?;
         notes.extend(restore.replaces_settings().then(|| RESTORES_SETTINGS.to_owned()));
-        (with_bar(restore.count(), &progress, out).await?, notes)
+        let (counts, left_out) = with_bar(restore.count(), &progress, out).await?;
+        notes.extend(left_out);
+        (counts, notes)
     } else {
         with_bar(restore.drain_links(), &progress, out).await?;
         if args.replace {
-            confirm(&args, &restore, with_bar(restore.count(), &progress, out).await?, out)?;
+            let (counts, left_out) = with_bar(restore.count(), &progress, out).await?;
+            left_out.iter().for_each(|note| out.warn(note));
+            confirm(&args, &restore, counts, out)?;
         } else {
             with_bar(restore.verify(), &progress, out).await?;
         }
@@ -160,6 +164,11 @@ async fn plan(
     let restore = Restore::plan(cluster.client.clone(), &control, clock, target, options, progress.clone()).await?;
     let times = both_times(&moment(restore.complete_through()), &moment(restore.closed()));
     out.note(format!("the restore point is {times}"));
+    if let (cluster, false) = restore.cluster() {
+        out.note(format!("the point is from {}", source(cluster, false)));
+    }
+    restore.notes().iter().for_each(|note| out.note(note));
+    restore.missing().iter().for_each(|bucket| out.warn(format!("the point lacks keys of {}", bucket.label())));
     if restore.is_resumed() {
         out.note(format!("continuing an interrupted restore; to start over, delete {}", checkpoint.display()));
     }
@@ -173,7 +182,6 @@ async fn plan(
 fn confirm(args: &RestoreArgs, restore: &Restore, counts: Counts, out: &Out) -> Result<(), Failure> {
     let [created, changed, deleted] = [counts.created, counts.changed, counts.deleted].map(|keys| plural(keys, "key"));
     let users = if args.users { ", and reset the users and roles that the backup has" } else { "" };
-    restore.notes().iter().for_each(|note| out.note(note));
     out.note(format!("the restore will create {created}, change {changed} and delete {deleted}{users}"));
     if restore.replaces_settings() {
         out.note(RESTORES_SETTINGS);
@@ -215,6 +223,9 @@ fn report(args: &RestoreArgs, restore: &Restore, counts: Counts, mut notes: Vec<
     let Counts { created, changed, deleted, unchanged, kept, expired } = counts;
     if !args.users && args.job.buckets().is_none() && restore.users().is_some() {
         notes.push("the users and roles in the backup are not restored; `--users` adds them".to_owned());
+    }
+    if restore.is_resumed() && restore.linked().next().is_some() && kept > 0 {
+        notes.push("if another region was restored during the earlier run, a kept counter may be doubled".to_owned());
     }
     let (cluster, own_cluster) = restore.cluster();
     RestoredReport {
