@@ -44,7 +44,7 @@ const NO_TIME: Excuse = Excuse("failed request: less than 2 s to get past a faul
 const WRONG_CLOCKS: Excuse = Excuse("failed write: several clocks are wrong");
 const SCAN: Excuse = Excuse("failed scan: a faulty node may hold hints");
 const STALLED: Excuse = Excuse("failed conditional write or update: its first primary is stalled");
-const UNCONFIRMED: Excuse = Excuse("unknown write: a faulty primary may have applied it, and a retry can be refused");
+const UNCONFIRMED: Excuse = Excuse("unknown write: a faulty node may have applied it, and a retry can be refused");
 const CLOSED: Excuse = Excuse("failed strict request: its partition is closed after two lost disks");
 const NOT_LINKED: Excuse = Excuse("failed write: its context has arrived before a late link");
 const FILLING: Excuse = Excuse("failed request: a new link still fills its bucket");
@@ -87,11 +87,15 @@ impl Circumstances<'_> {
         let may_lack_context = self.scenario.region.is_some()
             || !faults.is_empty()
             || self.timeline.has_dropped(&request.key, *request.during.end());
+        let depends_on_first_attempt = !request.is_repeated || request.failure == Some(Failure::Unknown);
         let has_faulty_region = || self.regions.iter().any(|region| faults::disturbs_regions(region, &request.during));
         first_of([
             (SIBLING_LIMIT, request.failure == Some(Failure::TooManySiblings) && self.has_sibling_limit()),
             (STALE_CONTEXT, request.failure == Some(Failure::StaleContext) && may_lack_context),
-            (NO_MEMBER, request.direct.is_some_and(|node| !placement.members.contains(&node))),
+            (
+                NO_MEMBER,
+                depends_on_first_attempt && request.direct.is_some_and(|node| !placement.members.contains(&node)),
+            ),
             (CLOSED, self.timeline.is_closed(&request.key, *request.during.end())),
             (
                 NOT_LINKED,
@@ -120,7 +124,7 @@ impl Circumstances<'_> {
         let may_refuse_retry = needs_first_primary || (self.has_sibling_limit() && !request.key.bucket().is_typed());
         let is_unreachable = |node: HostId| faults.hosts.contains(&node) || faults.silenced.contains(&node);
         first_of([
-            (FAULTY_TARGET, request.direct.is_some_and(is_unreachable)),
+            (FAULTY_TARGET, !request.is_repeated && request.direct.is_some_and(is_unreachable)),
             (BAD_LINKS, faults.links.iter().any(|(from, to)| hosts.contains(from) && hosts.contains(to))),
             (NO_QUORUM, !has_quorum(request, placement, faults)),
             (SCAN, request.access == Access::Scan),

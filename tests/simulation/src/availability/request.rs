@@ -18,8 +18,10 @@ pub struct Request {
     pub during: RangeInclusive<u64>,
     /// The time limit of each attempt.
     pub timeout: Duration,
-    /// The only node that was asked, if the request has bypassed the client library.
+    /// The node of the first attempt, if that attempt has bypassed the client library.
     pub direct: Option<HostId>,
+    /// Whether further attempts went through the client library.
+    pub is_repeated: bool,
     pub levels: Levels,
     pub access: Access,
     /// `None` after a success. "Condition not met" is a success.
@@ -74,16 +76,13 @@ impl Request {
             (_, OperationKind::Write { value: None, context: None, .. }) => Access::ReadThenWrite,
             (_, OperationKind::Write { .. }) => Access::Write,
         };
-        // The workload repeats a direct write through the client library.
-        let direct = match operation.mode {
-            RequestMode::Direct(node) if !operation.is_repeated() => Some(node),
-            _ => None,
-        };
+        let direct = if let RequestMode::Direct(node) = operation.mode { Some(node) } else { None };
+        let is_repeated = operation.is_repeated();
         let ClientOperation { session, timeout, levels, invoked, ended, .. } = *operation;
         let verb = if access == Access::Scan { "scan" } else { verb };
         let (key, during) = (operation.key.clone(), invoked..=ended);
         let description = format!("a {verb} of {} at {}/{}", names::key(&key), levels.replicas, levels.primaries);
-        Request { session, key, during, timeout, direct, levels, access, failure, description }
+        Request { session, key, during, timeout, direct, is_repeated, levels, access, failure, description }
     }
 
     /// The row of the report that counts this request.

@@ -43,6 +43,7 @@ fn read(start: u64) -> Request {
         during: start * SECOND..=(start + 1) * SECOND,
         timeout: FAILOVER,
         direct: None,
+        is_repeated: false,
         levels: Levels { replicas: Level::Quorum, primaries: Level::Quorum },
         access: Access::Read,
         failure: Some(Failure::Other),

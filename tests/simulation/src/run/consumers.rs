@@ -85,7 +85,8 @@ impl Simulation {
 
     fn may_expire(&self, expiry: &Expiry) -> bool {
         let during = expiry.current_at..=expiry.at;
-        let had_rollback = lock(&self.witness).rollbacks.iter().any(|undone| during.contains(&undone.end));
+        let had_rollback = lock(&self.witness).rollbacks.iter().any(|undone| during.contains(&undone.end))
+            || self.disk_losses.values().flatten().any(|loss| !loss.is_new && loss.at <= expiry.at);
         if FEED_UNDONE.count_if(had_rollback && expiry.error.contains("feed has not been on")) {
             return true;
         }

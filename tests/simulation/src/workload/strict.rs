@@ -200,6 +200,7 @@ impl StrictClient {
             during: operation.invoked..=operation.ended,
             timeout,
             direct: if let RequestMode::Direct(node) = mode { Some(node) } else { None },
+            is_repeated: false,
             levels: Levels { replicas: Level::Quorum, primaries: Level::Quorum },
             // A strict read may have to write back.
             access: if mode == RequestMode::Scan { Access::Scan } else { Access::Write },

@@ -157,6 +157,7 @@ impl TypedClient {
             during: invoked..=self.now(),
             timeout: sent.timeout,
             direct: None,
+            is_repeated: false,
             levels: Levels { replicas: sent.replicas, primaries: sent.primaries },
             access,
             failure: result.as_ref().err().map(failure_of),
