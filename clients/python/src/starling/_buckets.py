@@ -78,17 +78,17 @@ class Bucket(Handle):
 
         Bytes that are not UTF-8 appear as surrogates, as in `os.listdir`. All methods accept such keys.
         """
-        pages = Completeness()
+        completeness = Completeness()
 
         def items(after: Key | None) -> Generator[str, None, None]:
             while True:
-                keys, after, is_flagged = self._client._run(self._operations.page(prefix, after, page_size))
-                pages.may_be_incomplete |= is_flagged
+                keys, after, may_be_incomplete = self._client._run(self._operations.page(prefix, after, page_size))
+                completeness.may_be_incomplete |= may_be_incomplete
                 yield from keys
                 if after is None:
                     return
 
-        return Listing(items(after), pages)
+        return Listing(items(after), completeness)
 
     def scan(
         self,
@@ -106,18 +106,18 @@ class Bucket(Handle):
         `clocks` adds the context and the clock of each key, and `tombstones` adds deleted keys. `partitions` is an
         inclusive pair `(first, last)`. `cursor` continues an earlier scan after one of its entries.
         """
-        pages = Completeness()
+        completeness = Completeness()
 
         def items(cursor: str | None) -> Generator[Scanned, None, None]:
             scan = Scan(self._operations, prefix, values, clocks, tombstones, partitions, page_size)
             while True:
-                entries, cursor, is_flagged = self._client._run(scan.page(cursor))
-                pages.may_be_incomplete |= is_flagged
+                entries, cursor, may_be_incomplete = self._client._run(scan.page(cursor))
+                completeness.may_be_incomplete |= may_be_incomplete
                 yield from entries
                 if cursor is None:
                     return
 
-        return Listing(items(cursor), pages)
+        return Listing(items(cursor), completeness)
 
     def watch(
         self,
@@ -157,18 +157,20 @@ class AsyncBucket(AsyncHandle):
 
     def keys(self, prefix: Key = "", *, after: Key | None = None, page_size: int | None = None) -> AsyncListing[str]:
         """See `Bucket.keys`."""
-        pages = Completeness()
+        completeness = Completeness()
 
         async def items(after: Key | None) -> AsyncGenerator[str, None]:
             while True:
-                keys, after, is_flagged = await self._client._run(self._operations.page(prefix, after, page_size))
-                pages.may_be_incomplete |= is_flagged
+                keys, after, may_be_incomplete = await self._client._run(
+                    self._operations.page(prefix, after, page_size)
+                )
+                completeness.may_be_incomplete |= may_be_incomplete
                 for key in keys:
                     yield key
                 if after is None:
                     return
 
-        return AsyncListing(items(after), pages)
+        return AsyncListing(items(after), completeness)
 
     def scan(
         self,
@@ -182,15 +184,15 @@ class AsyncBucket(AsyncHandle):
         page_size: int | None = None,
     ) -> AsyncListing[Scanned]:
         """See `Bucket.scan`. The next page is requested while the caller works on the current one."""
-        pages = Completeness()
+        completeness = Completeness()
 
         async def items(cursor: str | None) -> AsyncGenerator[Scanned, None]:
             scan = Scan(self._operations, prefix, values, clocks, tombstones, partitions, page_size)
             page = asyncio.create_task(self._client._run(scan.page(cursor)))
             try:
                 while True:
-                    entries, cursor, is_flagged = await page
-                    pages.may_be_incomplete |= is_flagged
+                    entries, cursor, may_be_incomplete = await page
+                    completeness.may_be_incomplete |= may_be_incomplete
                     if cursor is not None:
                         page = asyncio.create_task(self._client._run(scan.page(cursor)))
                     for entry in entries:
@@ -201,7 +203,7 @@ class AsyncBucket(AsyncHandle):
                 # This also keeps asyncio from logging the error of a page that the caller has not reached.
                 page.cancel()
 
-        return AsyncListing(items(cursor), pages)
+        return AsyncListing(items(cursor), completeness)
 
     async def watch(
         self,

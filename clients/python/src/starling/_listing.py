@@ -22,19 +22,19 @@ class BucketNames(list[str], Completeness):
 
 class _Paged:
     # The generator refers to this object, and not to its listing. A cycle would delay the end of an abandoned scan.
-    _pages: Completeness
+    _completeness: Completeness
 
     @property
     def may_be_incomplete(self) -> bool:
         """Unreachable members could have acknowledged writes that are missing here. Check this after the last item."""
-        return self._pages.may_be_incomplete
+        return self._completeness.may_be_incomplete
 
 
 class Listing(_Paged, Generator[T, None, None]):
     """A generator of keys or entries."""
 
-    def __init__(self, items: Generator[T, None, None], pages: Completeness) -> None:
-        self._items, self._pages = items, pages
+    def __init__(self, items: Generator[T, None, None], completeness: Completeness) -> None:
+        self._items, self._completeness = items, completeness
 
     def __next__(self) -> T:
         return next(self._items)
@@ -46,14 +46,14 @@ class Listing(_Paged, Generator[T, None, None]):
         return self._items.throw(*error)
 
     def _map(self, convert: Callable[[T], U]) -> "Listing[U]":
-        return Listing((convert(item) for item in self._items), self._pages)
+        return Listing((convert(item) for item in self._items), self._completeness)
 
 
 class AsyncListing(_Paged, AsyncGenerator[T, None]):
     """An asynchronous generator of keys or entries."""
 
-    def __init__(self, items: AsyncGenerator[T, None], pages: Completeness) -> None:
-        self._items, self._pages = items, pages
+    def __init__(self, items: AsyncGenerator[T, None], completeness: Completeness) -> None:
+        self._items, self._completeness = items, completeness
 
     def asend(self, value: None) -> Coroutine[Any, Any, T]:
         return self._items.asend(value)
@@ -65,4 +65,4 @@ class AsyncListing(_Paged, AsyncGenerator[T, None]):
         return self._items.aclose()
 
     def _map(self, convert: Callable[[T], U]) -> "AsyncListing[U]":
-        return AsyncListing((convert(item) async for item in self._items), self._pages)
+        return AsyncListing((convert(item) async for item in self._items), self._completeness)
