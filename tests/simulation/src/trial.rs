@@ -41,8 +41,8 @@ const SLOW_TO_FIND: [Fault; 10] = [
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 36] = [
-    (Fault::ReadBeforeSync, 33),
+const KNOWN_SEEDS: [(Fault, u64); 37] = [
+    (Fault::ReadBeforeSync, 38),
     (Fault::MintAfterRestore, 35),
     (Fault::BatchFromOneBase, 80),
     (Fault::DropMarkerUnseen, 89),
@@ -64,20 +64,21 @@ const KNOWN_SEEDS: [(Fault, u64); 36] = [
     (Fault::ScanOwnCopy, 30),
     (Fault::FeedSkipsTrimmed, 23),
     (Fault::FeedSkipsUnread, 79),
-    (Fault::FeedSkipsReaped, 21),
+    (Fault::FeedSkipsReaped, 26),
     (Fault::FeedForgetsDeparted, 22),
     (Fault::MajorityInOneLayout, 5),
     (Fault::RestartEpochs, 5),
     (Fault::CountCopyAsVote, 2),
     (Fault::CollectUnchosen, 4),
     (Fault::VoteWhileRebuilding, 2),
-    (Fault::DamagedIsAbsent, 6),
+    (Fault::DamagedIsAbsent, 7),
     (Fault::NeverClose, 2),
     (Fault::TakeLockEarly, 2),
     (Fault::ShipAnyCopy, 9),
     (Fault::ShipAfterRemoval, 3),
     (Fault::SurveyOfQuorum, 11),
     (Fault::IgnoreCommitCount, 3),
+    (Fault::IgnoreRunOfPosition, 10),
 ];
 
 /// The distance between the first seeds of two searches.
