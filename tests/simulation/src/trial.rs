@@ -41,7 +41,7 @@ const SLOW_TO_FIND: [Fault; 10] = [
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 37] = [
+const KNOWN_SEEDS: [(Fault, u64); 38] = [
     (Fault::ReadBeforeSync, 38),
     (Fault::MintAfterRestore, 35),
     (Fault::BatchFromOneBase, 80),
@@ -66,6 +66,7 @@ const KNOWN_SEEDS: [(Fault, u64); 37] = [
     (Fault::FeedSkipsUnread, 79),
     (Fault::FeedSkipsReaped, 26),
     (Fault::FeedForgetsDeparted, 22),
+    (Fault::RemoveWithoutRead, 21),
     (Fault::MajorityInOneLayout, 5),
     (Fault::RestartEpochs, 5),
     (Fault::CountCopyAsVote, 2),
@@ -74,7 +75,7 @@ const KNOWN_SEEDS: [(Fault, u64); 37] = [
     (Fault::DamagedIsAbsent, 7),
     (Fault::NeverClose, 2),
     (Fault::TakeLockEarly, 2),
-    (Fault::ShipAnyCopy, 9),
+    (Fault::ShipAnyCopy, 10),
     (Fault::ShipAfterRemoval, 3),
     (Fault::SurveyOfQuorum, 11),
     (Fault::IgnoreCommitCount, 3),
