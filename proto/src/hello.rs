@@ -73,7 +73,7 @@ impl Features {
     /// The node can read links to [other regions](crate::region) in the layout log.
     pub const REGIONS: Features = Features(1 << 26);
     /// The node takes [uploads](crate::region::UploadId) and the marks of copies over a link, and can wait for a link.
-    pub const LINKS_2: Features = Features(1 << 30);
+    pub const UPLOADS_AND_DRAINS: Features = Features(1 << 30);
     /// The node exchanges [watermarks](crate::rollback), and reads cursors that have watermarks.
     pub const WATERMARKS: Features = Features(1 << 27);
     /// All features of this build.
@@ -83,7 +83,7 @@ impl Features {
             | Features::FEED.0
             | Features::DATA_TYPES.0
             | Features::STRICT.0
-            | Features::LINKS_2.0
+            | Features::UPLOADS_AND_DRAINS.0
             | Features::REGIONS.0
             | Features::WATERMARKS.0,
     );

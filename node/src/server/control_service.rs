@@ -128,7 +128,7 @@ impl ControlService for Control {
         self.node.cluster.store.ring().map(|ring| ring.former_clusters().to_vec()).unwrap_or_default()
     }
 
-    async fn is_cut_off(self) -> bool {
+    async fn lacks_majority(self) -> bool {
         let Ok(ring) = self.node.cluster.serving_ring() else { return true };
         let available = ring.members().into_keys().filter(|node| self.node.cluster.is_available(*node)).collect();
         let layout = ring.read();

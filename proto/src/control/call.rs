@@ -82,7 +82,7 @@ calls! {
     /// The ids that the cluster had before members were removed by force.
     70 => fn former_cluster_ids() -> Vec<ClusterId> { needs: Login }
     /// Whether this node does not serve, or cannot reach a majority of the primaries of some partition.
-    71 => fn is_cut_off() -> bool { needs: Login }
+    71 => fn lacks_majority() -> bool { needs: Login }
 
     // The ring and the settings.
 

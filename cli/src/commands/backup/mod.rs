@@ -206,8 +206,8 @@ impl Cluster {
 
 /// Whether the node answers, and is not known to be cut off from the other members.
 async fn reaches_cluster(control: &ControlClient) -> bool {
-    match control.ask(call::is_cut_off(), STATUS_LIMIT).await {
-        Ok(is_cut_off) => !is_cut_off,
+    match control.ask(call::lacks_majority(), STATUS_LIMIT).await {
+        Ok(lacks_majority) => !lacks_majority,
         Err(error) => matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::Denied),
     }
 }

@@ -63,7 +63,8 @@ impl Regions {
         let mut sent = BTreeSet::new();
         loop {
             remote.next_heartbeat().await;
-            let session = remote.session(Purpose::Awaited).ok().filter(|session| session.has(Features::LINKS_2));
+            let session =
+                remote.session(Purpose::Awaited).ok().filter(|session| session.has(Features::UPLOADS_AND_DRAINS));
             let Some((session, ring)) = session.zip(self.cluster.store.ring()) else { continue };
             let mut marks = marks_in(&self.cluster.store.settings(), &ring.mesh().buckets);
             marks.retain(|bucket| session.terms.profile.buckets.include(bucket) && !sent.contains(bucket));

@@ -49,7 +49,7 @@ impl Regions {
 
     /// Waits for all members of this region.
     pub(crate) async fn drain_to(self: &Arc<Self>, to: RegionId) -> Result<Option<String>, RegionError> {
-        if let Some(member) = self.cluster.member_without(Features::LINKS_2) {
+        if let Some(member) = self.cluster.member_without(Features::UPLOADS_AND_DRAINS) {
             return Err(needs_upgrade(member));
         }
         let ring = match self.cluster.serving_ring() {
@@ -97,7 +97,9 @@ impl Regions {
     ) -> Result<Option<String>, RegionError> {
         let name = &remote.name;
         let session = match remote.session(Purpose::Awaited) {
-            Ok(session) if !session.has(Features::LINKS_2) => return Err(needs_upgrade(format!("the region {name}"))),
+            Ok(session) if !session.has(Features::UPLOADS_AND_DRAINS) => {
+                return Err(needs_upgrade(format!("the region {name}")));
+            }
             // A region that only the other region has linked may have writes too, and cannot be asked.
             Ok(session) if !session.terms.profile.regions.is_subset(&ring.regions()) => {
                 return Ok(Some(format!("{name} has linked a further region: link or unlink that region everywhere")));

@@ -33,18 +33,18 @@ pub enum Rollback {
         "this region was rolled back to a snapshot, and may hold values that were deleted since: unlink it in the other \
          regions, rescue its new writes with `starling region tail {0}`, and replace it with an empty cluster"
     )]
-    OfThisRegion(RegionName),
+    ThisRegion(RegionName),
     #[error(
         "{0} was rolled back to a snapshot, and may hold values that were deleted since: run `starling region unlink {0}`, \
          rescue its new writes with `starling region tail` there, and replace it with an empty cluster"
     )]
-    OfOtherRegion(RegionName),
+    OtherRegion(RegionName),
     #[error(
         "some nodes of {region} were rolled back to snapshots ({}): start all its other nodes; if they were not rolled \
          back, replace the old disks with empty ones",
         nodes.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ")
     )]
-    OfNodes { region: String, nodes: Vec<NodeName> },
+    SomeNodes { region: String, nodes: Vec<NodeName> },
 }
 
 impl Remote {
@@ -63,8 +63,8 @@ impl Remote {
             }
             Audit::Passed => Ok(()),
             Audit::TooFewAnswers => Err(LinkFailure::Isolated),
-            Audit::OldCopies(nodes) => Err(Rollback::OfNodes { region: "this region".to_owned(), nodes }.into()),
-            Audit::RolledBack => Err(Rollback::OfThisRegion(self.name.clone()).into()),
+            Audit::OldCopies(nodes) => Err(Rollback::SomeNodes { region: "this region".to_owned(), nodes }.into()),
+            Audit::RolledBack => Err(Rollback::ThisRegion(self.name.clone()).into()),
         }
     }
 
@@ -97,12 +97,12 @@ impl Remote {
         let revision = self.with_link(|link| link.revision).ok_or(LinkFailure::Connecting)?;
         let record = store.region_record(origin).only_of(directories);
         if record.is_rolled_back {
-            return Err(Rollback::OfOtherRegion(self.name.clone()).into());
+            return Err(Rollback::OtherRegion(self.name.clone()).into());
         }
         let Audited { audit, mut present, of_caller } =
             session.ask_at_once(call::link_audit(session.own, record.watermarks.clone(), own)).await?;
         match audit {
-            _ if of_caller.is_rolled_back => Err(Rollback::OfThisRegion(self.name.clone()).into()),
+            _ if of_caller.is_rolled_back => Err(Rollback::ThisRegion(self.name.clone()).into()),
             Audit::Passed => {
                 // Any other directory was not asked about its remembered watermark.
                 present.retain(|watermark| directories.contains(&watermark.run.directory));
@@ -113,9 +113,9 @@ impl Remote {
             Audit::TooFewAnswers => {
                 Err(RegionError::Unavailable("most nodes of the other region do not answer".to_owned()).into())
             }
-            Audit::OldCopies(nodes) => Err(Rollback::OfNodes { region: self.name.to_string(), nodes }.into()),
+            Audit::OldCopies(nodes) => Err(Rollback::SomeNodes { region: self.name.to_string(), nodes }.into()),
             Audit::RolledBack => {
-                let rollback = Rollback::OfOtherRegion(self.name.clone());
+                let rollback = Rollback::OtherRegion(self.name.clone());
                 tracing::error!(%rollback, "a link has stopped");
                 store.change_region_record(origin, revision, |record| record.is_rolled_back = true);
                 Err(rollback.into())

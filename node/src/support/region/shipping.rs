@@ -111,7 +111,7 @@ impl Remote {
         let (count, objects) = pack_first(&self.cluster.store, objects, self.list_size(&session)).await?;
         outcomes.truncate(positions.get(count).copied().unwrap_or(usize::MAX));
         let is_too_large = count == 1 && objects.compressed.len() > self.largest_call(&session);
-        let stored = if is_too_large && session.has(Features::LINKS_2) {
+        let stored = if is_too_large && session.has(Features::UPLOADS_AND_DRAINS) {
             drop(objects);
             vec![Box::pin(self.upload(session, wanted[positions[0]].0, first)).await?]
         } else {

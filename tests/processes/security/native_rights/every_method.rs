@@ -140,7 +140,7 @@ impl Right {
 
     fn of_control(request: &ControlRequest) -> Right {
         match request.name().strip_prefix("ControlService.").unwrap() {
-            "whoami" | "oidc_login" | "layout" | "settings" | "time" | "former_cluster_ids" | "is_cut_off" => {
+            "whoami" | "oidc_login" | "layout" | "settings" | "time" | "former_cluster_ids" | "lacks_majority" => {
                 Right::Login
             }
             // The reply has the refusals that depend on what changes. `overwriting.rs` tests them.
