@@ -266,7 +266,7 @@ fn an_import_checks_its_file_before_it_connects() {
 fn an_empty_target_is_listed_and_pruned_without_a_cluster_but_does_not_verify() {
     let dir = tempfile::tempdir().unwrap();
     let target = dir.path().to_str().unwrap();
-    assert_eq!(stdout(&run(&["backup", "list", target, "-o", "json"])), "{\"generations\":[]}\n");
+    assert_eq!(stdout(&run(&["backup", "list", target, "-o", "json"])), "{\"generations\":[],\"clusters\":[]}\n");
     let pruned = run(&["backup", "prune", target, "--keep", "14d", "-o", "json"]);
     assert_eq!(stdout(&pruned), "{\"dry_run\":false,\"generations\":[]}\n");
     let verified = run(&["backup", "verify", target]);

@@ -166,15 +166,17 @@ fn a_wiped_disk_needs_a_new_directory_id() {
 }
 
 #[test]
-fn an_old_copy_stops_when_it_sees_more_dots_of_its_own_than_a_crash_can_lose() {
+fn a_write_with_a_context_from_the_undone_future_begins_a_new_history() {
     // After the snapshot the directory has minted further dots, which a client sends back in a context.
     let dots_after = |further| {
         let restore = vec![Step::Read { at: 0, and: 0 }, Step::RollBack { at: 0 }, write_after(0, 0)];
         run(&[vec![write(0), Step::Snapshot { at: 0 }], vec![write(0); further], restore].concat()).dots()
     };
-    assert_eq!(dots_after(2).len(), 3, "the last write is refused");
-    let dots = dots_after(1);
-    assert_ne!(dots[2].history, dots[0].history, "the last write begins a new history");
+    for further in 1..=3 {
+        let dots = dots_after(further);
+        assert_eq!(dots.len(), further + 2, "the last write is accepted");
+        assert_ne!(dots[further + 1].history, dots[0].history);
+    }
 }
 
 #[test]

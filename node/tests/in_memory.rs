@@ -272,7 +272,7 @@ async fn a_cluster_of_nodes_in_memory_serves_and_stops_cleanly() {
         let last: Arc<Mutex<Vec<u8>>> = Arc::default();
         let seen = Arc::clone(&last);
         disk.observe(Arc::new(move |batch| {
-            let change = batch.changes().last().unwrap();
+            let change = batch.changes().iter().rfind(|change| !change.key.starts_with(b"commits/")).unwrap();
             *seen.lock().unwrap() = if change.space == Space::Meta { change.key.clone() } else { Vec::new() };
         }));
         stop.send(()).unwrap();

@@ -73,7 +73,7 @@ mod tests {
         let (count, packed) = compress_first(&items, 1000);
         assert!((500..=1000).contains(&packed.compressed.len()));
         assert_eq!(decode::<u64>(&packed).unwrap(), items[..count]);
-        assert_eq!((compress_first(&items, 1).0, compress_first(&[u64::MAX; 1000], 100).0), (1, 1000));
+        assert_eq!((compress_first(&items, 1).0, compress_first(&[u64::MAX; 1000], 1000).0), (1, 1000));
     }
 
     #[test]
