@@ -26,7 +26,7 @@ use starling_core::layout::Member;
 use starling_core::name::NodeName;
 use starling_core::replacement::difference;
 use starling_core::ring::{Epoch, LogDecree, Ring};
-use starling_gossip::Peer;
+use starling_gossip::{Peer, Standing};
 use starling_proto::call_within;
 use starling_proto::control::{Call, Registration, RegistrationError, call};
 use starling_storage::{Health, Identity, StoreError};
@@ -196,7 +196,11 @@ impl DiskReplacement {
         // The layout in this old copy is outdated, so the members that it lists may have left.
         let may_be_member =
             |peer: &Peer| peer.announcement.cluster == Some(ring.cluster()) || ring.is_member(peer.node);
-        for address in self.live_peers(may_be_member) {
+        // Serving members are asked last, so that the log has their reason, and not that of another old copy.
+        let serves = |peer: &Peer| peer.announcement.standing == Standing::Serving;
+        let addresses =
+            [false, true].map(|wanted| self.live_peers(|peer| may_be_member(peer) && serves(peer) == wanted));
+        for address in addresses.concat() {
             let (name, in_place_of) = (own.name.clone(), Some(own.directory));
             match self.ask_to_register(&address, call::register(Registration { name, directory, in_place_of })).await {
                 Ok(node) => {
