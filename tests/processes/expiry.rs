@@ -62,7 +62,10 @@ async fn values_are_readable_until_they_expire_and_then_deleted_everywhere_despi
         if got.is_found() { Err(format!("{:?}", texts(&got))) } else { Ok(()) }
     })
     .await;
-    assert!(!carts.keys().await.unwrap().keys.contains(&"short".into()), "an expired key is not listed");
+    // Gossip can still name n4 as the holder of a delivered hint, until it declares n4 dead.
+    let listed =
+        eventually("a listing succeeds", || async { carts.keys().await.map_err(|error| error.to_string()) }).await;
+    assert!(!listed.keys.contains(&"short".into()), "an expired key is not listed");
 
     for ((name, n), until) in &expiry_times {
         let bucket = &client.bucket(name).unwrap();

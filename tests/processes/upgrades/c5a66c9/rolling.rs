@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use starling_client::Client;
 use starling_client::watch::{Event, Watch};
+use starling_core::layout::LayoutVersion;
 use starling_tests::{Cluster, eventually, previous_release, text, texts};
 
 use super::program;
@@ -21,6 +22,10 @@ async fn all_types_a_consumer_and_a_link_continue_through_a_rolling_upgrade() {
     link(&us, "eu", &eu).await;
     let client = eu.patient_client().await;
     let token = program::run(&client, eu.address(1)).await.unwrap();
+    // The program changes the ring. A cursor that is taken during that change may have to scan again.
+    for index in 1..=3 {
+        eu.wait_settled(index, LayoutVersion(2)).await;
+    }
     let mut watch = client.bucket("carts").unwrap().watch().prefix("round").retry_for(Duration::from_secs(60));
     watch.page().await.unwrap();
     let consumed = Arc::<Mutex<BTreeSet<Bytes>>>::default();
