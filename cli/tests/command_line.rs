@@ -268,7 +268,7 @@ fn an_empty_target_is_listed_and_pruned_without_a_cluster_but_does_not_verify() 
     let target = dir.path().to_str().unwrap();
     assert_eq!(stdout(&run(&["backup", "list", target, "-o", "json"])), "{\"generations\":[],\"clusters\":[]}\n");
     let pruned = run(&["backup", "prune", target, "--keep", "14d", "-o", "json"]);
-    assert_eq!(stdout(&pruned), "{\"dry_run\":false,\"generations\":[]}\n");
+    assert_eq!(stdout(&pruned), "{\"dry_run\":false,\"generations\":[],\"versioned\":false}\n");
     let verified = run(&["backup", "verify", target]);
     assert_eq!(verified.status.code(), Some(1));
     assert!(stderr(&verified).contains("holds no backup"), "{}", stderr(&verified));
