@@ -221,6 +221,10 @@ faults! {
     IgnoreRunOfPosition = "ignore-run-of-position",
     /// R36: a region that was rolled back keeps shipping.
     ShipAfterRollback = "ship-after-rollback",
+    /// R34: an old copy starts empty although other members have lost data too.
+    EmptySeveralOldCopies = "empty-several-old-copies",
+    /// A cursor continues after its bucket has got another sibling mode.
+    FeedIgnoresMode = "feed-ignores-mode",
 }
 
 impl fmt::Display for Fault {

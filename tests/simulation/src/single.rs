@@ -57,8 +57,10 @@ const FAULTS_OF_REGIONS: [Fault; 10] = [
     Fault::ShipAfterRollback,
 ];
 
-/// The deliberate faults that only the operator's rollbacks can reveal.
-const FAULTS_OF_ROLLBACKS: [Fault; 5] = [
+/// The deliberate faults that only the operator's actions can reveal.
+const FAULTS_OF_OPERATOR: [Fault; 7] = [
+    Fault::EmptySeveralOldCopies,
+    Fault::FeedIgnoresMode,
     Fault::ConfirmRunFromDisk,
     Fault::TrustEndedHistories,
     Fault::IgnoreCommitCount,
@@ -188,7 +190,7 @@ impl SingleRun {
     }
 
     pub fn has_operator(&self) -> bool {
-        let for_fault = self.fault.map(|fault| FAULTS_OF_ROLLBACKS.contains(&fault));
+        let for_fault = self.fault.map(|fault| FAULTS_OF_OPERATOR.contains(&fault));
         !self.is_strict()
             && self.operator.or(for_fault).unwrap_or_else(|| rng_for(self.seed, "operator").random_ratio(1, 5))
     }

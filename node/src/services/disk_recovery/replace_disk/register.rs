@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use starling_core::fault::{self, Fault};
 use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::name::NodeName;
 use starling_core::replacement::{Claim, Holder, NotNow};
@@ -78,7 +79,7 @@ impl DiskReplacement {
         let others = ring.survivors(&[node].into()).into_iter();
         let asked = others.map(|other| async move { self.has_lost_data(ring, other).await.then_some(other) });
         let lacking: Vec<NodeId> = futures::future::join_all(asked).await.into_iter().flatten().collect();
-        if lacking.is_empty() {
+        if lacking.is_empty() || fault::is_on(Fault::EmptySeveralOldCopies) {
             return Ok(());
         }
         Err(RegistrationError::Unavailable(format!(
