@@ -210,11 +210,11 @@ pub enum ClientError {
     #[error("the cluster is overloaded, try again in {retry_after:.0?}: {}", list(.tried))]
     Overloaded { retry_after: Duration, tried: Vec<Attempt> },
     /// Fewer replicas answered a read than requested. Try again, or use a smaller quorum.
-    #[error("{}", missed_quorum("read quorum not met", "answered", .quorum, .counted))]
+    #[error("read quorum not met: {}", .quorum.describe_miss(.counted, "answered"))]
     ReadQuorumNotMet { quorum: Quorum, counted: Tally, replicas: Vec<ReplicaReport> },
     /// Fewer replicas stored a write than requested. The write may or may not survive. Repeating it with the same
     /// request id is safe.
-    #[error("{}", missed_quorum("write quorum not met, outcome unknown", "acknowledged", .quorum, .acknowledged))]
+    #[error("write quorum not met, outcome unknown: {}", .quorum.describe_miss(.acknowledged, "acknowledged"))]
     WriteQuorumNotMet { quorum: Quorum, acknowledged: Tally, replicas: Vec<ReplicaReport> },
     /// The deadline passed before a node answered. Repeat a read. A write may have happened or not; repeating it with
     /// the same request id is safe.
@@ -290,32 +290,9 @@ fn list(tried: &[Attempt]) -> String {
     texts.join("; ")
 }
 
-/// Says which part of the quorum is missing.
-fn missed_quorum(what: &str, did: &str, quorum: &Quorum, tally: &Tally) -> String {
-    let (all, wanted) = (tally.primaries + tally.fallbacks, quorum.replicas());
-    let (primaries, wanted_primaries) = (tally.primaries, quorum.primaries());
-    match (all < wanted, primaries < wanted_primaries) {
-        (true, true) => format!("{what}: {all} of {wanted} {did}, {primaries} of {wanted_primaries} primaries"),
-        (false, true) => format!("{what}: {primaries} of {wanted_primaries} primaries {did}"),
-        (_, false) => format!("{what}: {all} of {wanted} {did}"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use starling_core::quorum::{Level, ReplicaCount};
-
     use super::*;
-
-    #[test]
-    fn a_missed_quorum_says_what_is_missing() {
-        let quorum = |w, pw| Quorum::of_write(Level::Count(w), Level::Count(pw), ReplicaCount::DEFAULT).unwrap();
-        let text =
-            |quorum, primaries, fallbacks| missed_quorum("missed", "did", &quorum, &Tally { primaries, fallbacks });
-        assert_eq!(text(quorum(2, 2), 1, 2), "missed: 1 of 2 primaries did");
-        assert_eq!(text(quorum(3, 2), 1, 1), "missed: 2 of 3 did, 1 of 2 primaries");
-        assert_eq!(text(quorum(3, 1), 1, 1), "missed: 2 of 3 did");
-    }
 
     #[test]
     fn a_reason_is_given_once_with_all_its_nodes() {

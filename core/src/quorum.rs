@@ -197,6 +197,17 @@ impl Quorum {
     pub fn is_met(&self, tally: Tally) -> bool {
         tally.primaries + tally.fallbacks >= self.replicas() && tally.primaries >= self.primaries()
     }
+
+    /// Says which part of the quorum is missing, as in "1 of 2 primaries answered".
+    pub fn describe_miss(&self, tally: &Tally, verb: &str) -> String {
+        let (all, wanted) = (tally.primaries + tally.fallbacks, self.replicas());
+        let (primaries, wanted_primaries) = (tally.primaries, self.primaries());
+        match (all < wanted, primaries < wanted_primaries) {
+            (true, true) => format!("{all} of {wanted} {verb}, {primaries} of {wanted_primaries} primaries"),
+            (false, true) => format!("{primaries} of {wanted_primaries} primaries {verb}"),
+            (_, false) => format!("{all} of {wanted} {verb}"),
+        }
+    }
 }
 
 /// A number of nodes, by role.
@@ -240,6 +251,15 @@ mod tests {
         assert!(Quorum::of_read(Level::Count(0), Level::Default, copies(3)).is_err());
         assert!("some".parse::<Level>().is_err());
         assert!(ReplicaCount::try_from(8).is_err());
+    }
+
+    #[test]
+    fn a_missed_quorum_says_what_is_missing() {
+        let quorum = |replicas, primaries| Quorum { replicas, primaries };
+        let text = |quorum: Quorum, primaries, fallbacks| quorum.describe_miss(&Tally { primaries, fallbacks }, "did");
+        assert_eq!(text(quorum(2, 2), 1, 2), "1 of 2 primaries did");
+        assert_eq!(text(quorum(3, 2), 1, 1), "2 of 3 did, 1 of 2 primaries");
+        assert_eq!(text(quorum(3, 1), 1, 1), "2 of 3 did");
     }
 
     #[test]

@@ -369,10 +369,10 @@ pub enum RequestError {
     #[error("this node does not serve: {0}")]
     NotServing(String),
     /// Too few replicas answered. Nothing was changed.
-    #[error("read quorum not met: {} of {} answered", counted.primaries + counted.fallbacks, quorum.replicas())]
+    #[error("read quorum not met: {}", quorum.describe_miss(counted, "answered"))]
     ReadQuorumNotMet { quorum: Quorum, counted: Tally, replicas: Vec<ReplicaReport> },
     /// Too few replicas stored the write. It may survive or not. Repeating the same request is safe.
-    #[error("write quorum not met: {} of {} acknowledged", acknowledged.primaries + acknowledged.fallbacks, quorum.replicas())]
+    #[error("write quorum not met: {}", quorum.describe_miss(acknowledged, "acknowledged"))]
     WriteOutcomeUnknown { quorum: Quorum, acknowledged: Tally, replicas: Vec<ReplicaReport> },
     /// Too few nodes are up for a complete listing.
     #[error("the listing would be incomplete: {0}")]
