@@ -76,6 +76,7 @@ pub fn write(n: u64, value: Bytes) -> Mutation {
         kind: ValueKind::Siblings,
         wall: Hlc::from_millis(1_700_000_000_000 + n),
         typed: None,
+        exceeds_limits: false,
         fresh_birth: Birth(0x1234_5678_9abc_def0 ^ n),
     }
 }

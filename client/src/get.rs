@@ -80,6 +80,11 @@ impl Fetched {
         !self.reply.siblings.is_empty()
     }
 
+    /// Whether a counter of this key adds up the values of concurrent puts, as after restores in two regions at once.
+    pub fn adds_up_puts(&self) -> bool {
+        self.reply.options.adds_up_puts
+    }
+
     /// The version vector of everything that was read, for display and tests.
     pub fn clock(&self) -> &Clock {
         &self.reply.clock

@@ -431,6 +431,13 @@ impl Put {
         self
     }
 
+    /// Writes as if the bucket's `max_siblings` and `max_object_size` had their highest values. This needs the permission
+    /// `settings`, and is meant for restores.
+    pub fn exceed_limits(mut self) -> Put {
+        self.0.options.exceeds_limits = true;
+        self
+    }
+
     /// Keeps the value until it is deleted, even if values of this bucket expire by default. Repeating a request does
     /// not change the expiry time of a value that is already written.
     pub fn for_good(mut self) -> Put {

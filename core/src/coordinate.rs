@@ -24,6 +24,7 @@ use crate::hlc::Hlc;
 use crate::ids::{Birth, RequestId};
 use crate::kind::ValueKind;
 use crate::object::{CausalContext, Object, Sibling, Value};
+use crate::settings::MAX_SIBLINGS;
 
 /// A client's write as the coordinator's store applies it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,6 +38,8 @@ pub struct Mutation {
     pub kind: ValueKind,
     /// What `value` means, if the key is typed.
     pub typed: Option<Box<TypedWrite>>,
+    /// The highest limits that a bucket can have apply, instead of the bucket's own limits.
+    pub exceeds_limits: bool,
     /// The time of the write, according to [`crate::expiry::ExpiryTime`].
     pub wall: Hlc,
     /// A random id for the new history, if one has to begin.
@@ -55,6 +58,8 @@ pub struct ObjectLimits {
     /// Bytes of user data in all siblings.
     pub bytes: usize,
 }
+
+const HIGHEST_LIMITS: ObjectLimits = ObjectLimits { siblings: MAX_SIBLINGS, bytes: MAX_OBJECT_BYTES };
 
 /// What a write has done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,6 +99,7 @@ pub fn coordinate(
     minter: &DotGenerator,
     limits: &ObjectLimits,
 ) -> Result<Coordinated, WriteRefused> {
+    let limits = if write.exceeds_limits { &HIGHEST_LIMITS } else { limits };
     if let Some(typed) = &write.typed {
         return datatype::apply(object, own_counter, (&write, typed), minter, limits);
     }

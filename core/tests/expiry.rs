@@ -65,6 +65,7 @@ fn put(object: &mut Object, own: &mut Option<OwnCounter>, number: u64, now: Wall
         kind: ValueKind::Siblings,
         wall: Hlc::from_millis(now.0),
         typed: None,
+        exceeds_limits: false,
         fresh_birth: Birth(number),
     };
     coordinate(object, own, write, &minter(1), &UNLIMITED).expect("without limits no write is refused");

@@ -50,6 +50,7 @@ fn write(request: u64, value: &[u8], seen: &CausalContext, kind: ValueKind) -> M
         kind,
         wall: Hlc::from_millis(0),
         typed: None,
+        exceeds_limits: false,
         fresh_birth: Birth(NEW + request),
     }
 }

@@ -503,6 +503,7 @@ fn write(number: u64) -> Mutation {
         kind: ValueKind::Siblings,
         wall: Hlc::from_millis(number),
         typed: None,
+        exceeds_limits: false,
         fresh_birth: Birth(number),
     }
 }

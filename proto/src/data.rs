@@ -125,7 +125,14 @@ pub struct GetReply {
     /// None for a node's own copy.
     pub quorum: Option<Quorum>,
     pub replicas: Vec<ReplicaReport>,
-    pub options: NoOptions,
+    pub options: GetReplyOptions,
+}
+
+starling_core::options! {
+    pub struct GetReplyOptions {
+        /// A counter of this key adds up the values of concurrent puts.
+        optional 1 => pub adds_up_puts: bool,
+    }
 }
 
 /// A live sibling in a [`GetReply`].
@@ -186,6 +193,8 @@ starling_core::options! {
         optional 5 => pub first_attempt: bool,
         /// The write waits until this many regions have it durably, including this region. Leave it out for one region.
         required 6 => pub regions: Option<u8>,
+        /// The bucket's `max_siblings` and `max_object_size` count as their highest values. Needs the permission `settings`.
+        optional 7 => pub exceeds_limits: bool,
     }
 }
 

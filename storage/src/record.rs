@@ -133,6 +133,7 @@ mod tests {
             kind: ValueKind::Siblings,
             wall: Hlc::from_millis(1_000),
             typed: None,
+            exceeds_limits: false,
             fresh_birth: Birth(3),
         };
         let mut record = Record { hints_for: [NodeId(4)].into(), ..Record::default() };

@@ -175,14 +175,14 @@ fn check_limits(
     typed: &TypedWrite,
     limits: &ObjectLimits,
 ) -> Result<(), UpdateRefused> {
-    let now = typed.time.now;
+    let (now, limits) = (typed.time.now, typed.limits_of_key(limits));
     let check = |size: fn(&Sibling) -> usize, unit, limit| {
         let total = |object| visible(object, now).map(size).sum::<usize>();
         let count = total(after);
         if count > limit && count > total(before) { Err(UpdateRefused::Full { count, unit, limit }) } else { Ok(()) }
     };
-    check(|_| 1, "elements and fields", typed.max_entries())?;
-    check(|sibling| sibling.value.size(), "bytes", typed.max_bytes().min(limits.bytes))?;
+    check(|_| 1, "elements and fields", limits.siblings)?;
+    check(|sibling| sibling.value.size(), "bytes", limits.bytes)?;
     if !typed.update.has_increments() {
         return Ok(());
     }

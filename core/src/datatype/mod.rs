@@ -35,6 +35,8 @@ use crate::name::BucketType;
 pub const MAX_ENTRIES: usize = 5000;
 /// The most bytes that updates may put into the entries of one key.
 pub const MAX_ENTRY_BYTES: usize = 1 << 20;
+/// The most entries in one put. A larger value takes several puts with the same context.
+pub const MAX_PUT_ENTRIES: usize = 25_000;
 /// The longest name of a map's field, in bytes.
 pub const MAX_FIELD_BYTES: usize = 255;
 /// The largest encoded [`Update`].

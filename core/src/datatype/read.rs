@@ -35,6 +35,16 @@ impl DataType {
         }
         TypedValue::of_fields(self, fields)
     }
+
+    /// Whether a counter adds up the values of different puts, which have not seen each other.
+    pub fn adds_up_puts(self, object: &Object, now: WallTime) -> bool {
+        let mut first_puts = BTreeMap::new();
+        let is_further_put = |Visible { sibling, field, content }| {
+            matches!(content, Content::Amount(amount) if amount != 0)
+                && *first_puts.entry(field).or_insert(sibling.request) != sibling.request
+        };
+        self != DataType::Set && entries(object, now).into_iter().any(is_further_put)
+    }
 }
 
 impl Visible<'_> {

@@ -6,16 +6,19 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::entry::Content;
-use super::{DataType, FieldType, MAX_ENTRIES, MAX_ENTRY_BYTES, MAX_FIELD_BYTES, MAX_REQUEST_BYTES, Map, TypedValue};
+use super::{
+    DataType, FieldType, MAX_ENTRIES, MAX_ENTRY_BYTES, MAX_FIELD_BYTES, MAX_PUT_ENTRIES, MAX_REQUEST_BYTES, Map,
+    TypedValue,
+};
 use crate::codec;
+use crate::coordinate::ObjectLimits;
 use crate::expiry::ExpiryTime;
 use crate::object::Value;
 
-/// Merges between replicas have no limits, and a restore has to bring their results back. So a put may exceed the limits of
-/// updates by this factor. It is enough for a key that each of five regions has filled.
-const ALLOWANCE_OF_PUTS: usize = 5;
-/// The largest JSON of a put, with each escape counted as one byte. It has room for the entries and their punctuation.
-const MAX_JSON_BYTES: usize = (ALLOWANCE_OF_PUTS + 1) * MAX_ENTRY_BYTES;
+/// The largest JSON of a put, with each escape counted as one byte.
+const MAX_JSON_BYTES: usize = 6 << 20;
+/// Roughly what a stored entry takes besides its content.
+const ENTRY_OVERHEAD: usize = 64;
 
 /// Changes of one key, which are applied together. The removals come first, whatever the order of the calls.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -179,8 +182,9 @@ impl TypedWrite {
             return Err(InvalidUpdate::Increment);
         }
         update.fields().try_for_each(|(field, field_type)| check_field(data_type, field, field_type))?;
-        let write = TypedWrite { update, attempt, time };
-        check_size(write.update.additions().count(), "elements and fields", write.max_entries()).map(|()| write)
+        let most = if attempt.is_some() { MAX_ENTRIES } else { MAX_PUT_ENTRIES };
+        check_size(update.additions().count(), "elements and fields", most)?;
+        Ok(TypedWrite { update, attempt, time })
     }
 
     /// Whether the write is certain to mint only one dot.
@@ -209,16 +213,13 @@ impl TypedWrite {
             || matches!(content, Content::Element(element) if is_removed(element))
     }
 
-    pub(super) fn max_entries(&self) -> usize {
-        MAX_ENTRIES * self.allowance()
-    }
-
-    pub(super) fn max_bytes(&self) -> usize {
-        MAX_ENTRY_BYTES * self.allowance()
-    }
-
-    fn allowance(&self) -> usize {
-        if self.is_update() { 1 } else { ALLOWANCE_OF_PUTS }
+    /// How far this write may fill a key. Merges have no limits, and the puts of a restore have to bring their results back.
+    pub(super) fn limits_of_key(&self, of_bucket: &ObjectLimits) -> ObjectLimits {
+        if self.is_update() {
+            ObjectLimits { siblings: MAX_ENTRIES, bytes: MAX_ENTRY_BYTES.min(of_bucket.bytes) }
+        } else {
+            ObjectLimits { siblings: MAX_PUT_ENTRIES.max(of_bucket.bytes / ENTRY_OVERHEAD), bytes: of_bucket.bytes }
+        }
     }
 }
 

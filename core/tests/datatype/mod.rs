@@ -53,6 +53,7 @@ impl Node {
             condition: None,
             kind: ValueKind::Typed(self.data_type),
             wall: Hlc::from_millis(self.now.0),
+            exceeds_limits: false,
             fresh_birth: Birth(self.requests),
         }
     }

@@ -315,6 +315,7 @@ impl CausalityModel {
             kind: self.kind,
             wall: Hlc::from_millis(wall),
             typed: None,
+            exceeds_limits: false,
             fresh_birth,
         };
         let directory = disk.run.directory;

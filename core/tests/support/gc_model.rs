@@ -344,6 +344,7 @@ impl Run {
             kind: ValueKind::Siblings,
             wall: Hlc::from_millis(self.clock(at).0),
             typed: None,
+            exceeds_limits: false,
             fresh_birth: Birth(self.births),
         };
         let (expires, seen) = (write.value.bytes().map(|_| write.value.until()), write.seen.clock.clone());

@@ -58,7 +58,17 @@ pub fn states(steps: &[Step], kind: ValueKind) -> Vec<Object> {
                 let value = value_of(request);
                 let fresh_birth = Birth(number as u64);
                 let (wall, request) = (Hlc::from_millis(wall), RequestId(request.into()));
-                let write = Mutation { value, seen, request, condition: None, kind, wall, typed: None, fresh_birth };
+                let write = Mutation {
+                    value,
+                    seen,
+                    request,
+                    condition: None,
+                    kind,
+                    wall,
+                    typed: None,
+                    exceeds_limits: false,
+                    fresh_birth,
+                };
                 let (object, own_counter) = &mut replicas[at];
                 coordinate(object, own_counter, write, &minter(at), &UNLIMITED)
                     .expect("without limits no write is refused");

@@ -123,6 +123,7 @@ fn object_of(write: WriteNumber) -> Object {
         kind: ValueKind::Siblings,
         wall: Hlc::from_millis(number),
         typed: None,
+        exceeds_limits: false,
         fresh_birth: Birth(number),
     };
     coordinate(&mut object, &mut None, write, &minter(COORDINATOR), &UNLIMITED)

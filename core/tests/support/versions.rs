@@ -65,6 +65,7 @@ fn write(value: &str, request: u64, seen: CausalContext) -> Mutation {
         kind: ValueKind::Siblings,
         wall: Hlc::from_millis(request),
         typed: None,
+        exceeds_limits: false,
         fresh_birth: Birth(1),
     }
 }

@@ -242,6 +242,7 @@ mod tests {
             kind: ValueKind::Siblings,
             wall: Hlc::from_millis(1_000),
             typed: None,
+            exceeds_limits: false,
             fresh_birth: Birth(number),
         }
     }

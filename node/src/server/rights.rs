@@ -18,6 +18,9 @@ pub fn authorize_data(security: &Security, caller: &Caller, request: &Data) -> R
     let list = |bucket: &BucketName| check(Need::List(bucket.clone()), "list keys");
     let write = |put: &PutRequest| {
         check(Need::Write(put.key.bucket().clone()), "write")?;
+        if put.options.exceeds_limits {
+            check(Need::Settings(put.key.bucket().clone()), "write beyond the limits")?;
+        }
         if reveals_content(put) { read(put.key.bucket()) } else { Ok(()) }
     };
     match request {
@@ -30,7 +33,9 @@ pub fn authorize_data(security: &Security, caller: &Caller, request: &Data) -> R
         Data::Put { request } => write(request),
         Data::PutMany { request } => {
             let needs_the_same = |one: &PutRequest, next: &PutRequest| {
-                one.key.bucket() == next.key.bucket() && reveals_content(one) == reveals_content(next)
+                one.key.bucket() == next.key.bucket()
+                    && reveals_content(one) == reveals_content(next)
+                    && one.options.exceeds_limits == next.options.exceeds_limits
             };
             request.body.chunk_by(needs_the_same).try_for_each(|run| write(&run[0]))
         }

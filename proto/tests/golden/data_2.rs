@@ -13,9 +13,9 @@ use starling_core::quorum::Level;
 use starling_core::token::Partition;
 use starling_core::wall::WallTime;
 use starling_proto::data::{
-    BucketsRequest, DataServiceRequest, DataServiceResponse, Effect, Expiry, GetReply, GetRequest, KeysPage,
-    KeysRequest, ListingOptions, LocateRequest, OtherError, PutReply, PutRequest, RequestError, SiblingView, Ttl,
-    WithOptions,
+    BucketsRequest, DataServiceRequest, DataServiceResponse, Effect, Expiry, GetReply, GetReplyOptions, GetRequest,
+    KeysPage, KeysRequest, ListingOptions, LocateRequest, OtherError, PutOptions, PutReply, PutRequest, RequestError,
+    SiblingView, Ttl, WithOptions,
 };
 use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest, FeedStart};
 use starling_proto::scan::{ScanContents, ScanEntry, ScanPage, ScanPosition, ScanRequest};
@@ -101,6 +101,9 @@ fn add_responses(table: &mut Table) {
     table.row("Get, failed", &DataServiceResponse::Get(Err(RequestError::Other(Box::new(other)))));
     let options = ListingOptions { may_be_incomplete: true };
     table.row("Buckets, incomplete", &DataServiceResponse::Buckets(Ok(WithOptions { body: vec![bucket()], options })));
+    table.heading("options for restores");
+    table.row("exceeds_limits", &PutOptions { exceeds_limits: true, ..PutOptions::default() });
+    table.row("adds_up_puts", &GetReplyOptions { adds_up_puts: true });
     table.heading("Effect");
     every!(table, Effect {
         NothingDone => Effect::NothingDone,

@@ -93,6 +93,7 @@ pub fn object() -> Object {
             kind: ValueKind::Siblings,
             wall: Hlc::from_millis(1_700_000_000_000),
             typed: None,
+            exceeds_limits: false,
             fresh_birth: Birth(3),
         };
         coordinate(&mut object, &mut mark, write, &minter, &limits).unwrap();

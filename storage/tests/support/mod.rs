@@ -167,6 +167,7 @@ pub fn put(n: u64, value: &str) -> Mutation {
         kind: ValueKind::Siblings,
         wall: Hlc::from_millis(1_000 + n),
         typed: None,
+        exceeds_limits: false,
         fresh_birth: Birth(n),
     }
 }

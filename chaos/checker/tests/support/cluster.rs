@@ -243,6 +243,7 @@ impl<I: Iterator<Item = u8>> Cluster<I> {
             kind: mode.into(),
             wall,
             typed: None,
+            exceeds_limits: false,
             fresh_birth,
         };
         let minter = DotGenerator { directory: DirectoryId(at as u64), run: 1, trusted: TrustedCounters::OfThisRun };

@@ -81,7 +81,9 @@ impl BulkRequest for PutRequest {
         // A condition needs the permission to read.
         let is_conditional =
             |put: &PutRequest| put.condition.is_some() || (put.context.is_some() && put.key.bucket().is_strict());
-        let needs = |put: &PutRequest| (is_conditional(put), put.w, put.pw, put.r, put.options.regions);
+        let needs = |put: &PutRequest| {
+            (is_conditional(put), put.w, put.pw, put.r, put.options.regions, put.options.exceeds_limits)
+        };
         needs(self) == needs(other)
     }
 

@@ -98,6 +98,7 @@ impl Coordinator {
             value: put.value,
             request: put.request_id,
             condition: put.condition,
+            exceeds_limits: put.options.exceeds_limits,
             kind,
             wall: Hlc::from_millis(time.now.0),
             fresh_birth: Birth(rand::random()),

@@ -451,6 +451,7 @@ mod tests {
                 kind: ValueKind::Siblings,
                 wall: Hlc::from_millis(1_000),
                 typed: None,
+                exceeds_limits: false,
                 fresh_birth: Birth(1),
             };
             let limits = ObjectLimits { siblings: 9, bytes: 99 };

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use starling_core::context::{Context, InvalidContext};
+use starling_core::datatype::DataType;
 use starling_core::expiry::ExpiryTime;
 use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
@@ -11,7 +12,7 @@ use starling_core::report::Refusal;
 use starling_core::ring::Ring;
 use starling_core::token::Token;
 use starling_core::wall::WallTime;
-use starling_proto::data::{GetReply, PutRequest, RequestError, SiblingView};
+use starling_proto::data::{GetReply, GetReplyOptions, PutRequest, RequestError, SiblingView};
 
 use crate::cluster::capacity::Capacity;
 use crate::support::security::{ContextSigner, without_signature};
@@ -32,11 +33,13 @@ pub fn reply_to_get(
         return Err(RequestError::Refused(Refusal::TooLarge));
     }
     let kind = ValueKind::of(ring.read(), key);
+    let adds_up_puts = DataType::of(key.bucket().bucket_type()).is_some_and(|of| of.adds_up_puts(object, time.now));
     Ok(GetReply {
         siblings: views(kind, object, &object.present(kind, time.now), time.now),
         context: has_context(key, object).then(|| signer.sign(key, context_of(ring, key, kind.context(object, time)))),
         deleted: object.is_deleted(kind, time.now),
         clock: object.clock().clone(),
+        options: GetReplyOptions { adds_up_puts },
         ..GetReply::default()
     })
 }

@@ -140,6 +140,7 @@ pub(super) mod tests {
             kind: ValueKind::Siblings,
             wall: Hlc::from_millis(1_000),
             typed: None,
+            exceeds_limits: false,
             fresh_birth: Birth(number),
         };
         let mut object = before.clone();

@@ -55,7 +55,8 @@ impl Coordinator {
     }
 
     fn strict_write(&self, request: &Request, put: &PutRequest) -> Result<Write, RequestError> {
-        let of_bucket = self.cluster.store.bucket_settings(&put.key).max_object_size;
+        let of_bucket =
+            self.cluster.store.bucket_settings(&put.key).max_object_size.filter(|_| !put.options.exceeds_limits);
         let (bytes, limit) = (put.value.size(), of_bucket.unwrap_or(usize::MAX).min(MAX_VALUE_BYTES));
         if bytes > limit {
             return Err(invalid(format!("the value has {bytes} bytes, over this strict bucket's limit of {limit}")));
