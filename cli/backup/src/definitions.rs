@@ -22,7 +22,6 @@ use starling_core::name::BucketName;
 
 use self::access::SavedAccess;
 pub(crate) use self::bucket::{Destination, Resets, SavedBucket};
-pub(crate) use self::spread::wait_for_members;
 use crate::{BackupError, CALL_TIMEOUT};
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -60,6 +59,14 @@ impl Definitions {
 
     pub(crate) fn bucket(&self, bucket: &BucketName) -> Option<&SavedBucket> {
         self.buckets.get(bucket)
+    }
+
+    /// Whether the cluster has one of the saved users or roles, with other contents.
+    pub(crate) async fn conflicts_with_users(&self, control: &ControlClient) -> Result<bool, BackupError> {
+        match &self.access {
+            Some(access) => access.conflicts(control).await,
+            None => Ok(false),
+        }
     }
 
     /// Adds the users and roles that the cluster lacks. With `replaces`, also resets those that it has, except the caller's own.

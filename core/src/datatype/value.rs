@@ -72,7 +72,8 @@ impl TypedValue {
         }
     }
 
-    pub(super) fn of_fields(data_type: DataType, mut fields: Map) -> TypedValue {
+    /// The reverse of [`TypedValue::into_fields`].
+    pub fn of_fields(data_type: DataType, mut fields: Map) -> TypedValue {
         match data_type {
             DataType::Counter => TypedValue::Counter(fields.counters.remove(ONLY_FIELD).unwrap_or_default()),
             DataType::Set => TypedValue::Set(fields.sets.remove(ONLY_FIELD).unwrap_or_default()),

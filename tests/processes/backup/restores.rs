@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use starling_client::Bucket;
 use starling_core::wall::WallTime;
-use starling_tests::{Starling, eventually};
+use starling_tests::{Starling, eventually, text};
 
-use super::{Target, contents, counts, set, single_node};
+use super::{Target, contents, counts, run, set, single_node};
 
 const BACKED_UP: [&str; 4] = ["a/changed=old", "a/deleted=old", "a/same=old", "b/changed=old"];
 
@@ -70,6 +70,24 @@ async fn a_value_that_has_expired_in_the_backup_is_left_out_and_counted_or_reviv
     let revived = client.bucket("revived").unwrap().get("bob").await.unwrap();
     // On a slow machine, the value has expired a second time.
     assert!(revived.expires(0) > Some(expired_at) || revived.is_deleted(), "{revived:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_clusters_backup_fills_an_empty_cluster_but_replaces_keys_only_if_it_is_named() {
+    let ((_old, old, old_client), (_new, new, client)) = tokio::join!(single_node(), single_node());
+    let (target, source) = (Target::new(&new, "backups"), old_client.layout().cluster().to_string());
+    run(&old, "put users old 1");
+    let point = Target { starling: &old, path: target.path.clone() }.create(&[]);
+    assert_eq!(counts(&target.restore(&["--replace"])), "1 created");
+
+    run(&new, "put users real 1");
+    assert!(target.refusal(&["--replace"]).contains(&format!("--cluster {source}")));
+    assert!(target.restore(&["--replace", "--dry-run"])["notes"].to_string().contains("--cluster"));
+    assert_eq!(contents(&client, "users").await, ["old=1", "real=1"]);
+    assert_eq!(counts(&target.restore(&["--replace", "--cluster", &source])), "1 deleted, 1 unchanged");
+
+    target.create(&[]);
+    assert!(target.refusal(&["--at", text(&point["closed"])]).contains("several clusters"));
 }
 
 /// Tries longer TTLs until the value of `bob` outlives its backup. Also returns when the value expires.

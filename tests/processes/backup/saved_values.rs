@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use serde_json::json;
 use starling_tests::{Cluster, PATIENT_NODES, Starling};
 
 use super::{Target, contents, counts, run, setting_of, single_node};
@@ -48,7 +49,7 @@ async fn a_set_is_restored_and_imported_although_its_json_exceeds_the_limits_of_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_is_restored_although_it_exceeds_the_limits_that_were_saved_with_it() {
-    let (_cluster, starling, client) = single_node().await;
+    let (cluster, starling, client) = single_node().await;
     let target = Target::new(&starling, "backups");
     for value in ["apples", "beans"] {
         client.bucket("carts").unwrap().put("alice", value).await.unwrap();
@@ -59,6 +60,42 @@ async fn a_key_is_restored_although_it_exceeds_the_limits_that_were_saved_with_i
     assert_eq!(contents(&client, "copy").await, ["alice=apples", "alice=beans"]);
     for limit in ["max_siblings", "max_object_size"] {
         assert_eq!(setting_of(&starling, "copy", limit), setting_of(&starling, "carts", limit));
+    }
+
+    // The limits keep even their versions, so a killed restore cannot leave them changed.
+    run(&starling, "delete-all copy -y");
+    let control = cluster.control(1).await.unwrap();
+    let registers = async || control.settings(HOUR).await.unwrap().registers(&"copy".parse().unwrap()).cloned();
+    let before = registers().await;
+    assert_eq!(counts(&target.restore(&["--into", "copy"])), "1 created");
+    assert_eq!(registers().await, before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_set_and_a_map_that_exceed_one_put_are_restored_and_imported_even_after_an_interruption() {
+    let (_cluster, starling, client) = single_node().await;
+    let target = Target::new(&starling, "backups");
+    let (elements, long) = (Vec::from_iter((0..25_002).map(|n| format!("{n:05}"))), "x".repeat(3 << 20));
+    let map = [json!({"n_counter": 5, "on_flag": true, "a_register": long}), json!({"b_set": [long]})];
+    let values = [("sets", [json!(elements[..25_000]), json!(elements[25_000..])]), ("maps", map)];
+    let open = |of_type, name: &str| match of_type {
+        "sets" => client.sets(name).unwrap().as_bucket().clone(),
+        _ => client.maps(name).unwrap().as_bucket().clone(),
+    };
+    for (of_type, [first, second]) in &values {
+        for (name, part) in [("large", first), ("large", second), ("restored", first), ("imported", second)] {
+            open(*of_type, name).put("k", part.to_string()).await.unwrap();
+        }
+    }
+    target.create(&["--bucket", "large"]);
+    assert_eq!(counts(&target.restore(&["--into", "restored"])), "2 changed");
+    for (of_type, _) in values {
+        let file = starling.file(of_type, &starling.run(&["export", "large", "--type", of_type]).text());
+        assert_eq!(starling.json(0, &["import", "imported", &file, "--type", of_type])["stored"], 1);
+        let original = open(of_type, "large").get("k").await.unwrap();
+        for name in ["restored", "imported"] {
+            assert!(open(of_type, name).get("k").await.unwrap().values().eq(original.values()), "{name} {of_type}");
+        }
     }
 }
 

@@ -40,7 +40,7 @@ async fn a_restore_undoes_a_mass_deletion_and_wrong_writes_of_all_types_in_both_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_fails_if_another_region_keeps_changing_a_restored_counter() {
+async fn a_restore_fails_if_another_region_keeps_changing_a_restored_counter_or_has_doubled_it() {
     let (eu, us) = linked_pair((1, 1)).await;
     let here = Starling::of(&eu);
     let target = here.home().join("backup").display().to_string();
@@ -61,6 +61,17 @@ async fn a_restore_fails_if_another_region_keeps_changing_a_restored_counter() {
         if has_failed && said.contains("1 key of carts (counters)") { Ok(()) } else { Err(said) }
     })
     .await;
+    here.json(0, &["restore", &target, "--replace", "-y"]);
+    assert_eq!(counters.get("k").await.unwrap().value, 5);
+
+    // An increment is a client's value. A second put is what a restore in the other region leaves behind.
+    counters.add("k", 5).await.unwrap();
+    assert_eq!(here.json(0, &["restore", &target])["kept"], 1);
+    counters.as_bucket().put("k", "5").await.unwrap();
+    for starling in [&here, &Starling::of(&us)] {
+        let refused = starling.error(1, &["restore", &target]);
+        assert!(text(&refused["message"]).contains("added up the counters in 1 key"), "{refused}");
+    }
     here.json(0, &["restore", &target, "--replace", "-y"]);
     assert_eq!(counters.get("k").await.unwrap().value, 5);
 }

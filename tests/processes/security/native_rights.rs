@@ -83,6 +83,8 @@ async fn a_prefix_grants_the_buckets_that_begin_with_it_and_a_name_only_itself()
     for bucket in ["shop-carts", "shop-stock", "carts"] {
         alice.bucket(bucket).unwrap().put("k", "v").await.unwrap();
     }
+    let beyond_limits = alice.bucket("carts").unwrap().put("k", "v").exceed_limits().await;
+    assert_eq!(denial(beyond_limits), "permission denied: alice may not manage the settings of `carts`");
     for bucket in ["shop", "shopping", "my-shop-carts", "carts-old", "cart"] {
         let refusal = denial(alice.bucket(bucket).unwrap().put("k", "v").await);
         assert_eq!(refusal, format!("permission denied: alice may not write `{bucket}`"));

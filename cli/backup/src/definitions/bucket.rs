@@ -63,8 +63,10 @@ impl SavedBucket {
         self.siblings == SiblingMode::LastWriteWins.flag()
     }
 
-    pub fn setting(&self, name: &str) -> Option<&String> {
-        self.settings.get(name)
+    pub fn has_limits_of(&self, registers: Option<&Registers>) -> bool {
+        [Setting::MaxSiblings, Setting::MaxObjectSize].into_iter().all(|limit| {
+            registers.and_then(|own| own.get(limit.name())?.text.as_ref()) == self.settings.get(limit.name())
+        })
     }
 
     /// Waits until the cluster uses the result. Returns a note for each rule or setting that differs from the backup then.

@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// Waits until each serving member has these registers and the layout of `control`'s node. Returns a note for each member that
 /// could not be asked.
-pub(crate) async fn wait_for_members(
+pub(super) async fn wait_for_members(
     control: &ControlClient,
     bucket: &BucketName,
     registers: &Registers,

@@ -52,8 +52,8 @@ impl Policy {
 
     /// Whether a restored key may be wrong after the writes of the other regions have arrived.
     ///
-    /// Without `replaces`, clients may go on writing, so a new value is no fault. But an increment cannot be told from a
-    /// counter that two regions have restored.
+    /// Without `replaces`, clients may go on writing, so a new value is no fault. But a counter with another value may
+    /// contain the restored value twice.
     pub fn has_diverged(self, saved: &[Sibling], live: &[Sibling]) -> bool {
         let is_saved = |live: &Sibling| saved.iter().any(|saved| has_same_contents(saved, live));
         let adds_up = matches!(self.bucket_type, BucketType::Counters | BucketType::Maps);

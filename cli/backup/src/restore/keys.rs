@@ -3,35 +3,40 @@
 //! Values are written as new values, and no dot of the backup enters the cluster. Merging the old objects instead would roll
 //! nothing back, because the clocks of later writes and deletes cover them.
 
+use std::collections::HashSet;
+
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use starling_admin::clock::ClusterClock;
 use starling_client::{Bucket, ClientError, Context, Delete, Error, ErrorKind, Fetched, Many, Put};
 use starling_core::codec;
 use starling_core::ids::RequestId;
+use starling_core::name::BucketName;
 use starling_core::quorum::Level;
 use starling_core::wall::WallTime;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
+use super::Restore;
 use super::compare::{Action, EXPIRY_TOLERANCE, Policy};
-use super::limits::Limits;
 use super::tally::{Counts, Tally};
 use crate::BackupError;
 use crate::data_file::{Record, Sibling};
+use crate::parts::{is_partly_written, parts_of};
 use crate::retry::Outage;
 use crate::saved_value::{SavedValue, redated_request};
 
 /// How the keys of one bucket are restored.
 pub(super) struct KeyWriter<'a> {
+    pub restore: &'a Restore,
+    /// The bucket's name in the backup.
+    pub saved_name: BucketName,
     pub bucket: Bucket,
     pub policy: Policy,
     pub is_dry_run: bool,
-    /// Whether [`Tally::written`] is filled.
-    pub remembers_keys: bool,
+    pub is_linked: bool,
     /// Values that have expired since this time get the TTL that they had left then.
     pub revives_from: Option<WallTime>,
     pub clock: ClusterClock,
-    pub limits: Limits<'a>,
     /// Random for each run. Request ids from the backup alone would make a second restore do nothing.
     pub run: u64,
 }
@@ -59,9 +64,12 @@ impl KeyWriter<'_> {
         records.retain(|record| self.policy.replaces || !record.siblings.is_empty());
         let (mut outage, mut first_tally, mut was_refused) = (Outage::default(), None, false);
         let mut states = vec![KeyState { is_begun, first_context: None }; records.len()];
+        let (mut written, mut exceeds_limits) = (HashSet::new(), false);
         let refused = loop {
             let attempt = async {
-                let Writes { puts, deletes, tally } = self.compare(&records, &mut states).await?;
+                let Writes { puts, deletes, mut tally } = self.compare(&records, &mut states).await?;
+                let puts = if exceeds_limits { puts.into_iter().map(Put::exceed_limits).collect() } else { puts };
+                written.extend(tally.written.drain());
                 let counts = &mut first_tally.get_or_insert(tally).counts;
                 if self.is_dry_run { Ok(Vec::new()) } else { send(puts, deletes, counts).await }
             };
@@ -70,7 +78,7 @@ impl KeyWriter<'_> {
                 // A value may exceed a limit of its bucket. Or tombstone GC has removed a typed key since the read, so that
                 // the put's context was refused.
                 Ok(_) => {
-                    self.limits.lift().await?;
+                    exceeds_limits = self.restore.may_exceed_limits(&self.saved_name).await?;
                     was_refused = true;
                 }
                 Err(error) => outage.wait(error).await?,
@@ -78,11 +86,13 @@ impl KeyWriter<'_> {
         };
         let mut tally = first_tally.expect("an attempt has succeeded");
         tally.counts.expired = expired;
-        Ok(Tally { refused: refused.len() as u64, refusal: refused.into_iter().next(), ..tally })
+        Ok(Tally { refused: refused.len() as u64, refusal: refused.into_iter().next(), written, ..tally })
     }
 
     /// Counts the keys that [have diverged](Policy::has_diverged).
-    pub async fn check(&self, records: Vec<Record>) -> Result<Tally, BackupError> {
+    pub async fn check(&self, mut records: Vec<Record>) -> Result<Tally, BackupError> {
+        // A revived value expires no earlier than if the restore had written it first.
+        records.iter_mut().for_each(|record| self.revive(record, self.restore.began));
         let mut outage = Outage::default();
         loop {
             match self.find_diverged(&records).await {
@@ -100,12 +110,14 @@ impl KeyWriter<'_> {
     async fn find_diverged(&self, records: &[Record]) -> Result<Tally, Error> {
         let (mut tally, mut found) = (Tally::default(), std::pin::pin!(self.read(records)));
         for record in records {
-            let live = siblings_of(&found.next().await.expect("each get has an outcome")?);
+            let live = found.next().await.expect("each get has an outcome")?;
             // A value near or past its expiry time may rightly be there or be gone.
             let soon = self.clock.now().after(EXPIRY_TOLERANCE);
             let is_far_from_expiry =
                 record.siblings.iter().all(|sibling| sibling.expires.is_none_or(|expires| soon < expires));
-            if is_far_from_expiry && self.policy.has_diverged(&record.siblings, &live) {
+            if (is_far_from_expiry || live.adds_up_puts())
+                && self.policy.has_diverged(&record.siblings, &siblings_of(&live))
+            {
                 tally.diverged.count(self.bucket.name());
             }
         }
@@ -115,13 +127,17 @@ impl KeyWriter<'_> {
     /// Returns how many values it has dropped.
     fn drop_expired(&self, record: &mut Record) -> u64 {
         let (now, before) = (self.clock.now(), record.siblings.len());
+        self.revive(record, now);
+        record.siblings.retain(|sibling| sibling.expires.is_none_or(|expires| now < expires));
+        (before - record.siblings.len()) as u64
+    }
+
+    fn revive(&self, record: &mut Record, now: WallTime) {
         for expires in record.siblings.iter_mut().filter_map(|sibling| sibling.expires.as_mut()) {
             if let Some(then) = self.revives_from.filter(|_| *expires <= now) {
                 *expires = now.after(then.until(*expires));
             }
         }
-        record.siblings.retain(|sibling| sibling.expires.is_none_or(|expires| now < expires));
-        (before - record.siblings.len()) as u64
     }
 
     fn read(&self, records: &[Record]) -> impl Stream<Item = Result<Fetched, ClientError>> {
@@ -142,27 +158,33 @@ impl KeyWriter<'_> {
                 // has removed the key meanwhile, the first context is no longer valid.
                 context = context.and(first_context.get_or_insert_with(|| live.context()).clone());
             }
-            self.plan(record, &siblings_of(&live), context, *is_begun, &mut writes);
+            self.plan(record, &live, context, *is_begun, &mut writes);
             *is_begun |= !live.is_found();
         }
         Ok(writes)
     }
 
-    fn plan(&self, record: &Record, live: &[Sibling], context: Option<Context>, is_begun: bool, writes: &mut Writes) {
+    fn plan(&self, record: &Record, found: &Fetched, context: Option<Context>, is_begun: bool, writes: &mut Writes) {
         let Writes { puts, deletes, tally } = writes;
         let (counts, puts_before) = (&mut tally.counts, puts.len());
-        match self.policy.action(&record.siblings, live, is_begun) {
+        let live = siblings_of(found);
+        match self.policy.action(&record.siblings, &live, is_begun) {
             Action::Nothing => counts.unchanged += u64::from(!live.is_empty()),
+            Action::Keep | Action::Write if self.lacks_parts(&record.siblings, &live) => {
+                (counts.changed, counts.completed) = (counts.changed + 1, counts.completed + 1);
+                puts.extend(self.puts(record, 0, context.as_ref()));
+            }
+            Action::Keep if self.is_linked && found.adds_up_puts() => tally.doubled.count(self.bucket.name()),
             Action::Keep => counts.kept += 1,
             Action::Ambiguous => tally.ambiguous.count(self.bucket.name()),
             Action::Write => {
                 *(if live.is_empty() { &mut counts.created } else { &mut counts.changed }) += 1;
                 // All siblings have the same context, so none of them replaces another.
-                puts.extend((0..record.siblings.len()).map(|at| self.put(record, at, context.clone())));
+                puts.extend((0..record.siblings.len()).flat_map(|at| self.puts(record, at, context.as_ref())));
             }
             Action::Complete(missing) => {
-                counts.changed += 1;
-                puts.extend(missing.into_iter().map(|at| self.put(record, at, None)));
+                (counts.changed, counts.completed) = (counts.changed + 1, counts.completed + 1);
+                puts.extend(missing.into_iter().flat_map(|at| self.puts(record, at, None)));
             }
             Action::Delete => {
                 counts.deleted += 1;
@@ -170,13 +192,23 @@ impl KeyWriter<'_> {
                 deletes.push(redated_request(&self.bucket, &self.clock).into_iter().fold(delete, Delete::request));
             }
         }
-        if self.remembers_keys && puts.len() > puts_before {
+        if self.is_linked && !self.is_dry_run && !self.policy.replaces && puts.len() > puts_before {
             tally.written.insert(self.hash_of(record));
         }
     }
 
-    fn put(&self, record: &Record, at: usize, context: Option<Context>) -> Put {
-        let (Sibling { value, expires, metadata }, name) = (&record.siblings[at], self.bucket.name());
+    fn lacks_parts(&self, saved: &[Sibling], live: &[Sibling]) -> bool {
+        matches!((saved, live), ([saved], [live]) if is_partly_written(self.bucket.name(), &saved.value, &live.value))
+    }
+
+    /// One put for each part of a sibling.
+    fn puts(&self, record: &Record, at: usize, context: Option<&Context>) -> Vec<Put> {
+        let parts = parts_of(self.bucket.name(), &record.siblings[at].value);
+        parts.iter().map(|part| self.put(record, at, part, context.cloned())).collect()
+    }
+
+    fn put(&self, record: &Record, at: usize, value: &Bytes, context: Option<Context>) -> Put {
+        let (Sibling { expires, metadata, .. }, name) = (&record.siblings[at], self.bucket.name());
         let saved = SavedValue { key: &record.key, value, metadata };
         let put = saved.put_until(&self.bucket, &self.clock, *expires);
         if name.is_strict() {

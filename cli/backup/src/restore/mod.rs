@@ -5,7 +5,6 @@
 
 mod compare;
 mod keys;
-mod limits;
 mod pass;
 mod plan;
 mod regions;
@@ -23,6 +22,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use starling_admin::clock::ClusterClock;
 use starling_admin::network::connect_first;
+use starling_admin::units::plural;
 use starling_client::{Client, ControlClient};
 use starling_core::name::BucketName;
 use starling_core::wall::WallTime;
@@ -54,10 +54,13 @@ pub struct RestoreOptions {
     pub replaces: bool,
     /// Gives values that have expired in the backup the TTL that they had left.
     pub revives_expired: bool,
+    /// Whether the caller restores [`Restore::users`] too.
+    pub with_users: bool,
     pub identities: Identities,
     /// A local file for the progress.
     pub checkpoint: PathBuf,
-    /// The cluster whose backup is restored. It is needed if the target has backups of several clusters.
+    /// The cluster whose backup is restored. It is needed if the target has backups of several clusters, and for
+    /// [`Restore::check_cluster`].
     pub cluster: Option<String>,
     /// The longest wait for the links to drain. None for the defaults.
     pub link_timeout: Option<Duration>,
@@ -69,6 +72,7 @@ pub struct Restore {
     /// The node that has answered first. The addresses in the layout may not be reachable from this machine.
     seed: String,
     clock: ClusterClock,
+    began: WallTime,
     catalog: Catalog,
     plan: Plan,
     /// The definitions of each source of the plan.
@@ -109,8 +113,19 @@ impl Restore {
         let plan = plan::choose(&catalog, &wanted).await?;
         let (resumed, seed) = (saved.filter(|saved| saved.has_points_of(&plan)), control.address().to_owned());
         let (definitions, linked) = (Vec::new(), None);
-        let mut restore =
-            Restore { client, seed, clock, catalog, plan, definitions, linked, options, progress, resumed };
+        let mut restore = Restore {
+            client,
+            seed,
+            clock,
+            began: clock.now(),
+            catalog,
+            plan,
+            definitions,
+            linked,
+            options,
+            progress,
+            resumed,
+        };
         let names = BTreeSet::from_iter(restore.buckets().into_iter().map(|(bucket, _)| bucket.to_string()));
         if restore.options.into.is_some() && names.len() != 1 {
             return Err(BackupError::Invalid(
@@ -118,6 +133,8 @@ impl Restore {
             ));
         }
         restore.definitions = restore.read_definitions().await?;
+        let of_users = restore.note_on_older_users();
+        restore.plan.notes.extend(of_users);
         restore.linked = restore.find_linked(&restore.control().await?).await?;
         Ok(restore)
     }
@@ -133,7 +150,7 @@ impl Restore {
         (&self.plan.cluster, self.plan.is_own_cluster)
     }
 
-    /// For the user: the buckets that come from an older state, with their times.
+    /// For the user: the buckets and users that come from an older state, with their times.
     pub fn notes(&self) -> &[String] {
         &self.plan.notes
     }
@@ -189,6 +206,28 @@ impl Restore {
             pass.run(slice).await?;
         }
         Ok((pass.tally.counts, pass.tally.forecast()))
+    }
+
+    /// A wrong target must not destroy anything, so another cluster's backup replaces data only if the user has named that
+    /// cluster. `counts` come from [`Restore::count`].
+    ///
+    /// # Errors
+    /// [`BackupError::OtherCluster`], or the cluster has failed.
+    pub async fn check_cluster(&self, counts: Counts) -> Result<(), BackupError> {
+        if !self.options.replaces || self.plan.is_own_cluster || self.options.cluster.is_some() {
+            return Ok(());
+        }
+        let refusal = |what| Err(BackupError::OtherCluster { cluster: self.plan.cluster.clone(), what });
+        let harmed = counts.changed - counts.completed + counts.deleted;
+        if harmed > 0 {
+            return refusal(plural(harmed, "key"));
+        }
+        if let Some(users) = self.users().filter(|_| self.options.with_users)
+            && users.conflicts_with_users(&self.control().await?).await?
+        {
+            return refusal("users or roles".to_owned());
+        }
+        Ok(())
     }
 
     /// Restores the keys. Call [`Restore::mark_buckets`] first.

@@ -17,7 +17,6 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::Restore;
 use super::compare::Policy;
 use super::keys::KeyWriter;
-use super::limits::Limits;
 use super::slice::Slice;
 use super::tally::Tally;
 use crate::catalog::at_once;
@@ -61,11 +60,8 @@ impl<'a> Pass<'a> {
 
     pub async fn run(&mut self, slice: &Slice<'_>) -> Result<(), BackupError> {
         let writer = self.writer(slice);
-        let outcome = match self.visit_files(slice, &writer).await {
-            Ok(seen) if writer.policy.replaces => self.visit_others(slice, &writer, &seen).await,
-            outcome => outcome.map(drop),
-        };
-        outcome.and(writer.limits.put_back().await)
+        let seen = self.visit_files(slice, &writer).await?;
+        if writer.policy.replaces { self.visit_others(slice, &writer, &seen).await } else { Ok(()) }
     }
 
     fn writer(&self, slice: &Slice<'_>) -> KeyWriter<'a> {
@@ -79,10 +75,11 @@ impl<'a> Pass<'a> {
             bucket: restore.client.bucket_named(name.clone()),
             policy: Policy { replaces, overwrites, bucket_type: name.bucket_type() },
             is_dry_run: !writes,
-            remembers_keys: writes && !replaces && restore.is_linked(slice.bucket),
+            is_linked: restore.is_linked(slice.bucket),
             revives_from: restore.options.revives_expired.then_some(slice.source.point.closed),
             clock: restore.clock,
-            limits: Limits::new(restore, name, restore.saved_bucket(slice.bucket)),
+            restore,
+            saved_name: slice.bucket.clone(),
             run: rand::random(),
         }
     }

@@ -122,21 +122,12 @@ fn choose_cluster(catalog: &Catalog, heads: &[Manifest], wanted: &Wanted<'_>) ->
         Some(id) => cluster.has(id),
         None => all.len() == 1 || candidates(catalog, heads, cluster, wanted.at).is_ok(),
     };
-    let has_ended_first = |cluster: &Lineage| {
-        let end = heads.iter().rfind(|head| cluster.has(&head.scope.cluster)).map(|head| head.closed);
-        all.iter().all(|other| other == cluster || candidates(catalog, heads, other, end).is_err())
-    };
     let describe =
         |cluster: &Lineage| format!("{}{}", cluster.id, if is_own(cluster) { " (this cluster)" } else { "" });
     let (target, clusters) = (catalog.target.to_string(), Vec::from_iter(all.iter().map(describe)).join(", "));
     match (Vec::from_iter(all.iter().filter(fits)).as_slice(), wanted.cluster) {
         _ if all.is_empty() => Ok(wanted.own.clone()),
-        // A time can choose the lost predecessor of a cluster, but is too weak a choice to delete keys.
-        ([only], named)
-            if named.is_some() || all.len() == 1 || is_own(only) || (has_ended_first(only) && !wanted.replaces) =>
-        {
-            Ok((*only).clone())
-        }
+        ([only], named) if named.is_some() || all.len() == 1 || is_own(only) => Ok((*only).clone()),
         ([], Some(id)) => {
             Err(BackupError::Invalid(format!("{target} holds no backup of cluster {id}, only of {clusters}")))
         }

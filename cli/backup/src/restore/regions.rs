@@ -4,6 +4,9 @@
 //! double a counter, and a delete on its way would remove a key that the restore has found intact. So the links are drained in
 //! both directions before the first key is compared. They are drained again after the last write, and the keys are compared
 //! once more. That finds what other regions have written meanwhile.
+//!
+//! No lock spans the regions. Of two restores that write a counter at once, the later writer finds the sum, and fails. The counter
+//! shows that it adds up two puts, so each further restore fails too, until the counter is replaced or deleted.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -2,10 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use starling_client::proto::access::LoginMethod;
+use starling_client::proto::control::call;
+use starling_core::access::{Need, Rights};
 use starling_core::name::{BucketName, BucketType};
 
 use super::{Restore, labels};
 use crate::definitions::{Destination, Resets, SavedBucket};
+use crate::error::utc;
 use crate::{BackupError, CALL_TIMEOUT, Definitions, list_buckets};
 
 impl Restore {
@@ -56,6 +60,27 @@ impl Restore {
             notes.push(format!("not in the restore point, and left unchanged: {others}"));
         }
         Ok(notes)
+    }
+
+    /// A backup of single buckets has no users, so the users can be older than the keys.
+    pub(super) fn note_on_older_users(&self) -> Option<String> {
+        let with_users =
+            self.definitions.iter().position(|of| of.as_ref().and_then(Definitions::user_count).is_some())?;
+        let saved = self.plan.sources[with_users].point.closed;
+        (self.options.with_users && saved < self.closed())
+            .then(|| format!("the users and roles come from the older point of {}", utc(saved)))
+    }
+
+    /// A saved key can exceed the saved limits, after a merge or because the limits were lowered. But limits that differ from
+    /// the backup are a later decision of the operator, and stay in force. `bucket` has its name in the backup.
+    pub(super) async fn may_exceed_limits(&self, bucket: &BucketName) -> Result<bool, BackupError> {
+        let (control, into) = (self.control().await?, self.options.destination_of(bucket));
+        let settings = control.settings(CALL_TIMEOUT).await?;
+        if !self.saved_bucket(bucket).is_some_and(|saved| saved.has_limits_of(settings.registers(&into))) {
+            return Ok(false);
+        }
+        let caller = control.ask(call::whoami(), CALL_TIMEOUT).await?;
+        Ok(caller.method == LoginMethod::None || Rights::of_user(caller.grants).allows(&Need::Settings(into)))
     }
 
     /// Fails if no identity fits.

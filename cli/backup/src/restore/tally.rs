@@ -15,6 +15,8 @@ pub struct Counts {
     pub created: u64,
     /// Keys that had other values.
     pub changed: u64,
+    /// Those of the changed keys that only lacked some of the saved siblings or parts.
+    pub completed: u64,
     /// Keys that had no value at the restored time.
     pub deleted: u64,
     /// Keys that have the values of the backup already.
@@ -59,6 +61,11 @@ pub enum Unfinished {
          at a time, stop the writers in all regions, and run the command again; only `--replace` resets keys that have a value"
     )]
     Diverged(KeyCount),
+    #[error(
+        "all else is restored, but restores or imports at the same time have added up the counters in {0}: stop the writers in \
+         all regions, and restore these buckets with `--replace` in one region"
+    )]
+    Doubled(KeyCount),
 }
 
 /// A number of keys, and the buckets in which they are.
@@ -76,6 +83,7 @@ pub(super) struct Tally {
     pub refusal: Option<Error>,
     pub ambiguous: KeyCount,
     pub diverged: KeyCount,
+    pub doubled: KeyCount,
     /// The search for keys to delete may have missed some.
     pub may_hide_keys: bool,
     /// The hashes of the written keys that have to be compared again.
@@ -85,14 +93,19 @@ pub(super) struct Tally {
 impl Tally {
     /// What a dry run says about the keys that a restore would leave out.
     pub fn forecast(&self) -> Option<String> {
-        let reason = "the backup has siblings there, and the bucket is last-write-wins";
-        (self.ambiguous.keys > 0).then(|| format!("the restore will fail for {}: {reason}", self.ambiguous))
+        let reasons = [
+            (&self.ambiguous, "the backup has siblings there, and the bucket is last-write-wins"),
+            (&self.doubled, "restores or imports at the same time have added up the counters"),
+        ];
+        let (keys, reason) = reasons.into_iter().find(|(count, _)| count.keys > 0)?;
+        Some(format!("the restore will fail for {keys}: {reason}"))
     }
 
     pub fn verdict(self) -> Result<Counts, Unfinished> {
         match self.refusal {
             Some(example) => Err(Unfinished::Refused { values: self.refused, example }),
             None if self.ambiguous.keys > 0 => Err(Unfinished::Ambiguous(self.ambiguous)),
+            None if self.doubled.keys > 0 => Err(Unfinished::Doubled(self.doubled)),
             None if self.diverged.keys > 0 => Err(Unfinished::Diverged(self.diverged)),
             None if self.may_hide_keys => Err(Unfinished::HiddenKeys),
             None => Ok(self.counts),
@@ -120,6 +133,7 @@ impl AddAssign for Tally {
         self.refusal = self.refusal.take().or(other.refusal);
         self.ambiguous += other.ambiguous;
         self.diverged += other.diverged;
+        self.doubled += other.doubled;
         self.may_hide_keys |= other.may_hide_keys;
         self.written.extend(other.written);
     }
@@ -136,6 +150,7 @@ impl AddAssign for Counts {
     fn add_assign(&mut self, other: Counts) {
         self.created += other.created;
         self.changed += other.changed;
+        self.completed += other.completed;
         self.deleted += other.deleted;
         self.unchanged += other.unchanged;
         self.kept += other.kept;

@@ -20,7 +20,7 @@ async fn a_removed_user_returns_with_its_password_and_role_only_if_the_restore_a
     root.json(0, &["put", "carts", "bob", "apples"]);
     root.json(0, &["role", "set", "carts", "read:carts"]);
     root.json(0, &["user", "add", "alice", "--role", "carts", "--new-password-file", &password]);
-    root.json(0, &["backup", "create", target]);
+    let with_users = root.json(0, &["backup", "create", target]);
     let limited = root.run(&["backup", "create", target, "--user", "alice", "--password-file", &password]);
     assert!(limited.code != Some(0) && limited.stderr.contains("--bucket"), "{}", limited.stderr);
     let doctor = root.run(&["doctor"]).text();
@@ -38,7 +38,9 @@ async fn a_removed_user_returns_with_its_password_and_role_only_if_the_restore_a
     let users = root.json(0, &["user", "list"]);
     assert_eq!(Vec::from_iter(list(&users["users"]).iter().map(|user| text(&user["name"]))), ["root"]);
 
-    root.json(0, &["restore", target, "--users", "-y"]);
+    root.json(0, &["backup", "create", target, "--bucket", "carts"]);
+    let notes = root.json(0, &["restore", target, "--users", "-y"])["notes"].to_string();
+    assert!(notes.contains(&format!("older point of {}", text(&with_users["closed"]))), "{notes}");
     let alice = json!({"user": "alice", "method": "password", "roles": ["carts"], "grants": ["read:carts"]});
     assert_eq!(root.json(0, &["whoami", "--user", "alice", "--password-file", &password]), alice);
 

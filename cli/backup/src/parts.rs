@@ -1,0 +1,80 @@
+//! Merges can make a set or a map too large for one put. Restores and imports write such a value in *parts*. The puts of all
+//! parts have the same context, so none of them replaces another.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use serde::Serialize;
+use starling_core::datatype::{DataType, MAX_PUT_ENTRIES, Map, TypedValue};
+use starling_core::name::BucketName;
+
+/// The most JSON in a part, unless the part has only one entry.
+const PART_BYTES: usize = 5 << 20;
+
+/// A field of a map, or an element of a set. Its JSON is longer than its share of a value's JSON.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
+enum Entry {
+    Counter(String, i64),
+    Flag(String),
+    Register(String, String),
+    Element(String, String),
+}
+
+/// The values of the puts that write `saved`. Most values have one part.
+pub fn parts_of(bucket: &BucketName, saved: &Bytes) -> Vec<Bytes> {
+    match split(bucket, saved) {
+        Some((data_type, parts)) => parts.into_iter().map(|part| json_of(data_type, part)).collect(),
+        None => vec![saved.clone()],
+    }
+}
+
+/// Whether `live` is exactly some parts of `saved`, as after an interrupted command.
+pub fn is_partly_written(bucket: &BucketName, saved: &[u8], live: &[u8]) -> bool {
+    let Some((data_type, parts)) = split(bucket, saved) else { return false };
+    let Some(live) = entries_of(data_type, live) else { return false };
+    let written = Vec::from_iter(parts.iter().filter(|part| part.is_subset(&live)).map(BTreeSet::len));
+    written.len() < parts.len() && written.iter().sum::<usize>() == live.len()
+}
+
+/// None if one put takes the value, or if the value is invalid and the cluster will refuse it.
+fn split(bucket: &BucketName, json: &[u8]) -> Option<(DataType, Vec<BTreeSet<Entry>>)> {
+    let data_type = DataType::of(bucket.bucket_type())?;
+    if json.len() <= PART_BYTES && json.split(|byte| *byte == b',').count() <= MAX_PUT_ENTRIES {
+        return None;
+    }
+    let (mut parts, mut bytes) = (Vec::<BTreeSet<Entry>>::new(), 0);
+    for entry in entries_of(data_type, json)? {
+        let size = serde_json::to_vec(&entry).expect("an entry has only text and numbers").len();
+        if parts.last().is_none_or(|part| part.len() == MAX_PUT_ENTRIES || bytes + size > PART_BYTES) {
+            parts.push(BTreeSet::new());
+            bytes = 0;
+        }
+        bytes += size;
+        parts.last_mut()?.insert(entry);
+    }
+    (parts.len() > 1).then_some((data_type, parts))
+}
+
+fn entries_of(data_type: DataType, json: &[u8]) -> Option<BTreeSet<Entry>> {
+    let Map { counters, flags, registers, sets, .. } = TypedValue::from_json(data_type, json).ok()?.into_fields();
+    let mut entries = BTreeSet::from_iter(counters.into_iter().map(|(field, sum)| Entry::Counter(field, sum)));
+    entries.extend(flags.into_iter().map(Entry::Flag));
+    entries.extend(registers.into_iter().map(|(field, text)| Entry::Register(field, text)));
+    for (field, elements) in sets {
+        entries.extend(elements.into_iter().map(|element| Entry::Element(field.clone(), element)));
+    }
+    Some(entries)
+}
+
+fn json_of(data_type: DataType, entries: BTreeSet<Entry>) -> Bytes {
+    let mut fields = Map::default();
+    for entry in entries {
+        match entry {
+            Entry::Counter(field, sum) => fields.counters.extend([(field, sum)]),
+            Entry::Flag(field) => fields.flags.extend([field]),
+            Entry::Register(field, text) => fields.registers.extend([(field, text)]),
+            Entry::Element(field, element) => fields.sets.entry(field).or_default().extend([element]),
+        }
+    }
+    TypedValue::of_fields(data_type, fields).to_json().into()
+}
