@@ -12,12 +12,13 @@ use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt as _};
 use starling_core::name::ObjectKey;
 use starling_core::token::Partition;
-use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest, FeedStart, MAX_FEED_KEYS, MAX_FEED_WAIT};
+use starling_proto::data::RequestError;
+use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest, FeedStart, MAX_FEED_KEYS, MAX_FEED_WAIT, NO_MAJORITY};
 
 use crate::bucket::Bucket;
 use crate::client::Client;
 use crate::connection::Connection;
-use crate::error::Error;
+use crate::error::{Attempt, ClientError, Error};
 use crate::retry::Access;
 use crate::router::Target;
 use crate::scan::Entry;
@@ -52,7 +53,7 @@ impl Bucket {
         let request = FeedRequest { wait: DEFAULT_WAIT, ..FeedRequest::new(self.name.clone()) };
         let route =
             ObjectKey::new(self.name.clone(), rand::random::<u64>().to_string()).expect("a number is a valid key");
-        Watch { client: self.client.clone(), request, route, retry_for: DEFAULT_RETRY_FOR }
+        Watch { client: self.client.clone(), request, route, retry_for: DEFAULT_RETRY_FOR, fails_fast: false }
     }
 }
 
@@ -67,6 +68,7 @@ pub struct Watch {
     /// All pages come from a primary of this key if possible. Only the node of the last page can leave out duplicates.
     route: ObjectKey,
     retry_for: Duration,
+    fails_fast: bool,
 }
 
 /// The next events. A page is empty if nothing has changed, and then still has a newer cursor.
@@ -143,21 +145,38 @@ impl Watch {
         Watch { retry_for, ..self }
     }
 
+    /// Makes [`Watch::page`] fail at once, with the [code](Error::code) [`NO_MAJORITY`], if its node lacks a majority of some
+    /// partition's primaries. This suits a consumer that has other buckets to read. That node may only be cut off, so try
+    /// again with a new watch, which chooses its node at random.
+    pub fn fail_fast(self) -> Watch {
+        Watch { fails_fast: true, ..self }
+    }
+
     /// Reads the next page, and continues after that page in the next call. After an error, the next call reads the same page.
     /// Without a cursor, the first page comes at once and has no changes.
     ///
     /// # Errors
     /// [`Error`], of the kind [`CursorExpired`](crate::ErrorKind::CursorExpired) if the watch has to begin again [with a scan](Watch::with_scan).
     pub async fn page(&mut self) -> Result<Page, Error> {
-        let Watch { client, request, route, .. } = self.clone();
+        let Watch { client, request, route, fails_fast, .. } = self.clone();
         let wait = if matches!(request.from, FeedStart::After(_)) { request.wait } else { Duration::ZERO };
         let mut context = client.request(Target::Key(route), Access::Read, client.timeout.saturating_add(wait));
         context.patience = context.patience.saturating_add(wait + ROUND_TIME);
         let call = move |node: Connection, context| {
             let request = request.clone();
-            async move { node.feed(context, request).await }
+            async move {
+                node.feed(context, request).await.map(|answer| match answer {
+                    // The router takes this error for an answer, and so does not repeat the request.
+                    Err(RequestError::Other(other)) if fails_fast && other.kind == NO_MAJORITY => Ok(Err(other)),
+                    answer => answer.map(Ok),
+                })
+            }
         };
-        let FeedPage { events, cursor, is_caught_up, options } = client.router.call(&context, call).await?.answer;
+        let reply = client.router.call(&context, call).await?;
+        let FeedPage { events, cursor, is_caught_up, options } = reply.answer.map_err(|other| {
+            let tried = vec![Attempt { address: reply.via, reason: other.message }];
+            Error::with_code(ClientError::Unavailable { tried }, other.kind)
+        })?;
         self.request.from = FeedStart::After(cursor.clone());
         Ok(Page {
             events: events.into_iter().map(Event::of).collect(),

@@ -29,8 +29,12 @@ pub(super) struct Buckets {
 impl Backup {
     /// A bucket without keys is included if it has settings or rules. So a bucket stays in the backup after its last key is gone,
     /// until its feed is turned off.
-    pub(super) async fn buckets(&self, control: &ControlClient) -> Result<Buckets, BackupError> {
-        let (could_list, mut patience) = (self.may_list(control).await?, Patience::default());
+    pub(super) async fn buckets(
+        &self,
+        control: &ControlClient,
+        patience: &mut Patience,
+    ) -> Result<Buckets, BackupError> {
+        let could_list = self.may_list(control).await?;
         let (listed, setback) = loop {
             let setback = match bucket_listing(&self.client).await {
                 Ok((listed, may_be_incomplete)) => break (listed, may_be_incomplete.then_some(Setback::HiddenWrites)),
@@ -41,6 +45,7 @@ impl Backup {
                 break (BTreeSet::new(), Some(setback));
             }
         };
+        patience.end_request();
         let (layout, settings) = (layout_of(control).await?, control.settings(CALL_TIMEOUT).await?);
         let unlisted = if could_list && self.may_list(control).await? { setback } else { Some(Setback::MayNotList) };
         let has_settings =

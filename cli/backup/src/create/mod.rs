@@ -72,6 +72,8 @@ pub struct Backup {
     known_buckets: BTreeSet<BucketName>,
     /// The latest closing time of the cluster's points. A later point has to sort later, even if a clock was set back.
     latest: WallTime,
+    /// Whether the last reading of the clock came from the cluster. Older nodes do not tell each user their time.
+    has_cluster_time: bool,
     /// The scans that the last point has left unfinished. None if only the checkpoint knows them.
     suspended: Option<SuspendedScans>,
     read_definitions: Option<ReadDefinitions>,
@@ -153,10 +155,7 @@ impl Backup {
             buckets: options.buckets,
             recipients: options.recipients.names(),
         };
-        let mut catalog = Catalog::read(&target).await?;
-        if clock.warning().is_none() && catalog.redate(&cluster, clock.latest()).await? {
-            catalog = Catalog::read(&target).await?;
-        }
+        let catalog = redated_catalog(&target, &cluster, &clock).await?;
         let heads = catalog.heads().await?;
         let (own, others): (Vec<_>, Vec<_>) = heads.iter().partition(|head| cluster.has(&head.scope.cluster));
         let was_encrypted = own.last().or(others.last()).is_some_and(|head| head.scope.is_encrypted());
@@ -179,6 +178,7 @@ impl Backup {
             last,
             known_buckets: previous.iter().flat_map(|head| head.names()).cloned().collect(),
             latest: own.last().map(|head| head.closed).unwrap_or_default(),
+            has_cluster_time: clock.warning().is_none(),
             suspended: None,
             read_definitions: None,
             written_definitions: None,
@@ -199,15 +199,16 @@ impl Backup {
         let (cluster, clock) = (Lineage::read(control).await?, ClusterClock::read(control).await?);
         let began = clock.now();
         self.end_generation_if_due(&cluster, began)?;
+        self.adopt_clock(&cluster, &clock).await?;
         let (mut draft, is_resumed) = self.draft(began).await?;
-        let buckets = self.buckets(control).await?;
+        let mut patience = Patience::default();
+        let buckets = self.buckets(control, &mut patience).await?;
         let mut setbacks = turn_feeds_on(control, &buckets).await?;
         // Read before the keys: if the user can still read a bucket's keys, the user could see its settings too.
         let mut definitions = self.definitions(control, &buckets.names).await?;
         draft.manifest.buckets.retain(|name, _| buckets.names.contains(name) && !setbacks.contains_key(name));
         draft.suspended.retain(|name, _| buckets.names.contains(name));
         self.target.prepare(&draft.manifest.generation.name)?;
-        let patience = Patience::default();
         let reading =
             Reading { backup: self, buckets: &buckets, clock, draft: &mut draft, setbacks: &mut setbacks, patience };
         let rescanned = reading.read_all().await?;
@@ -229,7 +230,7 @@ impl Backup {
             self.keep_cursors(manifest);
             None
         } else {
-            let point = self.close(control, manifest, definitions).await?;
+            let point = self.close(control, clock, manifest, definitions).await?;
             Some(Point { is_resumed, rescanned, behind, unlisted: buckets.unlisted, began, ..point })
         };
         self.known_buckets = buckets.names;
@@ -247,6 +248,20 @@ impl Backup {
         if self.last.take_if(|(_, last)| last.generation.is_due(now) || last.scope != self.scope).is_some() {
             self.suspended = None;
         }
+        Ok(())
+    }
+
+    /// When the cluster begins to tell its time, the points so far may turn out to lie in its future. The next point must
+    /// inherit neither their closing time nor their claims.
+    async fn adopt_clock(&mut self, cluster: &Lineage, clock: &ClusterClock) -> Result<(), BackupError> {
+        let has_cluster_time = clock.warning().is_none();
+        if has_cluster_time && !self.has_cluster_time && self.latest > clock.latest() {
+            let heads = redated_catalog(&self.target, cluster, clock).await?.heads().await?;
+            let newest = heads.iter().rfind(|head| cluster.has(&head.scope.cluster));
+            self.latest = newest.map(|head| head.closed).unwrap_or_default();
+            (self.last, self.suspended) = (None, Some(SuspendedScans::new()));
+        }
+        self.has_cluster_time = has_cluster_time;
         Ok(())
     }
 
@@ -347,10 +362,13 @@ impl Backup {
     async fn close(
         &mut self,
         control: &ControlClient,
+        clock: ClusterClock,
         mut manifest: Manifest,
         definitions: Definitions,
     ) -> Result<Point, BackupError> {
-        let clock = ClusterClock::read(control).await?;
+        // All times of a point come from the same source.
+        let later = ClusterClock::read(control).await?;
+        let clock = if later.warning() == clock.warning() { later } else { clock };
         let now = clock.latest();
         manifest.closed = now.max(self.latest.after(Duration::from_millis(1)));
         (manifest.has_users, manifest.has_cluster_time) =
@@ -418,6 +436,13 @@ impl Generation {
     fn is_due(&self, now: WallTime) -> bool {
         self.began.until(now) > MAX_GENERATION_AGE || self.later_bytes > self.base_bytes.max(MIN_OUTGROWN_BYTES)
     }
+}
+
+/// Reads the target, after correcting the points that lie in the cluster's future.
+async fn redated_catalog(target: &Target, cluster: &Lineage, clock: &ClusterClock) -> Result<Catalog, BackupError> {
+    let catalog = Catalog::read(target).await?;
+    let has_corrected = clock.warning().is_none() && catalog.redate(cluster, clock.latest()).await?;
+    if has_corrected { Catalog::read(target).await } else { Ok(catalog) }
 }
 
 /// Returns the buckets for which the node has refused.

@@ -185,7 +185,7 @@ impl Reading<'_> {
                 break None;
             } else if page.is_caught_up || began.elapsed() > MAX_CATCH_UP {
                 break (page.may_be_incomplete || part.complete_through == NO_CLAIM).then_some(Setback::HiddenWrites);
-            } else if advanced.elapsed() > 3 * PATIENCE {
+            } else if is_empty && advanced.elapsed() > self.longest_wait() {
                 break Some(Setback::FeedWaits);
             } else if is_empty {
                 tokio::time::sleep(PAUSE).await;
@@ -195,11 +195,18 @@ impl Reading<'_> {
         Ok(setback)
     }
 
+    /// How long a feed may wait for a write to reach a majority. After one feed has waited in vain, the writes of the other
+    /// buckets have had the same time, so these buckets share one short wait.
+    fn longest_wait(&self) -> Duration {
+        let has_waited = self.setbacks.values().any(|setback| matches!(setback, Setback::FeedWaits));
+        if has_waited { PATIENCE / self.buckets.names.len() as u32 } else { 3 * PATIENCE }
+    }
+
     /// The page of the feed after this cursor.
     async fn page(&mut self, watch: &mut Watch, name: &BucketName, after: Option<&str>) -> Result<Page, Setback> {
         loop {
             let mut request =
-                after.map(|cursor| cursor.to_owned().into()).into_iter().fold(watch.clone(), Watch::after);
+                after.map(|cursor| cursor.to_owned().into()).into_iter().fold(watch.clone().fail_fast(), Watch::after);
             let page = request.page().await.map_err(Setback::from);
             let setback = match &page {
                 Ok(page) => (page.may_be_incomplete && page.is_caught_up).then_some(Setback::HiddenWrites),
@@ -215,7 +222,7 @@ impl Reading<'_> {
 
     async fn retries(&mut self, setback: Option<&Setback>) -> bool {
         let Some(setback) = setback else {
-            self.patience.note_success();
+            self.patience.end_request();
             return false;
         };
         self.patience.retries(setback).await

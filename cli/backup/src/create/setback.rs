@@ -2,12 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use starling_client::proto::feed::FEED_OFF;
+use starling_client::proto::feed::{FEED_OFF, NO_MAJORITY};
 use starling_client::{Error, ErrorKind};
 
 /// How long a bucket may fail before the point goes on without it. The next point tries the bucket again.
 pub(super) const PATIENCE: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(200);
+/// A node that lacks a majority may only be cut off. So this many random nodes are asked before any pause.
+const NODES_TO_ASK: u32 = 8;
 
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Setback {
@@ -37,32 +39,42 @@ impl Setback {
     pub(super) fn is_denial(&self) -> bool {
         matches!(self, Setback::Cluster(error) if error.kind() == ErrorKind::Denied)
     }
+
+    fn lacks_majority(&self) -> bool {
+        matches!(self, Setback::Cluster(error) if error.code() == Some(NO_MAJORITY))
+    }
 }
 
-/// Rides out brief setbacks. After one bucket has used up the patience, each further request of the point is repeated only
-/// once. So a fault of many buckets does not hold up the others for minutes.
+/// Rides out brief setbacks. All requests of a point share one patience. Once it is used up, failed requests are repeated
+/// without a pause. So a fault of many buckets holds up the others no longer than a fault of one bucket.
 #[derive(Default)]
 pub(super) struct Patience {
     failing_since: Option<Instant>,
+    failures: u32,
     is_used_up: bool,
 }
 
 impl Patience {
     /// Pauses, and returns whether to try again.
     pub async fn retries(&mut self, setback: &Setback) -> bool {
-        let is_over = self.failing_since.is_some_and(|since| self.is_used_up || since.elapsed() > PATIENCE);
+        let since = *self.failing_since.get_or_insert_with(Instant::now);
+        self.failures += 1;
+        if setback.lacks_majority() && self.failures < NODES_TO_ASK {
+            return true;
+        }
+        let is_over = self.failures > 1 && (self.is_used_up || since.elapsed() > PATIENCE);
         if is_over || !setback.is_temporary() {
-            *self = Patience { failing_since: None, is_used_up: self.is_used_up || is_over };
+            self.is_used_up |= is_over;
+            self.end_request();
             return false;
         }
-        self.failing_since.get_or_insert_with(Instant::now);
         if !self.is_used_up {
             tokio::time::sleep(PAUSE).await;
         }
         true
     }
 
-    pub fn note_success(&mut self) {
-        self.failing_since = None;
+    pub fn end_request(&mut self) {
+        (self.failing_since, self.failures) = (None, 0);
     }
 }
