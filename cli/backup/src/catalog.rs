@@ -89,12 +89,21 @@ pub(crate) struct Files {
     probe: ArchiveProbe,
 }
 
-/// The generations in a target, and what they hold of each cluster.
+/// The generations in a target, and what they hold of each cluster. With the id of a `cluster`, leaves out the others.
 ///
 /// # Errors
-/// The target cannot be read, or the identities do not fit. A fault of the files is in the report instead.
-pub async fn list(target: &Target, check: &Check, progress: &Progress) -> Result<TargetReport, BackupError> {
-    let catalog = Catalog::read(target).await?;
+/// The target cannot be read, it has no backup of that cluster, or the identities do not fit. A fault of the files is in
+/// the report instead.
+pub async fn list(
+    target: &Target,
+    cluster: Option<&str>,
+    check: &Check,
+    progress: &Progress,
+) -> Result<TargetReport, BackupError> {
+    let mut catalog = Catalog::read(target).await?;
+    if let Some(id) = cluster {
+        catalog.retain_cluster(id).await?;
+    }
     progress.begin("checking files", catalog.generations.values().flat_map(|files| files.sizes.values()).sum());
     let (mut generations, mut points) = (Vec::new(), Vec::new());
     for (name, files) in &catalog.generations {
@@ -177,6 +186,20 @@ impl Catalog {
             }
         }
         Ok(has_corrected)
+    }
+
+    /// A generation without a readable manifest stays, because it may be of this cluster.
+    async fn retain_cluster(&mut self, id: &str) -> Result<(), BackupError> {
+        let heads = self.heads().await?;
+        let chosen = Vec::from_iter(Lineage::of_points(heads.iter(), None).into_iter().filter(|of| of.has(id)));
+        if chosen.is_empty() {
+            let advice = "`starling backup list` shows its clusters";
+            return Err(BackupError::Invalid(format!("{} holds no backup of cluster {id}: {advice}", self.target)));
+        }
+        for head in heads.iter().filter(|head| !chosen.iter().any(|cluster| cluster.has(&head.scope.cluster))) {
+            self.generations.remove(&head.generation.name);
+        }
+        Ok(())
     }
 
     pub fn has_all<'a>(&self, mut files: impl Iterator<Item = &'a DataFile>) -> bool {

@@ -19,7 +19,7 @@ use crate::{BackupError, Identities, Progress, Target};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PruneOutcome {
     pub generations: Vec<Pruned>,
-    /// Whether the store keeps the deleted files as old versions.
+    /// Whether the store may keep the deleted files as old versions.
     pub is_versioned: bool,
     /// The time from which `keep` counts back, if that is not the time of this machine.
     pub counted_from: Option<WallTime>,
@@ -67,12 +67,10 @@ pub async fn prune(target: &Target, keep: Duration, is_dry_run: bool) -> Result<
             generations.push(Pruned { generation: name.clone(), bytes: files.sizes.values().sum() });
         }
     }
-    let is_versioned = match catalog.generations.values().filter_map(|files| files.points.last()).max() {
-        Some(newest) if !generations.is_empty() => target.keeps_deleted_files(&newest.file).await?,
-        _ => false,
-    };
+    let is_versioned = !generations.is_empty() && is_versioned(&catalog, &generations).await?;
     for pruned in generations.iter().filter(|_| !is_dry_run) {
         delete(target, &catalog.generations[&pruned.generation]).await?;
+        target.remove_leftovers(&pruned.generation)?;
     }
     Ok(PruneOutcome { generations, is_versioned, counted_from: (now < local && !heads.is_empty()).then_some(now) })
 }
@@ -112,6 +110,18 @@ async fn is_any_intact<'a>(
             verified.insert(name.clone(), report.restorable.is_some_and(|(_, end)| end >= successor.closed));
         }
         if verified[name] {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Versioning may have been turned on or suspended since the old generations were written, so both old and new files count.
+async fn is_versioned(catalog: &Catalog, pruned: &[Pruned]) -> Result<bool, BackupError> {
+    let newest = catalog.generations.values().filter_map(|files| files.points.last()).max().map(|point| &point.file);
+    let old = pruned.iter().filter_map(|pruned| catalog.generations[&pruned.generation].sizes.keys().next());
+    for file in newest.into_iter().chain(old) {
+        if catalog.target.has_version(file).await? {
             return Ok(true);
         }
     }

@@ -106,7 +106,7 @@ pub struct PruneReport {
     pub dry_run: bool,
     /// The generations that were deleted, or that would be deleted.
     pub generations: Vec<PrunedGeneration>,
-    /// Whether the store keeps the deleted files as old versions.
+    /// Whether the store gives versions to its files. The deleted files may then still take space, and be readable.
     pub versioned: bool,
 }
 
@@ -244,6 +244,7 @@ impl Report for PruneReport {
     fn show(&self, page: &mut Page) {
         let verb = if self.dry_run { "would delete" } else { "deleted" };
         let bytes = size(self.generations.iter().map(|generation| generation.bytes).sum());
+        let bytes = if self.versioned { format!("but the store may keep all {bytes} as noncurrent versions") } else { bytes };
         page.line(format!("{verb} {}, {bytes}", plural(self.generations.len(), "generation")));
         for PrunedGeneration { name, bytes } in &self.generations {
             page.line(format!("  {name}  {}", size(*bytes)));

@@ -1,6 +1,6 @@
 //! The name of a target. Errors never repeat a name that is refused, because it may contain credentials.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::BackupError;
 
@@ -52,7 +52,7 @@ impl Address {
 
 /// A backup to a directory like `s3:backups` would succeed, and be lost with the machine.
 pub(super) fn refuse_mistyped(directory: &str) -> Result<(), BackupError> {
-    if directory.starts_with("file://") || !looks_remote(directory) {
+    if directory.starts_with("file://") || !(looks_remote(directory) || lacks_colon(directory)) {
         return Ok(());
     }
     Err(BackupError::Invalid(format!(
@@ -71,6 +71,12 @@ fn looks_remote(name: &str) -> bool {
     has_scheme || has_host || is_unexpanded || DOMAINS.iter().any(|domain| first.ends_with(domain))
 }
 
+/// Whether the name is like `s3/backups`, and there is no directory `s3`.
+fn lacks_colon(name: &str) -> bool {
+    let is_scheme = |first: &str| SCHEMES.iter().any(|scheme| first.trim().eq_ignore_ascii_case(scheme));
+    name.split_once('/').is_some_and(|(first, _)| is_scheme(first) && !Path::new(first).is_dir())
+}
+
 /// Whether the colon between these texts is like the one in `backup-09:30`.
 fn is_time_of_day(before: &str, after: &str) -> bool {
     before.ends_with(|letter: char| letter.is_ascii_digit())
@@ -85,14 +91,15 @@ mod tests {
     fn a_mistyped_address_is_no_directory() {
         let schemes = ["s3:backups/shop", "s3//backups", "S3;//backups", r"gs:\\backups", " az//backups", "s3:26"];
         let hosts = ["me@nas:backups", "10.0.0.1:9000/b", "arn:aws:s3:::b", "b.s3.amazonaws.com/shop"];
-        for name in schemes.into_iter().chain(hosts).chain(["$(TARGET)", "~/backups"]) {
+        for name in schemes.into_iter().chain(hosts).chain(["$(TARGET)", "~/backups", "s3/backups", "GS/backups"]) {
             assert!(refuse_mistyped(name).is_err(), "{name}");
         }
     }
 
     #[test]
     fn the_usual_names_of_directories_are_accepted() {
-        for name in ["backups//shop", "s3-copy", "s3/shop", "./s3:b", "/mnt/a:b", "file:///b", "2026-12-26T09:00:00"] {
+        for name in ["backups//shop", "s3-copy", "./s3/shop", "./s3:b", "/mnt/a:b", "file:///b", "2026-12-26T09:00:00"]
+        {
             assert!(refuse_mistyped(name).is_ok(), "{name}");
         }
     }

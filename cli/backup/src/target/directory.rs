@@ -33,6 +33,14 @@ pub(super) fn names(path: &Path) -> object_store::Result<Vec<String>> {
     entries.map(|entry| Ok(entry.map_err(failed)?.file_name().to_string_lossy().into_owned())).collect()
 }
 
+pub(super) fn remove(path: &Path) -> object_store::Result<()> {
+    match fs::remove_dir_all(path) {
+        // A backup may be writing there. It notices that its generation is gone, and a later prune deletes its files.
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::DirectoryNotEmpty) => Ok(()),
+        removed => removed.map_err(failed),
+    }
+}
+
 fn failed(error: io::Error) -> object_store::Error {
     object_store::Error::Generic { store: "directory", source: error.into() }
 }

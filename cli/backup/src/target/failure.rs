@@ -18,8 +18,8 @@ const ADVICE: [(&str, &str); 2] = [
     ("UnknownIssuer", "name the CA of the store in AWS_CA_BUNDLE for S3, or else in SSL_CERT_FILE"),
     (
         "expected `service_account` or `authorized_user`",
-        "this type of Google credentials is not supported: use a key file, the role of the machine or pod, or an access token \
-         in GOOGLE_BEARER_TOKEN",
+        "this type of Google credentials is not supported: name a key file or an external account in \
+         GOOGLE_APPLICATION_CREDENTIALS, or use the role of the machine or pod, or an access token in GOOGLE_BEARER_TOKEN",
     ),
 ];
 
@@ -54,7 +54,11 @@ impl Cause {
             _ if ["InvalidObjectState", "BlobArchived", "BlobBeingRehydrated"].into_iter().any(has_code) => {
                 Cause::Archived
             }
-            _ if ["RequestTimeout", "SlowDown", "InternalError"].into_iter().any(has_code) => Cause::Busy,
+            _ if ["RequestTimeout", "SlowDown", "InternalError", "IncompleteBody"].into_iter().any(has_code) => {
+                Cause::Busy
+            }
+            // S3 answers these with 400.
+            _ if ["ExpiredToken", "InvalidToken"].into_iter().any(has_code) => Cause::Denied,
             _ if is_denied => Cause::Denied,
             Some(507) => Cause::Full,
             Some(401 | 403) => Cause::Denied,

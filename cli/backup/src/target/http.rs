@@ -1,4 +1,4 @@
-//! The time limits of requests to an object store.
+//! Sends the requests to an object store, with time limits that suit a slow link.
 //!
 //! `object_store` has one timeout for a whole request, which a large file on a slow link can never meet. Here that timeout
 //! (30 s, or `AWS_TIMEOUT` and the like) limits only the pauses of a download. The progress of an upload is hidden in buffers, so
@@ -48,6 +48,21 @@ impl HttpConnector for Connector {
 #[async_trait]
 impl HttpService for Clients {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let has_session_token = request.headers().contains_key("x-amz-security-token");
+        let response = self.send(request).await?;
+        if !has_session_token || !response.status().is_client_error() {
+            return Ok(response);
+        }
+        // After the message of a refusal, S3 can quote the session token. The body becomes the text of the error.
+        let (head, body) = response.into_parts();
+        let body = String::from_utf8_lossy(&body.bytes().await?).into_owned();
+        let shortened = body.split_once("</Message>").map(|(start, _)| format!("{start}</Message></Error>"));
+        Ok(HttpResponse::from_parts(head, shortened.unwrap_or(body).into()))
+    }
+}
+
+impl Clients {
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let bytes = request.body().content_length() as u64;
         if bytes == 0 {
             return self.downloads.execute(request).await;

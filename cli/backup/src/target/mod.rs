@@ -4,6 +4,7 @@ mod address;
 mod archive;
 mod directory;
 mod failure;
+mod federation;
 mod http;
 mod remote;
 
@@ -111,8 +112,8 @@ impl Target {
         Ok(self.head(file).await?.map(|found| found.size))
     }
 
-    /// Whether a delete may only hide a file, because the store has given a version to this recent file. GCS always does that.
-    pub(crate) async fn keeps_deleted_files(&self, file: &str) -> Result<bool, BackupError> {
+    /// Whether a delete may only hide a file, because the store has given a version to this file. GCS always does that.
+    pub(crate) async fn has_version(&self, file: &str) -> Result<bool, BackupError> {
         Ok(self.head(file).await?.and_then(|found| found.version).is_some_and(|version| version != "null"))
     }
 
@@ -126,6 +127,12 @@ impl Target {
     pub(crate) async fn delete(&self, files: Vec<String>) -> Result<(), BackupError> {
         let paths: Vec<Path> = files.into_iter().map(Path::from).collect();
         self.with_retries(|| self.delete_once(paths.clone())).await.map_err(|error| self.failure(error))
+    }
+
+    /// In a directory, removes what is left of a deleted generation. Listings hide the half-written files of a killed backup.
+    pub(crate) fn remove_leftovers(&self, generation: &str) -> Result<(), BackupError> {
+        let Address::Directory(path) = &self.0.address else { return Ok(()) };
+        directory::remove(&path.join(generation)).map_err(|error| self.failure(error))
     }
 
     /// Waits out an outage of the store. The retries within `object_store` end after a few seconds. Raising their number

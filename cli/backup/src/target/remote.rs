@@ -1,9 +1,9 @@
 //! Configures the client of an object store from the environment.
 
 use std::env;
-use std::ffi::OsStr;
 use std::fs::File;
-use std::io::Read as _;
+use std::io::{self, Read as _};
+use std::path::Path;
 use std::sync::Arc;
 
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
@@ -14,16 +14,20 @@ use object_store::{Certificate, ObjectStore};
 
 use super::Store;
 use super::address::{Remote, Service};
+use super::federation::Federation;
 use super::http::Connector;
 
-/// A larger bundle is refused.
-const MAX_CA_BUNDLE_BYTES: u64 = 4 << 20;
+/// A larger file of certificates or credentials is refused.
+const MAX_FILE_BYTES: u64 = 4 << 20;
 
 pub(super) fn open(remote: &Remote) -> object_store::Result<Store> {
     match remote.service {
         Service::S3 => open_s3(remote, Some(Checksum::SHA256)),
         Service::Gcs => {
-            let builder = GoogleCloudStorageBuilder::from_env().with_bucket_name(&remote.bucket);
+            let mut builder = GoogleCloudStorageBuilder::from_env().with_bucket_name(&remote.bucket);
+            if let Some(federation) = Federation::configured_in(&builder)? {
+                builder = builder.with_credentials(Arc::new(federation));
+            }
             Ok(below(builder.with_http_connector(Connector::default()).build()?, remote))
         }
         Service::Azure => {
@@ -40,24 +44,28 @@ pub(super) fn open_s3(remote: &Remote, checksum: Option<Checksum>) -> object_sto
         builder = builder.with_checksum_algorithm(checksum);
     }
     let bundle = env::var_os("AWS_CA_BUNDLE").filter(|path| !path.is_empty());
-    let extra_cas = bundle.map(|path| read_ca_bundle(&path)).transpose()?.unwrap_or_default();
+    let extra_cas = bundle.map(|path| read_ca_bundle(path.as_ref())).transpose()?.unwrap_or_default();
     Ok(below(builder.with_http_connector(Connector { extra_cas }).build()?, remote))
+}
+
+pub(super) fn read_small_file(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if File::open(path)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_FILE_BYTES {
+        return Err(io::Error::other("the file is larger than 4 MiB"));
+    }
+    Ok(bytes)
 }
 
 fn below(store: impl ObjectStore, remote: &Remote) -> Store {
     Arc::new(PrefixStore::new(store, remote.prefix.as_str()))
 }
 
-fn read_ca_bundle(path: &OsStr) -> object_store::Result<Vec<Certificate>> {
+fn read_ca_bundle(path: &Path) -> object_store::Result<Vec<Certificate>> {
     let invalid = |reason: &str| object_store::Error::Generic {
         store: "S3",
         source: format!("AWS_CA_BUNDLE has to name a file of PEM certificates: {reason}").into(),
     };
-    let mut pem = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(MAX_CA_BUNDLE_BYTES + 1).read_to_end(&mut pem));
-    if read.map_err(|error| invalid(&error.to_string()))? as u64 > MAX_CA_BUNDLE_BYTES {
-        return Err(invalid("the file is larger than 4 MiB"));
-    }
+    let pem = read_small_file(path).map_err(|error| invalid(&error.to_string()))?;
     let certificates = Certificate::from_pem_bundle(&pem).ok().filter(|certificates| !certificates.is_empty());
     certificates.ok_or_else(|| invalid("the file has other contents"))
 }

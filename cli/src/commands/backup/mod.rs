@@ -87,6 +87,9 @@ enum BackupCommand {
     Verify {
         #[command(flatten)]
         target: TargetArg,
+        /// Only the backups of this cluster, by its id in `starling backup list` [default: all]
+        #[arg(long, value_name = "ID")]
+        cluster: Option<String>,
         #[command(flatten)]
         identity: IdentityArg,
         #[command(flatten)]
@@ -123,20 +126,20 @@ pub async fn run(args: BackupArgs, global: &Global, out: &Out) -> Result<ExitCod
     match args.command {
         BackupCommand::Create(args) => create::run(args, global, out).await?,
         BackupCommand::List { target } => {
-            out.print(&list(&target.open()?, &Check::Presence, &Progress::default(), out).await?)?;
+            out.print(&list(&target.open()?, None, &Check::Presence, &Progress::default(), out).await?)?;
         }
-        BackupCommand::Verify { target, identity, rate } => verify(&target.open()?, &identity, &rate, out).await?,
+        BackupCommand::Verify { target, cluster, identity, rate } => verify(&target.open()?, cluster.as_deref(), &identity, &rate, out).await?,
         BackupCommand::Prune { target, keep, dry_run } => prune(&target.open()?, keep, dry_run, out).await?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-async fn list(target: &Target, check: &Check, progress: &Progress, out: &Out) -> Result<BackupListReport, Failure> {
-    Ok(with_bar(starling_backup::list(target, check, progress), progress, out).await?.into())
+async fn list(target: &Target, cluster: Option<&str>, check: &Check, progress: &Progress, out: &Out) -> Result<BackupListReport, Failure> {
+    Ok(with_bar(starling_backup::list(target, cluster, check, progress), progress, out).await?.into())
 }
 
-async fn verify(target: &Target, identity: &IdentityArg, rate: &RateArg, out: &Out) -> Result<(), Failure> {
-    let report = list(target, &Check::Contents(identity.read()?), &rate.progress(), out).await?;
+async fn verify(target: &Target, cluster: Option<&str>, identity: &IdentityArg, rate: &RateArg, out: &Out) -> Result<(), Failure> {
+    let report = list(target, cluster, &Check::Contents(identity.read()?), &rate.progress(), out).await?;
     out.print(&report)?;
     if let Some(problem) = report.generations.iter().find_map(|generation| generation.problem.clone()) {
         return Err(Failure::failed(problem).hint("`starling backup create --full` begins an intact generation"));
@@ -147,8 +150,8 @@ async fn verify(target: &Target, identity: &IdentityArg, rate: &RateArg, out: &O
     if let Some((id, gap)) = report.clusters.iter().find_map(|cluster| Some((&cluster.id, cluster.gaps.first()?))) {
         return Err(Failure::failed(format!("the files are intact, but the backup of cluster {id} has a gap: {gap}"))
             .hint(
-                "run `starling backup create` on each worker; if that cluster no longer exists, move the directories \
-                 of its generations to another path",
+                "run `starling backup create` on each worker; if that cluster no longer exists, verify only its \
+                 successor with `--cluster ID`",
             ));
     }
     out.note("all files of the restore points are intact");
@@ -169,8 +172,7 @@ async fn prune(target: &Target, keep: Duration, dry_run: bool, out: &Out) -> Res
     }
     if is_versioned {
         out.warn(
-            "the store has versions of its files, so the deleted files may still take space and be readable: let a \
-             lifecycle rule expire noncurrent versions",
+            "noncurrent versions take space and stay readable: let a lifecycle rule of the store expire them"
         );
     }
     Ok(())
