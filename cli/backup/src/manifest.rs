@@ -248,3 +248,28 @@ pub(crate) fn partitions_in(
         asked => Ok(asked.unwrap_or(0..=last)),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::path::{Path, PathBuf};
+
+    use super::*;
+
+    #[test]
+    fn the_manifests_of_the_fixtures_keep_their_optional_fields() {
+        let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/backup-1");
+        let entries = |directory: PathBuf| fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+        let files = ["partial", "redated"].into_iter().flat_map(|name| entries(fixtures.join(name))).flat_map(entries);
+        let mut all = String::new();
+        for file in files.filter(|file| file.extension().is_some_and(|end| end == "json")) {
+            let text = fs::read_to_string(&file).unwrap();
+            let (_, written) = Manifest::decode(file.to_str().unwrap(), text.as_bytes()).unwrap().encode();
+            assert_eq!(String::from_utf8(written).unwrap(), text);
+            all += &text;
+        }
+        for field in ["former_clusters", "has_cluster_time", "behind", "is_list_partial", "saved_in", "overwrites"] {
+            assert!(all.contains(field), "{field}");
+        }
+    }
+}

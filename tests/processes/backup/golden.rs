@@ -64,6 +64,33 @@ async fn a_backup_of_counters_sets_and_maps_is_restored() {
     assert_eq!(run(&starling, "bucket show shop --type sets")["settings"][0]["value"], "all");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_redated_point_of_a_former_cluster_id_does_not_hide_its_successor() {
+    let (_cluster, starling, client) = single_node().await;
+    let target = Target { starling: &starling, path: copy_fixture(&starling, "fixture") + "/redated" };
+    let verified = starling.json(0, &target.backup_args("verify", &[]));
+    let redated = &verified["generations"][0];
+    assert_eq!(verified["clusters"][0]["former_ids"], json!([redated["cluster"]]));
+    assert!(text(&redated["to"]).starts_with("2026-12-30") && text(&redated["complete_through"]).starts_with("1970"));
+    target.restore(&[]);
+    assert_eq!(contents(&client, "sessions").await, ["alice=new"]);
+    target.restore(&["--at", text(&redated["to"]), "--into", "earlier"]);
+    assert_eq!(contents(&client, "earlier").await, ["alice=old"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_export_with_its_marker_stays_incomplete() {
+    let (_cluster, starling, client) = single_node().await;
+    copy_directory(&fixture().with_file_name("interrupted-export"), starling.home());
+    let file = path_in(&starling, "carts.jsonl");
+    let lines = fs::read_to_string(format!("{file}.partial")).unwrap();
+    starling.file("carts.jsonl.partial", &lines.replace("00000000000000c1", &client.layout().cluster().to_string()));
+    run(&starling, "put carts bob beans");
+    let exported = starling.json(0, &["export", "carts", &file]);
+    assert!(exported["keys"] == 2 && exported["may_be_incomplete"] == true, "{exported}");
+    assert!(!fs::exists(format!("{file}.partial.incomplete")).unwrap());
+}
+
 /// Copies the fixture into the CLI's home, and returns the path of the copy.
 pub fn copy_fixture(starling: &Starling, name: &str) -> String {
     assert!(fixture().join("plain").exists(), "the fixture is missing: see tests/fixtures/backup-1/README.txt");

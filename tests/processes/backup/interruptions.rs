@@ -70,8 +70,11 @@ async fn a_prune_keeps_the_times_within_keep_and_the_files_of_a_running_backup()
     })
     .await;
     assert_eq!(target.generations(0, "list", &[]).len(), 3, "a dry run deletes nothing");
+    let directory = format!("{}/{}", target.path, text(&old));
+    fs::write(format!("{directory}/data/half-written#1"), "as a killed backup leaves it").unwrap();
     let pruned = target.generations(0, "prune", &["--keep", "1s"]);
     assert!(pruned.len() == 1 && pruned[0]["name"] == old, "{pruned:?}");
+    assert!(!fs::exists(directory).unwrap());
     let left = target.generations(0, "verify", &[]);
     assert!(left.len() == 2 && left.iter().any(|generation| generation["name"] == current), "{left:?}");
 

@@ -3,6 +3,7 @@
 mod claims;
 mod data_types;
 mod encryption;
+mod fast_clock;
 mod faults;
 mod golden;
 mod interruptions;

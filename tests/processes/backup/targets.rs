@@ -37,10 +37,12 @@ async fn a_mistyped_address_does_not_become_a_directory() {
         blocking(|| command.current_dir(&directory).output().unwrap()).status.code()
     };
     run(&starling, "put carts alice apples");
-    for name in ["s3:backups", "s3//backups/shop", "me@nas:backups"] {
+    for name in ["s3:backups", "s3//backups/shop", "s3/backups", "me@nas:backups"] {
         assert_eq!([exit_code("create", name), exit_code("list", name)], [Some(2); 2], "{name}");
     }
     assert_eq!(fs::read_dir(&directory).unwrap().count(), 0);
+    fs::create_dir_all(directory.path().join("s3/backups")).unwrap();
+    assert_eq!(exit_code("create", "s3/backups"), Some(0));
 
     // A backup in such a directory stays readable, but a scheduled job with the mistake has to fail.
     assert_eq!(exit_code("create", "./s3:backups"), Some(0));

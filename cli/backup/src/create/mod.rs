@@ -324,6 +324,7 @@ impl Backup {
             manifest.buckets.entry(bucket).or_insert(part);
         }
         if let Some(Setback::Cluster(error)) = setbacks.values().next().filter(|_| manifest.buckets.is_empty())
+            && !error.kind().is_temporary()
             && !setbacks.values().any(Setback::is_temporary)
         {
             return Err(error.clone().into());

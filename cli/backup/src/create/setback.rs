@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use starling_client::proto::feed::{FEED_OFF, NO_MAJORITY};
+use starling_client::proto::strict::PARTITION_CLOSED;
 use starling_client::{Error, ErrorKind};
 
 /// How long a bucket may fail before the point goes on without it. The next point tries the bucket again.
@@ -29,6 +30,7 @@ impl Setback {
     /// Whether the next point may succeed without the help of an operator.
     pub fn is_temporary(&self) -> bool {
         match self {
+            Setback::Cluster(error) if error.code() == Some(PARTITION_CLOSED) => false,
             // The node that has turned the feed on may be cut off.
             Setback::Cluster(error) => error.kind().is_temporary() || error.code() == Some(FEED_OFF),
             Setback::MayNotList => false,

@@ -35,7 +35,8 @@ impl Address {
         }
         let (scheme, rest) = name.split_once("://").unwrap_or_default();
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-        let is_plain = !bucket.is_empty() && !rest.contains(['@', '?']);
+        let is_in_name = |letter: char| letter.is_ascii_alphanumeric() || "-._:$".contains(letter);
+        let is_plain = !bucket.is_empty() && bucket.chars().all(is_in_name) && !rest.contains(['@', '?']);
         let service = match scheme {
             "s3" if is_plain => Service::S3,
             "gs" if is_plain => Service::Gcs,

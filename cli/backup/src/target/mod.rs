@@ -104,12 +104,7 @@ impl Target {
     }
 
     pub(crate) async fn exists(&self, file: &str) -> Result<bool, BackupError> {
-        Ok(self.size(file).await?.is_some())
-    }
-
-    /// None if the file does not exist.
-    pub(crate) async fn size(&self, file: &str) -> Result<Option<u64>, BackupError> {
-        Ok(self.head(file).await?.map(|found| found.size))
+        Ok(self.head(file).await?.is_some())
     }
 
     /// Whether a delete may only hide a file, because the store has given a version to this file. GCS always does that.

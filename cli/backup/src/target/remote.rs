@@ -21,6 +21,7 @@ use super::http::Connector;
 const MAX_FILE_BYTES: u64 = 4 << 20;
 
 pub(super) fn open(remote: &Remote) -> object_store::Result<Store> {
+    check_variables(remote.service)?;
     match remote.service {
         Service::S3 => open_s3(remote, Some(Checksum::SHA256)),
         Service::Gcs => {
@@ -54,6 +55,27 @@ pub(super) fn read_small_file(path: &Path) -> io::Result<Vec<u8>> {
         return Err(io::Error::other("the file is larger than 4 MiB"));
     }
     Ok(bytes)
+}
+
+/// `object_store` panics if it cannot put these variables into a request. A secret from a file often ends with a line break.
+fn check_variables(service: Service) -> object_store::Result<()> {
+    let names: &[&str] = match service {
+        Service::S3 => &[
+            "AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_DEFAULT_REGION", "AWS_ENDPOINT", "AWS_ENDPOINT_URL",
+            "AWS_ENDPOINT_URL_S3",
+        ],
+        Service::Azure => &["AZURE_STORAGE_ACCOUNT_NAME", "AZURE_STORAGE_TOKEN", "AZURE_STORAGE_ENDPOINT"],
+        Service::Gcs => &["GOOGLE_BEARER_TOKEN"],
+    };
+    for name in names {
+        let mistake = match env::var(name) {
+            Ok(value) if value.contains(char::is_control) => "has a line break or another control character: remove it",
+            Ok(value) if name.contains("ENDPOINT") && !value.contains("://") => "has to begin with https:// or http://",
+            _ => continue,
+        };
+        return Err(object_store::Error::Generic { store: "Config", source: format!("{name} {mistake}").into() });
+    }
+    Ok(())
 }
 
 fn below(store: impl ObjectStore, remote: &Remote) -> Store {

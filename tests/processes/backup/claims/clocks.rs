@@ -5,12 +5,14 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
 use starling_proto::control::{InjectedFaults, call};
-use starling_tests::{Cluster, Starling, text};
+use starling_tests::{Cluster, Starling, blocking, previous_release, text};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{closed, manifests};
+use super::{Follower, closed, manifests};
+use crate::backup::fast_clock::command_ahead;
 use crate::backup::{Target, contents, run, set, single_node};
 
+const HOUR: Duration = Duration::from_secs(60 * 60);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -54,6 +56,54 @@ async fn a_point_that_a_fast_clock_has_dated_does_not_hide_later_backups() {
     assert_eq!(contents(&client, "redated").await, ["alice=corn"]);
     let generations = target.generations(0, "verify", &[]);
     assert!(generations.iter().all(|listed| text(&listed["to"]) <= text(&point["closed"])), "{generations:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fast_clock_of_the_cli_hides_no_later_backup_and_expires_no_value() {
+    let (_cluster, starling, client) = single_node().await;
+    let (target, carts) = (Target::new(&starling, "backups"), client.bucket("carts").unwrap());
+    let run_ahead = |ahead, args: Vec<&str>| {
+        let done = blocking(|| command_ahead(&starling, ahead, &args).output().unwrap());
+        assert!(done.status.success(), "{done:?}");
+        String::from_utf8(done.stderr).unwrap()
+    };
+    set(&carts, "alice", "apples").await;
+    run_ahead(DAY, target.backup_args("create", &[]));
+    set(&carts, "alice", "beans").await;
+    for key in ["deleted", "live"] {
+        carts.put(key, "milk").ttl(HOUR / 2).await.unwrap();
+    }
+    assert!(closed(&target.create(&["--full"])) < SystemTime::now() + HOUR);
+
+    carts.delete("deleted").await.unwrap();
+    run_ahead(HOUR, target.restore_args(&["--replace"]));
+    assert_eq!(contents(&client, "carts").await, ["alice=beans", "deleted=milk expires", "live=milk expires"]);
+    let notes = run_ahead(DAY, target.backup_args("prune", &["--keep", "1h"]));
+    assert!(notes.contains("counts back from"), "the CLI has not seen the fast clock: {notes}");
+    assert_eq!(target.generations(0, "verify", &[]).len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_gives_up_its_fast_clock_when_the_upgraded_cluster_tells_the_time() {
+    let Some(previous_release) = previous_release() else { return };
+    let mut cluster = Cluster::builder(1).secure().program(previous_release).start().await;
+    cluster.add_user("saver", &["read:*", "list:*", "settings:*"], None).await;
+    let (root, _) = (Starling::of(&cluster), cluster.tls_of("saver"));
+    let target = Target::new(&root, "backups");
+    run(&root, "put carts alice apples");
+    let follower = Follower::start_ahead(&target, DAY, &["--user", "saver"]);
+    let is_ahead = |point: &Value| closed(point) > SystemTime::now() + HOUR;
+    follower.wait_until("a point has the time of the CLI", |points| points.iter().any(is_ahead)).await;
+
+    cluster.stop(1);
+    cluster.set_build(None);
+    cluster.restart(1).await;
+    follower.wait_until("a point has the time of the cluster", |points| !points.iter().all(is_ahead)).await;
+    drop(follower);
+    run(&root, "put carts bob beans");
+    let point = target.create(&[]);
+    assert!(!is_ahead(&point), "{point}");
+    assert_eq!(target.restore(&["--into", "copy"])["created"], 2);
 }
 
 fn set_times_of_store(target: &Target<'_>, time: SystemTime) {

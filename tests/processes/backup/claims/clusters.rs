@@ -27,4 +27,13 @@ async fn a_restore_never_chooses_between_clusters_by_itself() {
     assert_eq!(contents(&client, "staged").await, ["test=1"]);
     starling.error(2, &target.restore_args(&["--cluster", "00000000000000ff"]));
     assert!(target.generations(0, "prune", &["--keep", "1ms"]).is_empty());
+
+    // Nobody can fill the gap of a cluster that is lost.
+    let shared = Target::new(&starling, "shared");
+    Target { starling: &staging, path: shared.path.clone() }.create(&["--partitions", "0-31"]);
+    shared.create(&[]);
+    let lost = shared.generations(1, "verify", &[]).remove(0);
+    assert_eq!(shared.generations(0, "verify", &["--cluster", &own]).len(), 1);
+    shared.generations(1, "verify", &["--cluster", text(&lost["cluster"])]);
+    starling.error(2, &shared.backup_args("verify", &["--cluster", "00000000000000ff"]));
 }

@@ -14,6 +14,7 @@ use serde_json::Value;
 use starling_admin::units::parse_moment;
 use starling_tests::{Process, eventually, list, text};
 
+use super::fast_clock::command_ahead;
 use super::{Target, path_in};
 
 /// A running `backup create --follow`.
@@ -24,9 +25,13 @@ struct Follower {
 
 impl Follower {
     fn start(target: &Target<'_>, flags: &[&str]) -> Follower {
+        Follower::start_ahead(target, Duration::ZERO, flags)
+    }
+
+    fn start_ahead(target: &Target<'_>, ahead: Duration, flags: &[&str]) -> Follower {
         let printed = path_in(target.starling, "points");
         let flags = [&["--follow", "--interval", "50ms", "-o", "json"], flags].concat();
-        let mut command = target.starling.command(&target.backup_args("create", &flags));
+        let mut command = command_ahead(target.starling, ahead, &target.backup_args("create", &flags));
         Follower { _process: Process(command.stdout(File::create(&printed).unwrap()).spawn().unwrap()), printed }
     }
 

@@ -1,6 +1,9 @@
 //! A backup can read only a part of the cluster.
 
 use serde_json::{Value, json};
+use starling_core::layout::BucketRules;
+use starling_core::object::SiblingMode;
+use starling_core::quorum::ReplicaCount;
 use starling_tests::{Cluster, Starling, eventually, level, list, text};
 
 use super::{Follower, behind, last_point};
@@ -109,6 +112,28 @@ async fn a_cut_off_node_holds_the_claim_back_only_where_it_can_acknowledge_write
     drop(follower);
     begun_in_cut.restore(&["--bucket", "orders", "--into", "copy"]);
     assert_eq!(contents(&client, "copy").await, ["first=1", "late=2"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_point_does_not_wait_for_each_of_many_unreadable_buckets() {
+    let rules = BucketRules { replicas: Some(ReplicaCount::new(1).unwrap()), mode: SiblingMode::Keep };
+    let unreadable = (0..30).map(|number| (format!("cache{number}").parse().unwrap(), rules)).collect();
+    let mut cluster = Cluster::builder(3).partitions(8).buckets(unreadable).start().await;
+    let starling = Starling::of_node(&cluster, 1);
+    let target = Target::new(&starling, "backups");
+    run(&starling, "put orders 17 paid");
+    last_point(&target, 0, &[]);
+    run(&starling, "put orders 18 open --w all");
+    cluster.stop(3);
+
+    let points = Follower::start(&target, &[]).wait_until("there is a point", |points| !points.is_empty()).await;
+    assert_eq!(behind(&points[0]).len(), 30, "{points:?}");
+    // An error lists the attempts between which the client has paused.
+    for bucket in list(&points[0]["behind"]) {
+        let reason = text(&bucket["reason"]);
+        assert_eq!(reason.matches("needs a majority").count(), 1, "{reason}");
+    }
+    assert_eq!(target.restore(&["--bucket", "orders", "--dry-run"])["unchanged"], 2);
 }
 
 /// If this test fails, change the code, not the fixture.

@@ -8,7 +8,8 @@ mod plan;
 mod site;
 
 use std::fs::{self, File};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{env, future};
 
 use starling_admin::units::{moment, wall_time};
@@ -16,8 +17,9 @@ use starling_core::wall::WallTime;
 use starling_tests::{Cluster, PATIENT_NODES, Process, eventually, short_or_soak};
 
 use self::model::{Claim, Key, Model};
-use self::plan::{ALL_GRANTS, Backup, Change, Restore, Selection, Step, plan};
+use self::plan::{ALL_GRANTS, Backup, Change, Cut, Restore, Selection, Step, plan};
 use self::site::Site;
+use super::fast_clock::command_ahead;
 use super::{files_in, path_in};
 
 /// Its plan has rollbacks, `bucket overwrite`, a permission that `--follow` loses, an outage, a damaged file and prunes.
@@ -55,6 +57,7 @@ impl Operator {
         cluster.tls_of("backup");
         let main = Site::new(cluster).await;
         let spare = Site::new(Cluster::builder(1).partitions(16).flags(&PATIENT_NODES).start().await).await;
+        let spare = Site { source: Some(main.client.layout().cluster().to_string()), ..spare };
         let target = path_in(&main.starling, "backups");
         let mut operator = Operator { main, spare, target, model: Model::default(), grants: ALL_GRANTS };
         operator.observe(Key::all(), wall_time()).await;
@@ -69,11 +72,15 @@ impl Operator {
             Step::Outage { node, change } => {
                 // A bucket with two replicas would have no majority.
                 self.main.set_rules("bucket set cache --replicas cluster").await;
+                // A restore may have brought back the quorum of a cut.
+                self.main.set_write_quorum_of_cache("quorum");
                 self.main.cluster.kill(node);
                 self.change(change).await;
                 self.create(Backup::Incremental).await;
                 self.main.cluster.restart(node).await;
             }
+            Step::Cut(cut) => self.cut(cut).await,
+            Step::Clock(ahead) => (self.main.clock_ahead, self.spare.clock_ahead) = (ahead, ahead),
             Step::Restore(restore) => self.restore(restore).await,
             Step::Verify { damaged: Some(file) } => self.verify_damaged(file).await,
             Step::Verify { damaged: None } => self.verify().await,
@@ -138,12 +145,38 @@ impl Operator {
         self.audit(Some(claim.closed)).await;
     }
 
-    async fn follow(&mut self, changes: Vec<Change>) {
+    async fn cut(&mut self, Cut { zone, key, follows }: Cut) {
+        self.main.set_rules("bucket set cache --replicas cluster").await;
+        let began = wall_time();
+        let acknowledged = self.main.write_in_cut(&zone, key).await;
+        let points = if follows {
+            let (follower, printed) = self.start_follower().await;
+            drop(follower);
+            points_in(&printed)
+        } else {
+            let output = self.main.run("--user backup backup create", &[&self.target]).await;
+            assert_eq!(output.code, Some(4), "the backup lacks an acknowledged write");
+            output.text().lines().map(Claim::parse).collect()
+        };
+        self.main.heal(&zone, key).await;
+        self.model.record(self.main.read([key]).await, began, acknowledged);
+        self.model.claims.extend(&points);
+        self.audit(Some(points.last().expect("the backup saves what it can reach").closed)).await;
+        self.create(Backup::Incremental).await;
+    }
+
+    /// Waits for the first point. Also returns the file with the printed points.
+    async fn start_follower(&self) -> (Process, PathBuf) {
         let printed = self.main.starling.home().join("points");
         let flags = ["--user", "backup", "--follow", "--interval", "50ms", "-o", "json"];
-        let mut command = self.main.starling.command(&["backup", "create", &self.target]);
+        let mut command = command_ahead(&self.main.starling, self.main.clock_ahead, &["backup", "create", &self.target]);
         let mut follower = Process(command.args(flags).stdout(File::create(&printed).unwrap()).spawn().unwrap());
         wait_for_point(&mut follower, &printed, |point| point.closed).await;
+        (follower, printed)
+    }
+
+    async fn follow(&mut self, changes: Vec<Change>) {
+        let (mut follower, printed) = self.start_follower().await;
         for change in changes {
             self.change(change).await;
         }
@@ -197,7 +230,9 @@ impl Operator {
 
     async fn prune(&mut self, back: usize) {
         let keep = self.closed(back).until(wall_time());
-        self.main.insist(&format!("backup prune --keep {}ms", keep.as_millis().max(1)), &[&self.target]).await;
+        // A prune believes its clock up to a minute after the newest point.
+        let margin = self.main.clock_ahead.min(Duration::from_secs(60));
+        self.main.insist(&format!("backup prune --keep {}ms", (keep + margin).as_millis().max(1)), &[&self.target]).await;
         // Earlier times need not be restorable any more. But what their points had is still owed at the oldest kept time.
         let oldest_kept = wall_time().before(keep);
         self.model.claims.iter_mut().for_each(|claim| claim.closed = claim.closed.max(oldest_kept));

@@ -1,5 +1,7 @@
 //! The steps of a run. They depend only on the seed, never on times or answers.
 
+use std::time::Duration;
+
 use starling_client::BucketType;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -18,6 +20,9 @@ pub enum Step {
         node: usize,
         change: Change,
     },
+    Cut(Cut),
+    /// Sets the clock of the CLI's machine this far ahead.
+    Clock(Duration),
     Restore(Restore),
     /// Verifies and restores while one file is damaged, or while none is.
     Verify {
@@ -27,6 +32,14 @@ pub enum Step {
     Prune {
         back: usize,
     },
+}
+
+/// A zone is cut off and acknowledges a write, and a backup reads the other members.
+#[derive(Debug)]
+pub struct Cut {
+    pub zone: Vec<usize>,
+    pub key: Key,
+    pub follows: bool,
 }
 
 #[derive(Debug)]
@@ -104,6 +117,8 @@ pub fn plan(seed: u64) -> Vec<Step> {
     let mut planner = Planner { seed, draws: 0, members: vec![1, 2, 3], has_snapshot: false, is_restricted: false };
     let mut steps = vec![Step::Change(planner.writes(40)), Step::Create(Backup::Incremental)];
     for _ in 0..ROUNDS {
+        // A day and an hour exceed each TTL. On a slow clock, the new certificates would not be valid yet.
+        steps.push(Step::Clock(Duration::from_secs(60 * 60 * [0, 1, 25][planner.variant(3)])));
         steps.push(planner.event());
         if planner.below(4) > 0 {
             steps.push(Step::Change(planner.some_writes()));
@@ -120,10 +135,21 @@ pub fn plan(seed: u64) -> Vec<Step> {
 impl Planner {
     fn event(&mut self) -> Step {
         match self.below(8) {
-            0 => Step::Outage { node: self.member(), change: self.some_writes() },
+            0 => self.outage(),
             1 | 2 => Step::Follow(vec![self.change(), self.some_writes()]),
             _ => Step::Change(self.change()),
         }
+    }
+
+    fn outage(&mut self) -> Step {
+        let (node, change) = (self.member(), self.some_writes());
+        if self.variant(3) == 0 {
+            return Step::Outage { node, change };
+        }
+        // Of four nodes in three zones, the first and the last share a zone.
+        let zone = if self.members.len() == 4 { vec![1, 4] } else { vec![node] };
+        let key = Key { bucket: "cache", bucket_type: BucketType::Default, name: KEYS[self.variant(KEYS.len())] };
+        Step::Cut(Cut { zone, key, follows: self.variant(5) > 1 })
     }
 
     fn change(&mut self) -> Change {
@@ -223,6 +249,11 @@ impl Planner {
 
     fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.below(choices.len())]
+    }
+
+    /// A choice that does not shift the later draws, so that a seed keeps its other steps.
+    fn variant(&self, limit: usize) -> usize {
+        (xxh3_64_with_seed(&self.draws.to_le_bytes(), !self.seed) % limit as u64) as usize
     }
 
     fn below(&mut self, limit: usize) -> usize {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use futures::future::{join_all, ready};
-use starling_admin::units::moment;
+use starling_admin::units::{moment, wall_time};
 use starling_client::{BucketType, Client, Metadata};
 use starling_core::ids::RequestId;
 use starling_core::wall::WallTime;
@@ -15,6 +15,7 @@ use starling_tests::{Cluster, CommandOutput, Process, Starling, copy_directory, 
 
 use super::model::{Key, Restored, State, Values};
 use super::plan::{Selection, Write, WriteKind};
+use crate::backup::fast_clock::command_ahead;
 
 const TTL: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -22,18 +23,22 @@ pub struct Site {
     pub cluster: Cluster,
     pub starling: Starling,
     pub client: Client,
+    /// How far the clock of the CLI's machine is ahead.
+    pub clock_ahead: Duration,
+    /// The id of the cluster whose backups are restored, if that is another cluster.
+    pub source: Option<String>,
 }
 
 impl Site {
     pub async fn new(cluster: Cluster) -> Site {
-        Site { starling: Starling::of(&cluster), client: cluster.patient_client().await, cluster }
+        Site { starling: Starling::of(&cluster), client: cluster.patient_client().await, cluster, clock_ahead: Duration::ZERO, source: None }
     }
 
     /// Runs a command whose words have no spaces, with further arguments that may have some. A hang fails the test.
     pub async fn run(&self, line: &str, further: &[&str]) -> CommandOutput {
         let words = Vec::from_iter(line.split_whitespace().chain(further.iter().copied()).chain(["-o", "json"]));
         let [stdout, stderr] = ["stdout", "stderr"].map(|name| self.starling.home().join(name));
-        let mut command = self.starling.command(&words);
+        let mut command = command_ahead(&self.starling, self.clock_ahead, &words);
         command.stdout(File::create(&stdout).unwrap()).stderr(File::create(&stderr).unwrap());
         let (mut process, errors) = (Process(command.spawn().unwrap()), || fs::read_to_string(&stderr).unwrap());
         let ended = || ready(process.0.try_wait().unwrap().ok_or_else(errors));
@@ -131,8 +136,9 @@ impl Site {
         };
         let time = at.map(|at| format!("--at {}", moment(at))).unwrap_or_default();
         let replace = if replaces { "--replace -y" } else { "" };
+        let source = self.source.as_ref().map(|id| format!("--cluster {id}")).unwrap_or_default();
         let before = self.read(Key::all()).await;
-        let output = self.run(&format!("restore {keys} {time} {replace}"), &[target]).await;
+        let output = self.run(&format!("restore {keys} {time} {replace} {source}"), &[target]).await;
         if output.code != Some(0) {
             return Err(output.stderr);
         }
@@ -148,6 +154,46 @@ impl Site {
             self.run("cluster unstage", &[]).await;
         }
         self.settle().await;
+    }
+
+    /// Tells each member, because some members are about to be killed.
+    pub fn set_write_quorum_of_cache(&self, w: &str) {
+        for node in self.cluster.running() {
+            Starling::of_node(&self.cluster, node).json(0, &["bucket", "set", "cache", "--w", w]);
+        }
+    }
+
+    /// Lets only this zone acknowledge a write, and returns when it has. Afterwards only the other members run. The relay cannot
+    /// cut TLS connections, so the two sides take turns.
+    pub async fn write_in_cut(&mut self, zone: &[usize], key: Key) -> WallTime {
+        self.set_write_quorum_of_cache(if zone.len() == 1 { "1" } else { "quorum" });
+        let others = Vec::from_iter(self.cluster.running().into_iter().filter(|node| !zone.contains(node)));
+        others.iter().for_each(|node| self.cluster.kill(*node));
+        let (bucket, value) = (self.client.bucket_named(key.bucket_name()), format!("cut{}", wall_time().0));
+        let put = || async { bucket.put(key.name, value.clone()).await.map_err(|error| error.to_string()) };
+        eventually("the zone acknowledges the write", put).await;
+        let acknowledged = wall_time();
+        self.cluster.kill_all();
+        self.start(&others).await;
+        acknowledged
+    }
+
+    /// Brings the zone back, and waits until all primaries have its write.
+    pub async fn heal(&mut self, zone: &[usize], key: Key) {
+        self.start(zone).await;
+        self.settle().await;
+        self.cluster.wait_hints_drained().await;
+        let Site { cluster, client, .. } = &*self;
+        for node in cluster.primaries(client, key.bucket, key.name) {
+            eventually("read repair spreads the write", || async move {
+                let get = client.bucket_named(key.bucket_name()).get(key.name).pr(level("all"));
+                let all = get.await.map_err(|error| error.to_string())?;
+                let own = cluster.own_copy(client, node, key.bucket, key.name).await.map_err(|error| error.to_string())?;
+                if own.clock() == all.clock() { Ok(()) } else { Err(format!("n{node} has {}", own.clock())) }
+            })
+            .await;
+        }
+        self.set_write_quorum_of_cache("quorum");
     }
 
     pub async fn join(&mut self, node: usize) {
