@@ -97,7 +97,7 @@ def serving(handler):
         request_queue_size = 64
 
     with Server(("127.0.0.1", 0), handler) as server:
-        threading.Thread(target=server.serve_forever).start()
+        threading.Thread(target=server.serve_forever, args=[0.05]).start()
         try:
             yield server.server_port
         finally:

@@ -24,6 +24,8 @@ CHECKSUM = "x-amz-checksum-sha256"
 PIECE = 10_000
 # A status and an error code. The status 0 closes the connection without an answer.
 Refusal = tuple[int, str] | None
+# For a rule that has sent its own answer.
+ANSWERED = 0, ""
 
 
 class Store(ThreadingHTTPServer):
@@ -194,7 +196,13 @@ def test_prune_says_that_a_versioned_bucket_keeps_the_files(cluster: Cluster, st
         cluster.run("backup", "create", TARGET, "--full")
         done = cluster.run("backup", "prune", TARGET, "--keep", "1ms")
         assert "1 generation" in done.stdout
-        assert ("noncurrent" in done.stdout + done.stderr) == bool(store.extra_headers)
+        assert ("noncurrent" in done.stdout) == bool(store.extra_headers)
+
+    # After versioning is suspended, only the old files have versions.
+    versions = dict.fromkeys(store.files, "7")
+    cluster.run("backup", "create", TARGET, "--full")
+    store.rule = lambda request: store.extra_headers.update({"x-amz-version-id": versions.get(request.key, "null")})
+    assert cluster.json("backup", "prune", TARGET, "--keep", "1ms")["versioned"]
 
 
 def test_a_private_ca_is_trusted_only_if_it_is_named(cluster: Cluster, store: Store, tmp_path: Path) -> None:
@@ -218,17 +226,72 @@ def test_a_private_ca_is_trusted_only_if_it_is_named(cluster: Cluster, store: St
         del cluster.env[variable]
 
 
-def test_federated_credentials_of_google_get_advice_that_works(cluster: Cluster, store: Store, tmp_path: Path) -> None:
-    credentials, endpoint = tmp_path / "google.json", f"127.0.0.1:{store.server_port}"
-    credentials.write_text(json.dumps({"type": "external_account"}))
+def test_an_error_does_not_quote_the_session_token(cluster: Cluster, store: Store) -> None:
+    cluster.env["AWS_SESSION_TOKEN"] = "a-secret"
+    body = b"<Error><Code>ExpiredToken</Code><Message>Expired.</Message><Token-0>a-secret</Token-0></Error>"
+    store.rule = lambda request: request.answer(400, body) or ANSWERED
+    error = failure(cluster, "backup", "list", TARGET)
+    assert "a-secret" not in error and "refuses the credentials" in error and "Expired." in error
+
+
+def test_a_malformed_variable_is_named(cluster: Cluster, store: Store) -> None:
+    right = cluster.env
+    wrong = {"AWS_ACCESS_KEY_ID": "made\n", "AWS_ENDPOINT": f"127.0.0.1:{store.server_port}", "AWS_ALLOW_HTTP": "false"}
+    for name, value in wrong.items():
+        cluster.env = right | {name: value}
+        assert name in failure(cluster, "backup", "list", TARGET)
+
+
+def test_an_external_account_of_google_gets_and_renews_tokens(cluster: Cluster, store: Store, tmp_path: Path) -> None:
+    credentials, subject, endpoint = tmp_path / "google.json", tmp_path / "token", f"127.0.0.1:{store.server_port}"
     cluster.env |= {"GOOGLE_BASE_URL": f"http://{endpoint}", "GOOGLE_ALLOW_HTTP": "true"}
     cluster.env |= dict.fromkeys(["GCE_METADATA_HOST", "GCE_METADATA_IP"], endpoint)
     cluster.env["GOOGLE_APPLICATION_CREDENTIALS"] = str(credentials)
-    store.rule = lambda request: None if request.headers["authorization"] == "Bearer made-up" else (401, "Denied")
+    account = {"type": "external_account", "audience": "//pool", "subject_token_type": "jwt"}
+    account |= {"token_url": f"http://{endpoint}/sts"}
+    command, ttl, outage = ["backup", "list", "gs://backups/shop"], 3600, [(503, "Unavailable")]
+    seen: list[str] = []
 
-    assert "GOOGLE_BEARER_TOKEN" in failure(cluster, "backup", "list", "gs://backups/shop")
+    def google(request: Request) -> Refusal:
+        form, bearer = parse_qs(request.body.decode()), request.headers["authorization"]
+        if outage:
+            return outage.pop()
+        seen.append(request.key if request.key in {"/id", "/sts", "/iam"} else bearer)
+        if request.key == "/id" and bearer == "of-the-job":
+            request.answer(200, b'{"value": "a+secret"}')
+        elif request.key == "/sts" and (form["subject_token"], form["audience"]) == (["a+secret"], ["//pool"]):
+            request.answer(200, json.dumps({"access_token": "pool", "expires_in": ttl}).encode())
+        elif request.key == "/sts":
+            request.answer(400, b'{"error_description": "The token is stale."}')
+        elif request.key == "/iam" and bearer == "Bearer pool":
+            request.answer(200, b'{"accessToken": "account"}')
+        else:
+            return None
+        return ANSWERED
+
+    def requests_with(**fields: object) -> list[str]:
+        credentials.write_text(json.dumps(account | fields))
+        seen.clear()
+        cluster.run(*command)
+        return seen
+
+    store.rule = google
+    subject.write_text("a+secret\n")
+    assert requests_with(credential_source={"file": str(subject)}) == ["/sts", "Bearer pool", "Bearer pool"]
+    subject.write_text("an old secret")
+    error = failure(cluster, *command)
+    assert "is stale" in error and "secret" not in error
+
+    ttl, in_json = 0, {"type": "json", "subject_token_field_name": "value"}
+    url = {"url": f"http://{endpoint}/id", "headers": {"Authorization": "of-the-job"}, "format": in_json}
+    requests = requests_with(credential_source=url, service_account_impersonation_url=f"http://{endpoint}/iam")
+    assert requests == ["/id", "/sts", "/iam", "Bearer account"] * 2
+
+    for unsupported in [url | {"environment_id": "aws1"}, {"executable": {}}]:
+        credentials.write_text(json.dumps(account | {"credential_source": unsupported}))
+        assert "GOOGLE_BEARER_TOKEN" in failure(cluster, *command)
     cluster.env["GOOGLE_BEARER_TOKEN"] = "made-up"
-    assert cluster.json("backup", "list", "gs://backups/shop")["generations"] == []
+    assert requests_with() == ["Bearer made-up"] * 2
 
 
 def test_a_prune_with_nothing_to_delete_reads_one_manifest(cluster: Cluster, store: Store) -> None:

@@ -244,7 +244,8 @@ impl Report for PruneReport {
     fn show(&self, page: &mut Page) {
         let verb = if self.dry_run { "would delete" } else { "deleted" };
         let bytes = size(self.generations.iter().map(|generation| generation.bytes).sum());
-        let bytes = if self.versioned { format!("but the store may keep all {bytes} as noncurrent versions") } else { bytes };
+        let bytes =
+            if self.versioned { format!("but the store may keep all {bytes} as noncurrent versions") } else { bytes };
         page.line(format!("{verb} {}, {bytes}", plural(self.generations.len(), "generation")));
         for PrunedGeneration { name, bytes } in &self.generations {
             page.line(format!("  {name}  {}", size(*bytes)));

@@ -15,7 +15,10 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(15);
 
 /// A sign in the text of an error, and what to do about that error.
 const ADVICE: [(&str, &str); 3] = [
-    ("scheme is not allowed", "for a store without TLS, set AWS_ALLOW_HTTP, GOOGLE_ALLOW_HTTP or AZURE_ALLOW_HTTP to true"),
+    (
+        "scheme is not allowed",
+        "for a store without TLS, set AWS_ALLOW_HTTP, GOOGLE_ALLOW_HTTP or AZURE_ALLOW_HTTP to true",
+    ),
     ("UnknownIssuer", "name the CA of the store in AWS_CA_BUNDLE for S3, or else in SSL_CERT_FILE"),
     (
         "expected `service_account` or `authorized_user`",

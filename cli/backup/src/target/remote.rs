@@ -61,7 +61,12 @@ pub(super) fn read_small_file(path: &Path) -> io::Result<Vec<u8>> {
 fn check_variables(service: Service) -> object_store::Result<()> {
     let names: &[&str] = match service {
         Service::S3 => &[
-            "AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_DEFAULT_REGION", "AWS_ENDPOINT", "AWS_ENDPOINT_URL",
+            "AWS_ACCESS_KEY_ID",
+            "AWS_SESSION_TOKEN",
+            "AWS_REGION",
+            "AWS_DEFAULT_REGION",
+            "AWS_ENDPOINT",
+            "AWS_ENDPOINT_URL",
             "AWS_ENDPOINT_URL_S3",
         ],
         Service::Azure => &["AZURE_STORAGE_ACCOUNT_NAME", "AZURE_STORAGE_TOKEN", "AZURE_STORAGE_ENDPOINT"],

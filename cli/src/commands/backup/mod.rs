@@ -128,17 +128,31 @@ pub async fn run(args: BackupArgs, global: &Global, out: &Out) -> Result<ExitCod
         BackupCommand::List { target } => {
             out.print(&list(&target.open()?, None, &Check::Presence, &Progress::default(), out).await?)?;
         }
-        BackupCommand::Verify { target, cluster, identity, rate } => verify(&target.open()?, cluster.as_deref(), &identity, &rate, out).await?,
+        BackupCommand::Verify { target, cluster, identity, rate } => {
+            verify(&target.open()?, cluster.as_deref(), &identity, &rate, out).await?
+        }
         BackupCommand::Prune { target, keep, dry_run } => prune(&target.open()?, keep, dry_run, out).await?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-async fn list(target: &Target, cluster: Option<&str>, check: &Check, progress: &Progress, out: &Out) -> Result<BackupListReport, Failure> {
+async fn list(
+    target: &Target,
+    cluster: Option<&str>,
+    check: &Check,
+    progress: &Progress,
+    out: &Out,
+) -> Result<BackupListReport, Failure> {
     Ok(with_bar(starling_backup::list(target, cluster, check, progress), progress, out).await?.into())
 }
 
-async fn verify(target: &Target, cluster: Option<&str>, identity: &IdentityArg, rate: &RateArg, out: &Out) -> Result<(), Failure> {
+async fn verify(
+    target: &Target,
+    cluster: Option<&str>,
+    identity: &IdentityArg,
+    rate: &RateArg,
+    out: &Out,
+) -> Result<(), Failure> {
     let report = list(target, cluster, &Check::Contents(identity.read()?), &rate.progress(), out).await?;
     out.print(&report)?;
     if let Some(problem) = report.generations.iter().find_map(|generation| generation.problem.clone()) {
@@ -171,9 +185,7 @@ async fn prune(target: &Target, keep: Duration, dry_run: bool, out: &Out) -> Res
         out.note(format!("--keep counts back from {time}, just after the newest restore point"));
     }
     if is_versioned {
-        out.warn(
-            "noncurrent versions take space and stay readable: let a lifecycle rule of the store expire them"
-        );
+        out.warn("noncurrent versions take space and stay readable: let a lifecycle rule of the store expire them");
     }
     Ok(())
 }

@@ -116,7 +116,7 @@ async fn a_cut_off_node_holds_the_claim_back_only_where_it_can_acknowledge_write
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_point_does_not_wait_for_each_of_many_unreadable_buckets() {
-    let rules = BucketRules { replicas: Some(ReplicaCount::new(1).unwrap()), mode: SiblingMode::Keep };
+    let rules = BucketRules { replicas: Some(ReplicaCount::DEFAULT.at_most(1)), mode: SiblingMode::Keep };
     let unreadable = (0..30).map(|number| (format!("cache{number}").parse().unwrap(), rules)).collect();
     let mut cluster = Cluster::builder(3).partitions(8).buckets(unreadable).start().await;
     let starling = Starling::of_node(&cluster, 1);

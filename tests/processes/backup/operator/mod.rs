@@ -169,7 +169,8 @@ impl Operator {
     async fn start_follower(&self) -> (Process, PathBuf) {
         let printed = self.main.starling.home().join("points");
         let flags = ["--user", "backup", "--follow", "--interval", "50ms", "-o", "json"];
-        let mut command = command_ahead(&self.main.starling, self.main.clock_ahead, &["backup", "create", &self.target]);
+        let mut command =
+            command_ahead(&self.main.starling, self.main.clock_ahead, &["backup", "create", &self.target]);
         let mut follower = Process(command.args(flags).stdout(File::create(&printed).unwrap()).spawn().unwrap());
         wait_for_point(&mut follower, &printed, |point| point.closed).await;
         (follower, printed)
@@ -232,7 +233,9 @@ impl Operator {
         let keep = self.closed(back).until(wall_time());
         // A prune believes its clock up to a minute after the newest point.
         let margin = self.main.clock_ahead.min(Duration::from_secs(60));
-        self.main.insist(&format!("backup prune --keep {}ms", (keep + margin).as_millis().max(1)), &[&self.target]).await;
+        self.main
+            .insist(&format!("backup prune --keep {}ms", (keep + margin).as_millis().max(1)), &[&self.target])
+            .await;
         // Earlier times need not be restorable any more. But what their points had is still owed at the oldest kept time.
         let oldest_kept = wall_time().before(keep);
         self.model.claims.iter_mut().for_each(|claim| claim.closed = claim.closed.max(oldest_kept));

@@ -31,7 +31,13 @@ pub struct Site {
 
 impl Site {
     pub async fn new(cluster: Cluster) -> Site {
-        Site { starling: Starling::of(&cluster), client: cluster.patient_client().await, cluster, clock_ahead: Duration::ZERO, source: None }
+        Site {
+            starling: Starling::of(&cluster),
+            client: cluster.patient_client().await,
+            cluster,
+            clock_ahead: Duration::ZERO,
+            source: None,
+        }
     }
 
     /// Runs a command whose words have no spaces, with further arguments that may have some. A hang fails the test.
@@ -188,7 +194,8 @@ impl Site {
             eventually("read repair spreads the write", || async move {
                 let get = client.bucket_named(key.bucket_name()).get(key.name).pr(level("all"));
                 let all = get.await.map_err(|error| error.to_string())?;
-                let own = cluster.own_copy(client, node, key.bucket, key.name).await.map_err(|error| error.to_string())?;
+                let own =
+                    cluster.own_copy(client, node, key.bucket, key.name).await.map_err(|error| error.to_string())?;
                 if own.clock() == all.clock() { Ok(()) } else { Err(format!("n{node} has {}", own.clock())) }
             })
             .await;
