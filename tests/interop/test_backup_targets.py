@@ -130,7 +130,7 @@ def failure(cluster: Cluster, *command: str) -> str:
 
 
 def test_a_transfer_may_take_longer_than_the_timeout(cluster: Cluster, store: Store) -> None:
-    cluster.env["AWS_TIMEOUT"], store.pause = "1s", 0.08
+    cluster.env["AWS_TIMEOUT"], store.pause = "500ms", 0.04
     back_up_and_restore(cluster)
 
 
@@ -144,7 +144,7 @@ def test_a_request_without_an_answer_is_repeated(cluster: Cluster, store: Store)
         request.rfile.read()
         return 0, ""
 
-    cluster.env["AWS_TIMEOUT"], store.rule = "1s", hang_once
+    cluster.env["AWS_TIMEOUT"], store.rule = "500ms", hang_once
     back_up_and_restore(cluster)
     assert not unanswered
 
