@@ -42,12 +42,22 @@ impl<'a> WriteQuorums<'a> {
 
     /// For all buckets of a type, including the buckets that have no keys yet.
     pub fn of_type(layout: &'a Layout, settings: &Settings, bucket_type: BucketType) -> WriteQuorums<'a> {
-        let mut all = WriteQuorums { layout, partitions: WriteQuorums::ALL_PARTITIONS, quorums: Vec::new() };
-        if !matches!(bucket_type, BucketType::Strict | BucketType::Locks) {
-            all.add(layout.replicas().at_most(layout.members().len()), &BucketSettings::default());
+        if matches!(bucket_type, BucketType::Strict | BucketType::Locks) {
+            return WriteQuorums { layout, partitions: WriteQuorums::ALL_PARTITIONS, quorums: Vec::new() };
         }
+        WriteQuorums::of_buckets(layout, settings, |bucket| bucket.bucket_type() == bucket_type)
+    }
+
+    /// For the selected buckets, and for any bucket with the default settings.
+    pub fn of_buckets(
+        layout: &'a Layout,
+        settings: &Settings,
+        is_selected: impl Fn(&BucketName) -> bool,
+    ) -> WriteQuorums<'a> {
+        let mut all = WriteQuorums { layout, partitions: WriteQuorums::ALL_PARTITIONS, quorums: Vec::new() };
+        all.add(layout.replicas().at_most(layout.members().len()), &BucketSettings::default());
         let configured = layout.buckets().keys().chain(settings.buckets().map(|(bucket, _)| bucket));
-        for bucket in configured.filter(|bucket| bucket.bucket_type() == bucket_type && !bucket.is_strict()) {
+        for bucket in configured.filter(|bucket| is_selected(bucket) && !bucket.is_strict()) {
             all.add(layout.replicas_of(bucket), &settings.of(bucket));
         }
         all

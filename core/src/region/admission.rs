@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Inventory, LinkError};
+use super::{Inventory, LinkError, Profile};
 use crate::ids::ClusterId;
 use crate::name::{BucketName, RegionName};
 
@@ -50,16 +50,25 @@ impl LinkCheck {
         if !is_in_mesh && self.pairs_apart(None).any(|(one, another)| self.has_outdated(one, another)) {
             return Err(LinkError::Outdated);
         }
+        // A region that has added the bucket earlier makes no further check of its own neighbours.
+        let is_incomplete = self.regions().any(|region| are_linked(own, region) && self.has_unknown_neighbour(region));
+        if self.adds_buckets && is_incomplete {
+            return Err(self.silent.first().cloned().map_or(LinkError::IncompleteMesh, LinkError::Silent));
+        }
         let is_added = |bucket: &BucketName| !own.profile.buckets.include(bucket);
+        // A region between these two forwards only the buckets that it has linked itself.
+        let is_joined = |bucket: &BucketName| {
+            !are_linked(own, other) && !self.mesh_of(own, Some(bucket)).contains_key(&origin(other))
+        };
         let used: BTreeSet<&BucketName> = self.regions().flat_map(|region| &region.used).collect();
-        used.into_iter().filter(|it| !is_in_mesh || is_added(it)).try_for_each(|bucket| self.check_bucket(bucket))?;
-        let brings_keys = self.adds_buckets || (!is_in_mesh && !other.used.is_empty());
+        used.into_iter().filter(|it| is_joined(it) || is_added(it)).try_for_each(|bucket| self.check_bucket(bucket))?;
+        let brings_keys = self.adds_buckets || other.used.iter().any(is_joined);
         if let Some(region) = self.silent.first().filter(|_| brings_keys) {
             return Err(LinkError::Silent(region.clone()));
         }
         let fills = self.regions().map(|source| {
-            let is_new = !is_in_mesh && origin(source) == origin(other);
-            let lacking = source.used.difference(&own.used).filter(|bucket| is_new || is_added(bucket));
+            let is_new = |bucket: &BucketName| origin(source) == origin(other) && is_joined(bucket);
+            let lacking = source.used.difference(&own.used).filter(|bucket| is_new(bucket) || is_added(bucket));
             (origin(source), lacking.cloned().collect::<BTreeSet<_>>())
         });
         Ok(fills.filter(|(_, buckets)| !buckets.is_empty()).collect())
@@ -82,13 +91,24 @@ impl LinkCheck {
             if another.used.contains(bucket) {
                 return Err(LinkError::Restored(bucket.clone()));
             }
+            if origin(another) == origin(&self.own) || !self.has_unknown_neighbour(another) {
+                continue;
+            }
             // Each region checks its own neighbours, but only against the keys that this region already has.
-            let has_unknown_neighbour = another.profile.regions.iter().any(|linked| self.find(*linked).is_none());
-            if has_unknown_neighbour && origin(another) != origin(&self.own) && !self.own.used.contains(bucket) {
+            if !self.own.used.contains(bucket) {
                 return Err(LinkError::Unfilled(bucket.clone()));
+            }
+            // A check that had seen the copies would have marked the bucket.
+            let Profile { regions, buckets, .. } = &another.profile;
+            if regions.contains(&origin(&self.own)) && buckets.include(bucket) && !is_marked(&another) {
+                return Err(LinkError::Unchecked(bucket.clone()));
             }
         }
         Ok(())
+    }
+
+    fn has_unknown_neighbour(&self, region: &Inventory) -> bool {
+        region.profile.regions.iter().any(|linked| self.find(*linked).is_none())
     }
 
     /// Whether `another` could bring values that `one` has deleted since an unlink.

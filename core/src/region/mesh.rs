@@ -133,6 +133,21 @@ pub enum LinkError {
     Silent(RegionName),
     #[error("another command has changed the links meanwhile: run the same command again")]
     Concurrent,
+    #[error(
+        "unreachable members may hold keys of these buckets that cannot be checked: run the same command again when \
+         `starling cluster status` shows these members as up"
+    )]
+    UnreachableMembers,
+    #[error(
+        "a linked region has linked a further region, whose keys in the new buckets cannot be checked from here: link or \
+         unlink that region everywhere, and then add the buckets"
+    )]
+    IncompleteMesh,
+    #[error(
+        "the bucket {} was restored or imported after another region had linked this region, and a further region may have \
+         the originals: run `starling region link` for this region again in the other regions, and then here", .0.label()
+    )]
+    Unchecked(BucketName),
 }
 
 impl RegionId {

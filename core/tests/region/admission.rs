@@ -114,3 +114,18 @@ fn while_a_neighbour_is_silent_only_an_empty_region_joins() {
     assert_eq!(admit("a", false), Err(LinkError::Silent(name(3))));
     assert_eq!(admit("", true), Err(LinkError::Silent(name(3))));
 }
+
+#[test]
+fn copies_from_after_the_check_of_the_other_region_need_a_new_check() {
+    let (own, other) = (with_copies(1, "a"), linking(region(2, ""), &[1, 3]));
+    assert_eq!(admit(&[&own, &other]), Err(LinkError::Unchecked(bucket("a"))));
+    assert!(admit(&[&own, &Inventory { restored: buckets("a"), ..other }]).is_ok());
+}
+
+#[test]
+fn a_bucket_that_the_region_in_between_does_not_forward_is_checked_and_filled() {
+    let (mut between, other) = (linking(region(3, ""), &[1, 2]), linking(region(2, "a"), &[3]));
+    between.profile.buckets = patterns("b");
+    assert_eq!(admit(&[&linking(with_copies(1, "a"), &[3]), &other, &between]), Err(LinkError::Restored(bucket("a"))));
+    assert_eq!(admit(&[&linking(region(1, ""), &[3]), &other, &between]), Ok(fills(2, "a")));
+}

@@ -13,6 +13,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use starling_core::completeness::WriteQuorums;
 use starling_core::ids::NodeId;
 use starling_core::name::{BucketName, BucketType};
+use starling_core::region::Patterns;
 use starling_proto::data::{KeysPage, KeysRequest, Listed, ListingOptions, RequestError};
 use starling_proto::hello::Class;
 use starling_proto::peer::PeerClient;
@@ -45,6 +46,20 @@ impl Coordinator {
         let read = Box::pin(Arc::clone(&self).list_buckets(request.clone()));
         let mut listed = self.with_completeness(&request, &quorums, read).await?;
         listed.body.retain(|bucket| bucket.bucket_type() == bucket_type);
+        Ok(listed)
+    }
+
+    /// The buckets that a link with these patterns replicates.
+    pub(crate) async fn linked_bucket_listing(
+        self: Arc<Self>,
+        request: Request,
+        patterns: &Patterns,
+    ) -> Result<Listed<Vec<BucketName>>, RequestError> {
+        let quorums =
+            WriteQuorums::of_buckets(request.ring.read(), &self.cluster.store.settings(), |it| patterns.include(it));
+        let read = Box::pin(Arc::clone(&self).list_buckets(request.clone()));
+        let mut listed = self.with_completeness(&request, &quorums, read).await?;
+        listed.body.retain(|bucket| patterns.include(bucket));
         Ok(listed)
     }
 

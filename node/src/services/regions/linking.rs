@@ -1,5 +1,6 @@
 //! Creates, changes and removes links, by entries of the layout log.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,6 @@ use starling_core::region::{Inventory, LinkChange, LinkCheck, LinkError, LinkReq
 use starling_core::ring::{Epoch, LogDecree};
 use starling_proto::call_within;
 use starling_proto::control::{ControlError, call};
-use starling_proto::data::RequestError;
 use starling_proto::hello::Features;
 use starling_proto::region::RegionError;
 use starling_proto::trace::Trace;
@@ -90,31 +90,47 @@ impl Regions {
         self.inventory(buckets).await.map_err(unavailable)
     }
 
-    async fn inventory(&self, buckets: &Patterns) -> Result<Inventory, RequestError> {
-        let request = self.coordinator.request(Trace::random(), Instant::now() + INVENTORY_TIMEOUT)?;
+    async fn inventory(&self, buckets: &Patterns) -> Result<Inventory, ControlError> {
+        let request = self.coordinator.request(Trace::random(), Instant::now() + INVENTORY_TIMEOUT);
+        let request = request.map_err(|not| invalid(not.reason))?;
         let profile = Profile::of(&request.ring, buckets);
-        let used = Arc::clone(&self.coordinator).list_buckets(request).await?;
-        let restored = self.marked(buckets).await;
-        Ok(Inventory { profile, used: used.into_iter().filter(|bucket| buckets.include(bucket)).collect(), restored })
+        if buckets.0.is_empty() {
+            return Ok(Inventory { profile, used: BTreeSet::new(), restored: BTreeSet::new() });
+        }
+        let used = Arc::clone(&self.coordinator).linked_bucket_listing(request, buckets).await.map_err(invalid)?;
+        if used.options.may_be_incomplete {
+            return Err(invalid(LinkError::UnreachableMembers));
+        }
+        Ok(Inventory { profile, used: used.body.into_iter().collect(), restored: self.marked(buckets).await })
+    }
+
+    /// What this region and the requested region hold.
+    async fn inventories(&self, request: &LinkRequest, of: &Patterns) -> Result<(Inventory, Inventory), ControlError> {
+        let other = self.ask_inventory(&request.name, &request.addresses, of).await;
+        let other = other.map_err(|error| invalid(format!("cannot link {}: {error}", request.name)))?;
+        Ok((self.inventory(of).await?, other))
     }
 
     async fn prepare_check(&self, mesh: &Mesh, request: &LinkRequest) -> Result<LinkCheck, ControlError> {
         let buckets = mesh.buckets_after(request).map_err(invalid)?;
-        let other = self.ask_inventory(&request.name, &request.addresses, &buckets).await;
-        let other = other.map_err(|error| invalid(format!("cannot link {}: {error}", request.name)))?;
-        let mut own = self.inventory(&buckets).await.map_err(invalid)?;
+        let adds_buckets = buckets != mesh.buckets;
+        let check_of = |own, other| LinkCheck { own, other, neighbours: Vec::new(), silent: Vec::new(), adds_buckets };
+        if !adds_buckets && mesh.links.contains_key(&request.name) {
+            // New addresses join no data, and may be needed because a zone is down. So no bucket is listed for them.
+            let (own, other) = self.inventories(request, &Patterns::default()).await?;
+            let check = check_of(own, other);
+            if check.is_update() {
+                return Ok(check);
+            }
+        }
+        let (mut own, other) = self.inventories(request, &buckets).await?;
         let id = other.profile.id;
         // `cluster restore-copies` gives a region old values and a new id, and removes its links.
         let has_new_id = mesh.link_to(id.origin).is_some_and(|(_, link)| link.id != id);
         if has_new_id && other.profile.former.contains(&own.profile.id.origin) {
             own.profile.former.insert(id.origin);
         }
-        let adds_buckets = buckets != mesh.buckets;
-        let mut check = LinkCheck { own, other, neighbours: Vec::new(), silent: Vec::new(), adds_buckets };
-        if check.is_update() {
-            return Ok(check);
-        }
-        let (mut asked, buckets) = (Vec::new(), &buckets);
+        let (mut check, mut asked, buckets) = (check_of(own, other), Vec::new(), &buckets);
         for (name, link) in &mesh.links {
             if link.id.origin != id.origin && *name != request.name {
                 asked.push(async move { (name, link.id, self.ask_inventory(name, &link.addresses, buckets).await) });

@@ -78,7 +78,7 @@ impl Regions {
         let mut held_back: Vec<usize> =
             (0..versions.len()).filter(|at| theirs[*at] == Holding::Other && has_counters(*at)).collect();
         if !held_back.is_empty() {
-            let copied = self.copied_since_unlink(remote).await?;
+            let copied = self.copied_in(remote).await?;
             held_back.retain(|at| copied.contains(bucket(*at)));
         }
         let mut theirs = theirs.to_vec();
@@ -88,13 +88,12 @@ impl Regions {
         Ok(outcomes)
     }
 
-    /// The link has brought the earlier marks to this region.
-    async fn copied_since_unlink(&self, remote: &Remote) -> Result<BTreeSet<BucketName>, ControlError> {
+    /// A mark does not say when its bucket last got copies. So the marks from before the unlink count too.
+    async fn copied_in(&self, remote: &Remote) -> Result<BTreeSet<BucketName>, ControlError> {
         let ring = self.cluster.serving_ring().map_err(|not| invalid(not.reason))?;
         let (mesh, name) = (ring.mesh(), &remote.name);
         let link = mesh.links.get(name).ok_or_else(|| invalid(LinkError::Unknown(name.clone())))?;
-        let theirs = self.ask_inventory(name, &link.addresses, &mesh.buckets).await?.restored;
-        Ok(&theirs - &self.marked(&mesh.buckets).await)
+        Ok(self.ask_inventory(name, &link.addresses, &mesh.buckets).await?.restored)
     }
 }
 
