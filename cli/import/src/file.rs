@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use crate::error::ImportError;
+use crate::export::totals;
 use crate::fingerprint::{Fingerprint, Snapshot};
 use crate::form::{self, Form};
 use crate::input::Input;
@@ -38,6 +39,11 @@ impl ImportFile {
 
     pub fn fingerprint(&self) -> &Fingerprint {
         &self.fingerprint
+    }
+
+    /// Whether the file is an export that was made while unreachable members could have acknowledged writes.
+    pub fn may_be_incomplete(&self) -> bool {
+        self.format() == RecordFormat::Export && totals(&self.scan.excerpt.end).is_some_and(|end| end.may_be_incomplete)
     }
 
     /// The key of the last row of a CSV file, if that row looks like the total of a spreadsheet.

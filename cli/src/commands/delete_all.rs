@@ -27,7 +27,7 @@ Examples:
   starling delete-all carts -y             every key of the bucket
 
 Each key is deleted as by `starling delete`. Values that are written meanwhile stay. After an interruption, the same command \
-continues.";
+continues. The exit code is 4 if unreachable members may hold further keys.";
 
 /// The command ends after this many failures.
 const MOST_FAILED: usize = 20;
@@ -69,8 +69,9 @@ pub async fn run(args: DeleteAllArgs, global: &Global, out: &Out) -> Result<Exit
             return Err(Failure::usage("there is no terminal to ask for a confirmation")
                 .hint("use -y to delete without a question, or --dry-run to list the keys"));
         }
-        let found = delete_pages(&args, &session, true, out).await?.found;
-        if found > 0 {
+        let DeleteAllReport { found, may_be_incomplete, .. } = delete_pages(&args, &session, true, out).await?;
+        warn_if_incomplete(may_be_incomplete, "the count", out);
+        if found > 0 || may_be_incomplete {
             let question = format!("Delete {} of {}?", plural(found, "key"), args.bucket.name().label());
             out.confirm(&question, "nothing was deleted")?;
         }
@@ -78,7 +79,7 @@ pub async fn run(args: DeleteAllArgs, global: &Global, out: &Out) -> Result<Exit
     let report = delete_pages(&args, &session, args.dry_run, out).await?;
     out.print(&report)?;
     warn_if_incomplete(report.may_be_incomplete, if args.dry_run { "the list" } else { "the deletion" }, out);
-    if report.found == 0 {
+    if report.found == 0 && !report.may_be_incomplete {
         other_types::note_bucket(&args.bucket.name(), &session, out).await;
     }
     if report.failures.len() >= MOST_FAILED {
@@ -89,6 +90,7 @@ pub async fn run(args: DeleteAllArgs, global: &Global, out: &Out) -> Result<Exit
     }
     let undecided = report.failures.iter().any(is_undecided);
     Ok(match report.failures.is_empty() {
+        true if report.may_be_incomplete && !args.dry_run => UNDECIDED.into(),
         true => ExitCode::SUCCESS,
         false if undecided => UNDECIDED.into(),
         false => FAILED.into(),

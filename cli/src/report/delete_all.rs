@@ -32,7 +32,8 @@ pub struct DeleteAllReport {
     pub failures: Vec<NotDeleted>,
     /// The duration of the command.
     pub elapsed_ms: u64,
-    /// `true` if unreachable members may have acknowledged writes that the command has not seen; otherwise absent.
+    /// `true` if unreachable members may have acknowledged writes that the command has not seen; otherwise absent. A
+    /// deletion without failures then exits with 4.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub may_be_incomplete: bool,
 }

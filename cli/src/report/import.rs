@@ -50,6 +50,9 @@ pub struct ImportReport {
     pub elapsed_ms: u64,
     /// Records per second.
     pub per_second: u64,
+    /// `true` if the file is an export that may lack writes of its source; otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_incomplete: bool,
     /// The file changed during the import, so the same command cannot continue.
     #[serde(skip)]
     pub outdated: bool,
@@ -84,6 +87,9 @@ pub struct VerifyReport {
     pub elapsed_ms: u64,
     /// Records per second.
     pub per_second: u64,
+    /// `true` if the file is an export that may lack writes of its source; otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_incomplete: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -239,6 +245,7 @@ pub mod tests {
             bytes: 3 << 20,
             elapsed_ms: 12_300,
             per_second: 5_157,
+            may_be_incomplete: true,
             ..ImportReport::default()
         }
     }
@@ -255,6 +262,7 @@ pub mod tests {
             failures: vec![different],
             elapsed_ms: 12_300,
             per_second: 5_157,
+            may_be_incomplete: true,
             ..VerifyReport::default()
         }
     }

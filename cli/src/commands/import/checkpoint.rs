@@ -41,11 +41,6 @@ impl Checkpoint {
         number <= self.done && !self.failures.contains_key(&number)
     }
 
-    /// The records that succeeded, up to `done`.
-    pub fn succeeded(&self) -> u64 {
-        self.done.saturating_sub(self.failures.range(..=self.done).count() as u64)
-    }
-
     pub fn finish(&mut self, number: u64, failure: Option<RecordFailure>) {
         match failure {
             Some(failure) => drop(self.failures.insert(number, failure)),
@@ -79,7 +74,10 @@ pub mod tests {
         checkpoint.finish(3, Some(failure(3, true)));
         assert_eq!(checkpoint.done, 0);
         checkpoint.finish(1, None);
-        assert_eq!((checkpoint.done, checkpoint.succeeded()), (3, 2));
+        assert_eq!(
+            (checkpoint.done, [1, 2, 3].map(|number| checkpoint.has_imported(number))),
+            (3, [true, true, false])
+        );
         assert!(checkpoint.wants(3) && checkpoint.wants(4) && !checkpoint.wants(2));
     }
 
@@ -98,7 +96,7 @@ pub mod tests {
     fn a_failure_is_retried_only_if_that_may_help() {
         let mut checkpoint = Checkpoint::new(2, [failure(1, false), failure(2, true)]);
         assert!(!checkpoint.wants(1) && checkpoint.wants(2));
-        assert_eq!(checkpoint.succeeded(), 0);
+        assert!(!checkpoint.has_imported(1) && !checkpoint.has_imported(2));
         checkpoint.finish(2, None);
         assert_eq!(checkpoint, Checkpoint::new(2, [failure(1, false)]));
     }

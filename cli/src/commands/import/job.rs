@@ -14,6 +14,7 @@ use starling_admin::names::Names;
 use starling_admin::units::plural;
 use starling_backup::SavedValue;
 use starling_client::{Batcher, Bucket, ClientError, Context, Fetched, KeyedRequest, Stored};
+use starling_core::ids::RequestId;
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
 use starling_import::{Content, Expiry, Record};
@@ -111,6 +112,10 @@ pub struct Worker {
     stop: Arc<AtomicBool>,
     /// A key that an earlier run has imported was found without a value.
     has_lost_records: AtomicBool,
+    /// A read was denied. A user with only the permission `write` checks an earlier record by sending it again.
+    is_write_only: AtomicBool,
+    /// Random. It makes a request id new if no context can be read for that purpose.
+    salt: u128,
     batcher: OnceLock<Batcher>,
     /// The pause before a second attempt, with jitter. All records pause equally long, so that they are retried in bulk.
     first_pause: Duration,
@@ -144,6 +149,8 @@ impl Worker {
             clock,
             stop,
             has_lost_records: AtomicBool::new(false),
+            is_write_only: AtomicBool::new(false),
+            salt: rand::random(),
             batcher: OnceLock::new(),
             first_pause: FIRST_PAUSE.mul_f64(rand::random_range(0.5..1.5)),
         }
@@ -218,19 +225,21 @@ impl Worker {
                     *typed_read = Some(read);
                 }
                 let context = typed_read.as_ref().and_then(Fetched::context);
-                Ok(Attempt::Done(outcome(&self.write(content, context.clone(), context, w, pw).await?, content)))
+                let request = self.request_id(content, context.as_ref());
+                Ok(Attempt::Done(outcome(&self.write(content, context, request, w, pw).await?, content)))
             }
             Action::Store { replace: false, w, pw } => {
                 // Without this read, every exported value that is still stored would get a sibling.
                 if is_first && content.is_exported() && holds(&self.read(content).await?, content) {
                     return Ok(Attempt::Done(Outcome::Repeated));
                 }
-                let stored = self.write(content, None, None, w, pw).await?;
+                let stored = self.write(content, None, self.request_id(content, None), w, pw).await?;
                 // Trust "repeated" only on the first attempt. After a retry, it may refer to this import's own earlier
-                // attempt.
-                let was_before = stored.was_repeated() && is_first && stored.attempts() == 1;
+                // attempt. A key without a value needs the record in either case.
+                let was_before =
+                    stored.was_repeated() && ((is_first && stored.attempts() == 1) || stored.siblings() == 0);
                 match was_before {
-                    true => self.restore(content, w, pw).await.map(Attempt::Done),
+                    true => self.restore(content, &stored, w, pw).await.map(Attempt::Done),
                     false => Ok(Attempt::Done(outcome(&stored, content))),
                 }
             }
@@ -239,7 +248,8 @@ impl Worker {
                 if read.siblings().len() == 1 && holds(&read, content) {
                     return Ok(Attempt::Done(Outcome::Unchanged));
                 }
-                let stored = self.write(content, read.context(), read.context(), w, pw).await?;
+                let request = self.request_id(content, read.context().as_ref());
+                let stored = self.write(content, read.context(), request, w, pw).await?;
                 Ok(Attempt::Done(outcome(&stored, content)))
             }
         }
@@ -247,7 +257,7 @@ impl Worker {
 
     /// The checkpoint is not trusted, because the bucket may have been emptied since the interrupted run.
     async fn is_still_stored(&self, content: &Content) -> Result<bool, Failure> {
-        let read = self.read(content).await?;
+        let Some(read) = self.read_if_allowed(content).await? else { return Ok(false) };
         if matches!(self.action, Action::Store { replace: true, .. }) {
             return Ok(read.siblings().len() == 1 && holds(&read, content));
         }
@@ -259,13 +269,30 @@ impl Worker {
     /// Handles a record that was imported before. The record is written again if it was deleted since, so that deleted
     /// data can be restored. If an exported value has since been replaced, it is written again as a sibling of the new
     /// value.
-    async fn restore(&self, content: &Content, w: Level, pw: Level) -> Result<Outcome, Failure> {
-        let read = self.read(content).await?;
-        if holds(&read, content) || !(content.is_exported() || read.is_deleted()) {
+    async fn restore(&self, content: &Content, repeated: &Stored, w: Level, pw: Level) -> Result<Outcome, Failure> {
+        let Some(read) = self.read_if_allowed(content).await? else {
+            if repeated.siblings() > 0 {
+                return Ok(Outcome::Repeated);
+            }
+            let request = RequestId(self.request_id(content, None).0 ^ self.salt);
+            return Ok(outcome(&self.write(content, None, request, w, pw).await?, content));
+        };
+        if holds(&read, content) || (read.is_found() && !content.is_exported()) {
             return Ok(Outcome::Repeated);
         }
-        let context = read.context().filter(|_| read.is_deleted());
-        Ok(outcome(&self.write(content, context, read.context(), w, pw).await?, content))
+        let context = read.context().filter(|_| !read.is_found());
+        let request = self.request_id(content, read.context().as_ref());
+        Ok(outcome(&self.write(content, context, request, w, pw).await?, content))
+    }
+
+    async fn read_if_allowed(&self, content: &Content) -> Result<Option<Fetched>, Failure> {
+        if !self.is_write_only.load(Ordering::Relaxed) {
+            match self.read(content).await {
+                Err(failure) if failure.kind == Kind::Denied => self.is_write_only.store(true, Ordering::Relaxed),
+                read => return read.map(Some),
+            }
+        }
+        Ok(None)
     }
 
     async fn read(&self, content: &Content) -> Result<Fetched, Failure> {
@@ -273,18 +300,21 @@ impl Worker {
         self.send(get).await.map_err(|error| self.failure(error, Intent::Read))
     }
 
-    /// `after` goes into the request id, so that this write differs from the first import of the record.
+    /// `after` makes a write differ from the first import of the record.
+    fn request_id(&self, Content { key, value, metadata, .. }: &Content, after: Option<&Context>) -> RequestId {
+        SavedValue { key, value, metadata }.request_id(self.bucket.name().as_str(), after)
+    }
+
     async fn write(
         &self,
         content: &Content,
         context: Option<Context>,
-        after: Option<Context>,
+        request: RequestId,
         w: Level,
         pw: Level,
     ) -> Result<Stored, Failure> {
         let Content { key, value, expiry, metadata } = content;
         let saved = SavedValue { key, value, metadata };
-        let request = saved.request_id(self.bucket.name().as_str(), after.as_ref());
         let put = || {
             let put = match expiry {
                 Expiry::BucketDefault => saved.put(&self.bucket, &self.clock),

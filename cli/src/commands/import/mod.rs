@@ -169,6 +169,12 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
         return Err(Failure::usage("--replace would let each sibling of a key overwrite the one before")
             .hint("import the export into an empty bucket, or without --replace"));
     }
+    if input.may_be_incomplete() {
+        out.warn(format!(
+            "the export in {file} may be incomplete, because members of its cluster were unreachable. It can lack keys, and \
+             have old values or deleted keys. Export again when these members are back"
+        ));
+    }
     if let Some(key) = input.total_row() {
         out.warn(format!("the last row of {file} seems to be a total: if it is no record, delete the key `{key}`"));
     }
@@ -185,7 +191,7 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
     if format == RecordFormat::Export && !bucket.is_strict() && !args.verify {
         regions::prepare(&bucket, global, out).await?;
     }
-    let import = Import::begin(&args, input.fingerprint().clone(), format, &session, out)?;
+    let import = Import::begin(&args, &input, &session, out)?;
     import.run(&args, source, &session, clock, out).await
 }
 

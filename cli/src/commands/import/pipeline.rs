@@ -11,7 +11,7 @@ use starling_admin::bucket_names::NamedBucket;
 use starling_admin::clock::ClusterClock;
 use starling_admin::units::{millis, plural};
 use starling_client::Many;
-use starling_import::{Fingerprint, RecordFormat, RepeatedHeader, Source};
+use starling_import::{Fingerprint, ImportFile, RecordFormat, RepeatedHeader, Source};
 use tokio::time::MissedTickBehavior;
 
 use crate::commands::import::checkpoint::{Checkpoint, MOST_FAILED};
@@ -48,8 +48,8 @@ pub struct Import {
     /// None for a verification.
     state: Option<StateFile>,
     checkpoint: Checkpoint,
-    /// Whether the records of earlier runs are read back.
-    checks_earlier: bool,
+    /// The file is an export that may lack writes.
+    may_be_incomplete: bool,
     /// A record was left unfinished. The checkpoint does not show that for a record of an earlier run.
     has_gaps: bool,
     counts: Counts,
@@ -63,13 +63,8 @@ pub struct Import {
 }
 
 impl Import {
-    pub fn begin(
-        args: &ImportArgs,
-        input: Fingerprint,
-        format: RecordFormat,
-        session: &Session,
-        out: &Out,
-    ) -> Result<Import, Failure> {
+    pub fn begin(args: &ImportArgs, file: &ImportFile, session: &Session, out: &Out) -> Result<Import, Failure> {
+        let (input, format) = (file.fingerprint().clone(), file.format());
         let (state, checkpoint) = match args.verify {
             true => (None, Checkpoint::default()),
             false => {
@@ -99,7 +94,7 @@ impl Import {
             format,
             state,
             checkpoint,
-            checks_earlier: true,
+            may_be_incomplete: file.may_be_incomplete(),
             has_gaps: false,
             counts,
             repeated_header: RepeatedHeader::default(),
@@ -120,10 +115,6 @@ impl Import {
         out: &Out,
     ) -> Result<ExitCode, Failure> {
         let file = args.file.display();
-        if self.checkpoint.done > 0 && !may_read(args, session).await {
-            out.warn("the records of the earlier import are not checked, because that needs the permission `read`");
-            (self.checks_earlier, self.counts.skipped) = (false, self.checkpoint.succeeded());
-        }
         let halted = self.work(args, source, session, clock).await?;
         if let RepeatedHeader { rows: rows @ 1.., line } = self.repeated_header {
             self.progress.clear();
@@ -160,8 +151,8 @@ impl Import {
         let worker = Arc::new(Worker::new(args, session, clock, Arc::clone(&stop)));
         let (sender, records) = reader::channel();
         let (checkpoint, reader_stop) = (self.checkpoint.clone(), Arc::clone(&stop));
-        let (earlier, checks_earlier) = (checkpoint.clone(), self.checks_earlier);
-        let wants = move |number| checkpoint.wants(number) || (checks_earlier && checkpoint.has_imported(number));
+        let earlier = checkpoint.clone();
+        let wants = move |number| checkpoint.wants(number) || checkpoint.has_imported(number);
         let reader = tokio::task::spawn_blocking(move || {
             let read = reader::read(&mut source, wants, &sender, &reader_stop);
             (read, source.repeated_header())
@@ -349,6 +340,7 @@ impl Import {
             bytes: self.counts.bytes,
             elapsed_ms,
             per_second,
+            may_be_incomplete: self.may_be_incomplete,
             outdated: self.end == End::Outdated,
             is_export: self.format == RecordFormat::Export,
         };
@@ -375,12 +367,9 @@ impl Import {
             failures: self.failures(),
             elapsed_ms,
             per_second,
+            may_be_incomplete: self.may_be_incomplete,
         }
     }
-}
-
-async fn may_read(args: &ImportArgs, session: &Session) -> bool {
-    !session.bucket(&args.bucket.name()).get("any key").await.is_err_and(|error| error.is_denied())
 }
 
 fn too_many() -> Failure {
