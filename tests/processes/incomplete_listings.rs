@@ -15,7 +15,7 @@ const ROUTES: [&str; 6] = [
     "/buckets?buckets=true",
     "/buckets?buckets=stream",
 ];
-const COMMANDS: [&[&str]; 8] = [
+const COMMANDS: [&[&str]; 7] = [
     &["keys", "carts"],
     &["buckets"],
     &["export", "carts"],
@@ -23,7 +23,6 @@ const COMMANDS: [&[&str]; 8] = [
     &["export", "empty"],
     &["keys", "empty", "--type", "sets"],
     &["delete-all", "carts", "--dry-run"],
-    &["delete-all", "empty", "-y"],
 ];
 
 async fn is_flagged(cluster: &Cluster, route: &str) -> bool {
@@ -35,16 +34,19 @@ async fn check_all_listings(cluster: &Cluster, may_be_incomplete: bool) {
         assert_eq!(is_flagged(cluster, route).await, may_be_incomplete, "{route}");
     }
     let starling = Starling::of_node(cluster, 2);
-    for command in COMMANDS {
+    let check = |command: &[&str], code| {
         let (text, json) = (starling.run(command), starling.run(&[command, &["-o", "json"]].concat()));
-        assert_eq!((text.code, json.code), (Some(0), Some(0)), "{command:?}: {}{}", text.stderr, json.stderr);
+        assert_eq!((text.code, json.code), (Some(code), Some(code)), "{command:?}: {}{}", text.stderr, json.stderr);
         let flags = [text.stderr.contains("may be incomplete"), json.text().contains(FLAG)];
         assert_eq!(flags, [may_be_incomplete; 2], "{command:?}");
-    }
+    };
+    COMMANDS.into_iter().for_each(|command| check(command, 0));
+    check(&["delete-all", "empty", "-y"], if may_be_incomplete { 4 } else { 0 });
     let file = starling.home().join(format!("{may_be_incomplete}.jsonl")).display().to_string();
     let exported = starling.json(0, &["export", "carts", &file]);
     assert_eq!((exported["keys"].as_u64(), exported["may_be_incomplete"] == true), (Some(1), may_be_incomplete));
-    starling.json(0, &["import", "copy", &file]);
+    check(&["import", "copy", &file], 0);
+    check(&["import", "copy", &file, "--verify"], 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

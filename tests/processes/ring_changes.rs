@@ -3,6 +3,7 @@
 use std::collections::hash_map::RandomState;
 use std::future::IntoFuture;
 use std::hash::BuildHasher;
+use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use starling_checker::Assertion::{AcknowledgedWriteLost, ReplicasDiffer};
@@ -10,6 +11,13 @@ use starling_client::Client;
 use starling_core::change::Change;
 use starling_core::layout::LayoutVersion;
 use starling_core::name::ObjectKey;
+use starling_core::report::Refusal;
+use starling_core::ring::Epoch;
+use starling_proto::call_within;
+use starling_proto::control::NodeStanding;
+use starling_proto::hello::{Class, Hello, NodeIdentity};
+use starling_proto::network::{Tcp, dial};
+use starling_proto::peer::{PeerError, spawn_client};
 use starling_tests::{Cluster, Load, Recorder, eventually, short_or_soak};
 
 const BUCKET: &str = "carts";
@@ -47,6 +55,24 @@ async fn check_placement(cluster: &Cluster, nodes: &[usize], keys: usize) {
     }
 }
 
+/// A coordinator that has not learnt yet that n1 has left repeats its request only after this refusal.
+async fn check_that_n1_points_to_the_newer_ring(cluster: &Cluster) {
+    const LIMIT: Duration = Duration::from_secs(60);
+    eventually("n1 knows that it has left", || async {
+        let standing = cluster.status(1).await.unwrap().standing;
+        if standing == NodeStanding::Left { Ok(()) } else { Err(format!("{standing:?}")) }
+    })
+    .await;
+    let n2 = cluster.status(2).await.unwrap();
+    let from = Some(NodeIdentity { node: n2.node, name: n2.name, run: n2.run });
+    let hello = Hello { from, ..Hello::of_client(Class::Peer, n2.cluster) };
+    let (stream, answer) = dial(&Tcp, cluster.address(1), &hello, LIMIT).await.unwrap();
+    let (peer, calls) = spawn_client(stream, Class::Peer, answer.protocol);
+    tokio::spawn(calls);
+    let reply = peer.linked_sums(call_within(LIMIT), (Epoch(1), Vec::new()).into()).await.unwrap();
+    assert_eq!(reply.body.err(), Some(PeerError::Refused(Refusal::OtherLayout)));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn after_nodes_join_and_leave_exactly_the_primaries_hold_each_key() {
     let mut cluster = Cluster::start_with_spares(3, 5).await;
@@ -66,6 +92,7 @@ async fn after_nodes_join_and_leave_exactly_the_primaries_hold_each_key() {
         cluster.wait_settled(index, version).await;
     }
     cluster.mark_left(1);
+    check_that_n1_points_to_the_newer_ring(&cluster).await;
     check_placement(&cluster, &[2, 3, 4, 5], 220).await;
     for index in 2..=5 {
         cluster.verify(index).await;

@@ -1,5 +1,7 @@
 //! No link joins copies with their originals, or an unlinked region with the regions that have continued without it.
 
+use starling_core::name::{BucketName, BucketType};
+
 use super::*;
 use crate::typed_commands::Cli;
 
@@ -69,6 +71,11 @@ async fn an_unlinked_region_returns_neither_to_an_empty_region_nor_through_one()
 async fn a_tail_holds_back_the_counters_that_were_rescued_by_an_import() {
     let ((eu, in_eu), (us, in_us)) = tokio::join!(Cli::with_nodes(1), Cli::with_nodes(1));
     link_both(&eu, &us).await;
+    // An earlier import has marked the bucket in both regions.
+    for cluster in [&eu, &us] {
+        let carts = "carts".parse::<BucketName>().unwrap().with_type(BucketType::Counters);
+        ask(cluster, call::mark_copied(carts)).await.unwrap();
+    }
     unlink(&eu, "us").await;
     wait_for_links(&us, "us knows", |link| link.problem.as_ref().is_some_and(|why| why.contains("has unlinked"))).await;
     in_eu.json(0, &export_counter(&in_us));
@@ -76,4 +83,35 @@ async fn a_tail_holds_back_the_counters_that_were_rescued_by_an_import() {
     in_us.text(4, "region tail eu --send -y");
     assert_eq!(in_eu.value("counters get carts visits"), 100);
     assert_eq!(in_eu.value("counters get carts orders"), 7);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn while_a_zone_is_cut_off_a_link_gets_new_addresses_but_no_new_bucket() {
+    let (eu, us) = tokio::join!(Cluster::start_with_relay(5), region(1, &[]));
+    link(&eu, "us", &us).await;
+    link(&us, "eu", &eu).await;
+    eu.cut(&[2, 5]);
+    eu.http(2).put("/buckets/orders/keys/alice", "figs").await.expect(204);
+    let refuses = async |one: &Cluster, name: &str, other: &Cluster| {
+        let refused = try_link_buckets(one, name, other, "orders").await.unwrap_err().to_string();
+        assert!(refused.contains("unreachable members"), "{refused}");
+        link(one, name, other).await;
+    };
+    tokio::join!(refuses(&eu, "us", &us), refuses(&us, "eu", &eu));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bucket_is_added_only_where_all_regions_can_be_asked() {
+    let (eu, us, ap) = tokio::join!(region(1, &[]), region(1, &[]), region(1, &[]));
+    for (name, end) in [("eu", &eu), ("ap", &ap)] {
+        link(end, "us", &us).await;
+        link(&us, name, end).await;
+    }
+    try_link_buckets(&us, "eu", &eu, "orders").await.unwrap();
+    tokio::join!(put_keys(&eu, "orders", 0..1), put_keys(&ap, "orders", 0..1));
+    ask(&eu, call::mark_copied("orders".parse().unwrap())).await.unwrap();
+    let refusal = async || try_link_buckets(&eu, "us", &us, "orders").await.unwrap_err().to_string();
+    assert!(refusal().await.contains("has linked a further region"));
+    link(&eu, "ap", &ap).await;
+    assert!(refusal().await.contains("would be duplicated"));
 }

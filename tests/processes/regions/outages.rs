@@ -173,3 +173,23 @@ async fn after_a_forced_removal_the_other_region_links_again_and_both_regions_ca
     tokio::join!(drained(&eu), drained(&us));
     tokio::join!(assert_keys(&eu, "carts", 0..30), assert_keys(&us, "carts", 0..30));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tail_is_complete_although_tombstone_gc_has_removed_a_key_of_the_log() {
+    let (eu, us) = tokio::join!(region(1, &EARLY_GC), region(1, &EARLY_GC));
+    link_both(&eu, &us).await;
+    // A large object holds up the log, so the tail begins before the deleted key.
+    change(&us, "eu", LinkChange::Limit(Some(64 << 10))).await;
+    let carts = us.patient_client().await.bucket("carts").unwrap();
+    carts.put("large", incompressible(1, 6 << 20)).await.unwrap();
+    carts.put("0", "figs").await.unwrap();
+    carts.delete("0").regions(2).await.unwrap();
+    tokio::join!(wait_for_gc(&eu, "carts"), wait_for_gc(&us, "carts"));
+
+    ask(&eu, call::unlink_region("us".parse().unwrap())).await.unwrap();
+    wait_for_links(&us, "us knows", |link| link.problem.as_ref().is_some_and(|why| why.contains("has unlinked"))).await;
+    change(&us, "eu", LinkChange::Limit(None)).await;
+    let in_us = Cli(Starling::of(&us));
+    assert!(in_us.text(0, "region tail eu").contains("found 2 keys"));
+    assert!(in_us.text(0, "region tail eu --send -y").contains("sent 1 key"));
+}

@@ -2,16 +2,22 @@
 
 use std::sync::Arc;
 
+use starling_tests::short_or_soak;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::*;
 
 const VALUE_BYTES: usize = 4000;
+const ROUND_TRIP: Duration = Duration::from_millis(80);
+/// One of 100 packets is lost. TCP holds back all later bytes until it has sent that packet again.
+const BYTES_PER_LOSS: usize = 100 * 1460;
+const RETRANSMISSION: Duration = Duration::from_millis(280);
 
-/// A relay whose connections share one rate towards the other region.
+/// A relay with delay and loss, whose connections share one rate towards the other region.
 struct SlowLink {
     /// In bytes per second.
     rate: Arc<Mutex<f64>>,
@@ -39,17 +45,27 @@ impl SlowLink {
 async fn carry(caller: TcpStream, gateway: String, rate: Arc<Mutex<f64>>, lifetime: u64) -> std::io::Result<()> {
     let (mut answers, mut to_gateway) = TcpStream::connect(gateway).await?.into_split();
     let (calls, mut to_caller) = caller.into_split();
-    let slowly = async {
-        let (mut calls, mut buffer) = (calls.take(lifetime), vec![0; 8 << 10]);
+    let (sent, mut in_flight) = mpsc::channel::<(Instant, Vec<u8>)>(1024);
+    let send = async move {
+        let (mut calls, mut buffer, mut bytes) = (calls.take(lifetime), vec![0; 8 << 10], 0);
         while let count @ 1.. = calls.read(&mut buffer).await? {
             let rate = rate.lock().await;
             tokio::time::sleep(Duration::from_secs_f64(count as f64 / *rate)).await;
-            to_gateway.write_all(&buffer[..count]).await?;
+            bytes += count;
+            let delay = if bytes % BYTES_PER_LOSS < count { ROUND_TRIP + RETRANSMISSION } else { ROUND_TRIP };
+            sent.send((Instant::now() + delay, buffer[..count].to_vec())).await.unwrap();
+        }
+        std::io::Result::Ok(())
+    };
+    let deliver = async {
+        while let Some((arrival, bytes)) = in_flight.recv().await {
+            tokio::time::sleep_until(arrival).await;
+            to_gateway.write_all(&bytes).await?;
         }
         std::io::Result::Ok(())
     };
     tokio::select! {
-        ended = slowly => ended,
+        ended = futures::future::try_join(send, deliver) => ended.map(drop),
         ended = tokio::io::copy(&mut answers, &mut to_caller) => ended.map(drop),
     }
 }
@@ -80,7 +96,7 @@ async fn a_backlog_moves_at_50_kb_a_second_and_a_write_for_two_regions_passes_it
 
     eu.patient_client().await.bucket("carts").unwrap().put("alice", "figs").regions(2).await.unwrap();
     assert!(links(&eu).await[0][0].sent_objects < 1000);
-    *slow.rate.lock().await = f64::INFINITY;
+    *slow.rate.lock().await = short_or_soak(f64::INFINITY, 50e3);
     drained(&eu).await;
     assert_backlog(&us, 1000).await;
 }
@@ -89,7 +105,7 @@ async fn a_backlog_moves_at_50_kb_a_second_and_a_write_for_two_regions_passes_it
 async fn a_fill_and_a_backlog_arrive_although_no_connection_lasts_for_the_largest_object() {
     let (eu, us) = tokio::join!(region(1, &[]), region(1, &[]));
     put_backlog(&eu, 500_000, 120).await;
-    let _slow = SlowLink::between(&eu, &us, 200e3, 400_000).await;
+    let _slow = SlowLink::between(&eu, &us, short_or_soak(1e6, 200e3), 400_000).await;
     tokio::join!(drained(&us), drained(&eu));
     assert_backlog(&us, 120).await;
 

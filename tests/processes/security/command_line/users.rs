@@ -127,6 +127,25 @@ async fn data_commands_need_no_right_on_the_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_import_without_read_writes_the_keys_that_were_deleted_after_its_checkpoint() {
+    let cluster = Cluster::start_secure(1).await;
+    let root = Starling::of(&cluster);
+    cluster.add_user("alice", &["write:people"], None).await;
+    root.json(0, &["certs", "client", "alice"]);
+    let file = root.file("people.jsonl", "{\"key\":1}\n{\"key\":2}\n{\"key\":3,\"name\":\"too long for the limit\"}\n");
+    let import = ["import", "people", &file, "--user", "alice"];
+    root.json(0, &["bucket", "set", "people", "--max-object-size", "20B"]);
+    assert_eq!(root.json(1, &import)["stored"], 2);
+
+    root.json(0, &["delete", "people", "1"]);
+    root.json(0, &["bucket", "set", "people", "--max-object-size", "default"]);
+    for stored in [2, 0] {
+        assert_eq!(root.json(0, &import)["stored"], stored);
+        assert_eq!(root.json(0, &["import", "people", &file, "--verify"])["matching"], 3);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_client_without_tls_is_told_what_it_needs() {
     let cluster = Cluster::start_secure(1).await;
     let stranger = Starling::of(&cluster).without_login();
