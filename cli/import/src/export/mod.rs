@@ -22,8 +22,8 @@ pub use self::entry_writer::write_entry;
 const PLAIN_FORMAT: u32 = 1;
 /// The header also has the bucket's type. A reader of format 1 would ignore the type, and import plain values.
 const TYPED_FORMAT: u32 = 2;
-/// Enough for a value of 16 MiB in base64 with its key.
-const MAX_LINE_BYTES: usize = 24 << 20;
+/// Enough for an object of 64 MiB in base64, because merges can make one set or map that large.
+const MAX_LINE_BYTES: usize = 128 << 20;
 /// The totals are in the last bytes of a file.
 pub(crate) const TAIL_BYTES: usize = 1024;
 
@@ -263,7 +263,7 @@ mod tests {
                 expires_at: Some("2026-11-02T10:41:12.345Z".to_owned()),
                 metadata: BTreeMap::new(),
             }));
-            assert!(line.len() < MAX_LINE_BYTES, "of {byte}");
+            assert!(line.len() < 24 << 20, "of {byte}");
         }
     }
 
