@@ -26,6 +26,9 @@ pub struct ImportReport {
     pub records: u64,
     /// Records that an interrupted run had already imported.
     pub skipped: u64,
+    /// How many of the `skipped` records could not be read back without the permission `read`. They may be gone, so the import
+    /// is not complete.
+    pub unchecked: u64,
     /// Records that were written.
     pub stored: u64,
     /// Records that an earlier import had already written.
@@ -196,7 +199,12 @@ impl Report for ImportReport {
         page.line(format!("{records}: {counts}; {} {rate}", size(self.bytes)));
         self.show_remarks(page);
         show_failures(&self.failures, self.failed, page);
-        if !self.outdated && !self.complete {
+        if self.unchecked > 0 {
+            let records = plural(self.unchecked, "earlier record");
+            page.prose(format!(
+                "{records} may be gone: checking needs the permission `read`, and --restart sends all again"
+            ));
+        } else if !self.outdated && !self.complete {
             page.line("the import is not complete: the same command continues from here");
         } else if !self.outdated && self.again() {
             page.line("the same command retries the failed records");

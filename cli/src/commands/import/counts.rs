@@ -11,6 +11,8 @@ pub struct Counts {
     pub records: u64,
     /// The records of earlier runs, which do not count in `records`.
     pub skipped: u64,
+    /// Those of the `skipped` records that could not be read back.
+    pub unchecked: u64,
     pub stored: u64,
     pub bytes: u64,
     pub with_siblings: u64,
@@ -30,7 +32,7 @@ pub struct Counts {
 
 impl Counts {
     pub fn add(&mut self, outcome: &Outcome) {
-        self.records += u64::from(!matches!(outcome, Outcome::Skipped));
+        self.records += u64::from(!matches!(outcome, Outcome::Skipped | Outcome::Unchecked));
         match outcome {
             Outcome::Failed(failure, _) if failure.kind == Problem::Malformed => {}
             Outcome::Failed(_, Some(cause)) if cause.kind.is_transient() => self.unanswered += 1,
@@ -43,6 +45,10 @@ impl Counts {
                 self.with_siblings += u64::from(*siblings > 1);
             }
             Outcome::Skipped => self.skipped += 1,
+            Outcome::Unchecked => {
+                self.skipped += 1;
+                self.unchecked += 1;
+            }
             Outcome::Repeated => self.repeated += 1,
             Outcome::Unchanged => self.unchanged += 1,
             Outcome::Kept => self.kept += 1,
@@ -82,6 +88,7 @@ impl Counts {
             (Some(failure), None) => Err(failure),
             (None, _) if self.different + self.missing > 0 => Ok(FAILED.into()),
             (None, Some(_)) => Ok(UNDECIDED.into()),
+            (None, None) if self.unchecked > 0 && failed == 0 => Ok(UNDECIDED.into()),
             (None, None) if complete && failed == 0 => Ok(ExitCode::SUCCESS),
             (None, None) => Ok(FAILED.into()),
         }

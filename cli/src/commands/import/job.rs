@@ -12,7 +12,7 @@ use starling_admin::blob::Blob;
 use starling_admin::clock::ClusterClock;
 use starling_admin::names::Names;
 use starling_admin::units::plural;
-use starling_backup::SavedValue;
+use starling_backup::{SavedValue, is_partly_written, parts_of};
 use starling_client::{Batcher, Bucket, ClientError, Context, Fetched, KeyedRequest, Stored};
 use starling_core::ids::RequestId;
 use starling_core::name::BucketName;
@@ -46,6 +46,8 @@ pub enum Outcome {
     Repeated,
     /// An interrupted run has imported the record, and it is still stored.
     Skipped,
+    /// An interrupted run has imported the record, and this user may not read it back.
+    Unchecked,
     /// The key already had this value.
     Unchanged,
     /// A counter, a set, a map or a strict key has another value, and keeps it.
@@ -112,7 +114,7 @@ pub struct Worker {
     stop: Arc<AtomicBool>,
     /// A key that an earlier run has imported was found without a value.
     has_lost_records: AtomicBool,
-    /// A read was denied. A user with only the permission `write` checks an earlier record by sending it again.
+    /// A read was denied.
     is_write_only: AtomicBool,
     /// Random. It makes a request id new if no context can be read for that purpose.
     salt: u128,
@@ -205,8 +207,12 @@ impl Worker {
         {
             return Ok(Attempt::Done(Outcome::Expired));
         }
-        if *was_imported && self.is_still_stored(content).await? {
-            return Ok(Attempt::Done(Outcome::Skipped));
+        if *was_imported {
+            // Sending the record again could replace a newer value, because a key remembers only its last requests.
+            let Some(read) = self.read_if_allowed(content).await? else { return Ok(Attempt::Done(Outcome::Unchecked)) };
+            if self.is_still_stored(&read, content) {
+                return Ok(Attempt::Done(Outcome::Skipped));
+            }
         }
         // A later read could find this run's own write, although that write has missed its quorum.
         *was_imported = false;
@@ -219,14 +225,25 @@ impl Worker {
                     if holds(&read, content) {
                         return Ok(Attempt::Done(Outcome::Unchanged));
                     }
-                    if read.is_found() && !replace {
+                    let lacks_parts = |live: &Bytes| is_partly_written(self.bucket.name(), &content.value, live);
+                    if read.is_found() && !replace && !read.values().any(lacks_parts) {
                         return Ok(Attempt::Done(Outcome::Kept));
                     }
                     *typed_read = Some(read);
                 }
                 let context = typed_read.as_ref().and_then(Fetched::context);
-                let request = self.request_id(content, context.as_ref());
-                Ok(Attempt::Done(outcome(&self.write(content, context, request, w, pw).await?, content)))
+                let mut stored = None;
+                for value in parts_of(self.bucket.name(), &content.value) {
+                    let part = Content {
+                        key: content.key.clone(),
+                        value,
+                        expiry: content.expiry,
+                        metadata: content.metadata.clone(),
+                    };
+                    let request = self.request_id(&part, context.as_ref());
+                    stored = Some(self.write(&part, context.clone(), request, w, pw).await?);
+                }
+                Ok(Attempt::Done(outcome(&stored.expect("a value has a part"), content)))
             }
             Action::Store { replace: false, w, pw } => {
                 // Without this read, every exported value that is still stored would get a sibling.
@@ -256,14 +273,13 @@ impl Worker {
     }
 
     /// The checkpoint is not trusted, because the bucket may have been emptied since the interrupted run.
-    async fn is_still_stored(&self, content: &Content) -> Result<bool, Failure> {
-        let Some(read) = self.read_if_allowed(content).await? else { return Ok(false) };
+    fn is_still_stored(&self, read: &Fetched, content: &Content) -> bool {
         if matches!(self.action, Action::Store { replace: true, .. }) {
-            return Ok(read.siblings().len() == 1 && holds(&read, content));
+            return read.siblings().len() == 1 && holds(read, content);
         }
         // Another value comes from a client or from a later record, unless this run has just written the key again.
         let has_lost_records = self.has_lost_records.fetch_or(!read.is_found(), Ordering::Relaxed);
-        Ok(holds(&read, content) || (read.is_found() && !has_lost_records && !content.is_exported()))
+        holds(read, content) || (read.is_found() && !has_lost_records && !content.is_exported())
     }
 
     /// Handles a record that was imported before. The record is written again if it was deleted since, so that deleted

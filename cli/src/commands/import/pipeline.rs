@@ -325,9 +325,10 @@ impl Import {
         let report = ImportReport {
             bucket: NamedBucket::of(&args.bucket.name()),
             file: args.file.display().to_string(),
-            complete: self.end == End::Complete,
+            complete: self.end == End::Complete && self.counts.unchecked == 0,
             records: self.counts.records,
             skipped: self.counts.skipped,
+            unchecked: self.counts.unchecked,
             stored: self.counts.stored,
             repeated: self.counts.repeated,
             unchanged: self.counts.unchanged,

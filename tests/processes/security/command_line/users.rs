@@ -127,7 +127,7 @@ async fn data_commands_need_no_right_on_the_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_import_without_read_writes_the_keys_that_were_deleted_after_its_checkpoint() {
+async fn an_import_without_read_does_not_trust_its_checkpoint_and_can_start_again() {
     let cluster = Cluster::start_secure(1).await;
     let root = Starling::of(&cluster);
     cluster.add_user("alice", &["write:people"], None).await;
@@ -139,8 +139,10 @@ async fn an_import_without_read_writes_the_keys_that_were_deleted_after_its_chec
 
     root.json(0, &["delete", "people", "1"]);
     root.json(0, &["bucket", "set", "people", "--max-object-size", "default"]);
-    for stored in [2, 0] {
-        assert_eq!(root.json(0, &import)["stored"], stored);
+    let report = root.json(4, &import);
+    assert!(report["stored"] == 1 && report["unchecked"] == 2 && report["complete"] == false, "{report}");
+    for stored in [1, 0] {
+        assert_eq!(root.json(0, &[&import[..], &["--restart"]].concat())["stored"], stored);
         assert_eq!(root.json(0, &["import", "people", &file, "--verify"])["matching"], 3);
     }
 }
