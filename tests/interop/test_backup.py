@@ -221,11 +221,10 @@ def test_a_lost_cluster_is_restored_to_three_times_although_nodes_and_requests_h
 
         with Cluster(3) as new, Client(new.urls, timeout=60, patience=60) as client:
             new.env = with_s3(new.env, port, tmp_path)
-            source = new.json("backup", "list", target)["clusters"][0]["id"]
             # In this order, the restores fill an empty bucket, roll it back, and roll it forward.
             for at, since in [after_kill, healthy, after_join]:
                 moment = datetime.fromtimestamp(at).astimezone().isoformat()
-                report = new.json("restore", target, "--at", moment, "--cluster", source, "--replace", "-y")
+                report = new.json("restore", target, "--at", moment, "--replace", "-y")
                 complete_through = seconds(report["complete_through"])
                 assert since <= complete_through <= seconds(report["closed"]) <= at
                 scanned = client.bucket("carts").scan()

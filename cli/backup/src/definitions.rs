@@ -61,14 +61,6 @@ impl Definitions {
         self.buckets.get(bucket)
     }
 
-    /// Whether the cluster has one of the saved users or roles, with other contents.
-    pub(crate) async fn conflicts_with_users(&self, control: &ControlClient) -> Result<bool, BackupError> {
-        match &self.access {
-            Some(access) => access.conflicts(control).await,
-            None => Ok(false),
-        }
-    }
-
     /// Adds the users and roles that the cluster lacks. With `replaces`, also resets those that it has, except the caller's own.
     /// Never removes any. Returns notes for the user. Several workers may call this at once.
     ///

@@ -59,11 +59,6 @@ pub enum BackupError {
          shows their times"
     )]
     SeveralClusters { target: String, clusters: String },
-    #[error(
-        "the backup is of another cluster, and `--replace` would overwrite or delete {what} of this cluster: check the target, \
-         or confirm the backup with `--cluster {cluster}`"
-    )]
-    OtherCluster { cluster: String, what: String },
     #[error(transparent)]
     Unfinished(#[from] crate::Unfinished),
     #[error("cannot keep the progress in {}: {source}", path.display())]

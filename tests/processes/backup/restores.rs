@@ -73,18 +73,13 @@ async fn a_value_that_has_expired_in_the_backup_is_left_out_and_counted_or_reviv
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_clusters_backup_fills_an_empty_cluster_but_replaces_keys_only_if_it_is_named() {
-    let ((_old, old, old_client), (_new, new, client)) = tokio::join!(single_node(), single_node());
+async fn another_clusters_backup_is_named_and_no_time_chooses_it_among_several() {
+    let ((_old, old, old_client), (_new, new, _)) = tokio::join!(single_node(), single_node());
     let (target, source) = (Target::new(&new, "backups"), old_client.layout().cluster().to_string());
     run(&old, "put users old 1");
     let point = Target { starling: &old, path: target.path.clone() }.create(&[]);
-    assert_eq!(counts(&target.restore(&["--replace"])), "1 created");
-
-    run(&new, "put users real 1");
-    assert!(target.refusal(&["--replace"]).contains(&format!("--cluster {source}")));
-    assert!(target.restore(&["--replace", "--dry-run"])["notes"].to_string().contains("--cluster"));
-    assert_eq!(contents(&client, "users").await, ["old=1", "real=1"]);
-    assert_eq!(counts(&target.restore(&["--replace", "--cluster", &source])), "1 deleted, 1 unchanged");
+    let report = target.restore(&["--replace"]);
+    assert!(report["created"] == 1 && report["cluster"] == source && report["own_cluster"] == false, "{report}");
 
     target.create(&[]);
     assert!(target.refusal(&["--at", text(&point["closed"])]).contains("several clusters"));

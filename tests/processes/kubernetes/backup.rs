@@ -38,8 +38,7 @@ pub async fn restore_under_load(first: &Release, recorder: &Recorder) -> Release
 }
 
 pub async fn restore_the_final_state(first: &Release, second: &Release, recorder: &Recorder) {
-    let source = first.client().await.layout().cluster();
-    restore_up_to_now(&format!("--replace --yes --cluster {source}")).await;
+    restore_up_to_now("--replace --yes").await;
     assert_eq!(read_values(second, recorder).await, read_values(first, recorder).await);
 }
 

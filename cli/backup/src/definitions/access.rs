@@ -47,12 +47,6 @@ impl SavedAccess {
         self.users.len()
     }
 
-    pub async fn conflicts(&self, control: &ControlClient) -> Result<bool, BackupError> {
-        let own = SavedAccess::export(control).await?;
-        Ok(self.roles.iter().any(|(name, grants)| own.roles.get(name).is_some_and(|own| own != grants))
-            || self.users.iter().any(|(name, user)| own.users.get(name).is_some_and(|own| own != user)))
-    }
-
     pub async fn restore(&self, control: &ControlClient, replaces: bool) -> Result<Vec<String>, BackupError> {
         let (own, caller) = (SavedAccess::export(control).await?, control.ask(call::whoami(), CALL_TIMEOUT).await?);
         let mut notes = vec!["tokens are not in a backup, and are not restored".to_owned()];

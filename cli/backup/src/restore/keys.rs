@@ -171,7 +171,7 @@ impl KeyWriter<'_> {
         match self.policy.action(&record.siblings, &live, is_begun) {
             Action::Nothing => counts.unchanged += u64::from(!live.is_empty()),
             Action::Keep | Action::Write if self.lacks_parts(&record.siblings, &live) => {
-                (counts.changed, counts.completed) = (counts.changed + 1, counts.completed + 1);
+                counts.changed += 1;
                 puts.extend(self.puts(record, 0, context.as_ref()));
             }
             Action::Keep if self.is_linked && found.adds_up_puts() => tally.doubled.count(self.bucket.name()),
@@ -183,7 +183,7 @@ impl KeyWriter<'_> {
                 puts.extend((0..record.siblings.len()).flat_map(|at| self.puts(record, at, context.as_ref())));
             }
             Action::Complete(missing) => {
-                (counts.changed, counts.completed) = (counts.changed + 1, counts.completed + 1);
+                counts.changed += 1;
                 puts.extend(missing.into_iter().flat_map(|at| self.puts(record, at, None)));
             }
             Action::Delete => {

@@ -22,7 +22,6 @@ use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use starling_admin::clock::ClusterClock;
 use starling_admin::network::connect_first;
-use starling_admin::units::plural;
 use starling_client::{Client, ControlClient};
 use starling_core::name::BucketName;
 use starling_core::wall::WallTime;
@@ -59,8 +58,7 @@ pub struct RestoreOptions {
     pub identities: Identities,
     /// A local file for the progress.
     pub checkpoint: PathBuf,
-    /// The cluster whose backup is restored. It is needed if the target has backups of several clusters, and for
-    /// [`Restore::check_cluster`].
+    /// The cluster whose backup is restored. It is needed if the target has backups of several clusters.
     pub cluster: Option<String>,
     /// The longest wait for the links to drain. None for the defaults.
     pub link_timeout: Option<Duration>,
@@ -206,28 +204,6 @@ impl Restore {
             pass.run(slice).await?;
         }
         Ok((pass.tally.counts, pass.tally.forecast()))
-    }
-
-    /// A wrong target must not destroy anything, so another cluster's backup replaces data only if the user has named that
-    /// cluster. `counts` come from [`Restore::count`].
-    ///
-    /// # Errors
-    /// [`BackupError::OtherCluster`], or the cluster has failed.
-    pub async fn check_cluster(&self, counts: Counts) -> Result<(), BackupError> {
-        if !self.options.replaces || self.plan.is_own_cluster || self.options.cluster.is_some() {
-            return Ok(());
-        }
-        let refusal = |what| Err(BackupError::OtherCluster { cluster: self.plan.cluster.clone(), what });
-        let harmed = counts.changed - counts.completed + counts.deleted;
-        if harmed > 0 {
-            return refusal(plural(harmed, "key"));
-        }
-        if let Some(users) = self.users().filter(|_| self.options.with_users)
-            && users.conflicts_with_users(&self.control().await?).await?
-        {
-            return refusal("users or roles".to_owned());
-        }
-        Ok(())
     }
 
     /// Restores the keys. Call [`Restore::mark_buckets`] first.

@@ -15,8 +15,6 @@ pub struct Counts {
     pub created: u64,
     /// Keys that had other values.
     pub changed: u64,
-    /// Those of the changed keys that only lacked some of the saved siblings or parts.
-    pub completed: u64,
     /// Keys that had no value at the restored time.
     pub deleted: u64,
     /// Keys that have the values of the backup already.
@@ -150,7 +148,6 @@ impl AddAssign for Counts {
     fn add_assign(&mut self, other: Counts) {
         self.created += other.created;
         self.changed += other.changed;
-        self.completed += other.completed;
         self.deleted += other.deleted;
         self.unchanged += other.unchanged;
         self.kept += other.kept;

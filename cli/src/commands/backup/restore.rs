@@ -42,7 +42,7 @@ pub struct RestoreArgs {
     /// The time, such as '2026-12-26 09:00', 09:00, 'yesterday 18:30' or '2h ago' [default: the last restore point]
     #[arg(long, value_name = "TIME")]
     at: Option<String>,
-    /// The cluster whose backup is restored, as `backup list` shows it; needed among several, and to replace data with another cluster's backup
+    /// The cluster whose backup is restored, if the target has backups of several; `backup list` shows the ids
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
     #[command(flatten)]
@@ -103,14 +103,12 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCo
         notes.extend(restore.replaces_settings().then(|| RESTORES_SETTINGS.to_owned()));
         let (counts, left_out) = with_bar(restore.count(), &progress, out).await?;
         notes.extend(left_out);
-        notes.extend(restore.check_cluster(counts).await.err().map(|error| format!("the restore will fail: {error}")));
         (counts, notes)
     } else {
         with_bar(restore.drain_links(), &progress, out).await?;
         if args.replace {
             let (counts, left_out) = with_bar(restore.count(), &progress, out).await?;
             left_out.iter().for_each(|note| out.warn(note));
-            restore.check_cluster(counts).await?;
             confirm(&args, &restore, counts, out)?;
         } else {
             with_bar(restore.verify(), &progress, out).await?;
@@ -223,7 +221,7 @@ fn ended_early(error: BackupError) -> Failure {
 }
 
 fn report(args: &RestoreArgs, restore: &Restore, counts: Counts, mut notes: Vec<String>) -> RestoredReport {
-    let Counts { created, changed, deleted, unchanged, kept, expired, .. } = counts;
+    let Counts { created, changed, deleted, unchanged, kept, expired } = counts;
     if !args.users && args.job.buckets().is_none() && restore.users().is_some() {
         notes.push("the users and roles in the backup are not restored; `--users` adds them".to_owned());
     }
