@@ -70,7 +70,10 @@ async fn a_restore_fails_if_another_region_keeps_changing_a_restored_counter_or_
     counters.as_bucket().put("k", "5").await.unwrap();
     for starling in [&here, &Starling::of(&us)] {
         let refused = starling.error(1, &["restore", &target]);
-        assert!(text(&refused["message"]).contains("added up the counters in 1 key"), "{refused}");
+        assert!(
+            text(&refused["message"]).contains("added up the counters in 1 key of carts (counters), such as `k`"),
+            "{refused}"
+        );
     }
     here.json(0, &["restore", &target, "--replace", "-y"]);
     assert_eq!(counters.get("k").await.unwrap().value, 5);

@@ -174,7 +174,9 @@ impl KeyWriter<'_> {
                 counts.changed += 1;
                 puts.extend(self.puts(record, 0, context.as_ref()));
             }
-            Action::Keep if self.is_linked && found.adds_up_puts() => tally.doubled.count(self.bucket.name()),
+            Action::Keep if self.is_linked && found.adds_up_puts() => {
+                tally.doubled.count_named(self.bucket.name(), &record.key)
+            }
             Action::Keep => counts.kept += 1,
             Action::Ambiguous => tally.ambiguous.count(self.bucket.name()),
             Action::Write => {

@@ -19,12 +19,12 @@ use super::compare::Policy;
 use super::keys::KeyWriter;
 use super::slice::Slice;
 use super::tally::Tally;
+use crate::BackupError;
 use crate::catalog::at_once;
 use crate::data_file::{DataFile, Record};
 use crate::definitions::layout_of;
 use crate::retry::Outage;
 use crate::uploads::partition_of;
-use crate::{BackupError, list_buckets};
 
 /// Keys are written in batches of this size, so that a rate limit is smooth.
 const BATCH_KEYS: usize = 4000;
@@ -54,7 +54,7 @@ impl<'a> Pass<'a> {
         // The client's layout may lack the sibling modes that the restore has just set.
         let layout = layout_of(&restore.control().await?).await?;
         let needs_list = matches!(purpose, Purpose::Count) && !restore.replaces_settings();
-        let in_use = if needs_list { list_buckets(&restore.client).await? } else { BTreeSet::new() };
+        let in_use = if needs_list { restore.buckets_in_use().await? } else { BTreeSet::new() };
         Ok(Pass { restore, purpose, layout, in_use, tally: Tally::default(), files_read: 0, files_done: 0 })
     }
 

@@ -8,9 +8,10 @@ use starling_core::access::{Need, Rights};
 use starling_core::name::{BucketName, BucketType};
 
 use super::{Restore, labels};
+use crate::bucket_types::bucket_listing;
 use crate::definitions::{Destination, Resets, SavedBucket};
 use crate::error::utc;
-use crate::{BackupError, CALL_TIMEOUT, Definitions, list_buckets};
+use crate::{BackupError, CALL_TIMEOUT, Definitions};
 
 impl Restore {
     /// Settings also apply to the keys outside a prefix.
@@ -31,7 +32,7 @@ impl Restore {
     /// `operate` for rules.
     pub async fn restore_settings(&self, is_dry_run: bool) -> Result<Vec<String>, BackupError> {
         let (control, mut notes) = (self.control().await?, Vec::new());
-        let in_use = match list_buckets(&self.client).await {
+        let in_use = match self.buckets_in_use().await {
             // With `--replace`, the list is needed only for a note.
             Err(_) if self.replaces_settings() => BTreeSet::new(),
             listed => listed?,
@@ -60,6 +61,15 @@ impl Restore {
             notes.push(format!("not in the restore point, and left unchanged: {others}"));
         }
         Ok(notes)
+    }
+
+    /// The buckets that have keys. If unreachable members may hold further buckets, all restored buckets count too.
+    pub(super) async fn buckets_in_use(&self) -> Result<BTreeSet<BucketName>, BackupError> {
+        let (mut in_use, may_be_incomplete) = bucket_listing(&self.client).await?;
+        if may_be_incomplete {
+            in_use.extend(self.buckets().into_iter().map(|(_, into)| into));
+        }
+        Ok(in_use)
     }
 
     /// A backup of single buckets has no users, so the users can be older than the keys.

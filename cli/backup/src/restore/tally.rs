@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::fmt;
 use std::ops::AddAssign;
 
+use bytes::Bytes;
 use starling_admin::units::plural;
 use starling_client::Error;
 use starling_core::name::BucketName;
@@ -60,8 +61,8 @@ pub enum Unfinished {
     )]
     Diverged(KeyCount),
     #[error(
-        "all else is restored, but restores or imports at the same time have added up the counters in {0}: stop the writers in \
-         all regions, and restore these buckets with `--replace` in one region"
+        "all else is restored, but restores or imports at the same time may have added up the counters in {0}: restore each \
+         such key in one region, with `--bucket BUCKET --prefix KEY --replace`"
     )]
     Doubled(KeyCount),
 }
@@ -71,6 +72,7 @@ pub enum Unfinished {
 pub struct KeyCount {
     keys: u64,
     buckets: BTreeSet<BucketName>,
+    example: Option<Bytes>,
 }
 
 #[derive(Default)]
@@ -93,7 +95,7 @@ impl Tally {
     pub fn forecast(&self) -> Option<String> {
         let reasons = [
             (&self.ambiguous, "the backup has siblings there, and the bucket is last-write-wins"),
-            (&self.doubled, "restores or imports at the same time have added up the counters"),
+            (&self.doubled, "restores or imports at the same time may have added up the counters"),
         ];
         let (keys, reason) = reasons.into_iter().find(|(count, _)| count.keys > 0)?;
         Some(format!("the restore will fail for {keys}: {reason}"))
@@ -116,11 +118,18 @@ impl KeyCount {
         self.keys += 1;
         self.buckets.insert(bucket.clone());
     }
+
+    /// For keys that the operator has to fix one by one.
+    pub(super) fn count_named(&mut self, bucket: &BucketName, key: &Bytes) {
+        self.count(bucket);
+        self.example = Some(key.clone());
+    }
 }
 
 impl fmt::Display for KeyCount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} of {}", plural(self.keys, "key"), super::labels(&self.buckets))
+        write!(f, "{} of {}", plural(self.keys, "key"), super::labels(&self.buckets))?;
+        self.example.iter().try_for_each(|key| write!(f, ", such as `{}`", String::from_utf8_lossy(key).escape_debug()))
     }
 }
 
@@ -141,6 +150,7 @@ impl AddAssign for KeyCount {
     fn add_assign(&mut self, other: KeyCount) {
         self.keys += other.keys;
         self.buckets.extend(other.buckets);
+        self.example = self.example.take().or(other.example);
     }
 }
 
