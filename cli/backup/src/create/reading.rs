@@ -156,7 +156,7 @@ impl Reading<'_> {
             return Ok(Some(Setback::FeedGap));
         }
         let (mut watch, mut uploads) = (self.backup.watch(name), self.uploads(name));
-        let (began, mut advanced) = (Instant::now(), Instant::now());
+        let (began, mut advanced, mut empty_pages) = (Instant::now(), Instant::now(), 0_u32);
         let setback = loop {
             let asked_at = self.clock.now();
             let page = match self.page(&mut watch, name, Some(&part.cursor)).await {
@@ -175,6 +175,7 @@ impl Reading<'_> {
             let entries: Option<Vec<Entry>> = page.events.into_iter().map(change).collect();
             let Some(entries) = entries.filter(|_| !needs_rescan) else { return Ok(Some(Setback::FeedGap)) };
             let is_empty = entries.is_empty();
+            empty_pages = if is_empty { empty_pages + 1 } else { 0 };
             part.changes.extend(uploads.add(self.records_of(entries).await, ()).await?.map(|(file, ())| file));
             part.cursor = page.cursor.to_string();
             if page.is_caught_up || !is_empty {
@@ -185,7 +186,7 @@ impl Reading<'_> {
                 break None;
             } else if page.is_caught_up || began.elapsed() > MAX_CATCH_UP {
                 break (page.may_be_incomplete || part.complete_through == NO_CLAIM).then_some(Setback::HiddenWrites);
-            } else if is_empty && advanced.elapsed() > self.longest_wait() {
+            } else if empty_pages > 1 && advanced.elapsed() > self.longest_wait() {
                 break Some(Setback::FeedWaits);
             } else if is_empty {
                 tokio::time::sleep(PAUSE).await;
@@ -195,11 +196,11 @@ impl Reading<'_> {
         Ok(setback)
     }
 
-    /// How long a feed may wait for a write to reach a majority. After one feed has waited in vain, the writes of the other
-    /// buckets have had the same time, so these buckets share one short wait.
+    /// How long a feed may wait for a write to reach a majority. While other feeds have waited in vain, that write has had time
+    /// too. So the waits shrink, and add up to less than twice the first wait.
     fn longest_wait(&self) -> Duration {
-        let has_waited = self.setbacks.values().any(|setback| matches!(setback, Setback::FeedWaits));
-        if has_waited { PATIENCE / self.buckets.names.len() as u32 } else { 3 * PATIENCE }
+        let in_vain = self.setbacks.values().filter(|setback| matches!(setback, Setback::FeedWaits)).count() as u32;
+        3 * PATIENCE / (in_vain + 1).saturating_pow(2)
     }
 
     /// The page of the feed after this cursor.

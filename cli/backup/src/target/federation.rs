@@ -133,6 +133,10 @@ impl Federation {
         *request.uri_mut() = url.parse()?;
         *request.headers_mut() = HeaderMap::try_from(headers)?;
         let host = request.uri().scheme().and(request.uri().host()).ok_or("a URL lacks `https://`")?.to_owned();
+        let is_loopback = matches!(host.as_str(), "localhost" | "127.0.0.1" | "[::1]");
+        if method == "POST" && request.uri().scheme_str() != Some("https") && !is_loopback {
+            return Err(format!("a token is sent to {host} only over `https://`").into());
+        }
         let (head, body) = self.http.execute(request).await?.into_parts();
         let bytes = body.bytes().await?;
         if head.status.is_success() {

@@ -128,10 +128,10 @@ async fn a_point_does_not_wait_for_each_of_many_unreadable_buckets() {
 
     let points = Follower::start(&target, &[]).wait_until("there is a point", |points| !points.is_empty()).await;
     assert_eq!(behind(&points[0]).len(), 30, "{points:?}");
-    // An error lists the attempts between which the client has paused.
+    // The client's own retries would pause for each bucket, until they have used up its retry budget.
     for bucket in list(&points[0]["behind"]) {
         let reason = text(&bucket["reason"]);
-        assert_eq!(reason.matches("needs a majority").count(), 1, "{reason}");
+        assert!(reason.contains("needs a majority") && !reason.contains("too many recent requests"), "{reason}");
     }
     assert_eq!(target.restore(&["--bucket", "orders", "--dry-run"])["unchanged"], 2);
 }

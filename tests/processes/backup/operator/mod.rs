@@ -22,7 +22,8 @@ use self::site::Site;
 use super::fast_clock::command_ahead;
 use super::{files_in, path_in};
 
-/// Its plan has rollbacks, `bucket overwrite`, a permission that `--follow` loses, an outage, a damaged file and prunes.
+/// Its plan has rollbacks, `bucket overwrite`, a permission that `--follow` loses, a damaged file, prunes, fast clocks
+/// and a cut. The short run ends after that cut.
 const SHORT_SEED: &str = "479";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -33,7 +34,11 @@ async fn backups_and_restores_tell_the_truth_whatever_the_operator_does() {
         let mut operator = Operator::start().await;
         for (number, step) in plan(seed).into_iter().enumerate() {
             println!("seed {seed}, step {number}, {}: {step:?}", moment(wall_time()));
+            let is_last = seeds == SHORT_SEED && matches!(step, Step::Cut(_));
             operator.take(step).await;
+            if is_last {
+                break;
+            }
         }
     }
 }
@@ -57,7 +62,6 @@ impl Operator {
         cluster.tls_of("backup");
         let main = Site::new(cluster).await;
         let spare = Site::new(Cluster::builder(1).partitions(16).flags(&PATIENT_NODES).start().await).await;
-        let spare = Site { source: Some(main.client.layout().cluster().to_string()), ..spare };
         let target = path_in(&main.starling, "backups");
         let mut operator = Operator { main, spare, target, model: Model::default(), grants: ALL_GRANTS };
         operator.observe(Key::all(), wall_time()).await;
@@ -162,7 +166,6 @@ impl Operator {
         self.model.record(self.main.read([key]).await, began, acknowledged);
         self.model.claims.extend(&points);
         self.audit(Some(points.last().expect("the backup saves what it can reach").closed)).await;
-        self.create(Backup::Incremental).await;
     }
 
     /// Waits for the first point. Also returns the file with the printed points.

@@ -120,6 +120,10 @@ pub fn plan(seed: u64) -> Vec<Step> {
         // A day and an hour exceed each TTL. On a slow clock, the new certificates would not be valid yet.
         steps.push(Step::Clock(Duration::from_secs(60 * 60 * [0, 1, 25][planner.variant(3)])));
         steps.push(planner.event());
+        // `restore --replace` refuses a latest point that is not known to be complete.
+        if matches!(steps.last(), Some(Step::Cut(_))) {
+            steps.push(Step::Create(Backup::Incremental));
+        }
         if planner.below(4) > 0 {
             steps.push(Step::Change(planner.some_writes()));
         }

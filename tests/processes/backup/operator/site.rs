@@ -25,8 +25,6 @@ pub struct Site {
     pub client: Client,
     /// How far the clock of the CLI's machine is ahead.
     pub clock_ahead: Duration,
-    /// The id of the cluster whose backups are restored, if that is another cluster.
-    pub source: Option<String>,
 }
 
 impl Site {
@@ -36,7 +34,6 @@ impl Site {
             client: cluster.patient_client().await,
             cluster,
             clock_ahead: Duration::ZERO,
-            source: None,
         }
     }
 
@@ -142,9 +139,8 @@ impl Site {
         };
         let time = at.map(|at| format!("--at {}", moment(at))).unwrap_or_default();
         let replace = if replaces { "--replace -y" } else { "" };
-        let source = self.source.as_ref().map(|id| format!("--cluster {id}")).unwrap_or_default();
         let before = self.read(Key::all()).await;
-        let output = self.run(&format!("restore {keys} {time} {replace} {source}"), &[target]).await;
+        let output = self.run(&format!("restore {keys} {time} {replace}"), &[target]).await;
         if output.code != Some(0) {
             return Err(output.stderr);
         }
