@@ -86,7 +86,6 @@ fn is_altered_export(start: &str) -> bool {
     let first = start.trim_start().trim_start_matches('[');
     let mut values = serde_json::Deserializer::from_str(first).into_iter::<Line>();
     matches!(values.next(), Some(Ok(Line::Export(_) | Line::Entry(_) | Line::End(_))))
-        || start.lines().take(3).any(|line| matches!(serde_json::from_str(line), Ok(Line::Entry(_))))
 }
 
 /// Checks two characters, because a CSV file may also begin with a bracket.

@@ -153,16 +153,9 @@ fn an_export_that_was_changed_is_no_list_of_records() {
     let export = r#"{"export":{"format":1,"cluster":"c","bucket":"b","prefix":{"utf8":""}}}"#;
     let entry = r#"{"entry":{"key":{"utf8":"a"},"value":{"utf8":"1"},"expires_at":null}}"#;
     assert_eq!(find(&excerpt(&format!("\n{export}\n")), options("f")).unwrap(), Form::Export);
-    let [commented, damaged] =
-        [format!("# carts\n{export}\n{entry}"), format!("{}\n{entry}", export.replace('1', "1.0"))];
-    for text in [
-        commented,
-        damaged,
-        entry.to_owned(),
-        format!("[{export},{entry}]"),
-        format!("{export}\r{entry}\r"),
-        export.replace(',', ",\n"),
-    ] {
+    for text in
+        [entry.to_owned(), format!("[{export},{entry}]"), format!("{export}\r{entry}\r"), export.replace(',', ",\n")]
+    {
         assert!(refusal(&text, options("f.jsonl")).0.contains("not as it was written"), "{text}");
     }
 }
