@@ -115,15 +115,14 @@ impl Regions {
         let buckets = mesh.buckets_after(request).map_err(invalid)?;
         let adds_buckets = buckets != mesh.buckets;
         let check_of = |own, other| LinkCheck { own, other, neighbours: Vec::new(), silent: Vec::new(), adds_buckets };
-        if !adds_buckets && mesh.links.contains_key(&request.name) {
-            // New addresses join no data, and may be needed because a zone is down. So no bucket is listed for them.
-            let (own, other) = self.inventories(request, &Patterns::default()).await?;
-            let check = check_of(own, other);
-            if check.is_update() {
-                return Ok(check);
+        let (mut own, other) = match self.inventories(request, &buckets).await {
+            // New addresses join no data, and may be needed because a zone is down. So they need no list of buckets.
+            Err(error) if !adds_buckets && mesh.links.contains_key(&request.name) => {
+                let (own, other) = self.inventories(request, &Patterns::default()).await?;
+                return Some(check_of(own, other)).filter(LinkCheck::is_update).ok_or(error);
             }
-        }
-        let (mut own, other) = self.inventories(request, &buckets).await?;
+            inventories => inventories?,
+        };
         let id = other.profile.id;
         // `cluster restore-copies` gives a region old values and a new id, and removes its links.
         let has_new_id = mesh.link_to(id.origin).is_some_and(|(_, link)| link.id != id);
@@ -131,6 +130,9 @@ impl Regions {
             own.profile.former.insert(id.origin);
         }
         let (mut check, mut asked, buckets) = (check_of(own, other), Vec::new(), &buckets);
+        if check.is_update() {
+            return Ok(check);
+        }
         for (name, link) in &mesh.links {
             if link.id.origin != id.origin && *name != request.name {
                 asked.push(async move { (name, link.id, self.ask_inventory(name, &link.addresses, buckets).await) });
