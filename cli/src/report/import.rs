@@ -201,9 +201,7 @@ impl Report for ImportReport {
         show_failures(&self.failures, self.failed, page);
         if self.unchecked > 0 {
             let records = plural(self.unchecked, "earlier record");
-            page.prose(format!(
-                "{records} may be gone: checking needs the permission `read`, and --restart sends all again"
-            ));
+            page.prose(format!("{records} may be gone: to check, repeat the command with the permission `read`"));
         } else if !self.outdated && !self.complete {
             page.line("the import is not complete: the same command continues from here");
         } else if !self.outdated && self.again() {

@@ -90,7 +90,7 @@ async fn a_backlog_moves_at_50_kb_a_second_and_a_write_for_two_regions_passes_it
     let slow = SlowLink::between(&eu, &us, 50e3, u64::MAX).await;
     drained(&eu).await;
     change(&eu, "us", LinkChange::Pause).await;
-    put_backlog(&eu, 4 << 20, 1000).await;
+    put_backlog(&eu, short_or_soak(4 << 20, 1 << 20), 1000).await;
     change(&eu, "us", LinkChange::Resume).await;
     wait_for_links(&eu, "the backlog moves", |link| link.sent_objects >= 20).await;
 

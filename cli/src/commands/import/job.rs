@@ -46,7 +46,7 @@ pub enum Outcome {
     Repeated,
     /// An interrupted run has imported the record, and it is still stored.
     Skipped,
-    /// An interrupted run has imported the record, and this user may not read it back.
+    /// An earlier run has imported the record, and this user may not read it back.
     Unchecked,
     /// The key already had this value.
     Unchanged,
@@ -116,8 +116,6 @@ pub struct Worker {
     has_lost_records: AtomicBool,
     /// A read was denied.
     is_write_only: AtomicBool,
-    /// Random. It makes a request id new if no context can be read for that purpose.
-    salt: u128,
     batcher: OnceLock<Batcher>,
     /// The pause before a second attempt, with jitter. All records pause equally long, so that they are retried in bulk.
     first_pause: Duration,
@@ -152,7 +150,6 @@ impl Worker {
             stop,
             has_lost_records: AtomicBool::new(false),
             is_write_only: AtomicBool::new(false),
-            salt: rand::random(),
             batcher: OnceLock::new(),
             first_pause: FIRST_PAUSE.mul_f64(rand::random_range(0.5..1.5)),
         }
@@ -256,7 +253,7 @@ impl Worker {
                 let was_before =
                     stored.was_repeated() && ((is_first && stored.attempts() == 1) || stored.siblings() == 0);
                 match was_before {
-                    true => self.restore(content, &stored, w, pw).await.map(Attempt::Done),
+                    true => self.restore(content, w, pw).await.map(Attempt::Done),
                     false => Ok(Attempt::Done(outcome(&stored, content))),
                 }
             }
@@ -285,13 +282,9 @@ impl Worker {
     /// Handles a record that was imported before. The record is written again if it was deleted since, so that deleted
     /// data can be restored. If an exported value has since been replaced, it is written again as a sibling of the new
     /// value.
-    async fn restore(&self, content: &Content, repeated: &Stored, w: Level, pw: Level) -> Result<Outcome, Failure> {
+    async fn restore(&self, content: &Content, w: Level, pw: Level) -> Result<Outcome, Failure> {
         let Some(read) = self.read_if_allowed(content).await? else {
-            if repeated.siblings() > 0 {
-                return Ok(Outcome::Repeated);
-            }
-            let request = RequestId(self.request_id(content, None).0 ^ self.salt);
-            return Ok(outcome(&self.write(content, None, request, w, pw).await?, content));
+            return Ok(Outcome::Unchecked);
         };
         if holds(&read, content) || (read.is_found() && !content.is_exported()) {
             return Ok(Outcome::Repeated);

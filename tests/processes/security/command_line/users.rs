@@ -127,7 +127,7 @@ async fn data_commands_need_no_right_on_the_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_import_without_read_does_not_trust_its_checkpoint_and_can_start_again() {
+async fn an_import_without_read_does_not_trust_its_checkpoint() {
     let cluster = Cluster::start_secure(1).await;
     let root = Starling::of(&cluster);
     cluster.add_user("alice", &["write:people"], None).await;
@@ -141,10 +141,8 @@ async fn an_import_without_read_does_not_trust_its_checkpoint_and_can_start_agai
     root.json(0, &["bucket", "set", "people", "--max-object-size", "default"]);
     let report = root.json(4, &import);
     assert!(report["stored"] == 1 && report["unchecked"] == 2 && report["complete"] == false, "{report}");
-    for stored in [1, 0] {
-        assert_eq!(root.json(0, &[&import[..], &["--restart"]].concat())["stored"], stored);
-        assert_eq!(root.json(0, &["import", "people", &file, "--verify"])["matching"], 3);
-    }
+    assert_eq!(root.json(4, &[&import[..], &["--restart"]].concat())["unchecked"], 3);
+    assert_eq!(root.json(0, &import[..3])["stored"], 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
