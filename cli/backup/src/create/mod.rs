@@ -54,6 +54,8 @@ pub struct BackupOptions {
     pub recipients: Recipients,
     /// Begins a new generation even if the last one could be continued.
     pub is_full: bool,
+    /// Whether a point that can read nothing fails, so that the caller waits for the cluster. Otherwise it names all buckets as behind.
+    pub follows: bool,
     /// A local file for the progress of scans.
     pub checkpoint: PathBuf,
 }
@@ -64,6 +66,7 @@ pub struct Backup {
     target: Target,
     scope: Scope,
     recipients: Recipients,
+    follows: bool,
     checkpoint: Checkpoint,
     progress: Progress,
     /// The last point, with the name of its manifest.
@@ -173,6 +176,7 @@ impl Backup {
             target,
             scope,
             recipients: options.recipients,
+            follows: options.follows,
             checkpoint: Checkpoint(options.checkpoint),
             progress,
             last,
@@ -212,8 +216,10 @@ impl Backup {
         let reading =
             Reading { backup: self, buckets: &buckets, clock, draft: &mut draft, setbacks: &mut setbacks, patience };
         let rescanned = reading.read_all().await?;
-        // If nothing at all can be read, the caller waits for the cluster.
+        // A point that knows no bucket would look like the backup of an empty cluster.
         if let Some(Setback::Cluster(error)) = &buckets.unlisted
+            && (self.follows || buckets.names.is_empty())
+            && draft.manifest.files().next().is_none()
             && buckets.names.iter().all(|name| matches!(setbacks.get(name), Some(Setback::Cluster(_))))
         {
             return Err(error.clone().into());

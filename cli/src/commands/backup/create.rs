@@ -125,6 +125,7 @@ impl<'a> Job<'a> {
             partitions: args.job.partitions.clone(),
             recipients,
             is_full: args.full,
+            follows: args.follow,
             checkpoint: args.job.checkpoint("backup", &cluster.client, (args.full, &args.encrypt_to))?,
         };
         let (target, progress) = (Target::create(&args.job.target.name)?, args.job.rate.progress());

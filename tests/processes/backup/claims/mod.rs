@@ -17,7 +17,7 @@ use starling_tests::{Process, eventually, list, text};
 use super::fast_clock::command_ahead;
 use super::{Target, path_in};
 
-/// A running `backup create --follow`.
+/// A running `backup create`, usually with `--follow`.
 struct Follower {
     _process: Process,
     printed: String,
@@ -29,8 +29,12 @@ impl Follower {
     }
 
     fn start_ahead(target: &Target<'_>, ahead: Duration, flags: &[&str]) -> Follower {
+        Follower::spawn(target, ahead, &[&["--follow", "--interval", "50ms"], flags].concat())
+    }
+
+    fn spawn(target: &Target<'_>, ahead: Duration, flags: &[&str]) -> Follower {
         let printed = path_in(target.starling, "points");
-        let flags = [&["--follow", "--interval", "50ms", "-o", "json"], flags].concat();
+        let flags = [&["-o", "json"], flags].concat();
         let mut command = command_ahead(target.starling, ahead, &target.backup_args("create", &flags));
         Follower { _process: Process(command.stdout(File::create(&printed).unwrap()).spawn().unwrap()), printed }
     }

@@ -1,5 +1,7 @@
 //! A backup can read only a part of the cluster.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 use starling_core::layout::BucketRules;
 use starling_core::object::SiblingMode;
@@ -133,6 +135,15 @@ async fn a_point_does_not_wait_for_each_of_many_unreadable_buckets() {
         let reason = text(&bucket["reason"]);
         assert!(reason.contains("needs a majority") && !reason.contains("too many recent requests"), "{reason}");
     }
+
+    // Now no bucket has a majority. The new generation says so, and does not hide the last good state.
+    cluster.stop(2);
+    let full = Follower::spawn(&target, Duration::ZERO, &["--full"]);
+    let points = full.wait_until("there is a point", |points| !points.is_empty()).await;
+    assert_eq!(behind(&points[0]).len(), 31, "{points:?}");
+    drop(full);
+    cluster.restart(2).await;
+    assert!(target.generations(0, "prune", &["--keep", "1ms"]).is_empty());
     assert_eq!(target.restore(&["--bucket", "orders", "--dry-run"])["unchanged"], 2);
 }
 
