@@ -9,7 +9,7 @@ use starling_core::wall::WallTime;
 use crate::args::parse_duration;
 use crate::report::backup::in_zone;
 
-/// Reports round times up to the second, so a time that was just shown can lie this far in the future.
+/// A time that was rounded up to the second can lie this far in the future.
 const ROUNDING_MS: i64 = 1000;
 const EXPECTED: &str = "expected a time such as '2026-12-26 09:00', '2026-12-26 09:00 +01:00', 2026-12-26T09:00:00Z, \
                         09:00, 'yesterday 18:30', '2h ago' or now";
@@ -167,6 +167,9 @@ mod tests {
             assert_eq!(in_zone(at, zone), shown);
             assert_eq!(parsed(shown), Ok(moment(at)));
         }
-        assert!(parsed("2026-12-27 12:00:01").is_ok(), "a point that was closed just now is shown rounded up");
+        assert!(
+            parsed("2026-12-27 12:00:01").is_ok(),
+            "the time of a point that was closed just now may be rounded up"
+        );
     }
 }

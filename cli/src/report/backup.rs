@@ -213,8 +213,8 @@ impl Report for BackupListReport {
         Table::of(&self.generations)
             .left("generation", |row| row.name.clone())
             .left("cluster", |row| row.cluster.clone())
-            .left("from", |row| row.from.as_deref().map(rounded_up))
-            .left("to", |row| row.to.as_deref().map(rounded_up))
+            .left("from", |row| row.from.as_deref().map(exact_time))
+            .left("to", |row| row.to.as_deref().map(exact_time))
             .right("points", |row| count(row.points))
             .right("size", |row| size(row.bytes))
             .left("partitions", partitions)
@@ -253,9 +253,9 @@ impl Report for PruneReport {
     }
 }
 
-/// The first time is rounded down and the second one up, so that both claims stay true.
+/// The first time is rounded down, so that its claim stays true.
 pub fn both_times(complete_through: &str, closed: &str) -> String {
-    format!("{}, closed {}", claim(complete_through), rounded_up(closed))
+    format!("{}, closed {}", claim(complete_through), exact_time(closed))
 }
 
 fn claim(complete_through: &str) -> String {
@@ -268,20 +268,24 @@ fn claim(complete_through: &str) -> String {
 /// The message for a time before the first restore point. The exact time in UTC is for scripts.
 pub fn too_early(at: WallTime, first: WallTime) -> String {
     let (at, first) = (in_zone(at, TimeZone::system()), moment(first));
-    format!("the backup has no restore point at or before {at}; its first one is at {} ({first})", rounded_up(&first))
+    format!("the backup has no restore point at or before {at}; its first one is at {} ({first})", exact_time(&first))
 }
 
 /// `2026-12-26 09:00:00 +01:00`, which `--at` accepts. Fractions of a second are dropped.
 pub fn in_zone(at: WallTime, zone: TimeZone) -> String {
-    let timestamp = i64::try_from(at.0).ok().and_then(|at| Timestamp::from_millisecond(at).ok());
-    let Some(local) = timestamp.map(|timestamp| timestamp.to_zoned_datetime(zone)) else { return moment(at) };
-    local.strftime(if local.offset() == Offset::UTC { "%F %T UTC" } else { "%F %T %:z" }).to_string()
+    formatted(at, zone, "%F %T")
 }
 
-/// `--at` selects the last point that was closed by its time. A time that was rounded down would miss its own point.
-pub fn rounded_up(closed: &str) -> String {
-    let closed = parse_moment(closed).unwrap_or_default();
-    in_zone(WallTime(closed.0.next_multiple_of(1000)), TimeZone::system())
+/// `--at` selects the last point that was closed by its time. A rounded time could select an earlier or a later point.
+pub fn exact_time(closed: &str) -> String {
+    formatted(parse_moment(closed).unwrap_or_default(), TimeZone::system(), "%F %T%.3f")
+}
+
+fn formatted(at: WallTime, zone: TimeZone, format: &str) -> String {
+    let timestamp = i64::try_from(at.0).ok().and_then(|at| Timestamp::from_millisecond(at).ok());
+    let Some(local) = timestamp.map(|timestamp| timestamp.to_zoned_datetime(zone)) else { return moment(at) };
+    let offset = if local.offset() == Offset::UTC { "UTC" } else { "%:z" };
+    format!("{} {}", local.strftime(format), local.strftime(offset))
 }
 
 #[cfg(test)]
@@ -343,9 +347,10 @@ pub mod tests {
     }
 
     #[test]
-    fn a_closing_time_is_rounded_up_and_a_complete_time_down() {
+    fn a_closing_time_is_exact_and_a_complete_time_is_rounded_down() {
         let local = |time| in_zone(parse_moment(time).unwrap(), TimeZone::system());
-        let (complete, closed) = (local("2026-12-26T08:00:03Z"), local("2026-12-26T08:00:05Z"));
+        let (complete, closed) = (local("2026-12-26T08:00:03Z"), exact_time(CLOSED));
+        assert!(closed.contains(":04.020 "), "{closed}");
         let expected =
             format!("full backup of 1 bucket: 42 keys, 2.0 KiB\ncomplete through {complete}, closed {closed}\n");
         assert_eq!(point().text(), expected);

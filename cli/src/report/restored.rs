@@ -5,7 +5,7 @@ use serde::Serialize;
 use starling_admin::units::{count, plural};
 
 use crate::output::{Page, Report, Tone};
-use crate::report::backup::rounded_up;
+use crate::report::backup::exact_time;
 
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct RestoredReport {
@@ -47,7 +47,7 @@ impl Report for RestoredReport {
     fn show(&self, page: &mut Page) {
         let verb = if self.dry_run { "would restore" } else { "restored" };
         let into = self.into.as_ref().map(|into| format!(" into {into}")).unwrap_or_default();
-        page.line(format!("{verb} {}{into} as of {}", plural(self.buckets.len(), "bucket"), rounded_up(&self.closed)));
+        page.line(format!("{verb} {}{into} as of {}", plural(self.buckets.len(), "bucket"), exact_time(&self.closed)));
         page.line(format!("from {}", source(&self.cluster, self.own_cluster)));
         let [created, changed, deleted, unchanged] =
             [self.created, self.changed, self.deleted, self.unchanged].map(count);

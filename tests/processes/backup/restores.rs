@@ -17,7 +17,10 @@ async fn a_restore_keeps_live_keys_unless_it_replaces_the_bucket_or_a_prefix() {
     for key in ["a/changed", "a/deleted", "a/same", "b/changed"] {
         set(&carts, key, "old").await;
     }
-    target.create(&[]);
+    let printed = starling.run(&target.backup_args("create", &[])).text();
+    let closed = printed.split_once(", closed ").unwrap().1.trim();
+    let chosen = target.restore(&["--at", closed, "--dry-run"]);
+    assert!(closed.contains(&text(&chosen["closed"])[16..23]), "a rounded time could select a later point: {closed}");
     for key in ["a/added", "a/changed", "b/added", "b/changed"] {
         set(&carts, key, "new").await;
     }
