@@ -26,8 +26,8 @@ pub struct ImportReport {
     pub records: u64,
     /// Records that an interrupted run had already imported.
     pub skipped: u64,
-    /// How many of the `skipped` records could not be read back without the permission `read`. They may be gone, so the import
-    /// is not complete.
+    /// How many of the `skipped` records could not be read back without the permission `read`. They may have been deleted
+    /// since.
     pub unchecked: u64,
     /// Records that were written.
     pub stored: u64,
@@ -201,8 +201,11 @@ impl Report for ImportReport {
         show_failures(&self.failures, self.failed, page);
         if self.unchecked > 0 {
             let records = plural(self.unchecked, "earlier record");
-            page.prose(format!("{records} may be gone: to check, repeat the command with the permission `read`"));
-        } else if !self.outdated && !self.complete {
+            page.prose(format!(
+                "{records} may have been deleted since: `--verify` checks that, with the permission `read`"
+            ));
+        }
+        if !self.outdated && !self.complete {
             page.line("the import is not complete: the same command continues from here");
         } else if !self.outdated && self.again() {
             page.line("the same command retries the failed records");

@@ -88,7 +88,6 @@ impl Counts {
             (Some(failure), None) => Err(failure),
             (None, _) if self.different + self.missing > 0 => Ok(FAILED.into()),
             (None, Some(_)) => Ok(UNDECIDED.into()),
-            (None, None) if self.unchecked > 0 && failed == 0 => Ok(UNDECIDED.into()),
             (None, None) if complete && failed == 0 => Ok(ExitCode::SUCCESS),
             (None, None) => Ok(FAILED.into()),
         }

@@ -283,9 +283,7 @@ impl Worker {
     /// data can be restored. If an exported value has since been replaced, it is written again as a sibling of the new
     /// value.
     async fn restore(&self, content: &Content, w: Level, pw: Level) -> Result<Outcome, Failure> {
-        let Some(read) = self.read_if_allowed(content).await? else {
-            return Ok(Outcome::Unchecked);
-        };
+        let read = self.read(content).await?;
         if holds(&read, content) || (read.is_found() && !content.is_exported()) {
             return Ok(Outcome::Repeated);
         }

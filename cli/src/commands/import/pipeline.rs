@@ -325,7 +325,7 @@ impl Import {
         let report = ImportReport {
             bucket: NamedBucket::of(&args.bucket.name()),
             file: args.file.display().to_string(),
-            complete: self.end == End::Complete && self.counts.unchecked == 0,
+            complete: self.end == End::Complete,
             records: self.counts.records,
             skipped: self.counts.skipped,
             unchecked: self.counts.unchecked,

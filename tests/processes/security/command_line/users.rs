@@ -127,7 +127,7 @@ async fn data_commands_need_no_right_on_the_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_import_without_read_does_not_trust_its_checkpoint() {
+async fn an_import_without_read_continues_and_reports_what_it_cannot_check() {
     let cluster = Cluster::start_secure(1).await;
     let root = Starling::of(&cluster);
     cluster.add_user("alice", &["write:people"], None).await;
@@ -139,9 +139,8 @@ async fn an_import_without_read_does_not_trust_its_checkpoint() {
 
     root.json(0, &["delete", "people", "1"]);
     root.json(0, &["bucket", "set", "people", "--max-object-size", "default"]);
-    let report = root.json(4, &import);
-    assert!(report["stored"] == 1 && report["unchecked"] == 2 && report["complete"] == false, "{report}");
-    assert_eq!(root.json(4, &[&import[..], &["--restart"]].concat())["unchecked"], 3);
+    let report = root.json(0, &import);
+    assert!(report["stored"] == 1 && report["unchecked"] == 2, "{report}");
     assert_eq!(root.json(0, &import[..3])["stored"], 1);
 }
 
