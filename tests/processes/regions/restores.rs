@@ -46,6 +46,7 @@ async fn a_restore_fails_if_another_region_keeps_changing_a_restored_counter_or_
     let target = here.home().join("backup").display().to_string();
     run(&here, "counters add carts k 5");
     here.json(0, &["backup", "create", &target]);
+    let export = here.file("counters.jsonl", &here.run(&["export", "carts", "--type", "counters"]).text());
     let counters = us.patient_client().await.counters("carts").unwrap();
 
     // A restore that falls between two increments rightly succeeds.
@@ -75,6 +76,9 @@ async fn a_restore_fails_if_another_region_keeps_changing_a_restored_counter_or_
             "{refused}"
         );
     }
+    let import = here.command(&["import", "carts", &export, "--type", "counters"]).output().unwrap();
+    let said = String::from_utf8_lossy(&import.stderr);
+    assert!(import.status.code() == Some(1) && said.contains("have added up counters"), "{said}");
     here.json(0, &["restore", &target, "--replace", "-y"]);
     assert_eq!(counters.get("k").await.unwrap().value, 5);
 }

@@ -188,11 +188,14 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
     // Exported values have expiry times, and strict writes have dates.
     let has_times = format == RecordFormat::Export || bucket.is_strict();
     let clock = if has_times { clock::read(global, out).await? } else { ClusterClock::local() };
-    if format == RecordFormat::Export && !bucket.is_strict() && !args.verify {
-        regions::prepare(&bucket, global, out).await?;
-    }
+    let writes_copies = format == RecordFormat::Export && !bucket.is_strict() && !args.verify;
+    let has_linked_counters = writes_copies && regions::prepare(&bucket, global, out).await?;
     let import = Import::begin(&args, &input, &session, out)?;
-    import.run(&args, source, &session, clock, out).await
+    let code = import.run(&args, source, &session, clock, out).await?;
+    if has_linked_counters && code == ExitCode::SUCCESS {
+        regions::check_counters(input.records()?, &bucket, &session, global).await?;
+    }
+    Ok(code)
 }
 
 fn check_read_levels(args: &ImportArgs) -> Result<(), Failure> {

@@ -59,8 +59,10 @@ pub async fn run(TailArgs { name, send, yes, limit }: TailArgs, global: &Global,
     if report.complete {
         return Ok(());
     }
-    Err(Failure::new(Kind::Incomplete, format!("{} may lack further writes", request.name))
-        .hint("do not empty this region yet: fix the cause and repeat the command, or save the buckets with `starling export`"))
+    Err(Failure::new(Kind::Incomplete, format!("{} may lack further writes", request.name)).hint(
+        "do not empty this region yet: repeat the command when all nodes answer. Copy held-back counters \
+             by hand, or save the buckets with `starling export`",
+    ))
 }
 
 /// Asks one member after the other, so that a replica does not send what another replica is sending.
