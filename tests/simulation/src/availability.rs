@@ -4,9 +4,10 @@
 //! and links that the request needs. A change of the ring is no fault: it only changes which nodes these are.
 //!
 //! `request.rs` says what a request needs, `faults.rs` what the planned faults have hit, and `timeline.rs` records what
-//! the plan cannot tell.
+//! the plan cannot tell. `regions.rs` adds the excuses of writes across regions.
 
 mod faults;
+mod regions;
 mod request;
 #[cfg(test)]
 mod tests;
@@ -23,7 +24,8 @@ use crate::scenario::Scenario;
 use crate::witness::QuorumSize;
 
 use faults::Faults;
-pub use faults::is_without_faults;
+pub use faults::{has_any_fault, is_without_faults};
+pub use regions::excuse;
 pub use request::{Access, Failure, Request};
 pub use timeline::{Placement, Timeline};
 
@@ -42,25 +44,22 @@ const SEVERAL_FAILOVERS: Excuse =
     Excuse("failed request: had to get past a faulty host and another faulty or departed one");
 const NO_TIME: Excuse = Excuse("failed request: less than 2 s to get past a fault");
 const WRONG_CLOCKS: Excuse = Excuse("failed write: several clocks are wrong");
-const SCAN: Excuse = Excuse("failed scan: a faulty node may hold hints");
+const SCAN: Excuse = Excuse("failed scan: a node is faulty, and the bucket has only two replicas");
 const STALLED: Excuse = Excuse("failed conditional write or update: its first primary is stalled");
 const UNCONFIRMED: Excuse = Excuse("unknown write: a faulty node may have applied it, and a retry can be refused");
 const CLOSED: Excuse = Excuse("failed strict request: its partition is closed after two lost disks");
 const NOT_LINKED: Excuse = Excuse("failed write: its context has arrived before a late link");
 const FILLING: Excuse = Excuse("failed request: a new link still fills its bucket");
-const OTHER_REGION: Excuse = Excuse("failed write across regions: a region or the WAN is faulty");
 
 /// What has happened around the requests of one cluster.
 pub struct Circumstances<'a> {
     pub scenario: &'a Scenario,
-    /// The scenarios of all regions, including this one.
-    pub regions: &'a [&'a Scenario],
     pub timeline: &'a Timeline,
 }
 
 impl Circumstances<'_> {
     /// Why the request may fail. `None` if it must succeed.
-    pub fn excuse(&self, request: &Request, placement: &Placement) -> Option<Excuse> {
+    fn excuse(&self, request: &Request, placement: &Placement) -> Option<Excuse> {
         let faults = Faults::during(self.scenario, self.timeline, request);
         let client = self.scenario.client_host(request.session);
         let hosts: BTreeSet<HostId> = match request.access {
@@ -88,7 +87,6 @@ impl Circumstances<'_> {
             || !faults.is_empty()
             || self.timeline.has_dropped(&request.key, *request.during.end());
         let depends_on_first_attempt = !request.is_repeated || request.failure == Some(Failure::Unknown);
-        let has_faulty_region = || self.regions.iter().any(|region| faults::disturbs_regions(region, &request.during));
         first_of([
             (SIBLING_LIMIT, request.failure == Some(Failure::TooManySiblings) && self.has_sibling_limit()),
             (STALE_CONTEXT, request.failure == Some(Failure::StaleContext) && may_lack_context),
@@ -97,12 +95,8 @@ impl Circumstances<'_> {
                 depends_on_first_attempt && request.direct.is_some_and(|node| !placement.members.contains(&node)),
             ),
             (CLOSED, self.timeline.is_closed(&request.key, *request.during.end())),
-            (
-                NOT_LINKED,
-                request.failure == Some(Failure::UnlinkedContext) && self.scenario.links_late() && has_faulty_region(),
-            ),
+            (NOT_LINKED, request.failure == Some(Failure::UnlinkedContext) && self.timeline.lacked_link(&request.during)),
             (FILLING, self.timeline.was_filling(request.key.bucket(), &request.during)),
-            (OTHER_REGION, request.access == Access::AcrossRegions && has_faulty_region()),
         ])
     }
 
@@ -127,7 +121,7 @@ impl Circumstances<'_> {
             (FAULTY_TARGET, !request.is_repeated && request.direct.is_some_and(is_unreachable)),
             (BAD_LINKS, faults.links.iter().any(|(from, to)| hosts.contains(from) && hosts.contains(to))),
             (NO_QUORUM, !has_quorum(request, placement, faults)),
-            (SCAN, request.access == Access::Scan),
+            (SCAN, request.access == Access::Scan && placement.layouts.iter().any(|primaries| primaries.len() < 3)),
             (SEVERAL_FAILOVERS, faulty > 1 || (faulty == 1 && placement.known_primaries.iter().any(has_left))),
             (WRONG_CLOCKS, faults.wrong_clocks.len() > 1 && request.access != Access::Read),
             (STALLED, needs_first_primary && is_stalled),
@@ -170,7 +164,7 @@ fn has_quorum(request: &Request, placement: &Placement, faults: &Faults) -> bool
         let default_read = QuorumSize::of(Level::Default, Level::Default, primaries.len());
         match request.access {
             Access::Read | Access::Scan => quorum.is_met(healthy, healthy),
-            Access::Write | Access::AcrossRegions => can_write,
+            Access::Write | Access::AcrossRegions { .. } => can_write,
             Access::ReadThenWrite | Access::AtFirstPrimary => can_write && default_read.is_met(healthy, healthy),
         }
     })

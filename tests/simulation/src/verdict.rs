@@ -72,12 +72,11 @@ impl Verdict {
             fingerprint: transcript.fingerprint(),
         };
         verdict.violations.sort_by_key(|violation| violation.at);
-        let scenarios: Vec<&Scenario> = regions.iter().map(|region| region.scenario).collect();
         for region in regions {
             for (invariant, count) in &region.witness.violation_counts {
                 *verdict.violation_counts.entry(*invariant).or_default() += count;
             }
-            verdict.check_requests(region, &scenarios, &transcript.of_region(region.names.region()));
+            verdict.check_requests(region, regions, &transcript.of_region(region.names.region()));
             verdict.count_tests(region);
         }
         verdict.excuses = excuse::counts();

@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use super::{Request, Timeline};
 use crate::kernel::network::{HostId, Link};
-use crate::kernel::time::SimTime;
-use crate::scenario::{InjectedFault, Scenario, ScheduledFault};
+use crate::scenario::{InjectedFault, OperatorAction, Scenario, ScheduledFault};
 
 /// The time after the end of a fault by which all nodes must have started, found each other and reconnected.
-pub const RECOVERY: Duration = Duration::from_secs(12);
+pub const RECOVERY: Duration = Duration::from_secs(5);
+
+/// Nodes read each other's clocks every ten seconds, and a link between regions retries less often than a peer.
+const SLOW_RECOVERY: Duration = Duration::from_secs(12);
 
 /// The time within which nodes replace connections that were reset or fell silent.
 pub const RECONNECT: Duration = Duration::from_secs(3);
@@ -113,13 +115,22 @@ pub fn is_without_faults(scenario: &Scenario, session: usize, during: RangeInclu
         && Faults::planned(scenario, session, &during).is_empty()
 }
 
-/// Whether this region may be unable to take a write from another region, or to confirm one in time.
-pub fn disturbs_regions(scenario: &Scenario, during: &RangeInclusive<u64>) -> bool {
-    scenario.link_quality.loss > 0.0
-        || scenario.region.as_ref().is_some_and(|region| region.wan.loss > 0.0)
-        || has_moved_data(scenario, *during.end())
-        || scenario.may_be_unlinked_at(SimTime(*during.end()))
-        || scenario.faults.iter().any(|scheduled| has_effect(scenario, scheduled, during))
+/// Whether any fault, ring change or action of the operator has an effect.
+pub fn has_any_fault(scenario: &Scenario, during: &RangeInclusive<u64>) -> bool {
+    scenario.faults.iter().any(|scheduled| has_effect(scenario, scheduled, during))
+}
+
+pub fn has_link_fault(scenario: &Scenario, during: &RangeInclusive<u64>) -> bool {
+    scenario.faults.iter().any(|scheduled| hits_link(&scheduled.fault) && has_effect(scenario, scheduled, during))
+}
+
+fn hits_link(fault: &InjectedFault) -> bool {
+    matches!(
+        fault,
+        InjectedFault::WanCut { .. }
+            | InjectedFault::LateShipments { .. }
+            | InjectedFault::Operator(OperatorAction::PauseLink { .. } | OperatorAction::LateLink)
+    )
 }
 
 fn has_moved_data(scenario: &Scenario, by: u64) -> bool {
@@ -136,7 +147,9 @@ fn has_effect(scenario: &Scenario, scheduled: &ScheduledFault, during: &RangeInc
         InjectedFault::ConnectionResets { .. } | InjectedFault::SilentConnections { .. } => (start, start + RECONNECT),
         // A snapshot disturbs nothing until the node returns to it.
         InjectedFault::DiskRollback { stopped: false, .. } => (end, end + RECOVERY),
-        InjectedFault::LateShipments { delay, .. } => (start, end + *delay + RECOVERY),
+        InjectedFault::LateShipments { delay, .. } => (start, end + *delay + SLOW_RECOVERY),
+        InjectedFault::ClockJump { .. } | InjectedFault::ClockDrift { .. } => (start, end + SLOW_RECOVERY),
+        fault if hits_link(fault) => (start, end + SLOW_RECOVERY),
         _ => (start, end + RECOVERY),
     };
     from.0 <= *during.end() && *during.start() <= until.0

@@ -18,7 +18,8 @@ pub struct Request {
     pub during: RangeInclusive<u64>,
     /// The time limit of each attempt.
     pub timeout: Duration,
-    /// The node of the first attempt, if that attempt has bypassed the client library.
+    /// The node of the first attempt, if that attempt has bypassed the client library. For a write across regions: the
+    /// node of the last attempt.
     pub direct: Option<HostId>,
     /// Whether further attempts went through the client library.
     pub is_repeated: bool,
@@ -38,7 +39,8 @@ pub enum Access {
     ReadThenWrite,
     /// A conditional write, or a change of a typed key. Both may read first.
     AtFirstPrimary,
-    AcrossRegions,
+    /// See [`RequestMode::AcrossRegions`].
+    AcrossRegions { waits: bool },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,13 +72,16 @@ impl Request {
         };
         let access = match (operation.mode, &operation.kind) {
             (RequestMode::Scan, _) => Access::Scan,
-            (RequestMode::AcrossRegions, _) => Access::AcrossRegions,
+            (RequestMode::AcrossRegions { waits, .. }, _) => Access::AcrossRegions { waits },
             (_, OperationKind::Read { .. }) => Access::Read,
             (_, OperationKind::Write { condition: Some(_), .. }) => Access::AtFirstPrimary,
             (_, OperationKind::Write { value: None, context: None, .. }) => Access::ReadThenWrite,
             (_, OperationKind::Write { .. }) => Access::Write,
         };
-        let direct = if let RequestMode::Direct(node) = operation.mode { Some(node) } else { None };
+        let direct = match operation.mode {
+RequestMode::Direct(node) | RequestMode::AcrossRegions { last_node: node, .. } => Some(node),
+RequestMode::Routed | RequestMode::ForeignContext | RequestMode::Scan => None,
+};
         let is_repeated = operation.is_repeated();
         let ClientOperation { session, timeout, levels, invoked, ended, .. } = *operation;
         let verb = if access == Access::Scan { "scan" } else { verb };
@@ -94,7 +99,7 @@ impl Request {
             Access::Read => read,
             Access::Scan => scan,
             Access::Write | Access::ReadThenWrite | Access::AtFirstPrimary => write,
-            Access::AcrossRegions => "success of a write across regions",
+            Access::AcrossRegions { .. } => "success of a write across regions",
         }
     }
 }

@@ -55,13 +55,16 @@ fn write(start: u64) -> Request {
     Request { access: Access::Write, ..read(start) }
 }
 
-/// The members are n1 to n4.
 fn excuse_in(scenario: &Scenario, timeline: &Timeline, layouts: &[&[usize]], request: &Request) -> Option<Excuse> {
+    Circumstances { scenario, timeline }.excuse(request, &placement(layouts))
+}
+
+/// The members are n1 to n4.
+fn placement(layouts: &[&[usize]]) -> Placement {
     let layouts: BTreeSet<Vec<HostId>> =
         layouts.iter().map(|layout| layout.iter().copied().map(node).collect()).collect();
     let (known_primaries, is_changing) = (layouts.iter().flatten().copied().collect(), layouts.len() > 1);
-    let placement = Placement { layouts, known_primaries, members: (1..=4).map(node).collect(), is_changing };
-    Circumstances { scenario, regions: &[scenario], timeline }.excuse(request, &placement)
+    Placement { layouts, known_primaries, members: (1..=4).map(node).collect(), is_changing }
 }
 
 /// The primaries are n1 to n3.
@@ -72,7 +75,7 @@ fn excuse(scenario: &Scenario, request: &Request) -> Option<Excuse> {
 #[test]
 fn a_fault_excuses_nothing_before_it_begins_or_after_the_recovery() {
     let scenario = scenario([pause(10, 12, 1), pause(10, 12, 2)]);
-    assert_eq!([5, 11, 23, 25].map(|at| excuse(&scenario, &read(at))), [None, Some(NO_QUORUM), Some(NO_QUORUM), None]);
+    assert_eq!([5, 11, 16, 18].map(|at| excuse(&scenario, &read(at))), [None, Some(NO_QUORUM), Some(NO_QUORUM), None]);
 }
 
 #[test]
@@ -179,4 +182,22 @@ fn silent_connections_excuse_only_until_there_are_new_ones() {
     for request in [directly(11, 2), directly(10, 1), write(10), Request { session: 1, ..directly(10, 2) }] {
         assert_eq!(excuse(&of_client, &request), None, "{request:?}");
     }
+}
+
+#[test]
+fn one_faulty_node_excuses_a_scan_only_with_two_replicas() {
+    let (scenario, scan) = (scenario([pause(10, 12, 3)]), Request { access: Access::Scan, ..read(11) });
+    assert_eq!(excuse(&scenario, &scan), None);
+    assert_eq!(excuse_in(&scenario, &Timeline::default(), &[&[1, 2]], &scan), Some(SCAN));
+}
+
+#[test]
+fn a_fault_of_another_region_excuses_only_the_writes_that_wait_for_regions_meanwhile() {
+    let (scenarios, timeline) = ([scenario([]), scenario([pause(10, 12, 1)])], Timeline::default());
+    let all = scenarios.each_ref().map(|scenario| (Circumstances { scenario, timeline: &timeline }, placement(&[&[1, 2, 3]])));
+    let across = |start, waits| {
+        let request = Request { access: Access::AcrossRegions { waits }, direct: Some(node(1)), ..write(start) };
+        regions::excuse(&request, 0, &all)
+    };
+    assert_eq!([across(11, true), across(11, false), across(30, true)], [Some(regions::OTHER_REGION), None, None]);
 }

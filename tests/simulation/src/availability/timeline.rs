@@ -24,6 +24,8 @@ pub struct Timeline {
     incomplete: BTreeMap<HostId, (SimTime, SimTime)>,
     /// The first and the last time at which each node was a member without knowing it.
     joining: BTreeMap<HostId, (SimTime, SimTime)>,
+    /// The last time at which a node lacked a link that the operator creates late.
+    unlinked_until: Option<SimTime>,
     closed: BTreeMap<Partition, SimTime>,
     /// When tombstone GC or a lost disk first took a copy of each key.
     dropped: BTreeMap<ObjectKey, SimTime>,
@@ -49,6 +51,14 @@ impl Timeline {
 
     pub fn was_filling(&self, bucket: &BucketName, during: &RangeInclusive<u64>) -> bool {
         self.fills.get(bucket).is_some_and(|(from, until)| from.0 <= *during.end() && *during.start() <= until.0)
+    }
+
+    pub fn link_missing(&mut self, now: SimTime) {
+        self.unlinked_until = Some(now);
+    }
+
+    pub(super) fn lacked_link(&self, during: &RangeInclusive<u64>) -> bool {
+        self.unlinked_until.is_some_and(|until| *during.start() <= (until + RECOVERY).0)
     }
 
     pub fn node_incomplete(&mut self, node: HostId, now: SimTime) {
@@ -92,8 +102,15 @@ impl Timeline {
 
     /// How many losses between these hosts can have delayed a request.
     pub(super) fn lost_packets(&self, hosts: &BTreeSet<HostId>, during: &RangeInclusive<u64>) -> usize {
+        self.losses(during).filter(|(from, to)| hosts.contains(from) && hosts.contains(to)).count()
+    }
+
+    pub(super) fn has_lost_wan_packet(&self, during: &RangeInclusive<u64>) -> bool {
+        self.losses(during).any(|(from, _)| from.region().is_some())
+    }
+
+    fn losses(&self, during: &RangeInclusive<u64>) -> impl Iterator<Item = Link> {
         let first = self.lost_packets.partition_point(|(at, _)| (*at + RETRANSMISSIONS).0 < *during.start());
-        let losses = self.lost_packets[first..].iter().take_while(|(at, _)| at.0 <= *during.end());
-        losses.filter(|(_, (from, to))| hosts.contains(from) && hosts.contains(to)).count()
+        self.lost_packets[first..].iter().take_while(|(at, _)| at.0 <= *during.end()).map(|(_, link)| *link)
     }
 }

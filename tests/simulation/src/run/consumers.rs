@@ -7,6 +7,7 @@ use std::time::Duration;
 use starling_core::name::ObjectKey;
 
 use super::{Simulation, lock};
+use crate::availability::has_any_fault;
 use crate::excuse::Excuse;
 use crate::kernel::host::Process;
 use crate::kernel::network::NetworkHandle;
@@ -20,7 +21,7 @@ const SHORT_RETENTION: Duration = Duration::from_secs(4);
 
 const MEMBER_AWAY: Excuse = Excuse("feed not checked: a member with a lost disk does not serve");
 const SLOW_CONSUMER: Excuse = Excuse("expired cursor: the consumer was further behind than the short logs last");
-const UNREAD_LOG: Excuse = Excuse("expired cursor: a fault may have kept it from a short log");
+const UNREAD_LOG: Excuse = Excuse("expired cursor: a recent fault may have kept it from a short log");
 const FEED_UNDONE: Excuse = Excuse("expired cursor: a rollback has turned its feed off");
 const OLDER_EVENT: Excuse = Excuse("older event: an old copy has forgotten a write of its key");
 const ONLY_SCANNED: Excuse =
@@ -90,7 +91,7 @@ impl Simulation {
         if FEED_UNDONE.count_if(had_rollback && expiry.error.contains("feed has not been on")) {
             return true;
         }
-        let had_fault = self.scenario.faults.iter().any(|scheduled| scheduled.start <= expiry.at);
+        let had_fault = has_any_fault(&self.scenario, &(expiry.current_at.0..=expiry.at.0));
         self.scenario.has_short_logs()
             && (SLOW_CONSUMER.count_if(expiry.current_at + SHORT_RETENTION <= expiry.at)
                 || UNREAD_LOG.count_if(had_fault))

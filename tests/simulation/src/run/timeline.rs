@@ -17,6 +17,9 @@ impl Simulation {
             {
                 let filling = ring.mesh().links.values().flat_map(|link| &link.filling);
                 filling.for_each(|bucket| lock(&self.witness).timeline.bucket_filling(bucket, self.now));
+                if self.scenario.links_late() && ring.mesh().links.len() + 1 < self.scenario.region_count() {
+                    lock(&self.witness).timeline.link_missing(self.now);
+                }
             }
             if index >= self.scenario.members
                 && server.store().is_some_and(|store| store.ring().is_none())

@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Evidence, Verdict};
-use crate::availability::{Circumstances, Placement, Request};
+use crate::availability::{self, Circumstances, Placement, Request};
 use crate::kernel::network::HostId;
 use crate::kernel::time::SimTime;
 use crate::names::Names;
-use crate::scenario::Scenario;
 use crate::summary::TestCount;
 use crate::transcript::Transcript;
 use crate::witness::{Invariant, Violation};
@@ -26,21 +25,20 @@ pub fn requirements() -> impl Iterator<Item = &'static str> {
 }
 
 impl Verdict {
-    pub(super) fn check_requests(&mut self, region: &Evidence<'_>, regions: &[&Scenario], transcript: &Transcript) {
-        let Evidence { scenario, witness, done, outcome, .. } = region;
-        let circumstances = Circumstances { scenario, regions, timeline: &witness.timeline };
+    pub(super) fn check_requests(&mut self, region: &Evidence<'_>, regions: &[Evidence<'_>], transcript: &Transcript) {
+        let Evidence { done, outcome, .. } = region;
         for done in done {
             let request = Request::of_plain(done);
             let problem = match done.mode {
                 RequestMode::ForeignContext => self.check_rejection(&request),
-                _ => self.check_success(&request, region, &circumstances),
+                _ => self.check_success(&request, region, regions),
             };
             for problem in overdue(done).into_iter().chain(problem) {
                 self.report_request(&request, &problem, transcript);
             }
         }
         for request in outcome.typed_requests.iter().chain(&outcome.strict.requests) {
-            if let Some(problem) = self.check_success(request, region, &circumstances) {
+            if let Some(problem) = self.check_success(request, region, regions) {
                 self.report_request(request, &problem, transcript);
             }
         }
@@ -56,10 +54,14 @@ impl Verdict {
         &mut self,
         request: &Request,
         region: &Evidence<'_>,
-        around: &Circumstances<'_>,
+        regions: &[Evidence<'_>],
     ) -> Option<String> {
-        let placement = region.witness.placement(&request.key, &request.during);
-        let (excuse, faulty) = (around.excuse(request, &placement), around.faulty_hosts(request));
+        let all = regions.iter().map(|Evidence { scenario, witness, .. }| {
+            (Circumstances { scenario, timeline: &witness.timeline }, witness.placement(&request.key, &request.during))
+        });
+        let (all, home) = (all.collect::<Vec<_>>(), region.scenario.region_number().unwrap_or(0));
+        let (around, placement) = &all[home];
+        let (excuse, faulty) = (availability::excuse(request, home, &all), around.faulty_hosts(request));
         let is_violated = request.failure.is_some() && excuse.is_none();
         if let Some(excuse) = excuse {
             excuse.count_if(request.failure.is_some());
@@ -69,7 +71,7 @@ impl Verdict {
         for row in rows.into_iter().flatten().chain([request.requirement()]) {
             *self.tested.entry(row).or_default() += count;
         }
-        is_violated.then(|| describe_failure(region.names, request, &placement, &faulty))
+        is_violated.then(|| describe_failure(region.names, request, placement, &faulty))
     }
 
     fn report_request(&mut self, request: &Request, problem: &str, transcript: &Transcript) {

@@ -50,7 +50,7 @@ pub enum RequestMode {
     /// A read that stands for what a scan has shown of the key.
     Scan,
     /// A write that is sent to another region, or that waits for other regions.
-    AcrossRegions,
+    AcrossRegions { last_node: HostId, waits: bool },
 }
 
 /// The quorum that the client asked for.

@@ -45,6 +45,7 @@ impl WorkloadClient {
             _ => (vec![own], awaited),
         };
         let (invoked, mut result) = (time::now().0, WriteResult::NotApplied);
+        let mode = RequestMode::AcrossRegions { last_node: nodes[nodes.len() - 1], waits: regions.is_some() };
         for node in nodes {
             result = combine(result, self.send_to_region(node, &parameters, &write, regions).await);
         }
@@ -52,7 +53,7 @@ impl WorkloadClient {
             self.contexts.insert(parameters.key.clone(), context.clone());
         }
         let kind = write.with_result(result);
-        self.log_operation(&parameters, invoked, DIRECT_TIMEOUT * 2, RequestMode::AcrossRegions, kind);
+        self.log_operation(&parameters, invoked, DIRECT_TIMEOUT * 2, mode, kind);
     }
 
     async fn send_to_region(
