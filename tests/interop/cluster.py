@@ -17,6 +17,10 @@ ROOT = Path(__file__).resolve().parents[2]
 PROGRAMS = Path(os.environ.get("STARLING_BIN_DIR", ROOT / "target" / "debug"))
 # The timeout of every wait, in seconds. Only a failing test waits this long.
 WAIT_LIMIT = 120
+# Each of up to four workers of pytest has its own ports, so that no other test takes the port of a killed node. The
+# ports lie above 10080, which `fetch` refuses, and below those of the process tests.
+WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % 4
+BASE_PORTS = range(10_200, 19_800, 200)[WORKER * 12 :][:12]
 
 T = TypeVar("T")
 
@@ -52,9 +56,8 @@ class Cluster:
         self._node_flags = ["--", *node_flags] if node_flags else []
 
     def __enter__(self) -> "Cluster":
-        # The ports lie above 10080, which `fetch` refuses, and below those of the process tests. Try several, because
-        # another cluster may be using some.
-        for port in random.sample(range(10_200, 19_800, 200), 5):
+        # Try several ports, because another cluster may be using some.
+        for port in random.sample(BASE_PORTS, 8):
             up = self.run(*self._up, "--base-port", str(port), *self._node_flags, check=False)
             if up.returncode == 0:
                 self.refresh()

@@ -4,12 +4,12 @@ import random
 import re
 import subprocess
 
-from cluster import ROOT, Cluster
+from cluster import BASE_PORTS, ROOT, Cluster
 
 
 def test_each_command_succeeds_and_prints_what_its_comment_says(tmp_path):
     # `Cluster` starts at even hundreds, and a few nodes use only the first ports after its offsets 0 and 79.
-    base = random.randrange(10_230, 19_600, 200)
+    base = random.choice(BASE_PORTS[:-1]) + 30
     guide = (ROOT / "docs" / "guide" / "regions.md").read_text()
     guide = re.sub(r"\b7[456]01\b", lambda port: str(int(port[0]) - 7401 + base), guide)
     script = "\n".join(re.findall(r"^    (.+)$", guide, re.MULTILINE))

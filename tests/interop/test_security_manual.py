@@ -5,7 +5,7 @@ import random
 import re
 import subprocess
 
-from cluster import PROGRAMS, WAIT_LIMIT, transcript
+from cluster import BASE_PORTS, PROGRAMS, WAIT_LIMIT, transcript
 
 END = "\x1e"
 # The node that was asked, times and ports differ from run to run.
@@ -22,7 +22,7 @@ patiently() {{ local end=$((SECONDS + {WAIT_LIMIT})); until "$@"; do ((SECONDS <
 def outputs_of(commands, folder):
     """Runs the commands in one shell, on other ports than the manual shows."""
     # Choose ports between those of other tests' clusters.
-    base = random.randrange(10_200, 19_800, 200) + 150
+    base = random.choice(BASE_PORTS) + 150
     commands = [f"patiently {each}" if any(part in each for part in AFTER_A_WAIT) else each for each in commands]
     script = PROLOGUE + "".join(f"{{ {command}\n}} 2>&1\nprintf '{END}'\n" for command in commands)
     script = script.replace(":740", f":{base // 10}").replace(":748", f":{base // 10 + 1}")

@@ -95,7 +95,10 @@ impl Circumstances<'_> {
                 depends_on_first_attempt && request.direct.is_some_and(|node| !placement.members.contains(&node)),
             ),
             (CLOSED, self.timeline.is_closed(&request.key, *request.during.end())),
-            (NOT_LINKED, request.failure == Some(Failure::UnlinkedContext) && self.timeline.lacked_link(&request.during)),
+            (
+                NOT_LINKED,
+                request.failure == Some(Failure::UnlinkedContext) && self.timeline.lacked_link(&request.during),
+            ),
             (FILLING, self.timeline.was_filling(request.key.bucket(), &request.during)),
         ])
     }

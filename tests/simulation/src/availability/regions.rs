@@ -25,7 +25,10 @@ pub fn excuse(request: &Request, home: usize, regions: &[(Circumstances<'_>, Pla
     let needs_link = waits || request.failure == Some(Failure::UnlinkedContext);
     circumstances.excuse(&local, placement).or(first_of([
         (UNLINKED, needs_link && all().any(|region| region.scenario.may_be_unlinked_at(SimTime(*during.end())))),
-        (LINK_FAULT, waits && all().any(|region| has_link_fault(region.scenario, during) || region.timeline.lacked_link(during))),
+        (
+            LINK_FAULT,
+            waits && all().any(|region| has_link_fault(region.scenario, during) || region.timeline.lacked_link(during)),
+        ),
         (WAN_LOSS, (waits || target != home) && all().any(|region| region.timeline.has_lost_wan_packet(during))),
         (OTHER_REGION, waits && regions.iter().any(|(region, placement)| is_disturbed(region, &local, placement))),
     ]))

@@ -40,7 +40,9 @@ pub enum Access {
     /// A conditional write, or a change of a typed key. Both may read first.
     AtFirstPrimary,
     /// See [`RequestMode::AcrossRegions`].
-    AcrossRegions { waits: bool },
+    AcrossRegions {
+        waits: bool,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,9 +81,9 @@ impl Request {
             (_, OperationKind::Write { .. }) => Access::Write,
         };
         let direct = match operation.mode {
-RequestMode::Direct(node) | RequestMode::AcrossRegions { last_node: node, .. } => Some(node),
-RequestMode::Routed | RequestMode::ForeignContext | RequestMode::Scan => None,
-};
+            RequestMode::Direct(node) | RequestMode::AcrossRegions { last_node: node, .. } => Some(node),
+            RequestMode::Routed | RequestMode::ForeignContext | RequestMode::Scan => None,
+        };
         let is_repeated = operation.is_repeated();
         let ClientOperation { session, timeout, levels, invoked, ended, .. } = *operation;
         let verb = if access == Access::Scan { "scan" } else { verb };

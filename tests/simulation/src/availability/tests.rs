@@ -194,7 +194,9 @@ fn one_faulty_node_excuses_a_scan_only_with_two_replicas() {
 #[test]
 fn a_fault_of_another_region_excuses_only_the_writes_that_wait_for_regions_meanwhile() {
     let (scenarios, timeline) = ([scenario([]), scenario([pause(10, 12, 1)])], Timeline::default());
-    let all = scenarios.each_ref().map(|scenario| (Circumstances { scenario, timeline: &timeline }, placement(&[&[1, 2, 3]])));
+    let all = scenarios
+        .each_ref()
+        .map(|scenario| (Circumstances { scenario, timeline: &timeline }, placement(&[&[1, 2, 3]])));
     let across = |start, waits| {
         let request = Request { access: Access::AcrossRegions { waits }, direct: Some(node(1)), ..write(start) };
         regions::excuse(&request, 0, &all)

@@ -50,12 +50,7 @@ impl Verdict {
         is_accepted.then(|| "succeeded with the context of another key".to_owned())
     }
 
-    fn check_success(
-        &mut self,
-        request: &Request,
-        region: &Evidence<'_>,
-        regions: &[Evidence<'_>],
-    ) -> Option<String> {
+    fn check_success(&mut self, request: &Request, region: &Evidence<'_>, regions: &[Evidence<'_>]) -> Option<String> {
         let all = regions.iter().map(|Evidence { scenario, witness, .. }| {
             (Circumstances { scenario, timeline: &witness.timeline }, witness.placement(&request.key, &request.during))
         });
