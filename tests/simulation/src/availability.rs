@@ -47,6 +47,7 @@ const WRONG_CLOCKS: Excuse = Excuse("failed write: several clocks are wrong");
 const SCAN: Excuse = Excuse("failed scan: a node is faulty, and the bucket has only two replicas");
 const STALLED: Excuse = Excuse("failed conditional write or update: its first primary is stalled");
 const UNCONFIRMED: Excuse = Excuse("unknown write: a faulty node may have applied it, and a retry can be refused");
+const MOVED: Excuse = Excuse("unknown conditional write or update: its key has moved to another first primary");
 const CLOSED: Excuse = Excuse("failed strict request: its partition is closed after two lost disks");
 const NOT_LINKED: Excuse = Excuse("failed write: its context has arrived before a late link");
 const FILLING: Excuse = Excuse("failed request: a new link still fills its bucket");
@@ -87,7 +88,10 @@ impl Circumstances<'_> {
             || !faults.is_empty()
             || self.timeline.has_dropped(&request.key, *request.during.end());
         let depends_on_first_attempt = !request.is_repeated || request.failure == Some(Failure::Unknown);
+        let first_primaries: BTreeSet<HostId> = placement.layouts.iter().map(|primaries| primaries[0]).collect();
+        let needs_confirmation = request.access == Access::AtFirstPrimary && request.failure == Some(Failure::Unknown);
         first_of([
+            (MOVED, needs_confirmation && placement.has_switched && first_primaries.len() > 1),
             (SIBLING_LIMIT, request.failure == Some(Failure::TooManySiblings) && self.has_sibling_limit()),
             (STALE_CONTEXT, request.failure == Some(Failure::StaleContext) && may_lack_context),
             (

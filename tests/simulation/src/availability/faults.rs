@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use super::{Request, Timeline};
 use crate::kernel::network::{HostId, Link};
+use crate::kernel::time::SimTime;
 use crate::scenario::{InjectedFault, OperatorAction, Scenario, ScheduledFault};
 
 /// The time after the end of a fault by which all nodes must have started, found each other and reconnected.
 pub const RECOVERY: Duration = Duration::from_secs(5);
 
-/// Nodes read each other's clocks every ten seconds, and a link between regions retries less often than a peer.
+/// Nodes read each other's clocks every ten seconds, a link between regions retries less often than a peer, and a starting
+/// node waits for DNS.
 const SLOW_RECOVERY: Duration = Duration::from_secs(12);
 
 /// The time within which nodes replace connections that were reset or fell silent.
@@ -140,19 +142,25 @@ fn has_moved_data(scenario: &Scenario, by: u64) -> bool {
 
 fn has_effect(scenario: &Scenario, scheduled: &ScheduledFault, during: &RangeInclusive<u64>) -> bool {
     let (start, end) = (scheduled.start, scheduled.start + scheduled.duration);
+    let recovery = if lacks_dns(scenario, end) { SLOW_RECOVERY } else { RECOVERY };
     let (from, until) = match &scheduled.fault {
         InjectedFault::SilentConnections { links, .. } if client_of(scenario, links).is_some() => {
             (start, start + SILENT_FOR)
         }
         InjectedFault::ConnectionResets { .. } | InjectedFault::SilentConnections { .. } => (start, start + RECONNECT),
         // A snapshot disturbs nothing until the node returns to it.
-        InjectedFault::DiskRollback { stopped: false, .. } => (end, end + RECOVERY),
+        InjectedFault::DiskRollback { stopped: false, .. } => (end, end + recovery),
         InjectedFault::LateShipments { delay, .. } => (start, end + *delay + SLOW_RECOVERY),
         InjectedFault::ClockJump { .. } | InjectedFault::ClockDrift { .. } => (start, end + SLOW_RECOVERY),
         fault if hits_link(fault) => (start, end + SLOW_RECOVERY),
-        _ => (start, end + RECOVERY),
+        _ => (start, end + recovery),
     };
     from.0 <= *during.end() && *during.start() <= until.0
+}
+
+fn lacks_dns(scenario: &Scenario, at: SimTime) -> bool {
+    let mut outages = scenario.faults.iter().filter(|it| matches!(it.fault, InjectedFault::NameOutage { .. }));
+    outages.any(|outage| outage.start <= at + RECOVERY && at <= outage.start + outage.duration)
 }
 
 fn ends(links: &BTreeSet<Link>) -> impl Iterator<Item = HostId> {

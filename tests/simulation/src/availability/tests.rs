@@ -64,7 +64,7 @@ fn placement(layouts: &[&[usize]]) -> Placement {
     let layouts: BTreeSet<Vec<HostId>> =
         layouts.iter().map(|layout| layout.iter().copied().map(node).collect()).collect();
     let (known_primaries, is_changing) = (layouts.iter().flatten().copied().collect(), layouts.len() > 1);
-    Placement { layouts, known_primaries, members: (1..=4).map(node).collect(), is_changing }
+    Placement { layouts, known_primaries, members: (1..=4).map(node).collect(), is_changing, has_switched: false }
 }
 
 /// The primaries are n1 to n3.

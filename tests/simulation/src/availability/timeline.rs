@@ -42,6 +42,8 @@ pub struct Placement {
     /// The nodes that were members throughout.
     pub members: BTreeSet<HostId>,
     pub is_changing: bool,
+    /// Whether reads have moved to another layout.
+    pub has_switched: bool,
 }
 
 impl Timeline {

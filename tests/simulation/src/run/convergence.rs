@@ -8,6 +8,7 @@ use std::time::Duration;
 use starling_client::{Client, ClientOptions};
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
+use starling_core::object::GcReason;
 use starling_core::quorum::Level;
 use starling_proto::control::NodeStanding;
 
@@ -17,14 +18,17 @@ use crate::kernel::host::Process;
 use crate::kernel::network::{HostId, NetworkHandle};
 use crate::names;
 use crate::scenario::Scenario;
-use crate::witness::{RollbackDetection, Witness};
+use crate::witness::RollbackDetection;
 
 /// A cluster that has not converged after this time counts as failed.
 pub(super) const CONVERGENCE_LIMIT: Duration = Duration::from_secs(120);
+/// No run and no TTL lasts this long.
+const DISTANT: Duration = Duration::from_secs(3600);
 /// Time between two checks, and between two rounds of reads.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 const GC_WAITS: Excuse = Excuse("remaining tombstones: GC waits for a node that has lost its disk");
+const DISTANT_EXPIRY: Excuse = Excuse("remaining value: a clock that was days ahead has set its expiry time");
 
 impl Simulation {
     /// Waits for convergence without reading, because read repair would hide bugs in handoff and anti-entropy.
@@ -228,19 +232,27 @@ impl Simulation {
     fn own_garbage(&self) -> Option<String> {
         let witness = lock(&self.witness);
         self.present_nodes().find_map(|index| {
-            let key = find_garbage(&witness, HostId(index))?;
+            let key = witness
+                .disk(HostId(index))
+                .records()
+                .find_map(|record| self.must_be_removed(record.object.gc_reason()?).then_some(&record.place.key))?;
             Some(format!("n{} still holds a tombstone or an expired value of {}", index + 1, names::key(key)))
         })
+    }
+
+    /// A node that has reached no peer since its start cannot know that its clock is wrong.
+    fn must_be_removed(&self, reason: GcReason) -> bool {
+        let is_distant = matches!(reason, GcReason::Expires { at } if at > (self.now + DISTANT).wall());
+        if is_distant && self.scenario.clock_errors().max_skew > DISTANT {
+            DISTANT_EXPIRY.count_once();
+            return false;
+        }
+        true
     }
 
     fn present_nodes(&self) -> impl Iterator<Item = usize> {
         (0..self.servers.len()).filter(|index| !self.is_away(*index))
     }
-}
-
-fn find_garbage(witness: &Witness, host: HostId) -> Option<&ObjectKey> {
-    let mut records = witness.disk(host).records();
-    records.find(|record| record.object.gc_reason().is_some()).map(|record| &record.place.key)
 }
 
 /// Returns whether every read succeeded. The keys in `complete` have no missing primary, so they are read with `r=all`.

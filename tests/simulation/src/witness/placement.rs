@@ -35,6 +35,7 @@ impl Witness {
             known_primaries: so_far.iter().flat_map(|ring| hosts(&ring.primaries(key).all())).collect(),
             members: members.map(|(_, index)| HostId(*index)).collect(),
             is_changing: rings.iter().any(|ring| ring.phase() != Phase::Settled),
+            has_switched: rings.iter().any(|ring| ring.read().version() != rings[0].read().version()),
         }
     }
 }
