@@ -225,6 +225,8 @@ faults! {
     EmptySeveralOldCopies = "empty-several-old-copies",
     /// A cursor continues after its bucket has got another sibling mode.
     FeedIgnoresMode = "feed-ignores-mode",
+    /// A link counts as drained although a member has not shipped its change log.
+    DrainBeforeShipped = "drain-before-shipped",
 }
 
 impl fmt::Display for Fault {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::{join_all, try_join_all};
+use starling_core::fault::{self, Fault};
 use starling_core::feed::LogPosition;
 use starling_core::ids::NodeId;
 use starling_core::name::BucketName;
@@ -146,7 +147,7 @@ impl Sender {
     fn left_before(&self, ring: &Ring, end: LogPosition) -> Option<String> {
         // Read the position before the status, because a lane sets keys aside before it passes them. The offers never pass
         // the sends.
-        let is_shipped = self.progress().offers.done >= end;
+        let is_shipped = self.progress().offers.done >= end || fault::is_on(Fault::DrainBeforeShipped);
         let Some(link) = ring.mesh().links.get(&self.remote.name) else { return Some(LINKS_CHANGED.to_owned()) };
         let status = self.status(ring, link);
         let set_aside = status.set_aside_because.map(|(_, reason)| format!("keys are set aside, because {reason}"));
