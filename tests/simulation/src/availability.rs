@@ -24,7 +24,7 @@ use crate::scenario::Scenario;
 use crate::witness::QuorumSize;
 
 use faults::Faults;
-pub use faults::{has_any_fault, is_without_faults};
+pub use faults::{is_disturbed, is_without_faults};
 pub use regions::excuse;
 pub use request::{Access, Failure, Request};
 pub use timeline::{Placement, Timeline};

@@ -44,7 +44,8 @@ const FAULTS_OF_STRICT_KEYS: [Fault; 13] = [
 ];
 
 /// The deliberate faults that only regions can reveal.
-const FAULTS_OF_REGIONS: [Fault; 10] = [
+const FAULTS_OF_REGIONS: [Fault; 11] = [
+    Fault::DrainBeforeShipped,
     Fault::ShipAnyCopy,
     Fault::ShipAfterRemoval,
     Fault::IgnoreTicket,

@@ -9,10 +9,11 @@
 //! `ring_changes.rs` checks that new primaries have all data, and `messages.rs` checks what nodes send. `freshness.rs`
 //! compares the answers of reads and scans with the disks. Strict keys have ballots instead of dots, and `strict.rs` checks those.
 //!
-//! Each region has its own witness. `regions.rs` and `shipments.rs` have the checks that span regions.
+//! Each region has its own witness. `regions.rs`, `shipments.rs` and `drains.rs` have the checks that span regions.
 //! `rollbacks.rs` follows a whole cluster back to a snapshot.
 
 mod disk_mirror;
+mod drains;
 mod durability;
 mod freshness;
 mod hints;
@@ -107,6 +108,8 @@ pub struct Witness {
     ledger: Arc<Mutex<Ledger>>,
     /// The writes that this cluster has acknowledged, with the number of disks that had to store them.
     acknowledged: BTreeMap<ObjectKey, BTreeMap<RequestId, usize>>,
+    /// When each write was acknowledged, in order. A rollback does not change this list.
+    acknowledgements: Vec<(SimTime, ObjectKey, RequestId)>,
     /// Covers the tombstones that this cluster has removed.
     removed_here: Clocks,
     /// Claims of this tick that were not compared with the other regions yet.
@@ -172,6 +175,7 @@ impl Witness {
             identities: identities.to_vec(),
             ledger,
             acknowledged: BTreeMap::new(),
+            acknowledgements: Vec::new(),
             removed_here: BTreeMap::new(),
             region_claims: Vec::new(),
             shipments: Shipments::default(),

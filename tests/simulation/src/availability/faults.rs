@@ -117,9 +117,13 @@ pub fn is_without_faults(scenario: &Scenario, session: usize, during: RangeInclu
         && Faults::planned(scenario, session, &during).is_empty()
 }
 
-/// Whether any fault, ring change or action of the operator has an effect.
-pub fn has_any_fault(scenario: &Scenario, during: &RangeInclusive<u64>) -> bool {
-    scenario.faults.iter().any(|scheduled| has_effect(scenario, scheduled, during))
+/// Whether a host or a link is faulty, or the ring may be changing.
+pub fn is_disturbed(scenario: &Scenario, session: usize, during: &RangeInclusive<u64>) -> bool {
+    !Faults::planned(scenario, session, during).is_empty()
+        || scenario
+            .faults
+            .iter()
+            .any(|scheduled| scheduled.fault.changes_ring() && has_effect(scenario, scheduled, during))
 }
 
 pub fn has_link_fault(scenario: &Scenario, during: &RangeInclusive<u64>) -> bool {

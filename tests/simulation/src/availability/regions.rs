@@ -30,12 +30,12 @@ pub fn excuse(request: &Request, home: usize, regions: &[(Circumstances<'_>, Pla
             waits && all().any(|region| has_link_fault(region.scenario, during) || region.timeline.lacked_link(during)),
         ),
         (WAN_LOSS, (waits || target != home) && all().any(|region| region.timeline.has_lost_wan_packet(during))),
-        (OTHER_REGION, waits && regions.iter().any(|(region, placement)| is_disturbed(region, &local, placement))),
+        (OTHER_REGION, waits && regions.iter().any(|(region, placement)| may_refuse(region, &local, placement))),
     ]))
 }
 
 /// Any node can be the gateway, so any faulty node counts. The gateway needs a majority of the primaries.
-fn is_disturbed(region: &Circumstances<'_>, request: &Request, placement: &Placement) -> bool {
+fn may_refuse(region: &Circumstances<'_>, request: &Request, placement: &Placement) -> bool {
     let at_gateway = Request { direct: None, access: Access::ReadThenWrite, ..request.clone() };
     !Faults::during(region.scenario, region.timeline, request).is_empty()
         || region.excuse(&at_gateway, placement).is_some()

@@ -7,7 +7,7 @@ use std::time::Duration;
 use starling_core::name::ObjectKey;
 
 use super::{Simulation, lock};
-use crate::availability::has_any_fault;
+use crate::availability::is_disturbed;
 use crate::excuse::Excuse;
 use crate::kernel::host::Process;
 use crate::kernel::network::NetworkHandle;
@@ -91,7 +91,7 @@ impl Simulation {
         if FEED_UNDONE.count_if(had_rollback && expiry.error.contains("feed has not been on")) {
             return true;
         }
-        let had_fault = has_any_fault(&self.scenario, &(expiry.current_at.0..=expiry.at.0));
+        let had_fault = is_disturbed(&self.scenario, 0, &(expiry.current_at.0..=expiry.at.0));
         self.scenario.has_short_logs()
             && (SLOW_CONSUMER.count_if(expiry.current_at + SHORT_RETENTION <= expiry.at)
                 || UNREAD_LOG.count_if(had_fault))

@@ -240,7 +240,7 @@ impl Simulation {
         })
     }
 
-    /// A node that has reached no peer since its start cannot know that its clock is wrong.
+    /// An expiry time comes from the clock of the coordinator, which cannot always know that its clock is wrong.
     fn must_be_removed(&self, reason: GcReason) -> bool {
         let is_distant = matches!(reason, GcReason::Expires { at } if at > (self.now + DISTANT).wall());
         if is_distant && self.scenario.clock_errors().max_skew > DISTANT {

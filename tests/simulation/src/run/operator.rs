@@ -2,7 +2,9 @@
 //!
 //! `snapshots.rs` rolls a whole cluster back. `goals.rs` sends the commands for links and sibling modes. After the load,
 //! `replacement.rs` replaces a region that was unlinked or rolled back, and `staggered.rs` is the last step of a run.
+//! `drains.rs` needs no action, and runs whenever there are regions.
 
+mod drains;
 mod goals;
 mod replacement;
 mod snapshots;

@@ -35,6 +35,9 @@ impl Simulation {
         let (shared, nodes) = (Arc::clone(&self.shared), self.scenario.nodes);
         let process = Process::start("op");
         process.spawn(self.pursue_goals(network.clone()));
+        if self.scenario.region_number() == Some(0) {
+            process.spawn(self.drain_links(network.clone()));
+        }
         process.spawn(async move { carry_out_requests(&network, &shared, nodes).await });
         self.operator = Some(process);
     }

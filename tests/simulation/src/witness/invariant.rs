@@ -27,6 +27,7 @@ pub enum Invariant {
     RegionsMet,
     DeletedInAllRegions,
     ShipmentsAllowed,
+    DrainsComplete,
 }
 
 impl Invariant {
@@ -53,8 +54,8 @@ impl Invariant {
     ];
 
     /// The invariants that only runs with regions check.
-    pub const OF_REGIONS: [Invariant; 3] =
-        [Invariant::RegionsMet, Invariant::DeletedInAllRegions, Invariant::ShipmentsAllowed];
+    pub const OF_REGIONS: [Invariant; 4] =
+        [Invariant::RegionsMet, Invariant::DeletedInAllRegions, Invariant::ShipmentsAllowed, Invariant::DrainsComplete];
 
     pub fn number(self) -> u8 {
         match self {
@@ -79,6 +80,7 @@ impl Invariant {
             Invariant::RegionsMet => 17,
             Invariant::DeletedInAllRegions => 18,
             Invariant::ShipmentsAllowed => 19,
+            Invariant::DrainsComplete => 20,
         }
     }
 
@@ -105,6 +107,7 @@ impl Invariant {
             Invariant::RegionsMet => "an acknowledged write is durable in as many regions as it has waited for",
             Invariant::DeletedInAllRegions => "a value stays deleted in all regions once one has removed its tombstone",
             Invariant::ShipmentsAllowed => "a region ships only what its primaries held, and no needless due tombstone",
+            Invariant::DrainsComplete => "after a drain, both regions have the writes that were acknowledged before it",
             Invariant::Liveness => "every operation ends in time, and succeeds or is refused as it should",
         }
     }

@@ -235,6 +235,7 @@ impl Witness {
         let Levels { replicas, primaries } = quorum.levels;
         let disks = QuorumSize::of(replicas, primaries, fewest_copies).replicas;
         self.acknowledged.entry(key.clone()).or_default().insert(request, disks);
+        self.acknowledgements.push((time::now(), key.clone(), request));
     }
 
     fn check_clock(&mut self, key: &ObjectKey, clock: &Clock, at: &str) {

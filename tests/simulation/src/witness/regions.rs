@@ -12,6 +12,7 @@ use starling_storage::Identity;
 use super::{Invariant, Witness};
 use crate::excuse::Excuse;
 use crate::kernel::network::HostId;
+use crate::kernel::time::SimTime;
 use crate::names;
 
 const OUTDATED: Excuse = Excuse("deleted value: it stays in a region that was unlinked or rolled back");
@@ -24,6 +25,8 @@ pub enum RegionClaim {
     Removed { key: ObjectKey, tombstone: Clock },
     /// A node of another region has sent an object to this region.
     Shipped { from: HostId, key: ObjectKey, object: Object },
+    /// The writes that were acknowledged before this time have crossed all links.
+    Drained { began: SimTime },
 }
 
 impl Witness {
@@ -38,6 +41,7 @@ impl Witness {
         for claim in std::mem::take(&mut self.region_claims) {
             let mut others = others.clone().map(|other| other.lock().unwrap_or_else(PoisonError::into_inner));
             match claim {
+                RegionClaim::Drained { began } => others.for_each(|other| self.check_drain(&other, began)),
                 RegionClaim::Durable { key, request, regions } => {
                     self.count_check(Invariant::RegionsMet);
                     let found = 1 + others.filter(|other| other.is_durable(&key, request)).count();
@@ -71,7 +75,7 @@ impl Witness {
     }
 
     /// Whether a write is on more than N/2 disks, where N is the number of the key's primaries.
-    fn is_durable(&self, key: &ObjectKey, request: RequestId) -> bool {
+    pub(super) fn is_durable(&self, key: &ObjectKey, request: RequestId) -> bool {
         self.holders(key, request).is_none_or(|holders| holders.len() > self.ring_log.min_primaries(key) / 2)
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use rand::RngExt as _;
 use starling_core::ids::DirectoryId;
+use starling_core::region::LinkError;
 use starling_proto::control::call;
 use starling_proto::region::TailRequest;
 use starling_storage::Identity;
@@ -71,7 +72,8 @@ impl Simulation {
         self.run_operator("links the unlinked region without emptying it", |network| async move {
             match link.send(&network, 0).await {
                 Ok(()) => Err("an unlinked region was linked again with its old values".to_owned()),
-                Err(_) => Ok(()),
+                Err(error) if error.contains(&LinkError::Outdated.to_string()) => Ok(()),
+                Err(error) => Err(format!("an unlinked region was refused for another reason: {error}")),
             }
         })
     }
