@@ -128,11 +128,17 @@ impl Circumstances<'_> {
             (FAULTY_TARGET, !request.is_repeated && request.direct.is_some_and(is_unreachable)),
             (BAD_LINKS, faults.links.iter().any(|(from, to)| hosts.contains(from) && hosts.contains(to))),
             (NO_QUORUM, !has_quorum(request, placement, faults)),
-            (SCAN, request.access == Access::Scan && placement.layouts.iter().any(|primaries| primaries.len() < 3)),
+            (
+                SCAN,
+                request.access == Access::Scan
+                    && faulty > 0
+                    && placement.layouts.iter().any(|primaries| primaries.len() < 3),
+            ),
             (SEVERAL_FAILOVERS, faulty > 1 || (faulty == 1 && placement.known_primaries.iter().any(has_left))),
             (WRONG_CLOCKS, faults.wrong_clocks.len() > 1 && request.access != Access::Read),
             (STALLED, needs_first_primary && is_stalled),
-            (NO_TIME, request.timeout < FAILOVER),
+            // A read also asks the fallbacks that hold hints.
+            (NO_TIME, request.timeout < FAILOVER && (faulty > 0 || request.access != Access::Write)),
             (UNCONFIRMED, faulty > 0 && may_refuse_retry && request.failure == Some(Failure::Unknown)),
         ])
     }

@@ -19,7 +19,6 @@ use crate::workload::{self, Consumer, CopyState, Expiry};
 /// Short logs keep a change for at least this long.
 const SHORT_RETENTION: Duration = Duration::from_secs(4);
 
-const MEMBER_AWAY: Excuse = Excuse("feed not checked: a member with a lost disk does not serve");
 const SLOW_CONSUMER: Excuse = Excuse("expired cursor: the consumer was further behind than the short logs last");
 const UNREAD_LOG: Excuse = Excuse("expired cursor: a recent fault may have kept it from a short log");
 const FEED_UNDONE: Excuse = Excuse("expired cursor: a rollback has turned its feed off");
@@ -41,9 +40,9 @@ impl Simulation {
         }
     }
 
-    /// Lets the consumers catch up, and checks their copies. While a member is away, some partitions may lack a majority.
+    /// Lets the consumers catch up, and checks their copies.
     pub(super) fn check_consumers(&mut self) -> Option<String> {
-        if self.consumers.is_empty() || MEMBER_AWAY.count_if(self.lacks_member()) {
+        if self.consumers.is_empty() {
             return None;
         }
         self.consumers.values().for_each(|copy| copy.lock().must_finish = true);
