@@ -19,7 +19,11 @@ pub enum OperatorAction {
     /// Kills all nodes, and starts them from the snapshot when the action ends.
     Rollback,
     /// After the final checks, copies one running member after another, and starts all members from these copies.
-    StaggeredRollback { gap: Duration },
+    StaggeredRollback {
+        gap: Duration,
+        /// The members after this many are copied at one instant, so they may form a majority that serves.
+        staggered: usize,
+    },
     /// The region has no links until the action starts.
     LateLink,
     /// Pauses the link to another region until the action ends.
@@ -47,7 +51,9 @@ impl OperatorAction {
     pub fn describe_parameters(self) -> String {
         match self {
             OperatorAction::Snapshot { .. } | OperatorAction::Rollback => "all nodes".to_owned(),
-            OperatorAction::StaggeredRollback { gap } => format!("{gap:?} apart, after the final checks"),
+            OperatorAction::StaggeredRollback { gap, staggered } => {
+                format!("{staggered} members {gap:?} apart, after the final checks")
+            }
             OperatorAction::LateLink => "to all other regions".to_owned(),
             OperatorAction::PauseLink { other } => format!("to {}", names::region(other)),
             OperatorAction::Unlink => "by all other regions".to_owned(),

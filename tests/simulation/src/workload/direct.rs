@@ -28,12 +28,14 @@ pub(super) async fn call_directly<T, F: Future<Output = Result<T, RpcError>>>(
     node: HostId,
     call: impl FnOnce(DataServiceClient, CallContext) -> F,
 ) -> Result<T, NoReply> {
+    // A dial takes two round trips, which can last half a second between regions.
+    let dial_timeout = if node.region().is_some() { DIAL_TIMEOUT + DIAL_TIMEOUT / 2 } else { DIAL_TIMEOUT };
     let hello = Hello::of_client(Class::Data, None);
-    let Ok((stream, _)) = dial(network, &node.address().to_string(), &hello, DIAL_TIMEOUT).await else {
+    let Ok((stream, _)) = dial(network, &node.address().to_string(), &hello, dial_timeout).await else {
         return Err(NoReply::NotSent);
     };
     let service = DataServiceClient::new(client_limits(Class::Data), client_transport(stream, Class::Data)).spawn();
-    let timeout = DIRECT_TIMEOUT - DIAL_TIMEOUT;
+    let timeout = DIRECT_TIMEOUT - dial_timeout;
     match tokio::time::timeout(timeout, call(service, call_within(timeout))).await {
         Ok(Ok(reply)) => Ok(reply),
         Ok(Err(_)) | Err(_) => Err(NoReply::Sent),

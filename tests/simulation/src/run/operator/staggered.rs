@@ -21,15 +21,15 @@ const PATIENCE: Duration = Duration::from_secs(15);
 
 impl Simulation {
     pub(in crate::run) fn roll_back_to_staggered_snapshots(&mut self) -> Option<String> {
-        let (name, gap) = self.scenario.operator_actions().find_map(|action| match action {
-            OperatorAction::StaggeredRollback { gap } => Some((action.name(), gap)),
+        let (name, gap, staggered) = self.scenario.operator_actions().find_map(|action| match action {
+            OperatorAction::StaggeredRollback { gap, staggered } => Some((action.name(), gap, staggered)),
             _ => None,
         })?;
         self.injected.push(name);
         lock(&self.witness).stop_watching();
         let earlier_losses = self.disk_losses.clone();
         let failure = self
-            .start_from_staggered_snapshots(gap)
+            .start_from_staggered_snapshots(gap, staggered)
             .or_else(|| self.restore_copies_if_needed())
             .or_else(|| self.wait_until_none(|run| run.idle_member().or_else(|| run.rebuilding_node())))
             .or_else(|| {
@@ -43,16 +43,18 @@ impl Simulation {
         failure
     }
 
-    fn start_from_staggered_snapshots(&mut self, gap: Duration) -> Option<String> {
+    fn start_from_staggered_snapshots(&mut self, gap: Duration, staggered: usize) -> Option<String> {
         let mut copies = Vec::new();
         for (round, index) in self.serving_nodes().into_iter().enumerate() {
-            let scenario = Arc::clone(&self.scenario);
-            let failure =
-                self.run_operator("writes before a snapshot", |network| write_round(network, scenario, round));
-            if failure.is_some() {
-                return failure;
+            if round <= staggered {
+                let scenario = Arc::clone(&self.scenario);
+                let failure =
+                    self.run_operator("writes before a snapshot", |network| write_round(network, scenario, round));
+                if failure.is_some() {
+                    return failure;
+                }
+                self.run_until(self.now + gap);
             }
-            self.run_until(self.now + gap);
             copies.push((index, self.servers[index].disk.memory.copy()));
         }
         self.start_from_copies(copies);

@@ -73,7 +73,8 @@ impl Scenario {
             }
         }
         if rng.random_bool(0.3) {
-            let action = OperatorAction::StaggeredRollback { gap: millis(0..3_000, rng) };
+            let (gap, staggered) = (millis(0..3_000, rng), if rng.random_bool(0.5) { 2 } else { self.nodes });
+            let action = OperatorAction::StaggeredRollback { gap, staggered };
             self.act(self.load_end(), Duration::ZERO, action);
         }
     }
