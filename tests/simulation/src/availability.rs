@@ -9,6 +9,7 @@
 mod faults;
 mod regions;
 mod request;
+mod retry_budget;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -27,6 +28,7 @@ use faults::Faults;
 pub use faults::{is_disturbed, is_without_faults};
 pub use regions::excuse;
 pub use request::{Access, Failure, Request};
+pub use retry_budget::excuse_by_budget;
 pub use timeline::{Placement, Timeline};
 
 /// Requests need this long to notice that a node is silent and to use another one.

@@ -27,19 +27,21 @@ pub fn requirements() -> impl Iterator<Item = &'static str> {
 impl Verdict {
     pub(super) fn check_requests(&mut self, region: &Evidence<'_>, regions: &[Evidence<'_>], transcript: &Transcript) {
         let Evidence { done, outcome, .. } = region;
-        for done in done {
-            let request = Request::of_plain(done);
+        let plain: Vec<Request> = done.iter().map(Request::of_plain).collect();
+        for (done, request) in done.iter().zip(&plain) {
             let problem = match done.mode {
-                RequestMode::ForeignContext => self.check_rejection(&request),
-                _ => self.check_success(&request, region, regions),
+                RequestMode::ForeignContext => self.check_rejection(request),
+                _ => self.check_success(request, &plain, region, regions),
             };
             for problem in overdue(done).into_iter().chain(problem) {
-                self.report_request(&request, &problem, transcript);
+                self.report_request(request, &problem, transcript);
             }
         }
-        for request in outcome.typed_requests.iter().chain(&outcome.strict.requests) {
-            if let Some(problem) = self.check_success(request, region, regions) {
-                self.report_request(request, &problem, transcript);
+        for requests in [&outcome.typed_requests, &outcome.strict.requests] {
+            for request in requests {
+                if let Some(problem) = self.check_success(request, requests, region, regions) {
+                    self.report_request(request, &problem, transcript);
+                }
             }
         }
     }
@@ -50,13 +52,22 @@ impl Verdict {
         is_accepted.then(|| "succeeded with the context of another key".to_owned())
     }
 
-    fn check_success(&mut self, request: &Request, region: &Evidence<'_>, regions: &[Evidence<'_>]) -> Option<String> {
+    fn check_success(
+        &mut self,
+        request: &Request,
+        of_same_kind: &[Request],
+        region: &Evidence<'_>,
+        regions: &[Evidence<'_>],
+    ) -> Option<String> {
         let all = regions.iter().map(|Evidence { scenario, witness, .. }| {
             (Circumstances { scenario, timeline: &witness.timeline }, witness.placement(&request.key, &request.during))
         });
         let (all, home) = (all.collect::<Vec<_>>(), region.scenario.region_number().unwrap_or(0));
         let (around, placement) = &all[home];
         let (excuse, faulty) = (availability::excuse(request, home, &all), around.faulty_hosts(request));
+        let has_faulty_primary = !faulty.is_disjoint(&placement.known_primaries);
+        let excuse =
+            excuse.or_else(|| availability::excuse_by_budget(request, of_same_kind).filter(|_| has_faulty_primary));
         let is_violated = request.failure.is_some() && excuse.is_none();
         if let Some(excuse) = excuse {
             excuse.count_if(request.failure.is_some());
