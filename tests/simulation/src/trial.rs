@@ -41,7 +41,7 @@ const SLOW_TO_FIND: [Fault; 10] = [
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 39] = [
+const KNOWN_SEEDS: [(Fault, u64); 40] = [
     (Fault::ReadBeforeSync, 38),
     (Fault::MintAfterRestore, 35),
     (Fault::BatchFromOneBase, 80),
@@ -80,6 +80,7 @@ const KNOWN_SEEDS: [(Fault, u64); 39] = [
     (Fault::SurveyOfQuorum, 11),
     (Fault::IgnoreCommitCount, 3),
     (Fault::IgnoreRunOfPosition, 10),
+    (Fault::EmptySeveralOldCopies, 10),
     (Fault::FeedIgnoresMode, 107),
 ];
 
