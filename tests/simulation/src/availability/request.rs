@@ -52,6 +52,8 @@ pub enum Failure {
     UnlinkedContext,
     /// The coordinator lacks writes that the context covers (R21).
     StaleContext,
+    /// The client says that its retry budget is used up.
+    RetriesSpent,
     /// The write may have been applied.
     Unknown,
     Other,

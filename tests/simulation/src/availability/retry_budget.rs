@@ -1,8 +1,8 @@
-//! Estimates whether a client has used up its retry budget. Its error then shows only why the first attempt has failed.
+//! Estimates whether a client has used up its retry budget. Its error often shows only why the first attempt has failed.
 
 use std::time::Duration;
 
-use super::{FAILOVER, Request};
+use super::{FAILOVER, Failure, Request};
 use crate::excuse::Excuse;
 
 const NO_RETRY: Excuse = Excuse("failed request: needed a retry, and many failures have spent its client's budget");
@@ -12,6 +12,9 @@ const WITHIN: Duration = Duration::from_secs(15);
 
 /// `all` are the requests of the same kind of client. Only a request that has given up early is excused.
 pub fn excuse_by_budget(request: &Request, all: &[Request]) -> Option<Excuse> {
+    if request.failure == Some(Failure::RetriesSpent) {
+        return Some(NO_RETRY);
+    }
     let (began, ended) = (*request.during.start(), *request.during.end());
     let has_given_up =
         request.failure.is_some() && request.direct.is_none() && Duration::from_nanos(ended - began) < FAILOVER;
