@@ -75,7 +75,7 @@ const KNOWN_SEEDS: [(Fault, u64); 40] = [
     (Fault::DamagedIsAbsent, 7),
     (Fault::NeverClose, 2),
     (Fault::TakeLockEarly, 2),
-    (Fault::ShipAnyCopy, 10),
+    (Fault::ShipAnyCopy, 19),
     (Fault::ShipAfterRemoval, 3),
     (Fault::SurveyOfQuorum, 11),
     (Fault::IgnoreCommitCount, 3),

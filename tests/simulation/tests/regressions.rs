@@ -15,3 +15,15 @@ fn a_member_that_dies_before_gossip_has_seen_its_restart_can_be_removed() {
     assert!(has_its_faults, "the seed has another scenario now, so choose a new one:\n{transcript}");
     assert!(output.status.success(), "{transcript}");
 }
+
+#[test]
+fn an_old_copy_keeps_its_data_while_restore_copies_restarts_another_old_copy() {
+    let flags = ["run", "--seed=200001", "--operator", "--data-types=false"];
+    let output = Command::new(env!("CARGO_BIN_EXE_starling-simulate")).args(flags).output().unwrap();
+    let report = String::from_utf8(output.stdout).unwrap();
+    assert!(
+        report.contains("snapshots: 2 members"),
+        "the seed has another scenario now, so choose a new one:\n{report}"
+    );
+    assert!(output.status.success(), "{report}");
+}

@@ -18,10 +18,11 @@
 mod register;
 mod take_place;
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use starling_core::ids::NodeId;
+use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::layout::Member;
 use starling_core::name::NodeName;
 use starling_core::replacement::difference;
@@ -81,11 +82,13 @@ pub struct DiskReplacement {
     cluster: Arc<Cluster>,
     proposer: Arc<LayoutProposer>,
     restart: watch::Sender<Option<RestartAs>>,
+    /// The last directory of each member that has asked this node to start empty.
+    old_copies: Mutex<BTreeMap<NodeId, DirectoryId>>,
 }
 
 impl DiskReplacement {
     pub fn new(cluster: Arc<Cluster>, proposer: Arc<LayoutProposer>) -> Arc<DiskReplacement> {
-        Arc::new(DiskReplacement { cluster, proposer, restart: watch::Sender::new(None) })
+        Arc::new(DiskReplacement { cluster, proposer, restart: watch::Sender::new(None), old_copies: Mutex::default() })
     }
 
     /// Restarts the node with another identity or directory.

@@ -15,6 +15,7 @@ use starling_proto::hello::Class;
 
 use super::{DiskReplacement, member_named};
 use crate::cluster::standing::IF_ALL_ARE_COPIES;
+use crate::runtime::lock;
 use crate::support::proposer::PROPOSAL_TIMEOUT;
 
 const VIEW_TIMEOUT: Duration = Duration::from_secs(2);
@@ -49,6 +50,7 @@ impl DiskReplacement {
         self.check_claim(claim, node, directory, replaces_registered).map_err(|not| self.explain(not, &name))?;
         let deadline = Instant::now() + PROPOSAL_TIMEOUT;
         if replaces_registered && !is_confirmed {
+            lock(&self.old_copies).extend(in_place_of.map(|old| (node, old)));
             self.check_others_have_data(&ring, node).await?;
         }
         if matches!(claim, Claim::Newcomer | Claim::Confirmed) {
@@ -99,13 +101,18 @@ impl DiskReplacement {
             async { self.cluster.control_of(node).await?.0.ask(call_within(VIEW_TIMEOUT), &call::status()).await.ok() };
         match tokio::time::timeout(VIEW_TIMEOUT, ask).await.ok().flatten() {
             Some(status) => {
-                let is_unused = matches!(status.standing, NodeStanding::Excluded(_) | NodeStanding::Uninitialised);
+                // `restore-copies` restarts the old copies, and a node that stops does not say whether it is one.
+                let is_unused = matches!(
+                    status.standing,
+                    NodeStanding::Excluded(_) | NodeStanding::Uninitialised | NodeStanding::Stopping
+                );
                 is_unused || Some(status.run.directory) != registered || status.conditions().rebuilding_partitions > 0
             }
             // The member may be restarting with the empty directory that was registered a moment ago.
             None => {
                 let was_rebuilding = self.cluster.view().peer(node).is_some_and(|peer| peer.announcement.is_rebuilding);
-                was_rebuilding || registered.and_then(|directory| store.last_run_of(directory)).is_none()
+                let is_old_copy = lock(&self.old_copies).get(&node).is_some_and(|old| Some(*old) == registered);
+                is_old_copy || was_rebuilding || registered.and_then(|directory| store.last_run_of(directory)).is_none()
             }
         }
     }
