@@ -41,7 +41,7 @@ const SLOW_TO_FIND: [Fault; 10] = [
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 40] = [
+const KNOWN_SEEDS: [(Fault, u64); 39] = [
     (Fault::ReadBeforeSync, 38),
     (Fault::MintAfterRestore, 35),
     (Fault::BatchFromOneBase, 80),
@@ -81,7 +81,6 @@ const KNOWN_SEEDS: [(Fault, u64); 40] = [
     (Fault::IgnoreCommitCount, 3),
     (Fault::IgnoreRunOfPosition, 10),
     (Fault::EmptySeveralOldCopies, 10),
-    (Fault::FeedIgnoresMode, 107),
 ];
 
 /// The distance between the first seeds of two searches.
