@@ -27,3 +27,10 @@ fn an_old_copy_keeps_its_data_while_restore_copies_restarts_another_old_copy() {
     );
     assert!(output.status.success(), "{report}");
 }
+
+#[test]
+fn a_primary_that_is_one_epoch_behind_retries_a_forwarded_write() {
+    let flags = ["run", "--seed=200107", "--operator", "--data-types=false"];
+    let output = Command::new(env!("CARGO_BIN_EXE_starling-simulate")).args(flags).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+}

@@ -84,13 +84,12 @@ impl Coordinator {
                 }
                 Action::Answer(answer) => answer,
             };
-            let newer = match origin {
-                Origin::Client => self.retry_by_newer_ring(request, result.as_ref().err()).await,
-                // Retry a forwarded write only after a GC round, which the forwarding node cannot know about. That node
-                // handles a newer ring itself.
-                Origin::Peer => self.retry_after_gc(request, result.as_ref().err()).await,
-            };
-            let Some(newer) = newer else {
+            // A primary retries a forwarded write itself. The forwarding node may already have had the newer ring, and would
+            // then wait in vain for another one.
+            let may_coordinate =
+                |newer: &Request| *origin == Origin::Client || self.check_forwarded(newer, put).is_ok();
+            let Some(newer) = self.retry_by_newer_ring(request, result.as_ref().err()).await.filter(may_coordinate)
+            else {
                 return match answer {
                     Answer::AsSaid => result,
                     Answer::AcknowledgedAfterRetry => result.map(|written| PutReply { repeated: false, ..written }),
