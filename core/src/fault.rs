@@ -223,6 +223,8 @@ faults! {
     ShipAfterRollback = "ship-after-rollback",
     /// R34: an old copy starts empty although other members have lost data too.
     EmptySeveralOldCopies = "empty-several-old-copies",
+    /// A cursor continues after its bucket has got another sibling mode.
+    FeedIgnoresMode = "feed-ignores-mode",
     /// A link counts as drained although a member has not shipped its change log.
     DrainBeforeShipped = "drain-before-shipped",
 }

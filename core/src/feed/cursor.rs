@@ -126,7 +126,7 @@ impl Cursor {
     /// Whether the bucket has got another sibling mode since the last ring that the cursor has adopted. That changes what
     /// readers see of keys with siblings, and no log names these keys. So the consumer has to begin again with a scan.
     pub fn predates_mode(&self, ring: &Ring, selection: &Selection) -> bool {
-        ring.mode_since(&selection.bucket) > Some(self.epoch)
+        ring.mode_since(&selection.bucket) > Some(self.epoch) && !fault::is_on(Fault::FeedIgnoresMode)
     }
 
     /// Takes note of the members of a ring. The log of a new member is read from its start. Returns false, and changes

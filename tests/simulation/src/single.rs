@@ -59,8 +59,9 @@ const FAULTS_OF_REGIONS: [Fault; 11] = [
 ];
 
 /// The deliberate faults that only the operator's actions can reveal.
-const FAULTS_OF_OPERATOR: [Fault; 6] = [
+const FAULTS_OF_OPERATOR: [Fault; 7] = [
     Fault::EmptySeveralOldCopies,
+    Fault::FeedIgnoresMode,
     Fault::ConfirmRunFromDisk,
     Fault::TrustEndedHistories,
     Fault::IgnoreCommitCount,

@@ -78,9 +78,16 @@ impl Simulation {
         let keys = self.scenario.keys.iter().filter(|key| workload::bucket(key) == bucket);
         let of_keys = keys.flat_map(|key| [self.difference(key, copy), self.regression(key, copy)]).flatten();
         let expiries = copy.expiries.iter().filter(|expiry| !self.may_expire(expiry));
-        let no_reset =
-            copy.awaits_reset.then(|| "a rollback has undone its events, and no reset has followed".to_owned());
+        let no_reset = self.reason_for_reset(bucket, copy).map(|reason| format!("{reason}, and no reset has followed"));
         of_keys.chain(no_reset).chain(expiries.map(|Expiry { at, error, .. }| format!("at {at} s, {error}"))).collect()
+    }
+
+    fn reason_for_reset(&self, bucket: &str, copy: &CopyState) -> Option<&'static str> {
+        if copy.awaits_reset {
+            return Some("a rollback has undone its events");
+        }
+        let has_new_mode = lock(&self.witness).has_changed_mode(&workload::bucket_name(bucket), copy.last_reset?);
+        has_new_mode.then_some("its bucket has got another sibling mode")
     }
 
     fn may_expire(&self, expiry: &Expiry) -> bool {

@@ -2,7 +2,7 @@
 
 use starling_core::clock::Clock;
 use starling_core::ids::NodeId;
-use starling_core::name::ObjectKey;
+use starling_core::name::{BucketName, ObjectKey};
 use starling_core::ring::Ring;
 use starling_core::token::Partition;
 use starling_storage::Identity;
@@ -10,9 +10,16 @@ use starling_storage::Identity;
 use super::ring_log::RingEvent;
 use super::{Invariant, Witness};
 use crate::kernel::network::HostId;
+use crate::kernel::time::SimTime;
 use crate::names;
 
 impl Witness {
+    /// Whether reads have begun to use another sibling mode for the bucket after that time.
+    pub fn has_changed_mode(&self, bucket: &BucketName, after: SimTime) -> bool {
+        let rings = self.ring_log.rings_during(&(after.0..=after.0));
+        rings.last().zip(self.ring()).is_some_and(|(then, now)| then.mode_since(bucket) < now.mode_since(bucket))
+    }
+
     pub(super) fn ring_event(&mut self, host: HostId, event: RingEvent) {
         if let Some(ring) = self.ring() {
             self.ledger().ring_synced(ring);

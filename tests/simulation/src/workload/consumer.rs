@@ -47,6 +47,7 @@ pub struct CopyState {
     pub regressions: Vec<(Bytes, SimTime)>,
     /// Whether a rollback has undone a write in this copy, and no reset has followed yet.
     pub awaits_reset: bool,
+    pub last_reset: Option<SimTime>,
 }
 
 /// A cursor has expired.
@@ -215,7 +216,7 @@ impl CopyState {
         match event {
             Event::Reset => {
                 (self.keys, self.scanned) = (BTreeMap::new(), BTreeSet::new());
-                (self.is_scanning, self.awaits_reset) = (true, false);
+                (self.is_scanning, self.awaits_reset, self.last_reset) = (true, false, Some(time::now()));
             }
             Event::Scanned => self.is_scanning = false,
             Event::Change(entry) => {
