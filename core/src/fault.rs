@@ -227,6 +227,8 @@ faults! {
     FeedIgnoresMode = "feed-ignores-mode",
     /// A link counts as drained although a member has not shipped its change log.
     DrainBeforeShipped = "drain-before-shipped",
+    /// R33: the coordinator of a delete withholds its due tombstone from a region that holds nothing.
+    WithholdOwnTombstone = "withhold-own-tombstone",
 }
 
 impl fmt::Display for Fault {

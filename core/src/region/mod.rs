@@ -15,7 +15,8 @@
 //! 1. Only the copy of a complete primary crosses a link (R30, [`may_ship`] and [`is_current`]).
 //! 2. Each object carries the receiver's GC fence from before the object was read (R31, [`Ticket`]).
 //! 3. A tombstone is removed only after two surveys have found no older version in any region (R32, [`Survey`]).
-//! 4. A tombstone that is due for GC is not copied to a region that holds nothing (R33, [`is_wanted`]).
+//! 4. A tombstone that is due for GC is not copied to a region that holds nothing, except by the first offer of its
+//!    coordinator (R33, [`is_wanted`] and [`OfferKind`]).
 
 mod admission;
 mod backlog;
@@ -34,6 +35,8 @@ pub use self::mesh::{
     Patterns, RegionId, RegionLink,
 };
 pub use self::profile::{Inventory, Mismatch, Profile};
-pub use self::shipping::{Duty, Ticket, Undelivered, author_of, delivery, is_current, is_due, is_wanted, may_ship};
+pub use self::shipping::{
+    Duty, OfferKind, Ticket, Undelivered, author_of, delivery, is_current, is_due, is_wanted, may_ship,
+};
 pub use self::survey::{Findings, Holding, Question, Survey};
 pub use self::window::{Flight, Priority, SendWindow};

@@ -6,7 +6,9 @@ use starling_core::coordinate::{Mutation, coordinate};
 use starling_core::hlc::Hlc;
 use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::object::{Object, Value};
-use starling_core::region::{Descent, Duty, Ticket, Undelivered, author_of, delivery, is_current, is_due};
+use starling_core::region::{
+    Descent, Duty, Holding, OfferKind, Ticket, Undelivered, author_of, delivery, is_current, is_due, is_wanted,
+};
 use starling_core::report::{Failure, Refusal};
 use starling_core::ring::LogDecree;
 use starling_core::token::Partition;
@@ -52,6 +54,15 @@ fn old_or_future_tombstones_and_long_expired_values_are_due_for_gc() {
     assert_eq!(due(Value::Tombstone), [true, false, true]);
     assert_eq!(due(Value::live("v".into()).expiring_at(NOW)), [false, false, true]);
     assert_eq!(due(Value::live("v".into())), [false; 3]);
+}
+
+#[test]
+fn only_the_first_offer_of_its_coordinator_brings_a_due_tombstone_to_an_empty_region() {
+    let sends = |kind: OfferKind, answer, own| is_wanted(kind.assumes(answer, &clock(&[1]), DirectoryId(own)), true);
+    assert!(sends(OfferKind::First, Holding::Nothing, 1));
+    assert!(!sends(OfferKind::First, Holding::Covers, 1));
+    assert!(!sends(OfferKind::First, Holding::Nothing, 2));
+    assert!(!sends(OfferKind::Later, Holding::Nothing, 1));
 }
 
 #[test]

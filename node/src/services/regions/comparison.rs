@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures::{StreamExt as _, stream};
 use starling_core::name::ObjectKey;
-use starling_core::region::{Descent, LastComparison, Undelivered};
+use starling_core::region::{Descent, LastComparison, OfferKind, Undelivered};
 use starling_core::ring::Ring;
 use starling_core::token::Partition;
 use starling_core::tree::{Branch, Tree as _};
@@ -109,7 +109,9 @@ impl Sender {
     }
 
     async fn compare_and_note(&self, ring: &Arc<Ring>, era: Era, group: Vec<Partition>) {
-        let failed = self.compare(ring, &group).await.unwrap_or_else(|failure| {
+        let is_repeated = self.compared_in(Some(era)).is_some_and(|(_, done)| group.iter().all(|it| done.contains(it)));
+        let kind = if is_repeated { OfferKind::Later } else { OfferKind::First };
+        let failed = self.compare(ring, kind, &group).await.unwrap_or_else(|failure| {
             tracing::debug!(region = %self.remote.name, %failure, "a comparison has failed");
             group.iter().copied().collect()
         });
@@ -120,7 +122,12 @@ impl Sender {
     }
 
     /// Returns the partitions of which the other region may still lack something.
-    async fn compare(&self, ring: &Arc<Ring>, partitions: &[Partition]) -> Result<BTreeSet<Partition>, LinkFailure> {
+    async fn compare(
+        &self,
+        ring: &Arc<Ring>,
+        kind: OfferKind,
+        partitions: &[Partition],
+    ) -> Result<BTreeSet<Partition>, LinkFailure> {
         let mut open: Vec<Branch> = partitions.iter().copied().map(Branch::root).collect();
         let (mut failed, mut keys) = (Failed::default(), Vec::new());
         while !open.is_empty() {
@@ -133,11 +140,11 @@ impl Sender {
                     None => drop(failed.given_up.insert(branch.partition)),
                 }
                 while keys.len() >= MAX_BULK_KEYS {
-                    self.offer_keys(ring, keys.split_off(keys.len() - MAX_BULK_KEYS), &mut failed).await?;
+                    self.offer_keys(ring, kind, keys.split_off(keys.len() - MAX_BULK_KEYS), &mut failed).await?;
                 }
             }
         }
-        self.offer_keys(ring, keys, &mut failed).await?;
+        self.offer_keys(ring, kind, keys, &mut failed).await?;
         Ok(&failed.given_up | &failed.incomplete)
     }
 
@@ -164,7 +171,13 @@ impl Sender {
         Ok(self.cluster.store.read(read).await?.into_keys().collect())
     }
 
-    async fn offer_keys(&self, ring: &Ring, keys: Vec<ObjectKey>, failed: &mut Failed) -> Result<(), LinkFailure> {
+    async fn offer_keys(
+        &self,
+        ring: &Ring,
+        kind: OfferKind,
+        keys: Vec<ObjectKey>,
+        failed: &mut Failed,
+    ) -> Result<(), LinkFailure> {
         let copies = members::read(&self.cluster, (self.cluster.id(), ring.epoch()), &keys, true).await;
         let mut versions = Vec::with_capacity(keys.len());
         for (key, copy) in keys.into_iter().zip(copies) {
@@ -173,7 +186,7 @@ impl Sender {
                 Err(_) => drop(failed.given_up.insert(ring.read().partition_of(&key))),
             }
         }
-        let outcomes = self.remote.offer(&versions).await?;
+        let outcomes = self.remote.offer(kind, &versions).await?;
         for ((key, _), outcome) in versions.iter().zip(&outcomes) {
             match outcome {
                 Err(Undelivered::Mismatch) => drop(failed.incomplete.insert(ring.read().partition_of(key))),
@@ -201,7 +214,7 @@ impl Sender {
                 hints.retain(|hint| ring.mesh().buckets.include(hint.key.bucket()));
                 hints.retain(|hint| !ring.read().is_primary_of(&hint.key, self.cluster.id()));
                 let versions: Vec<_> = hints.into_iter().map(|hint| (hint.key, hint.clock)).collect();
-                let outcomes = self.remote.offer(&versions).await?;
+                let outcomes = self.remote.offer(OfferKind::First, &versions).await?;
                 if !self.progress().note(versions, &outcomes, self.cluster.store.wall()) {
                     return Ok(false);
                 }

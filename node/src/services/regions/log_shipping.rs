@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use starling_core::feed::{LogItem, LogPage, LogPosition};
-use starling_core::region::{Duty, Lane};
+use starling_core::region::{Duty, Lane, OfferKind};
 use starling_proto::bulk::{MAX_BULK_BYTES, MAX_BULK_KEYS};
 use starling_storage::{Store, StoreError};
 
@@ -97,14 +97,14 @@ impl Sender {
 
     async fn ship(&self, duty: Duty, page: LogPage) -> LogPage {
         let (versions, since) = (versions_in(&page), self.cluster.store.wall().before(page.age));
-        let sent = match duty {
-            Duty::Send => self.remote.send(Purpose::Replication, &versions).await.ok(),
-            Duty::Offer => None,
+        let (sent, kind) = match duty {
+            Duty::Send => (self.remote.send(Purpose::Replication, &versions).await.ok(), OfferKind::First),
+            Duty::Offer => (None, OfferKind::Later),
         };
         // A page can take longer than a connection lasts, so a further attempt sends only what is still missing.
         let outcomes = match sent {
             Some(outcomes) => outcomes,
-            None => self.until_done(|| self.remote.offer(&versions)).await,
+            None => self.until_done(|| self.remote.offer(kind, &versions)).await,
         };
         let mut progress = self.progress();
         if !progress.note(versions, &outcomes, since) {
@@ -143,7 +143,7 @@ impl Sender {
     async fn retry_set_aside(&self) {
         loop {
             let versions = self.progress().set_aside.next_retry(KEYS_PER_RETRY);
-            let outcomes = self.remote.offer(&versions).await.unwrap_or_default();
+            let outcomes = self.remote.offer(OfferKind::First, &versions).await.unwrap_or_default();
             self.progress().note(versions, &outcomes, self.cluster.store.wall());
             if !outcomes.contains(&Ok(())) {
                 tokio::time::sleep(UPKEEP_INTERVAL).await;

@@ -159,7 +159,7 @@ impl Sender {
         }
     }
 
-    fn compared_in(&self, era: Option<Era>) -> Option<(Epoch, BTreeSet<Partition>)> {
+    pub fn compared_in(&self, era: Option<Era>) -> Option<(Epoch, BTreeSet<Partition>)> {
         let compared = self.progress().compared.clone().filter(|(of, _)| Some(*of) == era);
         compared.map(|(era, partitions)| (era.their_revision, partitions))
     }

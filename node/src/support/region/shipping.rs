@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use starling_core::object::Object;
-use starling_core::region::{Holding, Priority, Undelivered, is_due, is_wanted, may_ship};
+use starling_core::region::{Holding, OfferKind, Priority, Undelivered, is_due, is_wanted, may_ship};
 use starling_core::ring::Ring;
 use starling_proto::bulk::MAX_BULK_BYTES;
 use starling_proto::connection::payload_of;
@@ -52,8 +52,11 @@ impl Remote {
     }
 
     /// Sends only the objects that the other region lacks.
-    pub async fn offer(&self, versions: &[Version]) -> Result<Vec<Outcome>, LinkFailure> {
-        let theirs = self.holdings(Purpose::Replication, versions).await?;
+    pub async fn offer(&self, kind: OfferKind, versions: &[Version]) -> Result<Vec<Outcome>, LinkFailure> {
+        let (answers, own) =
+            (self.holdings(Purpose::Replication, versions).await?, self.cluster.store.identity().directory);
+        let theirs: Vec<_> =
+            answers.into_iter().zip(versions).map(|(answer, (_, clock))| kind.assumes(answer, clock, own)).collect();
         self.send_missing(Purpose::Replication, versions, &theirs).await
     }
 

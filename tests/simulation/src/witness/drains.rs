@@ -10,7 +10,8 @@ use crate::kernel::time::SimTime;
 use crate::names;
 
 const LOST: Excuse = Excuse("write missing after a drain: a disk with the write is lost");
-const GARBAGE: Excuse = Excuse("write missing after a drain: its key is deleted or expired, and absent over there");
+const GARBAGE: Excuse =
+    Excuse("write missing after a drain: its key is deleted or expired, and its coordinator is no primary");
 
 impl Witness {
     /// The links of this region have drained in both directions. The operator has asked for that at the time `began`.
@@ -36,7 +37,11 @@ impl Witness {
         let (_, key, request) = earlier.find(|(_, key, request)| {
             !other.is_durable(key, *request)
                 && !LOST.count_if(self.was_write_on_lost_disk(key, *request))
-                && !GARBAGE.count_if(self.has_garbage(key) && other.lacks_on_a_primary(key))
+                && !GARBAGE.count_if(
+                    self.has_garbage(key)
+                        && other.lacks_on_a_primary(key)
+                        && !self.is_held_by_coordinator(key, *request),
+                )
         })?;
         let (write, region) = (self.ledger().label(*request), names::region(other.names.region()?));
         Some(format!("{write} of {} is not durable in region {region}", names::key(key)))
@@ -47,7 +52,13 @@ impl Witness {
         ledger.dots_of(key, request).is_some_and(|dots| !ledger.lost_by(key, &dots).is_empty())
     }
 
-    /// Such a key need not reach a region that holds nothing (R33).
+    fn is_held_by_coordinator(&self, key: &ObjectKey, request: RequestId) -> bool {
+        let dots = self.ledger().dots_of(key, request).unwrap_or_default();
+        let primaries = self.primaries(key);
+        dots.iter().all(|dot| primaries.iter().any(|index| self.disks[*index].directory == dot.history.directory))
+    }
+
+    /// Only its coordinator brings such a key to a region that holds nothing (R33).
     fn has_garbage(&self, key: &ObjectKey) -> bool {
         self.disks.iter().filter_map(|disk| disk.record(key)).any(|record| record.object.gc_reason().is_some())
     }

@@ -103,7 +103,7 @@ impl Witness {
         dead_since.is_some_and(|since| since.after(REAP_AFTER + self.clock_errors.behind) < now)
     }
 
-    /// A node makes no offer for a write that it has coordinated, or that a client waits for.
+    /// No answer to an offer stops a write that the sender has coordinated, or that a client waits for.
     fn may_ship_without_offer(&self, sender: HostId, key: &ObjectKey, clock: &Clock) -> bool {
         let disk = self.disk(sender);
         disk.has_lost_a_disk()
