@@ -172,15 +172,18 @@ fn has_quorum(request: &Request, placement: &Placement, faults: &Faults) -> bool
         let healthy = primaries.iter().filter(|node| !faults.hosts.contains(node)).count();
         // A coordinator cannot tell which fallback is healthy, so one counts only if all are.
         let others: Vec<&HostId> = placement.members.iter().filter(|node| !primaries.contains(node)).collect();
-        let has_fallback =
-            !others.is_empty() && faults.links.is_empty() && others.iter().all(|node| !faults.hosts.contains(node));
+        let has_fallback = others.iter().any(|node| placement.staying.contains(node))
+            && faults.links.is_empty()
+            && others.iter().all(|node| !faults.hosts.contains(node));
         let quorum = QuorumSize::of(request.levels.replicas, request.levels.primaries, primaries.len());
         let can_write = quorum.is_met(healthy + usize::from(has_fallback), healthy);
         let default_read = QuorumSize::of(Level::Default, Level::Default, primaries.len());
         match request.access {
             Access::Read | Access::Scan => quorum.is_met(healthy, healthy),
-            Access::Write | Access::AcrossRegions { .. } => can_write,
-            Access::ReadThenWrite | Access::AtFirstPrimary => can_write && default_read.is_met(healthy, healthy),
+            Access::Write | Access::AcrossRegions { reads: false, .. } => can_write,
+            Access::ReadThenWrite | Access::AtFirstPrimary | Access::AcrossRegions { reads: true, .. } => {
+                can_write && default_read.is_met(healthy, healthy)
+            }
         }
     })
 }

@@ -19,7 +19,7 @@ pub(super) const OTHER_REGION: Excuse = Excuse("failed write across regions: it 
 pub fn excuse(request: &Request, home: usize, regions: &[(Circumstances<'_>, Placement)]) -> Option<Excuse> {
     let target = request.direct.and_then(HostId::region).unwrap_or(home);
     let (circumstances, placement) = &regions[target];
-    let Access::AcrossRegions { waits } = request.access else { return circumstances.excuse(request, placement) };
+    let Access::AcrossRegions { waits, .. } = request.access else { return circumstances.excuse(request, placement) };
     let local = Request { direct: request.direct.map(HostId::local), is_repeated: false, ..request.clone() };
     let (all, during) = (|| regions.iter().map(|(region, _)| region), &request.during);
     let needs_link = waits || request.failure == Some(Failure::UnlinkedContext);

@@ -42,6 +42,8 @@ pub enum Access {
     /// See [`RequestMode::AcrossRegions`].
     AcrossRegions {
         waits: bool,
+        /// See [`Access::ReadThenWrite`].
+        reads: bool,
     },
 }
 
@@ -74,12 +76,17 @@ impl Request {
             OperationKind::Read { found, .. } => ("read", found.is_none().then_some(Failure::Other)),
             OperationKind::Write { result, .. } => ("write", Failure::of_write(result)),
         };
+        let failure = match operation.mode {
+            RequestMode::AcrossRegions { last_failure, .. } => failure.and(last_failure),
+            _ => failure,
+        };
+        let reads = matches!(operation.kind, OperationKind::Write { value: None, context: None, .. });
         let access = match (operation.mode, &operation.kind) {
             (RequestMode::Scan, _) => Access::Scan,
-            (RequestMode::AcrossRegions { waits, .. }, _) => Access::AcrossRegions { waits },
+            (RequestMode::AcrossRegions { waits, .. }, _) => Access::AcrossRegions { waits, reads },
             (_, OperationKind::Read { .. }) => Access::Read,
             (_, OperationKind::Write { condition: Some(_), .. }) => Access::AtFirstPrimary,
-            (_, OperationKind::Write { value: None, context: None, .. }) => Access::ReadThenWrite,
+            (_, OperationKind::Write { .. }) if reads => Access::ReadThenWrite,
             (_, OperationKind::Write { .. }) => Access::Write,
         };
         let direct = match operation.mode {
@@ -114,6 +121,7 @@ impl Failure {
             WriteResult::Acknowledged { .. } | WriteResult::ConditionNotMet => None,
             WriteResult::TooManySiblings => Some(Failure::TooManySiblings),
             WriteResult::UnlinkedContext => Some(Failure::UnlinkedContext),
+            WriteResult::RetriesSpent => Some(Failure::RetriesSpent),
             WriteResult::Unknown => Some(Failure::Unknown),
             WriteResult::NotApplied => Some(Failure::Other),
         }

@@ -64,7 +64,8 @@ fn placement(layouts: &[&[usize]]) -> Placement {
     let layouts: BTreeSet<Vec<HostId>> =
         layouts.iter().map(|layout| layout.iter().copied().map(node).collect()).collect();
     let (known_primaries, is_changing) = (layouts.iter().flatten().copied().collect(), layouts.len() > 1);
-    Placement { layouts, known_primaries, members: (1..=4).map(node).collect(), is_changing, has_switched: false }
+    let members: BTreeSet<HostId> = (1..=4).map(node).collect();
+    Placement { layouts, known_primaries, staying: members.clone(), members, is_changing, has_switched: false }
 }
 
 /// The primaries are n1 to n3.
@@ -198,7 +199,8 @@ fn a_fault_of_another_region_excuses_only_the_writes_that_wait_for_regions_meanw
         .each_ref()
         .map(|scenario| (Circumstances { scenario, timeline: &timeline }, placement(&[&[1, 2, 3]])));
     let across = |start, waits| {
-        let request = Request { access: Access::AcrossRegions { waits }, direct: Some(node(1)), ..write(start) };
+        let request =
+            Request { access: Access::AcrossRegions { waits, reads: false }, direct: Some(node(1)), ..write(start) };
         regions::excuse(&request, 0, &all)
     };
     assert_eq!([across(11, true), across(11, false), across(30, true)], [Some(regions::OTHER_REGION), None, None]);

@@ -41,6 +41,8 @@ pub struct Placement {
     pub known_primaries: BTreeSet<HostId>,
     /// The nodes that were members throughout.
     pub members: BTreeSet<HostId>,
+    /// The members that were not leaving. Only these serve as fallbacks.
+    pub staying: BTreeSet<HostId>,
     pub is_changing: bool,
     /// Whether reads have moved to another layout.
     pub has_switched: bool,

@@ -102,10 +102,13 @@ impl Simulation {
     /// Whether the node is *away*: it has lost data and does not serve. The run does not wait for such a node, and the
     /// other nodes keep their hints for it.
     pub(super) fn is_away(&self, index: usize) -> bool {
-        let has_lost_data = self.disk_losses.contains_key(&index) || self.servers[index].disk.memory.is_damaged();
         // The new node on the machine of a dead member has lost nothing.
         let is_new_node = self.dead_members.contains(&index) && self.servers[index].is_up();
-        has_lost_data && !is_new_node && !self.serves(index)
+        self.has_lost_data(index) && !is_new_node && !self.serves(index)
+    }
+
+    fn has_lost_data(&self, index: usize) -> bool {
+        self.disk_losses.contains_key(&index) || self.servers[index].disk.memory.is_damaged()
     }
 
     pub(super) fn serves(&self, index: usize) -> bool {
@@ -207,10 +210,12 @@ impl Simulation {
         }
         let witness = lock(&self.witness);
         let ring = witness.ring()?;
-        // A node that has left and lost its disk stays excluded, so it never reports that it is empty.
-        let has_lost_disk =
-            |node: &NodeId| self.disk_losses.keys().any(|index| self.names.identity(HostId(*index)).node == *node);
-        let node = ring.handing_off().keys().find(|node| !has_lost_disk(node))?;
+        // A node that has left gets no new directory. So with a lost or damaged disk, it never reports that it is empty.
+        let has_lost_data = |node: &NodeId| {
+            (0..self.servers.len())
+                .any(|index| self.has_lost_data(index) && self.names.identity(HostId(index)).node == *node)
+        };
+        let node = ring.handing_off().keys().find(|node| !has_lost_data(node))?;
         Some(format!("{} has left, but has not reported that it is empty", self.names.node(*node)))
     }
 

@@ -254,6 +254,7 @@ fn write_outcome(outcome: &WriteResult) -> WriteOutcome {
         WriteResult::NotApplied
         | WriteResult::TooManySiblings
         | WriteResult::UnlinkedContext
+        | WriteResult::RetriesSpent
         | WriteResult::ConditionNotMet => WriteOutcome::Failed,
     }
 }

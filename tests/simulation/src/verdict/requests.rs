@@ -77,7 +77,8 @@ impl Verdict {
         for row in rows.into_iter().flatten().chain([request.requirement()]) {
             *self.tested.entry(row).or_default() += count;
         }
-        is_violated.then(|| describe_failure(region.names, request, placement, &faulty))
+        let (around, placement) = &all[request.direct.and_then(HostId::region).unwrap_or(home)];
+        is_violated.then(|| describe_failure(region.names, request, placement, &around.faulty_hosts(request)))
     }
 
     fn report_request(&mut self, request: &Request, problem: &str, transcript: &Transcript) {

@@ -30,10 +30,13 @@ impl Witness {
             layouts.extend(ring.primaries(key).written().iter().map(hosts));
         }
         let members = self.node_indexes.iter().filter(|(node, _)| rings.iter().all(|ring| ring.is_member(**node)));
+        let staying =
+            members.clone().filter(|(node, _)| rings.iter().all(|ring| ring.newest().member(**node).is_some()));
         Placement {
             layouts,
             known_primaries: so_far.iter().flat_map(|ring| hosts(&ring.primaries(key).all())).collect(),
             members: members.map(|(_, index)| HostId(*index)).collect(),
+            staying: staying.map(|(_, index)| HostId(*index)).collect(),
             is_changing: rings.iter().any(|ring| ring.phase() != Phase::Settled),
             has_switched: rings.iter().any(|ring| ring.read().version() != rings[0].read().version()),
         }

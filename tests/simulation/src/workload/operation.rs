@@ -12,6 +12,7 @@ use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
 
 use super::direct::DIRECT_TIMEOUT;
+use crate::availability::Failure;
 use crate::kernel::network::HostId;
 
 /// An operation that has ended, as the client saw it.
@@ -50,7 +51,7 @@ pub enum RequestMode {
     /// A read that stands for what a scan has shown of the key.
     Scan,
     /// A write that is sent to another region, or that waits for other regions.
-    AcrossRegions { last_node: HostId, waits: bool },
+    AcrossRegions { last_node: HostId, last_failure: Option<Failure>, waits: bool },
 }
 
 /// The quorum that the client asked for.
@@ -100,6 +101,8 @@ pub enum WriteResult {
     TooManySiblings,
     /// The context is from a region that is not linked.
     UnlinkedContext,
+    /// Not applied, and the client has no budget for a retry.
+    RetriesSpent,
     NotApplied,
 }
 
@@ -111,6 +114,7 @@ impl fmt::Display for WriteResult {
             WriteResult::ConditionNotMet => f.write_str("condition not met"),
             WriteResult::TooManySiblings => f.write_str("too many siblings"),
             WriteResult::UnlinkedContext => f.write_str("context of another cluster"),
+            WriteResult::RetriesSpent => f.write_str("retry budget spent"),
             WriteResult::NotApplied => f.write_str("not applied"),
         }
     }

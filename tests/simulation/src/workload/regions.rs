@@ -14,6 +14,7 @@ use tokio::task::JoinHandle;
 use super::direct::{DIRECT_TIMEOUT, call_directly};
 use super::write::{WriteRequest, combine, result_of_reply};
 use super::{Levels, Parameters, RequestMode, WorkloadClient, WriteResult};
+use crate::availability::Failure;
 use crate::kernel::network::HostId;
 use crate::kernel::rng::{SimRng, rng_for};
 use crate::kernel::time::{self, SimTime};
@@ -45,10 +46,13 @@ impl WorkloadClient {
             _ => (vec![own], awaited),
         };
         let (invoked, mut result) = (time::now().0, WriteResult::NotApplied);
-        let mode = RequestMode::AcrossRegions { last_node: nodes[nodes.len() - 1], waits: regions.is_some() };
+        let (last_node, mut last_failure) = (nodes[nodes.len() - 1], None);
         for node in nodes {
-            result = combine(result, self.send_to_region(node, &parameters, &write, regions).await);
+            let latest = self.send_to_region(node, &parameters, &write, regions).await;
+            last_failure = Failure::of_write(&latest);
+            result = combine(result, latest);
         }
+        let mode = RequestMode::AcrossRegions { last_node, last_failure, waits: regions.is_some() };
         if let WriteResult::Acknowledged { context: Some(context), .. } = &result {
             self.contexts.insert(parameters.key.clone(), context.clone());
         }

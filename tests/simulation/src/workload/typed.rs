@@ -190,9 +190,6 @@ fn failure_of(error: &ClientError) -> Failure {
     if error.to_string().contains("the context covers writes") {
         return Failure::StaleContext;
     }
-    if matches!(error, ClientError::RetriesSpent { .. }) {
-        return Failure::RetriesSpent;
-    }
     Failure::of_write(&result_of_error(error)).unwrap_or(Failure::Other)
 }
 

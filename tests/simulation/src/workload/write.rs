@@ -121,6 +121,7 @@ impl WorkloadClient {
                 | WriteResult::Unknown
                 | WriteResult::TooManySiblings
                 | WriteResult::UnlinkedContext
+                | WriteResult::RetriesSpent
                 | WriteResult::NotApplied => {}
             }
         }
@@ -229,8 +230,8 @@ pub fn result_of_error(error: &ClientError) -> WriteResult {
         ClientError::Invalid(_)
         | ClientError::Unavailable { .. }
         | ClientError::Overloaded { .. }
-        | ClientError::RetriesSpent { .. }
         | ClientError::ReadQuorumNotMet { .. } => WriteResult::NotApplied,
+        ClientError::RetriesSpent { .. } => WriteResult::RetriesSpent,
         ClientError::ConditionNotMet(_) => WriteResult::ConditionNotMet,
         ClientError::WriteQuorumNotMet { .. }
         | ClientError::DeadlinePassed { .. }
@@ -252,7 +253,7 @@ pub fn combine(earlier: WriteResult, latest: WriteResult) -> WriteResult {
         (WriteResult::ConditionNotMet, _) | (_, WriteResult::ConditionNotMet) => WriteResult::ConditionNotMet,
         (WriteResult::TooManySiblings, _) | (_, WriteResult::TooManySiblings) => WriteResult::TooManySiblings,
         (WriteResult::UnlinkedContext, _) | (_, WriteResult::UnlinkedContext) => WriteResult::UnlinkedContext,
-        (WriteResult::NotApplied, WriteResult::NotApplied) => WriteResult::NotApplied,
+        (WriteResult::NotApplied | WriteResult::RetriesSpent, latest) => latest,
     }
 }
 
