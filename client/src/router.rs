@@ -420,7 +420,7 @@ impl Router {
         }
     }
 
-    fn avoid(&self, address: &str, time: Duration) {
+    pub fn avoid(&self, address: &str, time: Duration) {
         lock(&self.avoided).refused(address, Instant::now() + time);
     }
 }

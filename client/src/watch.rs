@@ -15,6 +15,7 @@ use starling_core::token::Partition;
 use starling_proto::data::RequestError;
 use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest, FeedStart, MAX_FEED_KEYS, MAX_FEED_WAIT, NO_MAJORITY};
 
+use crate::attempt::PENALTY;
 use crate::bucket::Bucket;
 use crate::client::Client;
 use crate::connection::Connection;
@@ -147,7 +148,7 @@ impl Watch {
 
     /// Makes [`Watch::page`] fail at once, with the [code](Error::code) [`NO_MAJORITY`], if its node lacks a majority of some
     /// partition's primaries. This suits a consumer that has other buckets to read. That node may only be cut off, so try
-    /// again with a new watch, which chooses its node at random.
+    /// again at once: the client then prefers other nodes.
     pub fn fail_fast(self) -> Watch {
         Watch { fails_fast: true, ..self }
     }
@@ -174,6 +175,7 @@ impl Watch {
         };
         let reply = client.router.call(&context, call).await?;
         let FeedPage { events, cursor, is_caught_up, options } = reply.answer.map_err(|other| {
+            client.router.avoid(&reply.via, PENALTY);
             let tried = vec![Attempt { address: reply.via, reason: other.message }];
             Error::with_code(ClientError::Unavailable { tried }, other.kind)
         })?;

@@ -9,7 +9,7 @@ use starling_client::{Error, ErrorKind};
 /// How long a bucket may fail before the point goes on without it. The next point tries the bucket again.
 pub(super) const PATIENCE: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(200);
-/// A node that lacks a majority may only be cut off. So this many random nodes are asked before any pause.
+/// A node that lacks a majority may only be cut off. So this many nodes in a row have to lack it before that counts.
 const NODES_TO_ASK: u32 = 8;
 
 #[derive(Debug, Clone, thiserror::Error)]
@@ -53,6 +53,8 @@ impl Setback {
 pub(super) struct Patience {
     failing_since: Option<Instant>,
     failures: u32,
+    /// How many of the latest answers have lacked a majority.
+    without_majority: u32,
     is_used_up: bool,
 }
 
@@ -61,7 +63,8 @@ impl Patience {
     pub async fn retries(&mut self, setback: &Setback) -> bool {
         let since = *self.failing_since.get_or_insert_with(Instant::now);
         self.failures += 1;
-        if setback.lacks_majority() && self.failures < NODES_TO_ASK {
+        self.without_majority = if setback.lacks_majority() { self.without_majority + 1 } else { 0 };
+        if (1..NODES_TO_ASK).contains(&self.without_majority) {
             return true;
         }
         let is_over = self.failures > 1 && (self.is_used_up || since.elapsed() > PATIENCE);
@@ -77,6 +80,6 @@ impl Patience {
     }
 
     pub fn end_request(&mut self) {
-        (self.failing_since, self.failures) = (None, 0);
+        (self.failing_since, self.failures, self.without_majority) = (None, 0, 0);
     }
 }
