@@ -44,7 +44,7 @@ pub use self::definitions::Definitions;
 pub use self::encryption::{Identities, Recipients};
 pub use self::error::BackupError;
 pub use self::manifest::{NO_CLAIM, Scope};
-pub use self::parts::{is_partly_written, parts_of};
+pub use self::parts::{is_partly_written, may_be_partly_written, parts_of};
 pub use self::progress::{Progress, ProgressReport};
 pub use self::prune::{PruneOutcome, Pruned, prune};
 pub use self::restore::{Counts, Restore, RestoreOptions, Unfinished};

@@ -20,6 +20,18 @@ enum Entry {
     Element(String, String),
 }
 
+impl Entry {
+    /// Stays the same when a client changes a counter or a register.
+    fn name(&self) -> (&str, &str, &str) {
+        match self {
+            Entry::Counter(field, _) => ("counter", field, ""),
+            Entry::Flag(field) => ("flag", field, ""),
+            Entry::Register(field, _) => ("register", field, ""),
+            Entry::Element(field, element) => ("set", field, element),
+        }
+    }
+}
+
 /// The values of the puts that write `saved`. Most values have one part.
 pub fn parts_of(bucket: &BucketName, saved: &Bytes) -> Vec<Bytes> {
     match split(bucket, saved) {
@@ -34,6 +46,16 @@ pub fn is_partly_written(bucket: &BucketName, saved: &[u8], live: &[u8]) -> bool
     let Some(live) = entries_of(data_type, live) else { return false };
     let written = Vec::from_iter(parts.iter().filter(|part| part.is_subset(&live)).map(BTreeSet::len));
     written.len() < parts.len() && written.iter().sum::<usize>() == live.len()
+}
+
+/// Whether `live` has most of one part of `saved`, and lacks most of another. An interrupted command and a later change by
+/// a client leave such a value. But a client may also have removed the entries, so only the operator can decide.
+pub fn may_be_partly_written(bucket: &BucketName, saved: &[u8], live: &[u8]) -> bool {
+    let Some((data_type, parts)) = split(bucket, saved) else { return false };
+    let Some(live) = entries_of(data_type, live) else { return false };
+    let names = BTreeSet::from_iter(live.iter().map(Entry::name));
+    let found = |part: &BTreeSet<Entry>| part.iter().filter(|entry| names.contains(&entry.name())).count();
+    (1..parts.len()).contains(&parts.iter().filter(|part| 2 * found(part) > part.len()).count())
 }
 
 /// None if one put takes the value, or if the value is invalid and the cluster will refuse it.

@@ -100,6 +100,28 @@ async fn a_set_and_a_map_that_exceed_one_put_are_restored_and_imported_even_afte
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_half_written_set_that_a_client_has_changed_fails_a_restore_and_an_import() {
+    let (_cluster, starling, client) = single_node().await;
+    let target = Target::new(&starling, "backups");
+    let [large, copy] = ["large", "copy"].map(|name| client.sets(name).unwrap().as_bucket().clone());
+    let elements = Vec::from_iter((0..25_002).map(|n| format!("{n:05}")));
+    for part in elements.chunks(25_000) {
+        large.put("k", json!(part).to_string()).await.unwrap();
+    }
+    target.create(&[]);
+    let file = starling.file("sets", &starling.run(&["export", "large", "--type", "sets"]).text());
+    // The second part has arrived, and a client has added an element of the first part.
+    let changed = json!(elements[24_999..]).to_string();
+    copy.put("k", changed.clone()).await.unwrap();
+
+    assert!(target.refusal(&["--into", "copy"]).contains("only a part of 1 key"));
+    assert_eq!(starling.json(1, &["import", "copy", &file, "--type", "sets"])["failed"], 1);
+    assert!(copy.get("k").await.unwrap().values().eq([&changed]));
+    assert_eq!(counts(&target.restore(&["--into", "copy", "--replace"])), "1 changed");
+    assert!(copy.get("k").await.unwrap().values().eq([&json!(elements).to_string()]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_restore_names_the_settings_and_buckets_that_it_leaves_out() {
     let (_cluster, starling, _) = single_node().await;
     let target = Target::new(&starling, "backups");

@@ -21,7 +21,7 @@ use super::compare::{Action, EXPIRY_TOLERANCE, Policy};
 use super::tally::{Counts, Tally};
 use crate::BackupError;
 use crate::data_file::{Record, Sibling};
-use crate::parts::{is_partly_written, parts_of};
+use crate::parts::{is_partly_written, may_be_partly_written, parts_of};
 use crate::retry::Outage;
 use crate::saved_value::{SavedValue, redated_request};
 
@@ -177,6 +177,9 @@ impl KeyWriter<'_> {
             Action::Keep if self.is_linked && found.adds_up_puts() => {
                 tally.doubled.count_named(self.bucket.name(), &record.key)
             }
+            Action::Keep if self.may_lack_parts(&record.siblings, &live) => {
+                tally.partial.count_named(self.bucket.name(), &record.key)
+            }
             Action::Keep => counts.kept += 1,
             Action::Ambiguous => tally.ambiguous.count(self.bucket.name()),
             Action::Write => {
@@ -201,6 +204,10 @@ impl KeyWriter<'_> {
 
     fn lacks_parts(&self, saved: &[Sibling], live: &[Sibling]) -> bool {
         matches!((saved, live), ([saved], [live]) if is_partly_written(self.bucket.name(), &saved.value, &live.value))
+    }
+
+    fn may_lack_parts(&self, saved: &[Sibling], live: &[Sibling]) -> bool {
+        matches!((saved, live), ([saved], [live]) if may_be_partly_written(self.bucket.name(), &saved.value, &live.value))
     }
 
     /// One put for each part of a sibling.

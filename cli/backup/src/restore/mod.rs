@@ -226,8 +226,8 @@ impl Restore {
         }
         self.check(unchecked, &mut pass.tally).await?;
         let verdict = pass.tally.verdict();
-        // Another run on the same point would find the same ambiguous keys, so it must be free to choose a newer point.
-        if matches!(verdict, Ok(_) | Err(Unfinished::Ambiguous(_))) {
+        // Another run on the same point would leave out the same keys, so it must be free to choose a newer point.
+        if matches!(verdict, Ok(_) | Err(Unfinished::Ambiguous(_) | Unfinished::Partial(_))) {
             Checkpoint(self.options.checkpoint.clone()).remove()?;
         }
         Ok(verdict?)

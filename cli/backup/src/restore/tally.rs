@@ -65,6 +65,11 @@ pub enum Unfinished {
          such key in one region, with `--bucket BUCKET --prefix KEY --replace`"
     )]
     Doubled(KeyCount),
+    #[error(
+        "all else is restored, but an interrupted restore may have written only a part of {0}, and clients have made changes \
+         since: to get the saved value of such a key, restore it with `--bucket BUCKET --prefix KEY --replace`"
+    )]
+    Partial(KeyCount),
 }
 
 /// A number of keys, and the buckets in which they are.
@@ -84,6 +89,7 @@ pub(super) struct Tally {
     pub ambiguous: KeyCount,
     pub diverged: KeyCount,
     pub doubled: KeyCount,
+    pub partial: KeyCount,
     /// The search for keys to delete may have missed some.
     pub may_hide_keys: bool,
     /// The hashes of the written keys that have to be compared again.
@@ -96,6 +102,7 @@ impl Tally {
         let reasons = [
             (&self.ambiguous, "the backup has siblings there, and the bucket is last-write-wins"),
             (&self.doubled, "restores or imports at the same time may have added up the counters"),
+            (&self.partial, "an interrupted restore may have written only a part of the value"),
         ];
         let (keys, reason) = reasons.into_iter().find(|(count, _)| count.keys > 0)?;
         Some(format!("the restore will fail for {keys}: {reason}"))
@@ -108,6 +115,7 @@ impl Tally {
             None if self.doubled.keys > 0 => Err(Unfinished::Doubled(self.doubled)),
             None if self.diverged.keys > 0 => Err(Unfinished::Diverged(self.diverged)),
             None if self.may_hide_keys => Err(Unfinished::HiddenKeys),
+            None if self.partial.keys > 0 => Err(Unfinished::Partial(self.partial)),
             None => Ok(self.counts),
         }
     }
@@ -141,6 +149,7 @@ impl AddAssign for Tally {
         self.ambiguous += other.ambiguous;
         self.diverged += other.diverged;
         self.doubled += other.doubled;
+        self.partial += other.partial;
         self.may_hide_keys |= other.may_hide_keys;
         self.written.extend(other.written);
     }

@@ -12,7 +12,7 @@ use starling_admin::blob::Blob;
 use starling_admin::clock::ClusterClock;
 use starling_admin::names::Names;
 use starling_admin::units::plural;
-use starling_backup::{SavedValue, is_partly_written, parts_of};
+use starling_backup::{SavedValue, is_partly_written, may_be_partly_written, parts_of};
 use starling_client::{Batcher, Bucket, ClientError, Context, Fetched, KeyedRequest, Stored};
 use starling_core::ids::RequestId;
 use starling_core::name::BucketName;
@@ -224,7 +224,7 @@ impl Worker {
                     }
                     let lacks_parts = |live: &Bytes| is_partly_written(self.bucket.name(), &content.value, live);
                     if read.is_found() && !replace && !read.values().any(lacks_parts) {
-                        return Ok(Attempt::Done(Outcome::Kept));
+                        return Ok(self.keep(&read, content));
                     }
                     *typed_read = Some(read);
                 }
@@ -267,6 +267,14 @@ impl Worker {
                 Ok(Attempt::Done(outcome(&stored, content)))
             }
         }
+    }
+
+    fn keep(&self, read: &Fetched, content: &Content) -> Attempt {
+        if read.values().any(|live| may_be_partly_written(self.bucket.name(), &content.value, live)) {
+            let message = "the key has changes of clients, and only a part of this value: --replace overwrites it";
+            return Attempt::Mismatch(Problem::Different, message.to_owned());
+        }
+        Attempt::Done(Outcome::Kept)
     }
 
     /// The checkpoint is not trusted, because the bucket may have been emptied since the interrupted run.
