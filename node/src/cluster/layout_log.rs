@@ -88,11 +88,20 @@ impl Cluster {
     /// # Errors
     /// [`AdoptError`] from the store.
     pub async fn catch_up_with(self: &Arc<Self>, peer: NodeId) -> Result<(), AdoptError> {
+        self.catch_up_to(Epoch(u64::MAX), peer).await
+    }
+
+    /// Like [`Cluster::catch_up_with`], but asks nobody once this node has reached `epoch`. All requests that arrive in a new
+    /// epoch wait here, and one fetch has to serve them all.
+    ///
+    /// # Errors
+    /// [`AdoptError`] from the store.
+    pub async fn catch_up_to(self: &Arc<Self>, epoch: Epoch, peer: NodeId) -> Result<(), AdoptError> {
         if *self.store.health().borrow() != Health::Serving {
             return Ok(());
         }
         let _one_at_a_time = self.catching_up.lock().await;
-        let Some(ring) = self.store.ring() else { return Ok(()) };
+        let Some(ring) = self.store.ring().filter(|ring| ring.epoch() < epoch) else { return Ok(()) };
         // The missing entries may have renamed the peer, and every other member too.
         let Some((control, welcome)) = self.control_under_any_name(peer).await else { return Ok(()) };
         let is_impostor_after = |log: &[LogEntry]| {

@@ -288,13 +288,13 @@ impl Peer {
     }
 
     pub async fn prepare(self, request: Prepare) -> Result<Option<(Ballot, LogDecree)>, VoteRefused> {
-        self.catch_up_to(request.epoch).await;
+        self.catch_up_before(request.epoch).await;
         let Prepare { epoch, ballot } = request;
         self.node.proposer.vote(move |store| store.promise(self.cluster, epoch, ballot)).await
     }
 
     pub async fn accept(self, request: Accept) -> Result<(), VoteRefused> {
-        self.catch_up_to(request.epoch).await;
+        self.catch_up_before(request.epoch).await;
         let Accept { epoch, ballot, decree } = request;
         self.node.proposer.vote(move |store| store.accept(self.cluster, epoch, ballot, decree)).await
     }
@@ -411,7 +411,7 @@ impl Peer {
             ring => ring?,
         };
         if ring.epoch() < epoch {
-            Box::pin(self.catch_up()).await;
+            Box::pin(self.catch_up_to(epoch)).await;
             ring = cluster.serving_ring()?;
         }
         let is_same = ring.epoch() == epoch && ring.cluster() == self.cluster;
@@ -423,14 +423,14 @@ impl Peer {
     }
 
     /// A node votes on an entry of the log only if it has all entries before it.
-    async fn catch_up_to(&self, epoch: Epoch) {
+    async fn catch_up_before(&self, epoch: Epoch) {
         if self.node.cluster.store.ring().is_some_and(|ring| ring.epoch().0 + 1 < epoch.0) {
-            self.catch_up().await;
+            self.catch_up_to(Epoch(epoch.0 - 1)).await;
         }
     }
 
-    async fn catch_up(&self) {
-        if let Err(error) = self.node.cluster.catch_up_with(self.from).await {
+    async fn catch_up_to(&self, epoch: Epoch) {
+        if let Err(error) = self.node.cluster.catch_up_to(epoch, self.from).await {
             tracing::debug!(peer = %self.from, %error, "cannot adopt a peer's layout log");
         }
     }
