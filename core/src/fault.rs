@@ -207,7 +207,7 @@ faults! {
     SurveyOnce = "survey-once",
     /// R32: a region that holds nothing does not raise its fence.
     SurveyWithoutFence = "survey-without-fence",
-    /// R33: a tombstone that is due for GC is copied to a region that holds nothing.
+    /// R33: each offer copies a tombstone that is due for GC to a region that holds nothing.
     CopyDueTombstone = "copy-due-tombstone",
     /// A write that should wait for other regions does not.
     NeverWaitForRegions = "never-wait-for-regions",
@@ -227,8 +227,8 @@ faults! {
     FeedIgnoresMode = "feed-ignores-mode",
     /// A link counts as drained although a member has not shipped its change log.
     DrainBeforeShipped = "drain-before-shipped",
-    /// R33: the coordinator of a delete withholds its due tombstone from a region that holds nothing.
-    WithholdOwnTombstone = "withhold-own-tombstone",
+    /// R33: a first offer withholds a due tombstone from a region that holds nothing.
+    WithholdDueTombstone = "withhold-due-tombstone",
 }
 
 impl fmt::Display for Fault {

@@ -15,8 +15,8 @@
 //! 1. Only the copy of a complete primary crosses a link (R30, [`may_ship`] and [`is_current`]).
 //! 2. Each object carries the receiver's GC fence from before the object was read (R31, [`Ticket`]).
 //! 3. A tombstone is removed only after two surveys have found no older version in any region (R32, [`Survey`]).
-//! 4. A tombstone that is due for GC is not copied to a region that holds nothing, except by the first offer of its
-//!    coordinator (R33, [`is_wanted`] and [`OfferKind`]).
+//! 4. Only a node's first offer copies a tombstone that is due for GC to a region that holds nothing (R33, [`is_wanted`]
+//!    and [`OfferKind`]).
 
 mod admission;
 mod backlog;

@@ -98,18 +98,17 @@ impl Undelivered {
 /// Whether an offer may be the only one that brings a version to the other region.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OfferKind {
-    /// It stands in for a send that has failed, or that the change log lacks.
+    /// From the change log, or from a comparison that stands in for that log.
     First,
-    /// It repeats an earlier offer, or backs up the send of another node.
+    /// From a periodic comparison, which repeats earlier offers.
     Later,
 }
 
 impl OfferKind {
-    /// What the node with the directory `own` takes the other region to hold, after this answer. An older value may be on its
-    /// way to a region that holds nothing. A drain would wait for that value, so it has to wait for the delete too (R33).
-    pub fn assumes(self, answer: Holding, offered: &Clock, own: DirectoryId) -> Holding {
-        let has_coordinated = offered.entries().any(|(history, _)| history.directory == own);
-        let must_arrive = self == OfferKind::First && has_coordinated && !fault::is_on(Fault::WithholdOwnTombstone);
+    /// What the sender takes the other region to hold, after this answer. An older value may be on its way to a region that
+    /// holds nothing. A drain would wait for that value, so it has to wait for the delete too (R33).
+    pub fn assumes(self, answer: Holding) -> Holding {
+        let must_arrive = self == OfferKind::First && !fault::is_on(Fault::WithholdDueTombstone);
         if must_arrive && answer == Holding::Nothing { Holding::Other } else { answer }
     }
 }

@@ -57,12 +57,11 @@ fn old_or_future_tombstones_and_long_expired_values_are_due_for_gc() {
 }
 
 #[test]
-fn only_the_first_offer_of_its_coordinator_brings_a_due_tombstone_to_an_empty_region() {
-    let sends = |kind: OfferKind, answer, own| is_wanted(kind.assumes(answer, &clock(&[1]), DirectoryId(own)), true);
-    assert!(sends(OfferKind::First, Holding::Nothing, 1));
-    assert!(!sends(OfferKind::First, Holding::Covers, 1));
-    assert!(!sends(OfferKind::First, Holding::Nothing, 2));
-    assert!(!sends(OfferKind::Later, Holding::Nothing, 1));
+fn only_a_first_offer_brings_a_due_tombstone_to_an_empty_region() {
+    let sends = |kind: OfferKind, answer| is_wanted(kind.assumes(answer), true);
+    assert!(sends(OfferKind::First, Holding::Nothing));
+    assert!(!sends(OfferKind::First, Holding::Covers));
+    assert!(!sends(OfferKind::Later, Holding::Nothing));
 }
 
 #[test]

@@ -61,7 +61,7 @@ impl MessageDescriber<'_> {
                 Some(if is_expected { Detail::Verbose(text) } else { Detail::Main(text) })
             }
             Body::ControlRequest(request) => Some(Detail::Verbose(format!("{request:?}"))),
-            Body::ControlResponse(_) => None,
+            Body::ControlResponse => None,
         }
     }
 

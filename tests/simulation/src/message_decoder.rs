@@ -61,8 +61,7 @@ pub enum Body {
     ClientRequest(DataServiceRequest),
     ClientResponse(DataServiceResponse),
     ControlRequest(ControlRequest),
-    /// The encoded reply, whose type depends on the request.
-    ControlResponse(Bytes),
+    ControlResponse,
     /// The caller no longer waits for the response.
     Cancelled,
     /// The server did not accept the call, for example because it was overloaded.
@@ -157,7 +156,7 @@ impl Connection {
             (Class::Data, true) => request(body, Body::ClientRequest),
             (Class::Data, false) => response(body, Body::ClientResponse),
             (Class::Control, true) => request(body, Body::ControlRequest),
-            (Class::Control, false) => response(body, Body::ControlResponse),
+            (Class::Control, false) => response(body, |_: Bytes| Body::ControlResponse),
         }
     }
 }

@@ -46,7 +46,7 @@ const FAULTS_OF_STRICT_KEYS: [Fault; 13] = [
 /// The deliberate faults that only regions can reveal.
 const FAULTS_OF_REGIONS: [Fault; 12] = [
     Fault::DrainBeforeShipped,
-    Fault::WithholdOwnTombstone,
+    Fault::WithholdDueTombstone,
     Fault::ShipAnyCopy,
     Fault::ShipAfterRemoval,
     Fault::IgnoreTicket,

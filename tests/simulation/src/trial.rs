@@ -10,7 +10,7 @@ use crate::arguments::{SingleRun, Trial};
 use crate::campaign::{jobs, run_on_threads, run_seeds};
 
 /// Deliberate faults that need coincidences too rare for the simulator, each with the test that finds it instead.
-const FOUND_BY_OTHER_TESTS: [(Fault, &str); 12] = [
+const FOUND_BY_OTHER_TESTS: [(Fault, &str); 13] = [
     (Fault::ForgetSilentForward, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetRoundsOver, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetfulAcceptor, "core/tests/deliberate_faults.rs"),
@@ -21,12 +21,14 @@ const FOUND_BY_OTHER_TESTS: [(Fault, &str); 12] = [
     (Fault::WriteOfOldEpoch, "storage/tests/store/ring_change.rs"),
     (Fault::CountUnrecordedRun, "node/tests/in_memory.rs"),
     (Fault::BulkReadOwnCopy, "node/tests/coordinator/bulk_reads.rs"),
+    (Fault::CopyDueTombstone, "core/tests/deliberate_faults.rs"),
     (Fault::SurveyOnce, "core/tests/deliberate_faults.rs"),
     (Fault::SurveyWithoutFence, "core/tests/deliberate_faults.rs"),
 ];
 
 /// Faults that often take dozens of seeds to find. `--quick` leaves them out.
-const SLOW_TO_FIND: [Fault; 10] = [
+const SLOW_TO_FIND: [Fault; 11] = [
+    Fault::WithholdDueTombstone,
     Fault::NoOwnCounter,
     Fault::TrustCountersAfterCrash,
     Fault::NeverDeliver,

@@ -34,3 +34,20 @@ fn a_primary_that_is_one_epoch_behind_retries_a_forwarded_write() {
     let output = Command::new(env!("CARGO_BIN_EXE_starling-simulate")).args(flags).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
 }
+
+fn passes_with_regions(flags: &[&str]) -> bool {
+    let mut run = Command::new(env!("CARGO_BIN_EXE_starling-simulate"));
+    run.args(["run", "--regions"]).args(flags).status().unwrap().success()
+}
+
+#[test]
+fn requests_that_wait_for_a_new_epoch_share_one_fetch_of_the_layout_log() {
+    assert!(passes_with_regions(&["--seed=70063"]));
+}
+
+#[test]
+fn a_drain_waits_for_a_due_tombstone_that_its_stalled_coordinator_has_not_stored() {
+    assert!(passes_with_regions(&["--seed=70081"]));
+    let misses_fault = passes_with_regions(&["--seed=70081", "--fault=withhold-due-tombstone"]);
+    assert!(!misses_fault, "the seed has another scenario now, so choose a new one");
+}

@@ -97,14 +97,14 @@ impl Sender {
 
     async fn ship(&self, duty: Duty, page: LogPage) -> LogPage {
         let (versions, since) = (versions_in(&page), self.cluster.store.wall().before(page.age));
-        let (sent, kind) = match duty {
-            Duty::Send => (self.remote.send(Purpose::Replication, &versions).await.ok(), OfferKind::First),
-            Duty::Offer => (None, OfferKind::Later),
+        let sent = match duty {
+            Duty::Send => self.remote.send(Purpose::Replication, &versions).await.ok(),
+            Duty::Offer => None,
         };
         // A page can take longer than a connection lasts, so a further attempt sends only what is still missing.
         let outcomes = match sent {
             Some(outcomes) => outcomes,
-            None => self.until_done(|| self.remote.offer(kind, &versions)).await,
+            None => self.until_done(|| self.remote.offer(OfferKind::First, &versions)).await,
         };
         let mut progress = self.progress();
         if !progress.note(versions, &outcomes, since) {

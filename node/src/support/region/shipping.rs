@@ -53,10 +53,8 @@ impl Remote {
 
     /// Sends only the objects that the other region lacks.
     pub async fn offer(&self, kind: OfferKind, versions: &[Version]) -> Result<Vec<Outcome>, LinkFailure> {
-        let (answers, own) =
-            (self.holdings(Purpose::Replication, versions).await?, self.cluster.store.identity().directory);
-        let theirs: Vec<_> =
-            answers.into_iter().zip(versions).map(|(answer, (_, clock))| kind.assumes(answer, clock, own)).collect();
+        let answers = self.holdings(Purpose::Replication, versions).await?;
+        let theirs: Vec<_> = answers.into_iter().map(|answer| kind.assumes(answer)).collect();
         self.send_missing(Purpose::Replication, versions, &theirs).await
     }
 

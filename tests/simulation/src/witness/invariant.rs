@@ -106,7 +106,7 @@ impl Invariant {
             Invariant::OnlyChosenStatesUsed => "only a chosen state of a strict key is returned or removed",
             Invariant::RegionsMet => "an acknowledged write is durable in as many regions as it has waited for",
             Invariant::DeletedInAllRegions => "a value stays deleted in all regions once one has removed its tombstone",
-            Invariant::ShipmentsAllowed => "a region ships only what its primaries held, and no needless due tombstone",
+            Invariant::ShipmentsAllowed => "a region ships only what its primaries held",
             Invariant::DrainsComplete => "after a drain, both regions have the writes that were acknowledged before it",
             Invariant::Liveness => "every operation ends in time, and succeeds or is refused as it should",
         }

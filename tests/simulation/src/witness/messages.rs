@@ -47,7 +47,6 @@ pub enum PendingCall {
         waits_for_repair: bool,
     },
     PeerRead(ObjectKey),
-    LinkOffer(Vec<(ObjectKey, Clock)>),
     /// A page of a scan with values and clocks.
     Scan {
         bucket: BucketName,
@@ -87,8 +86,7 @@ impl Witness {
             (Body::PeerResponse(response), Some(call)) => self.peer_response(call, response, &link),
             (Body::ClientRequest(request), Some(call)) => self.client_request(message.to, call, request),
             (Body::ClientResponse(response), Some(call)) => self.client_response(call, response, &link),
-            (Body::ControlRequest(request), Some(call)) => self.control_request(message.from, call, request),
-            (Body::ControlResponse(reply), Some(call)) => self.control_response(message.to, call, reply),
+            (Body::ControlRequest(request), Some(_)) => self.control_request(message.from, request),
             (Body::Cancelled | Body::Rejected(_), Some(call)) => {
                 self.pending_calls.remove(&call);
             }
@@ -190,7 +188,6 @@ impl Witness {
     /// condition into a context.
     fn write_requested(&mut self, to: HostId, call: CallId, put: &PutRequest, condition: Option<Condition>) {
         self.typed_write_sent(to, put);
-        self.shipments.awaited.extend(put.options.regions.map(|_| (to, put.key.clone())));
         let context = put.context.as_ref().and_then(|context| self.decode_context(&put.key, context));
         let is_blind_delete = put.context.is_none() && put.value == Value::Tombstone;
         let supersedes = match self.kind(&put.key) {

@@ -53,13 +53,11 @@ impl Witness {
                 }
                 RegionClaim::Shipped { from, key, object } => {
                     self.count_check(Invariant::ShipmentsAllowed);
-                    let empty_since = self.shipments.empty_since.get(&(from, key.clone())).copied().flatten();
                     let source = others.find(|other| other.names.region() == from.region());
-                    let problem =
-                        source.and_then(|source| source.wrong_shipment(from.local(), &key, &object, empty_since));
-                    if let Some(problem) = problem {
-                        let (from, object) = (self.names.host(from), self.names.object(&object));
-                        let what = format!("{}: {from} has shipped {object}, but {problem}", names::key(&key));
+                    if source.is_some_and(|source| !source.may_be_from_primary(&key, object.clock())) {
+                        let (key, from, object) = (names::key(&key), self.names.host(from), self.names.object(&object));
+                        let what =
+                            format!("{key}: {from} has shipped {object}, which no primary of its region has held");
                         self.report_violation(Invariant::ShipmentsAllowed, what);
                     }
                 }
