@@ -24,7 +24,7 @@ use crate::kernel::network::HostId;
 use crate::scenario::Scenario;
 use crate::witness::QuorumSize;
 
-use faults::Faults;
+use faults::{Faults, has_just_lost_power};
 pub use faults::{is_disturbed, is_without_faults};
 pub use regions::excuse;
 pub use request::{Access, Failure, Request};
@@ -50,6 +50,7 @@ const SCAN: Excuse = Excuse("failed scan: a node is faulty, and the bucket has o
 const STALLED: Excuse = Excuse("failed conditional write or update: its first primary is stalled");
 const UNCONFIRMED: Excuse = Excuse("unknown write: a faulty node may have applied it, and a retry can be refused");
 const MOVED: Excuse = Excuse("unknown conditional write or update: its key has moved to another first primary");
+const HALF_OPEN: Excuse = Excuse("unknown conditional write or update: sent on a connection from before a power cut");
 const CLOSED: Excuse = Excuse("failed strict request: its partition is closed after two lost disks");
 const NOT_LINKED: Excuse = Excuse("failed write: its context has arrived before a late link");
 const FILLING: Excuse = Excuse("failed request: a new link still fills its bucket");
@@ -76,6 +77,7 @@ impl Circumstances<'_> {
         self.excuse_by_rule(request, placement, &faults)
             .or_else(|| self.excuse_by_fault(request, placement, &faults, &hosts))
             .or_else(|| self.excuse_by_join(request, placement, faults, &hosts))
+            .or_else(|| self.excuse_by_power_cut(request, placement))
             .or(has_lost_packets.then_some(LOST_PACKETS))
     }
 
@@ -155,6 +157,12 @@ impl Circumstances<'_> {
     ) -> Option<Excuse> {
         faults.hosts.extend(hosts.iter().filter(|host| self.timeline.is_joining(**host, &request.during)));
         self.excuse_by_fault(request, placement, &faults, hosts).filter(|excuse| *excuse != NO_TIME).map(|_| JOINING)
+    }
+
+    fn excuse_by_power_cut(&self, request: &Request, placement: &Placement) -> Option<Excuse> {
+        let is_half_open = |primaries: &Vec<HostId>| has_just_lost_power(self.scenario, primaries[0], &request.during);
+        let is_unconfirmed = request.access == Access::AtFirstPrimary && request.failure == Some(Failure::Unknown);
+        (is_unconfirmed && placement.layouts.iter().any(is_half_open)).then_some(HALF_OPEN)
     }
 
     fn has_sibling_limit(&self) -> bool {

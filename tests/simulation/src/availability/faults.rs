@@ -126,6 +126,14 @@ pub fn is_disturbed(scenario: &Scenario, session: usize, during: &RangeInclusive
             .any(|scheduled| scheduled.fault.changes_ring() && has_effect(scenario, scheduled, during))
 }
 
+/// A node that loses power resets no connection. So an idle client notices the restart only with its next request.
+pub fn has_just_lost_power(scenario: &Scenario, node: HostId, during: &RangeInclusive<u64>) -> bool {
+    scenario.faults.iter().any(|ScheduledFault { fault, start, .. }| {
+        matches!(fault, InjectedFault::PowerLoss { nodes, .. } if nodes.contains(&node))
+            && (start.0..=(*start + SILENT_FOR).0).contains(during.start())
+    })
+}
+
 pub fn has_link_fault(scenario: &Scenario, during: &RangeInclusive<u64>) -> bool {
     scenario.faults.iter().any(|scheduled| hits_link(&scheduled.fault) && has_effect(scenario, scheduled, during))
 }

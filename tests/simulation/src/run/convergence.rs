@@ -28,6 +28,7 @@ const DISTANT: Duration = Duration::from_secs(3600);
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 const GC_WAITS: Excuse = Excuse("remaining tombstones: GC waits for a node that has lost its disk");
+const DAMAGED_LEAVER: Excuse = Excuse("unfinished leave: the node has a lost or damaged disk");
 const DISTANT_EXPIRY: Excuse = Excuse("remaining value: a clock that was days ahead has set its expiry time");
 
 impl Simulation {
@@ -215,6 +216,9 @@ impl Simulation {
             (0..self.servers.len())
                 .any(|index| self.has_lost_data(index) && self.names.identity(HostId(index)).node == *node)
         };
+        if ring.handing_off().keys().any(has_lost_data) {
+            DAMAGED_LEAVER.count_once();
+        }
         let node = ring.handing_off().keys().find(|node| !has_lost_data(node))?;
         Some(format!("{} has left, but has not reported that it is empty", self.names.node(*node)))
     }
