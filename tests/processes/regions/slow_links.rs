@@ -86,7 +86,8 @@ async fn assert_backlog(cluster: &Cluster, count: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backlog_moves_at_50_kb_a_second_and_a_write_for_two_regions_passes_it() {
-    let (eu, us) = tokio::join!(region(1, &[]), region(1, &[]));
+    // The nodes and the client of the write have the default timeouts.
+    let (eu, us) = tokio::join!(Cluster::start(1), Cluster::start(1));
     let slow = SlowLink::between(&eu, &us, 50e3, u64::MAX).await;
     drained(&eu).await;
     change(&eu, "us", LinkChange::Pause).await;
@@ -94,7 +95,7 @@ async fn a_backlog_moves_at_50_kb_a_second_and_a_write_for_two_regions_passes_it
     change(&eu, "us", LinkChange::Resume).await;
     wait_for_links(&eu, "the backlog moves", |link| link.sent_objects >= 20).await;
 
-    eu.patient_client().await.bucket("carts").unwrap().put("alice", "figs").regions(2).await.unwrap();
+    eu.client().await.bucket("carts").unwrap().put("alice", "figs").regions(2).await.unwrap();
     assert!(links(&eu).await[0][0].sent_objects < 1000);
     *slow.rate.lock().await = short_or_soak(f64::INFINITY, 50e3);
     drained(&eu).await;
