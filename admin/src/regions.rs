@@ -56,6 +56,8 @@ pub struct LinkSummary {
     /// The comparisons of partitions that are due after a start, a new link or a gap in a change log. Until they are
     /// done, the other region may lack more than `unshipped`.
     pub uncompared: u64,
+    /// The nodes that have left, and may still hold writes. The link drains only after their handoff.
+    pub handing_off: Vec<String>,
     /// `null` unless the other region is filling buckets of this region.
     pub filling: Option<RegionFill>,
     /// The longest round trip from any node.
@@ -163,6 +165,7 @@ impl LinkSummary {
             set_aside: sum(|part| part.set_aside),
             set_aside_because: set_aside.map(|(bucket, reason)| format!("in the bucket {}, {reason}", bucket.label())),
             uncompared: sum(|part| u64::from(part.uncompared)),
+            handing_off: distinct(parts.iter().flat_map(|part| &part.options.handing_off).map(ToString::to_string)),
             filling: RegionFill::of(&parts, partitions),
             round_trip_ms: parts.iter().filter_map(|part| part.round_trip).max().map(millis),
             clock_offset_ms: median(parts.iter().filter_map(|part| part.clock_offset_millis).collect()),
@@ -183,6 +186,7 @@ impl LinkSummary {
         ];
         let counts = counts.into_iter().filter(|(number, _)| *number > 0);
         let mut left: Vec<String> = counts.map(|(number, what)| format!("{} {what}", count(number))).collect();
+        left.extend(self.handing_off.iter().map(|name| format!("{name} has left and may still hold writes")));
         left.extend(self.filling.as_ref().map(RegionFill::describe));
         left.extend(self.problems.first().map(|problem| problem.reason.clone()));
         (!left.is_empty()).then(|| format!("{} ({}): {}", self.region, self.state.word(), left.join(", ")))
@@ -294,6 +298,7 @@ mod tests {
             regions(|link| link.unconfirmed = 1),
             regions(|link| link.set_aside = 1),
             regions(|link| link.uncompared = 1),
+            regions(|link| link.options.handing_off.push("n4".parse().unwrap())),
             regions(|link| link.problem = Some("timed out".to_owned())),
             regions(|part| part.link.revision.0 += 1),
             RegionsStatus::default(),

@@ -3,7 +3,8 @@
 //! Listings, scans and the feed read a majority of the primaries of each partition. But fallbacks count towards a write
 //! quorum, so members that are cut off can acknowledge a write that none of this majority has. A reader cannot tell a
 //! member that is cut off from a member that is down. So its result *may be incomplete* whenever the unreachable members
-//! could have formed a default write quorum among themselves.
+//! could have formed a default write quorum among themselves. No read asks a node that has left, so such a node counts as
+//! unreachable until it has handed off its hints.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

@@ -14,8 +14,7 @@ use serde::{Deserialize, Serialize};
 use starling_core::clock::Clock;
 use starling_core::feed::LogPosition;
 use starling_core::keyring::{Generation, SecretKey};
-use starling_core::name::{BucketName, ObjectKey, RegionName};
-use starling_core::options::NoOptions;
+use starling_core::name::{BucketName, NodeName, ObjectKey, RegionName};
 use starling_core::region::{Holding, LinkStanding, Patterns, Profile, RegionLink, Ticket, Undelivered};
 use starling_core::ring::Epoch;
 use starling_core::token::Partition;
@@ -140,7 +139,14 @@ pub struct LinkStatus {
     pub sent_objects: u64,
     /// When the node's client certificate for this link expires. None without a certificate.
     pub certificate_expires: Option<WallTime>,
-    pub options: NoOptions,
+    pub options: LinkStatusOptions,
+}
+
+starling_core::options! {
+    pub struct LinkStatusOptions {
+        /// Nodes that have left, and may hold the only copies of writes. They ship nothing, so the link waits for their handoff.
+        optional 1 => pub handing_off: Vec<NodeName>,
+    }
 }
 
 /// Asks a node for a page of the changes that it has not shipped to a region that has unlinked this region.

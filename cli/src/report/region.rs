@@ -103,6 +103,10 @@ fn show_remarks(link: &LinkSummary, page: &mut Page) {
     if let Some(fill) = &link.filling {
         page.labelled(&label, Tone::Warn, format!("{}; this region refuses these buckets meanwhile", fill.describe()));
     }
+    for name in &link.handing_off {
+        let advice = format!("let it run, or use `starling cluster remove {name}` if its data is lost");
+        page.labelled(&label, Tone::Warn, format!("{name} has left and may still hold writes: {advice}"));
+    }
     if link.uncompared > 0 {
         page.labelled(
             &label,

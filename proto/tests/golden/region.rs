@@ -6,7 +6,6 @@ use starling_core::feed::{LogItem, LogPosition};
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::keyring::{Generation, SecretKey};
 use starling_core::name::RegionName;
-use starling_core::options::NoOptions;
 use starling_core::region::{
     Findings, Holding, Inventory, LinkChange, LinkRequest, LinkStanding, Mesh, Patterns, Priority, Profile, Question,
     RegionId, RegionLink, Ticket, Undelivered,
@@ -22,8 +21,8 @@ use starling_proto::data::{PutOptions, PutReplyOptions};
 use starling_proto::hello::Features;
 use starling_proto::peer::{PeerServiceRequest as Request, PeerServiceResponse as Response};
 use starling_proto::region::{
-    Directions, Heartbeat, Inspect, LinkStatus, Packed, RegionError, RegionsStatus, Shipment, TailKey, TailPage,
-    TailRequest, Terms, UploadId, UploadPart,
+    Directions, Heartbeat, Inspect, LinkStatus, LinkStatusOptions, Packed, RegionError, RegionsStatus, Shipment,
+    TailKey, TailPage, TailRequest, Terms, UploadId, UploadPart,
 };
 
 use crate::control_calls::Examples;
@@ -108,6 +107,8 @@ pub fn add_control_parts(table: &mut Table) {
         Invalid => RegionError::Invalid(text()),
         Unavailable => RegionError::Unavailable(text()),
     });
+    table.heading("regions: LinkStatusOptions");
+    table.row("handing_off", &LinkStatusOptions { handing_off: vec!["n4".parse().unwrap()] });
 }
 
 pub fn peer_calls() -> Vec<(&'static str, Request, Response)> {
@@ -181,7 +182,7 @@ fn status() -> LinkStatus {
         sent_bytes: 900,
         sent_objects: 10,
         certificate_expires: Some(WallTime(11)),
-        options: NoOptions {},
+        options: LinkStatusOptions::default(),
     }
 }
 

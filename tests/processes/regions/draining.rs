@@ -3,6 +3,7 @@
 use starling_core::change::Change;
 use starling_core::layout::BucketRules;
 use starling_proto::region::Directions;
+use starling_tests::Starling;
 
 use super::*;
 use crate::typed_commands::Cli;
@@ -45,12 +46,12 @@ async fn what_the_other_region_has_lost_with_a_disk_is_shipped_again() {
     assert_keys(&us, "carts", 0..30).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_hinted_write_from_before_the_link_holds_up_the_drain() {
+/// Links two regions while only n4 of the first region has the returned keys. It hands off one key each second.
+async fn link_with_hints(count: usize) -> (Cluster, Cluster, Vec<String>) {
     let (mut eu, us) = tokio::join!(region(4, &["--handoff-rate", "64KiB"]), region(1, &[]));
     let client = eu.patient_client().await;
     let keys = (0..1000).map(|key| key.to_string()).filter(|key| !eu.primaries(&client, "carts", key).contains(&4));
-    let keys: Vec<String> = keys.take(6).collect();
+    let keys: Vec<String> = keys.take(count).collect();
     (1..=3).for_each(|index| eu.kill(index));
     for key in &keys {
         client.bucket("carts").unwrap().put(key.clone(), vec![0_u8; 64 << 10]).w(level("one")).await.unwrap();
@@ -59,9 +60,48 @@ async fn a_hinted_write_from_before_the_link_holds_up_the_drain() {
     eu.restart_all().await;
     eventually("eu answers", || async { try_link(&us, "eu", &eu).await.map_err(|error| error.to_string()) }).await;
     link(&eu, "us", &us).await;
-    tokio::join!(drained(&eu), drained(&us));
-    let reads = us.patient_client().await.bucket("carts").unwrap().get_many(keys).await;
+    (eu, us, keys)
+}
+
+async fn assert_found(cluster: &Cluster, keys: &[String]) {
+    let reads = cluster.patient_client().await.bucket("carts").unwrap().get_many(keys.to_vec()).await;
     assert!(reads.into_iter().all(|read| read.unwrap().is_found()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hinted_write_from_before_the_link_holds_up_the_drain() {
+    let (eu, us, keys) = link_with_hints(6).await;
+    tokio::join!(drained(&eu), drained(&us));
+    assert_found(&us, &keys).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_hints_of_a_node_that_has_left_hold_up_drains_and_complete_backups() {
+    let (mut eu, us, keys) = link_with_hints(30).await;
+    let version = eu.change(1, vec![Change::Leave(Cluster::name(4))]).await;
+    tokio::join!(eu.wait_settled(1, version), eu.wait_settled(2, version), eu.wait_settled(3, version));
+    eu.kill(4);
+    tokio::join!(drained(&eu), drained(&us));
+    let in_eu = Cli(Starling::of(&eu));
+    assert!(in_eu.text(4, "region status --wait --timeout 1s").contains("n4 has left"));
+    let left = ask(&us, call::drain_links("carts".parse().unwrap(), Directions::Incoming)).await.unwrap();
+    assert!(left.unwrap().contains("n4 has left"));
+    in_eu.text(0, "bucket set carts --w one");
+    for node in 1..=3 {
+        eventually("listings may be incomplete", || async {
+            let listing = eu.http(node).get("/v1/keys?bucket=carts").await.text().to_owned();
+            if listing.contains(r#""may_be_incomplete":true"#) { Ok(()) } else { Err(listing) }
+        })
+        .await;
+    }
+    let backup = format!("backup create {}/backups", in_eu.0.home().display());
+    in_eu.text(4, &backup);
+
+    eu.set_flags(&PATIENT_NODES);
+    eu.launch(4);
+    in_eu.text(0, "region status --wait --timeout 3m");
+    in_eu.text(0, &backup);
+    assert_found(&us, &keys).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -85,14 +85,14 @@ impl Coordinator {
     ) -> Result<Listed<T>, RequestError> {
         let (are_silent, body) = try_join(self.is_a_quorum_silent(request, quorums).map(Ok), read).await?;
         // The read leaves out the hints of members that have gone down after their ping.
-        let may_be_incomplete = are_silent || quorums.may_hide_writes(&self.members_down(request));
+        let may_be_incomplete = are_silent || quorums.may_hide_writes(&self.unread_nodes(request));
         Ok(Listed { body, options: ListingOptions { may_be_incomplete } })
     }
 
     async fn is_a_quorum_silent(&self, request: &Request, quorums: &WriteQuorums<'_>) -> bool {
-        let (mut silent, mut pings) = (self.other_members(request), FuturesUnordered::new());
+        let (mut silent, mut pings) = (self.other_nodes(request), FuturesUnordered::new());
         // The read does not know the hints of a member that gossip considers down, even if that member answers.
-        for node in &silent - &self.members_down(request) {
+        for node in &silent - &self.unread_nodes(request) {
             pings.push(self.ping(request, node));
         }
         while quorums.may_hide_writes(&silent) {
@@ -109,12 +109,16 @@ impl Coordinator {
         link.call(request.trace, PING_TIMEOUT.min(request.time_left() / 2), call).await.ok().map(|_| node)
     }
 
-    fn members_down(&self, request: &Request) -> BTreeSet<NodeId> {
-        self.other_members(request).into_iter().filter(|node| !self.cluster.is_available(*node)).collect()
+    /// The nodes whose hints a read leaves out.
+    fn unread_nodes(&self, request: &Request) -> BTreeSet<NodeId> {
+        let is_unread =
+            |node: &NodeId| !self.cluster.is_available(*node) || request.ring.handing_off().contains_key(node);
+        self.other_nodes(request).into_iter().filter(is_unread).collect()
     }
 
     /// Leaves out the members that are declared dead, because their writes never arrive.
-    fn other_members(&self, Request { ring, .. }: &Request) -> BTreeSet<NodeId> {
-        ring.members().into_keys().filter(|node| *node != self.cluster.id() && !ring.is_dead(*node)).collect()
+    fn other_nodes(&self, Request { ring, .. }: &Request) -> BTreeSet<NodeId> {
+        let nodes = ring.members().into_keys().chain(ring.handing_off().keys().copied());
+        nodes.filter(|node| *node != self.cluster.id() && !ring.is_dead(*node)).collect()
     }
 }

@@ -75,7 +75,8 @@ impl<T> Answers<T> {
 
     /// Tells the consumer whether the members without a reply could have acknowledged writes among themselves.
     pub fn completeness(&self, cluster: &Cluster, request: &Request, selection: &Selection) -> ListingOptions {
-        let (silent, partitions) = (self.silent(), selection.first..=selection.last);
+        let (mut silent, partitions) = (self.silent(), selection.first..=selection.last);
+        silent.extend(request.ring.handing_off().keys());
         let quorums =
             || WriteQuorums::of_bucket(request.ring.read(), &cluster.store.settings(), &selection.bucket, partitions);
         ListingOptions { may_be_incomplete: !silent.is_empty() && quorums().may_hide_writes(&silent) }

@@ -57,6 +57,9 @@ impl Regions {
             Ok(ring) => ring,
             Err(not) => return Ok(Some(not.reason)),
         };
+        if let Some(name) = ring.handing_off().values().next() {
+            return Ok(Some(format!("{name} has left, and may still hold writes")));
+        }
         let mut members = Vec::new();
         for (node, member) in ring.members() {
             let (name, answer) = (member.name.clone(), self.ask_to_drain(node, to, ring.epoch()));

@@ -6,12 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use starling_core::codec;
 use starling_core::layout::LayoutVersion;
-use starling_core::options::NoOptions;
 use starling_core::region::{Duty, Lane, Profile, RegionLink, SetAside, comparison_order};
 use starling_core::ring::{Epoch, Ring};
 use starling_core::token::Partition;
 use starling_core::wall::WallTime;
-use starling_proto::region::{LinkStatus, RegionError};
+use starling_proto::region::{LinkStatus, LinkStatusOptions, RegionError};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::log_shipping::OFFER_DELAY;
@@ -155,7 +154,7 @@ impl Sender {
             sent_bytes: self.remote.sent_bytes.load(Ordering::Relaxed),
             sent_objects: self.remote.sent_objects.load(Ordering::Relaxed),
             certificate_expires: self.remote.certificate_expiry(),
-            options: NoOptions {},
+            options: LinkStatusOptions { handing_off: ring.handing_off().values().cloned().collect() },
         }
     }
 
