@@ -45,8 +45,12 @@ const NO_QUORUM: Excuse = Excuse("failed request: too few healthy nodes for its 
 const SEVERAL_FAILOVERS: Excuse =
     Excuse("failed request: had to get past a faulty host and another faulty or departed one");
 const NO_TIME: Excuse = Excuse("failed request: less than 2 s to get past a fault");
+const LOSSY_PAIR: Excuse = Excuse("unknown write: 2 s to get past one of two primaries, which keeps losing packets");
+const SLOW_EPOCH: Excuse = Excuse("failed request: 2 s to get past a faulty primary while reads switch layouts");
 const WRONG_CLOCKS: Excuse = Excuse("failed write: several clocks are wrong");
 const SCAN: Excuse = Excuse("failed scan: a node is faulty, and the bucket has only two replicas");
+const DAMAGED_HINTS: Excuse = Excuse("failed scan: it needs the hints on a damaged disk");
+const SLOW_HOLDER: Excuse = Excuse("failed read or conditional write: it has waited for a faulty node with hints");
 const STALLED: Excuse = Excuse("failed conditional write or update: its first primary is stalled");
 const UNCONFIRMED: Excuse = Excuse("unknown write: a faulty node may have applied it, and a retry can be refused");
 const MOVED: Excuse = Excuse("unknown conditional write or update: its key has moved to another first primary");
@@ -76,6 +80,7 @@ impl Circumstances<'_> {
             && self.timeline.lost_packets(&hosts, &request.during) > tolerated_losses;
         self.excuse_by_rule(request, placement, &faults)
             .or_else(|| self.excuse_by_fault(request, placement, &faults, &hosts))
+            .or_else(|| self.excuse_by_hints(request, &faults, &hosts))
             .or_else(|| self.excuse_by_join(request, placement, faults, &hosts))
             .or_else(|| self.excuse_by_power_cut(request, placement))
             .or(has_lost_packets.then_some(LOST_PACKETS))
@@ -93,9 +98,8 @@ impl Circumstances<'_> {
             || self.timeline.has_dropped(&request.key, *request.during.end());
         let depends_on_first_attempt = !request.is_repeated || request.failure == Some(Failure::Unknown);
         let first_primaries: BTreeSet<HostId> = placement.layouts.iter().map(|primaries| primaries[0]).collect();
-        let needs_confirmation = request.access == Access::AtFirstPrimary && request.failure == Some(Failure::Unknown);
         first_of([
-            (MOVED, needs_confirmation && placement.has_switched && first_primaries.len() > 1),
+            (MOVED, is_unconfirmed(request) && placement.has_switched && first_primaries.len() > 1),
             (SIBLING_LIMIT, request.failure == Some(Failure::TooManySiblings) && self.has_sibling_limit()),
             (STALE_CONTEXT, request.failure == Some(Failure::StaleContext) && may_lack_context),
             (
@@ -123,6 +127,9 @@ impl Circumstances<'_> {
             return None;
         }
         let faulty = faults.hosts.intersection(hosts).count();
+        let is_faulty_pair = faulty > 0 && placement.layouts.iter().any(|primaries| primaries.len() < 3);
+        let is_unknown = request.failure == Some(Failure::Unknown);
+        let is_lossy = || self.timeline.lost_packets(hosts, &request.during) > 1;
         let has_left = |node: &HostId| !placement.members.contains(node) && !faults.hosts.contains(node);
         let needs_first_primary = request.access == Access::AtFirstPrimary;
         let is_stalled = placement.layouts.iter().any(|primaries| faults.stalled.contains(&primaries[0]));
@@ -132,18 +139,33 @@ impl Circumstances<'_> {
             (FAULTY_TARGET, !request.is_repeated && request.direct.is_some_and(is_unreachable)),
             (BAD_LINKS, faults.links.iter().any(|(from, to)| hosts.contains(from) && hosts.contains(to))),
             (NO_QUORUM, !has_quorum(request, placement, faults)),
-            (
-                SCAN,
-                request.access == Access::Scan
-                    && faulty > 0
-                    && placement.layouts.iter().any(|primaries| primaries.len() < 3),
-            ),
+            (SCAN, request.access == Access::Scan && is_faulty_pair),
             (SEVERAL_FAILOVERS, faulty > 1 || (faulty == 1 && placement.known_primaries.iter().any(has_left))),
             (WRONG_CLOCKS, faults.wrong_clocks.len() > 1 && request.access != Access::Read),
             (STALLED, needs_first_primary && is_stalled),
             // A read also asks the fallbacks that hold hints.
             (NO_TIME, request.timeout < FAILOVER && (faulty > 0 || request.access != Access::Write)),
-            (UNCONFIRMED, faulty > 0 && may_refuse_retry && request.failure == Some(Failure::Unknown)),
+            (UNCONFIRMED, faulty > 0 && may_refuse_retry && is_unknown),
+            // The healthy primary waits for the other one, so the client takes both for slow.
+            (LOSSY_PAIR, is_faulty_pair && is_unknown && has_missed_short_deadline(request) && is_lossy()),
+            // A node fetches the layout log from one peer at a time.
+            (SLOW_EPOCH, faulty > 0 && placement.has_switched && has_missed_short_deadline(request)),
+        ])
+    }
+
+    /// Reads and scans also ask the fallbacks that hold hints.
+    fn excuse_by_hints(&self, request: &Request, faults: &Faults, hosts: &BTreeSet<HostId>) -> Option<Excuse> {
+        let holders = self.timeline.hint_holders(&request.during);
+        let is_damaged = |node: &HostId| self.timeline.incomplete_nodes(&request.during).contains(node);
+        let is_cut = |a: HostId, b: HostId| faults.links.contains(&(a, b)) || faults.links.contains(&(b, a));
+        let is_faulty = |node: &HostId| faults.hosts.contains(node) || hosts.iter().any(|host| is_cut(*host, *node));
+        let has_waited = (is_unconfirmed(request) && !request.key.bucket().is_typed())
+            || (request.access == Access::Read
+                && !request.key.bucket().is_strict()
+                && has_missed_short_deadline(request));
+        first_of([
+            (DAMAGED_HINTS, request.access == Access::Scan && holders.iter().any(is_damaged)),
+            (SLOW_HOLDER, has_waited && holders.iter().any(is_faulty)),
         ])
     }
 
@@ -160,14 +182,23 @@ impl Circumstances<'_> {
     }
 
     fn excuse_by_power_cut(&self, request: &Request, placement: &Placement) -> Option<Excuse> {
-        let is_half_open = |primaries: &Vec<HostId>| has_just_lost_power(self.scenario, primaries[0], &request.during);
-        let is_unconfirmed = request.access == Access::AtFirstPrimary && request.failure == Some(Failure::Unknown);
-        (is_unconfirmed && placement.layouts.iter().any(is_half_open)).then_some(HALF_OPEN)
+        let is_half_open = |node: &HostId| has_just_lost_power(self.scenario, *node, &request.during);
+        (is_unconfirmed(request) && placement.known_primaries.iter().any(is_half_open)).then_some(HALF_OPEN)
     }
 
     fn has_sibling_limit(&self) -> bool {
         self.scenario.max_siblings < 100
     }
+}
+
+fn is_unconfirmed(request: &Request) -> bool {
+    request.access == Access::AtFirstPrimary && request.failure == Some(Failure::Unknown)
+}
+
+/// Whether the request has used up a timeout that suffices for only one failover.
+fn has_missed_short_deadline(request: &Request) -> bool {
+    let took = Duration::from_nanos(request.during.end() - request.during.start());
+    request.timeout <= FAILOVER && took >= request.timeout
 }
 
 fn first_of<const N: usize>(excuses: [(Excuse, bool); N]) -> Option<Excuse> {

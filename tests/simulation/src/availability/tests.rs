@@ -101,6 +101,20 @@ fn a_fallback_replaces_a_primary_only_in_a_sloppy_write() {
 }
 
 #[test]
+fn a_faulty_node_with_hints_excuses_only_a_read_that_has_used_up_a_short_timeout() {
+    let (scenario, mut timeline) = (scenario([pause(10, 20, 4)]), Timeline::default());
+    let late = |seconds| Request {
+        during: 11 * SECOND..=(11 + seconds) * SECOND,
+        timeout: Duration::from_secs(seconds),
+        ..read(11)
+    };
+    assert_eq!(excuse(&scenario, &late(2)), None);
+    timeline.hints_held(node(4), SimTime(10 * SECOND));
+    let excuses = [late(2), late(5), read(11)].map(|request| excuse_in(&scenario, &timeline, &[&[1, 2, 3]], &request));
+    assert_eq!(excuses, [Some(SLOW_HOLDER), None, None]);
+}
+
+#[test]
 fn a_limit_of_siblings_excuses_only_its_own_refusal() {
     let limited = Scenario { max_siblings: 3, ..scenario([]) };
     let refused = Request { failure: Some(Failure::TooManySiblings), ..write(5) };

@@ -26,6 +26,8 @@ pub struct Timeline {
     joining: BTreeMap<HostId, (SimTime, SimTime)>,
     /// The last time at which a node lacked a link that the operator creates late.
     unlinked_until: Option<SimTime>,
+    /// The first and the last time at which each node held hints.
+    hints: BTreeMap<HostId, (SimTime, SimTime)>,
     closed: BTreeMap<Partition, SimTime>,
     /// When tombstone GC or a lost disk first took a copy of each key.
     dropped: BTreeMap<ObjectKey, SimTime>,
@@ -69,6 +71,10 @@ impl Timeline {
         self.incomplete.entry(node).or_insert((now, now)).1 = now;
     }
 
+    pub fn hints_held(&mut self, node: HostId, now: SimTime) {
+        self.hints.entry(node).or_insert((now, now)).1 = now;
+    }
+
     pub fn node_joining(&mut self, node: HostId, now: SimTime) {
         self.joining.entry(node).or_insert((now, now)).1 = now;
     }
@@ -86,8 +92,11 @@ impl Timeline {
     }
 
     pub(super) fn incomplete_nodes(&self, during: &RangeInclusive<u64>) -> Vec<HostId> {
-        let overlaps = |(from, to): (SimTime, SimTime)| from.0 <= *during.end() && *during.start() <= (to + RECOVERY).0;
-        self.incomplete.iter().filter(|(_, period)| overlaps(**period)).map(|(node, _)| *node).collect()
+        nodes_during(&self.incomplete, during)
+    }
+
+    pub(super) fn hint_holders(&self, during: &RangeInclusive<u64>) -> Vec<HostId> {
+        nodes_during(&self.hints, during)
     }
 
     pub(super) fn is_joining(&self, node: HostId, during: &RangeInclusive<u64>) -> bool {
@@ -117,4 +126,10 @@ impl Timeline {
         let first = self.lost_packets.partition_point(|(at, _)| (*at + RETRANSMISSIONS).0 < *during.start());
         self.lost_packets[first..].iter().take_while(|(at, _)| at.0 <= *during.end()).map(|(_, link)| *link)
     }
+}
+
+/// Each period lasts until the other nodes must have noticed its end.
+fn nodes_during(periods: &BTreeMap<HostId, (SimTime, SimTime)>, during: &RangeInclusive<u64>) -> Vec<HostId> {
+    let overlaps = |(from, to): (SimTime, SimTime)| from.0 <= *during.end() && *during.start() <= (to + RECOVERY).0;
+    periods.iter().filter(|(_, period)| overlaps(**period)).map(|(node, _)| *node).collect()
 }

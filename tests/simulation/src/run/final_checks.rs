@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use starling_client::{Bucket, Client, ClientError, ClientOptions, ErrorKind};
+use starling_client::{Bucket, Client, ClientError, ClientOptions, ErrorKind, Put};
 use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
@@ -171,8 +171,8 @@ async fn check_reused_request_id(bucket: &Bucket) -> Result<(), String> {
     let put = bucket.put("used again", "once").request(request).w(Level::Quorum).await;
     put.map_err(|error| format!("a valid write fails: {error}"))?;
     tokio::time::sleep(REPLICATION_TIME).await;
-    let reused = bucket.put("used again", "another").request(request).await;
-    must_be_invalid(reused, "another value with a request id that was already used")?;
+    let reused = || bucket.put("used again", "another").request(request);
+    must_be_invalid(reused, "another value with a request id that was already used").await?;
     let repeated = bucket.put("used again", "once").request(request).await;
     repeated.map_err(|error| format!("a repeated write fails: {error}"))?;
     Ok(())
@@ -184,11 +184,11 @@ async fn check_invalid_writes(bucket: &Bucket) -> Result<(), String> {
     if read.values().map(AsRef::as_ref).collect::<Vec<&[u8]>>() != [b"once"] {
         return Err("a rejected write is visible, or the valid write before it is not".to_owned());
     }
-    let foreign = bucket.put("another key", "value").context(read.context()).request(RequestId(2)).await;
-    must_be_invalid(foreign, "a write with the context of another key")?;
+    let foreign = || bucket.put("another key", "value").context(read.context()).request(RequestId(2));
+    must_be_invalid(foreign, "a write with the context of another key").await?;
 
     let large = vec![b'x'; MAX_OBJECT_BYTES + 1];
-    must_be_invalid(bucket.put("long", large).await, "a value that is too large")?;
+    must_be_invalid(|| bucket.put("long", large.clone()), "a value that is too large").await?;
     let read = bucket.get("another key").await.map_err(|error| error.to_string())?;
     if read.values().next().is_some() || read.is_deleted() {
         return Err("a rejected write is visible".to_owned());
@@ -196,7 +196,12 @@ async fn check_invalid_writes(bucket: &Bucket) -> Result<(), String> {
     Ok(())
 }
 
-fn must_be_invalid<T>(answer: Result<T, ClientError>, what: &str) -> Result<(), String> {
+async fn must_be_invalid(put: impl Fn() -> Put, what: &str) -> Result<(), String> {
+    let answer = match put().await {
+        // Lost packets have delayed the first refusal, so the client has given up on that node.
+        Err(ClientError::OutcomeUnknown { .. }) => put().await,
+        answer => answer,
+    };
     match answer {
         Err(ClientError::Invalid(_)) => Ok(()),
         Err(error) => Err(format!("{what} is not rejected as invalid, but fails: {error}")),

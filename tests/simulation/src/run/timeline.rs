@@ -11,6 +11,9 @@ impl Simulation {
             if is_damaged || (has_lost_disk && (!self.serves(index) || is_rebuilding())) {
                 lock(&self.witness).timeline.node_incomplete(server.host, self.now);
             }
+            if lock(&self.witness).disk(server.host).hints().next().is_some() {
+                lock(&self.witness).timeline.hints_held(server.host, self.now);
+            }
             if self.scenario.region.is_some()
                 && lock(&self.shared).finished_clients < self.scenario.active_clients
                 && let Some(ring) = server.node().and_then(|node| node.cluster.store.ring())
