@@ -37,7 +37,7 @@ fn a_primary_that_is_one_epoch_behind_retries_a_forwarded_write() {
 
 fn passes_with_regions(flags: &[&str]) -> bool {
     let mut run = Command::new(env!("CARGO_BIN_EXE_starling-simulate"));
-    run.args(["run", "--regions"]).args(flags).status().unwrap().success()
+    run.args(["run", "--regions"]).args(flags).status().expect("the simulator starts").success()
 }
 
 #[test]
