@@ -1,9 +1,14 @@
 //! Times in the past, as people type them.
 
+mod pasted;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use jiff::Timestamp;
 use jiff::civil::{Date, Time};
 use jiff::fmt::temporal::DateTimeParser;
-use jiff::tz::{AmbiguousOffset, TimeZone};
+use jiff::tz::{self, AmbiguousOffset, Offset, TimeZone};
 use starling_core::wall::WallTime;
 
 use crate::args::parse_duration;
@@ -13,6 +18,8 @@ use crate::report::backup::in_zone;
 const ROUNDING_MS: i64 = 1000;
 const EXPECTED: &str = "expected a time such as '2026-12-26 09:00', '2026-12-26 09:00 +01:00', 2026-12-26T09:00:00Z, \
                         09:00, 'yesterday 18:30', '2h ago' or now";
+const UNCLEAR_ZONE: &str =
+    "that time zone is unknown or ambiguous: use an offset such as +01:00, or a name such as Europe/Berlin";
 
 /// The zone is unknown if `TZ` cannot be resolved. A machine without any zone, such as a container, uses UTC.
 pub fn local_zone() -> TimeZone {
@@ -32,11 +39,13 @@ pub fn parse_time(text: &str, now: WallTime, local: &TimeZone) -> Result<WallTim
     let present = now;
     let now = i64::try_from(now.0).ok().and_then(|now| Timestamp::from_millisecond(now).ok());
     let now = now.ok_or("the clock of this machine is wrong")?;
+    let text = pasted::rewrite(&text).unwrap_or(text);
     let (day, rest) = split_day(&text);
     if rest.is_empty() && !day.is_empty() {
         return Err(format!("a day is not a moment: add the time of day, as in '{day} 09:00'"));
     }
-    let (time, zone) = time_and_zone(rest, local).ok_or(EXPECTED)?;
+    let (time, zone) = split_time(rest).ok_or(EXPECTED)?;
+    let zone = parse_zone(zone, now, local).ok_or(UNCLEAR_ZONE)?;
     if zone.is_unknown() {
         return Err("TZ names no time zone that this machine knows: correct it, or add `UTC` or an offset".to_owned());
     }
@@ -77,18 +86,42 @@ fn split_day(text: &str) -> (&str, &str) {
     (day, rest.strip_prefix('t').unwrap_or(rest).trim_start())
 }
 
-/// Abbreviations such as `CST` are refused, because they name several zones.
-fn time_and_zone(text: &str, local: &TimeZone) -> Option<(Time, TimeZone)> {
+/// Returns the time of day, and the text after it.
+fn split_time(text: &str) -> Option<(Time, &str)> {
     let end = text.find(|letter: char| !matches!(letter, '0'..='9' | ':' | '.')).unwrap_or(text.len());
-    let (time, zone) = text.split_at(end);
-    let (hour, rest) = time.split_once(':').filter(|(hour, _)| !hour.is_empty())?;
-    let zone = match zone.trim_start() {
-        "" => local.clone(),
-        "z" | "utc" => TimeZone::UTC,
-        offset if offset.starts_with(['+', '-']) => DateTimeParser::new().parse_time_zone(offset).ok()?,
-        _ => return None,
+    let (time, after) = (&text[..end], text[end..].trim_start());
+    let (hour, minutes) = time.split_once(':').unwrap_or((time, "00"));
+    let (hour, after) = match (hour.parse::<u8>().ok()?, after.split_once(' ').unwrap_or((after, ""))) {
+        (hour @ 1..=12, ("am", after)) => (hour % 12, after),
+        (hour @ 1..=12, ("pm", after)) => (hour % 12 + 12, after),
+        (_, ("am" | "pm", _)) => return None,
+        (hour, _) => time.contains(':').then_some((hour, after))?,
     };
-    Some((format!("{hour:0>2}:{rest}").parse().ok()?, zone))
+    Some((format!("{hour:02}:{minutes}").parse().ok()?, after.trim_start()))
+}
+
+fn parse_zone(text: &str, now: Timestamp, local: &TimeZone) -> Option<TimeZone> {
+    match text {
+        "" => Some(local.clone()),
+        "z" | "utc" | "gmt" => Some(TimeZone::UTC),
+        _ if text.starts_with(['+', '-']) || text.contains('/') => DateTimeParser::new().parse_time_zone(text).ok(),
+        _ => {
+            let all = tz::db().available().filter_map(|name| TimeZone::get(name.as_str()).ok());
+            only_offset(text, now, [local.clone()]).or_else(|| only_offset(text, now, all)).map(Offset::to_time_zone)
+        }
+    }
+}
+
+/// What an abbreviation has meant in these zones during the last year. Some, such as `CST`, have several meanings.
+fn only_offset(abbreviation: &str, now: Timestamp, zones: impl IntoIterator<Item = TimeZone>) -> Option<Offset> {
+    let mut offsets = BTreeSet::new();
+    for zone in zones {
+        for days in [0, 90, 180, 270] {
+            let then = zone.to_offset_info(now.checked_sub(Duration::from_secs(days * 86_400)).ok()?);
+            offsets.extend(then.abbreviation().eq_ignore_ascii_case(abbreviation).then(|| then.offset()));
+        }
+    }
+    offsets.pop_first().filter(|_| offsets.is_empty())
 }
 
 #[cfg(test)]
@@ -125,6 +158,27 @@ mod tests {
     }
 
     #[test]
+    fn times_are_accepted_as_other_programs_print_them() {
+        for text in [
+            "@1798275600",
+            "20261226T090000Z",
+            "Sat, 26 Dec 2026 09:00:00 GMT",
+            "26 Dec 2026 04:00:00 -0500",
+            "Sat Dec 26 10:00:00 CET 2026",
+            "Sat Dec 26 12:00:00 +03 2026",
+            "Sat Dec 26 06:00:00 PM JST 2026",
+            "Sat 2026-12-26 10:00:00 CET",
+            "December 26, 2026 10 am",
+            "2026-12-26 04:00 America/New_York",
+            "yesterday 10am",
+            "2026-12-26 12am -09:00",
+            "2026-12-26 12pm +03:00",
+        ] {
+            assert_eq!(parsed(text).as_deref(), Ok("2026-12-26T09:00:00.000Z"), "{text}");
+        }
+    }
+
+    #[test]
     fn a_time_of_day_is_the_last_such_moment() {
         assert_eq!(parsed("09:00").unwrap(), "2026-12-27T08:00:00.000Z");
         assert_eq!(parsed("12:01").unwrap(), "2026-12-26T11:01:00.000Z");
@@ -141,11 +195,24 @@ mod tests {
             ("2026-03-29 02:30", "skipped"),
             ("2026-02-30 09:00", "there is no date 2026-02-30"),
             ("1969-12-26 09:00", "before 1970"),
+            ("09:00 CST", "ambiguous"),
+            ("09:00 Europe/Nowhere", "unknown"),
             ("long ago", "expected a duration"),
         ] {
             assert!(parsed(text).unwrap_err().contains(reason), "{text}: {:?}", parsed(text));
         }
-        for text in ["", "9", "25:00", "9:00 pm", "09:00 CST", "26.12.2026 09:00", "ééééé:é"] {
+        for text in [
+            "",
+            "9",
+            "25:00",
+            "13pm",
+            "monday 09:00",
+            "Fri, 26 Dec 2026 09:00:00 GMT",
+            "Dec 26 09:00",
+            "@1798275600000",
+            "26.12.2026 09:00",
+            "ééééé:é",
+        ] {
             assert_eq!(parsed(text).unwrap_err(), EXPECTED, "{text}");
         }
         assert_eq!(parsed("2026-10-25 02:30 +02").unwrap(), "2026-10-25T00:30:00.000Z");
