@@ -72,7 +72,7 @@ impl Blob {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "_@%+=:,./-".contains(c);
         match std::str::from_utf8(&self.0) {
             Ok(text) if !text.is_empty() && text.chars().all(is_plain) => text.to_owned(),
-            Ok(text) if !text.chars().any(|c| c.is_control() || c == '`') => {
+            Ok(text) if !text.chars().any(|c| controls_display(c) || c == '`') => {
                 format!("'{}'", text.replace('\'', r"'\''"))
             }
             _ => format!("$'{}'", self.0.iter().map(|byte| ansi_c(*byte)).collect::<String>()),
@@ -102,6 +102,11 @@ impl Blob {
     }
 }
 
+/// A control character, or a bidirectional override, embedding or isolate. The latter reorder the rest of the line.
+pub fn controls_display(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
 /// A byte within `$'…'`. An escape always has two digits, so the next byte is not read as a third digit.
 fn ansi_c(byte: u8) -> String {
     match byte {
@@ -115,7 +120,7 @@ fn escaped(bytes: &[u8], keep: impl Fn(char) -> bool) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for c in chunk.valid().chars() {
-            if c.is_control() && !keep(c) { text.extend(c.escape_default()) } else { text.push(c) }
+            if controls_display(c) && !keep(c) { text.extend(c.escape_default()) } else { text.push(c) }
         }
         for byte in chunk.invalid() {
             let _ = write!(text, "\\x{byte:02x}");

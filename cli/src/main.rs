@@ -35,7 +35,7 @@ use std::process::ExitCode;
 use clap::Parser;
 
 use crate::commands::lock::watchdog;
-use crate::dispatch::mistakes::refuse;
+use crate::dispatch::mistakes::{refuse, warn_of_months};
 use crate::dispatch::{Cli, Command};
 use crate::output::{Failure, Format, Out, listen_for_ctrl_c};
 
@@ -58,11 +58,11 @@ fn main() -> ExitCode {
     if env::args_os().next().is_some_and(|name| name == watchdog::NAME) {
         return watchdog::main();
     }
+    let words: Vec<String> = env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {
             let format = if Format::is_json_among(env::args_os().skip(1)) { Format::Json } else { Format::Human };
-            let words: Vec<String> = env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
             return refuse(error, &words, format);
         }
     };
@@ -70,6 +70,7 @@ fn main() -> ExitCode {
         mi_option_set_default(PURGE_DELAY, BACKUP_PURGE_DELAY_MILLIS);
     }
     let out = Out::new(cli.global.output);
+    warn_of_months(&words, &out);
     run(cli, &out).unwrap_or_else(|failure| out.exit_with(&failure))
 }
 

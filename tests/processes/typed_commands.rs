@@ -52,6 +52,22 @@ fn words(line: &str) -> Vec<&str> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_ttl_that_looks_like_minutes_but_means_months_gets_a_warning() {
+    let (_cluster, cli) = Cli::with_nodes(1).await;
+    for (ttl, warns) in [("--ttl 30M", true), ("--ttl=1M", true), ("--ttl 30m", false), ("--ttl 30months", false)] {
+        let output = cli.0.run(&words(&format!("sets add carts alice M {ttl}")));
+        assert_eq!((output.code, output.stderr.contains("means months")), (Some(0), warns), "{ttl}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bidirectional_overrides_do_not_reach_the_terminal() {
+    let (_cluster, cli) = Cli::with_nodes(1).await;
+    let shown = cli.text(0, "maps update files alice --set name=a\u{202e}fdp.exe");
+    assert!(shown.contains("202e") && !shown.contains('\u{202e}'), "{shown:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn counters_sets_and_maps_are_changed_read_and_deleted() {
     let (_cluster, cli) = Cli::with_nodes(1).await;
     assert_eq!(cli.text(0, "counters add views home --ttl 1h"), "1\n");
@@ -103,6 +119,7 @@ async fn a_command_with_a_type_reaches_only_that_type_and_a_miss_names_the_other
     cli.json(0, "counters add views home 5");
     cli.hints("get views home", "`starling counters get views home`").await;
     cli.hints("keys views", "use `--type counters`").await;
+    cli.hints("export views", "need their own export with `--type counters`").await;
     cli.hints("bucket set views --r quorum", "use `--type counters`").await;
     cli.hints("delete views home", "`starling counters get views home`").await;
     cli.hints("buckets", "`starling buckets --type counters` lists 1 more bucket").await;

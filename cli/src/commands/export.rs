@@ -98,7 +98,7 @@ pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCod
         let stdout = Sink::begin(io::stdout(), &header).map_err(|error| Failure::output(&error))?;
         let totals = export(&args, &session, None, stdout, Failure::output).await?;
         warn_if_incomplete(totals.may_be_incomplete, "the export", out);
-        other_types::note_bucket(&bucket, &session, out).await;
+        other_types::note_unexported(&bucket, &session, out).await;
         return Ok(ExitCode::SUCCESS);
     };
     let partial = PartialFile::open(path, header, args.restart)?;
@@ -136,8 +136,7 @@ pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCod
         may_be_incomplete,
     })?;
     warn_if_incomplete(may_be_incomplete, "the export", out);
-    // An export has one type, so the user may miss the others even if this type has keys.
-    other_types::note_bucket(&bucket, &session, out).await;
+    other_types::note_unexported(&bucket, &session, out).await;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -32,9 +32,18 @@ pub async fn note_key(key: &ObjectKey, session: &Session, out: &Out) {
 
 /// Names the other types in which a bucket of this name has keys.
 pub async fn note_bucket(bucket: &BucketName, session: &Session, out: &Out) {
+    note_namesakes(bucket, "has keys: use", session, out).await;
+}
+
+/// An export has one type, so the user may miss the others even if this type has keys.
+pub async fn note_unexported(bucket: &BucketName, session: &Session, out: &Out) {
+    note_namesakes(bucket, "is a separate bucket; its keys need their own export with", session, out).await;
+}
+
+async fn note_namesakes(bucket: &BucketName, advice: &str, session: &Session, out: &Out) {
     let Some(client) = client_for_hints(session, out) else { return };
     let look = async |other: BucketName| {
-        let note = || format!("bucket {} has keys: use `--type {}`", other.label(), other.bucket_type());
+        let note = || format!("bucket {} {advice} `--type {}`", other.label(), other.bucket_type());
         has_keys(&client, &other).await?.then(note)
     };
     join_all(namesakes(bucket).map(look)).await.into_iter().flatten().for_each(|note| out.note(note));

@@ -91,7 +91,7 @@ impl Completer {
         let page = bucket.keys().prefix(word.to_owned()).limit(MOST_KEYS).await.map_err(failed)?;
         let typed = |key: &bytes::Bytes| {
             let text = std::str::from_utf8(key).ok()?;
-            (!text.chars().any(char::is_control)).then(|| text.to_owned())
+            (!text.chars().any(starling_admin::blob::controls_display)).then(|| text.to_owned())
         };
         Ok(page.keys.iter().filter_map(typed).collect())
     }

@@ -59,7 +59,9 @@ impl SavedAccess {
                 },
                 Err(reason) => reason.to_string(),
             };
-            notes.push(format!("{subject} is not restored: {reason}").replace(char::is_control, " "));
+            notes.push(
+                format!("{subject} is not restored: {reason}").replace(starling_admin::blob::controls_display, " "),
+            );
         }
         Ok(notes)
     }
