@@ -28,6 +28,7 @@ mod full_disks;
 mod handoff;
 mod health;
 mod http;
+mod imports;
 mod incomplete_listings;
 mod kubernetes;
 mod listings;

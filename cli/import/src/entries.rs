@@ -5,7 +5,7 @@ use std::time::UNIX_EPOCH;
 use starling_core::metadata::Metadata;
 use starling_core::wall::WallTime;
 
-use crate::error::{ImportError, plural};
+use crate::error::{ImportError, plural, printable};
 use crate::export::{Entry, ExportError, Header, Line, Lines, totals};
 use crate::input::{FromStart, Input};
 use crate::record::{Content, Expiry, Found, checked_key};
@@ -55,13 +55,13 @@ pub fn next_entry(lines: &mut Lines<Text<FromStart>>, input: &Input) -> Result<O
 fn entry_record(Entry { key, value, expires_at, metadata }: Entry) -> Result<Content, String> {
     let expiry = match expires_at {
         None => Expiry::Never,
-        Some(at) => Expiry::At(parse_time(&at).ok_or_else(|| format!("`{at}` is no time"))?),
+        Some(at) => Expiry::At(parse_time(&at).ok_or("`expires_at` is not a time")?),
     };
     Ok(Content {
         key: checked_key(key)?,
         value,
         expiry,
-        metadata: Metadata::new(metadata).map_err(|error| error.to_string())?,
+        metadata: Metadata::new(metadata).map_err(|error| printable(&error.to_string()))?,
     })
 }
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use crate::export::ExportError;
 
 /// The number of field names that a hint lists.
-const SUGGESTED: usize = 12;
+pub const SUGGESTED: usize = 12;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
@@ -46,24 +46,37 @@ impl ImportError {
     }
 
     pub(crate) fn usage(message: impl Into<String>, hint: impl Into<String>) -> ImportError {
-        ImportError::Usage { message: message.into(), hint: hint.into() }
+        ImportError::Usage { message: printable(&message.into()), hint: printable(&hint.into()) }
     }
 
     pub(crate) fn content(message: impl Into<String>, hint: impl Into<String>) -> ImportError {
-        ImportError::Content { message: message.into(), hint: hint.into() }
+        ImportError::Content { message: printable(&message.into()), hint: printable(&hint.into()) }
+    }
+
+    pub(crate) fn no_value_field(field: &str, names: &[String]) -> ImportError {
+        ImportError::content(format!("the first record has no field `{field}` for the value"), offer("--value", names))
     }
 
     pub(crate) fn no_key_field(field: &str, hint: impl Into<String>) -> ImportError {
-        ImportError::NoKeyField { field: field.to_owned(), hint: hint.into() }
+        ImportError::NoKeyField { field: field.to_owned(), hint: printable(&hint.into()) }
     }
+}
+
+/// Escapes control characters. Messages quote field names, with which a file could send commands to the terminal.
+pub fn printable(text: &str) -> String {
+    text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
 }
 
 /// A hint that lists the fields that `--key` can name.
 pub fn offer_fields(names: &[String]) -> String {
+    offer("--key", names)
+}
+
+fn offer(option: &str, names: &[String]) -> String {
     let named: Vec<&str> = names.iter().map(String::as_str).filter(|name| !name.is_empty()).collect();
     let Some(listed) = named.chunks(SUGGESTED).next() else { return "it has no fields".to_owned() };
     let more = if named.len() > SUGGESTED { ", …" } else { "" };
-    format!("name the field with --key: there are {}{more}", listed.join(", "))
+    format!("name the field with {option}: there are {}{more}", listed.join(", "))
 }
 
 /// `1 column`, `2,000 columns`.

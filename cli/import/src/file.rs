@@ -7,15 +7,19 @@ use crate::export::totals;
 use crate::fingerprint::{Fingerprint, Snapshot};
 use crate::form::{self, Form};
 use crate::input::Input;
+use crate::json::selection::Selection;
 use crate::options::{ReadOptions, RecordFormat};
 use crate::scan::Scan;
 use crate::source::Source;
+use crate::table::backslashes;
 
 pub struct ImportFile {
     input: Input,
     scan: Scan,
     form: Form,
-    key_field: String,
+    selection: Selection,
+    /// A doubt about the backslashes of a CSV file.
+    backslashes: Option<&'static str>,
     fingerprint: Fingerprint,
 }
 
@@ -28,9 +32,17 @@ impl ImportFile {
         let input = Input::open(path)?;
         let snapshot = Snapshot::of(&input)?;
         let scan = Scan::of(&input, options.encoding)?;
-        let form = form::find(&scan.excerpt, options)?;
+        let form = form::find(&scan.excerpt, options);
+        let backslashes = match &form {
+            Ok(Form::Rows(table)) => backslashes::check(&input, &scan, table.separator, options.escape)?,
+            // Escaped quotes may be the reason why the names do not fit the first row.
+            Err(ImportError::Content { .. }) if options.columns.is_some() => {
+                backslashes::check(&input, &scan, options.separator.unwrap_or(b','), options.escape)?
+            }
+            Ok(_) | Err(_) => None,
+        };
         let fingerprint = Fingerprint::new(&input, snapshot, scan.hash.clone())?;
-        Ok(ImportFile { input, scan, form, key_field: options.key.to_owned(), fingerprint })
+        Ok(ImportFile { input, scan, form: form?, selection: Selection::new(options), backslashes, fingerprint })
     }
 
     pub fn format(&self) -> RecordFormat {
@@ -39,6 +51,22 @@ impl ImportFile {
 
     pub fn fingerprint(&self) -> &Fingerprint {
         &self.fingerprint
+    }
+
+    /// The size after decompression, in bytes.
+    pub fn size(&self) -> u64 {
+        self.scan.size
+    }
+
+    /// A reason why the records may not be what the user expects.
+    pub fn warning(&self) -> Option<&'static str> {
+        match self.form {
+            Form::DynamoDb(response) => response.has_next_page.then_some(
+                "DynamoDB may have more items than this file: scan without --max-items, --limit and --no-paginate",
+            ),
+            Form::Rows(_) => self.backslashes,
+            Form::Lines | Form::Objects | Form::Export => None,
+        }
     }
 
     /// Whether the file is an export that was made while unreachable members could have acknowledged writes.
@@ -54,8 +82,8 @@ impl ImportFile {
     /// # Errors
     /// An export is incomplete, or the first record has a mistake that all records are likely to share.
     pub fn records(&self) -> Result<Source, ImportError> {
-        let source = Source::open(&self.input, &self.scan, self.form.clone(), &self.key_field)?;
-        source.check_first()?;
-        Ok(source)
+        let open = || Source::open(&self.input, &self.scan, self.form.clone(), self.selection.clone());
+        open()?.check_first()?;
+        open()
     }
 }

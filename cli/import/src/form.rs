@@ -4,10 +4,11 @@ use serde::de::IgnoredAny;
 
 use crate::error::ImportError;
 use crate::export::Line;
+use crate::json::dynamodb;
 use crate::options::{ReadOptions, RecordFormat};
 use crate::scan::Excerpt;
 use crate::table::preview::{has_columns, rows};
-use crate::table::{Table, cells, header};
+use crate::table::{Table, cells};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Form {
@@ -15,6 +16,7 @@ pub enum Form {
     Lines,
     /// JSON objects in an array, or objects that span several lines.
     Objects,
+    DynamoDb(dynamodb::Response),
     Rows(Table),
     Export,
 }
@@ -22,7 +24,7 @@ pub enum Form {
 impl Form {
     pub fn format(&self) -> RecordFormat {
         match self {
-            Form::Lines | Form::Objects => RecordFormat::Jsonl,
+            Form::Lines | Form::Objects | Form::DynamoDb(_) => RecordFormat::Jsonl,
             Form::Rows(_) => RecordFormat::Csv,
             Form::Export => RecordFormat::Export,
         }
@@ -38,11 +40,12 @@ pub fn find(excerpt: &Excerpt, options: ReadOptions) -> Result<Form, ImportError
             "if it is a table, open it in a spreadsheet and save it as csv",
         ));
     }
-    let extension = options.file.rsplit_once('.').map(|(_, extension)| extension.to_ascii_lowercase());
-    let form = match (options.format, extension.as_deref().unwrap_or_default()) {
+    let name = options.file.to_ascii_lowercase();
+    let extension = name.trim_end_matches(".gz").trim_end_matches(".zst").rsplit_once('.').map(|(_, end)| end);
+    let form = match (options.format, extension.unwrap_or_default()) {
         (Some(RecordFormat::Export), _) => Form::Export,
         (Some(RecordFormat::Jsonl), _) => json(excerpt, options)?,
-        (Some(RecordFormat::Csv), _) => Form::Rows(header::find(&excerpt.start, options)?),
+        (Some(RecordFormat::Csv), _) => Form::Rows(Table::find(&excerpt.start, options)?),
         (None, _) if is_export(&excerpt.start) => Form::Export,
         (None, _) if is_altered_export(&excerpt.start) => {
             return Err(ImportError::content(
@@ -52,9 +55,9 @@ pub fn find(excerpt: &Excerpt, options: ReadOptions) -> Result<Form, ImportError
         }
         (None, _) if is_json(&excerpt.start) => json(excerpt, options)?,
         (None, "jsonl" | "ndjson" | "json") => json(excerpt, options)?,
-        (None, "csv" | "tsv") => Form::Rows(header::find(&excerpt.start, options)?),
+        (None, "csv" | "tsv") => Form::Rows(Table::find(&excerpt.start, options)?),
         (None, _) if excerpt.start.trim().is_empty() || has_columns(&excerpt.start) => {
-            Form::Rows(header::find(&excerpt.start, options)?)
+            Form::Rows(Table::find(&excerpt.start, options)?)
         }
         (None, _) => {
             let message = "the format follows neither from the name of the file nor from its first lines";
@@ -62,8 +65,9 @@ pub fn find(excerpt: &Excerpt, options: ReadOptions) -> Result<Form, ImportError
         }
     };
     let is_for_csv = options.separator.is_some() || options.header.is_some() || options.columns.is_some();
-    if is_for_csv && form.format() != RecordFormat::Csv {
-        let message = format!("--separator, --header and --columns are for csv files, and {} is none", options.file);
+    if (is_for_csv || options.escape.is_some()) && form.format() != RecordFormat::Csv {
+        let message =
+            format!("--separator, --escape, --header and --columns are for csv files, and {} is none", options.file);
         return Err(ImportError::usage(message, "use --format csv if it is one"));
     }
     Ok(form)
@@ -101,6 +105,9 @@ fn json(excerpt: &Excerpt, options: ReadOptions) -> Result<Form, ImportError> {
             format!("{} looks like csv, not like JSON", options.file),
             "nothing was imported. Use --format csv if it is a csv file",
         ));
+    }
+    if let Some(response) = dynamodb::response(excerpt) {
+        return Ok(Form::DynamoDb(response));
     }
     let is_array = text.starts_with('[');
     if !is_array && !has_long_object(text, excerpt.is_whole) && !has_more_behind_object(text) {

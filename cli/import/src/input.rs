@@ -7,6 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::compression::Compression;
 use crate::error::ImportError;
 
 #[derive(Debug, Clone)]
@@ -14,11 +15,14 @@ pub struct Input {
     /// The path as the user gave it.
     pub path: PathBuf,
     pub is_piped: bool,
+    compression: Option<Compression>,
     file: Arc<File>,
 }
 
-/// Reads the input from its start, independently of other readers.
-pub struct FromStart {
+/// Reads the decompressed input from its start, independently of other readers.
+pub type FromStart = Box<dyn Read + Send>;
+
+struct FileReader {
     file: Arc<File>,
     offset: u64,
 }
@@ -40,7 +44,7 @@ impl Input {
             ));
         }
         match metadata.is_file() {
-            true => Ok(Input { path: path.to_owned(), is_piped: false, file: Arc::new(file) }),
+            true => Input::of_file(path, file),
             false => Input::spool(path, file),
         }
     }
@@ -50,11 +54,22 @@ impl Input {
         let copy = tempfile::tempfile().and_then(|mut file| io::copy(&mut pipe, &mut file).map(|_| file));
         let file =
             copy.map_err(|source| ImportError::Spool { path: path.to_owned(), directory: env::temp_dir(), source })?;
-        Ok(Input { path: path.to_owned(), is_piped: true, file: Arc::new(file) })
+        Ok(Input { is_piped: true, ..Input::of_file(path, file)? })
+    }
+
+    fn of_file(path: &Path, file: File) -> Result<Input, ImportError> {
+        let input = Input { path: path.to_owned(), is_piped: false, compression: None, file: Arc::new(file) };
+        let mut magic = Vec::new();
+        input.read().take(4).read_to_end(&mut magic).map_err(|error| input.read_error(error))?;
+        Ok(Input { compression: Compression::of(&magic), ..input })
     }
 
     pub fn read(&self) -> FromStart {
-        FromStart { file: Arc::clone(&self.file), offset: 0 }
+        let file = FileReader { file: Arc::clone(&self.file), offset: 0 };
+        match self.compression {
+            Some(compression) => compression.decoder(file),
+            None => Box::new(file),
+        }
     }
 
     pub fn file(&self) -> &File {
@@ -66,7 +81,7 @@ impl Input {
     }
 }
 
-impl Read for FromStart {
+impl Read for FileReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.file.read_at(buffer, self.offset)?;
         self.offset += read as u64;

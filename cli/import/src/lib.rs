@@ -9,6 +9,8 @@
 //!
 //! Left out on purpose: the cluster, checkpoints, argument parsing and the terminal. They are in the CLI.
 
+mod compression;
+mod duplicates;
 mod entries;
 mod error;
 pub mod export;
@@ -30,10 +32,11 @@ mod wrong_encoding;
 
 pub use encoding_rs::Encoding;
 
+pub use self::duplicates::{Duplicates, REMEMBERED_KEYS};
 pub use self::error::ImportError;
 pub use self::file::ImportFile;
 pub use self::fingerprint::Fingerprint;
-pub use self::options::{ReadOptions, RecordFormat};
+pub use self::options::{Escape, ReadOptions, RecordFormat};
 pub use self::record::{Content, Expiry, Record};
 pub use self::source::Source;
 pub use self::table::rows::RepeatedHeader;

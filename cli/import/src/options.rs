@@ -10,11 +10,24 @@ pub struct ReadOptions<'a> {
     pub encoding: Option<&'static Encoding>,
     /// The field that has the key.
     pub key: &'a str,
+    /// The fields with further parts of the key.
+    pub more_keys: &'a [String],
+    /// The field to store instead of the whole record.
+    pub value: Option<&'a str>,
+    pub escape: Option<Escape>,
     pub separator: Option<u8>,
     /// The line of the header, counted from 1.
     pub header: Option<u64>,
     /// The names of the columns, if there is no header.
     pub columns: Option<&'a [String]>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Escape {
+    /// A backslash in a CSV file is ordinary text.
+    None,
+    /// `\"` is a quote, and `\\` is a backslash.
+    Backslash,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -52,6 +52,16 @@ pub enum Expiry {
 /// What the reader of a format returns: the line on which a record begins, the byte offset of its end, and its content.
 pub type Found = (u64, u64, Result<Content, String>);
 
+/// Joins the parts of a key with `/`.
+pub fn joined_key(mut parts: impl Iterator<Item = Result<String, String>>) -> Result<Bytes, String> {
+    let mut key = parts.next().transpose()?.unwrap_or_default();
+    for part in parts {
+        key.push('/');
+        key.push_str(&part?);
+    }
+    checked_key(key)
+}
+
 pub fn checked_key(key: impl Into<Bytes>) -> Result<Bytes, String> {
     let key = key.into();
     match key.len() {

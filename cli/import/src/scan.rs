@@ -23,8 +23,11 @@ const BLOCK_BYTES: usize = 32;
 #[derive(Debug)]
 pub struct Scan {
     pub encoding: &'static Encoding,
-    /// The hash of the input's bytes, before decoding.
+    /// The hash of the input's bytes, after decompression and before decoding.
     pub hash: String,
+    /// The number of those bytes.
+    pub size: u64,
+    pub has_backslash: bool,
     /// Lines that are not blank.
     pub filled_lines: u64,
     pub excerpt: Excerpt,
@@ -51,6 +54,7 @@ impl Scan {
         }
         let mut text = Text::new(Hashed { from: input.read(), hash: Xxh3::new() }, encoding);
         let (mut start, mut end, mut lines, mut length) = (Vec::new(), Vec::new(), Lines::default(), 0);
+        let mut has_backslash = false;
         loop {
             let part = match text.fill_buf() {
                 Ok([]) => break,
@@ -70,15 +74,17 @@ impl Scan {
             end.extend_from_slice(&part[part.len().saturating_sub(END_BYTES)..]);
             end.drain(..end.len().saturating_sub(END_BYTES));
             lines.read(part);
+            has_backslash |= memchr::memchr(b'\\', part).is_some();
             length += part.len();
             let consumed = part.len();
             text.consume(consumed);
         }
         let is_whole = start.len() == length;
         let start = String::from_utf8(start).expect("each part that the decoder writes is UTF-8");
+        let size = text.position;
         let hash = format!("{:032x}", text.into_inner().hash.digest128());
         let filled_lines = lines.filled + u64::from(lines.is_filled);
-        Ok(Scan { encoding, hash, filled_lines, excerpt: Excerpt { start, is_whole, end } })
+        Ok(Scan { encoding, hash, size, has_backslash, filled_lines, excerpt: Excerpt { start, is_whole, end } })
     }
 }
 
@@ -123,7 +129,7 @@ fn not_text(input: &Input, reason: NotText) -> ImportError {
             NotText::Workbook | NotText::Zip => {
                 "save the sheet as CSV, or unpack the archive, and import that".to_owned()
             }
-            NotText::Gzip => format!("`gunzip -c {path} | starling import BUCKET -` imports it"),
+            NotText::Gzip | NotText::Tar => "unpack it, and import its content".to_owned(),
             NotText::Binary => "have its program write csv or JSON, and import that".to_owned(),
             NotText::Utf32 => format!("`iconv -f UTF-32 -t UTF-8 {path} | starling import BUCKET -` imports it"),
         },

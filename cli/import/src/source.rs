@@ -2,16 +2,17 @@
 
 use std::io;
 
-use encoding_rs::Encoding;
 use starling_core::name::BucketType;
 
+use crate::duplicates::{Duplicates, REMEMBERED_KEYS, SeenKeys};
 use crate::entries::{next_entry, open_export};
 use crate::error::ImportError;
 use crate::export::Lines;
 use crate::form::Form;
 use crate::input::{FromStart, Input};
+use crate::json::next_line;
 use crate::json::objects::Objects;
-use crate::json::{check_key_field, element_record, next_line, object_record};
+use crate::json::selection::Selection;
 use crate::record::Record;
 use crate::scan::Scan;
 use crate::table::rows::{RepeatedHeader, Rows, check_quotes, next_row, open_rows};
@@ -19,8 +20,8 @@ use crate::text::Text;
 
 pub struct Source {
     input: Input,
-    encoding: &'static Encoding,
-    field: String,
+    selection: Selection,
+    keys: SeenKeys,
     records: u64,
     reader: Reader,
 }
@@ -35,52 +36,57 @@ enum Reader {
 impl Source {
     /// # Errors
     /// An export is incomplete.
-    pub(crate) fn open(input: &Input, scan: &Scan, form: Form, field: &str) -> Result<Source, ImportError> {
+    pub(crate) fn open(input: &Input, scan: &Scan, form: Form, selection: Selection) -> Result<Source, ImportError> {
         let text = Text::new(input.read(), scan.encoding);
         let reader = match form {
             Form::Lines => Reader::Lines { text, line: 0 },
             Form::Objects => Reader::Objects(Objects::new(text)),
+            Form::DynamoDb(_) => Reader::Objects(Objects::in_envelope(text)),
             Form::Rows(table) => Reader::Rows(Box::new(open_rows(text, table, input)?)),
             Form::Export => {
                 let (header, lines) = open_export(text, scan, input)?;
                 Reader::Export(lines, header.bucket_type.unwrap_or_default())
             }
         };
-        let (input, field) = (input.clone(), field.to_owned());
-        Ok(Source { input, encoding: scan.encoding, field, records: 0, reader })
+        Ok(Source { input: input.clone(), selection, keys: SeenKeys::new(REMEMBERED_KEYS), records: 0, reader })
     }
 
     /// Fails early for mistakes that all records are likely to share: a wrong key field, or spaces around quotes.
-    pub(crate) fn check_first(&self) -> Result<(), ImportError> {
-        let mut text = Text::new(self.input.read(), self.encoding);
-        let first = match &self.reader {
-            Reader::Lines { .. } => next_line(&mut text, &mut 0),
-            Reader::Objects(_) => Objects::new(text).next(),
-            Reader::Rows(rows) => return check_quotes(open_rows(text, rows.table.clone(), &self.input)?, &self.input),
+    pub(crate) fn check_first(self) -> Result<(), ImportError> {
+        let first = match self.reader {
+            Reader::Lines { mut text, .. } => next_line(&mut text, &mut 0),
+            Reader::Objects(mut objects) => objects.next(),
+            Reader::Rows(rows) => return check_quotes(*rows, &self.input),
             Reader::Export(..) => return Ok(()),
         };
         let first = first.map_err(|error| self.input.read_error(error))?;
         let Some((_, Ok(text))) = first else { return Ok(()) };
-        check_key_field(&text, &self.field)
+        self.selection.check(&text)
     }
 
     /// # Errors
     /// The input cannot be read.
     pub fn next_record(&mut self) -> Result<Option<Record>, ImportError> {
-        let (input, field) = (&self.input, self.field.as_str());
+        let (input, selection) = (&self.input, &self.selection);
         let reading = |error: io::Error| input.read_error(error);
         let read = match &mut self.reader {
             Reader::Lines { text, line } => next_line(text, line)
                 .map_err(reading)?
-                .map(|(line, record)| (line, text.position, record.and_then(|record| object_record(record, field)))),
+                .map(|(line, record)| (line, text.position, record.and_then(|record| selection.line_record(record)))),
             Reader::Objects(objects) => objects.next().map_err(reading)?.map(|(line, record)| {
-                (line, objects.text.position, record.and_then(|text| element_record(&text, field)))
+                (line, objects.text.position, record.and_then(|text| selection.element_record(&text)))
             }),
             Reader::Rows(rows) => next_row(rows, input)?,
             Reader::Export(lines, _) => next_entry(lines, input)?,
         };
         let Some((line, end, content)) = read else { return Ok(None) };
         self.records += 1;
+        // An export repeats a key for each sibling.
+        if let Ok(content) = &content
+            && !content.is_exported()
+        {
+            self.keys.add(&content.key, line);
+        }
         Ok(Some(Record { number: self.records, line, end, content }))
     }
 
@@ -90,6 +96,11 @@ impl Source {
             Reader::Export(_, bucket_type) => bucket_type,
             Reader::Lines { .. } | Reader::Objects(_) | Reader::Rows(_) => BucketType::Default,
         }
+    }
+
+    /// The records so far that repeat a key.
+    pub fn duplicates(&self) -> Duplicates {
+        self.keys.duplicates
     }
 
     /// The rows so far that repeat the header.

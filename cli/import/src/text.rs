@@ -17,8 +17,10 @@ pub enum NotText {
     Zip,
     #[error("a workbook")]
     Workbook,
-    #[error("compressed")]
+    #[error("compressed twice")]
     Gzip,
+    #[error("a tar archive")]
+    Tar,
     #[error("binary")]
     Binary,
     #[error("in UTF-32")]
@@ -32,6 +34,7 @@ pub fn encoding_of(start: &[u8], named: Option<&'static Encoding>) -> Result<&'s
         [0xd0, 0xcf, 0x11, 0xe0, ..] => return Err(NotText::Workbook),
         [0x1f, 0x8b, ..] => return Err(NotText::Gzip),
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(NotText::Utf32),
+        _ if matches!(start.get(257..265), Some(b"ustar\x0000" | b"ustar  \0")) => return Err(NotText::Tar),
         _ => {}
     }
     if let Some(encoding) = Encoding::for_bom(start).map(|(encoding, _)| encoding).or(named) {

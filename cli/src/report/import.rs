@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use starling_admin::blob::Blob;
 use starling_admin::bucket_names::NamedBucket;
 use starling_admin::units::{count, latency, plural, size};
+use starling_import::{Duplicates, REMEMBERED_KEYS};
 
 use crate::output::{Kind, Page, Report, Tone, shortened};
 
@@ -47,6 +48,8 @@ pub struct ImportReport {
     pub carried: u64,
     /// All failed records. An import ends after 1,000 of them, or if too many in a row get no answer.
     pub failures: Vec<RecordFailure>,
+    #[serde(flatten)]
+    pub duplicates: DuplicateKeys,
     /// The size of the values that were written.
     pub bytes: u64,
     /// The duration of this run.
@@ -62,6 +65,9 @@ pub struct ImportReport {
     /// `--replace` does not apply to exports of plain values: siblings would overwrite each other.
     #[serde(skip)]
     pub is_export: bool,
+    /// `--ttl` was given.
+    #[serde(skip)]
+    pub has_ttl: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
@@ -86,6 +92,8 @@ pub struct VerifyReport {
     pub failed: u64,
     /// The first 1,000 records that do not match.
     pub failures: Vec<RecordFailure>,
+    #[serde(flatten)]
+    pub duplicates: DuplicateKeys,
     /// The duration of this run.
     pub elapsed_ms: u64,
     /// Records per second.
@@ -93,6 +101,34 @@ pub struct VerifyReport {
     /// `true` if the file is an export that may lack writes of its source; otherwise absent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub may_be_incomplete: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct ImportPreview {
+    /// The name of the file, as given.
+    pub file: String,
+    /// The number of records.
+    pub records: u64,
+    /// The keys of the first three valid records.
+    pub first_keys: Vec<Blob>,
+    /// The size of all values.
+    pub bytes: u64,
+    /// Records that are malformed.
+    pub failed: u64,
+    /// The first 1,000 malformed records.
+    pub failures: Vec<RecordFailure>,
+    #[serde(flatten)]
+    pub duplicates: DuplicateKeys,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct DuplicateKeys {
+    /// Records that repeat the key of an earlier record of the file. The siblings of an export do not count.
+    pub duplicates: u64,
+    /// The line of the first such record, or `null`.
+    pub first_duplicate_line: Option<u64>,
+    /// The file has too many keys to compare them all, so `duplicates` is a lower bound.
+    pub may_have_more_duplicates: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -123,6 +159,38 @@ pub enum Problem {
     Request(Kind),
 }
 
+impl RecordFailure {
+    /// A malformed record is never retried, because it would fail again. A corrected file starts a new import.
+    pub fn malformed(record: u64, line: u64, message: String) -> RecordFailure {
+        RecordFailure { record, line, key: None, kind: Problem::Malformed, message, again: false }
+    }
+}
+
+impl From<Duplicates> for DuplicateKeys {
+    fn from(Duplicates { records, first_line, is_lower_bound }: Duplicates) -> DuplicateKeys {
+        DuplicateKeys {
+            duplicates: records,
+            first_duplicate_line: first_line,
+            may_have_more_duplicates: is_lower_bound,
+        }
+    }
+}
+
+impl DuplicateKeys {
+    fn show(&self, page: &mut Page) {
+        if let Some(line) = self.first_duplicate_line {
+            let (records, line) = (plural(self.duplicates, "record"), count(line));
+            page.labelled("note:", Tone::Warn, format!(
+                "the file has {records} with the key of an earlier record, the first on line {line}. Records that share a \
+                 key are lost or become siblings: add a further --key to keep them apart"
+            ));
+        }
+        if self.may_have_more_duplicates {
+            page.prose(format!("only the first {} keys were fully checked for duplicates", count(REMEMBERED_KEYS)));
+        }
+    }
+}
+
 impl ImportReport {
     /// Whether running the same command again retries any record.
     pub fn again(&self) -> bool {
@@ -145,6 +213,9 @@ impl ImportReport {
                 "{} had another value, and kept it: --replace overwrites instead",
                 plural(self.kept, "key")
             ));
+        }
+        if self.has_ttl && self.repeated + self.unchanged > 0 {
+            page.prose("values that were stored already keep their expiry: --replace applies --ttl to them");
         }
         if self.repeated > 0 && self.skipped == 0 && !self.is_export {
             page.prose("records that were imported before are left as they are: --replace writes them again");
@@ -198,6 +269,7 @@ impl Report for ImportReport {
         let (records, rate) = (plural(self.records, "record"), rate(self.elapsed_ms, self.per_second));
         page.line(format!("{records}: {counts}; {} {rate}", size(self.bytes)));
         self.show_remarks(page);
+        self.duplicates.show(page);
         show_failures(&self.failures, self.failed, page);
         if self.unchecked > 0 {
             let records = plural(self.unchecked, "earlier record");
@@ -223,10 +295,24 @@ impl Report for VerifyReport {
             (self.failed, "failed", false),
         ]);
         page.line(format!("{}: {counts}; {}", plural(self.records, "record"), rate(self.elapsed_ms, self.per_second)));
+        self.duplicates.show(page);
         show_failures(&self.failures, self.wrong() + self.failed, page);
         if !self.complete {
             page.line("the verification is not complete");
         }
+    }
+}
+
+impl Report for ImportPreview {
+    fn show(&self, page: &mut Page) {
+        let counts = listed(&[(self.records - self.failed, "valid", true), (self.failed, "malformed", false)]);
+        page.line(format!("{}: {counts}; {}; nothing was written", plural(self.records, "record"), size(self.bytes)));
+        if !self.first_keys.is_empty() {
+            let keys: Vec<String> = self.first_keys.iter().map(|key| shortened(&key.line())).collect();
+            page.line(format!("first keys: {}", keys.join(", ")));
+        }
+        self.duplicates.show(page);
+        show_failures(&self.failures, self.failed, page);
     }
 }
 
@@ -273,6 +359,27 @@ pub mod tests {
             per_second: 5_157,
             may_be_incomplete: true,
             ..VerifyReport::default()
+        }
+    }
+
+    pub fn preview() -> ImportPreview {
+        ImportPreview {
+            file: "p.jsonl".to_owned(),
+            records: 3,
+            first_keys: vec![Blob("bash".into()); 2],
+            bytes: 2048,
+            failed: 1,
+            failures: report().failures[..1].to_vec(),
+            duplicates: Duplicates { records: 1, first_line: Some(2), is_lower_bound: false }.into(),
+        }
+    }
+
+    #[test]
+    fn each_report_mentions_duplicate_keys() {
+        let imported = ImportReport { duplicates: preview().duplicates, ..report() };
+        let verified = VerifyReport { duplicates: preview().duplicates, ..verification() };
+        for text in [preview().text(), imported.text(), verified.text()] {
+            assert!(text.contains("has 1 record with the key of an earlier record"), "{text}");
         }
     }
 

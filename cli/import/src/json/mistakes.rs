@@ -1,8 +1,15 @@
 //! Explains why a text is not a JSON object, and what the user can do about it. No message contains the data.
 
+use std::collections::BTreeMap;
+
 use serde_json::value::RawValue;
 
-use crate::error::{ImportError, offer_fields};
+use crate::error::{ImportError, SUGGESTED, offer_fields, printable};
+use crate::json::field;
+
+/// Hints leave out fields that are nested deeper, or have longer names.
+const HINT_DEPTH: usize = 3;
+const HINT_NAME_BYTES: usize = 200;
 
 /// Common mistakes in JSON, each with its explanation.
 const NOT_JSON: [(&str, &str); 7] = [
@@ -39,33 +46,54 @@ pub fn malformed(text: &[u8], error: &serde_json::Error) -> String {
 }
 
 /// The error for a first record that lacks the key field. `fields` are the fields that the record has.
-pub fn no_key<'a>(key: &str, fields: impl IntoIterator<Item = (&'a str, &'a RawValue)>) -> ImportError {
-    let mut fields: Vec<(&str, &str)> = fields.into_iter().map(|(name, value)| (name, value.get())).collect();
-    fields.sort_unstable();
-    let may_be_key = |value: &str| value.starts_with(|c: char| c == '"' || c == '-' || c.is_ascii_digit());
-    let names: Vec<String> =
-        fields.iter().filter(|(_, value)| may_be_key(value)).map(|(name, _)| (*name).to_owned()).collect();
-    if !names.is_empty() || fields.is_empty() {
-        return ImportError::no_key_field(key, offer_fields(&names));
+pub fn no_key(key: &str, fields: &BTreeMap<String, &RawValue>) -> ImportError {
+    let paths = key_paths(fields, HINT_DEPTH);
+    let has_key = fields.values().any(|value| field::scalar(value).is_some());
+    let mut hints = Vec::new();
+    if !paths.is_empty() || fields.is_empty() {
+        hints.push(offer_fields(&paths));
     }
-    match fields.iter().find(|(_, value)| value.starts_with('[')) {
-        Some((list, _)) => ImportError::no_key_field(
-            key,
-            format!(
-                "if the records are in `{list}`, import that: `jq -c '.\"{list}\"[]' FILE | starling import BUCKET - --key {key}`"
-            ),
-        ),
-        None => ImportError::no_key_field(
-            key,
-            "no field is text or a number, as keys are: if the records are in a field, import that",
-        ),
+    if let Some((list, _)) = fields.iter().find(|(name, value)| is_list_of_records(name, value)) {
+        hints.push(format!(
+            "if the records are in `{list}`, import that: `jq -c '.\"{list}\"[]' FILE | starling import BUCKET - --key {key}`"
+        ));
+    } else if !has_key && !fields.is_empty() {
+        hints.push(
+            "no field is text or a number at the top level, so if a field holds all the records, import that"
+                .to_owned(),
+        );
     }
+    ImportError::no_key_field(key, hints.join("; "))
+}
+
+/// The reason for a record whose key field has an unsuitable type.
+pub fn not_a_key(path: &str, value: &RawValue) -> String {
+    let reason = format!("field `{path}` is neither text nor a number");
+    match key_paths(&field::children(value), HINT_DEPTH).first() {
+        Some(inner) => format!("{reason}: --key can name a field in it, such as {path}.{}", printable(inner)),
+        None => reason,
+    }
+}
+
+/// The first paths that `--key` can name, outer fields first.
+fn key_paths(fields: &BTreeMap<String, &RawValue>, depth: usize) -> Vec<String> {
+    let named = fields.iter().filter(|(name, _)| name.len() <= HINT_NAME_BYTES);
+    let (keys, others): (Vec<_>, Vec<_>) = named.partition(|(_, value)| field::scalar(value).is_some());
+    let nested = others.into_iter().filter(|_| depth > 1).flat_map(|(name, value)| {
+        key_paths(&field::children(value), depth - 1).into_iter().map(move |path| format!("{name}.{path}"))
+    });
+    // One path more than the hint lists makes the hint end with an ellipsis.
+    keys.into_iter().map(|(name, _)| name.clone()).chain(nested).take(SUGGESTED + 1).collect()
+}
+
+/// The name becomes part of a command that people paste, so it must not be able to end its quotes.
+fn is_list_of_records(name: &str, value: &RawValue) -> bool {
+    let elements = value.get().strip_prefix('[');
+    elements.is_some_and(|text| text.trim_start().starts_with('{')) && !name.contains(['\'', '"', '\\', '`'])
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
 
     #[test]
@@ -90,8 +118,8 @@ mod tests {
     #[test]
     fn only_fields_that_can_be_keys_are_offered() {
         let hint = |text: &str| {
-            let fields: BTreeMap<&str, &RawValue> = serde_json::from_str(text).unwrap();
-            no_key("id", fields).hint().unwrap().to_owned()
+            let fields: BTreeMap<String, &RawValue> = serde_json::from_str(text).unwrap();
+            no_key("id", &fields).hint().unwrap().to_owned()
         };
         assert!(hint(r#"{"b":"x","a":-1,"c":[],"d":null}"#).ends_with("there are a, b"));
         assert!(hint(r#"{"n":{},"data":[{"id":1}]}"#).contains(r#"jq -c '."data"[]' FILE"#));

@@ -10,6 +10,8 @@ use crate::lines::LineCounter;
 pub struct Objects<R> {
     pub text: R,
     is_in_array: bool,
+    /// Tracks the object around the array, if there is one.
+    envelope: Option<Extent>,
     lines: LineCounter,
 }
 
@@ -50,7 +52,12 @@ impl Extent {
 
 impl<R: BufRead> Objects<R> {
     pub fn new(text: R) -> Objects<R> {
-        Objects { text, is_in_array: false, lines: LineCounter::default() }
+        Objects { text, is_in_array: false, envelope: None, lines: LineCounter::default() }
+    }
+
+    /// Reads the elements of an array in an object, and skips the rest of that object.
+    pub fn in_envelope(text: R) -> Objects<R> {
+        Objects { envelope: Some(Extent::default()), ..Objects::new(text) }
     }
 
     /// The first line and the text of the next record, which may be malformed. A record that is too long is skipped.
@@ -84,10 +91,13 @@ impl<R: BufRead> Objects<R> {
     fn skip_to_value(&mut self) -> io::Result<bool> {
         loop {
             let Some(byte) = self.text.fill_buf()?.first().copied() else { return Ok(false) };
-            match byte {
-                b'[' if !self.is_in_array => self.is_in_array = true,
-                b']' => self.is_in_array = false,
-                b' ' | b'\t' | b'\r' | b'\n' | b',' => {}
+            match (byte, &mut self.envelope) {
+                (_, Some(envelope)) if !self.is_in_array && (byte != b'[' || envelope.is_in_string) => {
+                    envelope.step(byte);
+                }
+                (b'[', _) if !self.is_in_array => self.is_in_array = true,
+                (b']', _) => self.is_in_array = false,
+                (b' ' | b'\t' | b'\r' | b'\n' | b',', _) => {}
                 _ => return Ok(true),
             }
             self.lines.step(byte);

@@ -41,7 +41,15 @@ pub fn find(start: &str, options: ReadOptions) -> Result<Table, ImportError> {
             check_ruler(&rows[found + 1..], options.file)?;
             let width = width(rows[found].fields.len(), &rows[found + 1..]);
             let is_spaced = is_spaced(&rows[found]);
-            best = Some(Table { separator: *separator, skipped: found + 1, width, header, key_column, is_spaced });
+            best = Some(Table {
+                separator: *separator,
+                skipped: found + 1,
+                width,
+                header,
+                key_column,
+                is_spaced,
+                ..Table::default()
+            });
         }
     }
     let table = best.ok_or_else(|| no_key_column::explain(readings, options))?;

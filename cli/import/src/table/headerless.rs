@@ -34,6 +34,7 @@ pub fn table(readings: &[(u8, Vec<Row>)], names: &[String], options: ReadOptions
         key_column,
         width: width(names.len(), &rows[skipped..]),
         is_spaced: records.iter().all(|row| is_spaced(row)),
+        ..Table::default()
     })
 }
 

@@ -3,30 +3,59 @@
 //! `preview.rs` parses the first rows with each possible separator. From those rows, `header.rs` or `headerless.rs`
 //! determines the [`Table`]. If that fails, `no_key_column.rs` explains why. `rows.rs` then reads the records.
 
+pub mod backslashes;
 pub mod cells;
-pub mod header;
+mod header;
 mod headerless;
 mod no_key_column;
 pub mod preview;
 pub mod quotes;
 pub mod rows;
 
+use crate::error::{ImportError, offer_fields};
+use crate::options::{Escape, ReadOptions};
+
 /// The reader appends this row to the file. If a quote is never closed, this text ends up inside the last row instead.
 const END_ROW: &str = "\n\u{0}\u{1}\u{2}\u{1}\u{0}\n";
 pub const UNCLOSED: &str = "a quote is never closed, so the rest of the file belongs to this row";
 
 /// The structure of a CSV file.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Table {
     pub separator: u8,
     /// The number of rows above the first record, including the header. Blank lines do not count.
     pub skipped: usize,
     pub header: Vec<String>,
     pub key_column: usize,
+    pub more_key_columns: Vec<usize>,
+    pub value_column: Option<usize>,
+    /// Quotes and backslashes are escaped with a backslash.
+    pub is_escaped: bool,
     /// The maximum number of fields in a row. The fields beyond the header have to be empty.
     pub width: usize,
     /// A space follows each separator, and is not part of the next value.
     pub is_spaced: bool,
+}
+
+impl Table {
+    pub fn find(start: &str, options: ReadOptions) -> Result<Table, ImportError> {
+        let mut table = if options.escape == Some(Escape::Backslash) {
+            let table = header::find(&backslashes::masked(start), options)?;
+            let header = table.header.iter().map(|name| backslashes::unescaped(name)).collect();
+            Table { header, is_escaped: true, ..table }
+        } else {
+            header::find(start, options)?
+        };
+        let names = &table.header;
+        for key in options.more_keys {
+            let column =
+                preview::column(names, key).ok_or_else(|| ImportError::no_key_field(key, offer_fields(names)))?;
+            table.more_key_columns.push(column);
+        }
+        let value_column = |name| preview::column(names, name).ok_or_else(|| ImportError::no_value_field(name, names));
+        table.value_column = options.value.map(value_column).transpose()?;
+        Ok(table)
+    }
 }
 
 fn reader(separator: u8) -> csv::ReaderBuilder {

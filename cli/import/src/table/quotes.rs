@@ -34,7 +34,7 @@ pub struct FoundRow {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+pub enum Place {
     /// Before the first byte of a value.
     Start,
     /// After spaces at the start of a value.
@@ -44,6 +44,21 @@ enum Place {
     /// After a quote in a quoted value: the value ends here, or the quote is doubled.
     AfterQuote,
     SpacesAfterQuote,
+}
+
+impl Place {
+    pub fn after(self, byte: u8, is_value_end: bool) -> Place {
+        match (self, byte) {
+            (Place::Quoted, b'"') => Place::AfterQuote,
+            (Place::Quoted, _) | (Place::AfterQuote, b'"') => Place::Quoted,
+            _ if is_value_end => Place::Start,
+            (Place::Start, b'"') => Place::Quoted,
+            (Place::Start | Place::Spaces, b' ') => Place::Spaces,
+            (Place::AfterQuote | Place::SpacesAfterQuote, b' ') => Place::SpacesAfterQuote,
+            // The CSV reader takes the rest of the value as it is.
+            _ => Place::Unquoted,
+        }
+    }
 }
 
 impl Quotes {
@@ -98,16 +113,7 @@ impl Quotes {
         if let Some(row) = self.rows.back_mut() {
             row.misplaced = row.misplaced.or(misplaced);
         }
-        self.place = match (self.place, byte) {
-            (Place::Quoted, b'"') => Place::AfterQuote,
-            (Place::Quoted, _) | (Place::AfterQuote, b'"') => Place::Quoted,
-            _ if is_value_end => Place::Start,
-            (Place::Start, b'"') => Place::Quoted,
-            (Place::Start | Place::Spaces, b' ') => Place::Spaces,
-            (Place::AfterQuote | Place::SpacesAfterQuote, b' ') => Place::SpacesAfterQuote,
-            // The CSV reader takes the rest of the value as it is.
-            _ => Place::Unquoted,
-        };
+        self.place = self.place.after(byte, is_value_end);
         self.is_in_row &= !is_row_end || self.place != Place::Start;
     }
 }

@@ -8,7 +8,8 @@ use starling_core::coordinate::MAX_OBJECT_BYTES;
 
 use crate::error::{ImportError, plural};
 use crate::input::{FromStart, Input};
-use crate::record::{Content, Found, checked_key};
+use crate::record::{Content, Found, joined_key};
+use crate::table::backslashes::{Masker, unescaped};
 use crate::table::quotes::{FoundRow, Quotes, SPACED_QUOTE};
 use crate::table::{END_ROW, Table, UNCLOSED, cells, is_end_row, is_unclosed, reader};
 use crate::text::Text;
@@ -21,7 +22,7 @@ pub const SHORT_ROW: &str = "a value that contains a line break needs quotes, an
 pub struct Rows {
     /// Reads the file and then `END_ROW`, which shows whether each quote is closed.
     file: csv::Reader<io::Chain<CheckedRows<Text<FromStart>>, &'static [u8]>>,
-    pub table: Table,
+    table: Table,
     pub repeated: RepeatedHeader,
 }
 
@@ -46,6 +47,7 @@ impl RepeatedHeader {
 /// an unclosed quote would load the rest of the file into memory.
 struct CheckedRows<R> {
     from: R,
+    masker: Option<Masker>,
     quotes: Quotes,
     /// The number of bytes left before the current row is too long.
     left: usize,
@@ -60,6 +62,9 @@ impl<R: Read> Read for CheckedRows<R> {
         let most = buffer.len().min(self.left);
         let read = self.from.read(&mut buffer[..most])?;
         self.left -= read;
+        if let Some(masker) = &mut self.masker {
+            masker.mask(&mut buffer[..read]);
+        }
         self.quotes.read(&buffer[..read]);
         Ok(read)
     }
@@ -67,7 +72,8 @@ impl<R: Read> Read for CheckedRows<R> {
 
 /// Skips the rows up to the header.
 pub fn open_rows(text: Text<FromStart>, table: Table, input: &Input) -> Result<Rows, ImportError> {
-    let checked = CheckedRows { from: text, quotes: Quotes::new(table.separator), left: MAX_ROW_BYTES };
+    let masker = table.is_escaped.then(Masker::default);
+    let checked = CheckedRows { from: text, masker, quotes: Quotes::new(table.separator), left: MAX_ROW_BYTES };
     let mut file = reader(table.separator).from_reader(checked.chain(END_ROW.as_bytes()));
     let mut row = csv::StringRecord::new();
     for _ in 0..table.skipped {
@@ -105,6 +111,9 @@ pub fn next_row(rows: &mut Rows, input: &Input) -> Result<Option<Found>, ImportE
         let Some(FoundRow { line, misplaced, .. }) = quotes.take_until(position) else { continue };
         if row.iter().all(|field| cells::trim(field).is_empty()) {
             continue;
+        }
+        if table.is_escaped {
+            row = row.iter().map(unescaped).collect();
         }
         if is_header(&row, table) {
             repeated.add(line);
@@ -144,7 +153,11 @@ fn row_record(row: &csv::StringRecord, table: &Table) -> Result<Content, String>
     }
     let unspaced = |field| if *is_spaced { str::trim_start_matches(field, ' ') } else { field };
     let fields: Vec<&str> = row.iter().take(header.len()).map(unspaced).map(cells::shown).collect();
-    let key = checked_key(cells::key(fields[*key_column], &header[*key_column])?)?;
+    let key_columns = std::iter::once(key_column).chain(&table.more_key_columns);
+    let key = joined_key(key_columns.map(|column| cells::key(fields[*column], &header[*column])))?;
+    if let Some(column) = table.value_column {
+        return Ok(Content::plain(key, fields[column].to_owned().into()));
+    }
     let value = serde_json::to_vec(&RowObject { header, fields: &fields })
         .map_err(|_| "it cannot be written as JSON".to_owned())?;
     Ok(Content::plain(key, value.into()))
@@ -168,7 +181,7 @@ mod tests {
 
     #[test]
     fn a_row_that_is_too_long_is_not_loaded() {
-        let mut limited = CheckedRows { from: &b"1,\"open"[..], quotes: Quotes::new(b','), left: 5 };
+        let mut limited = CheckedRows { from: &b"1,\"open"[..], masker: None, quotes: Quotes::new(b','), left: 5 };
         let mut row = Vec::new();
         let error = limited.read_to_end(&mut row).unwrap_err();
         assert!(error.to_string().contains("a quote is never closed") && row == b"1,\"op", "{error}");

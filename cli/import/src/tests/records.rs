@@ -5,6 +5,7 @@ use std::path::Path;
 use bytes::Bytes;
 
 use crate::input::Input;
+use crate::json::selection::Selection;
 use crate::scan::Scan;
 use crate::table::UNCLOSED;
 use crate::table::quotes::{SPACED_QUOTE, TEXT_AFTER_QUOTE};
@@ -27,7 +28,8 @@ fn read(format: RecordFormat, field: &str, text: &str) -> Vec<(u64, u64, Pair)> 
     let input = Input::open(&path).unwrap();
     let scan = Scan::of(&input, None).unwrap();
     let options = ReadOptions { file: "records", format: Some(format), key: field, ..ReadOptions::default() };
-    let mut source = Source::open(&input, &scan, form::find(&scan.excerpt, options).unwrap(), field).unwrap();
+    let mut source =
+        Source::open(&input, &scan, form::find(&scan.excerpt, options).unwrap(), Selection::new(options)).unwrap();
     let utf8 = |bytes: Bytes| String::from_utf8(bytes.to_vec()).unwrap();
     std::iter::from_fn(|| source.next_record().unwrap())
         .map(|r| (r.number, r.line, r.content.map(|content| (utf8(content.key), utf8(content.value)))))

@@ -19,6 +19,7 @@ use starling_core::name::BucketName;
 use starling_core::quorum::Level;
 use starling_import::{Content, Expiry, Record};
 
+use crate::args::Ttl;
 use crate::commands::import::ImportArgs;
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Kind};
@@ -89,7 +90,7 @@ impl IntoFuture for Job {
             let Record { number, line, end, content } = self.record;
             let outcome = match content {
                 Ok(content) => self.worker.import(number, line, &content, self.was_imported).await?,
-                Err(reason) => malformed(number, line, reason),
+                Err(reason) => Outcome::Failed(RecordFailure::malformed(number, line, reason), None),
             };
             Some(RecordResult { number, end, outcome })
         }
@@ -97,16 +98,12 @@ impl IntoFuture for Job {
     }
 }
 
-/// A malformed record is never retried, because it would fail again. A corrected file starts a new import.
-fn malformed(record: u64, line: u64, message: String) -> Outcome {
-    Outcome::Failed(RecordFailure { record, line, key: None, kind: Problem::Malformed, message, again: false }, None)
-}
-
 /// What the jobs of all records share.
 pub struct Worker {
     bucket: Bucket,
     names: Names,
     action: Action,
+    ttl: Option<Ttl>,
     r: Level,
     pr: Level,
     timeout: Duration,
@@ -143,6 +140,7 @@ impl Worker {
             bucket,
             names: session.names.clone(),
             action: if args.verify { Action::Compare } else { store },
+            ttl: args.ttl,
             r,
             pr: args.pr,
             timeout: args.timeout,
@@ -219,7 +217,8 @@ impl Worker {
             Action::Store { replace, w, pw } if self.bucket.name().is_typed() => {
                 if typed_read.is_none() {
                     let read = self.read(content).await?;
-                    if holds(&read, content) {
+                    let renews_ttl = replace && self.ttl.is_some();
+                    if holds(&read, content) && !renews_ttl {
                         return Ok(Attempt::Done(Outcome::Unchanged));
                     }
                     let lacks_parts = |live: &Bytes| is_partly_written(self.bucket.name(), &content.value, live);
@@ -259,7 +258,7 @@ impl Worker {
             }
             Action::Store { replace: true, w, pw } => {
                 let read = self.read(content).await?;
-                if read.siblings().len() == 1 && holds(&read, content) {
+                if read.siblings().len() == 1 && holds(&read, content) && self.ttl.is_none() {
                     return Ok(Attempt::Done(Outcome::Unchanged));
                 }
                 let request = self.request_id(content, read.context().as_ref());
@@ -331,10 +330,13 @@ impl Worker {
         let Content { key, value, expiry, metadata } = content;
         let saved = SavedValue { key, value, metadata };
         let put = || {
-            let put = match expiry {
-                Expiry::BucketDefault => saved.put(&self.bucket, &self.clock),
-                Expiry::Never => saved.put_until(&self.bucket, &self.clock, None),
-                Expiry::At(until) => saved.put_until(&self.bucket, &self.clock, Some(*until)),
+            let put = match (expiry, self.ttl) {
+                (Expiry::BucketDefault, None) => saved.put(&self.bucket, &self.clock),
+                (Expiry::BucketDefault, Some(Ttl::After(ttl))) => saved.put(&self.bucket, &self.clock).ttl(ttl),
+                (Expiry::BucketDefault, Some(Ttl::Never)) | (Expiry::Never, _) => {
+                    saved.put_until(&self.bucket, &self.clock, None)
+                }
+                (Expiry::At(until), _) => saved.put_until(&self.bucket, &self.clock, Some(*until)),
             };
             // A strict key could take a fixed id for a retry of an earlier import. The condition makes a repetition harmless.
             let put = match self.bucket.name().is_strict() {

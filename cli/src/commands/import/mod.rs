@@ -7,11 +7,13 @@
 //!
 //! The request id of a record is a hash of its bucket, key and value. So a record that is sent again makes no sibling.
 //!
-//! `--verify` uses the same path, but its jobs only read and compare, and it saves no checkpoint.
+//! `--verify` uses the same path, but its jobs only read and compare, and it saves no checkpoint. `--dry-run` only reads
+//! the file (`dry_run.rs`).
 
 mod checkpoint;
 mod clock;
 mod counts;
+mod dry_run;
 mod job;
 mod pipeline;
 pub(super) mod progress;
@@ -28,13 +30,17 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use starling_admin::clock::ClusterClock;
+use starling_admin::units::plural;
 use starling_client::DEFAULT_BULK_CONCURRENCY;
 use starling_core::name::BucketType;
 use starling_core::object::SiblingMode;
 use starling_core::quorum::Level;
-use starling_import::{Encoding, ImportError, ImportFile, ReadOptions, RecordFormat, parse_encoding};
+use starling_core::wall::Lifetime;
+use starling_import::{
+    Encoding, Escape, ImportError, ImportFile, ReadOptions, RecordFormat, RepeatedHeader, parse_encoding,
+};
 
-use crate::args::{BucketArg, Global, WriteQuorum, parse_duration};
+use crate::args::{BucketArg, Global, Ttl, WriteQuorum, parse_duration, parse_ttl};
 use crate::commands::import::pipeline::Import;
 use crate::connect::session::Session;
 use crate::output::{Failure, Out};
@@ -48,14 +54,17 @@ Examples:
   starling import packages packages.jsonl --key Package --verify
   starling import carts carts.jsonl        from `starling export`
   starling import views views.jsonl --type counters
-  gunzip -c people.csv.gz | starling import people - --key email
+  starling import readings readings.csv.gz --key device --key at --dry-run
+  starling import names users.jsonl --key user.id --value user.name --ttl 30d
+  xzcat people.csv.xz | starling import people - --key email
 
 Each line of a jsonl file is a JSON object, and is stored as it is. The elements of a JSON array are stored without the spaces \
 and line breaks between their parts. Each row of a CSV file becomes a JSON object of strings, named by the header; empty rows \
 and repeated headers are skipped. A value like =\"007\" is stored as 007.
 
 --key names the field with the key, which is text or a number. Numbers are kept as written, so 7 and 7.0 are two keys. In a CSV \
-file, spaces around the key do not belong to it, and upper and lower case may differ in the header.
+file, spaces around the key do not belong to it, and upper and lower case may differ in the header. Several --key are joined with /. \
+In JSON, a.b names the field b in the field a. The report counts the records that repeat a key.
 
 A CSV file may have commas, semicolons, tabs or | between its columns, and a title above its header. If it has no header, \
 --columns names the columns. UTF-8 and UTF-16 are recognised; name any other encoding with --encoding. A file that can be read in \
@@ -65,10 +74,10 @@ Excel leaves out empty columns at the end of some rows. Rows that are shorter or
 value that lacks its quotes looks the same. In the sheet, delete notes beside the table, and add a last column that has a name \
 and a value in each row.
 
-A pipe is first copied to a temporary file in TMPDIR.
+gzip and zstd are decompressed. A pipe is first copied to a temporary file in TMPDIR.
 
 An export is restored with all siblings and expiry times. Values that are still there do not change. Expired values are left \
-out. --key and --replace do not apply.
+out. --key, --value, --ttl and --replace do not apply.
 
 An export of counters, sets or maps needs its --type. A key that has another value keeps it, so nothing counts twice. \
 --replace gives such a key the exported value. The same holds for --type strict, which also takes JSON and CSV files.
@@ -93,9 +102,15 @@ pub struct ImportArgs {
     /// The format of the file [default: from its first lines and its name]
     #[arg(long, value_name = "FORMAT", value_parser = format_parser())]
     format: Option<RecordFormat>,
-    /// The field with the key
+    /// The field with the key; repeat the option to join several fields with /
     #[arg(long, value_name = "FIELD", default_value = "key")]
-    key: String,
+    key: Vec<String>,
+    /// Store only this field [default: the whole record]
+    #[arg(long, value_name = "FIELD")]
+    value: Option<String>,
+    /// Let each value expire this long after it is written, or `never` [default: the bucket's TTL]
+    #[arg(long, value_name = "DURATION", value_parser = parse_ttl, conflicts_with = "verify")]
+    ttl: Option<Ttl>,
     /// The encoding of the file, such as windows-1252 [default: UTF-8 or UTF-16]
     #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
     encoding: Option<&'static Encoding>,
@@ -108,6 +123,12 @@ pub struct ImportArgs {
     /// The names of the columns of a CSV file without a header, such as id,name,city
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = parse_column, conflicts_with = "header")]
     columns: Option<Vec<String>>,
+    /// Whether a backslash escapes quotes in a CSV file, as in the files of cqlsh
+    #[arg(long, value_name = "STYLE", value_parser = escape_parser())]
+    escape: Option<Escape>,
+    /// Only check the file, without a cluster: show its first keys, repeated keys and malformed records
+    #[arg(long, conflicts_with = "verify")]
+    dry_run: bool,
     /// Read each key first, and overwrite its values; skip values that are equal
     #[arg(long)]
     replace: bool,
@@ -135,12 +156,19 @@ pub struct ImportArgs {
 
 pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     check_read_levels(&args)?;
+    if let Some(Ttl::After(ttl)) = args.ttl {
+        Lifetime::try_from(ttl).map_err(|error| Failure::usage(error.to_string()))?;
+    }
     let file = args.file.display().to_string();
+    let (key, more_keys) = args.key.split_first().expect("--key has a default");
     let options = ReadOptions {
         file: &file,
         format: args.format,
         encoding: args.encoding,
-        key: &args.key,
+        key,
+        more_keys,
+        value: args.value.as_deref(),
+        escape: args.escape,
         separator: args.separator,
         header: args.header,
         columns: args.columns.as_deref(),
@@ -169,14 +197,13 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
         return Err(Failure::usage("--replace would let each sibling of a key overwrite the one before")
             .hint("import the export into an empty bucket, or without --replace"));
     }
-    if input.may_be_incomplete() {
-        out.warn(format!(
-            "the export in {file} may be incomplete, because members of its cluster were unreachable. It can lack keys, and \
-             have old values or deleted keys. Export again when these members are back"
-        ));
+    if format == RecordFormat::Export && (args.value.is_some() || args.ttl.is_some()) {
+        return Err(Failure::usage(format!("{file} is an export, which keeps its values and expiry times"))
+            .hint("leave out --value and --ttl"));
     }
-    if let Some(key) = input.total_row() {
-        out.warn(format!("the last row of {file} seems to be a total: if it is no record, delete the key `{key}`"));
+    warn_about(&input, &file, out);
+    if args.dry_run {
+        return dry_run::run(source, &file, out);
     }
     let session = Session::open(global, args.timeout).await?;
     session.check_read(&bucket, args.r, args.pr)?;
@@ -196,6 +223,28 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
         regions::check_counters(input.records()?, &bucket, &session, global).await?;
     }
     Ok(code)
+}
+
+fn warn_about(input: &ImportFile, file: &str, out: &Out) {
+    if input.may_be_incomplete() {
+        out.warn(format!(
+            "the export in {file} may be incomplete, because members of its cluster were unreachable. It can lack keys, and \
+             have old values or deleted keys. Export again when these members are back"
+        ));
+    }
+    if let Some(key) = input.total_row() {
+        out.warn(format!("the last row of {file} seems to be a total: if it is no record, delete the key `{key}`"));
+    }
+    if let Some(warning) = input.warning() {
+        out.warn(warning);
+    }
+}
+
+fn warn_about_header(RepeatedHeader { rows, line }: RepeatedHeader, file: &str, out: &Out) {
+    if rows > 0 {
+        let rows = plural(rows, "row");
+        out.warn(format!("left out {rows} of {file} with the same text as its header, the first on line {line}"));
+    }
 }
 
 fn check_read_levels(args: &ImportArgs) -> Result<(), Failure> {
@@ -229,6 +278,11 @@ fn format_parser() -> impl TypedValueParser<Value = RecordFormat> {
     })
 }
 
+fn escape_parser() -> impl TypedValueParser<Value = Escape> {
+    PossibleValuesParser::new(["backslash", "none"])
+        .map(|name| if name == "none" { Escape::None } else { Escape::Backslash })
+}
+
 fn parse_separator(text: &str) -> Result<u8, String> {
     match text.as_bytes() {
         b"tab" | b"\\t" => Ok(b'\t'),
@@ -259,6 +313,19 @@ fn reading_options(args: &ImportArgs) -> String {
     if let Some(names) = &args.columns {
         let _ = write!(options, " --columns '{}'", names.join(","));
     }
+    if args.escape == Some(Escape::Backslash) {
+        options.push_str(" --escape backslash");
+    }
+    if let Some(field) = &args.value {
+        let _ = write!(options, " --value '{field}'");
+    }
+    match args.ttl {
+        Some(Ttl::After(ttl)) => {
+            let _ = write!(options, " --ttl '{}'", humantime::format_duration(ttl));
+        }
+        Some(Ttl::Never) => options.push_str(" --ttl never"),
+        None => {}
+    }
     options
 }
 
@@ -283,6 +350,16 @@ mod tests {
         let reading = |options: &[&str]| reading_options(&parse(options).unwrap());
         assert_eq!(reading(&[]), "", "as in checkpoints from before there was --columns");
         assert_eq!(reading(&["--columns", "id, full name"]), " --columns 'id,full name'");
+    }
+
+    #[test]
+    fn a_checkpoint_is_only_for_the_same_values_and_ttl() {
+        let reading = |options: &[&str]| reading_options(&parse(options).unwrap());
+        assert_eq!(reading(&["--escape", "none"]), "");
+        assert_eq!(
+            reading(&["--ttl=60m", "--value=v", "--escape=backslash"]),
+            " --escape backslash --value 'v' --ttl '1h'"
+        );
     }
 
     #[test]

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use futures::stream::{Stream, StreamExt as _};
 use starling_admin::bucket_names::NamedBucket;
 use starling_admin::clock::ClusterClock;
-use starling_admin::units::{millis, plural};
+use starling_admin::units::millis;
 use starling_client::Many;
-use starling_import::{Fingerprint, ImportFile, RecordFormat, RepeatedHeader, Source};
+use starling_import::{Duplicates, Fingerprint, ImportFile, RecordFormat, RepeatedHeader, Source};
 use tokio::time::MissedTickBehavior;
 
 use crate::commands::import::checkpoint::{Checkpoint, MOST_FAILED};
@@ -19,7 +19,7 @@ use crate::commands::import::counts::Counts;
 use crate::commands::import::job::{Job, Outcome, RecordResult, Worker};
 use crate::commands::import::progress::{Position, Progress, REDRAW_EVERY};
 use crate::commands::import::state::{Options, StateFile};
-use crate::commands::import::{ImportArgs, reader, reading_options};
+use crate::commands::import::{ImportArgs, reader, reading_options, warn_about_header};
 use crate::connect::session::Session;
 use crate::output::{Failure, Kind, Out, listen_for_ctrl_c};
 use crate::report::import::{ImportReport, RecordFailure, VerifyReport};
@@ -54,6 +54,7 @@ pub struct Import {
     has_gaps: bool,
     counts: Counts,
     repeated_header: RepeatedHeader,
+    duplicates: Duplicates,
     end: End,
     interrupted: bool,
     /// The run ends after this many records in a row without an answer.
@@ -72,7 +73,7 @@ impl Import {
                     cluster: session.layout().cluster().to_string(),
                     bucket: args.bucket.name().as_arguments(),
                     format: format.name().to_owned(),
-                    key: args.key.clone(),
+                    key: args.key.join(" --key "),
                     replace: args.replace,
                     reading: reading_options(args),
                 };
@@ -86,7 +87,7 @@ impl Import {
         if checkpoint.done > 0 {
             out.note(format!("continuing after record {} of an earlier import", checkpoint.done));
         }
-        let progress = Progress::new(input.size, out.shows_progress());
+        let progress = Progress::new(file.size(), out.shows_progress());
         let (counts, started) = (Counts::default(), Instant::now());
         let most_unanswered = u64::from(args.concurrency).clamp(FEWEST_UNANSWERED, MOST_UNANSWERED);
         Ok(Import {
@@ -98,6 +99,7 @@ impl Import {
             has_gaps: false,
             counts,
             repeated_header: RepeatedHeader::default(),
+            duplicates: Duplicates::default(),
             end: End::Early,
             interrupted: false,
             most_unanswered,
@@ -114,13 +116,10 @@ impl Import {
         clock: ClusterClock,
         out: &Out,
     ) -> Result<ExitCode, Failure> {
-        let file = args.file.display();
+        let file = args.file.display().to_string();
         let halted = self.work(args, source, session, clock).await?;
-        if let RepeatedHeader { rows: rows @ 1.., line } = self.repeated_header {
-            self.progress.clear();
-            let rows = plural(rows, "row");
-            out.warn(format!("left out {rows} of {file} with the same text as its header, the first on line {line}"));
-        }
+        self.progress.clear();
+        warn_about_header(self.repeated_header, &file, out);
         if self.is_empty() {
             out.warn(format!("{file} has no records"));
         }
@@ -155,7 +154,7 @@ impl Import {
         let wants = move |number| checkpoint.wants(number) || checkpoint.has_imported(number);
         let reader = tokio::task::spawn_blocking(move || {
             let read = reader::read(&mut source, wants, &sender, &reader_stop);
-            (read, source.repeated_header())
+            (read, source.repeated_header(), source.duplicates())
         });
         let jobs = Many::of(records.map(move |record| Job {
             was_imported: earlier.has_imported(record.number),
@@ -163,9 +162,10 @@ impl Import {
             worker: Arc::clone(&worker),
         }));
         let halted = self.collect(jobs.at_once(args.concurrency.into()).outcomes(), &stop).await?;
-        let (read, repeated_header) =
+        let (read, repeated_header, duplicates) =
             reader.await.map_err(|_| Failure::failed("the thread that reads the file has panicked"))?;
         self.repeated_header = repeated_header;
+        self.duplicates = duplicates;
         let unchanged = self.input.check_unchanged().map_err(Failure::from);
         self.end = match (&unchanged, &read) {
             (Err(_), _) => End::Outdated,
@@ -320,7 +320,6 @@ impl Import {
     }
 
     fn finish(&self, args: &ImportArgs) -> Result<ImportReport, Failure> {
-        self.progress.clear();
         let (elapsed_ms, per_second) = self.pace();
         let report = ImportReport {
             bucket: NamedBucket::of(&args.bucket.name()),
@@ -338,11 +337,13 @@ impl Import {
             failed: self.failed(),
             carried: self.failed().saturating_sub(self.counts.failed),
             failures: self.failures(),
+            duplicates: self.duplicates.into(),
             bytes: self.counts.bytes,
             elapsed_ms,
             per_second,
             may_be_incomplete: self.may_be_incomplete,
             outdated: self.end == End::Outdated,
+            has_ttl: args.ttl.is_some(),
             is_export: self.format == RecordFormat::Export,
         };
         match &self.state {
@@ -353,7 +354,6 @@ impl Import {
     }
 
     fn verification(&self, args: &ImportArgs) -> VerifyReport {
-        self.progress.clear();
         let (elapsed_ms, per_second) = self.pace();
         VerifyReport {
             bucket: NamedBucket::of(&args.bucket.name()),
@@ -366,6 +366,7 @@ impl Import {
             missing: self.counts.missing,
             failed: self.counts.failed,
             failures: self.failures(),
+            duplicates: self.duplicates.into(),
             elapsed_ms,
             per_second,
             may_be_incomplete: self.may_be_incomplete,

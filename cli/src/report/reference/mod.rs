@@ -86,6 +86,7 @@ fn data() -> Vec<Section> {
         Section::of("locate", &locate::tests::report()),
         Section::of("import", &import::tests::report()),
         Section::of("import --verify", &import::tests::verification()),
+        Section::of("import --dry-run", &import::tests::preview()),
         Section::of("export", &export::tests::report()),
         export_lines().iter().fold(Section::of_text("The export file", EXPORT_FILE), Section::and),
         Section::of("backup create", &backup::tests::point()),

@@ -1,0 +1,76 @@
+//! Takes the key and the value out of a JSON object. No error contains a value.
+
+use bytes::Bytes;
+use serde_json::value::RawValue;
+
+use crate::error::ImportError;
+use crate::json::objects::compact;
+use crate::json::{field, mistakes};
+use crate::options::ReadOptions;
+use crate::record::{Content, joined_key};
+
+/// The paths that `--key` and `--value` name.
+#[derive(Clone)]
+pub struct Selection {
+    keys: Vec<String>,
+    value: Option<String>,
+}
+
+impl Selection {
+    pub fn new(options: ReadOptions) -> Selection {
+        Selection {
+            keys: [&[options.key.to_owned()], options.more_keys].concat(),
+            value: options.value.map(str::to_owned),
+        }
+    }
+
+    /// Fails if the text is an object that lacks a selected field.
+    pub fn check(&self, text: &[u8]) -> Result<(), ImportError> {
+        let fields = || serde_json::from_slice(text).map(field::children).unwrap_or_default();
+        let is_missing = |path: &&String| matches!(field::at_path(text, path), Ok(None));
+        if let Some(key) = self.keys.iter().find(is_missing) {
+            return Err(mistakes::no_key(key, &fields()));
+        }
+        match self.value.iter().find(is_missing) {
+            Some(value) => Err(ImportError::no_value_field(value, &fields().into_keys().collect::<Vec<_>>())),
+            None => Ok(()),
+        }
+    }
+
+    pub fn line_record(&self, text: Vec<u8>) -> Result<Content, String> {
+        Ok(Content::plain(self.key(&text)?, self.value(text)?))
+    }
+
+    /// The formatting of an array is not part of its records, so whitespace is removed from the value.
+    pub fn element_record(&self, text: &[u8]) -> Result<Content, String> {
+        Ok(Content::plain(self.key(text)?, self.value(compact(text))?))
+    }
+
+    fn key(&self, text: &[u8]) -> Result<Bytes, String> {
+        if !text.starts_with(b"{") {
+            return Err(mistakes::not_an_object(text));
+        }
+        joined_key(self.keys.iter().map(|path| {
+            let found = required(text, path)?;
+            unquoted(field::scalar(found).ok_or_else(|| mistakes::not_a_key(path, found))?, path)
+        }))
+    }
+
+    fn value(&self, text: Vec<u8>) -> Result<Bytes, String> {
+        let Some(path) = &self.value else { return Ok(text.into()) };
+        unquoted(required(&text, path)?.get(), path).map(Bytes::from)
+    }
+}
+
+fn required<'a>(text: &'a [u8], path: &str) -> Result<&'a RawValue, String> {
+    let found = field::at_path(text, path).map_err(|error| mistakes::malformed(text, &error))?;
+    found.ok_or_else(|| format!("no field `{path}`"))
+}
+
+/// The text of a string. Any other value stays as it is written.
+fn unquoted(json: &str, path: &str) -> Result<String, String> {
+    match json.starts_with('"') {
+        true => serde_json::from_str(json).map_err(|_| format!("field `{path}` is malformed")),
+        false => Ok(json.to_owned()),
+    }
+}

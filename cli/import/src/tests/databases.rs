@@ -1,0 +1,140 @@
+//! The dumps of other databases: composite and nested keys, escapes, and compression.
+
+use std::io::Read as _;
+
+use crate::{Escape, ImportError, ImportFile, ReadOptions};
+
+fn key(key: &str) -> ReadOptions<'_> {
+    ReadOptions { file: "dump", key, ..ReadOptions::default() }
+}
+
+fn pair<'a>(name: &'a str, value: &'a str) -> ReadOptions<'a> {
+    ReadOptions { value: Some(value), ..key(name) }
+}
+
+fn open(bytes: impl AsRef<[u8]>, options: ReadOptions) -> Result<ImportFile, ImportError> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), bytes).unwrap();
+    ImportFile::open(file.path(), options)
+}
+
+/// Each record as `key=value`, or the reason why it is malformed.
+fn read(bytes: impl AsRef<[u8]>, options: ReadOptions) -> Vec<String> {
+    let mut source = open(bytes, options).unwrap().records().unwrap();
+    let records = std::iter::from_fn(|| source.next_record().unwrap()).map(|record| match record.content {
+        Ok(content) => String::from_utf8([content.key, content.value].join(&b'=')).unwrap(),
+        Err(reason) => reason,
+    });
+    records.collect()
+}
+
+/// The message and the hint.
+fn refusal(bytes: impl AsRef<[u8]>, options: ReadOptions) -> String {
+    let error = open(bytes, options).and_then(|file| file.records()).err().unwrap();
+    format!("{error}: {}", error.hint().unwrap_or_default())
+}
+
+fn gzip(bytes: &[u8]) -> Vec<u8> {
+    let mut packed = Vec::new();
+    flate2::read::GzEncoder::new(bytes, flate2::Compression::fast()).read_to_end(&mut packed).unwrap();
+    packed
+}
+
+#[test]
+fn several_fields_make_a_key_and_each_has_to_exist() {
+    for text in ["at,device,t\n5,a,warm\n", r#"{"at":5,"device":"a","t":"warm"}"#] {
+        assert_eq!(read(text, ReadOptions { more_keys: &["at".into()], ..pair("device", "t") }), ["a/5=warm"]);
+        assert!(refusal(text, ReadOptions { more_keys: &["x".into()], ..key("at") }).contains("`x` for the key"));
+        assert!(refusal(text, pair("at", "x")).ends_with("--value: there are at, device, t"));
+    }
+}
+
+#[test]
+fn a_name_with_a_dot_takes_precedence_over_a_nested_field() {
+    let text = r#"[{"a":{"b":1},"v":[1, 2.0]}, {"a.b":2,"a":{"b":3},"v":"\"x"}, {"a":4}, {"a":{"b":5}}]"#;
+    assert_eq!(read(text, pair("a.b", "v")), ["1=[1,2.0]", "2=\"x", "no field `a.b`", "no field `v`"]);
+}
+
+#[test]
+fn the_ids_of_mongoexport_are_keys() {
+    let id = |id: &str| read(format!(r#"{{"_id":{id},"n":9007199254740993}}"#), pair("_id", "n")).remove(0);
+    assert_eq!(id(r#"{"$oid":"65a1"}"#), "65a1=9007199254740993");
+    assert_eq!(id(r#"{"$date":{"$numberLong":"-1"}}"#), "-1=9007199254740993");
+    assert!(id(r#"{"$binary":{"base64":"AA==","subType":"04"}}"#).ends_with("such as _id.$binary.base64"));
+    assert!(id(r#"{"N":1,"S":2}"#).contains("--key"), "a part of a composite id is not unique");
+}
+
+#[test]
+fn the_hint_for_a_dynamodb_export_names_its_attributes() {
+    let text = r#"{"Item":{"id":{"S":"a"},"n":{"N":"1"}}}"#;
+    assert!(refusal(text, key("id")).contains("--key: there are Item.id, Item.n"));
+    for path in ["Item.id", "Item.id.S"] {
+        assert_eq!(read(text, pair(path, "Item.n.N")), ["a=1"]);
+    }
+}
+
+#[test]
+fn the_items_of_a_dynamodb_scan_are_its_records() {
+    let items = r#"[{"id": {"S": "a"}, "l": {"L": []}}, {"id": {"N": "2"}}]"#;
+    let page = |last: &str| format!("{{\n \"Items\": {items},\n \"Count\": 2,\n \"ScannedCount\": 2,\n {last}\n}}\n");
+    let (first, last) = (page(r#""LastEvaluatedKey": {"id": {"S": "[\""}}"#), page(r#""ConsumedCapacity": null"#));
+    let expected = [r#"a={"id":{"S":"a"},"l":{"L":[]}}"#, r#"2={"id":{"N":"2"}}"#];
+    assert_eq!(read(format!("{first}{last}"), key("id")), expected.repeat(2));
+    assert!(refusal(&last, key("key")).ends_with("there are id"));
+    assert_eq!([first, last].map(|text| open(text, key("id")).unwrap().warning().is_some()), [true, false]);
+    assert_eq!(read(page(r#""id": 7"#), pair("id", "Count")), ["7=2"], "an ordinary record");
+}
+
+#[test]
+fn the_escaped_quotes_of_cqlsh_need_an_option() {
+    let names = ["id", "v"].map(str::to_owned);
+    for (cell, value) in [
+        (r#"3\" nail"#, r#"3" nail"#),
+        (r#"\"a\"\\"#, r#""a"\"#),
+        (r#""[\"a\",\"b\"]""#, r#"["a","b"]"#),
+        (r#""nail, 3\"""#, r#"nail, 3""#),
+        (r#""3\", a\n\\""#, r#"3", a\n\"#),
+    ] {
+        for (header, columns) in [("id,v\r\n", None), ("", Some(&names[..]))] {
+            let (text, options) = (format!("{header}a,{cell}\r\nb,c\r\n"), ReadOptions { columns, ..pair("id", "v") });
+            assert!(refusal(&text, options).contains("--escape backslash"), "{text}");
+            let records = read(&text, ReadOptions { escape: Some(Escape::Backslash), ..options });
+            assert_eq!(records, [&format!("a={value}"), "b=c"]);
+        }
+    }
+    assert!(refusal("id,v\na,\\\0", ReadOptions { escape: Some(Escape::Backslash), ..key("id") }).contains("zero"));
+}
+
+#[test]
+fn other_backslashes_are_data() {
+    for (cell, value) in [(r#""C:\""#, r"C:\"), (r#""a\""b""#, r#"a\"b"#), (r#"["a\"b"]"#, r#"["a\"b"]"#)] {
+        assert_eq!(read(format!("id,v\na,{cell}\nb,5\""), pair("id", "v")), [&format!("a={value}"), "b=5\""]);
+    }
+    assert_eq!(read("id,v\na,3\\\"", ReadOptions { escape: Some(Escape::None), ..pair("id", "v") }), ["a=3\\\""]);
+    let warns = |cell: &str| open(format!("id,v\na,{cell}"), key("id")).unwrap().warning().is_some();
+    assert!(warns(r"a\\nb") && !warns(r"\\server\share"));
+}
+
+#[test]
+fn field_names_cannot_send_commands_to_the_terminal() {
+    for text in [r#"{"\u001b[2J":1}"#, r#"{"\u009b":[{}]}"#, "a,\x1b[2J\n", "id,\x1b,\x1b\n"] {
+        let refused = refusal(text, key("id"));
+        assert!(refused.contains(r"\u{") && !refused.contains(char::is_control), "{refused:?}");
+    }
+    assert!(read(r#"{"id":{"\u001b":1}}"#, key("id"))[0].ends_with(r"id.\u{1b}"));
+}
+
+#[test]
+fn concatenated_compressed_files_are_read_whole_or_refused() {
+    let parts = [&b"id\na\n"[..], b"b\n"];
+    for (file, parts) in
+        [("f.csv.gz", parts.map(gzip)), ("f.csv.zst", parts.map(|part| zstd::encode_all(part, 1).unwrap()))]
+    {
+        let (packed, options) = (parts.concat(), ReadOptions { file, ..pair("id", "id") });
+        assert_eq!(read(&packed, options), ["a=a", "b=b"]);
+        for length in (4..packed.len()).filter(|length| *length != parts[0].len()) {
+            assert!(refusal(&packed[..length], options).contains("decompression failed"), "{file} {length}");
+        }
+    }
+    assert!(refusal(gzip(&[&[0; 257][..], b"ustar  \0"].concat()), key("id")).contains("a tar archive"));
+}

@@ -1,0 +1,38 @@
+//! `starling import --dry-run`: reads all records, without a cluster and without a checkpoint.
+
+use std::process::ExitCode;
+
+use starling_admin::blob::Blob;
+use starling_import::{Record, Source};
+
+use crate::commands::import::checkpoint::MOST_FAILED;
+use crate::commands::import::warn_about_header;
+use crate::output::{FAILED, Failure, Out};
+use crate::report::import::{ImportPreview, RecordFailure};
+
+const SHOWN_KEYS: usize = 3;
+
+pub fn run(mut source: Source, file: &str, out: &Out) -> Result<ExitCode, Failure> {
+    let mut report = ImportPreview { file: file.to_owned(), ..ImportPreview::default() };
+    while let Some(Record { number, line, content, .. }) = source.next_record()? {
+        report.records = number;
+        match content {
+            Ok(content) => {
+                report.bytes += content.value.len() as u64;
+                if report.first_keys.len() < SHOWN_KEYS {
+                    report.first_keys.push(Blob(content.key));
+                }
+            }
+            Err(reason) => {
+                report.failed += 1;
+                if report.failures.len() < MOST_FAILED {
+                    report.failures.push(RecordFailure::malformed(number, line, reason));
+                }
+            }
+        }
+    }
+    report.duplicates = source.duplicates().into();
+    warn_about_header(source.repeated_header(), file, out);
+    out.print(&report)?;
+    Ok(if report.failed == 0 { ExitCode::SUCCESS } else { FAILED.into() })
+}
