@@ -424,7 +424,7 @@ async fn an_interactive_shell_completes_buckets_and_keys_and_saves_its_history()
 }
 
 /// Runs a command in a pseudoterminal. Returns its input, all its output so far, and the process.
-fn run_in_terminal(mut command: Command) -> (fs::File, Arc<Mutex<String>>, Child) {
+pub fn run_in_terminal(mut command: Command) -> (fs::File, Arc<Mutex<String>>, Child) {
     let controller = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
     grantpt(&controller).unwrap();
     unlockpt(&controller).unwrap();

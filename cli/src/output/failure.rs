@@ -64,7 +64,7 @@ pub enum Kind {
     OutOfBounds,
     /// The lock has another holder.
     LockHeld,
-    /// The token no longer holds the lock. `lock run` has stopped its command.
+    /// The token no longer holds the lock. `lock run` says whether it could stop its job.
     LockLost,
     /// The user has not confirmed the command.
     #[schemars(skip)]

@@ -20,7 +20,8 @@ struct Holder {
 impl Holder {
     fn start(cli: &Cli, duration: &str) -> Holder {
         let script = "trap '' TERM; sleep 300 & trap 'exit 42' TERM; echo $STARLING_LOCK_TOKEN $!; wait";
-        let mut command = cli.0.command(&["lock", "run", "job", "--duration", duration, "--", "sh", "-c", script]);
+        let mut command = cli.0.command(&["lock", "run", "job", "--duration", duration, "--grace", "1s"]);
+        command.args(["--", "sh", "-c", script]);
         let mut cli = Process(command.stdout(Stdio::piped()).spawn().unwrap());
         let line = blocking(|| BufReader::new(cli.0.stdout.take().unwrap()).lines().next().unwrap().unwrap());
         let (token, grandchild) = line.split_once(' ').unwrap();
@@ -59,6 +60,7 @@ async fn only_the_token_of_the_holder_renews_and_releases_a_lock() {
     assert_eq!(cli.json(0, "delete-all locks --type locks -y")["deleted"], 1);
     cli.refuses(2, "lock acquire job --duration 2h", "from 1 s to 3600 s");
     cli.refuses(2, "lock acquire job --holder=", "1 to 256 bytes");
+    assert_eq!(cli.text(2, "lock run job --grace 2h -- echo ran"), "");
     assert_eq!(cli.text(2, "lock run job --duration 10ms -- echo ran"), "");
     assert!(cli.json(0, "lock acquire job")["token"].as_u64().unwrap() > token);
 }

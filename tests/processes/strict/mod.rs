@@ -2,6 +2,7 @@
 
 mod commands;
 mod failures;
+mod lock_jobs;
 mod locks;
 mod recovery;
 

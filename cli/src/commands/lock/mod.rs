@@ -1,5 +1,9 @@
-//! `starling lock`. `supervisor.rs` runs a command under a lock, and `watchdog.rs` kills that command in time.
+//! `starling lock`. For `lock run`, `supervisor.rs` holds the lock, and `watchdog.rs` runs the job in a second process.
 
+mod descendants;
+mod lease_clock;
+mod schedule;
+mod signals;
 mod supervisor;
 pub mod watchdog;
 
@@ -15,10 +19,14 @@ use starling_client::{Error, LockGuard, Locks};
 use starling_core::name::{BucketName, BucketType};
 use starling_core::strict::Operation;
 
+use self::lease_clock::LeaseClock;
+use self::supervisor::Job;
 use crate::args::{Global, key_parser, parse_duration};
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Kind, NOT_FOUND, Out};
 use crate::report::strict::{LockChange, LockReport, LockState};
+
+const MAX_GRACE: Duration = Duration::from_secs(3600);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -36,11 +44,12 @@ Examples:
   starling lock run nightly -- ./report.sh
   starling lock run deploy --wait 10m -- sh -c 'echo $STARLING_LOCK_TOKEN'
 
-The command gets the fencing token in STARLING_LOCK_TOKEN. Its exit code is passed on, and signals are forwarded to it. It runs \
-in a process group of its own, so it cannot read from the terminal. When the command ends, the rest of its group is killed.
+The command gets the fencing token in STARLING_LOCK_TOKEN, and can use the terminal. Its exit code is passed on. The job is the \
+command with all its descendants, including daemons. Signals are forwarded to the job. When the command ends, the rest of the \
+job is stopped, and then the lock is released.
 
-If renewals fail, the group gets SIGTERM after 75% of the duration, and SIGKILL after 90%. The exit code is then 9. The group \
-is also killed if this process is killed, or is paused for that long.";
+If renewals fail or this process is paused, the job gets SIGTERM after 75% of the duration, and SIGKILL after 90%. The exit \
+code is then 9. The job is also killed if this process is killed.";
 
 /// Run a command under a lock, or acquire and release locks
 #[derive(Debug, Args)]
@@ -57,6 +66,9 @@ enum LockCommand {
     Run {
         #[command(flatten)]
         acquire: AcquireArgs,
+        /// How long children may clean up after the command has ended, from 0s to 1h
+        #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration)]
+        grace: Duration,
         /// The command and its arguments
         #[arg(last = true, required = true)]
         command: Vec<OsString>,
@@ -123,8 +135,12 @@ impl LockArgs {
 
 pub async fn run(args: LockArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let (lock, done, token) = match args.command {
-        LockCommand::Run { acquire, command } => {
-            return supervisor::run(&command, acquire.guard(global).await?, acquire.duration, out).await;
+        LockCommand::Run { acquire, grace, command } => {
+            if grace > MAX_GRACE {
+                return Err(Failure::usage("--grace can be at most 1h"));
+            }
+            let clock = LeaseClock::start(acquire.duration);
+            return supervisor::run(&Job { command, grace }, acquire.guard(global).await?, clock, out).await;
         }
         LockCommand::Show(lock) => return show(lock, global, out).await,
         LockCommand::Acquire(acquire) => {

@@ -1,34 +1,56 @@
-//! Runs the command of `starling lock run`: forwards signals to it, and stops it before the lease ends.
+//! The CLI's side of `starling lock run`: reports renewals and signals to the watchdog, and releases the lock after the job.
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _};
+use std::io::{self, BufRead as _, BufReader};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
-use std::process::{Command, ExitCode, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
+use std::pin::pin;
+use std::process::{Child, Command, ExitCode, ExitStatus};
+use std::time::Duration;
 
-use futures::{Stream, StreamExt as _, stream};
-use rustix::process::Signal;
+use futures::{FutureExt as _, StreamExt as _};
+use rustix::io::{FdFlags, fcntl_setfd};
+use rustix::process::{Pid, Signal, kill_process};
 use starling_client::LockGuard;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{MissedTickBehavior, interval};
 
-use super::watchdog::{FORWARDED, ProcessGroup};
+use super::descendants::Descendants;
+use super::lease_clock::LeaseClock;
+use super::schedule::Schedule;
+use super::signals::{self, FORWARDED};
+use super::watchdog::{self, Cause, Outcome, Update};
 use crate::output::{FAILED, Failure, Kind, Out};
 
-/// The command gets SIGTERM when this part of the lease is left, and SIGKILL when the next part is left.
-const TERM_MARGIN: f64 = 0.25;
-const KILL_MARGIN: f64 = 0.1;
-/// How often the lease is checked within its duration.
-const CHECKS: u32 = 50;
+/// How often the lease is reported within its duration.
+const REPORTS: u32 = 50;
+/// An error names at most this many processes.
+const NAMED_SURVIVORS: usize = 10;
+const LOST: &str = "the lock was released, taken over, or not renewed in time";
 
-pub async fn run(command: &[OsString], guard: LockGuard, duration: Duration, out: &Out) -> Result<ExitCode, Failure> {
-    let ended = supervise(command, &guard, duration).await;
+pub struct Job {
+    pub command: Vec<OsString>,
+    /// How long other processes of the job may outlive the command.
+    pub grace: Duration,
+}
+
+pub async fn run(job: &Job, guard: LockGuard, clock: LeaseClock, out: &Out) -> Result<ExitCode, Failure> {
+    let Outcome { cause, stopped } = supervise(job, &guard, clock, out)
+        .await
+        .unwrap_or_else(|error| Outcome { cause: Cause::Failed(error.to_string()), stopped: Ok(()) });
+    if let Err(survivors) = stopped {
+        guard.detach();
+        return Err(not_stopped(&cause, &survivors));
+    }
     let released = guard.release().await;
-    let Some(status) = ended.map_err(|error| Failure::io(format_args!("run {}", command[0].display()), &error))? else {
-        return Err(Failure::new(
-            Kind::LockLost,
-            "the command was stopped, because the lock was released, taken over, or not renewed in time",
-        )
-        .hint("`starling lock show` names the present holder; a longer --duration outlasts longer outages"));
+    let status = match cause {
+        Cause::Exited(status) => ExitStatus::from_raw(status),
+        Cause::LostBeforeStart => return Err(lost("not started")),
+        Cause::Lost => return Err(lost("stopped")),
+        Cause::Failed(error) => {
+            return Err(Failure::failed(format!("cannot run {}: {error}", job.command[0].display())));
+        }
     };
     if let Err(error) = released {
         out.warn(format!("the command has ended, but the release of the lock has failed: {error}"));
@@ -38,56 +60,72 @@ pub async fn run(command: &[OsString], guard: LockGuard, duration: Duration, out
     Ok(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(FAILED).into())
 }
 
-/// Returns `None` if the command was stopped because of the lease. Each return drops the group, which kills its processes.
-async fn supervise(command: &[OsString], guard: &LockGuard, duration: Duration) -> io::Result<Option<ExitStatus>> {
-    let left = || guard.valid_until().saturating_duration_since(Instant::now());
-    let (term_margin, kill_margin) = (duration.mul_f64(TERM_MARGIN), duration.mul_f64(KILL_MARGIN));
-    let (mut signals, mut exits) = (signals_to_forward()?, signal(SignalKind::child())?);
-    let mut group = ProcessGroup::new()?;
-    group.kill_at(guard.valid_until() - kill_margin)?;
-    if left() <= term_margin {
-        return Ok(None);
+/// An error means that no process was started.
+async fn supervise(job: &Job, guard: &LockGuard, mut clock: LeaseClock, out: &Out) -> io::Result<Outcome> {
+    let (mut signals, mut exits) = (signals::catch(&FORWARDED)?, signal(SignalKind::child())?);
+    let descendants = Descendants::follow()?;
+    let schedule = Schedule::new(clock.duration, job.grace, clock.end(guard.valid_until()));
+    let (mut watchdog, socket) = start_watchdog(job, guard.token(), &schedule)?;
+    let (mut loss, mut reports) = (pin!(guard.lost().fuse()), interval(clock.duration / REPORTS));
+    reports.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    while let Ok(None) = watchdog.try_wait() {
+        // A SIGSTOP for the job's process group stops the watchdog too.
+        let _ = kill_process(Pid::from_child(&watchdog), Signal::CONT);
+        let update = tokio::select! {
+            Some(caught) = signals.next() => Update::Signal { number: caught.as_raw(), is_typed: signals::is_typed(caught) },
+            () = &mut loss => Update::LeaseEnds(Duration::ZERO),
+            _ = reports.tick() => Update::LeaseEnds(clock.end(guard.valid_until())),
+            _ = exits.recv() => continue,
+        };
+        // The watchdog may have just ended.
+        drop(watchdog::send(&socket, &update));
     }
-    let mut child = Command::new(&command[0])
-        .args(&command[1..])
-        .env("STARLING_LOCK_TOKEN", guard.token().to_string())
-        // A read from the terminal would suspend the command, while this process kept the lock.
-        .stdin(if io::stdin().is_terminal() { Stdio::null() } else { Stdio::inherit() })
-        .process_group(group.id())
-        .spawn()?;
-    let mut is_stopping = false;
-    loop {
-        if let Some(status) = child.try_wait()? {
-            let is_killed = group.is_overdue() && status.signal() == Some(Signal::KILL.as_raw());
-            return Ok((!is_stopping && !is_killed).then_some(status));
-        }
-        if group.is_overdue() || left().is_zero() {
-            return Ok(None);
-        }
-        if !is_stopping && left() <= term_margin {
-            is_stopping = true;
-            group.signal(Signal::TERM);
-        }
-        if !is_stopping {
-            group.kill_at(guard.valid_until() - kill_margin)?;
-        }
-        tokio::select! {
-            Some(signal) = signals.next() => group.signal(signal),
-            _ = exits.recv() => {}
-            () = guard.lost() => {}
-            () = tokio::time::sleep(duration / CHECKS) => {}
-        }
-    }
+    let outcome = BufReader::new(socket).lines().next().and_then(|line| serde_json::from_str(&line.ok()?).ok());
+    Ok(outcome.unwrap_or_else(|| {
+        let stopped = descendants.kill();
+        out.warn(format!("the process {} has died, so the job got SIGKILL", watchdog::NAME));
+        Outcome { cause: Cause::Exited(Signal::KILL.as_raw()), stopped }
+    }))
 }
 
-/// Leaves out the signals that this process ignores, as under `nohup`. The command then ignores them too.
-fn signals_to_forward() -> io::Result<impl Stream<Item = Signal> + Unpin> {
-    let status = std::fs::read_to_string("/proc/self/status")?;
-    let ignored = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
-    let mut all = stream::SelectAll::new();
-    for kind in FORWARDED.into_iter().filter(|kind| ignored.unwrap_or(0) & (1 << (kind.as_raw() - 1)) == 0) {
-        let mut received = signal(SignalKind::from_raw(kind.as_raw()))?;
-        all.push(stream::poll_fn(move |cx| received.poll_recv(cx)).map(move |()| kind));
+fn start_watchdog(job: &Job, token: u64, schedule: &Schedule) -> io::Result<(Child, UnixStream)> {
+    let (socket, inherited) = UnixStream::pair()?;
+    fcntl_setfd(&inherited, FdFlags::empty())?;
+    let watchdog = Command::new("/proc/self/exe")
+        .arg0(watchdog::NAME)
+        .args([inherited.as_raw_fd().to_string(), serde_json::to_string(schedule)?])
+        .args(&job.command)
+        .env("STARLING_LOCK_TOKEN", token.to_string())
+        .spawn()?;
+    Ok((watchdog, socket))
+}
+
+fn lost(effect: &str) -> Failure {
+    Failure::new(Kind::LockLost, format!("the command was {effect}, because {LOST}"))
+        .hint("`starling lock show` names the present holder; a longer --duration outlasts longer outages")
+}
+
+fn not_stopped(cause: &Cause, survivors: &[i32]) -> Failure {
+    let pids: Vec<String> = survivors.iter().take(NAMED_SURVIVORS).map(|pid| format!("pid {pid}")).collect();
+    let pids = if pids.is_empty() { "a process that /proc hides".to_owned() } else { pids.join(", ") };
+    let message = format!("the job is still running, because SIGKILL did not end {pids}");
+    let failure = match cause {
+        Cause::Lost | Cause::LostBeforeStart => Failure::new(Kind::LockLost, format!("{LOST}; {message}")),
+        Cause::Exited(_) | Cause::Failed(_) => Failure::failed(message),
+    };
+    failure.hint("stop the job yourself, because the lock is no longer renewed; for a job that needs sudo, put sudo before `starling`")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_job_with_survivors_is_reported_as_running_and_never_as_a_success() {
+        for (cause, code) in [(Cause::Lost, 9), (Cause::Exited(0), 1)] {
+            let failure = not_stopped(&cause, &[7, 8]);
+            assert_eq!(failure.kind.code(), code);
+            assert!(failure.message.ends_with("still running, because SIGKILL did not end pid 7, pid 8"));
+        }
     }
-    Ok(all)
 }

@@ -1,102 +1,178 @@
-//! Kills the command of `starling lock run` in time, even if the CLI is killed or paused.
+//! Runs the job of `starling lock run`, and ends it in time even if the CLI is killed or paused.
 //!
-//! The watchdog is this binary under another name. It leads the process group of the command, and reads deadlines from a pipe.
-//! It kills the whole group when the pipe closes, or when the last deadline passes. A deadline is a time of the monotonic
-//! clock, so a delay in the pipe cannot extend it.
+//! The watchdog is this binary under another name. It is the parent of the command, and adopts the command's orphans. Its
+//! arguments are the number of a socket to the CLI, a [`Schedule`], and the command. It reads [`Update`]s from the socket as
+//! lines of JSON, and answers with one [`Outcome`]. It kills the job when the socket closes.
 
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::process::CommandExt as _;
-use std::process::{Child, Command, ExitCode, Stdio};
-use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::os::fd::{FromRawFd as _, RawFd};
+use std::os::unix::net::UnixStream;
+use std::process::{Command, ExitCode};
+use std::sync::mpsc::{self, Receiver, SyncSender};
+use std::time::Duration;
+use std::{env, thread};
 
-use rustix::process::{Pid, Signal, getpid, kill_process_group};
-use rustix::time::{ClockId, clock_gettime};
-use tokio::signal::unix::{SignalKind, signal};
+use rustix::io::{FdFlags, fcntl_setfd, retry_on_intr};
+use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process_group, setpgid, setsid, wait};
+use serde::{Deserialize, Serialize};
+
+use super::descendants::{Descendants, Process};
+use super::lease_clock::boot_time;
+use super::schedule::{Schedule, Step};
+use super::signals::{self, FORWARDED};
 
 /// The first argument of the watchdog's process.
 pub const NAME: &str = "lock-watchdog";
-/// The signals that the CLI forwards to the group.
-pub const FORWARDED: [Signal; 6] = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM, Signal::USR1, Signal::USR2];
+/// Timeouts stand still during a suspend, so the watchdog reads the clock at least this often.
+const CLOCK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A process group with a watchdog. Dropping this kills the group.
-pub struct ProcessGroup {
-    watchdog: Child,
-    deadline: Option<Instant>,
+#[derive(Serialize, Deserialize)]
+pub enum Update {
+    /// A boot time, so a delay in the socket cannot extend the lease.
+    LeaseEnds(Duration),
+    Signal {
+        number: i32,
+        is_typed: bool,
+    },
 }
 
-impl ProcessGroup {
-    /// Returns once the watchdog survives the signals that its group gets.
-    pub fn new() -> io::Result<ProcessGroup> {
-        let mut command = Command::new("/proc/self/exe");
-        command.arg0(NAME).process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut group = ProcessGroup { watchdog: command.spawn()?, deadline: None };
-        group.watchdog.stdout.as_mut().expect("the output is piped").read_exact(&mut [0])?;
-        Ok(group)
-    }
-
-    pub fn id(&self) -> i32 {
-        Pid::from_child(&self.watchdog).as_raw_nonzero().get()
-    }
-
-    /// Replaces the deadline.
-    pub fn kill_at(&mut self, deadline: Instant) -> io::Result<()> {
-        if self.deadline.replace(deadline) == Some(deadline) {
-            return Ok(());
-        }
-        // The clock is read first, so a pause in between can only make the deadline earlier.
-        let nanos = (monotonic_time() + deadline.saturating_duration_since(Instant::now())).as_nanos() as u64;
-        self.watchdog.stdin.as_mut().expect("the input is piped").write_all(&nanos.to_le_bytes())
-    }
-
-    pub fn is_overdue(&self) -> bool {
-        self.deadline.is_some_and(|deadline| deadline <= Instant::now())
-    }
-
-    /// Also wakes suspended processes, so that they can handle the signal.
-    pub fn signal(&self, signal: Signal) {
-        for signal in [signal, Signal::CONT] {
-            // The group may have ended. No other group can get its id before the watchdog is reaped.
-            let _ = kill_process_group(Pid::from_child(&self.watchdog), signal);
-        }
-    }
+#[derive(Serialize, Deserialize)]
+pub struct Outcome {
+    pub cause: Cause,
+    /// The result of [`Descendants::kill`].
+    pub stopped: Result<(), Vec<i32>>,
 }
 
-impl Drop for ProcessGroup {
-    fn drop(&mut self) {
-        self.signal(Signal::KILL);
-        drop(self.watchdog.wait());
-    }
+#[derive(Serialize, Deserialize)]
+pub enum Cause {
+    /// The command has ended with this wait status.
+    Exited(i32),
+    LostBeforeStart,
+    Lost,
+    Failed(String),
 }
 
-/// The `main` of the watchdog. An error kills the group too.
+enum Event {
+    Update(Update),
+    CliEnded,
+    CommandExited(i32),
+    JobEnded,
+}
+
+/// The `main` of the watchdog. If the watchdog ends without an outcome, the CLI kills the job.
 pub fn main() -> ExitCode {
-    drop(wait_for_deadline());
-    let _ = kill_process_group(getpid(), Signal::KILL);
-    ExitCode::FAILURE
+    serve(&env::args_os().collect::<Vec<_>>()).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
-fn wait_for_deadline() -> io::Result<()> {
+pub fn send(mut socket: &UnixStream, message: &impl Serialize) -> io::Result<()> {
+    socket.write_all((serde_json::to_string(message)? + "\n").as_bytes())
+}
+
+fn serve(args: &[OsString]) -> io::Result<()> {
+    let [_, socket, schedule, program, args @ ..] = args else { return Err(io::ErrorKind::InvalidInput.into()) };
+    let socket: RawFd = socket.to_string_lossy().parse().map_err(io::Error::other)?;
+    // SAFETY: the CLI has left this descriptor open for the watchdog, and nothing else in this process owns it.
+    let socket = unsafe { UnixStream::from_raw_fd(socket) };
+    fcntl_setfd(&socket, FdFlags::CLOEXEC)?;
+    let schedule = serde_json::from_slice(schedule.as_encoded_bytes())?;
+    let job = Descendants::follow()?;
+    let cause = run(Command::new(program).args(args), &job, schedule, &socket);
+    let cause = cause.unwrap_or_else(|error| Cause::Failed(error.to_string()));
+    send(&socket, &Outcome { cause, stopped: job.kill() })
+}
+
+fn run(command: &mut Command, job: &Descendants, mut schedule: Schedule, socket: &UnixStream) -> io::Result<Cause> {
+    let cli_group = Process::read("self").map(|this| this.group);
+    survive_signals()?;
+    let Step::WaitUntil(_) = schedule.step(boot_time()) else { return Ok(Cause::LostBeforeStart) };
+    let events = listen(start(command)?, socket.try_clone()?)?;
+    let (mut status, mut has_ended) = (None, false);
+    loop {
+        let now = boot_time();
+        let timeout = match schedule.step(now) {
+            _ if has_ended => break,
+            Step::Kill => break,
+            Step::Terminate => {
+                signal(job, Signal::TERM, None);
+                continue;
+            }
+            Step::WaitUntil(time) => time.saturating_sub(now).min(CLOCK_INTERVAL),
+        };
+        let Ok(event) = events.recv_timeout(timeout) else { continue };
+        match event {
+            Event::Update(Update::LeaseEnds(end)) => schedule.lease_ends(end),
+            Event::Update(Update::Signal { number, is_typed }) => {
+                let forwarded = Signal::from_named_raw(number).ok_or(io::ErrorKind::InvalidData)?;
+                signal(job, forwarded, cli_group.filter(|_| is_typed));
+                if ![Signal::USR1, Signal::USR2].contains(&forwarded) {
+                    schedule.signalled();
+                }
+            }
+            Event::CliEnded => return Ok(Cause::Lost),
+            Event::CommandExited(exited) => {
+                status = Some(exited);
+                schedule.command_exited(boot_time());
+            }
+            Event::JobEnded => has_ended = true,
+        }
+    }
+    Ok(status.filter(|_| !schedule.is_lost()).map_or(Cause::Lost, Cause::Exited))
+}
+
+/// Uses handlers, because the command would inherit ignored signals.
+fn survive_signals() -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let _context = runtime.enter();
-    for survived in FORWARDED.into_iter().chain([Signal::TSTP, Signal::TTIN, Signal::TTOU]) {
-        // The handler stays installed.
-        drop(signal(SignalKind::from_raw(survived.as_raw()))?);
-    }
-    let (send, deadlines) = mpsc::sync_channel(1);
-    std::thread::Builder::new().spawn(move || {
-        let mut nanos = [0; 8];
-        while io::stdin().read_exact(&mut nanos).is_ok() && send.send(u64::from_le_bytes(nanos)).is_ok() {}
-    })?;
-    writeln!(io::stdout())?;
-    let mut deadline = deadlines.recv().ok();
-    while let Some(nanos) = deadline {
-        deadline = deadlines.recv_timeout(Duration::from_nanos(nanos).saturating_sub(monotonic_time())).ok();
-    }
-    Ok(())
+    signals::catch(&[&FORWARDED[..], &[Signal::TSTP, Signal::TTIN, Signal::TTOU]].concat()).map(drop)
 }
 
-fn monotonic_time() -> Duration {
-    let time = clock_gettime(ClockId::Monotonic);
-    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+/// The watchdog leaves the CLI's process group, to survive a SIGKILL for that group. With a terminal, the command stays in
+/// that group, so that prompts and job control work. Otherwise it follows the watchdog, so that `kill 0` spares the caller.
+fn start(command: &mut Command) -> io::Result<Pid> {
+    if File::open("/dev/tty").is_err() {
+        setpgid(None, None)?;
+        return Ok(Pid::from_child(&command.spawn()?));
+    }
+    let pid = Pid::from_child(&command.spawn()?);
+    // The kernel would take a parent in another group of the same session for a shell with job control.
+    setsid()?;
+    Ok(pid)
+}
+
+/// The threads end with the process.
+fn listen(command: Pid, socket: UnixStream) -> io::Result<Receiver<Event>> {
+    let (updates, events) = mpsc::sync_channel(1);
+    let exits = updates.clone();
+    thread::Builder::new().spawn(move || read_updates(socket, &updates))?;
+    thread::Builder::new().spawn(move || reap(command, &exits))?;
+    Ok(events)
+}
+
+fn read_updates(socket: UnixStream, events: &SyncSender<Event>) {
+    for update in BufReader::new(socket).lines().map_while(|line| serde_json::from_str(&line.ok()?).ok()) {
+        let _ = events.send(Event::Update(update));
+    }
+    let _ = events.send(Event::CliEnded);
+}
+
+fn reap(command: Pid, events: &SyncSender<Event>) {
+    while let Ok(Some((pid, status))) = retry_on_intr(|| wait(WaitOptions::empty())) {
+        if pid == command {
+            let _ = events.send(Event::CommandExited(status.as_raw()));
+        }
+    }
+    let _ = events.send(Event::JobEnded);
+}
+
+/// Also wakes stopped processes, so that they can handle the signal.
+fn signal(job: &Descendants, signal: Signal, skipped_group: Option<i32>) {
+    let mut others = job.list();
+    others.retain(|process| process.group != getpid().as_raw_pid() && Some(process.group) != skipped_group);
+    for signal in [signal, Signal::CONT] {
+        // A signal for a group also reaches the children that were forked after the listing.
+        let _ = kill_process_group(getpid(), signal);
+        others.iter().for_each(|process| process.signal(signal));
+    }
 }

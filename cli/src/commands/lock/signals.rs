@@ -1,0 +1,54 @@
+//! Catches the signals that `lock run` forwards, and notes which came from the keyboard.
+
+use std::ffi::{c_int, c_void};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fs, io, mem, ptr};
+
+use futures::{Stream, StreamExt as _, stream};
+use rustix::process::Signal;
+use tokio::signal::unix::{SignalKind, signal};
+
+pub const FORWARDED: [Signal; 6] = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM, Signal::USR1, Signal::USR2];
+const KEYBOARD: [Signal; 2] = [Signal::INT, Signal::QUIT];
+
+/// Whether the last of the `KEYBOARD` signals came from the terminal, and not from `kill`.
+static IS_TYPED: AtomicBool = AtomicBool::new(false);
+
+/// Catches signals for good. Leaves out those that this process ignores, as under `nohup`, so the job ignores them too.
+pub fn catch(kinds: &[Signal]) -> io::Result<impl Stream<Item = Signal> + Unpin + use<>> {
+    let status = fs::read_to_string("/proc/self/status")?;
+    let ignored = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    let mut all = stream::SelectAll::new();
+    for &kind in kinds.iter().filter(|kind| ignored.unwrap_or(0) & (1 << (kind.as_raw() - 1)) == 0) {
+        if KEYBOARD.contains(&kind) {
+            note_senders(kind);
+        }
+        let mut received = signal(SignalKind::from_raw(kind.as_raw()))?;
+        all.push(stream::poll_fn(move |cx| received.poll_recv(cx)).map(move |()| kind));
+    }
+    Ok(all)
+}
+
+/// Whether the terminal has sent this signal. The whole foreground process group then has the signal already.
+pub fn is_typed(caught: Signal) -> bool {
+    KEYBOARD.contains(&caught) && IS_TYPED.load(Ordering::SeqCst)
+}
+
+/// Tokio does not report the sender of a signal, but first calls the handler that was installed before its own.
+fn note_senders(kind: Signal) {
+    unsafe extern "C" fn note(_: c_int, info: *mut libc::siginfo_t, _: *mut c_void) {
+        // SAFETY: a handler with `SA_SIGINFO` gets a valid `info`.
+        IS_TYPED.store(unsafe { (*info).si_code } == libc::SI_KERNEL, Ordering::SeqCst);
+    }
+    // SAFETY: zeros are a valid `sigaction`. The handler has the signature for `SA_SIGINFO`, and only sets an atomic.
+    unsafe {
+        let mut action: libc::sigaction = mem::zeroed();
+        libc::sigaction(kind.as_raw(), ptr::null(), &mut action);
+        // Tokio installs its handler only once, so that handler must not be replaced.
+        if action.sa_sigaction == libc::SIG_DFL {
+            action.sa_sigaction = note as *const () as libc::sighandler_t;
+            action.sa_flags = libc::SA_SIGINFO | libc::SA_RESTART;
+            libc::sigaction(kind.as_raw(), &action, ptr::null_mut());
+        }
+    }
+}
