@@ -1,8 +1,12 @@
 """The Helm chart and the GitHub workflows, without a cluster. `make kubernetes` installs the chart."""
 
 import json
+import os
+import re
 import shutil
 import subprocess
+from pathlib import Path
+from typing import Any
 
 import pytest
 import yaml
@@ -36,10 +40,14 @@ def render(values, *flags):
     return {(found["kind"], found["metadata"]["name"]): found for found in render_all(values, *flags)}
 
 
-def pod_of(found):
+def template_of(found: dict[str, Any]) -> dict[str, Any]:
     spec = found.get("spec", {})
     spec = spec.get("jobTemplate", {}).get("spec", spec)
-    return spec if found["kind"] == "Pod" else spec.get("template", {}).get("spec")
+    return found if found["kind"] == "Pod" else spec.get("template", {})
+
+
+def pod_of(found):
+    return template_of(found).get("spec")
 
 
 def link_jobs(objects):
@@ -48,6 +56,15 @@ def link_jobs(objects):
 
 def nodes_of(objects):
     return objects["StatefulSet", "shop-starling"]["spec"]
+
+
+def node_config(values: str, pod: str = "shop-starling-0", zone_label: str = "") -> str:
+    """Runs the command of a node's container with the argument `config`, which prints the settings."""
+    (container,) = nodes_of(render(values))["template"]["spec"]["containers"]
+    env = {entry["name"]: entry.get("value", "").replace("$(STARLING_NAME)", pod) for entry in container["env"]}
+    env |= {"STARLING_NAME": pod, "ZONE": zone_label, "PATH": f"{PROGRAMS}:{os.environ['PATH']}"}
+    *shell, script = container["command"]
+    return subprocess.check_output([*shell, f"{script} config"], env=env, text=True)
 
 
 @needs_helm
@@ -139,6 +156,79 @@ def test_a_node_accepts_the_settings_of_the_chart(tmp_path):
 
 
 @needs_helm
+def test_nodes_listen_on_ipv6_only_on_request() -> None:
+    assert "[::]" not in node_config("replicas=3")
+    assert set(re.findall(r"\[::\]:(\d+)", node_config("ipv6=true"))) == {"7401", "7480"}
+
+
+@needs_helm
+@pytest.mark.parametrize(
+    ("number", "label", "zone"), [(0, "", "a"), (1, "", "eu-1b"), (10, "", "default"), (0, "West", "west")]
+)
+def test_a_pod_without_a_zone_label_takes_its_zone_from_the_values(number: int, label: str, zone: str) -> None:
+    config = node_config("zones.shop-starling-0=a,zones.shop-starling-1=eu-1b", f"shop-starling-{number}", label)
+    assert re.findall(r"^zone\W+([\w-]+)", config, re.MULTILINE) == [zone]
+
+
+@needs_helm
+def test_each_pod_of_the_cli_gets_the_added_labels_and_annotations_and_keeps_its_own() -> None:
+    def metadata(*flags: str) -> list[dict[str, Any]]:
+        return [pod["metadata"] for pod in map(template_of, render_all(f"{OPTIONS},{LINK}", *flags)) if pod]
+
+    expected = metadata()
+    for pod in expected:
+        if pod["labels"].get("app.kubernetes.io/component") != "node":
+            pod["labels"]["identity"] = "true"
+            pod.setdefault("annotations", {})["inject"] = "false"
+    added = r"cliPodLabels.identity=true,cliPodLabels.app\.kubernetes\.io/component=node,cliPodAnnotations.inject=false"
+    assert metadata("--set-string", added) == expected
+
+
+@needs_helm
+@pytest.mark.parametrize(
+    ("values", "expected"),
+    [
+        ("tls.enabled=false", [None, None]),
+        (SECURE[1], ["https", "https"]),
+        (f"{SECURE[1]},service.type=LoadBalancer", [None, "https"]),
+        (f"{SECURE[1]},service.type=LoadBalancer,service.appProtocol=tls", ["tls", "https"]),
+    ],
+)
+def test_the_http_port_declares_tls_and_keeps_its_name(values: str, expected: list[str | None]) -> None:
+    objects = render(values)
+    ports = [
+        port for suffix in ["", "-nodes"] for port in objects["Service", f"shop-starling{suffix}"]["spec"]["ports"]
+    ]
+    assert [port.get("appProtocol") for port in ports if port["name"] == "http"] == expected
+
+
+@needs_helm
+def test_the_values_of_the_guide_for_openshift_leave_no_pod_a_fixed_user_or_group(tmp_path: Path) -> None:
+    (values,) = re.findall(r"\| OpenShift \| `(.+?)`", (ROOT / "docs" / "guide" / "kubernetes.md").read_text())
+    (tmp_path / "values.yaml").write_text(values)
+    pods = map(pod_of, render_all(OPTIONS, "--values", tmp_path / "values.yaml"))
+    assert {field for pod in pods if pod for field in pod["securityContext"]} == {"runAsNonRoot", "seccompProfile"}
+
+
+@needs_helm
+@pytest.mark.parametrize("enabled", [True, False])
+def test_a_parent_chart_turns_the_chart_on_and_off(tmp_path: Path, enabled: bool) -> None:
+    shutil.copytree(CHART, tmp_path / "charts" / "starling")
+    dependency = {"name": "starling", "version": "*", "condition": "starling.enabled"}
+    parent = {"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": [dependency]}
+    (tmp_path / "Chart.yaml").write_text(json.dumps(parent))
+    done = helm("template", "shop", tmp_path, "--set", f"starling.enabled={json.dumps(enabled)}")
+    assert done.returncode == 0, done.stderr
+    assert ("kind: StatefulSet" in done.stdout) == enabled
+
+
+@needs_helm
+def test_an_upgrade_may_reuse_values_that_lack_the_optional_ones() -> None:
+    missing = "ipv6=null,zones=null,cliPodLabels=null,cliPodAnnotations=null,service.appProtocol=null"
+    assert render_all(f"{OPTIONS},{missing}") == render_all(OPTIONS)
+
+
+@needs_helm
 def test_the_monitoring_objects_hold_the_rules_and_the_dashboard():
     objects = render(OPTIONS)
     rules = yaml.safe_load((ROOT / "deploy" / "prometheus-alerts.yml").read_text())
@@ -157,6 +247,8 @@ def test_the_monitoring_objects_hold_the_rules_and_the_dashboard():
         ("replica=5", "replica"),
         ("replicas=0", "replicas"),
         ("settings.data_dir=/tmp", "data_dir"),
+        ("zones.starling-0=a", "such as shop-starling-0"),
+        ("zones.shop-starling-0=rack 7", "zones"),
         ("backup.target=/mnt/backups", "target"),
         ("regions.links.us.address=us.example:7401", "regions.links needs regions.buckets"),
         (f"{LINK},regions.links.us.address=us.example", "address"),

@@ -61,6 +61,11 @@ def test_each_rule_fires_and_stays_quiet() -> None:
     assert set(re.findall(r'alertname="(\w+)"', RULE_TESTS.read_text())) == set(alerts())
 
 
+def test_each_aggregation_keeps_the_namespace_by_which_alerts_are_routed() -> None:
+    groupings = re.findall(r"\b(?:by|on) \((.*?)\)", RULES.read_text())
+    assert groupings and all("namespace" in labels.split(", ") for labels in groupings)
+
+
 def test_the_manual_lists_each_alert_with_its_severity() -> None:
     assert dict(re.findall(r"^\| `(Starling\w+)` \| (\w+) \|", MANUAL, re.MULTILINE)) == alerts()
 

@@ -29,6 +29,7 @@ resources:
 
 service:
   type: ClusterIP
+  appProtocol: "" # Of the HTTP port. With TLS, the default is `https`, unless the type is LoadBalancer.
   annotations: {}
 
 tls:
@@ -71,7 +72,9 @@ regions:
 cli:
   enabled: false
 
-# For the pods that run the CLI: jobs, backups and `cli`.
+# For the pods that run the CLI: jobs, backups, `helm test` and `cli`.
+cliPodAnnotations: {}
+cliPodLabels: {}
 cliResources:
   requests: { cpu: 50m, memory: 128Mi }
   limits: { memory: 1Gi }
@@ -91,7 +94,10 @@ networkPolicy:
   from:
     - podSelector: {}
 
+# Nodes listen on IPv6 as well as IPv4. Set this if the first address of a pod is an IPv6 address.
+ipv6: false
 clusterDomain: cluster.local
+# Helm merges your values into this map. To remove a field, as OpenShift requires for the three numbers, set it to `null`.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 7401
@@ -109,6 +115,8 @@ affinity: {}
 # Pods spread over zones and machines where they can. `DoNotSchedule` makes the spread over zones a rule, and
 # needs a zone label on every machine.
 spread: ScheduleAnyway
+# The zones of pods that Kubernetes gives no zone label, such as `starling-0: eu-west-1a`. This does not place the pods.
+zones: {}
 # It must exceed the setting shutdown_delay by 40 s.
 terminationGracePeriodSeconds: 60
 

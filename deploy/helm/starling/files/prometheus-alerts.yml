@@ -1,4 +1,5 @@
 # Alert rules for Starling. Each cluster has a scrape job of its own, whose name begins with `starling`.
+# Each aggregation keeps the label `namespace`, because the Prometheus Operator routes alerts by that label.
 # After a change, run `promtool test rules prometheus-alerts.test.yml`.
 groups:
   - name: starling-nodes
@@ -6,8 +7,8 @@ groups:
       # A node that is cut off sees all others as down, so half of the scraped nodes have to agree.
       - alert: StarlingNodeDown
         expr: |
-          count by (job, member) (starling_member_down_seconds > 120)
-            >= on (job) group_left () count by (job) (starling_ready) / 2
+          count by (namespace, job, member) (starling_member_down_seconds > 120)
+            >= on (namespace, job) group_left () count by (namespace, job) (starling_ready) / 2
         labels: { severity: critical }
         annotations:
           summary: >-
@@ -50,7 +51,7 @@ groups:
           summary: "{{ $labels.instance }} reports {{ $labels.problem }}. Run `starling doctor` for the next step."
 
       - alert: StarlingIdentityConflict
-        expr: max by (job) (starling_gossip_conflicts) > 0
+        expr: max by (namespace, job) (starling_gossip_conflicts) > 0
         for: 5m
         labels: { severity: critical }
         annotations:
@@ -70,8 +71,8 @@ groups:
     rules:
       - alert: StarlingRequestsFailing
         expr: |
-          sum by (job) (rate(starling_requests_total{outcome!~"ok|not_found|condition_not_met|invalid"}[5m]))
-            / sum by (job) (rate(starling_requests_total[5m])) > 0.01
+          sum by (namespace, job) (rate(starling_requests_total{outcome!~"ok|not_found|condition_not_met|invalid"}[5m]))
+            / sum by (namespace, job) (rate(starling_requests_total[5m])) > 0.01
         for: 5m
         labels: { severity: critical }
         annotations:
@@ -80,11 +81,11 @@ groups:
       # The series appears only with the first error, so increase() misses that error. The second part catches it.
       - alert: StarlingInternalErrors
         expr: |
-          sum by (job, instance) (
+          sum by (namespace, job, instance) (
             increase(starling_requests_total{outcome="internal"}[10m]) > 0
             or (
               (starling_requests_total{outcome="internal"} unless starling_requests_total offset 10m)
-              and on (job, instance) starling_ready offset 10m
+              and on (namespace, job, instance) starling_ready offset 10m
             )
           )
         labels: { severity: warning }
@@ -94,7 +95,7 @@ groups:
       - alert: StarlingRequestsSlow
         expr: |
           histogram_quantile(0.99,
-            sum by (job, instance, le) (rate(starling_request_duration_seconds_bucket{verb=~"get|put|delete"}[5m]))
+            sum by (namespace, job, instance, le) (rate(starling_request_duration_seconds_bucket{verb=~"get|put|delete"}[5m]))
           ) > 1
         for: 10m
         labels: { severity: warning }
@@ -113,7 +114,7 @@ groups:
             then spread the clients or add nodes.
 
       - alert: StarlingKeyAtLimit
-        expr: sum by (job) (increase(starling_rejections_total{reason=~"siblings|object_size"}[10m])) > 0
+        expr: sum by (namespace, job) (increase(starling_rejections_total{reason=~"siblings|object_size"}[10m])) > 0
         labels: { severity: warning }
         annotations:
           summary: >-
@@ -124,8 +125,8 @@ groups:
     rules:
       - alert: StarlingHintsGrowing
         expr: |
-          sum by (job, target) (starling_hints_pending_by_target)
-            > sum by (job, target) (starling_hints_pending_by_target offset 10m)
+          sum by (namespace, job, target) (starling_hints_pending_by_target)
+            > sum by (namespace, job, target) (starling_hints_pending_by_target offset 10m)
         for: 15m
         labels: { severity: warning }
         annotations:
@@ -151,7 +152,9 @@ groups:
             `starling repair --wait`, which names the peers that fail.
 
       - alert: StarlingRingChangeStalled
-        expr: max by (job) (starling_ring_changing) == 1 unless sum by (job) (rate(starling_copied_bytes_total[5m])) > 0
+        expr: |
+          max by (namespace, job) (starling_ring_changing) == 1
+            unless sum by (namespace, job) (rate(starling_copied_bytes_total[5m])) > 0
         for: 30m
         labels: { severity: warning }
         annotations:
@@ -200,7 +203,7 @@ groups:
 
       # The minimum ignores a node that is cut off, and so has not heard of the latest backup.
       - alert: StarlingBackupOld
-        expr: min by (job) (starling_backup_age_seconds) > 2 * 24 * 3600
+        expr: min by (namespace, job) (starling_backup_age_seconds) > 2 * 24 * 3600
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -212,8 +215,8 @@ groups:
     rules:
       - alert: StarlingLinkDown
         expr: |
-          max by (job, link) (starling_link_up) == 0
-            unless max by (job, link) (starling_link_paused) == 1
+          max by (namespace, job, link) (starling_link_up) == 0
+            unless max by (namespace, job, link) (starling_link_paused) == 1
         for: 5m
         labels: { severity: critical }
         annotations:
@@ -223,8 +226,8 @@ groups:
 
       - alert: StarlingLinkLagging
         expr: |
-          max by (job, link) (starling_link_lag_seconds) > 60
-            unless max by (job, link) (starling_link_paused) == 1
+          max by (namespace, job, link) (starling_link_lag_seconds) > 60
+            unless max by (namespace, job, link) (starling_link_paused) == 1
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -236,8 +239,8 @@ groups:
       # arrive when the regions compare their partitions.
       - alert: StarlingLinkIncomplete
         expr: |
-          max by (job, link) (starling_link_uncompared_partitions + starling_link_filling_buckets) > 0
-            unless max by (job, link) (starling_link_paused) == 1
+          max by (namespace, job, link) (starling_link_uncompared_partitions + starling_link_filling_buckets) > 0
+            unless max by (namespace, job, link) (starling_link_paused) == 1
         for: 1h
         labels: { severity: warning }
         annotations:
@@ -246,7 +249,7 @@ groups:
             writes. Run `starling region status` for the progress, and check the bandwidth of the link.
 
       - alert: StarlingLinkPaused
-        expr: max by (job, link) (starling_link_paused) == 1
+        expr: max by (namespace, job, link) (starling_link_paused) == 1
         for: 1h
         labels: { severity: warning }
         annotations:
@@ -254,7 +257,7 @@ groups:
             The link to {{ $labels.link }} is still paused. Run `starling region resume` in the region that paused it.
 
       - alert: StarlingLinkKeysSetAside
-        expr: max by (job, link) (starling_link_set_aside_keys) > 0
+        expr: max by (namespace, job, link) (starling_link_set_aside_keys) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
@@ -263,7 +266,7 @@ groups:
             reason.
 
       - alert: StarlingLinkMismatch
-        expr: max by (job, link) (starling_link_mismatches) > 0
+        expr: max by (namespace, job, link) (starling_link_mismatches) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
@@ -271,7 +274,7 @@ groups:
             The region {{ $labels.link }} has other linked buckets, sibling modes or links. Run `starling doctor`.
 
       - alert: StarlingLinkClockSkew
-        expr: abs(quantile by (job, link) (0.5, starling_link_clock_offset_seconds)) > 0.5
+        expr: abs(quantile by (namespace, job, link) (0.5, starling_link_clock_offset_seconds)) > 0.5
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -281,7 +284,9 @@ groups:
 
       # The delay leaves time for tools that renew a certificate exactly 30 days before it expires.
       - alert: StarlingLinkCertificateExpiring
-        expr: min by (job, link) (starling_link_certificate_expiry_timestamp_seconds > 0) - time() < 30 * 24 * 3600
+        expr: |
+          min by (namespace, job, link) (starling_link_certificate_expiry_timestamp_seconds > 0) - time()
+            < 30 * 24 * 3600
         for: 1h
         labels: { severity: warning }
         annotations:
@@ -298,7 +303,7 @@ groups:
           max without (problem, impact) (starling_problem{problem=~"certificate_(overdue|expiring)"}) == 1
             or (
               (starling_certificate_expiry_timestamp_seconds > 0) - time() < 30 * 24 * 3600
-                unless on (job, instance) starling_problem
+                unless on (namespace, job, instance) starling_problem
             )
         labels: { severity: warning }
         annotations:

@@ -23,6 +23,24 @@ securityContext:
   capabilities: { drop: [ALL] }
 {{- end }}
 
+{{/* Shell commands that take a node's `ZONE` from the value `zones`, unless its pod has a zone label. */}}
+{{- define "starling.zoneFallback" -}}
+{{- $name := include "starling.name" . -}}
+{{- range $pod, $zone := .Values.zones }}
+{{- if not (regexMatch (printf "^%s-(0|[1-9][0-9]*)$" $name) $pod) }}
+{{- fail (printf "each key of zones must name a pod of this release, such as %s-0" $name) }}
+{{- end }}
+{{- printf `[ "$STARLING_NAME" != %s ] || ZONE=${ZONE:-%s}; ` $pod $zone }}
+{{- end }}
+{{- end }}
+
+{{/* The value `cliPodLabels`, without the labels that the chart's selectors use. */}}
+{{- define "starling.cliPodLabels" -}}
+{{- with omit (.Values.cliPodLabels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/component" }}
+{{- toYaml . }}
+{{- end }}
+{{- end }}
+
 {{/*
 A volume with the certificates, named as `starling certs` names them.
 Takes `root`, `isNode` to include the keys of the nodes, and `optional` if the pod must start without the files.
@@ -92,6 +110,10 @@ metadata:
   labels:
     {{- include "starling.labels" .root | nindent 4 }}
     app.kubernetes.io/component: {{ .component }}
+    {{- with include "starling.cliPodLabels" .root }}{{ nindent 4 . }}{{ end }}
+  {{- with $values.cliPodAnnotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
   {{- include "starling.pod" .root | nindent 2 }}
   {{- if not .isPreUpgrade }}

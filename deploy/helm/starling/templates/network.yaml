@@ -1,3 +1,9 @@
+{{- /*
+Without `appProtocol`, Istio takes a port named `http` for plain text. A LoadBalancer gets no default, because a cloud may derive
+its health check from that field, and a secure node refuses most requests without credentials.
+*/}}
+{{- $declaresHttps := and .Values.tls.enabled (ne .Values.service.type "LoadBalancer") }}
+{{- $appProtocol := .Values.service.appProtocol | default ($declaresHttps | ternary "https" "") -}}
 apiVersion: v1
 kind: Service
 metadata:
@@ -9,7 +15,7 @@ spec:
     {{- include "starling.nodeLabels" . | nindent 4 }}
   ports:
     - { name: native, port: 7401, targetPort: native }
-    - { name: http, port: 7480, targetPort: http }
+    - { name: http, port: 7480, targetPort: http{{ with $appProtocol }}, appProtocol: {{ . }}{{ end }} }
 ---
 # The host names of the nodes. They must resolve before a node is ready.
 apiVersion: v1
@@ -24,7 +30,7 @@ spec:
     {{- include "starling.nodeLabels" . | nindent 4 }}
   ports:
     - { name: native, port: 7401, targetPort: native }
-    - { name: http, port: 7480, targetPort: http }
+    - { name: http, port: 7480, targetPort: http{{ if .Values.tls.enabled }}, appProtocol: https{{ end }} }
 {{- if .Values.networkPolicy.enabled }}
 ---
 apiVersion: networking.k8s.io/v1

@@ -2,6 +2,10 @@
 {{- $address := printf "$(STARLING_NAME).%s:7401" (include "starling.domain" .) }}
 {{- $settings := dict "advertise" $address "seeds" (include "starling.seeds" .) "http_hosts" (include "starling.hosts" .) }}
 {{- $_ := set $settings "cluster_name" (print $name "." .Release.Namespace) }}
+{{- if .Values.ipv6 }}
+{{- $_ := set $settings "listen" "[::]:7401" }}
+{{- $_ := set $settings "http_listen" "[::]:7480" }}
+{{- end }}
 {{- $usesOidc := and .Values.tls.enabled (not (empty .Values.tls.serviceAccountIssuer)) }}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- $runsWithTls := dig "spec" "template" "spec" "volumes" list $running }}
@@ -63,7 +67,7 @@ spec:
       containers:
         - name: node
           {{- include "starling.container" . | nindent 10 }}
-          command: [sh, -ec, 'STARLING_ZONE=$(echo "${ZONE:-default}" | tr A-Z a-z) exec starling-node']
+          command: [sh, -ec, '{{ include "starling.zoneFallback" . }}STARLING_ZONE=$(echo "${ZONE:-default}" | tr A-Z a-z) exec starling-node']
           env:
             - name: STARLING_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }

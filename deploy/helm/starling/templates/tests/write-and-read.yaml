@@ -9,7 +9,8 @@ apiVersion: v1
 kind: Pod
 metadata:
   {{- include "starling.metadata" (list . "-test") | nindent 2 }}
+    {{- with include "starling.cliPodLabels" . }}{{ nindent 4 . }}{{ end }}
   annotations:
-    helm.sh/hook: test
+    {{- merge (dict "helm.sh/hook" "test") (.Values.cliPodAnnotations | default dict) | toYaml | nindent 4 }}
 spec:
   {{- toYaml $pod.spec | nindent 2 }}
