@@ -20,7 +20,7 @@ use starling_core::access::Need;
 
 use crate::config::TlsMode;
 use crate::http::error::HttpError;
-use crate::http::feed::{is_event_stream, refuse_event_stream};
+use crate::http::feed::EventStream;
 use crate::http::target::bucket_of;
 use crate::http::transport::Peer;
 use crate::http::{Answer, Api};
@@ -113,8 +113,11 @@ impl Handler<(), Arc<Api>> for Guarded {
     type Future = BoxFuture<'static, Response>;
 
     fn call(self, request: Request, api: Arc<Api>) -> Self::Future {
-        let refuse: fn(HttpError) -> Response =
-            if is_event_stream(&request) { refuse_event_stream } else { HttpError::into_response };
+        let stream = EventStream::requested_by(&request);
+        let refuse = move |error: HttpError| match stream {
+            Some(stream) => stream.refuse(error),
+            None => error.into_response(),
+        };
         check_and_handle(self, request, api).map(move |answer| answer.unwrap_or_else(refuse)).boxed()
     }
 }

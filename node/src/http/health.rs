@@ -12,7 +12,7 @@ use starling_core::access::Need;
 use starling_proto::BUILD;
 
 use crate::http::error::HttpError;
-use crate::http::feed::{is_event_stream, refuse_event_stream};
+use crate::http::feed::EventStream;
 use crate::http::guard::peer_of;
 use crate::http::{Api, json, text};
 use crate::services::health::kinds::{Area, Problem};
@@ -54,11 +54,13 @@ pub async fn ready(State(api): State<Arc<Api>>, head: Parts) -> Response {
 
 /// The answer to any request before the store is open. With `is_terse`, it gives no reason.
 pub fn while_starting<B>(request: &hyper::Request<B>, is_terse: bool) -> Response {
+    if let Some(stream) = EventStream::requested_by(request) {
+        return stream.refuse(HttpError::unavailable("this node does not serve"));
+    }
     match request.uri().path() {
         "/livez" => text("ok\n"),
         "/readyz" if is_terse => readiness(false, &[]),
         "/readyz" => readiness(false, &[("store", Some("it is being opened".to_owned()))]),
-        _ if is_event_stream(request) => refuse_event_stream(HttpError::unavailable("this node does not serve")),
         _ if is_terse => HttpError::unavailable("this node does not serve").into_response(),
         _ => HttpError::unavailable("this node does not serve: its store is being opened").into_response(),
     }

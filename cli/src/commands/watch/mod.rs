@@ -1,10 +1,14 @@
 //! `starling watch`: prints the change feed of a bucket.
 //!
-//! The cursor of a page is saved only after the page was printed. So a command that is killed may repeat events when it is
-//! started again, but never loses any. That is also why ctrl-C needs no handler.
+//! The cursor of a page is saved only after the page was printed, or after the command of `--exec` has handled it. So a
+//! watch that is killed may repeat events when it is started again, but never loses any. That is also why ctrl-C needs no
+//! handler. Only the reader of a pipe can lose events, because it acknowledges nothing.
 
+mod consumer;
 mod cursor_file;
 
+use std::ffi::OsString;
+use std::io::{self, IsTerminal as _};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -13,13 +17,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use futures::TryStreamExt as _;
+use rustix::fs::{FileType, fstat};
 use starling_client::watch::{Cursor, Page, Watch};
 use starling_client::{Bucket, Error, ErrorKind};
 
 use self::cursor_file::{CursorFile, parse_cursor};
 use crate::args::{BucketArg, Global, bytes_parser, parse_duration, parse_partitions};
 use crate::connect::session::Session;
-use crate::output::{Failure, Intent, Kind, Out};
+use crate::output::{Failure, Format, Intent, Kind, Out};
 use crate::report::watch::FeedLine;
 
 const EXAMPLES: &str = "\
@@ -27,12 +32,15 @@ Examples:
   starling bucket set carts --feed on
   starling watch carts                     changes from now on, until ctrl-C
   starling watch carts --from start        the present keys, then changes
-  starling watch carts --from start --cursor-file carts.cursor -o json
+  starling watch carts --cursor-file carts.cursor -o json --exec ./consumer
   starling watch carts --partitions 0-31   one of several consumers
 
 Each line of text is one event, with tabs between its fields: `changed` with the key and its values, `deleted` with the key, \
 `reset` before a scan, or `scanned` after a scan. Keys that get no event during a scan do not exist. Events may repeat, and \
 states in between may be skipped.
+
+To feed a program, use --exec instead of a pipe. If the reader of a pipe fails, the cursor file is already past the events \
+that the reader has not handled.
 
 If the cluster stops serving the feed, the command keeps trying for 5 minutes. It exits with 8 if its cursor has expired.";
 
@@ -57,6 +65,10 @@ pub struct WatchArgs {
     /// Keep the cursor in this file. If the file exists, continue from its cursor and ignore --from
     #[arg(long, value_name = "FILE")]
     cursor_file: Option<PathBuf>,
+    /// Run this shell command for each page, with the events on its standard input. Save the cursor only if the command
+    /// reads all events and exits with 0; otherwise exit with 1
+    #[arg(long, value_name = "COMMAND", requires = "cursor_file")]
+    exec: Option<OsString>,
     /// Only these partitions, such as 0-31, so that several consumers can share the bucket [default: all]
     #[arg(long, value_name = "FIRST-LAST", value_parser = parse_partitions)]
     partitions: Option<RangeInclusive<u16>>,
@@ -84,8 +96,16 @@ pub async fn run(args: WatchArgs, global: &Global, out: &Out) -> Result<ExitCode
     // The first page does not wait for a change, so that the note comes at once.
     let mut page = next_page(watch.clone().wait(Duration::ZERO), &args, &session, out).await?;
     out.note(args.beginning(&start));
+    if file.is_some() && args.exec.is_none() {
+        warn_if_piped(out);
+    }
     loop {
-        out.print_all(&FeedLine::of_page(&args.bucket.name(), &page))?;
+        let lines = FeedLine::of_page(&args.bucket.name(), &page);
+        match &args.exec {
+            Some(_) if page.events.is_empty() => {}
+            Some(command) => consumer::deliver(command, &lines, out.format()).await?,
+            None => out.print_all(&lines)?,
+        }
         if let Some(file) = &file {
             file.write(&page.cursor)?;
         }
@@ -97,6 +117,17 @@ pub async fn run(args: WatchArgs, global: &Global, out: &Out) -> Result<ExitCode
         }
         watch = watch.after(page.cursor);
         page = next_page(watch.clone(), &args, &session, out).await?;
+    }
+}
+
+fn warn_if_piped(out: &Out) {
+    if fstat(io::stdout()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Fifo) {
+        // With JSON, programs expect only a failure on standard error. A person at a terminal still needs the warning.
+        let format = if io::stderr().is_terminal() { Format::Human } else { out.format() };
+        Out::new(format).warn(
+            "the output is a pipe: if its reader fails, the cursor file skips the events that the reader has not \
+             handled. With `--exec COMMAND`, the cursor is saved only after the command has succeeded",
+        );
     }
 }
 

@@ -3,6 +3,10 @@
 //! A browser's `EventSource` reconnects when a stream ends, but gives up for good on any status except 200. So a temporary
 //! failure is a stream that ends, even before the first page. A permanent failure is a status before the first page, and
 //! the event `failure` later.
+//!
+//! In the HTML standard, each stream begins with an empty id, and each empty line makes the current id the client's last
+//! id. So a stream first repeats the position that its request names. Otherwise a stream that ends before its first
+//! `cursor` event would erase the client's cursor.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -17,10 +21,11 @@ use serde::Serialize;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::http::error::HttpError;
-use crate::http::feed::{Consumer, Event, PATH, Page};
+use crate::http::feed::{Consumer, Event, PATH, Page, position_of};
 use crate::http::headers::accepts;
 use crate::http::representation::add_sandbox;
-use crate::http::{Answer, json_line, response};
+use crate::http::target::Query;
+use crate::http::{json_line, response};
 
 const EVENT_STREAM: &str = "text/event-stream";
 /// With `no`, nginx passes on each part of a response at once.
@@ -30,33 +35,54 @@ const MIN_WAIT: Duration = Duration::from_secs(1);
 /// The pause before a client reconnects, unless the error names another one.
 const RETRY_SECONDS: u64 = 1;
 
+/// A request for the feed as Server-Sent Events.
+pub struct EventStream {
+    /// The first line of the answer, if the request names a position.
+    id_line: Option<Bytes>,
+}
+
 /// The text of a page. The connection drops this once it has sent the last byte.
 struct Unsent {
     text: Bytes,
     _signal: DropGuard,
 }
 
-/// Whether a request asks for the feed as Server-Sent Events.
-pub fn is_event_stream<B>(request: &Request<B>) -> bool {
-    request.uri().path() == PATH && request.method() == Method::GET && accepts(request.headers(), EVENT_STREAM)
-}
-
-/// The answer to a request for an event stream that fails before its first page.
-pub fn refuse_event_stream(error: HttpError) -> Response {
-    if !is_temporary(&error) {
-        return error.into_response();
+impl EventStream {
+    /// `None` if the request asks for anything else.
+    pub fn requested_by<B>(request: &Request<B>) -> Option<EventStream> {
+        let is_feed = request.uri().path() == PATH && request.method() == Method::GET;
+        (is_feed && accepts(request.headers(), EVENT_STREAM)).then(|| EventStream { id_line: id_line(request) })
     }
-    let mut response = stream_response(last_part(error));
-    // Close the connection, so that a load balancer chooses a node again.
-    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-    response
+
+    /// The answer if the request fails before its first page.
+    pub fn refuse(self, error: HttpError) -> Response {
+        if !is_temporary(&error) {
+            return error.into_response();
+        }
+        let mut response = stream_response([self.id_line.unwrap_or_default(), last_part(error)].concat());
+        // Close the connection, so that a load balancer chooses a node again.
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        response
+    }
+
+    pub(super) async fn open(self, mut consumer: Consumer) -> Response {
+        // The first page does not wait, so that the client gets the status at once.
+        let (first, sent) = match next_part(&mut consumer, Duration::ZERO).await {
+            Ok(part) => part,
+            Err(error) => return self.refuse(error),
+        };
+        let later = stream::unfold(Some((consumer, sent)), later_part);
+        let parts = stream::iter(self.id_line.into_iter().chain([first])).chain(later);
+        stream_response(Body::from_stream(parts.map(Ok::<Bytes, Infallible>)))
+    }
 }
 
-pub(super) async fn open(mut consumer: Consumer) -> Answer {
-    // The first page does not wait, so that the client gets the status at once.
-    let (first, sent) = next_part(&mut consumer, Duration::ZERO).await?;
-    let parts = stream::iter([first]).chain(stream::unfold(Some((consumer, sent)), later_part));
-    Ok(stream_response(Body::from_stream(parts.map(Ok::<Bytes, Infallible>))))
+/// No empty line follows the id, because some clients would report an event without data.
+fn id_line<B>(request: &Request<B>) -> Option<Bytes> {
+    let id = position_of(request.headers(), &mut Query::of(request.uri())).ok().flatten()?;
+    // The text has not been checked yet, and a line break in it would forge events.
+    let is_url_safe = id.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'));
+    is_url_safe.then(|| format!("id: {id}\n").into())
 }
 
 /// The consumer, and a token that is cancelled when its last page was sent. `None` after a failure.
@@ -80,7 +106,7 @@ async fn next_part(consumer: &mut Consumer, wait: Duration) -> Result<(Bytes, Ca
     Ok((Bytes::from_owner(Unsent { text, _signal: sent.clone().drop_guard() }), sent))
 }
 
-/// Only the last event has an id. So a client that loses a part of a page gets the whole page again.
+/// Only the last event has a new id. So a client that loses a part of a page gets the whole page again.
 fn text_of(Page { events, end }: Page) -> Bytes {
     let mut text: Vec<u8> = Vec::new();
     for event in events {

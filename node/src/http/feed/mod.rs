@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use axum::Extension;
 use axum::extract::{Request, State};
-use hyper::header::HeaderName;
+use hyper::header::{HeaderMap, HeaderName};
 use hyper::http::request::Parts;
 use serde::Serialize;
 use starling_core::access::Need;
@@ -19,7 +19,7 @@ use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest, FeedStart, MAX_FEED
 use starling_proto::trace::Trace;
 use tracing::Instrument as _;
 
-pub use self::event_stream::{is_event_stream, refuse_event_stream};
+pub use self::event_stream::EventStream;
 use crate::http::bulk::{Entry, respond};
 use crate::http::error::HttpError;
 use crate::http::guard::Authorized;
@@ -66,13 +66,13 @@ struct PageEnd {
 }
 
 pub async fn get(State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>, request: Request) -> Answer {
-    let is_stream = is_event_stream(&request);
+    let stream = EventStream::requested_by(&request);
     let (head, _body) = request.into_parts();
     let (request, trace) = (request_of(&head)?, api.trace(&head.headers));
     let wait = request.wait;
     let mut consumer = Consumer { api, who, trace, request };
-    if is_stream {
-        return Ok(event_stream::open(consumer).await.unwrap_or_else(refuse_event_stream));
+    if let Some(stream) = stream {
+        return Ok(stream.open(consumer).await);
     }
     let page = consumer.next_page(wait).await?;
     respond(&consumer.api, &page)
@@ -80,20 +80,25 @@ pub async fn get(State(api): State<Arc<Api>>, Extension(who): Extension<Authoriz
 
 fn request_of(head: &Parts) -> Result<FeedRequest, HttpError> {
     let mut query = Query::of(&head.uri);
-    let from = query.parsed("from", "now, start, or the `cursor` of a page", |text| Some(start_of(text)))?;
-    let resumed = single(&head.headers, &LAST_EVENT_ID)?.filter(|id| !id.is_empty()).map(start_of);
+    let position = position_of(&head.headers, &mut query)?;
     let wait = wait(&mut query, MAX_FEED_WAIT)?;
     let request = FeedRequest {
         prefix: query.bytes("prefix")?.unwrap_or_default().into_owned().into(),
         first: partition(&mut query, "first_partition")?.unwrap_or(Partition(0)),
         last: partition(&mut query, "last_partition")?,
-        from: resumed.or(from).unwrap_or(FeedStart::Now),
+        from: position.as_deref().map_or(FeedStart::Now, start_of),
         limit: limit(&mut query, MAX_FEED_KEYS)?.unwrap_or(MAX_FEED_KEYS),
         wait: wait.unwrap_or(DEFAULT_WAIT),
         ..FeedRequest::new(query.bucket()?)
     };
     query.finish(KNOWN)?;
     Ok(request)
+}
+
+/// Where the client wants to begin. The header overrides the parameter, because a client reconnects to the same URL.
+fn position_of(headers: &HeaderMap, query: &mut Query<'_>) -> Result<Option<String>, HttpError> {
+    let from = query.parsed("from", "now, start, or the `cursor` of a page", |text| Some(text.to_owned()))?;
+    Ok(single(headers, &LAST_EVENT_ID)?.filter(|id| !id.is_empty()).map(str::to_owned).or(from))
 }
 
 fn start_of(text: &str) -> FeedStart {
