@@ -15,8 +15,7 @@ use crate::text::Text;
 
 /// Stands for a quote after a backslash. [`check`] refuses a file that has this pair already.
 const MASK: u8 = 0;
-const MAY_BE_ESCAPED: &str =
-    "doubled backslashes are stored as they are: if the file is from cqlsh, use --escape backslash";
+const MAY_BE_ESCAPED: &str = "backslashes are stored as they are: if the file is from cqlsh, use --escape backslash";
 const MAY_BE_ESCAPED_TWICE: &str = r"some values keep backslashes: cqlsh escapes text twice, so a line break may be stored as \n, and a backslash as \\";
 
 #[derive(Default)]
@@ -79,6 +78,8 @@ pub fn check(
             Ok(escaped.iter().any(|byte| *byte != b'"').then_some(MAY_BE_ESCAPED_TWICE))
         }
         None => match line_with_escaped_quote(bytes(), separator).map_err(reading)? {
+            // Files with tabs often have no quoting at all.
+            Some(_) if separator == b'\t' => Ok(Some(MAY_BE_ESCAPED)),
             Some(line) => Err(ImportError::content(
                 format!("line {line} of {path} seems to escape a quote with a backslash"),
                 "nothing was imported. Use --escape backslash if the file is from cqlsh, or --escape none to keep the backslashes",
