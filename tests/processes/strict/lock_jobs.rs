@@ -35,7 +35,7 @@ async fn orphans_in_other_sessions_end_if_the_cli_or_the_watchdog_is_killed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_under_timeout_has_ended_when_the_loss_of_the_lock_is_reported() {
     let (_cluster, cli) = Cli::with_nodes(1).await;
-    let holder = Process(lock_run(&cli, "job --duration 6s", "timeout 300 sh worker").spawn().unwrap());
+    let holder = Process(lock_run(&cli, "job --duration 30s", "timeout 300 sh worker").spawn().unwrap());
     let worker = take_pid(&cli, "pid").await;
     cli.json(0, &format!("lock release job {}", cli.json(0, "lock show job")["token"]));
     assert_eq!(exit_code(holder).await, Some(9));

@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
+const READING_INTERVAL: Duration = Duration::from_secs(1);
+
 pub struct LeaseClock {
     pub duration: Duration,
     /// Readings of both clocks. The first reading is the latest from before the lease began, so they span one lease.
@@ -12,9 +14,15 @@ pub struct LeaseClock {
 }
 
 impl LeaseClock {
-    /// Call this before the lock is requested. A suspend during the wait for the lock then counts against the first lease.
-    pub fn start(duration: Duration) -> LeaseClock {
-        LeaseClock { duration, readings: [read_clocks()].into() }
+    /// Takes readings during the wait for the lock, so that a suspend in that time does not count against the first lease.
+    pub async fn start<T>(duration: Duration, acquire: impl Future<Output = T>) -> (LeaseClock, T) {
+        let (mut clock, mut acquire) = (LeaseClock { duration, readings: [read_clocks()].into() }, Box::pin(acquire));
+        loop {
+            if let Ok(acquired) = tokio::time::timeout(READING_INTERVAL, &mut acquire).await {
+                return (clock, acquired);
+            }
+            clock.end(Instant::now());
+        }
     }
 
     /// The boot time at which the lease ends. Call this regularly, because each call takes a reading.

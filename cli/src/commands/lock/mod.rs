@@ -139,8 +139,8 @@ pub async fn run(args: LockArgs, global: &Global, out: &Out) -> Result<ExitCode,
             if grace > MAX_GRACE {
                 return Err(Failure::usage("--grace can be at most 1h"));
             }
-            let clock = LeaseClock::start(acquire.duration);
-            return supervisor::run(&Job { command, grace }, acquire.guard(global).await?, clock, out).await;
+            let (clock, guard) = LeaseClock::start(acquire.duration, acquire.guard(global)).await;
+            return supervisor::run(&Job { command, grace }, guard?, clock, out).await;
         }
         LockCommand::Show(lock) => return show(lock, global, out).await,
         LockCommand::Acquire(acquire) => {
