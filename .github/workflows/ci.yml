@@ -28,5 +28,7 @@ jobs:
             ~/.cargo/registry
           key: ci-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml') }}
           restore-keys: ci-
+      # The tests of full disks and read-only mounts need user namespaces, which Ubuntu restricts.
+      - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: docker pull debian:bookworm-slim
       - run: .ci/run

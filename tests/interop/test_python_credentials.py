@@ -192,6 +192,8 @@ def test_a_secret_that_others_can_read_is_accepted_only_on_a_read_only_mount(tmp
     replace(tmp_path / "token", "secret").chmod(0o644)
     with pytest.raises(InvalidRequest, match="chmod 600 .*, or mount it read-only"):
         Client("a:1", token_file=tmp_path / "token")
+    if not shutil.which("unshare") or subprocess.run(["unshare", "-Urm", "true"], check=False).returncode:
+        pytest.skip("this user cannot make a mount namespace")
     use = 'import starling; starling.Client("a:1", token_file="token")'
     script = 'mount --bind -o ro "$0" "$0" && cd "$0" && exec "$@"'
     env = os.environ | {"PYTHONPATH": str(Path(starling.__file__).parents[1])}
