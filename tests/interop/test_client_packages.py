@@ -69,7 +69,8 @@ def repository(tmp_path_factory):
     """A copy of the clients with their uncommitted changes. Builds leave their files here, not in the checkout."""
     folder = tmp_path_factory.mktemp("repository")
     shutil.copytree(ROOT / "clients", folder / "clients", ignore=shutil.ignore_patterns("__pycache__", ".*_cache"))
-    shutil.copy(ROOT / "package.json", folder)
+    for name in ["package.json", "LICENSE"]:
+        shutil.copy(ROOT / name, folder)
     author = ["-c", "user.name=Test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false"]
     for arguments in [["init"], ["add", "."], [*author, "commit", "--message", "Add the clients"]]:
         run(folder, "git", *arguments)
@@ -89,6 +90,7 @@ def check_javascript(folder, source):
     assert run(folder, "node", "--input-type=module", "--eval", JAVASCRIPT_USE) == "Bucket"
     installed = folder / "node_modules" / "starling-client"
     assert (installed / json.loads((installed / "package.json").read_text())["exports"]["types"]).is_file()
+    assert (installed / "LICENSE").read_bytes() == (ROOT / "LICENSE").read_bytes()
 
 
 def test_pip_installs_from_a_git_url(repository, tmp_path):

@@ -7,6 +7,17 @@ import { CONTEXT, METADATA_PREFIX, bytesOf } from "./objects.js";
 import { DATED, FIRST_ATTEMPT, IDEMPOTENCY_KEY } from "./retry.js";
 
 /**
+ * Destructuring accepts a number, so `put(key, value, 60_000)` would silently store a value without a TTL.
+ * `false` passes, for `condition && { ttl }`.
+ * @template T
+ * @param {T} options
+ */
+export function optionsOf(options) {
+  if (typeof options === "object" || options === false) return options;
+  throw new TypeError(`the options are an object, not a ${typeof options}: index.d.ts lists the options`);
+}
+
+/**
  * A misspelt option must not be ignored: a write would lose its condition or its context.
  * @param {object} unknown
  */
@@ -77,6 +88,9 @@ export function checkStrictContext(context) {
  * @param {string} [idempotencyKey]
  */
 export function strictIdentity(idempotencyKey) {
-  const dated = DATED + Date.now().toString(16).padStart(12, "0") + randomBytes(6).toString("hex");
-  return { [IDEMPOTENCY_KEY]: idempotencyKey ?? dated, [FIRST_ATTEMPT]: String(!idempotencyKey) };
+  return { [IDEMPOTENCY_KEY]: idempotencyKey ?? newIdempotencyKey(), [FIRST_ATTEMPT]: String(!idempotencyKey) };
+}
+
+export function newIdempotencyKey() {
+  return DATED + Date.now().toString(16).padStart(12, "0") + randomBytes(6).toString("hex");
 }

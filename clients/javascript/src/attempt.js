@@ -129,7 +129,9 @@ async function failureOfAnswer({ status, headers, body, isDecoded }) {
   }
   if (kind === "not_found") throw new Misunderstood(`the status of an answer was changed to ${status}`);
   const text = isDecoded ? body : await decompress(body, headers.get("content-encoding"));
-  const reason = text?.toString().trim().replaceAll("\n", "; ") || `status ${status}, ${kind}`;
+  const lines = text?.toString().trim().split("\n") ?? [];
+  // The advice to confirm an increment is for users of plain HTTP. This client confirms by itself.
+  const reason = lines.filter((line) => !line.includes("add confirm=true")).join("; ") || `status ${status}, ${kind}`;
   return { kind: KINDS_OF_STATUSES.get(status) ?? kind, reason, status, retryAfter };
 }
 

@@ -2,7 +2,8 @@
 
 import { randomUUID } from "node:crypto";
 
-import { checkStrictContext, nameBytes, partitionParameters, refuse, secondsOf, valueHeaders } from "./arguments.js";
+import { checkStrictContext, nameBytes, optionsOf, partitionParameters, refuse } from "./arguments.js";
+import { secondsOf, valueHeaders } from "./arguments.js";
 import { sendInBatches } from "./batches.js";
 import { Misunderstood } from "./check.js";
 import { InvalidRequest } from "./errors.js";
@@ -29,7 +30,8 @@ const DELETED = Object.freeze({ context: undefined, siblingCount: 0, expiresAt: 
  * @param {Options} options
  */
 export async function* scanPages({ router, type, name, resolve }, options) {
-  const { prefix = "", values = true, clocks, tombstones, partitions, cursor, pageSize, ...unknown } = options;
+  const { prefix = "", values = true, clocks, tombstones, partitions, cursor, pageSize, ...unknown } =
+    optionsOf(options);
   refuse(unknown);
   const query = {
     type,
@@ -60,7 +62,8 @@ export async function* scanPages({ router, type, name, resolve }, options) {
  * @param {Iterable<string | Uint8Array>} keys
  * @param {Options} options
  */
-export function getMany({ router, type, name, resolve, bucket }, keys, { r, pr, timeout, ...unknown }) {
+export function getMany({ router, type, name, resolve, bucket }, keys, options) {
+  const { r, pr, timeout, ...unknown } = optionsOf(options);
   refuse(unknown);
   if (typeof keys === "string") throw new TypeError("`keys` is a list of keys, not one key");
   const items = Array.from(keys, nameBytes).map((key) => ({
@@ -78,7 +81,8 @@ export function getMany({ router, type, name, resolve, bucket }, keys, { r, pr, 
  * @param {Iterable<Options>} writes
  * @param {Options} options
  */
-export function putMany({ router, type, name, bucket }, writes, { w, pw, regions, timeout, ...unknown }) {
+export function putMany({ router, type, name, bucket }, writes, options) {
+  const { w, pw, regions, timeout, ...unknown } = optionsOf(options);
   refuse(unknown);
   const items = Array.from(writes, (write) => itemOf(bucket, write, { w, pw, regions, timeout }, type === "strict"));
   const route = { path: "/v1/put-many", listName: "writes", query: { type, bucket: name, w, pw, regions }, timeout };

@@ -39,6 +39,13 @@ export class Client {
   buckets(options?: { type?: BucketType }): Promise<string[] & Completeness>;
 }
 
+/**
+ * A dated request id for one write. Save it before the write, so that you can repeat the write after a crash.
+ *
+ * Make the id just before the write. A strict key throws {@link RequestForgotten} for an id older than its receipts.
+ */
+export function newIdempotencyKey(): string;
+
 export interface ClientOptions {
   /** The path of the PEM certificate of the nodes' CA, a root or an intermediate. Default: the CAs that Node trusts. */
   authorityFile?: string | undefined;

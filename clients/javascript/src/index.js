@@ -5,7 +5,7 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { nameBytes, refuse, secondsOf, valueHeaders, writeHeaders } from "./arguments.js";
+import { nameBytes, optionsOf, refuse, secondsOf, valueHeaders, writeHeaders } from "./arguments.js";
 import { getMany, putMany, scanPages } from "./bulk.js";
 import { ConditionNotMet, InvalidRequest, Unavailable } from "./errors.js";
 import { Failover } from "./failover.js";
@@ -19,6 +19,7 @@ import { add } from "./strict.js";
 import { Counters, Maps, Sets } from "./typed-buckets.js";
 import { watch } from "./watch.js";
 
+export { newIdempotencyKey } from "./arguments.js";
 export * from "./errors.js";
 
 const BUCKET_TYPES = ["default", "counters", "sets", "maps", "strict", "locks"];
@@ -28,7 +29,9 @@ export class Client {
   #region;
   #router;
 
-  constructor(nodes, { timeout, patience, traceparent, fetch, authorityFile, certificateFile, keyFile, ...rest } = {}) {
+  constructor(nodes, options = {}) {
+    const { timeout, patience, traceparent, fetch, authorityFile, certificateFile, keyFile, ...rest } =
+      optionsOf(options);
     const { user, password, passwordFile, token, tokenFile, failover = [], failoverBuckets = [], ...unknown } = rest;
     refuse(unknown);
     const login = { user, password, passwordFile, token, tokenFile };
@@ -41,7 +44,8 @@ export class Client {
     this.#router = failover.length > 0 ? new Failover(routers, failoverBuckets) : this.#region;
   }
 
-  bucket(name, { resolve, ...unknown } = {}) {
+  bucket(name, options = {}) {
+    const { resolve, ...unknown } = optionsOf(options);
     refuse(unknown);
     return new Bucket(this.#router, name, { resolve });
   }
@@ -66,7 +70,8 @@ export class Client {
     return new Locks(this.#target("locks", name));
   }
 
-  async buckets({ type = "default", ...unknown } = {}) {
+  async buckets(options = {}) {
+    const { type = "default", ...unknown } = optionsOf(options);
     refuse(unknown);
     if (!BUCKET_TYPES.includes(type)) throw new InvalidRequest(`a bucket type is one of ${BUCKET_TYPES.join(", ")}`);
     const path = type === "default" ? "/buckets" : `/types/${type}/buckets`;
@@ -94,14 +99,15 @@ class Bucket {
     this.#resolve = resolve;
   }
 
-  async get(key, { stale, r = stale ? "one" : undefined, pr, timeout, ...unknown } = {}) {
+  async get(key, options = {}) {
+    const { stale, r = stale ? "one" : undefined, pr, timeout, ...unknown } = optionsOf(options);
     refuse(unknown);
     return this.#read(key, { r, pr }, this.#router.deadline(timeout));
   }
 
   async put(key, value, options = {}) {
-    const { context, ifAbsent, ifUnchanged, idempotencyKey, contentType, contentEncoding, metadata, ...rest } = options;
-    const { ttl, w, pw, regions, timeout, ...unknown } = rest;
+    const { context, ifAbsent, ifUnchanged, idempotencyKey, ...rest } = optionsOf(options);
+    const { contentType, contentEncoding, metadata, ttl, w, pw, regions, timeout, ...unknown } = rest;
     refuse(unknown);
     const headers = {
       ...writeHeaders({ context, ifUnchanged, idempotencyKey }, this.#isStrict),
@@ -113,7 +119,8 @@ class Bucket {
     return this.#router.send(request, this.#router.deadline(timeout), writtenOf);
   }
 
-  async update(key, change, { ttl = "keep", contentType, metadata, r, w, regions, timeout, ...unknown } = {}) {
+  async update(key, change, options = {}) {
+    const { ttl = "keep", contentType, metadata, r, w, regions, timeout, ...unknown } = optionsOf(options);
     refuse(unknown);
     const deadline = this.#router.deadline(timeout);
     for (let conflicts = 1; ; conflicts++) {
@@ -143,8 +150,10 @@ class Bucket {
     }
   }
 
-  async delete(key, { context, ifUnchanged, idempotencyKey, w, pw, regions, timeout, ...unknown } = {}) {
+  async delete(key, options = {}) {
+    const { context: given, ifUnchanged, idempotencyKey, w, pw, regions, timeout, ...unknown } = optionsOf(options);
     refuse(unknown);
+    let context = given;
     const deadline = this.#router.deadline(timeout);
     if (!context && !ifUnchanged && !this.#isStrict) {
       // Without a context, an attempt that waits in a paused node would delete values that are written later.
@@ -186,8 +195,10 @@ class Bucket {
     return listingOf(this.#keyPages(options));
   }
 
-  async *#keyPages({ prefix = "", after, pageSize, ...unknown }) {
+  async *#keyPages(options) {
+    const { prefix = "", after: given, pageSize, ...unknown } = optionsOf(options);
     refuse(unknown);
+    let after = given;
     // A page may be empty and not the last.
     do {
       const start = after ? nameBytes(after) : undefined;

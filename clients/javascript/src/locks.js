@@ -5,11 +5,14 @@
 import { hostname } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { nameBytes, refuse, secondsOf } from "./arguments.js";
+import { nameBytes, optionsOf, refuse, secondsOf } from "./arguments.js";
 import { InvalidRequest, LockHeld, LockLost, OutcomeUnknown, RequestForgotten, Unavailable } from "./errors.js";
-import { operate } from "./strict.js";
+import { leaseTime } from "./lease-clock.js";
+import { operate, quote } from "./strict.js";
 
 const MAX_RENEWAL_TIMEOUT = 5000;
+/** Timers stop during a suspend, so a guard reads the clock of its lease at least this often. */
+const CHECK_INTERVAL = 1000;
 const pause = () => 25 + Math.random() * 225;
 /** Two renewals must fit into a lease, because a load balancer can send the first renewal to a paused node. */
 const renewalTimeout = (/** @type {number} */ duration) => Math.min(duration / 3, MAX_RENEWAL_TIMEOUT);
@@ -53,18 +56,20 @@ export class Locks {
    * @param {Key} name
    * @param {Options} options
    */
-  async lock(name, { holder = `${hostname()}:${process.pid}`, duration = 15_000, wait = 60_000, ...unknown } = {}) {
+  async lock(name, options = {}) {
+    const { holder = `${hostname()}:${process.pid}`, duration = 15_000, wait = 60_000, ...unknown } =
+      optionsOf(options);
     refuse(unknown);
     if (typeof wait !== "number" || !(wait >= 0)) throw new InvalidRequest("wait is milliseconds, from 0 to Infinity");
     /** @type {Claim} */
     let claim = { sent: 0 };
-    for (const end = performance.now() + wait; ; ) {
+    for (const end = leaseTime() + wait; ; ) {
       try {
         return await this.#lockOnce(nameBytes(name), holder, duration, claim);
       } catch (error) {
-        const left = end - performance.now();
+        const left = end - leaseTime();
         const mayPass = [LockHeld, LockLost, Unavailable, OutcomeUnknown].some((kind) => error instanceof kind);
-        if (!mayPass || left <= 0) throw error;
+        if (!mayPass || left <= 0) throw error instanceof LockHeld ? await this.#withHolder(name, error) : error;
         if ([LockHeld, LockLost, RequestForgotten].some((kind) => error instanceof kind)) claim = { sent: 0 };
         else if (error instanceof OutcomeUnknown && !claim.token) claim.idempotencyKey = error.idempotencyKey;
         await sleep(Math.min(pause(), left));
@@ -115,18 +120,28 @@ export class Locks {
    */
   async #lockOnce(name, holder, duration, claim) {
     const { idempotencyKey, token: granted } = claim;
-    if (!idempotencyKey && !granted) claim.sent = performance.now();
+    if (!idempotencyKey && !granted) claim.sent = leaseTime();
     const token = granted ?? (await this.tryAcquire(name, holder, duration, { idempotencyKey }));
     Object.assign(claim, { token });
     let { sent } = claim;
     // A failover may have used up most of the duration.
-    if (performance.now() - sent > duration / 3) {
-      sent = performance.now();
+    if (leaseTime() - sent > duration / 3) {
+      sent = leaseTime();
       await this.renew(name, token, { timeout: renewalTimeout(duration) });
     }
     const guard = new LockGuard({ locks: this, name, token, duration }, sent);
     if (!guard.isHeld) throw new LockLost("the lock ran out before the answer arrived: raise the duration");
     return guard;
+  }
+
+  /**
+   * A refusal does not name the holder. The error stays as it is if the lock is free by now, or cannot be read.
+   * @param {Key} name
+   * @param {LockHeld} error
+   */
+  async #withHolder(name, error) {
+    const state = await this.show(name).catch(() => undefined);
+    return state?.holder ? new LockHeld(`${error.message} has the holder ${quote(state.holder)}`) : error;
   }
 }
 
@@ -154,7 +169,7 @@ class LockGuard {
 
   /** Reads the clock, because a blocked event loop delays the timer. */
   get isHeld() {
-    if (performance.now() >= this.#until) this.#end();
+    if (leaseTime() >= this.#until) this.#end();
     return !this.signal.aborted;
   }
 
@@ -173,9 +188,9 @@ class LockGuard {
     const { locks, name, token, duration } = this.#grant;
     while (this.isHeld) {
       try {
-        const due = this.#until - (duration * 2) / 3 - performance.now();
+        const due = this.#until - (duration * 2) / 3 - leaseTime();
         await sleep(Math.max(due, Math.min(pause(), duration / 20)), undefined, { signal: this.signal });
-        const sent = performance.now();
+        const sent = leaseTime();
         const timeout = Math.min(this.#until - sent, renewalTimeout(duration));
         if (this.isHeld) await locks.renew(name, token, { timeout });
         if (this.isHeld) this.#countFrom(sent);
@@ -189,8 +204,13 @@ class LockGuard {
   /** @param {number} sent */
   #countFrom(sent) {
     [this.#until, this.#failure] = [sent + this.#grant.duration, undefined];
+    this.#scheduleCheck();
+  }
+
+  #scheduleCheck() {
+    const delay = Math.min(Math.max(this.#until - leaseTime(), 0), CHECK_INTERVAL);
     clearTimeout(this.#timer);
-    this.#timer = setTimeout(() => this.#end(), Math.max(this.#until - performance.now(), 0));
+    this.#timer = setTimeout(() => this.isHeld && this.#scheduleCheck(), delay);
   }
 
   #end() {

@@ -264,13 +264,15 @@ function pauseAfter(failures, nodes, pauses) {
 /** `write` has the `idempotencyKey` of a write, and says whether the write `hasIncrement` or `isStrict`. */
 export function errorOf(failures, write) {
   const { idempotencyKey, hasIncrement, isStrict } = write;
-  const lines = [...new Set(failures.map(({ node, reason }) => `\n  ${node}: ${reason}`))].join("");
+  const reasons = new Set(failures.map(({ node, reason }) => `\n  ${node}: ${reason}`));
+  const lines = [...reasons].join("") + portAdvice(failures);
   const last = failures.at(-1);
   if (hasIncrement && last?.kind === "regions_not_met") {
     return new IncrementNotReplicated(`the increment has counted in this region, so do not repeat it.${lines}`);
   }
   if (hasIncrement && failures.some(mayBeApplied)) {
-    return new IncrementUnknown(`the increment may have counted, and repeating it may count it twice.${lines}`);
+    const risk = "the increment may have counted, and repeating it may count it twice.";
+    return new IncrementUnknown(`${risk} Repeat it only if counting twice is better than not counting.${lines}`);
   }
   if (last?.kind === "request_forgotten") {
     const message = `outcome unknown: the write may have been applied. Read the key.${lines}`;
@@ -294,4 +296,15 @@ export function errorOf(failures, write) {
     return new QuorumNotMet(`quorum not met. Nothing was done: try again when more nodes are up.${lines}`);
   }
   return new Unavailable(`no node served the request. Nothing was done: check the nodes, and try again.${lines}`);
+}
+
+/**
+ * A native port accepts each connection and closes it without an answer. A broken proxy can do the same.
+ * @param {(import("./attempt.js").Failure & { node: string })[]} failures
+ */
+function portAdvice(failures) {
+  const others = new Set(failures.filter((one) => one.kind !== "disconnected" || one.status).map(({ node }) => node));
+  const suspect = failures.find(({ node }) => !others.has(node))?.node;
+  if (!suspect) return "";
+  return `\n  If ${suspect} is a node's native port, use its HTTP port instead (\`http_listen\`, by default 7480).`;
 }

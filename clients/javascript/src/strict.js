@@ -1,7 +1,10 @@
 // Sends the operations of strict keys: exact arithmetic, and the single calls of locks.
 
-import { nameBytes, refuse, secondsOf, strictIdentity } from "./arguments.js";
+import { inspect } from "node:util";
+
+import { nameBytes, optionsOf, refuse, secondsOf, strictIdentity } from "./arguments.js";
 import { Misunderstood } from "./check.js";
+import { LockHeld, OutOfBounds } from "./errors.js";
 import { expectStatus } from "./objects.js";
 
 /**
@@ -39,7 +42,8 @@ export async function add(target, key, by, { min, max, ttl, ...options }) {
  * @param {string} [field] The integer in the answer, if the answer has a body.
  * @returns {Promise<string>} The digits of that integer.
  */
-export function operate({ router, name }, path, key, parameters, { idempotencyKey, timeout, ...unknown }, field) {
+export async function operate({ router, name }, path, key, parameters, options, field) {
+  const { idempotencyKey, timeout, ...unknown } = optionsOf(options);
   refuse(unknown);
   const request = {
     method: "POST",
@@ -49,7 +53,24 @@ export function operate({ router, name }, path, key, parameters, { idempotencyKe
     body: undefined,
     feature: "strict buckets",
   };
-  return router.send(request, router.deadline(timeout), (/** @type {Verified} */ answer) => digitsOf(answer, field));
+  const interpret = (/** @type {Verified} */ answer) => digitsOf(answer, field);
+  try {
+    return await router.send(request, router.deadline(timeout), interpret);
+  } catch (error) {
+    const subject = `${quote(key)} in the bucket ${quote(name)}`;
+    if (error instanceof LockHeld) throw new LockHeld(`the lock is held: ${subject}`);
+    if (!(error instanceof OutOfBounds)) throw error;
+    const { min = "-2**63", max = "2**63 - 1" } = parameters;
+    throw new OutOfBounds(`the sum would be out of bounds (min ${min}, max ${max}): nothing was added to ${subject}`);
+  }
+}
+
+/**
+ * Quotes a name for a message, and escapes its control characters.
+ * @param {Key} name
+ */
+export function quote(name) {
+  return inspect(Buffer.from(name).toString(), { breakLength: Infinity, colors: false });
 }
 
 /**

@@ -1,7 +1,7 @@
 // Buckets of counters, sets and maps. Scans and the feed show each of their keys as one JSON value. retry.js has
 // the rule for retrying an increment.
 
-import { nameBytes, refuse, secondsOf, writeHeaders } from "./arguments.js";
+import { nameBytes, optionsOf, refuse, secondsOf, writeHeaders } from "./arguments.js";
 import { InvalidRequest } from "./errors.js";
 import { withCompleteness } from "./listing.js";
 import { bytesOf, wasDeleted } from "./objects.js";
@@ -27,7 +27,8 @@ class TypedBucket {
    * @param {import("./bulk.js").Target & { type: string }} target
    * @param {Options} options
    */
-  constructor(target, { bigint = false, ...unknown }) {
+  constructor(target, options) {
+    const { bigint = false, ...unknown } = optionsOf(options);
     refuse(unknown);
     this.#target = target;
     this.#format = { type: target.type, bigint };
@@ -37,7 +38,8 @@ class TypedBucket {
    * @param {Key} key
    * @param {Options} options
    */
-  async get(key, { r, pr, timeout, ...unknown } = {}) {
+  async get(key, options = {}) {
+    const { r, pr, timeout, ...unknown } = optionsOf(options);
     refuse(unknown);
     const { router } = this.#target;
     const interpret = (/** @type {Verified} */ response) => readOf(this.#format, response);
@@ -48,7 +50,8 @@ class TypedBucket {
    * @param {Key} key
    * @param {Options} options
    */
-  async delete(key, { context, idempotencyKey, w, pw, regions, timeout, ...unknown } = {}) {
+  async delete(key, options = {}) {
+    const { context, idempotencyKey, w, pw, regions, timeout, ...unknown } = optionsOf(options);
     refuse(unknown);
     const deadline = this.#target.router.deadline(timeout);
     // Without a context, an attempt that waits in a paused node would delete later updates.
@@ -78,7 +81,7 @@ class TypedBucket {
    */
   async *#typedEntries(entries, options) {
     // Without values, each key would read as empty.
-    if ("values" in options) refuse({ values: true });
+    if ("values" in optionsOf(options)) refuse({ values: true });
     for await (const entry of entries) yield typedOf(this.#format, entry);
   }
 

@@ -99,7 +99,13 @@ function withValue(result, { type, bigint }, json) {
 /** @param {any} elements */
 function setOf(elements) {
   expect(Array.isArray(elements) && elements.every((element) => typeof element === "string"));
-  return new Set(elements);
+  // JSON.stringify shows a plain Set as {}. Unlike a subclass, this set still equals a plain Set in a deep comparison.
+  return Object.defineProperty(new Set(elements), "toJSON", { value: toArray });
+}
+
+/** @this {Set<string>} */
+function toArray() {
+  return [...this];
 }
 
 /**
@@ -109,7 +115,7 @@ function setOf(elements) {
 function mapOf(fields, count) {
   expect(typeof fields === "object" && !Array.isArray(fields));
   const record = () => Object.create(null);
-  const map = { counters: record(), flags: new Set(), registers: record(), sets: record() };
+  const map = { counters: record(), flags: setOf([]), registers: record(), sets: record() };
   for (const [fullName, value] of Object.entries(fields)) {
     const [, name, type] = fullName.match(/^(.+)_([a-z]+)$/s) ?? [];
     if (type === "counter") map.counters[name] = count(value);

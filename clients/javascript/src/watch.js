@@ -2,7 +2,7 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { nameBytes, partitionParameters, refuse } from "./arguments.js";
+import { nameBytes, optionsOf, partitionParameters, refuse } from "./arguments.js";
 import { Misunderstood } from "./check.js";
 import { InvalidRequest, Unavailable, UnexpectedAnswer } from "./errors.js";
 import { fetchedOfJson, jsonOf, keyOf } from "./objects.js";
@@ -24,7 +24,8 @@ const MAX_WAIT = 60_000;
  * @param {import("./bulk.js").Options} options
  */
 export async function* watch(target, options) {
-  const { prefix = "", start, partitions, limit, wait = 10_000, retryFor = 300_000, signal, ...unknown } = options;
+  const { prefix = "", start, partitions, limit, wait = 10_000, retryFor = 300_000, signal, ...unknown } =
+    optionsOf(options);
   refuse(unknown);
   if (!(Number.isFinite(wait) && wait >= 0 && wait <= MAX_WAIT && typeof retryFor === "number" && retryFor >= 0)) {
     throw new InvalidRequest(`wait is 0 to ${MAX_WAIT} milliseconds, and retryFor is 0 or more milliseconds`);

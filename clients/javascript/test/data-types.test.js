@@ -83,6 +83,38 @@ test("a map whose context is too long for a header is read and deleted", async (
   assert.deepEqual((await carts.get("k")).value, mapOf({ flags: ["later"] }));
 });
 
+test("JSON.stringify shows sets and flags as arrays", async (t) => {
+  assert.equal(JSON.stringify((await client.sets(t.name).add("k", ["a", "b"])).value), '["a","b"]');
+  const { value } = await client.maps(t.name).update("k", { enable: "gift", addTo: { tags: "a" } });
+  assert.equal(JSON.stringify(value), '{"counters":{},"flags":["gift"],"registers":{},"sets":{"tags":["a"]}}');
+});
+
+test("a number in place of the options is refused", async (t) => {
+  const reads = { get: ["k"], delete: ["k"], keys: [], scan: [], watch: [] };
+  const ofLocks = { withLock: ["k", String], tryAcquire: ["k", "me", 1000], renew: ["k", 1], release: ["k", 1] };
+  const calls = [
+    [client, { bucket: ["b"], counters: ["b"], maps: ["b"], buckets: [] }],
+    [client.bucket(t.name), { ...reads, put: ["k", "v"], update: ["k", String], getMany: [[]], putMany: [[]] }],
+    [client.counters(t.name), { ...reads, add: ["k", 1] }],
+    [client.locks(t.name), { ...ofLocks, show: ["k"] }],
+  ];
+  for (const [target, methods] of calls) {
+    for (const [method, values] of Object.entries(methods)) {
+      const call = async () => (await target[method](...values, 1000))?.next?.();
+      await assert.rejects(call, /^TypeError: the options are an object/, method);
+    }
+  }
+  assert.throws(() => new Client(urls, 1000), TypeError);
+  await client.bucket(t.name).put("k", "v", false);
+});
+
+test("an unknown increment advises only what this client offers", async (t) => {
+  const text = "n2 timed out\nTo ask whether it has counted, add confirm=true and Idempotency-Key: 1f\n";
+  const advise = async () => new Response(text, { status: 503, headers: { "x-starling-error": "increment_unknown" } });
+  const added = new Client(urls, { ...patient, fetch: advise }).counters(t.name).add("k");
+  await assert.rejects(added, /^IncrementUnknown: .*Repeat it only if.*(\n.*n2 timed out)+$/);
+});
+
 test("a malformed call writes nothing", async (t) => {
   const carts = client.maps(t.name);
   const malformed = [{ add: { a: 1.5 } }, { add: { a: 2 ** 53 } }, { add: new Map([["a", 1]]) }, { set: { a: 1 } }];

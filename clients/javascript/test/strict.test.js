@@ -3,11 +3,12 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { syncBuiltinESMExports } from "node:module";
+import os from "node:os";
 import { test } from "node:test";
 import timers from "node:timers/promises";
 
 import { Client, ConditionNotMet, InvalidRequest, LockHeld, LockLost } from "../src/index.js";
-import { OutOfBounds, OutcomeUnknown, RequestForgotten } from "../src/index.js";
+import { OutOfBounds, OutcomeUnknown, RequestForgotten, newIdempotencyKey } from "../src/index.js";
 
 assert.ok(process.env.TEST_CLUSTER_URLS, "there is no cluster: run `pytest tests/interop/test_javascript.py`");
 const urls = process.env.TEST_CLUSTER_URLS.split(",");
@@ -219,4 +220,31 @@ test("a renewal that hangs at the only address is repeated within the lease", as
     while ((await locks.show(t.name)).renewals <= 1) await sleep(100, undefined, { signal });
   };
   await failing([], hang).locks().withLock(t.name, work, { duration: 7000 });
+});
+
+test("a write with an id made in advance counts once, and has a definite verdict", async (t) => {
+  const [stock, saved] = [lossy(t.name), { idempotencyKey: newIdempotencyKey() }];
+  assert.deepEqual([await stock.add("k", 1, saved), await stock.add("k", 1, saved)], [1, 1]);
+  await assert.rejects(stock.add("k", 1, { max: 1, idempotencyKey: newIdempotencyKey() }), OutOfBounds);
+});
+
+test("OutOfBounds names the key and the bounds", async () => {
+  const added = client.strict("stock").add("figs", -1, { min: 0, max: 9 });
+  await assert.rejects(added, /^OutOfBounds: .*min 0, max 9.*'figs' in the bucket 'stock'/);
+});
+
+test("LockHeld names the lock, and the holder if the lock can be read", async () => {
+  await locks.tryAcquire("job\n", "alice", 600_000);
+  await assert.rejects(locks.lock("job\n", { wait: 0 }), /^LockHeld: .*'job\\n' in .* has the holder 'alice'/);
+  const unreadable = failing([undefined, "denied"]).locks();
+  await assert.rejects(unreadable.lock("job\n", { wait: 0 }), /^LockHeld: .* in the bucket 'locks'$/);
+});
+
+test("a suspend ends a lease, and aborts its signal", { skip: process.platform !== "linux" }, async (t) => {
+  const guards = await Promise.all(["a", "b"].map((name) => client.locks(t.name).lock(name, { duration: 3_600_000 })));
+  t.after(() => Promise.all(guards.map((guard) => guard.release())));
+  const { uptime } = os;
+  t.mock.method(os, "uptime", () => uptime() + 3601);
+  assert.throws(() => guards[0].check(), LockLost);
+  await once(guards[1].signal, "abort", { signal: AbortSignal.timeout(120_000) });
 });

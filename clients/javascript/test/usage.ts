@@ -1,6 +1,7 @@
 // This file is only type-checked, not run. It uses the declarations as an application would.
 
 import { Client, CursorExpired, Denied, OutcomeUnknown, type Key, type Resolve, type Written } from "starling-client";
+import { newIdempotencyKey } from "starling-client";
 
 const longest: Resolve = (siblings) => siblings.reduce((a, b) => (a.value.length > b.value.length ? a : b)).text;
 const client = new Client(["127.0.0.1:7480"], { timeout: 1000, traceparent: () => undefined });
@@ -73,5 +74,5 @@ export async function useStrict(): Promise<[number, bigint]> {
   // @ts-expect-error The sum of a number must stay exact.
   await stock.add("k", 1, { max: 2n ** 60n });
   const left = await client.locks().withLock("k", ({ token }) => stock.add("k", token, { min: 0 }), { wait: 0 });
-  return [left, await stock.add("k", 1n)];
+  return [left, await stock.add("k", 1n, { idempotencyKey: newIdempotencyKey() })];
 }

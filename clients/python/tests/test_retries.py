@@ -73,6 +73,9 @@ class Nodes:
                 raise httpx.ReadError("reset")
             case "untrusted":
                 raise httpx.ReadError("alert") from ssl.SSLError(1, "[SSL: TLSV1_ALERT_UNKNOWN_CA]")
+            case "advises":
+                text = "n2 timed out\nTo ask whether it has counted, add confirm=true and Idempotency-Key: 1f\n"
+                return answer(503, {"x-starling-error": "increment_unknown"}, text)
             case "older":
                 return answer(404, {"x-starling-error": "invalid"})
             case "throttled":
@@ -271,6 +274,19 @@ def test_the_error_of_an_increment_says_whether_it_may_have_counted(nodes, scrip
         nodes.client(*script).maps("b").update("k", add={"figs": 1})
     assert not isinstance(raised.value, OutcomeUnknown)
     assert "secret" not in str(raised.value) and "idempotency" not in str(raised.value)
+
+
+def test_an_unknown_increment_advises_only_what_this_client_offers(nodes):
+    with pytest.raises(IncrementUnknown, match="(?s)Repeat it only if.*n2 timed out") as raised:
+        nodes.client("advises").counters("b").add("k")
+    assert "confirm=" not in str(raised.value)
+
+
+@pytest.mark.parametrize("script", [["resets"], ["resets", "refuses"], ["silent"], [502]])
+def test_only_an_address_that_closes_every_connection_may_be_a_native_port(nodes, script):
+    with pytest.raises(Unavailable) as raised:
+        nodes.bucket(*script).get("k")
+    assert ("HTTP port" in str(raised.value)) == (script == ["resets"])
 
 
 def test_a_slow_node_gets_half_of_the_timeout_for_an_increment(nodes):

@@ -24,6 +24,7 @@ from starling import (
     Put,
     RequestForgotten,
     Unavailable,
+    new_idempotency_key,
 )
 from starling._lease import Lease
 
@@ -62,14 +63,14 @@ def clock(monkeypatch):
 
     The node needs no fake clock, because it ends a lease only when a rival asks for the lock.
     """
-    clock, until_renewal = SimpleNamespace(now=0.0, monotonic=lambda: clock.now), Lease.until_renewal
+    clock, until_renewal = SimpleNamespace(now=0.0), Lease.until_renewal
 
     def pause(lease):
         seconds = until_renewal(lease)
         clock.now += seconds
         return seconds
 
-    monkeypatch.setattr("starling._lease.time", clock)
+    monkeypatch.setattr("starling._lease._now", lambda: clock.now)
     monkeypatch.setattr(Lease, "until_renewal", pause)
     return clock
 
@@ -251,8 +252,7 @@ def test_a_lease_counts_from_the_first_attempt_and_a_late_grant_survives_a_faile
     proxied, proxy, name, monkeypatch
 ):
     # The holder's clock jumps beyond the duration during the first request.
-    clock = SimpleNamespace(monotonic=lambda: time.monotonic() + (700 if proxy.methods else 0))
-    monkeypatch.setattr("starling._lease.time", clock)
+    monkeypatch.setattr("starling._lease._now", lambda: time.monotonic() + (700 if proxy.methods else 0))
     # A renewal that timed out would add a call.
     monkeypatch.setattr("starling._lease.MAX_RENEWAL_TIMEOUT", WAIT_LIMIT)
     fail(proxy, "internal", None, "internal")
@@ -290,3 +290,40 @@ def test_a_renewal_that_hangs_at_the_only_address_is_repeated_within_the_lease(c
     with ExitStack() as stack, proxied.locks().lock(name, duration=7) as lock:
         stack.callback(healed.set)
         eventually("the lock is renewed", lambda: lock.check() or client.locks().show(name).renewals > 1)
+
+
+def test_a_write_with_an_id_made_in_advance_counts_once_and_has_a_definite_verdict(proxied, attempts, name):
+    stock, saved = proxied.strict(name), new_idempotency_key()
+    assert [stock.add("k", idempotency_key=saved) for _ in range(2)] == [1, 1]
+    with pytest.raises(OutOfBounds):
+        stock.add("k", max=1, idempotency_key=new_idempotency_key())
+    assert {headers["x-starling-first-attempt"] for headers in attempts} == {"false"}
+
+
+def test_out_of_bounds_names_the_key_and_the_bounds(client, name):
+    with pytest.raises(OutOfBounds, match=f"min 0, max 9.*'figs' in the bucket '{name}'"):
+        client.strict(name).add("figs", -1, min=0, max=9)
+
+
+def test_lock_held_names_the_lock_and_the_holder_if_the_lock_can_be_read(proxied, proxy, name):
+    locks = proxied.locks(name)
+    locks.try_acquire("job\n", "alice", 600)
+    with pytest.raises(LockHeld, match=r"'job\\n' in .* has the holder 'alice'"), locks.lock("job\n", wait=0):
+        pass
+    fail(proxy, None, "denied")
+    with pytest.raises(LockHeld, match=f"in the bucket '{name}'$"), locks.lock("job\n", wait=0):
+        pass
+
+
+@pytest.mark.skipif(not hasattr(time, "CLOCK_BOOTTIME"), reason="the test imitates a suspend of Linux")
+def test_a_suspend_ends_a_lease_and_wakes_its_waiter(node, name, monkeypatch):
+    async def use():
+        async with AsyncClient(node, **PATIENT) as client, client.locks().lock(name, duration=3600) as lock:
+            waiter, read = asyncio.create_task(lock.wait_lost()), time.clock_gettime
+            await asyncio.sleep(0)
+            monkeypatch.setattr(time, "clock_gettime", lambda id: read(id) + 3600 * (id == time.CLOCK_BOOTTIME))
+            assert not lock.is_held
+            assert await asyncio.wait_for(waiter, WAIT_LIMIT)
+
+    with pytest.raises(LockLost):
+        asyncio.run(use())

@@ -32,6 +32,7 @@ from starling._errors import (
 from starling._listing import AsyncListing, BucketNames, Listing
 from starling._locks import AsyncLockGuard, AsyncLocks, LockGuard, Locks
 from starling._objects import Fetched, Resolve, Sibling, Written
+from starling._operations import new_idempotency_key
 from starling._scan import Scanned
 from starling._strict_operations import LockState
 from starling._typed_buckets import AsyncCounters, AsyncMaps, AsyncSets, Counters, Maps, Sets
@@ -92,4 +93,5 @@ __all__ = [
     "UnresolvedSiblings",
     "Updated",
     "Written",
+    "new_idempotency_key",
 ]

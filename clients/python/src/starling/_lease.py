@@ -6,6 +6,7 @@ The holder counts the duration from before it sends a request, so the holder giv
 import os
 import random
 import socket
+import sys
 import time
 from contextlib import suppress
 from dataclasses import dataclass
@@ -21,7 +22,7 @@ from starling._errors import (
 )
 from starling._operations import Key, Operations
 from starling._steps import Sleep, Steps
-from starling._strict_operations import release, renew, try_acquire
+from starling._strict_operations import release, renew, show, try_acquire
 
 MAX_RENEWAL_TIMEOUT = 5.0
 
@@ -35,7 +36,7 @@ class Lease:
 
     def left(self) -> float:
         """The remaining time. Once this is 0 it stays 0, even if a late renewal succeeds."""
-        left = self._sent + self._duration - time.monotonic()
+        left = self._sent + self._duration - _now()
         if left <= 0:
             self._has_ended = True
         return 0.0 if self._has_ended else left
@@ -49,7 +50,7 @@ class Lease:
         return error
 
     def renew(self) -> Steps[None]:
-        sent, left = time.monotonic(), self.left()
+        sent, left = _now(), self.left()
         if not left:
             return
         timeout = min(left, _renewal_timeout(self._duration))
@@ -81,12 +82,14 @@ def acquire(operations: Operations, name: Key, holder: str | None, duration: flo
     if not wait >= 0:
         raise InvalidRequest("wait is a number of seconds, from 0 to math.inf")
     holder = f"{socket.gethostname()}:{os.getpid()}" if holder is None else holder
-    end, claim = time.monotonic() + wait, _Claim()
+    end, claim = _now() + wait, _Claim()
     while True:
         try:
             return (yield from _acquire_once(operations, name, holder, duration, claim))
         except (LockHeld, LockLost, Unavailable, OutcomeUnknown) as error:
-            if (left := end - time.monotonic()) <= 0:
+            if (left := end - _now()) <= 0:
+                if isinstance(error, LockHeld) and (rival := (yield from _holder_of(operations, name))):
+                    raise LockHeld(f"{error} has the holder {rival!r}") from None
                 raise
             if isinstance(error, LockHeld | LockLost | RequestForgotten):
                 claim = _Claim()
@@ -108,17 +111,35 @@ class _Claim:
 def _acquire_once(operations: Operations, name: Key, holder: str, duration: float, claim: _Claim) -> Steps[Lease]:
     if claim.token is None:
         if claim.idempotency_key is None:
-            claim.sent = time.monotonic()
+            claim.sent = _now()
         claim.token = yield from try_acquire(operations, name, holder, duration, idempotency_key=claim.idempotency_key)
     sent = claim.sent
     # A failover may have used up most of the duration.
-    if time.monotonic() - sent > duration / 3:
-        sent = time.monotonic()
+    if _now() - sent > duration / 3:
+        sent = _now()
         yield from renew(operations, name, claim.token, timeout=_renewal_timeout(duration))
     lease = Lease(operations, name, claim.token, duration, sent)
     if not lease.left():
         raise LockLost("the lock ran out before the answer arrived: raise the duration")
     return lease
+
+
+def _holder_of(operations: Operations, name: Key) -> Steps[str | None]:
+    """A refusal does not name the holder. None if the lock is free by now, or cannot be read."""
+    try:
+        state = yield from show(operations, name)
+    except StarlingError:
+        return None
+    return state.holder if state else None
+
+
+def _now() -> float:
+    """Counts a suspend, during which a rival can take over. On Linux and macOS, `time.monotonic` does not."""
+    if sys.platform == "linux":
+        return time.clock_gettime(time.CLOCK_BOOTTIME)
+    if sys.platform == "darwin":
+        return time.clock_gettime(time.CLOCK_MONOTONIC_RAW)
+    return time.monotonic()
 
 
 def _renewal_timeout(duration: float) -> float:

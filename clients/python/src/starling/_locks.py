@@ -13,6 +13,9 @@ from starling._operations import Key
 from starling._strict_operations import release, renew, show, try_acquire
 from starling._waiting import within
 
+# Timers stop during a suspend, so a wait reads the clock of its lease again after this many seconds.
+CHECK_INTERVAL = 1.0
+
 
 class _Guard:
     def __init__(self, lease: Lease) -> None:
@@ -36,7 +39,7 @@ class _Guard:
     def _waits(self, timeout: float) -> Iterator[float]:
         """Each wait ends with the lease, so that a renewal that hangs cannot hide the loss."""
         end = time.monotonic() + timeout
-        while (seconds := min(self._lease.left(), end - time.monotonic())) > 0:
+        while (seconds := min(self._lease.left(), end - time.monotonic(), CHECK_INTERVAL)) > 0:
             yield seconds
 
 

@@ -257,7 +257,15 @@ def strict_identity(idempotency_key: str | None) -> dict[str, str]:
     """The headers that identify a strict write. By the date in the id, a key knows whether it can judge a retry."""
     if idempotency_key is not None:
         return {IDEMPOTENCY_KEY: idempotency_key, FIRST_ATTEMPT: "false"}
-    return {IDEMPOTENCY_KEY: f"{DATED}{time.time_ns() // 1_000_000:012x}{os.urandom(6).hex()}", FIRST_ATTEMPT: "true"}
+    return {IDEMPOTENCY_KEY: new_idempotency_key(), FIRST_ATTEMPT: "true"}
+
+
+def new_idempotency_key() -> str:
+    """A dated request id for one write. Save it before the write, so that you can repeat the write after a crash.
+
+    Make the id just before its first use. A strict key raises `RequestForgotten` for an id older than its receipts.
+    """
+    return f"{DATED}{time.time_ns() // 1_000_000:012x}{os.urandom(6).hex()}"
 
 
 def value_headers(value: bytes | str, content_type: str | None, metadata: Mapping[str, str] | None) -> dict[str, str]:

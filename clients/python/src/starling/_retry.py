@@ -344,7 +344,9 @@ def _failure_of(response: Response) -> Failure:
     else:
         reason = f"status {status}, {kind}"
         with suppress(Unexpected):
-            reason = without_encoding(response).body.decode(errors="replace").strip().replace("\n", "; ") or reason
+            lines = without_encoding(response).body.decode(errors="replace").strip().split("\n")
+            # The advice to confirm an increment is for users of plain HTTP. This client confirms by itself.
+            reason = "; ".join(line for line in lines if "add confirm=true" not in line) or reason
     retry_after = response.headers.get("retry-after", "")
     seconds = float(retry_after) if retry_after.isdecimal() else 0.0
     return Failure(KINDS_OF_STATUSES.get(status, kind), reason, seconds, status)
@@ -370,11 +372,12 @@ def error_of(
 ) -> StarlingError:
     """The error after these attempts. `key` is the idempotency key of a write, and None for a read."""
     failures = [failure for _, failure in tried]
-    lines = "".join(dict.fromkeys(f"\n  {node}: {failure.reason}" for node, failure in tried))
+    lines = "".join(dict.fromkeys(f"\n  {node}: {failure.reason}" for node, failure in tried)) + _port_advice(tried)
     if has_increment and may_be_applied(tried):
         if failures[-1].kind == "regions_not_met":
             return IncrementNotReplicated(f"the increment has counted in this region, so do not repeat it.{lines}")
-        return IncrementUnknown(f"the increment may have counted, and repeating it may count it twice.{lines}")
+        advice = "Repeat it only if counting twice is better than not counting."
+        return IncrementUnknown(f"the increment may have counted, and repeating it may count it twice. {advice}{lines}")
     if failures and failures[-1].kind == "regions_not_met":
         # A bulk request has no idempotency key. Its caller gets only the errors of the single writes.
         return RegionsNotMet(f"the write is durable in its own region, but not yet in enough others.{lines}", key or "")
@@ -395,3 +398,12 @@ def error_of(
     if any(failure.kind == "quorum_not_met" for failure in failures):
         return QuorumNotMet(f"quorum not met. Nothing was done: try again when more nodes are up.{lines}")
     return Unavailable(f"no node served the request. Nothing was done: check the nodes, and try again.{lines}")
+
+
+def _port_advice(tried: list[tuple[str, Failure]]) -> str:
+    """A native port accepts each connection and closes it without an answer. A broken proxy can do the same."""
+    others = {node for node, failure in tried if failure.kind != "disconnected" or failure.status}
+    suspect = next((node for node, _ in tried if node not in others), None)
+    if suspect is None:
+        return ""
+    return f"\n  If {suspect} is a node's native port, use its HTTP port instead (`http_listen`, by default 7480)."

@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import TypeVar
 
+from starling._errors import LockHeld, OutOfBounds
 from starling._integrity import Unexpected
 from starling._objects import expect_status, key_bytes
 from starling._operations import Key, Operations, Ttl, seconds_of, strict_identity
@@ -41,7 +42,13 @@ def add(
     A key without a value counts as 0, and only such a key takes the `ttl`.
     """
     query = {"by": by, "min": min, "max": max, "ttl": seconds_of(ttl)}
-    return _send(operations, "add", key, query, idempotency_key, timeout, lambda done: _number_of(done, "value"))
+    steps = _send(operations, "add", key, query, idempotency_key, timeout, lambda done: _number_of(done, "value"))
+    try:
+        return (yield from steps)
+    except OutOfBounds:
+        bounds = f"min {'-2**63' if min is None else min}, max {'2**63 - 1' if max is None else max}"
+        message = f"the sum would be out of bounds ({bounds}): nothing was added to {_describe(operations, key)}"
+        raise OutOfBounds(message) from None
 
 
 def try_acquire(
@@ -55,7 +62,11 @@ def try_acquire(
 ) -> Steps[int]:
     """Returns the fencing token, or raises `LockHeld`. Count the seconds of `duration` from before the first call."""
     path, query = "lock/acquire", {"holder": holder, "duration": duration}
-    return _send(operations, path, name, query, idempotency_key, timeout, lambda done: _number_of(done, "token"))
+    steps = _send(operations, path, name, query, idempotency_key, timeout, lambda done: _number_of(done, "token"))
+    try:
+        return (yield from steps)
+    except LockHeld:
+        raise LockHeld(f"the lock is held: {_describe(operations, name)}") from None
 
 
 def renew(operations: Operations, name: Key, token: int, *, timeout: float | None = None) -> Steps[None]:
@@ -89,6 +100,10 @@ def _send(
     query = {"bucket": operations.bucket, "key": key_bytes(key), **arguments}
     request = Request("POST", f"/v1/{path}", query, strict_identity(idempotency_key), b"", feature="strict buckets")
     return operations.router.send(request, operations.router.deadline(timeout), parse)
+
+
+def _describe(operations: Operations, key: Key) -> str:
+    return f"{key!r} in the bucket {operations.bucket!r}"
 
 
 def _number_of(response: Response, name: str) -> int:
