@@ -8,12 +8,12 @@ import { DATED, FIRST_ATTEMPT, IDEMPOTENCY_KEY } from "./retry.js";
 
 /**
  * Destructuring accepts a number, so `put(key, value, 60_000)` would silently store a value without a TTL.
- * `false` passes, for `condition && { ttl }`.
+ * Falsy values pass, for `ttl && { ttl }`.
  * @template T
  * @param {T} options
  */
 export function optionsOf(options) {
-  if (typeof options === "object" || options === false) return options;
+  if (typeof options === "object" || !options) return options;
   throw new TypeError(`the options are an object, not a ${typeof options}: index.d.ts lists the options`);
 }
 

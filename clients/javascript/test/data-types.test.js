@@ -105,7 +105,7 @@ test("a number in place of the options is refused", async (t) => {
     }
   }
   assert.throws(() => new Client(urls, 1000), TypeError);
-  await client.bucket(t.name).put("k", "v", false);
+  for (const none of [false, 0, ""]) await client.bucket(t.name).put("k", "v", none);
 });
 
 test("an unknown increment advises only what this client offers", async (t) => {
