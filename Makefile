@@ -99,7 +99,7 @@ unit: setup-test ## Unit, property, conformance, CLI and process tests
 
 old-upgrades: setup-test ## The tests of upgrades with nodes and a client of 5c3b54d, which `make test` does not build
 	older=$$(scripts/older 5c3b54d) && STARLING_OLDER_NODE=$$older cargo nextest run --workspace --run-ignored all \
-		-E 'package(starling-tests) & test(/upgrade|5c3b54d|earlier_release/) & not test(/c5a66c9|^kubernetes::/)'
+		-E 'package(starling-tests) & test(/upgrade|5c3b54d|earlier_release/) & not test(/c5a66c9|^kubernetes::|^backup::/)'
 
 process: setup-test ## The process tests alone
 	cargo nextest run --workspace -E 'package(starling-tests)'
