@@ -9,7 +9,7 @@ const READING_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct LeaseClock {
     pub duration: Duration,
-    /// Readings of both clocks. The first reading is the latest from before the lease began, so they span one lease.
+    /// Readings of both clocks: the last reading before the current lease began, and all readings since.
     readings: VecDeque<(Duration, Instant)>,
 }
 

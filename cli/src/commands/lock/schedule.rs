@@ -1,10 +1,10 @@
-//! Decides when a job gets SIGTERM and SIGKILL. All times are boot times.
+//! Decides when a job gets SIGTERM and SIGKILL. All times are on `CLOCK_BOOTTIME`.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// The job gets SIGTERM when this part of the lease is left, and SIGKILL when the next part is left.
+/// Fractions of the lease. The job gets SIGTERM when `TERM_MARGIN` remains, and SIGKILL when `KILL_MARGIN` remains.
 const TERM_MARGIN: f64 = 0.25;
 const KILL_MARGIN: f64 = 0.1;
 /// The time from the command's exit to the SIGTERM for its children. Ctrl-C can end the command before the CLI has reported

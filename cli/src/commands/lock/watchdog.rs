@@ -30,7 +30,7 @@ const CLOCK_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Serialize, Deserialize)]
 pub enum Update {
-    /// A boot time, so a delay in the socket cannot extend the lease.
+    /// An absolute time on `CLOCK_BOOTTIME`, so a delay in the socket cannot extend the lease.
     LeaseEnds(Duration),
     Signal {
         number: i32,
@@ -136,7 +136,7 @@ fn start(command: &mut Command) -> io::Result<Pid> {
         return Ok(Pid::from_child(&command.spawn()?));
     }
     let pid = Pid::from_child(&command.spawn()?);
-    // The kernel would take a parent in another group of the same session for a shell with job control.
+    // Leave the session too. Otherwise the kernel would treat the watchdog as a shell with job control.
     setsid()?;
     Ok(pid)
 }
