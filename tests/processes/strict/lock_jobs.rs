@@ -88,7 +88,38 @@ async fn a_job_reads_from_the_terminal_and_gets_each_interrupt_once() {
     assert_eq!(read_until(&cli, "signals", "INT\n").await, "INT\nUSR1\nINT\n");
 }
 
-/// Makes stdin the controlling terminal. Also resets SIGINT, which a test run in the background of a script ignores.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_child_that_ignores_an_interrupt_or_a_hangup_gets_sigterm() {
+    let interrupt = async |signal: Signal| {
+        let (_cluster, cli) = Cli::with_nodes(1).await;
+        fs::write(cli.0.home().join("finish"), "").unwrap();
+        let mut command = lock_run(&cli, "job --duration 1h", "(trap '' HUP INT; exec sh worker) & wait");
+        // SAFETY: the closure only makes system calls.
+        unsafe { command.pre_exec(take_terminal) };
+        let (_keyboard, _screen, holder) = run_in_terminal(command);
+        let holder = Process(holder);
+        take_pid(&cli, "pid").await;
+        kill_process(Pid::from_child(&holder.0), signal).unwrap();
+        assert_eq!(exit_code(holder).await, Some(128 + signal.as_raw()));
+        assert!(cli.0.home().join("cleanup").exists());
+    };
+    tokio::join!(interrupt(Signal::INT), interrupt(Signal::HUP));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_paused_job_is_reported_and_keeps_its_lock() {
+    let (_cluster, cli) = Cli::with_nodes(1).await;
+    let mut command = lock_run(&cli, "job --duration 1h", "echo $$ >pid; kill -STOP $$");
+    let holder = Process(command.stderr(fs::File::create(cli.0.home().join("notes")).unwrap()).spawn().unwrap());
+    let job = take_pid(&cli, "pid").await;
+    let note = read_until(&cli, "notes", "\n").await;
+    assert!(note.contains(&format!("pid {} of the job is paused", job.as_raw_pid())), "{note}");
+    cli.refuses(6, "lock acquire job --wait 0s", "lock_held");
+    kill_process(job, Signal::CONT).unwrap();
+    assert_eq!(exit_code(holder).await, Some(0));
+}
+
+/// Makes stdin the controlling terminal. Also resets SIGINT and SIGHUP, which a test run in the background may ignore.
 fn take_terminal() -> std::io::Result<()> {
     unsafe extern "C" {
         fn signal(number: std::ffi::c_int, handler: usize) -> usize;
@@ -97,6 +128,7 @@ fn take_terminal() -> std::io::Result<()> {
     // SAFETY: the handler 0 is `SIG_DFL`, and stdin is open.
     unsafe {
         signal(Signal::INT.as_raw(), 0);
+        signal(Signal::HUP.as_raw(), 0);
         Ok(ioctl_tiocsctty(std::os::fd::BorrowedFd::borrow_raw(0))?)
     }
 }

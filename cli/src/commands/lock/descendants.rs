@@ -20,6 +20,7 @@ pub struct Process {
     pid: i32,
     parent: i32,
     pub group: i32,
+    is_paused: bool,
 }
 
 impl Descendants {
@@ -49,6 +50,11 @@ impl Descendants {
             }
         }
         found
+    }
+
+    /// The id of a process that a signal such as SIGSTOP or SIGTTIN has stopped.
+    pub fn paused(&self) -> Option<i32> {
+        self.list().iter().find(|process| process.is_paused).map(|process| process.pid)
     }
 
     /// Sends SIGKILL until no descendant is left. The error has the ids of the survivors that `/proc` shows.
@@ -95,8 +101,14 @@ impl Process {
 
     fn parse(stat: &[u8]) -> Option<Process> {
         let stat = String::from_utf8_lossy(stat);
-        let mut numbers = stat.rsplit_once(") ")?.1.split(' ').skip(1).map_while(|field| field.parse().ok());
-        Some(Process { pid: stat.split_once(' ')?.0.parse().ok()?, parent: numbers.next()?, group: numbers.next()? })
+        let (state, rest) = stat.rsplit_once(") ")?.1.split_once(' ')?;
+        let mut numbers = rest.split(' ').map_while(|field| field.parse().ok());
+        Some(Process {
+            pid: stat.split_once(' ')?.0.parse().ok()?,
+            parent: numbers.next()?,
+            group: numbers.next()?,
+            is_paused: state == "T",
+        })
     }
 }
 

@@ -17,7 +17,8 @@ pub struct Schedule {
     grace: Duration,
     lease_end: Duration,
     exited_at: Option<Duration>,
-    is_signalled: bool,
+    interrupted_at: Option<Duration>,
+    is_terminated: bool,
     is_lost: bool,
 }
 
@@ -42,9 +43,17 @@ impl Schedule {
         self.exited_at = Some(now);
     }
 
-    /// The job has got a signal that asks it to end.
-    pub fn signalled(&mut self) {
-        self.is_signalled = true;
+    /// The job has got SIGINT, SIGHUP or SIGQUIT. Some children are now cleaning up, so SIGTERM waits for half the grace period.
+    /// Other children still need SIGTERM: a script's background processes ignore SIGINT, and many daemons reload on SIGHUP.
+    pub fn interrupted(&mut self, now: Duration) {
+        if !self.is_terminated {
+            self.interrupted_at = Some(self.exited_at.unwrap_or(now));
+        }
+    }
+
+    /// The job has got SIGTERM.
+    pub fn terminated(&mut self) {
+        self.is_terminated = true;
     }
 
     /// Whether the job is being stopped because of the lease.
@@ -58,13 +67,14 @@ impl Schedule {
         if now >= term_at {
             return self.stop(now, kill_at);
         }
-        let after_exit = |delay| self.exited_at.map_or(Duration::MAX, |exited_at| exited_at.saturating_add(delay));
-        let kill_rest_at = after_exit(self.grace);
-        let term_rest_at = if self.is_signalled { Duration::MAX } else { after_exit(TERM_DELAY) };
+        let undisturbed_until = self.interrupted_at.map_or(Duration::ZERO, |at| at + self.grace / 2);
+        let grace_from = self.exited_at.map_or(Duration::MAX, |at| at.max(undisturbed_until));
+        let kill_rest_at = grace_from.saturating_add(self.grace);
+        let term_rest_at = if self.is_terminated { Duration::MAX } else { grace_from.saturating_add(TERM_DELAY) };
         if now >= kill_rest_at {
             Step::Kill
         } else if now >= term_rest_at {
-            self.signalled();
+            self.terminated();
             Step::Terminate
         } else {
             Step::WaitUntil(term_at.min(term_rest_at).min(kill_rest_at))
@@ -117,5 +127,15 @@ mod tests {
         let steps = [11, 12, 15].map(|now| schedule.step(at(now)));
         assert_eq!(steps, [Step::Terminate, Step::WaitUntil(at(15)), Step::Kill]);
         assert!(!schedule.is_lost());
+    }
+
+    #[test]
+    fn a_recent_interrupt_delays_sigterm_once_and_does_not_shorten_the_grace_period() {
+        let mut schedule = Schedule::new(at(100), at(10), at(100));
+        schedule.interrupted(at(10));
+        schedule.command_exited(at(10));
+        schedule.interrupted(at(14));
+        let steps = [14, 16, 17, 25].map(|now| schedule.step(at(now)));
+        assert_eq!(steps, [Step::WaitUntil(at(15) + TERM_DELAY), Step::Terminate, Step::WaitUntil(at(25)), Step::Kill]);
     }
 }

@@ -1,5 +1,6 @@
 //! The CLI's side of `starling lock run`: reports renewals and signals to the watchdog, and releases the lock after the job.
 
+use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io::{self, BufRead as _, BufReader};
 use std::os::fd::AsRawFd as _;
@@ -14,7 +15,7 @@ use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::process::{Pid, Signal, kill_process};
 use starling_client::LockGuard;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::descendants::Descendants;
 use super::lease_clock::LeaseClock;
@@ -25,6 +26,8 @@ use crate::output::{FAILED, Failure, Kind, Out};
 
 /// How often the lease is reported within its duration.
 const REPORTS: u32 = 50;
+/// How often the job is checked for paused processes.
+const PAUSE_INTERVAL: Duration = Duration::from_secs(2);
 /// An error names at most this many processes.
 const NAMED_SURVIVORS: usize = 10;
 const LOST: &str = "the lock was released, taken over, or not renewed in time";
@@ -68,6 +71,7 @@ async fn supervise(job: &Job, guard: &LockGuard, mut clock: LeaseClock, out: &Ou
     let (mut watchdog, socket) = start_watchdog(job, guard.token(), &schedule)?;
     let (mut loss, mut reports) = (pin!(guard.lost().fuse()), interval(clock.duration / REPORTS));
     reports.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut pauses = pin!(warn_of_pauses(&descendants, out));
     while let Ok(None) = watchdog.try_wait() {
         // A SIGSTOP for the job's process group stops the watchdog too.
         let _ = kill_process(Pid::from_child(&watchdog), Signal::CONT);
@@ -76,6 +80,7 @@ async fn supervise(job: &Job, guard: &LockGuard, mut clock: LeaseClock, out: &Ou
             () = &mut loss => Update::LeaseEnds(Duration::ZERO),
             _ = reports.tick() => Update::LeaseEnds(clock.end(guard.valid_until())),
             _ = exits.recv() => continue,
+            never = &mut pauses => match never {},
         };
         // The watchdog may have just ended.
         drop(watchdog::send(&socket, &update));
@@ -86,6 +91,22 @@ async fn supervise(job: &Job, guard: &LockGuard, mut clock: LeaseClock, out: &Ou
         out.warn(format!("the process {} has died, so the job got SIGKILL", watchdog::NAME));
         Outcome { cause: Cause::Exited(Signal::KILL.as_raw()), stopped }
     }))
+}
+
+/// If only the job is paused, the shell reports nothing, and the lock is renewed for ever. Warns once about each pause that two
+/// checks in a row have seen.
+async fn warn_of_pauses(job: &Descendants, out: &Out) -> Infallible {
+    let mut seen = [None; 3];
+    loop {
+        sleep(PAUSE_INTERVAL).await;
+        seen = [seen[1], seen[2], job.paused()];
+        if let [None, Some(_), Some(pid)] = seen {
+            out.warn(format!(
+                "pid {pid} of the job is paused, and the lock is still held: `kill -CONT {pid}` continues it. If it needs \
+                 the terminal under `timeout`, use `timeout --foreground`"
+            ));
+        }
+    }
 }
 
 fn start_watchdog(job: &Job, token: u64, schedule: &Schedule) -> io::Result<(Child, UnixStream)> {

@@ -106,8 +106,10 @@ fn run(command: &mut Command, job: &Descendants, mut schedule: Schedule, socket:
             Event::Update(Update::Signal { number, is_typed }) => {
                 let forwarded = Signal::from_named_raw(number).ok_or(io::ErrorKind::InvalidData)?;
                 signal(job, forwarded, cli_group.filter(|_| is_typed));
-                if ![Signal::USR1, Signal::USR2].contains(&forwarded) {
-                    schedule.signalled();
+                if forwarded == Signal::TERM {
+                    schedule.terminated();
+                } else if ![Signal::USR1, Signal::USR2].contains(&forwarded) {
+                    schedule.interrupted(boot_time());
                 }
             }
             Event::CliEnded => return Ok(Cause::Lost),
