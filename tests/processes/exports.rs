@@ -211,6 +211,30 @@ async fn a_killed_export_resumes_and_contains_every_key_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_compressed_export_resumes_and_is_imported_only_if_it_is_whole() {
+    let cluster = Cluster::start(1).await;
+    let starling = Starling::of(&cluster);
+    fill(&cluster.patient_client().await.bucket("b").unwrap(), 10).await;
+    let named = format!("{}/plain.gz", starling.home().display());
+    assert!(starling.run(&["export", "b", &named]).stderr.contains("--compress gzip"));
+    let plain = fs::read_to_string(named).unwrap();
+    for (format, magic) in [("gzip", b"\x1f\x8b"), ("zstd", b"\x28\xb5")] {
+        let partial = starling.file(&format!("{format}.partial"), &plain[..plain.len() / 2]);
+        let file = partial.strip_suffix(".partial").unwrap();
+        let report = starling.json(0, &["export", "b", file, "--compress", format]);
+        assert!(!report["resumed_after"].is_null() && !fs::exists(&partial).unwrap(), "{report}");
+        assert_eq!(report["bytes"], fs::metadata(file).unwrap().len());
+        for bytes in [fs::read(file).unwrap(), starling.run(&["export", "b", "--compress", format]).stdout] {
+            assert!(bytes.starts_with(magic));
+            fs::write(file, &bytes).unwrap();
+            assert_eq!(starling.json(0, &["import", "b", file, "--verify"])["matching"], 10);
+            fs::write(file, &bytes[..bytes.len() - 1]).unwrap();
+            starling.error(1, &["import", "b", file]);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn delete_all_deletes_exactly_the_keys_with_the_prefix() {
     let mut cluster = Cluster::start(5).await;
     let (client, starling) = (cluster.patient_client().await, Starling::of(&cluster));

@@ -1,7 +1,7 @@
-//! The options of `starling import` that choose keys, values and TTLs.
+//! The options of `starling import` that choose files, keys, values and TTLs.
 
 use serde_json::json;
-use starling_tests::{Cluster, Starling, eventually};
+use starling_tests::{Cluster, Starling, eventually, text, texts};
 
 const READINGS: &str = "device,at,celsius\na,1,20\nb,1,21\na,2,22\n";
 
@@ -59,4 +59,52 @@ async fn a_dry_run_of_an_import_needs_no_cluster() {
         starling.error(2, &["import", "b", &file, "--key=device", "--dry-run", "--ttl=0s"]);
     }
     assert!(starling.import_progress().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn several_files_are_checked_first_and_imported_as_one() {
+    let cluster = Cluster::start(1).await;
+    let starling = Starling::of(&cluster);
+    let (first, empty) = (starling.file("first.csv", READINGS), starling.file("empty.json", ""));
+    let import = ["import", "b", "--key=device", "--key=at", "--value=celsius", "--replace", &first, &empty];
+    for bad in
+        [format!("{first}.missing"), starling.file("other.json", r#"{"id":1}"#), starling.file("cut.json.gz", "")]
+    {
+        let refused = starling.error(1, &[&import[..], &[&bad]].concat());
+        assert!(text(&refused["message"]).starts_with(&format!("file 3 of 3 ({bad}): ")), "{refused}");
+    }
+    starling.json(3, &["get", "b", "a/1"]);
+
+    let last = starling.file("last.csv", "celsius;at;device\n30;1;b\n31\n");
+    let report = starling.json(1, &[&import[..], &[&last]].concat());
+    assert_eq!((&report["file"], &report["files"]), (&json!(first), &json!([first, empty, last])));
+    assert_eq!((&report["stored"], &report["complete"]), (&json!(4), &json!(true)));
+    assert_eq!((&report["first_duplicate_file"], &report["first_duplicate_line"]), (&json!(last), &json!(2)));
+    let failure = &report["failures"][0];
+    assert_eq!((&failure["record"], &failure["file"], &failure["line"]), (&json!(5), &json!(last), &json!(3)));
+    assert_eq!(starling.run(&["get", "b", "b/1", "--raw"]).text(), "30");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_restores_all_records_of_a_deleted_key_and_none_of_a_replaced_key() {
+    let cluster = Cluster::start(1).await;
+    let (client, starling) = (cluster.client().await, Starling::of(&cluster));
+    // The key `many` has more records than a key remembers requests.
+    let digits: Vec<String> = (0..10).map(|digit| digit.to_string()).collect();
+    let file = starling.file("f.csv", &format!("key,v\nfew,1\nmany,{}\nfew,2\nfew,1\n", digits.join("\nmany,")));
+    starling.json(0, &["bucket", "overwrite", "latest"]);
+    for (name, few, many) in [("siblings", &digits[1..3], &digits[..]), ("latest", &digits[1..2], &digits[9..])] {
+        let bucket = client.bucket(name).unwrap();
+        for is_repeated in [false, true] {
+            if is_repeated {
+                starling.json(0, &["delete-all", name, "-y"]);
+            }
+            starling.json(0, &["import", name, &file, "--value=v"]);
+            assert_eq!(texts(&bucket.get("few").await.unwrap()), few, "{name}");
+            assert_eq!(texts(&bucket.get("many").await.unwrap()), many, "{name}");
+        }
+        bucket.put("few", "newer").context(bucket.get("few").await.unwrap().context()).await.unwrap();
+        starling.json(0, &["import", name, &file, "--value=v"]);
+        assert_eq!(texts(&bucket.get("few").await.unwrap()), ["newer"], "{name}");
+    }
 }

@@ -1,8 +1,10 @@
-//! Decompresses gzip and zstd while the input is read, so a compressed file needs no temporary space.
+//! Reads and writes gzip and zstd as streams.
 
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
+use std::path::Path;
 
 use flate2::read::MultiGzDecoder;
+use flate2::write::GzEncoder;
 
 #[derive(Debug, Clone, Copy)]
 pub enum Compression {
@@ -21,12 +23,88 @@ impl Compression {
         }
     }
 
+    /// The compression that the extension of a file promises.
+    pub fn of_name(path: &Path) -> Option<Compression> {
+        match path.extension()?.to_str()? {
+            "gz" => Some(Compression::Gzip),
+            "zst" => Some(Compression::Zstd),
+            _ => None,
+        }
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Compression::Gzip => "gzip",
+            Compression::Zstd => "zstd",
+        }
+    }
+
+    /// # Errors
+    /// zstd cannot set up its encoder.
+    pub fn compressor<W: Write>(self, to: W) -> io::Result<Compressor<W>> {
+        let encoder = match self {
+            Compression::Gzip => Encoder::Gzip(GzEncoder::new(Vec::new(), flate2::Compression::default())),
+            Compression::Zstd => {
+                let mut zstd = zstd::Encoder::new(Vec::new(), zstd::DEFAULT_COMPRESSION_LEVEL)?;
+                zstd.include_checksum(true)?;
+                Encoder::Zstd(zstd)
+            }
+        };
+        Ok(Compressor { encoder, to })
+    }
+
     /// Reads concatenated files to their end. zstd refuses a window of more than 128 MiB.
     pub fn decoder(self, from: impl Read + Send + 'static) -> Box<dyn Read + Send> {
         match self {
             Compression::Gzip => Box::new(Decoder(MultiGzDecoder::new(from))),
             Compression::Zstd => Box::new(Decoder(zstd::Decoder::new(from).expect("there is no dictionary to load"))),
         }
+    }
+}
+
+/// Writes one frame with a checksum. Without [`Compressor::finish`], decompressors report the output as truncated.
+pub struct Compressor<W> {
+    encoder: Encoder,
+    to: W,
+}
+
+/// The encoders write into a buffer, because dropping a `GzEncoder` would give a failed export a valid end.
+enum Encoder {
+    Gzip(GzEncoder<Vec<u8>>),
+    Zstd(zstd::Encoder<'static, Vec<u8>>),
+}
+
+impl<W: Write> Compressor<W> {
+    /// # Errors
+    /// The output cannot be written.
+    pub fn finish(mut self) -> io::Result<()> {
+        let end = match self.encoder {
+            Encoder::Gzip(gzip) => gzip.finish()?,
+            Encoder::Zstd(zstd) => zstd.finish()?,
+        };
+        self.to.write_all(&end)?;
+        self.to.flush()
+    }
+
+    fn encode<T>(&mut self, step: impl FnOnce(&mut dyn Write) -> io::Result<T>) -> io::Result<T> {
+        let (result, buffer) = match &mut self.encoder {
+            Encoder::Gzip(gzip) => (step(gzip)?, gzip.get_mut()),
+            Encoder::Zstd(zstd) => (step(zstd)?, zstd.get_mut()),
+        };
+        self.to.write_all(buffer)?;
+        buffer.clear();
+        Ok(result)
+    }
+}
+
+impl<W: Write> Write for Compressor<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.encode(|encoder| encoder.write(bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.encode(|encoder| encoder.flush())?;
+        self.to.flush()
     }
 }
 

@@ -8,9 +8,10 @@ use xxhash_rust::xxh3::xxh3_64;
 /// still finds all duplicates in a file that is grouped by key.
 pub const REMEMBERED_KEYS: usize = 1_800_000;
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Duplicates {
     pub records: u64,
+    pub first_file: Option<String>,
     pub first_line: Option<u64>,
     /// The file has more than [`REMEMBERED_KEYS`] keys, so it may have more duplicates.
     pub is_lower_bound: bool,
@@ -28,11 +29,14 @@ impl SeenKeys {
         SeenKeys { hashes: HashSet::new(), limit, previous: None, duplicates: Duplicates::default() }
     }
 
-    pub fn add(&mut self, key: &[u8], line: u64) {
+    pub fn add(&mut self, key: &[u8], file: Option<&str>, line: u64) {
         let hash = xxh3_64(key);
         if self.previous.replace(hash) == Some(hash) || self.hashes.contains(&hash) {
             self.duplicates.records += 1;
-            self.duplicates.first_line.get_or_insert(line);
+            if self.duplicates.records == 1 {
+                self.duplicates.first_file = file.map(str::to_owned);
+                self.duplicates.first_line = Some(line);
+            }
         } else if self.hashes.len() < self.limit {
             self.hashes.insert(hash);
         } else {
@@ -49,8 +53,8 @@ mod tests {
     fn the_count_is_exact_up_to_the_limit_and_a_lower_bound_beyond_it() {
         for (limit, records, is_lower_bound) in [(3, 3, false), (2, 2, true)] {
             let mut seen = SeenKeys::new(limit);
-            b"abccac".chunks(1).zip(1..).for_each(|(key, line)| seen.add(key, line));
-            assert_eq!(seen.duplicates, Duplicates { records, first_line: Some(4), is_lower_bound });
+            b"abccac".chunks(1).zip(1..).for_each(|(key, line)| seen.add(key, None, line));
+            assert_eq!(seen.duplicates, Duplicates { records, first_file: None, first_line: Some(4), is_lower_bound });
             assert_eq!(seen.hashes.len(), limit);
         }
     }

@@ -62,9 +62,11 @@ impl ImportError {
     }
 }
 
-/// Escapes control characters. Messages quote field names, with which a file could send commands to the terminal.
+/// Escapes control characters and bidirectional overrides. Messages quote field names, with which a file could send
+/// commands to the terminal, or reorder its text.
 pub fn printable(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
+    let is_unsafe = |c: char| c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    text.chars().map(|c| if is_unsafe(c) { c.escape_default().to_string() } else { c.to_string() }).collect()
 }
 
 /// A hint that lists the fields that `--key` can name.

@@ -1,6 +1,7 @@
 //! An input whose encoding and format are known.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use crate::error::ImportError;
 use crate::export::totals;
@@ -14,6 +15,7 @@ use crate::source::Source;
 use crate::table::backslashes;
 
 pub struct ImportFile {
+    name: Arc<str>,
     input: Input,
     scan: Scan,
     form: Form,
@@ -31,7 +33,7 @@ impl ImportFile {
     pub fn open(path: &Path, options: ReadOptions) -> Result<ImportFile, ImportError> {
         let input = Input::open(path)?;
         let snapshot = Snapshot::of(&input)?;
-        let scan = Scan::of(&input, options.encoding)?;
+        let mut scan = Scan::of(&input, options.encoding)?;
         let form = form::find(&scan.excerpt, options);
         let backslashes = match &form {
             Ok(Form::Rows(table)) => backslashes::check(&input, &scan, table.separator, options.escape)?,
@@ -42,7 +44,21 @@ impl ImportFile {
             Ok(_) | Err(_) => None,
         };
         let fingerprint = Fingerprint::new(&input, snapshot, scan.hash.clone())?;
-        Ok(ImportFile { input, scan, form: form?, selection: Selection::new(options), backslashes, fingerprint })
+        // An import can have thousands of files, and only the detection needs their first megabyte.
+        scan.excerpt.start = String::new();
+        Ok(ImportFile {
+            name: options.file.into(),
+            input,
+            scan,
+            form: form?,
+            selection: Selection::new(options),
+            backslashes,
+            fingerprint,
+        })
+    }
+
+    pub fn name(&self) -> &Arc<str> {
+        &self.name
     }
 
     pub fn format(&self) -> RecordFormat {

@@ -55,6 +55,22 @@ impl Fingerprint {
         Ok(Fingerprint { path, size, hash, stamp: Some(stamp) })
     }
 
+    /// Covers the content of this file and of the files after it, in their order. With further files, the path is only a name
+    /// for the checkpoint and for messages, so each file needs its own [`Fingerprint::check_unchanged`].
+    pub fn followed_by<'a>(&self, others: impl ExactSizeIterator<Item = &'a Fingerprint>) -> Fingerprint {
+        if others.len() == 0 {
+            return self.clone();
+        }
+        let path = format!("{} or another of the {} files", self.path.display(), others.len() + 1).into();
+        let (mut size, mut hash) = (self.size, Xxh3::new());
+        hash.update(self.hash.as_bytes());
+        for other in others {
+            size += other.size;
+            hash.update(other.hash.as_bytes());
+        }
+        Fingerprint { path, size, hash: format!("{:032x}", hash.digest128()), stamp: None }
+    }
+
     /// Whether `other` is the same file or a copy of it.
     pub fn has_content_of(&self, other: &Fingerprint) -> bool {
         (self.size, &self.hash) == (other.size, &other.hash)

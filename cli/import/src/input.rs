@@ -61,6 +61,12 @@ impl Input {
         let input = Input { path: path.to_owned(), is_piped: false, compression: None, file: Arc::new(file) };
         let mut magic = Vec::new();
         input.read().take(4).read_to_end(&mut magic).map_err(|error| input.read_error(error))?;
+        if magic.is_empty() && Compression::of_name(path).is_some() {
+            return Err(ImportError::content(
+                format!("{} has 0 bytes, so it is not a whole compressed file", path.display()),
+                "export or download the file again",
+            ));
+        }
         Ok(Input { compression: Compression::of(&magic), ..input })
     }
 

@@ -2,7 +2,7 @@
 //!
 //! [`ImportFile::open`] reads the whole input once, to check that it is text (`scan.rs`), and detects how the records are written
 //! (`form.rs`). [`ImportFile::records`] then reads one record after another, with the reader for that format: `table/` for CSV,
-//! `json/`, or `entries.rs` for exports.
+//! `json/`, or `entries.rs` for exports. [`Records`] joins the records of several files, and counts repeated keys.
 //!
 //! A file that can be read in several ways is refused with an [`ImportError`], whose hint names the option of `starling import`
 //! that decides. A malformed record does not end the reading: its [`Record`] has the reason, which never quotes the data.
@@ -22,6 +22,7 @@ mod json;
 mod lines;
 mod options;
 mod record;
+mod records;
 mod scan;
 mod source;
 mod table;
@@ -32,12 +33,14 @@ mod wrong_encoding;
 
 pub use encoding_rs::Encoding;
 
+pub use self::compression::{Compression, Compressor};
 pub use self::duplicates::{Duplicates, REMEMBERED_KEYS};
 pub use self::error::ImportError;
 pub use self::file::ImportFile;
 pub use self::fingerprint::Fingerprint;
 pub use self::options::{Escape, ReadOptions, RecordFormat};
 pub use self::record::{Content, Expiry, Record};
+pub use self::records::Records;
 pub use self::source::Source;
 pub use self::table::rows::RepeatedHeader;
 pub use self::text::parse_encoding;

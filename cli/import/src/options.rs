@@ -22,12 +22,15 @@ pub struct ReadOptions<'a> {
     pub columns: Option<&'a [String]>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Escape {
     /// A backslash in a CSV file is ordinary text.
+    #[default]
     None,
-    /// `\"` is a quote, and `\\` is a backslash.
+    /// `\"` is a quote, `\n` is a line break, and `\\` is a backslash.
     Backslash,
+    /// Text is escaped twice: `\\n` is a line break, and `\\\\` is a backslash.
+    Cqlsh,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

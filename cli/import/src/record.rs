@@ -1,5 +1,7 @@
 //! A record of an import, in any format.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use starling_core::metadata::Metadata;
 use starling_core::name::{InvalidName, MAX_KEY_BYTES};
@@ -8,6 +10,8 @@ use starling_core::wall::WallTime;
 pub struct Record {
     /// Counted from 1. Malformed records count too.
     pub number: u64,
+    /// The name of its file, if the import has several files.
+    pub file: Option<Arc<str>>,
     /// Its first line, counted from 1.
     pub line: u64,
     /// The offset of its end in the file, in bytes.

@@ -4,7 +4,6 @@ use std::io;
 
 use starling_core::name::BucketType;
 
-use crate::duplicates::{Duplicates, REMEMBERED_KEYS, SeenKeys};
 use crate::entries::{next_entry, open_export};
 use crate::error::ImportError;
 use crate::export::Lines;
@@ -21,7 +20,6 @@ use crate::text::Text;
 pub struct Source {
     input: Input,
     selection: Selection,
-    keys: SeenKeys,
     records: u64,
     reader: Reader,
 }
@@ -48,7 +46,7 @@ impl Source {
                 Reader::Export(lines, header.bucket_type.unwrap_or_default())
             }
         };
-        Ok(Source { input: input.clone(), selection, keys: SeenKeys::new(REMEMBERED_KEYS), records: 0, reader })
+        Ok(Source { input: input.clone(), selection, records: 0, reader })
     }
 
     /// Fails early for mistakes that all records are likely to share: a wrong key field, or spaces around quotes.
@@ -81,13 +79,7 @@ impl Source {
         };
         let Some((line, end, content)) = read else { return Ok(None) };
         self.records += 1;
-        // An export repeats a key for each sibling.
-        if let Ok(content) = &content
-            && !content.is_exported()
-        {
-            self.keys.add(&content.key, line);
-        }
-        Ok(Some(Record { number: self.records, line, end, content }))
+        Ok(Some(Record { number: self.records, file: None, line, end, content }))
     }
 
     /// The type of bucket that the records are for. Only an export can hold counters, sets or maps.
@@ -96,11 +88,6 @@ impl Source {
             Reader::Export(_, bucket_type) => bucket_type,
             Reader::Lines { .. } | Reader::Objects(_) | Reader::Rows(_) => BucketType::Default,
         }
-    }
-
-    /// The records so far that repeat a key.
-    pub fn duplicates(&self) -> Duplicates {
-        self.keys.duplicates
     }
 
     /// The rows so far that repeat the header.

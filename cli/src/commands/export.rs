@@ -8,9 +8,11 @@
 //! the only copy.
 //!
 //! The empty file `FILE.partial.incomplete` tells a resumed export that the earlier part may be incomplete.
+//!
+//! The partial file is always plain text, because a compressed stream cannot be resumed. `--compress` converts it at the end.
 
 use std::fs::{self, File, Permissions, TryLockError};
-use std::io::{self, BufRead as _, BufReader, Seek as _, SeekFrom, Write};
+use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Seek as _, SeekFrom, Write};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -18,6 +20,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use futures::StreamExt as _;
 use starling_admin::blob::Blob;
 use starling_admin::bucket_names::NamedBucket;
@@ -27,6 +30,7 @@ use starling_core::metadata::Metadata;
 use starling_core::name::BucketType;
 use starling_core::quorum::Level;
 use starling_core::wall::WallTime;
+use starling_import::Compression;
 use starling_import::export::{ExportError, Header, Line, Lines, PartialExport, Totals, write_entry};
 use tokio::task::JoinSet;
 
@@ -46,7 +50,8 @@ Examples:
   starling export carts carts.jsonl
   starling export carts carts.jsonl --prefix al
   starling export views views.jsonl --type counters
-  starling export carts | gzip >carts.jsonl.gz
+  starling export carts carts.jsonl.gz --compress gzip
+  starling export carts --compress zstd >carts.jsonl.zst
   starling import carts carts.jsonl        restore it, with all siblings
 
 Each line has a value, its key, its metadata, and its time of expiry. The export is no snapshot: it has each key as it was when it \
@@ -56,7 +61,9 @@ The export scans a majority of the replicas. With --r or --pr, or if the bucket'
 each key is read by a get, which is slower.
 
 Until the export is complete, its data is in FILE.partial. The same command continues it within an hour of an interruption, and \
-starts again after that. The earlier data then stays in FILE.partial.old until the new export is complete.";
+starts again after that. The earlier data then stays in FILE.partial.old until the new export is complete.
+
+FILE.partial is not compressed, so --compress needs room for both files. An export to standard output needs no such room.";
 
 /// An export that was interrupted longer ago than this is not resumed.
 const RESUME_WITHIN: Duration = Duration::from_hours(1);
@@ -76,6 +83,9 @@ pub struct ExportArgs {
     /// Only keys with this prefix
     #[arg(long, value_parser = bytes_parser(), default_value = "", hide_default_value = true)]
     prefix: Bytes,
+    /// Compress the export [default: plain text, whatever the name of the file]
+    #[arg(long, value_name = "FORMAT", value_parser = compression_parser())]
+    compress: Option<Compression>,
     /// Start again instead of continuing an interrupted export
     #[arg(long, requires = "file")]
     restart: bool,
@@ -95,14 +105,16 @@ pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCod
     session.check_read(&bucket, args.read.r, args.read.pr)?;
     let header = Header::new(session.layout().cluster().to_string(), &bucket, args.prefix.clone());
     let Some(path) = args.file.as_deref().filter(|path| *path != Path::new("-")) else {
-        let stdout = Sink::begin(io::stdout(), &header).map_err(|error| Failure::output(&error))?;
-        let totals = export(&args, &session, None, stdout, Failure::output).await?;
+        let totals = export_to_stdout(&args, &session, &header).await?;
         warn_if_incomplete(totals.may_be_incomplete, "the export", out);
         other_types::note_unexported(&bucket, &session, out).await;
         return Ok(ExitCode::SUCCESS);
     };
     let partial = PartialFile::open(path, header, args.restart)?;
     let writing = |error: &io::Error| Failure::io(format_args!("write {}", partial.path.display()), error);
+    if let (None, Some(named)) = (args.compress, Compression::of_name(path)) {
+        out.warn(format!("{} will be plain text: `--compress {}` compresses it", path.display(), named.name()));
+    }
     if let Some(idle) = partial.discarded {
         out.warn(format!(
             "an export that was interrupted {} ago is not continued: this one starts with the first key. Until it is \
@@ -119,7 +131,7 @@ pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCod
     let totals = export(&args, &session, partial.after.clone(), sink, writing).await;
     drop(syncing);
     let totals = totals.map_err(|failure| partial.give_up(failure))?;
-    let bytes = partial.finish(path)?;
+    let bytes = partial.finish(path, args.compress)?;
     let elapsed_ms = millis(began.elapsed());
     let (Totals { keys, values, may_be_incomplete }, file) = (totals, path.display().to_string());
     if keys == 0 && !may_be_incomplete {
@@ -138,6 +150,29 @@ pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCod
     warn_if_incomplete(may_be_incomplete, "the export", out);
     other_types::note_unexported(&bucket, &session, out).await;
     Ok(ExitCode::SUCCESS)
+}
+
+fn compression_parser() -> impl TypedValueParser<Value = Compression> {
+    PossibleValuesParser::new(["gzip", "zstd"])
+        .map(|name| if name == "gzip" { Compression::Gzip } else { Compression::Zstd })
+}
+
+async fn export_to_stdout(args: &ExportArgs, session: &Session, header: &Header) -> Result<Totals, Failure> {
+    let (mut stdout, writing) = (io::stdout(), |error: io::Error| Failure::output(&error));
+    if args.compress.is_some() && stdout.is_terminal() {
+        return Err(Failure::usage("a compressed export is not written to a terminal")
+            .hint("name a file, or redirect the output"));
+    }
+    let mut compressor = args.compress.map(|format| format.compressor(io::stdout())).transpose().map_err(writing)?;
+    let to: &mut (dyn Write + Send) = match &mut compressor {
+        Some(compressor) => compressor,
+        None => &mut stdout,
+    };
+    let totals = export(args, session, None, Sink::begin(to, header).map_err(writing)?, Failure::output).await?;
+    if let Some(compressor) = compressor {
+        compressor.finish().map_err(writing)?;
+    }
+    Ok(totals)
 }
 
 /// Exports the keys that follow `after`.
@@ -328,17 +363,37 @@ impl PartialFile {
     }
 
     /// Syncs the file, gives it its final name, and removes the data that it replaces. Returns its length.
-    fn finish(self, named: &Path) -> Result<u64, Failure> {
+    fn finish(self, named: &Path, compression: Option<Compression>) -> Result<u64, Failure> {
         let folder = named.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let compressed = with_suffix(named, ".partial.compressed");
         let finished = || {
-            self.file.sync_all()?;
-            fs::rename(&self.path, named)?;
+            remove_if_exists(&compressed)?;
+            match compression {
+                Some(format) => self.compress(format, &compressed).and_then(|()| fs::rename(&compressed, named))?,
+                None => self.file.sync_all().and_then(|()| fs::rename(&self.path, named))?,
+            }
             File::open(folder)?.sync_all()?;
+            if compression.is_some() {
+                fs::remove_file(&self.path)?;
+            }
             remove_if_exists(&replaced_path(named))?;
             remove_if_exists(&marker_path(named))?;
-            Ok(self.file.metadata()?.len())
+            Ok(fs::metadata(named)?.len())
         };
-        finished().map_err(|error: io::Error| Failure::io(format_args!("finish {}", named.display()), &error))
+        finished().map_err(|error: io::Error| {
+            drop(fs::remove_file(&compressed));
+            Failure::io(format_args!("finish {}", named.display()), &error)
+        })
+    }
+
+    fn compress(&self, format: Compression, path: &Path) -> io::Result<()> {
+        // After a failed write to the disk, reading the partial file could return other data without an error.
+        self.file.sync_all()?;
+        let file = File::options().write(true).create_new(true).mode(MODE).open(path)?;
+        let mut compressor = format.compressor(&file)?;
+        io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, File::open(&self.path)?), &mut compressor)?;
+        compressor.finish()?;
+        file.sync_all()
     }
 }
 
@@ -435,7 +490,7 @@ mod tests {
         drop(PartialFile::open(&named, header(), false).unwrap());
         assert_eq!(mode(&partial_path(&named)), 0o600);
         fs::set_permissions(partial_path(&named), Permissions::from_mode(0o644)).unwrap();
-        PartialFile::open(&named, header(), false).unwrap().finish(&named).unwrap();
+        PartialFile::open(&named, header(), false).unwrap().finish(&named, None).unwrap();
         assert_eq!(mode(&named), 0o600);
     }
 
@@ -477,7 +532,7 @@ mod tests {
         let restarted = PartialFile::open(&named, header(), true).unwrap();
         assert!(PartialFile::open(&named, header(), false).is_err(), "another command has the lock");
         assert_eq!(fs::read_to_string(&replaced).unwrap(), interrupted);
-        restarted.finish(&named).unwrap();
+        restarted.finish(&named, None).unwrap();
         assert!(named.exists() && !partial.exists() && !replaced.exists());
     }
 

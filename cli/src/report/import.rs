@@ -18,9 +18,11 @@ const SHOWN: usize = 20;
 pub struct ImportReport {
     #[serde(flatten)]
     pub bucket: NamedBucket,
-    /// The name of the file, as given.
+    /// The name of the first file, as given.
     pub file: String,
-    /// The whole file was read, and each record is finished. If not, the same command continues.
+    /// The names of all files.
+    pub files: Vec<String>,
+    /// All files were read, and each record is finished. If not, the same command continues.
     pub complete: bool,
     /// The number of records in this run: the sum of `stored`, `repeated`, `unchanged`, `kept`, `expired`, and `failed`,
     /// minus `carried`.
@@ -74,9 +76,11 @@ pub struct ImportReport {
 pub struct VerifyReport {
     #[serde(flatten)]
     pub bucket: NamedBucket,
-    /// The name of the file, as given.
+    /// The name of the first file, as given.
     pub file: String,
-    /// The whole file was read, and each record was compared.
+    /// The names of all files.
+    pub files: Vec<String>,
+    /// All files were read, and each record was compared.
     pub complete: bool,
     /// The number of records.
     pub records: u64,
@@ -105,8 +109,10 @@ pub struct VerifyReport {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ImportPreview {
-    /// The name of the file, as given.
+    /// The name of the first file, as given.
     pub file: String,
+    /// The names of all files.
+    pub files: Vec<String>,
     /// The number of records.
     pub records: u64,
     /// The keys of the first three valid records.
@@ -123,8 +129,10 @@ pub struct ImportPreview {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct DuplicateKeys {
-    /// Records that repeat the key of an earlier record of the file. The siblings of an export do not count.
+    /// Records that repeat the key of an earlier record, in any file. The siblings of an export do not count.
     pub duplicates: u64,
+    /// The file of the first such record; `null` if there is no such record, or only one file.
+    pub first_duplicate_file: Option<String>,
     /// The line of the first such record, or `null`.
     pub first_duplicate_line: Option<u64>,
     /// The file has too many keys to compare them all, so `duplicates` is a lower bound.
@@ -133,8 +141,10 @@ pub struct DuplicateKeys {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RecordFailure {
-    /// The number of the record, counted from 1.
+    /// The number of the record, counted from 1 across all files.
     pub record: u64,
+    /// The name of its file; `null` if there is only one file.
+    pub file: Option<String>,
     /// The number of its line, counted from 1.
     pub line: u64,
     /// `null` if the record has no key.
@@ -161,15 +171,17 @@ pub enum Problem {
 
 impl RecordFailure {
     /// A malformed record is never retried, because it would fail again. A corrected file starts a new import.
-    pub fn malformed(record: u64, line: u64, message: String) -> RecordFailure {
-        RecordFailure { record, line, key: None, kind: Problem::Malformed, message, again: false }
+    pub fn malformed(record: u64, file: Option<&str>, line: u64, message: String) -> RecordFailure {
+        let file = file.map(str::to_owned);
+        RecordFailure { record, file, line, key: None, kind: Problem::Malformed, message, again: false }
     }
 }
 
 impl From<Duplicates> for DuplicateKeys {
-    fn from(Duplicates { records, first_line, is_lower_bound }: Duplicates) -> DuplicateKeys {
+    fn from(Duplicates { records, first_file, first_line, is_lower_bound }: Duplicates) -> DuplicateKeys {
         DuplicateKeys {
             duplicates: records,
+            first_duplicate_file: first_file,
             first_duplicate_line: first_line,
             may_have_more_duplicates: is_lower_bound,
         }
@@ -179,9 +191,10 @@ impl From<Duplicates> for DuplicateKeys {
 impl DuplicateKeys {
     fn show(&self, page: &mut Page) {
         if let Some(line) = self.first_duplicate_line {
-            let (records, line) = (plural(self.duplicates, "record"), count(line));
+            let (records, line) =
+                (plural(self.duplicates, "record"), line_of(self.first_duplicate_file.as_deref(), line));
             page.labelled("note:", Tone::Warn, format!(
-                "the file has {records} with the key of an earlier record, the first on line {line}. Records that share a \
+                "the input has {records} with the key of an earlier record, the first on {line}. Records that share a \
                  key are lost or become siblings: add a further --key to keep them apart"
             ));
         }
@@ -242,11 +255,18 @@ fn rate(elapsed_ms: u64, per_second: u64) -> String {
     format!("in {} ({}/s)", latency(Duration::from_millis(elapsed_ms)), plural(per_second, "record"))
 }
 
+/// `line 7`, or `line 7 of b.csv`.
+fn line_of(file: Option<&str>, line: u64) -> String {
+    let file = file.map(|file| format!(" of {}", Blob(file.to_owned().into()).line())).unwrap_or_default();
+    format!("line {}{file}", count(line))
+}
+
 /// `all` is the number of all failures, including those that were not kept.
 fn show_failures(failures: &[RecordFailure], all: u64, page: &mut Page) {
     for failure in failures.iter().take(SHOWN) {
         let key = failure.key.as_ref().map(|key| format!(", key {}", shortened(&key.line()))).unwrap_or_default();
-        let place = format!("record {} (line {}{key}):", count(failure.record), count(failure.line));
+        let place =
+            format!("record {} ({}{key}):", count(failure.record), line_of(failure.file.as_deref(), failure.line));
         page.line(format!("  {} {}", page.paint(&place, Tone::Bad), failure.message));
     }
     let (kept, more) = (failures.len(), all.saturating_sub(failures.len().min(SHOWN) as u64));
@@ -322,7 +342,7 @@ pub mod tests {
 
     fn failure(record: u64, line: u64, key: Option<&'static str>, kind: Problem, message: &str) -> RecordFailure {
         let (key, message, again) = (key.map(|key| Blob(key.into())), message.to_owned(), kind != Problem::Malformed);
-        RecordFailure { record, line, key, kind, message, again }
+        RecordFailure { record, file: None, line, key, kind, message, again }
     }
 
     pub fn report() -> ImportReport {
@@ -331,6 +351,7 @@ pub mod tests {
         ImportReport {
             bucket: NamedBucket::plain("packages"),
             file: "p.jsonl".to_owned(),
+            files: vec!["p.jsonl".to_owned()],
             complete: true,
             records: 63_439,
             stored: 63_438,
@@ -350,6 +371,7 @@ pub mod tests {
         VerifyReport {
             bucket: NamedBucket::plain("packages"),
             file: "p.jsonl".to_owned(),
+            files: vec!["p.jsonl".to_owned()],
             complete: true,
             records: 63_440,
             matching: 63_439,
@@ -365,12 +387,13 @@ pub mod tests {
     pub fn preview() -> ImportPreview {
         ImportPreview {
             file: "p.jsonl".to_owned(),
+            files: vec!["p.jsonl".to_owned()],
             records: 3,
             first_keys: vec![Blob("bash".into()); 2],
             bytes: 2048,
             failed: 1,
             failures: report().failures[..1].to_vec(),
-            duplicates: Duplicates { records: 1, first_line: Some(2), is_lower_bound: false }.into(),
+            duplicates: Duplicates { records: 1, first_line: Some(2), ..Duplicates::default() }.into(),
         }
     }
 

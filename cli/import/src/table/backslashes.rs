@@ -2,6 +2,9 @@
 //!
 //! The CSV reader knows escapes only in quoted values, but cqlsh also writes them in unquoted values. So escaped quotes are
 //! masked before the CSV reader sees them, and each value is unescaped afterwards.
+//!
+//! cqlsh first escapes the backslashes and control characters of a text (`format_value_text`). From Python 3.10 on, its CSV
+//! writer escapes those backslashes again. With an older Python, the writer puts the value in quotes instead.
 
 use std::io::{self, BufReader, Read as _};
 
@@ -16,7 +19,9 @@ use crate::text::Text;
 /// Stands for a quote after a backslash. [`check`] refuses a file that has this pair already.
 const MASK: u8 = 0;
 const MAY_BE_ESCAPED: &str = "backslashes are stored as they are: if the file is from cqlsh, use --escape backslash";
-const MAY_BE_ESCAPED_TWICE: &str = r"some values keep backslashes: cqlsh escapes text twice, so a line break may be stored as \n, and a backslash as \\";
+const MAY_BE_ESCAPED_TWICE: &str = "some values keep backslashes: if the file is from cqlsh, use --escape cqlsh";
+/// The bytes that follow a backslash in cqlsh's text.
+const TEXT_ESCAPES: &[u8] = br"\nrtx";
 
 #[derive(Default)]
 pub struct Masker {
@@ -40,53 +45,108 @@ pub fn masked(text: &str) -> String {
     String::from_utf8(text).expect("only ASCII characters were exchanged")
 }
 
-/// A backslash before any other character than a quote or a backslash is kept.
-pub fn unescaped(masked: &str) -> String {
-    let (mut text, mut characters) = (String::with_capacity(masked.len()), masked.chars().peekable());
-    while let Some(character) = characters.next() {
-        let escaped = characters.next_if(|next| character == '\\' && ['\\', char::from(MASK)].contains(next));
-        text.push(if escaped == Some(char::from(MASK)) { '"' } else { character });
+pub fn unescaped(masked: &str, escape: Escape) -> String {
+    match escape {
+        Escape::None => masked.to_owned(),
+        Escape::Backslash => unescaped_once(masked),
+        Escape::Cqlsh => unescaped_once(&unescaped_once(masked)),
     }
-    text
+}
+
+/// A backslash that begins no known escape is kept.
+fn unescaped_once(mut rest: &str) -> String {
+    let mut text = String::with_capacity(rest.len());
+    while let Some((before, after)) = rest.split_once('\\') {
+        let (character, length) = escaped_character(after.as_bytes()).unwrap_or(('\\', 0));
+        text.push_str(before);
+        text.push(character);
+        rest = &after[length..];
+    }
+    text + rest
+}
+
+/// Decodes the bytes after a backslash. Also returns how many of them belong to the escape.
+fn escaped_character(after: &[u8]) -> Option<(char, usize)> {
+    match *after {
+        [MASK, ..] => Some(('"', 1)),
+        [b'\\', ..] => Some(('\\', 1)),
+        [b'n', ..] => Some(('\n', 1)),
+        [b'r', ..] => Some(('\r', 1)),
+        [b't', ..] => Some(('\t', 1)),
+        [b'x', high, low, ..] => {
+            let character = char::from_u32(char::from(high).to_digit(16)? * 16 + char::from(low).to_digit(16)?)?;
+            (character.is_control() || character == '\u{a0}').then_some((character, 3))
+        }
+        _ => None,
+    }
 }
 
 /// Reads the whole input if it has a backslash. Returns a warning if stored values may still have escapes.
 ///
 /// # Errors
-/// The file seems to escape its quotes, and `--escape` is not given.
+/// The file seems to escape its quotes, and `--escape` is not given. Or `--escape` does not fit the file.
 pub fn check(
     input: &Input,
     scan: &Scan,
     separator: u8,
     escape: Option<Escape>,
 ) -> Result<Option<&'static str>, ImportError> {
-    if !scan.has_backslash {
+    if !scan.has_backslash || escape == Some(Escape::None) {
         return Ok(None);
     }
     let bytes = || BufReader::new(Text::new(input.read(), scan.encoding)).bytes();
     let (path, reading) = (input.path.display(), |error| input.read_error(error));
-    match escape {
-        Some(Escape::None) => Ok(None),
-        Some(Escape::Backslash) => {
-            let escaped = escaped_bytes(bytes()).map_err(reading)?;
-            if escaped.contains(&MASK) {
-                return Err(ImportError::content(
-                    format!("{path} has a zero byte after a backslash"),
-                    "remove that byte, or use --escape none",
-                ));
-            }
-            Ok(escaped.iter().any(|byte| *byte != b'"').then_some(MAY_BE_ESCAPED_TWICE))
-        }
-        None => match line_with_escaped_quote(bytes(), separator).map_err(reading)? {
+    let escaped = escaped_bytes(bytes()).map_err(reading)?;
+    let escaped_once = line_escaped_once(bytes(), separator).map_err(reading)?;
+    let (style, warning) =
+        if escaped_once.is_some() { ("backslash", MAY_BE_ESCAPED) } else { ("cqlsh", MAY_BE_ESCAPED_TWICE) };
+    match (escape, escaped_once) {
+        (Some(_), _) if escaped.contains(&MASK) => Err(ImportError::content(
+            format!("{path} has a zero byte after a backslash"),
+            "remove that byte, or use --escape none",
+        )),
+        (Some(Escape::Cqlsh), Some(line)) => Err(ImportError::content(
+            format!("line {line} of {path} is escaped only once, as by a cqlsh on Python 3.9 or older"),
+            "nothing was imported. Use --escape backslash",
+        )),
+        (Some(Escape::Backslash), None) => Ok(escaped.contains(&b'\\').then_some(warning)),
+        (Some(_), _) => Ok(None),
+        (None, _) => match line_with_escaped_quote(bytes(), separator).map_err(reading)? {
             // Files with tabs often have no quoting at all.
-            Some(_) if separator == b'\t' => Ok(Some(MAY_BE_ESCAPED)),
+            Some(_) if separator == b'\t' => Ok(Some(warning)),
             Some(line) => Err(ImportError::content(
                 format!("line {line} of {path} seems to escape a quote with a backslash"),
-                "nothing was imported. Use --escape backslash if the file is from cqlsh, or --escape none to keep the backslashes",
+                format!(
+                    "nothing was imported. Use --escape {style} if the file is from cqlsh, or --escape none to keep the backslashes"
+                ),
             )),
-            None => Ok((escaped_bytes(bytes()).map_err(reading)? == b"\\").then_some(MAY_BE_ESCAPED)),
+            None => {
+                Ok((!escaped.is_empty() && escaped.iter().all(|byte| TEXT_ESCAPES.contains(byte))).then_some(warning))
+            }
         },
     }
+}
+
+/// The first line that cannot come from a cqlsh that escapes twice. That cqlsh doubles the backslash of each escape in a text,
+/// and quotes only the values that have a separator.
+fn line_escaped_once(bytes: impl Iterator<Item = io::Result<u8>>, separator: u8) -> io::Result<Option<u64>> {
+    let (mut lines, mut run) = (LineCounter::default(), 0_u64);
+    let (mut is_quoted, mut has_separator, mut has_escape) = (false, false, false);
+    for byte in bytes.chain([Ok(b'\n')]) {
+        let byte = byte?;
+        has_separator |= byte == separator;
+        has_escape |= run > 1;
+        match (run % 4, byte) {
+            (0, b'"') if is_quoted && has_escape && !has_separator => return Ok(Some(lines.line)),
+            (0, b'"') => (is_quoted, has_separator, has_escape) = (!is_quoted, false, false),
+            (_, b'\\') | (0, _) | (1, b'"') => {}
+            (2, _) if TEXT_ESCAPES.contains(&byte) => {}
+            _ => return Ok(Some(lines.line)),
+        }
+        run = if byte == b'\\' { run + 1 } else { 0 };
+        lines.step(byte);
+    }
+    Ok(None)
 }
 
 /// The distinct bytes that follow an escaping backslash.

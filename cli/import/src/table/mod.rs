@@ -29,8 +29,7 @@ pub struct Table {
     pub key_column: usize,
     pub more_key_columns: Vec<usize>,
     pub value_column: Option<usize>,
-    /// Quotes and backslashes are escaped with a backslash.
-    pub is_escaped: bool,
+    pub escape: Escape,
     /// The maximum number of fields in a row. The fields beyond the header have to be empty.
     pub width: usize,
     /// A space follows each separator, and is not part of the next value.
@@ -39,10 +38,10 @@ pub struct Table {
 
 impl Table {
     pub fn find(start: &str, options: ReadOptions) -> Result<Table, ImportError> {
-        let mut table = if options.escape == Some(Escape::Backslash) {
+        let mut table = if let Some(escape @ (Escape::Backslash | Escape::Cqlsh)) = options.escape {
             let table = header::find(&backslashes::masked(start), options)?;
-            let header = table.header.iter().map(|name| backslashes::unescaped(name)).collect();
-            Table { header, is_escaped: true, ..table }
+            let header = table.header.iter().map(|name| backslashes::unescaped(name, escape)).collect();
+            Table { header, escape, ..table }
         } else {
             header::find(start, options)?
         };

@@ -8,6 +8,7 @@ use starling_core::coordinate::MAX_OBJECT_BYTES;
 
 use crate::error::{ImportError, plural};
 use crate::input::{FromStart, Input};
+use crate::options::Escape;
 use crate::record::{Content, Found, joined_key};
 use crate::table::backslashes::{Masker, unescaped};
 use crate::table::quotes::{FoundRow, Quotes, SPACED_QUOTE};
@@ -72,7 +73,7 @@ impl<R: Read> Read for CheckedRows<R> {
 
 /// Skips the rows up to the header.
 pub fn open_rows(text: Text<FromStart>, table: Table, input: &Input) -> Result<Rows, ImportError> {
-    let masker = table.is_escaped.then(Masker::default);
+    let masker = (table.escape != Escape::None).then(Masker::default);
     let checked = CheckedRows { from: text, masker, quotes: Quotes::new(table.separator), left: MAX_ROW_BYTES };
     let mut file = reader(table.separator).from_reader(checked.chain(END_ROW.as_bytes()));
     let mut row = csv::StringRecord::new();
@@ -112,8 +113,8 @@ pub fn next_row(rows: &mut Rows, input: &Input) -> Result<Option<Found>, ImportE
         if row.iter().all(|field| cells::trim(field).is_empty()) {
             continue;
         }
-        if table.is_escaped {
-            row = row.iter().map(unescaped).collect();
+        if table.escape != Escape::None {
+            row = row.iter().map(|field| unescaped(field, table.escape)).collect();
         }
         if is_header(&row, table) {
             repeated.add(line);

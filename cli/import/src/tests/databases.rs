@@ -1,8 +1,8 @@
 //! The dumps of other databases: composite and nested keys, escapes, and compression.
 
-use std::io::Read as _;
+use std::io::{Read as _, Write as _};
 
-use crate::{Escape, ImportError, ImportFile, ReadOptions};
+use crate::{Compression, Escape, ImportError, ImportFile, ReadOptions};
 
 fn key(key: &str) -> ReadOptions<'_> {
     ReadOptions { file: "dump", key, ..ReadOptions::default() }
@@ -88,21 +88,60 @@ fn the_items_of_a_dynamodb_scan_are_its_records() {
 #[test]
 fn the_escaped_quotes_of_cqlsh_need_an_option() {
     let names = ["id", "v"].map(str::to_owned);
-    for (cell, value) in [
-        (r#"3\" nail"#, r#"3" nail"#),
-        (r#"\"a\"\\"#, r#""a"\"#),
-        (r#""[\"a\",\"b\"]""#, r#"["a","b"]"#),
-        (r#""nail, 3\"""#, r#"nail, 3""#),
-        (r#""3\", a\n\\""#, r#"3", a\n\"#),
+    for (cell, value, hint) in [
+        (r#"3\" nail"#, r#"3" nail"#, "--escape cqlsh"),
+        (r#"\"a\"\\"#, r#""a"\"#, "--escape backslash"),
+        (r#""[\"a\",\"b\"]""#, r#"["a","b"]"#, "--escape cqlsh"),
+        (r#""nail, 3\"""#, r#"nail, 3""#, "--escape cqlsh"),
+        (r#""3\", a\d\\""#, r#"3", a\d\"#, "--escape backslash"),
     ] {
         for (header, columns) in [("id,v\r\n", None), ("", Some(&names[..]))] {
             let (text, options) = (format!("{header}a,{cell}\r\nb,c\r\n"), ReadOptions { columns, ..pair("id", "v") });
-            assert!(refusal(&text, options).contains("--escape backslash"), "{text}");
+            assert!(refusal(&text, options).contains(hint), "{text}");
             let records = read(&text, ReadOptions { escape: Some(Escape::Backslash), ..options });
             assert_eq!(records, [&format!("a={value}"), "b=c"]);
         }
     }
     assert!(refusal("id,v\na,\\\0", ReadOptions { escape: Some(Escape::Backslash), ..key("id") }).contains("zero"));
+}
+
+/// The cells are what cqlsh writes on Python 3.11 and on Python 3.9.
+#[test]
+fn the_named_option_restores_the_text_that_cqlsh_has_escaped() {
+    let with = |escape| ReadOptions { escape, ..pair("id", "v") };
+    for (twice, once, original) in [
+        (r"a\\nb", r#""a\nb""#, "a\nb"),
+        (r"C:\\\\new", r#""C:\\new""#, r"C:\new"),
+        (r#""é,\\r\\t""#, r#""é,\r\t""#, "é,\r\t"),
+        (r"x\\\\", r#""x\\""#, r"x\"),
+        (r"\\\\\\x00\\xa0", r#""\\\x00\xa0""#, "\\\0\u{a0}"),
+    ] {
+        let [twice, once] = [twice, once].map(|cell| format!("id,v\r\na,{cell}\r\n"));
+        for (text, escape, hint) in
+            [(&twice, Escape::Cqlsh, "--escape cqlsh"), (&once, Escape::Backslash, "--escape backslash")]
+        {
+            assert!(open(text, with(None)).unwrap().warning().unwrap().ends_with(hint), "{text}");
+            assert_eq!(open(text, with(Some(escape))).unwrap().warning(), None);
+            assert_eq!(read(text, with(Some(escape))), [format!("a={original}")]);
+        }
+        assert!(refusal(&once, with(Some(Escape::Cqlsh))).ends_with("--escape backslash"), "{once}");
+    }
+}
+
+#[test]
+fn only_a_finished_compressor_leaves_a_readable_file() {
+    for compression in [Compression::Gzip, Compression::Zstd] {
+        let (mut finished, mut dropped) = (Vec::new(), Vec::new());
+        let [first, second] = [&mut finished, &mut dropped].map(|file| {
+            let mut compressor = compression.compressor(file).unwrap();
+            compressor.write_all(b"id,v\na,1\n").and_then(|()| compressor.flush()).unwrap();
+            compressor
+        });
+        first.finish().unwrap();
+        drop(second);
+        assert_eq!(read(finished, pair("id", "v")), ["a=1"]);
+        assert!(refusal(dropped, key("id")).contains("decompression failed"));
+    }
 }
 
 #[test]
@@ -117,7 +156,7 @@ fn other_backslashes_are_data() {
 
 #[test]
 fn field_names_cannot_send_commands_to_the_terminal() {
-    for text in [r#"{"\u001b[2J":1}"#, r#"{"\u009b":[{}]}"#, "a,\x1b[2J\n", "id,\x1b,\x1b\n"] {
+    for text in [r#"{"\u001b[2J":1}"#, r#"{"\u009b":[{}]}"#, "a,\x1b[2J\n", "id,\x1b,\x1b\n", "a,b\u{202e}c\n"] {
         let refused = refusal(text, key("id"));
         assert!(refused.contains(r"\u{") && !refused.contains(char::is_control), "{refused:?}");
     }

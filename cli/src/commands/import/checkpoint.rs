@@ -64,7 +64,7 @@ pub mod tests {
 
     pub fn failure(record: u64, again: bool) -> RecordFailure {
         let message = "too long".to_owned();
-        RecordFailure { record, line: record, key: None, kind: Problem::Malformed, message, again }
+        RecordFailure { record, file: None, line: record, key: None, kind: Problem::Malformed, message, again }
     }
 
     #[test]

@@ -3,18 +3,19 @@
 use std::process::ExitCode;
 
 use starling_admin::blob::Blob;
-use starling_import::{Record, Source};
+use starling_import::Record;
 
 use crate::commands::import::checkpoint::MOST_FAILED;
-use crate::commands::import::warn_about_header;
+use crate::commands::import::files::Files;
 use crate::output::{FAILED, Failure, Out};
 use crate::report::import::{ImportPreview, RecordFailure};
 
 const SHOWN_KEYS: usize = 3;
 
-pub fn run(mut source: Source, file: &str, out: &Out) -> Result<ExitCode, Failure> {
-    let mut report = ImportPreview { file: file.to_owned(), ..ImportPreview::default() };
-    while let Some(Record { number, line, content, .. }) = source.next_record()? {
+pub fn run(files: &Files, out: &Out) -> Result<ExitCode, Failure> {
+    let (mut source, file) = (files.records(), files.first().name().to_string());
+    let mut report = ImportPreview { file, files: files.names(), ..ImportPreview::default() };
+    while let Some(Record { number, file, line, content, .. }) = source.next_record()? {
         report.records = number;
         match content {
             Ok(content) => {
@@ -26,13 +27,13 @@ pub fn run(mut source: Source, file: &str, out: &Out) -> Result<ExitCode, Failur
             Err(reason) => {
                 report.failed += 1;
                 if report.failures.len() < MOST_FAILED {
-                    report.failures.push(RecordFailure::malformed(number, line, reason));
+                    report.failures.push(RecordFailure::malformed(number, file.as_deref(), line, reason));
                 }
             }
         }
     }
     report.duplicates = source.duplicates().into();
-    warn_about_header(source.repeated_header(), file, out);
+    files.warn_about_headers(source.repeated_headers(), out);
     out.print(&report)?;
     Ok(if report.failed == 0 { ExitCode::SUCCESS } else { FAILED.into() })
 }

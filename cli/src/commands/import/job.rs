@@ -21,6 +21,7 @@ use starling_import::{Content, Expiry, Record};
 
 use crate::args::Ttl;
 use crate::commands::import::ImportArgs;
+use crate::commands::import::refilled::RefilledKeys;
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Kind};
 use crate::report::import::{Problem, RecordFailure};
@@ -87,10 +88,10 @@ impl IntoFuture for Job {
 
     fn into_future(self) -> Self::IntoFuture {
         async move {
-            let Record { number, line, end, content } = self.record;
+            let Record { number, file, line, end, content } = self.record;
             let outcome = match content {
-                Ok(content) => self.worker.import(number, line, &content, self.was_imported).await?,
-                Err(reason) => Outcome::Failed(RecordFailure::malformed(number, line, reason), None),
+                Ok(content) => self.worker.import(number, file.as_deref(), line, &content, self.was_imported).await?,
+                Err(reason) => Outcome::Failed(RecordFailure::malformed(number, file.as_deref(), line, reason), None),
             };
             Some(RecordResult { number, end, outcome })
         }
@@ -111,6 +112,7 @@ pub struct Worker {
     stop: Arc<AtomicBool>,
     /// A key that an earlier run has imported was found without a value.
     has_lost_records: AtomicBool,
+    refilled: RefilledKeys,
     /// A read was denied.
     is_write_only: AtomicBool,
     batcher: OnceLock<Batcher>,
@@ -147,6 +149,7 @@ impl Worker {
             clock,
             stop,
             has_lost_records: AtomicBool::new(false),
+            refilled: RefilledKeys::default(),
             is_write_only: AtomicBool::new(false),
             batcher: OnceLock::new(),
             first_pause: FIRST_PAUSE.mul_f64(rand::random_range(0.5..1.5)),
@@ -154,12 +157,22 @@ impl Worker {
     }
 
     /// None if the import was interrupted, and the record was certainly not written.
-    async fn import(&self, number: u64, line: u64, content: &Content, mut was_imported: bool) -> Option<Outcome> {
+    async fn import(
+        &self,
+        number: u64,
+        file: Option<&str>,
+        line: u64,
+        content: &Content,
+        mut was_imported: bool,
+    ) -> Option<Outcome> {
         let mut pause = self.first_pause;
         // Keeps the first failure that may have written the record. A later failure would hide that possibility.
         let mut doubt: Option<Failure> = None;
         let mut typed_read: Option<Fetched> = None;
-        let failed = |kind, message| record_failure(number, line, content, kind, message);
+        let failed = |kind, message| {
+            let (file, key) = (file.map(str::to_owned), Some(Blob(content.key.clone())));
+            RecordFailure { record: number, file, line, key, kind, message, again: true }
+        };
         let given_up = |failure: Failure| {
             Outcome::Failed(failed(Problem::Request(failure.kind), failure.message.clone()), Some(failure))
         };
@@ -206,6 +219,10 @@ impl Worker {
             // Sending the record again could replace a newer value, because a key remembers only its last requests.
             let Some(read) = self.read_if_allowed(content).await? else { return Ok(Attempt::Done(Outcome::Unchecked)) };
             if self.is_still_stored(&read, content) {
+                // The interrupted run may have restored only the first records of this key.
+                if holds(&read, content) {
+                    self.refilled.add(&content.key);
+                }
                 return Ok(Attempt::Done(Outcome::Skipped));
             }
         }
@@ -247,10 +264,15 @@ impl Worker {
                     return Ok(Attempt::Done(Outcome::Repeated));
                 }
                 let stored = self.write(content, None, self.request_id(content, None), w, pw).await?;
+                if !stored.was_repeated() && stored.siblings() == 1 && !content.is_exported() {
+                    self.refilled.add(&content.key);
+                }
                 // Trust "repeated" only on the first attempt. After a retry, it may refer to this import's own earlier
-                // attempt. A key without a value needs the record in either case.
-                let was_before =
-                    stored.was_repeated() && ((is_first && stored.attempts() == 1) || stored.siblings() == 0);
+                // attempt. An empty or refilled key needs the record in either case.
+                let was_before = stored.was_repeated()
+                    && ((is_first && stored.attempts() == 1)
+                        || stored.siblings() == 0
+                        || self.refilled.contains(&content.key));
                 match was_before {
                     true => self.restore(content, w, pw).await.map(Attempt::Done),
                     false => Ok(Attempt::Done(outcome(&stored, content))),
@@ -291,7 +313,10 @@ impl Worker {
     /// value.
     async fn restore(&self, content: &Content, w: Level, pw: Level) -> Result<Outcome, Failure> {
         let read = self.read(content).await?;
-        if holds(&read, content) || (read.is_found() && !content.is_exported()) {
+        if !read.is_found() && !content.is_exported() {
+            self.refilled.add(&content.key);
+        }
+        if holds(&read, content) || !(content.is_exported() || self.refilled.contains(&content.key)) {
             return Ok(Outcome::Repeated);
         }
         let context = read.context().filter(|_| !read.is_found());
@@ -406,8 +431,4 @@ fn compare(read: &Fetched, content: &Content) -> Attempt {
             Attempt::Mismatch(Problem::Different, format!("the key has {siblings}, {matching}"))
         }
     }
-}
-
-fn record_failure(record: u64, line: u64, content: &Content, kind: Problem, message: String) -> RecordFailure {
-    RecordFailure { record, line, key: Some(Blob(content.key.clone())), kind, message, again: true }
 }

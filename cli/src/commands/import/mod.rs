@@ -1,6 +1,7 @@
-//! `starling import`: writes the records of a file into a bucket, in parallel and resumably.
+//! `starling import`: writes the records of files into a bucket, in parallel and resumably.
 //!
-//! `starling-import` parses the file, on a thread of its own (`reader.rs`). In `pipeline.rs` each record becomes a job (`job.rs`).
+//! `files.rs` checks all files before anything is written.
+//! `starling-import` parses them, on a thread of its own (`reader.rs`). In `pipeline.rs` each record becomes a job (`job.rs`).
 //! The client runs thousands of jobs at once, and combines their requests into bulk calls. It runs the jobs of one key in the
 //! order of the file. The results are counted (`counts.rs`) and advance the checkpoint (`checkpoint.rs`), which is saved in a file
 //! (`state.rs`). An interrupted import reads the records up to the checkpoint back, and writes only those that are gone.
@@ -14,10 +15,12 @@ mod checkpoint;
 mod clock;
 mod counts;
 mod dry_run;
+mod files;
 mod job;
 mod pipeline;
 pub(super) mod progress;
 mod reader;
+mod refilled;
 mod regions;
 mod siblings;
 mod state;
@@ -30,17 +33,15 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use starling_admin::clock::ClusterClock;
-use starling_admin::units::plural;
 use starling_client::DEFAULT_BULK_CONCURRENCY;
 use starling_core::name::BucketType;
 use starling_core::object::SiblingMode;
 use starling_core::quorum::Level;
 use starling_core::wall::Lifetime;
-use starling_import::{
-    Encoding, Escape, ImportError, ImportFile, ReadOptions, RecordFormat, RepeatedHeader, parse_encoding,
-};
+use starling_import::{Encoding, Escape, RecordFormat, parse_encoding};
 
 use crate::args::{BucketArg, Global, Ttl, WriteQuorum, parse_duration, parse_ttl};
+use crate::commands::import::files::Files;
 use crate::commands::import::pipeline::Import;
 use crate::connect::session::Session;
 use crate::output::{Failure, Out};
@@ -56,6 +57,7 @@ Examples:
   starling import views views.jsonl --type counters
   starling import readings readings.csv.gz --key device --key at --dry-run
   starling import names users.jsonl --key user.id --value user.name --ttl 30d
+  starling import orders data/*.json.gz --key Item.pk --value Item
   xzcat people.csv.xz | starling import people - --key email
 
 Each line of a jsonl file is a JSON object, and is stored as it is. The elements of a JSON array are stored without the spaces \
@@ -74,7 +76,8 @@ Excel leaves out empty columns at the end of some rows. Rows that are shorter or
 value that lacks its quotes looks the same. In the sheet, delete notes beside the table, and add a last column that has a name \
 and a value in each row.
 
-gzip and zstd are decompressed. A pipe is first copied to a temporary file in TMPDIR.
+Several JSON or CSV files are checked first, and then imported in the given order. gzip and zstd are decompressed. \
+A pipe is first copied to a temporary file in TMPDIR.
 
 An export is restored with all siblings and expiry times. Values that are still there do not change. Expired values are left \
 out. --key, --value, --ttl and --replace do not apply.
@@ -91,14 +94,15 @@ After an interruption, the same command continues. The checkpoint is in ~/.cache
 
 --verify writes nothing: it reads every record back, which has to be the only value of its key.";
 
-/// Import a file of records into a bucket
+/// Import files of records into a bucket
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct ImportArgs {
     #[command(flatten)]
     bucket: BucketArg,
-    /// The file with the records, or - for standard input
-    file: PathBuf,
+    /// The files with the records, or - for standard input
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<PathBuf>,
     /// The format of the file [default: from its first lines and its name]
     #[arg(long, value_name = "FORMAT", value_parser = format_parser())]
     format: Option<RecordFormat>,
@@ -123,7 +127,7 @@ pub struct ImportArgs {
     /// The names of the columns of a CSV file without a header, such as id,name,city
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = parse_column, conflicts_with = "header")]
     columns: Option<Vec<String>>,
-    /// Whether a backslash escapes quotes in a CSV file, as in the files of cqlsh
+    /// How a CSV file uses backslashes: as escapes, as the doubled escapes of cqlsh, or as text
     #[arg(long, value_name = "STYLE", value_parser = escape_parser())]
     escape: Option<Escape>,
     /// Only check the file, without a cluster: show its first keys, repeated keys and malformed records
@@ -159,92 +163,35 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
     if let Some(Ttl::After(ttl)) = args.ttl {
         Lifetime::try_from(ttl).map_err(|error| Failure::usage(error.to_string()))?;
     }
-    let file = args.file.display().to_string();
-    let (key, more_keys) = args.key.split_first().expect("--key has a default");
-    let options = ReadOptions {
-        file: &file,
-        format: args.format,
-        encoding: args.encoding,
-        key,
-        more_keys,
-        value: args.value.as_deref(),
-        escape: args.escape,
-        separator: args.separator,
-        header: args.header,
-        columns: args.columns.as_deref(),
-    };
     let bucket = args.bucket.name();
     if bucket.bucket_type() == BucketType::Locks {
         return Err(Failure::usage("locks cannot be imported, because an old holder would get its lock back"));
     }
-    let expects_export = bucket.is_mergeable() && args.format.is_none();
-    let input = match ImportFile::open(&args.file, options) {
-        // Advice about `--key` would mislead, because counters, sets and maps accept only exports.
-        Err(ImportError::NoKeyField { .. }) if expects_export => {
-            return Err(not_an_export_of(bucket.bucket_type(), &file));
-        }
-        opened => opened?,
-    };
-    let format = input.format();
-    if expects_export && format != RecordFormat::Export {
-        return Err(not_an_export_of(bucket.bucket_type(), &file));
-    }
-    let source = input.records()?;
-    if format == RecordFormat::Export || !bucket.is_strict() {
-        check_type(&file, source.bucket_type(), bucket.bucket_type())?;
-    }
-    if format == RecordFormat::Export && args.replace && !bucket.is_typed() {
-        return Err(Failure::usage("--replace would let each sibling of a key overwrite the one before")
-            .hint("import the export into an empty bucket, or without --replace"));
-    }
-    if format == RecordFormat::Export && (args.value.is_some() || args.ttl.is_some()) {
-        return Err(Failure::usage(format!("{file} is an export, which keeps its values and expiry times"))
-            .hint("leave out --value and --ttl"));
-    }
-    warn_about(&input, &file, out);
+    let files = Files::open(&args)?;
+    files.warn(out);
     if args.dry_run {
-        return dry_run::run(source, &file, out);
+        return dry_run::run(&files, out);
     }
+    // An export is always the only file.
+    let (input, format) = (files.first(), files.first().format());
     let session = Session::open(global, args.timeout).await?;
     session.check_read(&bucket, args.r, args.pr)?;
     session.check_write(&bucket, args.write.w, args.write.pw)?;
     let overwrites = session.layout().rules(&bucket).mode == SiblingMode::LastWriteWins;
     if format == RecordFormat::Export && overwrites && !args.verify {
-        siblings::refuse_any(input.records()?, &file, &bucket)?;
+        siblings::refuse_any(input.records()?, input.name(), &bucket)?;
     }
     // Exported values have expiry times, and strict writes have dates.
     let has_times = format == RecordFormat::Export || bucket.is_strict();
     let clock = if has_times { clock::read(global, out).await? } else { ClusterClock::local() };
     let writes_copies = format == RecordFormat::Export && !bucket.is_strict() && !args.verify;
     let has_linked_counters = writes_copies && regions::prepare(&bucket, global, out).await?;
-    let import = Import::begin(&args, &input, &session, out)?;
-    let code = import.run(&args, source, &session, clock, out).await?;
+    let import = Import::begin(&args, files.clone(), &session, out)?;
+    let code = import.run(&args, &session, clock, out).await?;
     if has_linked_counters && code == ExitCode::SUCCESS {
         regions::check_counters(input.records()?, &bucket, &session, global).await?;
     }
     Ok(code)
-}
-
-fn warn_about(input: &ImportFile, file: &str, out: &Out) {
-    if input.may_be_incomplete() {
-        out.warn(format!(
-            "the export in {file} may be incomplete, because members of its cluster were unreachable. It can lack keys, and \
-             have old values or deleted keys. Export again when these members are back"
-        ));
-    }
-    if let Some(key) = input.total_row() {
-        out.warn(format!("the last row of {file} seems to be a total: if it is no record, delete the key `{key}`"));
-    }
-    if let Some(warning) = input.warning() {
-        out.warn(warning);
-    }
-}
-
-fn warn_about_header(RepeatedHeader { rows, line }: RepeatedHeader, file: &str, out: &Out) {
-    if rows > 0 {
-        let rows = plural(rows, "row");
-        out.warn(format!("left out {rows} of {file} with the same text as its header, the first on line {line}"));
-    }
 }
 
 fn check_read_levels(args: &ImportArgs) -> Result<(), Failure> {
@@ -253,20 +200,6 @@ fn check_read_levels(args: &ImportArgs) -> Result<(), Failure> {
         return Err(Failure::usage("--r and --pr are for reads, which only --replace and --verify make"));
     }
     Ok(())
-}
-
-fn check_type(file: &str, found: BucketType, wanted: BucketType) -> Result<(), Failure> {
-    match found {
-        _ if found == wanted => Ok(()),
-        BucketType::Default => Err(Failure::usage(format!("{file} is not an export of {wanted}"))
-            .hint(format!("leave out --type, or import a file from `starling export --type {wanted}`"))),
-        _ => Err(Failure::usage(format!("{file} is an export of {found}")).hint(format!("use `--type {found}`"))),
-    }
-}
-
-fn not_an_export_of(wanted: BucketType, file: &str) -> Failure {
-    Failure::usage(format!("{file} is not an export, or its first line is damaged"))
-        .hint(format!("leave out --type, or import a file from `starling export --type {wanted}`"))
 }
 
 fn format_parser() -> impl TypedValueParser<Value = RecordFormat> {
@@ -279,8 +212,11 @@ fn format_parser() -> impl TypedValueParser<Value = RecordFormat> {
 }
 
 fn escape_parser() -> impl TypedValueParser<Value = Escape> {
-    PossibleValuesParser::new(["backslash", "none"])
-        .map(|name| if name == "none" { Escape::None } else { Escape::Backslash })
+    PossibleValuesParser::new(["backslash", "cqlsh", "none"]).map(|name| match name.as_str() {
+        "backslash" => Escape::Backslash,
+        "cqlsh" => Escape::Cqlsh,
+        _ => Escape::None,
+    })
 }
 
 fn parse_separator(text: &str) -> Result<u8, String> {
@@ -313,9 +249,11 @@ fn reading_options(args: &ImportArgs) -> String {
     if let Some(names) = &args.columns {
         let _ = write!(options, " --columns '{}'", names.join(","));
     }
-    if args.escape == Some(Escape::Backslash) {
-        options.push_str(" --escape backslash");
-    }
+    options.push_str(match args.escape {
+        Some(Escape::Backslash) => " --escape backslash",
+        Some(Escape::Cqlsh) => " --escape cqlsh",
+        Some(Escape::None) | None => "",
+    });
     if let Some(field) = &args.value {
         let _ = write!(options, " --value '{field}'");
     }

@@ -11,15 +11,16 @@ use starling_admin::bucket_names::NamedBucket;
 use starling_admin::clock::ClusterClock;
 use starling_admin::units::millis;
 use starling_client::Many;
-use starling_import::{Duplicates, Fingerprint, ImportFile, RecordFormat, RepeatedHeader, Source};
+use starling_import::{Duplicates, RecordFormat, RepeatedHeader};
 use tokio::time::MissedTickBehavior;
 
 use crate::commands::import::checkpoint::{Checkpoint, MOST_FAILED};
 use crate::commands::import::counts::Counts;
+use crate::commands::import::files::Files;
 use crate::commands::import::job::{Job, Outcome, RecordResult, Worker};
 use crate::commands::import::progress::{Position, Progress, REDRAW_EVERY};
 use crate::commands::import::state::{Options, StateFile};
-use crate::commands::import::{ImportArgs, reader, reading_options, warn_about_header};
+use crate::commands::import::{ImportArgs, reader, reading_options};
 use crate::connect::session::Session;
 use crate::output::{Failure, Kind, Out, listen_for_ctrl_c};
 use crate::report::import::{ImportReport, RecordFailure, VerifyReport};
@@ -43,17 +44,14 @@ enum End {
 
 /// A running import or verification.
 pub struct Import {
-    input: Fingerprint,
-    format: RecordFormat,
+    files: Files,
     /// None for a verification.
     state: Option<StateFile>,
     checkpoint: Checkpoint,
-    /// The file is an export that may lack writes.
-    may_be_incomplete: bool,
     /// A record was left unfinished. The checkpoint does not show that for a record of an earlier run.
     has_gaps: bool,
     counts: Counts,
-    repeated_header: RepeatedHeader,
+    repeated_headers: Vec<RepeatedHeader>,
     duplicates: Duplicates,
     end: End,
     interrupted: bool,
@@ -64,20 +62,19 @@ pub struct Import {
 }
 
 impl Import {
-    pub fn begin(args: &ImportArgs, file: &ImportFile, session: &Session, out: &Out) -> Result<Import, Failure> {
-        let (input, format) = (file.fingerprint().clone(), file.format());
+    pub fn begin(args: &ImportArgs, files: Files, session: &Session, out: &Out) -> Result<Import, Failure> {
         let (state, checkpoint) = match args.verify {
             true => (None, Checkpoint::default()),
             false => {
                 let options = Options {
                     cluster: session.layout().cluster().to_string(),
                     bucket: args.bucket.name().as_arguments(),
-                    format: format.name().to_owned(),
+                    format: files.first().format().name().to_owned(),
                     key: args.key.join(" --key "),
                     replace: args.replace,
                     reading: reading_options(args),
                 };
-                let (state, mut checkpoint) = StateFile::open(input.clone(), options, args.restart)?;
+                let (state, mut checkpoint) = StateFile::open(files.fingerprint(), options, args.restart)?;
                 if args.replace {
                     checkpoint.rewind();
                 }
@@ -87,18 +84,16 @@ impl Import {
         if checkpoint.done > 0 {
             out.note(format!("continuing after record {} of an earlier import", checkpoint.done));
         }
-        let progress = Progress::new(file.size(), out.shows_progress());
+        let progress = Progress::new(files.size(), out.shows_progress());
         let (counts, started) = (Counts::default(), Instant::now());
         let most_unanswered = u64::from(args.concurrency).clamp(FEWEST_UNANSWERED, MOST_UNANSWERED);
         Ok(Import {
-            input,
-            format,
+            files,
             state,
             checkpoint,
-            may_be_incomplete: file.may_be_incomplete(),
             has_gaps: false,
             counts,
-            repeated_header: RepeatedHeader::default(),
+            repeated_headers: Vec::new(),
             duplicates: Duplicates::default(),
             end: End::Early,
             interrupted: false,
@@ -111,17 +106,18 @@ impl Import {
     pub async fn run(
         mut self,
         args: &ImportArgs,
-        source: Source,
         session: &Session,
         clock: ClusterClock,
         out: &Out,
     ) -> Result<ExitCode, Failure> {
-        let file = args.file.display().to_string();
-        let halted = self.work(args, source, session, clock).await?;
+        let halted = self.work(args, session, clock).await?;
         self.progress.clear();
-        warn_about_header(self.repeated_header, &file, out);
+        self.files.warn_about_headers(&self.repeated_headers, out);
         if self.is_empty() {
-            out.warn(format!("{file} has no records"));
+            out.warn(match &args.files[..] {
+                [file] => format!("{} has no records", file.display()),
+                _ => "the files have no records".to_owned(),
+            });
         }
         if args.verify {
             let report = self.verification(args);
@@ -142,7 +138,6 @@ impl Import {
     async fn work(
         &mut self,
         args: &ImportArgs,
-        mut source: Source,
         session: &Session,
         clock: ClusterClock,
     ) -> Result<Option<Failure>, Failure> {
@@ -152,9 +147,10 @@ impl Import {
         let (checkpoint, reader_stop) = (self.checkpoint.clone(), Arc::clone(&stop));
         let earlier = checkpoint.clone();
         let wants = move |number| checkpoint.wants(number) || checkpoint.has_imported(number);
+        let mut source = self.files.records();
         let reader = tokio::task::spawn_blocking(move || {
             let read = reader::read(&mut source, wants, &sender, &reader_stop);
-            (read, source.repeated_header(), source.duplicates())
+            (read, source.repeated_headers().to_vec(), source.duplicates())
         });
         let jobs = Many::of(records.map(move |record| Job {
             was_imported: earlier.has_imported(record.number),
@@ -162,11 +158,11 @@ impl Import {
             worker: Arc::clone(&worker),
         }));
         let halted = self.collect(jobs.at_once(args.concurrency.into()).outcomes(), &stop).await?;
-        let (read, repeated_header, duplicates) =
+        let (read, repeated_headers, duplicates) =
             reader.await.map_err(|_| Failure::failed("the thread that reads the file has panicked"))?;
-        self.repeated_header = repeated_header;
+        self.repeated_headers = repeated_headers;
         self.duplicates = duplicates;
-        let unchanged = self.input.check_unchanged().map_err(Failure::from);
+        let unchanged = self.files.check_unchanged().map_err(Failure::from);
         self.end = match (&unchanged, &read) {
             (Err(_), _) => End::Outdated,
             // Unless every record was finished, the import is not complete.
@@ -323,7 +319,8 @@ impl Import {
         let (elapsed_ms, per_second) = self.pace();
         let report = ImportReport {
             bucket: NamedBucket::of(&args.bucket.name()),
-            file: args.file.display().to_string(),
+            file: self.files.first().name().to_string(),
+            files: self.files.names(),
             complete: self.end == End::Complete,
             records: self.counts.records,
             skipped: self.counts.skipped,
@@ -337,14 +334,14 @@ impl Import {
             failed: self.failed(),
             carried: self.failed().saturating_sub(self.counts.failed),
             failures: self.failures(),
-            duplicates: self.duplicates.into(),
+            duplicates: self.duplicates.clone().into(),
             bytes: self.counts.bytes,
             elapsed_ms,
             per_second,
-            may_be_incomplete: self.may_be_incomplete,
+            may_be_incomplete: self.files.first().may_be_incomplete(),
             outdated: self.end == End::Outdated,
             has_ttl: args.ttl.is_some(),
-            is_export: self.format == RecordFormat::Export,
+            is_export: self.files.first().format() == RecordFormat::Export,
         };
         match &self.state {
             Some(state) if report.complete && !report.again() => state.remove()?,
@@ -357,7 +354,8 @@ impl Import {
         let (elapsed_ms, per_second) = self.pace();
         VerifyReport {
             bucket: NamedBucket::of(&args.bucket.name()),
-            file: args.file.display().to_string(),
+            file: self.files.first().name().to_string(),
+            files: self.files.names(),
             complete: self.end == End::Complete,
             records: self.counts.records,
             matching: self.counts.matching,
@@ -366,10 +364,10 @@ impl Import {
             missing: self.counts.missing,
             failed: self.counts.failed,
             failures: self.failures(),
-            duplicates: self.duplicates.into(),
+            duplicates: self.duplicates.clone().into(),
             elapsed_ms,
             per_second,
-            may_be_incomplete: self.may_be_incomplete,
+            may_be_incomplete: self.files.first().may_be_incomplete(),
         }
     }
 }

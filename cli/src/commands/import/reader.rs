@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::stream::{self, Stream, StreamExt as _};
-use starling_import::{Record, Source};
+use starling_import::{Record, Records};
 use tokio::sync::mpsc;
 
 use crate::output::Failure;
@@ -26,7 +26,7 @@ pub fn channel() -> (Chunks, impl Stream<Item = Record>) {
 /// Reads the records whose numbers are wanted. Returns the number of all records, or none if it was stopped before the
 /// end.
 pub fn read(
-    source: &mut Source,
+    source: &mut Records,
     wants: impl Fn(u64) -> bool,
     chunks: &Chunks,
     stop: &AtomicBool,

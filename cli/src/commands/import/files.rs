@@ -1,0 +1,158 @@
+//! Opens and checks all files of an import, before anything is written.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use starling_admin::units::{count, plural};
+use starling_core::name::BucketType;
+use starling_import::{Fingerprint, ImportError, ImportFile, ReadOptions, RecordFormat, Records, RepeatedHeader};
+
+use crate::commands::import::ImportArgs;
+use crate::output::{Failure, Out};
+
+/// More files are refused, because each file stays open until the import ends.
+const MAX_FILES: usize = 10_000;
+
+/// One file or more, in the order of the arguments.
+#[derive(Clone)]
+pub struct Files(Arc<[ImportFile]>);
+
+impl Files {
+    pub fn open(args: &ImportArgs) -> Result<Files, Failure> {
+        let all = args.files.len();
+        if all > MAX_FILES {
+            return Err(Failure::usage(format!(
+                "an import reads at most {} files, not {}",
+                count(MAX_FILES),
+                count(all)
+            ))
+            .hint("split the files among several imports"));
+        }
+        // The usual soft limit is 1,024. If the limit stays too low, opening a file reports that.
+        let maximum = getrlimit(Resource::Nofile).maximum;
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+        let files = args.files.iter().zip(1..).map(|(path, number)| {
+            open(path, args).map_err(|mut failure| {
+                if all > 1 {
+                    failure.message = format!("file {number} of {all} ({}): {}", path.display(), failure.message);
+                }
+                failure
+            })
+        });
+        files.collect::<Result<_, _>>().map(Files)
+    }
+
+    pub fn first(&self) -> &ImportFile {
+        &self.0[0]
+    }
+
+    pub fn names(&self) -> Vec<String> {
+        self.0.iter().map(|file| file.name().to_string()).collect()
+    }
+
+    /// The size after decompression, in bytes.
+    pub fn size(&self) -> u64 {
+        self.0.iter().map(ImportFile::size).sum()
+    }
+
+    pub fn records(&self) -> Records {
+        Records::new(Arc::clone(&self.0))
+    }
+
+    pub fn fingerprint(&self) -> Fingerprint {
+        self.first().fingerprint().followed_by(self.0[1..].iter().map(ImportFile::fingerprint))
+    }
+
+    pub fn check_unchanged(&self) -> Result<(), ImportError> {
+        self.0.iter().try_for_each(|file| file.fingerprint().check_unchanged())
+    }
+
+    pub fn warn(&self, out: &Out) {
+        self.0.iter().for_each(|file| warn_about(file, out));
+    }
+
+    pub fn warn_about_headers(&self, repeated: &[RepeatedHeader], out: &Out) {
+        for (file, &RepeatedHeader { rows, line }) in self.0.iter().zip(repeated).filter(|(_, found)| found.rows > 0) {
+            let (rows, file) = (plural(rows, "row"), file.name());
+            out.warn(format!("left out {rows} of {file} with the same text as its header, the first on line {line}"));
+        }
+    }
+}
+
+fn open(path: &Path, args: &ImportArgs) -> Result<ImportFile, Failure> {
+    let file = path.display().to_string();
+    let (key, more_keys) = args.key.split_first().expect("--key has a default");
+    let options = ReadOptions {
+        file: &file,
+        format: args.format,
+        encoding: args.encoding,
+        key,
+        more_keys,
+        value: args.value.as_deref(),
+        escape: args.escape,
+        separator: args.separator,
+        header: args.header,
+        columns: args.columns.as_deref(),
+    };
+    let bucket = args.bucket.name();
+    let expects_export = bucket.is_mergeable() && args.format.is_none();
+    let input = match ImportFile::open(path, options) {
+        // Advice about `--key` would mislead, because counters, sets and maps accept only exports.
+        Err(ImportError::NoKeyField { .. }) if expects_export => {
+            return Err(not_an_export_of(bucket.bucket_type(), &file));
+        }
+        opened => opened?,
+    };
+    let format = input.format();
+    if expects_export && format != RecordFormat::Export {
+        return Err(not_an_export_of(bucket.bucket_type(), &file));
+    }
+    if format == RecordFormat::Export && args.files.len() > 1 {
+        return Err(Failure::usage("an export cannot be imported together with other files")
+            .hint("import each export with its own command"));
+    }
+    let source = input.records()?;
+    if format == RecordFormat::Export || !bucket.is_strict() {
+        check_type(&file, source.bucket_type(), bucket.bucket_type())?;
+    }
+    if format == RecordFormat::Export && args.replace && !bucket.is_typed() {
+        return Err(Failure::usage("--replace would let each sibling of a key overwrite the one before")
+            .hint("import the export into an empty bucket, or without --replace"));
+    }
+    if format == RecordFormat::Export && (args.value.is_some() || args.ttl.is_some()) {
+        return Err(Failure::usage(format!("{file} is an export, which keeps its values and expiry times"))
+            .hint("leave out --value and --ttl"));
+    }
+    Ok(input)
+}
+
+fn check_type(file: &str, found: BucketType, wanted: BucketType) -> Result<(), Failure> {
+    match found {
+        _ if found == wanted => Ok(()),
+        BucketType::Default => Err(Failure::usage(format!("{file} is not an export of {wanted}"))
+            .hint(format!("leave out --type, or import a file from `starling export --type {wanted}`"))),
+        _ => Err(Failure::usage(format!("{file} is an export of {found}")).hint(format!("use `--type {found}`"))),
+    }
+}
+
+fn not_an_export_of(wanted: BucketType, file: &str) -> Failure {
+    Failure::usage(format!("{file} is not an export, or its first line is damaged"))
+        .hint(format!("leave out --type, or import a file from `starling export --type {wanted}`"))
+}
+
+fn warn_about(input: &ImportFile, out: &Out) {
+    let file = input.name();
+    if input.may_be_incomplete() {
+        out.warn(format!(
+            "the export in {file} may be incomplete, because members of its cluster were unreachable. It can lack keys, and \
+             have old values or deleted keys. Export again when these members are back"
+        ));
+    }
+    if let Some(key) = input.total_row() {
+        out.warn(format!("the last row of {file} seems to be a total: if it is no record, delete the key `{key}`"));
+    }
+    if let Some(warning) = input.warning() {
+        out.warn(format!("{file}: {warning}"));
+    }
+}
