@@ -184,8 +184,16 @@ impl Worker {
         let (key, change) = keys.next_change(slot);
         let (Levels { r, pr, w, pw }, is_strict) = self.levels_of(slot);
         let (client, log) = (&self.client, &self.session);
-        let read =
-            TypedRequest { client, log, key: &key, replicas: r, primaries: pr, timeout: REQUEST_TIMEOUT, ttl: None };
+        let read = TypedRequest {
+            client,
+            log,
+            key: &key,
+            replicas: r,
+            primaries: pr,
+            timeout: REQUEST_TIMEOUT,
+            ttl: None,
+            extends_ttl: false,
+        };
         // An update needs no read, so it is sent even if the read has failed.
         let fresh = self.measure(is_strict, RequestKind::Read, read.read()).await.ok().flatten();
         let earlier = keys.swap_context(slot, &key, fresh.clone());

@@ -32,7 +32,7 @@
 use std::time::Duration;
 
 use crate::fault::{self, Fault};
-use crate::object::Sibling;
+use crate::object::{Object, Sibling};
 use crate::wall::WallTime;
 
 /// Smaller differences between clocks are not corrected. A comparison over the network can be wrong by half a second.
@@ -87,6 +87,11 @@ impl ExpiryTime {
     /// Whether the node has compared its clock with that of a peer, or has no peers.
     pub fn is_confirmed(&self) -> bool {
         self.doubted_before == WallTime(0)
+    }
+
+    /// The time with which the own expiry times of these siblings are compared. Extensions hold that time back.
+    pub(crate) fn for_siblings_of(&self, object: &Object) -> ExpiryTime {
+        ExpiryTime { now: object.expired_up_to(self.now), ..*self }
     }
 
     /// Whether the sibling has expired by this node's clock only, which may be wrong.

@@ -165,6 +165,10 @@ faults! {
     RemoveWithoutRead = "remove-without-read",
     /// R22: the removal of a counter does not record the totals that it has seen.
     ForgetReset = "forget-reset",
+    /// R37: a coordinator whose copy has no value applies an update without reading the key.
+    UpdateWithoutRead = "update-without-read",
+    /// R37: an update drops entries that have just expired, although their TTL may have been extended elsewhere.
+    DropExpiredAtOnce = "drop-expired-at-once",
     /// R3: an update that mints several dots is sent before it is synced.
     SendSeveralDotsEarly = "send-several-dots-early",
     /// R23: a round needs a majority in the newest layout only.

@@ -14,6 +14,7 @@
 //! expired, the object is deleted like a tombstone ([`crate::tombstone_gc`]).
 
 mod encoding;
+mod extension;
 mod value;
 
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use smallvec::SmallVec;
 
 pub use self::encoding::BorrowedObject;
+pub use self::extension::Extension;
 pub use self::value::{LiveValue, Value, ValueOptions};
 use crate::clock::{Clock, Dot};
 #[doc(hidden)]
@@ -52,7 +54,7 @@ pub struct Sibling {
 }
 
 impl Sibling {
-    /// Whether readers see a value at time `now`.
+    /// Whether this is a value that has not reached its own expiry time. An [`Extension`] can keep it alive for longer.
     pub fn is_live(&self, now: WallTime) -> bool {
         !self.is_tombstone() && self.value.until().is_none_or(|until| now < until)
     }
@@ -210,7 +212,7 @@ impl Object {
     /// What a reader has seen at this time. The result leaves out values that may be hidden only because this node's
     /// clock is wrong. It also leaves out later siblings of the same history, because a clock has no gaps.
     pub fn seen_at(&self, time: &ExpiryTime) -> CausalContext {
-        let mut clock = self.0.clock.clone();
+        let (mut clock, time) = (self.0.clock.clone(), time.for_siblings_of(self));
         self.siblings().iter().filter(|sibling| time.doubts(sibling)).for_each(|hidden| clock.remove_from(&hidden.dot));
         self.seen_up_to(clock)
     }

@@ -195,6 +195,8 @@ starling_core::options! {
         required 6 => pub regions: Option<u8>,
         /// The bucket's `max_siblings` and `max_object_size` count as their highest values. Needs the permission `settings`.
         optional 7 => pub exceeds_limits: bool,
+        /// The TTL of an update also applies to a key that would expire earlier.
+        required 8 => pub extends_ttl: bool,
     }
 }
 
@@ -259,6 +261,8 @@ starling_core::options! {
         optional 2 => pub number: Option<i64>,
         /// The clock after a write that waits for other regions. Only the node that has forwarded the write gets it.
         optional 3 => pub clock: Option<Box<Clock>>,
+        /// The key does not have the TTL that the update has asked for.
+        optional 4 => pub ttl_ignored: bool,
     }
 }
 

@@ -76,6 +76,8 @@ impl Features {
     pub const UPLOADS_AND_DRAINS: Features = Features(1 << 30);
     /// The node exchanges [watermarks](crate::rollback), and reads cursors that have watermarks.
     pub const WATERMARKS: Features = Features(1 << 27);
+    /// The node reads the [extensions](starling_core::object::Extension) of TTLs.
+    pub const EXTENDED_TTL: Features = Features(1 << 28);
     /// All features of this build.
     pub const ALL: Features = Features(
         compat::releases::PREVIOUS_FEATURES.0
@@ -85,6 +87,7 @@ impl Features {
             | Features::STRICT.0
             | Features::UPLOADS_AND_DRAINS.0
             | Features::REGIONS.0
+            | Features::EXTENDED_TTL.0
             | Features::WATERMARKS.0,
     );
 

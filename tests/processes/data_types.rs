@@ -58,6 +58,7 @@ async fn an_increment_whose_coordinator_dies_is_confirmed_by_another_node_or_is_
     let client = cluster.patient_client().await;
     let views = client.counters("views").unwrap();
     let first = first_primary(&cluster, &client, &views);
+    views.add(KEY, 0).w(level("all")).await.unwrap();
     let hangs = InjectedFaults { slow_disk: Duration::from_secs(60), ..InjectedFaults::default() };
     let control = ControlClient::connect(cluster.address(first)).await.unwrap();
     control.inject_faults(Some(hangs), Duration::from_secs(30)).await.unwrap();
@@ -67,7 +68,7 @@ async fn an_increment_whose_coordinator_dies_is_confirmed_by_another_node_or_is_
     eventually("both peers have the first increment", || async {
         for peer in (1..=3).filter(|peer| *peer != first) {
             let own = cluster.direct(peer).await.try_get(GetRequest::of_own_copy(key_in(&views))).await.unwrap();
-            own.ok().filter(|own| !own.siblings.is_empty()).ok_or(format!("n{peer} lacks it"))?;
+            own.ok().filter(|own| own.siblings[0].value == "1").ok_or(format!("n{peer} lacks it"))?;
         }
         Ok(())
     })
@@ -75,7 +76,7 @@ async fn an_increment_whose_coordinator_dies_is_confirmed_by_another_node_or_is_
     let queued = tokio::spawn(views.add(KEY, 10).into_future());
     eventually("the coordinator has the second increment", || async {
         let writes = cluster.status(first).await?.counters["writes_coordinated"];
-        if writes == 2 { Ok(()) } else { Err(format!("{writes} writes")) }
+        if writes == 3 { Ok(()) } else { Err(format!("{writes} writes")) }
     })
     .await;
     cluster.kill(first);
@@ -124,6 +125,48 @@ async fn a_node_that_has_missed_an_addition_removes_that_element_and_keeps_the_o
     });
     assert_eq!(reply.await.options.updated.unwrap(), r#"["b"]"#);
     wait_for(&tags, ["b".to_owned()].into()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_missed_the_creation_of_a_set_keeps_its_ttl() {
+    let mut cluster = Cluster::start_without_anti_entropy(3).await;
+    let client = cluster.patient_client().await;
+    let visits = client.sets("visits").unwrap();
+    let first = first_primary(&cluster, &client, &visits);
+    cluster.kill(first);
+    let created = visits.add(KEY, ["a"]).ttl(Duration::from_secs(3600)).await.unwrap();
+    cluster.restart(first).await;
+    let peers: Vec<usize> = (1..=3).filter(|peer| *peer != first).collect();
+    wait_seen(&cluster, &[first], &peers, true).await;
+
+    let update = cluster.patient_client().await.sets("visits").unwrap().add(KEY, ["b"]).await.unwrap();
+    assert_eq!((update.stored.expiry(), update.value.unwrap().len()), (created.stored.expiry(), 2));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_extended_cart_outlives_its_first_expiry_and_a_kill_of_all_nodes() {
+    let mut cluster = Cluster::start(1).await;
+    let carts = cluster.patient_client().await.maps("carts").unwrap();
+    let extended = eventually("the cart is extended before it expires", || async {
+        carts.delete(KEY).await.unwrap();
+        for key in [KEY, "idle"] {
+            carts.update(key).set("figs", "3").ttl(Duration::from_secs(2)).await.unwrap();
+        }
+        let extended = carts.update(KEY).set("milk", "1").ttl(Duration::from_secs(3600)).extend_ttl().await.unwrap();
+        Some(extended).filter(|it| it.value.as_ref().unwrap().registers.len() == 2).ok_or("too late".to_owned())
+    })
+    .await;
+    assert!(!extended.ttl_ignored);
+    cluster.kill(1);
+    cluster.restart(1).await;
+    eventually("only the idle cart has expired", || async {
+        let keys = carts.as_bucket().keys().await.map_err(|error| error.to_string())?.keys;
+        if keys == [KEY] { Ok(()) } else { Err(format!("{keys:?}")) }
+    })
+    .await;
+    let read = carts.get(KEY).await.unwrap();
+    assert_eq!(read.fetched.expires(0).map(Expiry::At), Some(extended.stored.expiry()));
+    assert_eq!(Some(read.value), extended.value);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 use futures::future::join_all;
+use serde_json::json;
 use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
 use starling_proto::data::{GetRequest, PutRequest, RequestError};
-use starling_tests::{Cluster, eventually, put_request};
+use starling_tests::{Cluster, PATIENT_NODES, eventually, put_request};
 
 const LIMIT_MIB: u64 = 256;
 const VALUE_BYTES: usize = 4 << 20;
@@ -42,4 +43,24 @@ async fn bursts_of_large_reads_and_writes_are_refused_within_the_limit() {
     for index in 1..=3 {
         assert!(peak_mib(&cluster, index) <= LIMIT_MIB, "n{index} took {} MiB", peak_mib(&cluster, index));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn maps_that_are_many_times_larger_than_their_json_stay_within_the_limit() {
+    let limit = format!("{LIMIT_MIB}MiB");
+    let cluster = Cluster::start_with_flags(1, &[&PATIENT_NODES[..], &["--memory-limit", &limit]].concat()).await;
+    let put_many = async |values: Vec<String>| {
+        let write = |(key, value): (usize, String)| json!({ "key": key.to_string(), "value": value });
+        let body = json!({ "writes": Vec::from_iter(values.into_iter().enumerate().map(write)) }).to_string();
+        cluster.http(1).send("POST", "/v1/put-many?type=maps&bucket=b", &[], body).await.text()
+    };
+    let nested = format!("{}0{},", "[".repeat(20), "]".repeat(20)).repeat(99_000);
+    let refused = put_many(vec![format!(r#"{{"a_set":[{nested}0]}}"#)]).await;
+    assert!(refused.contains("the value of a map is"), "{refused}");
+
+    // Each element is stored with the name of its field.
+    let elements = Vec::from_iter((0..1000).map(|element: u32| element.to_string()));
+    let stored = put_many(vec![json!({ "n".repeat(255) + "_set": elements }).to_string(); 200]).await;
+    assert_eq!(stored.matches("sibling_count").count(), 200, "{stored}");
+    assert!(peak_mib(&cluster, 1) <= LIMIT_MIB, "the node took {} MiB", peak_mib(&cluster, 1));
 }

@@ -74,6 +74,11 @@ async fn counters_sets_and_maps_are_changed_read_and_deleted() {
     let read = cli.json(0, "counters get views home --r all");
     let added = cli.json(0, "counters add views home -5 --ttl 2h --w all");
     assert_eq!((&added["value"], text(&added["expires_at"])), (&json!(-4), text(&read["expires_at"])));
+    assert_eq!(added["ttl_ignored"], true);
+    let extended = cli.json(0, "counters add views home 0 --ttl 2h --extend-ttl");
+    assert!(text(&extended["expires_at"]) > text(&read["expires_at"]) && extended.get("ttl_ignored").is_none());
+    assert_eq!(cli.json(0, "counters add views home 0 --ttl 1m --extend-ttl")["ttl_ignored"], true);
+    cli.refuses(1, "counters add views home --extend-ttl", "no TTL to extend by");
     cli.json(0, &format!("counters delete views home --context={}", text(&read["context"])));
     assert_eq!(cli.text(0, "counters get views home"), "-5\n", "an unseen increment survives");
     cli.refuses(1, &format!("counters add views home {}", i64::MIN), "64 bits");

@@ -44,6 +44,7 @@ pub struct TypedRequest<'a> {
     pub timeout: Duration,
     /// The TTL of an update. The checker then has to be told when each item expires.
     pub ttl: Option<Duration>,
+    pub extends_ttl: bool,
 }
 
 /// The acknowledgement of a change, and the value that an update has returned.
@@ -127,6 +128,7 @@ impl TypedRequest<'_> {
         typed: fn(T) -> TypedValue,
     ) -> Result<Reply, Error> {
         let update = self.ttl.into_iter().fold(update, TypedUpdate::ttl);
+        let update = if self.extends_ttl { update.extend_ttl() } else { update };
         let updated = update.context(context).w(self.replicas).pw(self.primaries).timeout(self.timeout).await?;
         Ok((updated.stored, updated.value.map(typed)))
     }

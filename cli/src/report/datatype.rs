@@ -32,6 +32,9 @@ pub struct TypedReport {
     /// When the key expires; absent if it does not.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<String>,
+    /// Only if true: the key does not have the TTL that `--ttl` or `--extend-ttl` has asked for.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ttl_ignored: bool,
     /// A removal with this `--context` removes only what `value` shows; `null` if there is no context.
     pub context: Option<String>,
     /// The `host:port` of the node that served the request.
@@ -46,7 +49,17 @@ impl TypedReport {
     pub fn of_get(key: &ObjectKey, value: TypedValue, fetched: &Fetched, names: Option<&Names>) -> TypedReport {
         let (bucket, expires_at) = (NamedBucket::of(key.bucket()), fetched.expires(0).map(moment));
         let GetReport { key, found, context, via, explain, .. } = GetReport::new(key, fetched, None, names);
-        TypedReport { bucket, key, found: Some(found), value: Some(value), expires_at, context, via, explain }
+        TypedReport {
+            bucket,
+            key,
+            found: Some(found),
+            value: Some(value),
+            expires_at,
+            ttl_ignored: false,
+            context,
+            via,
+            explain,
+        }
     }
 
     pub fn of_update(
@@ -57,7 +70,7 @@ impl TypedReport {
     ) -> TypedReport {
         let WriteReport { bucket, key, expires_at, context, via, explain, .. } =
             WriteReport::new("put", key, stored, names);
-        TypedReport { bucket, key, found: None, value, expires_at, context, via, explain }
+        TypedReport { bucket, key, found: None, value, expires_at, ttl_ignored: false, context, via, explain }
     }
 
     /// What people should know besides the value. It goes to standard error, so that a script gets only the value.
@@ -67,6 +80,12 @@ impl TypedReport {
             None => Some("updated; only a user with the permission `read` gets the new value".to_owned()),
             Some(TypedValue::Set(elements)) if elements.is_empty() => Some("the set is empty".to_owned()),
             Some(TypedValue::Map(map)) if *map == Map::default() => Some("the map is empty".to_owned()),
+            Some(_) if self.ttl_ignored => Some(match &self.expires_at {
+                Some(at) => format!(
+                    "expires {at}; the TTL was not applied: only --extend-ttl moves an expiry, and only to a later time"
+                ),
+                None => "the TTL was not applied: the key was created without a TTL, and never expires".to_owned(),
+            }),
             Some(_) => self.expires_at.as_ref().map(|at| format!("expires {at}")),
         }
     }
@@ -122,6 +141,7 @@ pub mod tests {
             found: Some(true),
             value: Some(TypedValue::from_json(DataType::of(bucket_type).unwrap(), json.as_bytes()).unwrap()),
             expires_at: None,
+            ttl_ignored: false,
             context: Some("AQI".to_owned()),
             via: "127.0.0.1:7401".to_owned(),
             explain: None,

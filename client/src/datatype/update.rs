@@ -28,6 +28,7 @@ pub struct TypedUpdate<T> {
     /// Has the key and the options.
     put: Put,
     update: Update,
+    extends_ttl: bool,
     returns: PhantomData<T>,
 }
 
@@ -39,11 +40,18 @@ pub struct Updated<T> {
     pub value: Option<T>,
     /// Says when the key expires, and has the context of `value`.
     pub stored: Stored,
+    /// The key does not have the TTL that the update has asked for. False if the user may not read the bucket.
+    pub ttl_ignored: bool,
 }
 
 impl<T> TypedUpdate<T> {
     pub(super) fn new(bucket: &Bucket, key: Bytes) -> TypedUpdate<T> {
-        TypedUpdate { put: bucket.put(key, Bytes::new()), update: Update::default(), returns: PhantomData }
+        TypedUpdate {
+            put: bucket.put(key, Bytes::new()),
+            update: Update::default(),
+            extends_ttl: false,
+            returns: PhantomData,
+        }
     }
 
     /// Limits the removals to what the read with this context has returned. Without a context, the node reads first.
@@ -51,9 +59,16 @@ impl<T> TypedUpdate<T> {
         TypedUpdate { put: self.put.context(context), ..self }
     }
 
-    /// The TTL of the key, if it has no value yet. A key that has a value keeps its expiry time.
+    /// The TTL of the key, if it has no value yet. A key that has a value keeps its expiry time, unless the update has
+    /// [`extend_ttl`](Self::extend_ttl).
     pub fn ttl(self, ttl: Duration) -> TypedUpdate<T> {
         TypedUpdate { put: self.put.ttl(ttl), ..self }
+    }
+
+    /// Counts the key's TTL from this update, as for a cart that expires 30 days after its last change. The TTL is that of
+    /// [`ttl`](Self::ttl), or the bucket's default. A key that expires later, or never, keeps its expiry time.
+    pub fn extend_ttl(self) -> TypedUpdate<T> {
+        TypedUpdate { extends_ttl: true, ..self }
     }
 
     /// Ignores the bucket's default TTL, if the key has no value yet.
@@ -156,17 +171,18 @@ impl<T: Mergeable> IntoFuture for TypedUpdate<T> {
 
     fn into_future(self) -> Self::IntoFuture {
         async move {
-            let mut stored = send(self.put, self.update).await?;
+            let mut stored = send(self.put, self.update, self.extends_ttl).await?;
             let value = stored.reply.options.updated.take().map(|json| T::from_json(&json)).transpose()?;
-            Ok(Updated { value, stored })
+            Ok(Updated { value, ttl_ignored: stored.reply.options.ttl_ignored, stored })
         }
         .boxed()
     }
 }
 
-async fn send(put: Put, update: Update) -> Result<Stored, Error> {
+async fn send(put: Put, update: Update, extends_ttl: bool) -> Result<Stored, Error> {
     let with_failover = put.bucket().fails_over().then(|| put.bucket().clone());
-    let (client, put, timeout) = put.into_request(update.encode())?;
+    let (client, mut put, timeout) = put.into_request(update.encode())?;
+    put.options.extends_ttl = extends_ttl;
     let has_increments = update.has_increments();
     let stored = match with_failover {
         Some(bucket) => send_with_failover(bucket, put, has_increments, timeout).await,

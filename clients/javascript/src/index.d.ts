@@ -226,7 +226,7 @@ export interface Sets extends TypedBucket<Set<string>> {
   /** An addition wins over a concurrent removal. */
   add(key: Key, elements: Strings, options?: AddOptions): Promise<Updated<Set<string>>>;
   /** An element that the set lacks is no error. */
-  remove(key: Key, elements: Strings, options?: RemoveOptions): Promise<Updated<Set<string>>>;
+  remove(key: Key, elements: Strings, options?: AddOptions & RemoveOptions): Promise<Updated<Set<string>>>;
 }
 
 export interface Maps<N = number> extends TypedBucket<MapValue<N>> {
@@ -260,8 +260,10 @@ export interface MapValue<N = number> {
 }
 
 export interface AddOptions extends Omit<WriteOptions, "context" | "ifUnchanged"> {
-  /** Applies only if the key has no value. Later updates keep the expiry. */
+  /** Applies only if the key has no value, or with `extendTtl`. */
   ttl?: Ttl;
+  /** Counts `ttl`, or the bucket's TTL, from this update. A key that expires later keeps its expiry. */
+  extendTtl?: boolean;
 }
 
 export interface RemoveOptions extends Omit<WriteOptions, "ifUnchanged"> {
@@ -289,6 +291,8 @@ export interface Updated<V> {
   readonly value: V | undefined;
   readonly context: string | undefined;
   readonly expiresAt: Date | undefined;
+  /** Present if the key does not have the TTL that the update has asked for, and the user may read the key. */
+  readonly ttlIgnored?: true;
 }
 
 export interface ScanOptions {

@@ -97,14 +97,16 @@ class TypedBucket {
    */
   [SEND](key, { body, hasIncrement }, options) {
     if (typeof options !== "object") throw new TypeError("the options are an object: pass several elements as a list");
-    const { context, ttl, r, w, pw, regions, idempotencyKey, timeout, ...unknown } = options;
+    const { context, ttl, extendTtl = false, r, w, pw, regions, idempotencyKey, timeout, ...unknown } = options;
     refuse(unknown);
+    if (typeof extendTtl !== "boolean") throw new TypeError("extendTtl is true or false: pass the duration as ttl");
     if (hasIncrement && idempotencyKey !== undefined) {
       throw new InvalidRequest("an idempotencyKey does not make it safe to repeat an increment: leave it out");
     }
     const { router } = this.#target;
+    const expiry = { ttl: secondsOf(ttl), extend_ttl: extendTtl ? "true" : undefined };
     const request = {
-      ...this.#request("POST", key, { returnbody: "true", ttl: secondsOf(ttl), r, w, pw, regions }),
+      ...this.#request("POST", key, { returnbody: "true", ...expiry, r, w, pw, regions }),
       headers: { ...writeHeaders({ idempotencyKey }), "content-type": "application/json" },
       body: bytesOf(stringifyExactly(context ? { ...body, context } : body)),
       hasIncrement,

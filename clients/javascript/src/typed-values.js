@@ -55,11 +55,12 @@ export function readOf(format, response) {
  */
 export function updatedOf(format, response) {
   expectStatus(response, [200, 204]);
-  const expiresAt = expiryOf(response.headers);
-  if (response.status === 204) return { value: undefined, context: undefined, expiresAt };
+  const ignored = response.headers["x-starling-ttl-ignored"] ? { ttlIgnored: true } : {};
+  const expiry = { expiresAt: expiryOf(response.headers), ...ignored };
+  if (response.status === 204) return { value: undefined, context: undefined, ...expiry };
   try {
     const { value, context } = parseExactly(response.body.toString());
-    return withValue({ context: context ?? undefined, expiresAt }, format, value);
+    return withValue({ context: context ?? undefined, ...expiry }, format, value);
   } catch {
     throw new Misunderstood(NOT_TYPED);
   }

@@ -30,6 +30,9 @@ test("a counter returns its new value, keeps its expiry, and restarts after a de
   assert.deepEqual([first.value, second.value, read.value, read.exists], [5, 4, 4, true]);
   assert.ok(Math.abs(first.expiresAt - Date.now() - 3_600_000) < 600_000);
   assert.deepEqual([second.expiresAt, read.expiresAt], [first.expiresAt, first.expiresAt]);
+  const extended = await views.add("k", 1, { ttl: 7_200_000, extendTtl: true });
+  assert.deepEqual([first.ttlIgnored, second.ttlIgnored, extended.ttlIgnored], [undefined, true, undefined]);
+  assert.ok(extended.expiresAt > first.expiresAt);
   assert.ok(await views.delete("k", { w: "all" }));
   assert.equal((await views.add("k")).value, 1);
 });

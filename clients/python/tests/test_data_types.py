@@ -35,7 +35,9 @@ def test_a_counter_returns_its_new_value_keeps_its_expiry_and_restarts_after_a_d
     read = views.get("k")
     assert (first.value, second.value, read.value, read.exists) == (1, 0, 0, True)
     assert first.expires_at and first.expires_at == second.expires_at == read.expires_at
-    views.add("k", 7)
+    extended = views.add("k", 7, ttl=7200, extend_ttl=True)
+    assert (first.ttl_ignored, second.ttl_ignored, extended.ttl_ignored) == (False, True, False)
+    assert views.get("k").expires_at == extended.expires_at > first.expires_at
     assert views.delete("k") and not views.delete("k")
     assert views.add("k", 2).value == 2
 

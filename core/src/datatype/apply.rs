@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::entry::{Content, Entry, EntryHash, SeenTotal};
 use super::read::{Visible, entries, resets, sums, visible};
+use super::ttl::ExpiryPlan;
 use super::{FieldType, TypedWrite, UpdateAttempt, UpdateRefused};
 use crate::clock::{Dot, History};
 use crate::coordinate::{Coordinated, Mutation, ObjectLimits, WriteRefused, check_write, next_stamp};
@@ -11,7 +12,6 @@ use crate::dot_generator::{DotGenerator, OwnCounter};
 use crate::fault::{self, Fault};
 use crate::object::{CausalContext, Object, Sibling, Value};
 use crate::request::ValueHash;
-use crate::wall::WallTime;
 
 /// The siblings of a key while a write changes them.
 struct Draft<'a> {
@@ -20,11 +20,11 @@ struct Draft<'a> {
     own: History,
     /// The hash of the request's value.
     hash: ValueHash,
-    /// The expiry time of new entries.
-    until: Option<WallTime>,
-    /// The entries and the resets that stay.
+    expiry: ExpiryPlan<'a>,
+    /// The entries, the resets and the extensions that stay.
     entries: Vec<Visible<'a>>,
     resets: BTreeMap<Dot, (SeenTotal, Dot)>,
+    extensions: Vec<&'a Sibling>,
     added: Vec<(Value, EntryHash)>,
 }
 
@@ -52,10 +52,12 @@ pub(crate) fn apply(
         return Err(UpdateRefused::UnseenContext.into());
     }
 
-    let (entries, own) = (entries(object, typed.time.now), minter.mint(*own_counter, write.fresh_birth).0.history);
-    let until = expiry_of(&entries).filter(|_| typed.is_update()).unwrap_or(write.value.until());
-    let mut draft = Draft { typed, own, hash, until, entries, resets: resets(object), added: Vec::new() };
+    let expiry = ExpiryPlan::new(object, typed, write.value.until());
+    let (entries, own) = (entries(object, expiry.drops_at), minter.mint(*own_counter, write.fresh_birth).0.history);
+    let mut draft =
+        Draft { typed, own, hash, expiry, entries, resets: resets(object), extensions: Vec::new(), added: Vec::new() };
     draft.remove(&write.seen);
+    draft.extend();
     draft.drop_needless_resets();
     draft.add();
     let (after, counter) = draft.finish(object, *own_counter, write, minter);
@@ -89,6 +91,13 @@ impl<'a> Draft<'a> {
         }
     }
 
+    fn extend(&mut self) {
+        let last = self.entries.iter().filter_map(|entry| entry.sibling.value.until()).max();
+        let (new, kept) = self.expiry.extensions(last, self.typed.has_additions());
+        self.extensions = kept;
+        self.added.extend(new.map(|new| (new.into_value(), EntryHash::new(self.hash, 0, false))));
+    }
+
     /// Only the replica that owns a history knows that a removed total has no later increment. While its wall clock is
     /// unconfirmed, it keeps all resets, because a total may only seem to have expired.
     fn drop_needless_resets(&mut self) {
@@ -109,7 +118,7 @@ impl<'a> Draft<'a> {
             };
             let holds_other_writes = replaced.is_some() || matches!(content, Content::Total { .. });
             let hash = EntryHash::new(self.hash, index + 1, holds_other_writes);
-            self.added.push((Entry::Field(field, content).into_value(self.until), hash));
+            self.added.push((Entry::Field(field, content).into_value(self.expiry.until), hash));
         }
         if self.added.is_empty() {
             // Replicas compare clocks, so even a pure removal needs a new dot.
@@ -122,15 +131,18 @@ impl<'a> Draft<'a> {
     fn take_replaced(&mut self) -> BTreeMap<Place<'a>, Visible<'a>> {
         let additions = self.typed.update.additions().filter(|_| self.typed.is_update());
         let places: BTreeSet<Place> = additions.map(|(field, content)| place_of(field, content)).collect();
-        let (own, until) = (self.own, self.until);
-        let is_replaceable = |Visible { sibling, content, .. }: &Visible| match content {
-            // A total never changes its expiry time. So once it has expired, no concurrent increment can bring it back.
-            Content::Total { .. } => sibling.dot.history == own && sibling.value.until() == until,
+        let (own, expiry, mut continued) = (self.own, &self.expiry, BTreeSet::new());
+        let mut is_replaceable = |&Visible { sibling, field, content }: &Visible<'a>| match content {
+            // Only an extension moves the expiry time of a total, so no other increment can bring an expired total back. An
+            // extension can give two totals the same expiry time, but an increment continues only one.
+            Content::Total { .. } => {
+                sibling.dot.history == own && expiry.expires_with_key(sibling) && continued.insert(field)
+            }
             Content::Amount(_) => false,
             Content::Flag | Content::Register(_) | Content::Element(_) => true,
         };
         let place = |entry: &Visible<'a>| place_of(entry.field, entry.content);
-        let replaced = self.entries.extract_if(.., |entry| is_replaceable(entry) && places.contains(&place(entry)));
+        let replaced = self.entries.extract_if(.., |entry| places.contains(&place(entry)) && is_replaceable(entry));
         replaced.map(|entry| (place(&entry), entry)).collect()
     }
 
@@ -142,7 +154,7 @@ impl<'a> Draft<'a> {
         write: &Mutation,
         minter: &DotGenerator,
     ) -> (Object, Option<OwnCounter>) {
-        let entries = self.entries.iter().map(|entry| entry.sibling.dot);
+        let entries = self.entries.iter().map(|entry| entry.sibling).chain(self.extensions).map(|sibling| sibling.dot);
         let kept: BTreeSet<Dot> = entries.chain(self.resets.values().map(|(_, dot)| *dot)).collect();
         let (stamp, mut after) = (next_stamp(object, write), object.clone());
         let added = self.added.into_iter().map(|(value, EntryHash(value_hash))| {
@@ -150,14 +162,10 @@ impl<'a> Draft<'a> {
             counter = Some(next);
             Sibling { dot, stamp, request: write.request, value_hash, value }
         });
-        after.replace(|old| !kept.contains(&old.dot) && !self.typed.time.doubts(old), added);
+        let time = self.typed.time.for_siblings_of(object);
+        after.replace(|old| !kept.contains(&old.dot) && !time.doubts(old), added);
         (after, counter)
     }
-}
-
-/// When the last of the entries expires. `None` if there are no entries, and `Some(None)` if an entry never expires.
-fn expiry_of(entries: &[Visible]) -> Option<Option<WallTime>> {
-    entries.iter().map(|entry| entry.sibling.value.until()).max_by_key(|until| (until.is_none(), *until))
 }
 
 fn place_of<'a>(field: &'a str, content: Content<'a>) -> Place<'a> {

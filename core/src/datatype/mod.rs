@@ -14,19 +14,24 @@
 //!   that the context covers (R21).
 //! - **A reset** is what the removal of a total leaves behind. A concurrent increment brings the whole total back, so the
 //!   reset records the sum that was removed, and readers subtract that sum (R22).
+//! - **An extension** postpones the expiry of the entries, and leaves their dots alone (`ttl.rs`).
 //!
 //! Gets, scans and the feed show a typed key as one sibling with the JSON of its [`TypedValue`]. A put of that JSON
 //! replaces what its context covers. So exports, imports and backups treat typed keys like all others.
 
 mod apply;
+mod decode;
 mod entry;
 mod read;
+mod ttl;
 mod update;
 mod value;
 
 pub(crate) use self::apply::apply;
 pub use self::entry::SeenTotal;
 pub(crate) use self::read::{seen_totals, visible};
+pub(crate) use self::ttl::expiry_of;
+pub use self::ttl::{is_ttl_applied, must_read_first};
 pub use self::update::{InvalidUpdate, TypedWrite, Update, UpdateAttempt, UpdateRefused};
 pub use self::value::{FieldType, Map, TypedValue};
 use crate::name::BucketType;
@@ -37,6 +42,8 @@ pub const MAX_ENTRIES: usize = 5000;
 pub const MAX_ENTRY_BYTES: usize = 1 << 20;
 /// The most entries in one put. A larger value takes several puts with the same context.
 pub const MAX_PUT_ENTRIES: usize = 25_000;
+/// The most names and elements in an encoded [`Update`], including those of its removals.
+pub const MAX_CHANGES: usize = 100_000;
 /// The longest name of a map's field, in bytes.
 pub const MAX_FIELD_BYTES: usize = 255;
 /// The largest encoded [`Update`].

@@ -7,29 +7,30 @@ use serde::{Deserialize, Serialize};
 
 use super::entry::Content;
 use super::{
-    DataType, FieldType, MAX_ENTRIES, MAX_ENTRY_BYTES, MAX_FIELD_BYTES, MAX_PUT_ENTRIES, MAX_REQUEST_BYTES, Map,
-    TypedValue,
+    DataType, FieldType, MAX_ENTRIES, MAX_ENTRY_BYTES, MAX_FIELD_BYTES, MAX_PUT_ENTRIES, MAX_REQUEST_BYTES, Map, decode,
 };
 use crate::codec;
 use crate::coordinate::ObjectLimits;
 use crate::expiry::ExpiryTime;
-use crate::object::Value;
+use crate::object::{SIBLING_OVERHEAD, Value};
 
 /// The largest JSON of a put, with each escape counted as one byte.
 const MAX_JSON_BYTES: usize = 6 << 20;
 /// Roughly what a stored entry takes besides its content.
 const ENTRY_OVERHEAD: usize = 64;
+/// Roughly what a change takes in memory, first in its update and then as a sibling.
+const DECODED_OVERHEAD: usize = 2 * SIBLING_OVERHEAD;
 
 /// Changes of one key, which are applied together. The removals come first, whatever the order of the calls.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct Update {
     /// The sum of several increments may exceed 64 bits. The update is then refused.
     pub(super) increments: BTreeMap<String, i128>,
-    flags: BTreeSet<String>,
-    registers: BTreeMap<String, String>,
-    elements: BTreeMap<String, BTreeSet<String>>,
-    removed_elements: BTreeMap<String, BTreeSet<String>>,
-    removed_fields: BTreeMap<String, BTreeSet<FieldType>>,
+    pub(super) flags: BTreeSet<String>,
+    pub(super) registers: BTreeMap<String, String>,
+    pub(super) elements: BTreeMap<String, BTreeSet<String>>,
+    pub(super) removed_elements: BTreeMap<String, BTreeSet<String>>,
+    pub(super) removed_fields: BTreeMap<String, BTreeSet<FieldType>>,
 }
 
 /// What a coordinator may do with an [`Update`].
@@ -46,6 +47,7 @@ pub struct TypedWrite {
     pub(super) update: Update,
     /// None for a put or a delete, which removes everything that its context covers.
     pub(super) attempt: Option<UpdateAttempt>,
+    pub(super) extends_ttl: bool,
     pub(super) time: ExpiryTime,
 }
 
@@ -70,6 +72,8 @@ pub enum InvalidUpdate {
     Increment,
     #[error("the request has {count} {unit}, over the limit of {limit}")]
     TooLarge { count: usize, unit: &'static str, limit: usize },
+    #[error("the request has too many elements and fields, over the limit of {0}: divide it")]
+    TooMany(usize),
 }
 
 /// Why a coordinator did not apply a [`TypedWrite`] to its copy.
@@ -127,9 +131,9 @@ impl Update {
     }
 
     /// # Errors
-    /// [`InvalidUpdate::Malformed`].
+    /// [`InvalidUpdate::Malformed`] or [`InvalidUpdate::TooMany`].
     pub fn decode(bytes: &[u8]) -> Result<Update, InvalidUpdate> {
-        codec::decode(bytes, MAX_REQUEST_BYTES, "an update").map_err(|_| InvalidUpdate::Malformed)
+        decode::update(bytes)
     }
 
     /// What the update adds to each field, in a fixed order.
@@ -156,7 +160,8 @@ impl Update {
 }
 
 impl TypedWrite {
-    /// `value` is an encoded [`Update`] if there is an `attempt`. Otherwise it is a tombstone, or the JSON of a [`TypedValue`].
+    /// `value` is an encoded [`Update`] if there is an `attempt`. Otherwise it is a tombstone, or the JSON of a
+    /// [`TypedValue`](super::TypedValue).
     ///
     /// # Errors
     /// [`InvalidUpdate`].
@@ -170,11 +175,14 @@ impl TypedWrite {
             (Some(json), None) => check_size(unescaped_length(json), "bytes", MAX_JSON_BYTES)?,
             _ => check_size(value.size(), "bytes", MAX_REQUEST_BYTES)?,
         }
-        let update = match (value.bytes(), attempt) {
+        let mut update = match (value.bytes(), attempt) {
             (None, _) => Update::default(),
-            (Some(json), None) => Update::adding(TypedValue::from_json(data_type, json)?.into_fields()),
+            (Some(json), None) => Update::adding(decode::value(data_type, json, MAX_PUT_ENTRIES)?.into_fields()),
             (Some(encoded), Some(_)) => Update::decode(encoded)?,
         };
+        // An empty list changes nothing, so its memory would not be counted.
+        update.elements.retain(|_, elements| !elements.is_empty());
+        update.removed_fields.retain(|_, types| !types.is_empty());
         if attempt.is_some() && update.fields().next().is_none() {
             return Err(InvalidUpdate::Empty);
         }
@@ -182,14 +190,26 @@ impl TypedWrite {
             return Err(InvalidUpdate::Increment);
         }
         update.fields().try_for_each(|(field, field_type)| check_field(data_type, field, field_type))?;
-        let most = if attempt.is_some() { MAX_ENTRIES } else { MAX_PUT_ENTRIES };
-        check_size(update.additions().count(), "elements and fields", most)?;
-        Ok(TypedWrite { update, attempt, time })
+        if attempt.is_some() {
+            check_size(update.additions().count(), "elements and fields", MAX_ENTRIES)?;
+        }
+        Ok(TypedWrite { update, attempt, extends_ttl: false, time })
+    }
+
+    /// With `true`, the key lives at least until the expiry time of the update's value.
+    pub fn extending_ttl(self, extends_ttl: bool) -> TypedWrite {
+        TypedWrite { extends_ttl, ..self }
+    }
+
+    /// The memory that the write takes besides the bytes of its request: each change is decoded, and most become siblings.
+    pub fn decoded_overhead(&self) -> usize {
+        let removed: usize = self.update.removed_elements.values().map(BTreeSet::len).sum();
+        self.update.fields().map(|(field, _)| field.len() + DECODED_OVERHEAD).sum::<usize>() + removed * ENTRY_OVERHEAD
     }
 
     /// Whether the write is certain to mint only one dot.
     pub(crate) fn mints_one_dot(&self) -> bool {
-        !self.has_removals() && self.update.additions().count() == 1
+        !self.has_removals() && !self.extends_ttl && self.update.additions().count() == 1
     }
 
     pub(crate) fn has_additions(&self) -> bool {

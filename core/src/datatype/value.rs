@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::{DataType, InvalidUpdate, ONLY_FIELD};
+use super::{DataType, InvalidUpdate, ONLY_FIELD, decode};
 
 /// The value of a typed key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -37,7 +37,7 @@ pub enum FieldType {
     Set,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize)]
 #[serde(untagged)]
 enum FieldJson<Text, Elements> {
     Counter(i64),
@@ -50,12 +50,7 @@ impl TypedValue {
     /// # Errors
     /// [`InvalidUpdate::Json`]. The error does not quote the JSON, because errors never show values.
     pub fn from_json(data_type: DataType, json: &[u8]) -> Result<TypedValue, InvalidUpdate> {
-        let value = match data_type {
-            DataType::Counter => serde_json::from_slice(json).ok().map(TypedValue::Counter),
-            DataType::Set => serde_json::from_slice(json).ok().map(TypedValue::Set),
-            DataType::Map => Map::from_json(json).map(TypedValue::Map),
-        };
-        value.ok_or(InvalidUpdate::Json(data_type))
+        decode::value(data_type, json, usize::MAX)
     }
 
     /// Equal values have equal JSON.
@@ -79,25 +74,6 @@ impl TypedValue {
             DataType::Set => TypedValue::Set(fields.sets.remove(ONLY_FIELD).unwrap_or_default()),
             DataType::Map => TypedValue::Map(fields),
         }
-    }
-}
-
-impl Map {
-    fn from_json(json: &[u8]) -> Option<Map> {
-        let fields: BTreeMap<String, FieldJson<String, BTreeSet<String>>> = serde_json::from_slice(json).ok()?;
-        let mut map = Map::default();
-        for (name, value) in fields {
-            let (name, field_type) = FieldType::split(&name)?;
-            let name = name.to_owned();
-            match (field_type, value) {
-                (FieldType::Counter, FieldJson::Counter(sum)) => map.counters.extend([(name, sum)]),
-                (FieldType::Flag, FieldJson::Flag(is_enabled)) => map.flags.extend(is_enabled.then_some(name)),
-                (FieldType::Register, FieldJson::Register(text)) => map.registers.extend([(name, text)]),
-                (FieldType::Set, FieldJson::Set(elements)) => map.sets.extend([(name, elements)]),
-                _ => return None,
-            }
-        }
-        Some(map)
     }
 }
 

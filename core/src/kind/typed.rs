@@ -28,8 +28,7 @@ impl Behaviour for DataType {
 
     fn combined(&self, object: &Object, now: WallTime) -> Option<Sibling> {
         let latest = datatype::visible(object, now).max_by_key(|sibling| sibling.stamp)?;
-        let expiries = datatype::visible(object, now).map(|sibling| sibling.value.until());
-        let until = expiries.max_by_key(|until| (until.is_none(), *until))?;
+        let until = datatype::expiry_of(object, now)?;
         let metadata = Metadata::new([("content-type", "application/json")]).expect("this metadata is valid");
         let value = Value::new(self.read(object, now).to_json().into(), until, metadata);
         Some(Sibling { value_hash: value.hash(), value, ..*latest })

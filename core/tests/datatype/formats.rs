@@ -1,5 +1,6 @@
 //! Stores, backups and clients keep these bytes. If a test fails, fix the code and not the test.
 
+use starling_core::codec;
 use starling_core::context::Context;
 use starling_core::datatype::DataType;
 use starling_core::ids::ClusterId;
@@ -39,4 +40,14 @@ fn version_3_of_the_context_is_frozen() {
     let bytes = context.encode();
     assert_eq!(bytes.split_last_chunk::<4>().unwrap().0, [3, 7, 8, 1, 0, 1, 2, 0, 1, 0, 1, 1, 2, 10]);
     assert_eq!(Context::decode(&bytes).unwrap(), context);
+}
+
+#[test]
+fn the_extension_of_a_ttl_is_frozen() {
+    const FROM_7_UNTIL_107: &[u8] = b"\x04\0\x01\x6b\0\x01\x03\x02\x01\x07";
+    let [mut a] = nodes(DataType::Map);
+    a.extend_at(7, |update| update.enable("f"));
+    let extension = &a.object.siblings()[0].value;
+    assert_eq!(codec::encode(extension), FROM_7_UNTIL_107);
+    assert_eq!(&codec::decode::<Value>(FROM_7_UNTIL_107, 99, "a value").unwrap(), extension);
 }

@@ -3,8 +3,8 @@
 use starling_core::codec;
 use starling_core::coordinate::WriteRefused;
 use starling_core::datatype::{
-    DataType, FieldType, InvalidUpdate, MAX_ENTRIES, MAX_ENTRY_BYTES, MAX_FIELD_BYTES, ONLY_FIELD, TypedWrite,
-    UpdateAttempt, UpdateRefused,
+    DataType, FieldType, InvalidUpdate, MAX_CHANGES, MAX_ENTRIES, MAX_ENTRY_BYTES, MAX_FIELD_BYTES, MAX_PUT_ENTRIES,
+    ONLY_FIELD, TypedWrite, Update, UpdateAttempt, UpdateRefused,
 };
 use starling_core::expiry::ExpiryTime;
 use starling_core::object::Value;
@@ -108,4 +108,21 @@ fn a_request_that_does_not_fit_its_type_is_invalid() {
     for (of, json) in [(counter, "1.5"), (set, "[1]"), (map, r#"{"a":1}"#), (map, r#"{"a_flag":1}"#)] {
         assert_eq!(error(of, Value::live(json.into()), None), InvalidUpdate::Json(of));
     }
+}
+
+#[test]
+fn the_decoders_stop_at_their_limits_before_they_reach_a_broken_end() {
+    let list = |suffix: &str| (0..=MAX_PUT_ENTRIES).map(|n| format!("\"{n}{suffix},")).collect::<String>();
+    for (of, json) in [
+        (DataType::Set, format!("[{}", list("\""))),
+        (DataType::Map, format!("{{\"a_set\":[{}", list("\""))),
+        (DataType::Map, format!("{{{}", list("_flag\":true"))),
+    ] {
+        let refused = TypedWrite::new(of, &Value::live(json.into()), None, ExpiryTime::agreed(NOW));
+        assert_eq!(refused, Err(InvalidUpdate::TooMany(MAX_PUT_ENTRIES)));
+    }
+    let removals = encoded(|update| (0..=MAX_CHANGES).for_each(|n| update.remove_element("a", n.to_string())));
+    let cut_off = &removals.bytes().unwrap()[..removals.size() - 2];
+    assert_eq!(Update::decode(cut_off), Err(InvalidUpdate::TooMany(MAX_CHANGES)));
+    assert_eq!(Update::decode(b"\x01\xfd\xff\xff\xff\xff\xff\xff\xff\x0f"), Err(InvalidUpdate::Malformed));
 }

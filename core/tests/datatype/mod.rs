@@ -6,6 +6,7 @@ mod cases;
 mod formats;
 mod limits;
 mod model;
+mod ttl;
 
 use starling_core::coordinate::{Coordinated, Mutation, WriteRefused, coordinate};
 use starling_core::datatype::{DataType, ONLY_FIELD, TypedWrite, Update, UpdateAttempt};

@@ -17,6 +17,7 @@ use crate::http::error::HttpError;
 pub const VCLOCK: HeaderName = HeaderName::from_static("x-riak-vclock");
 pub const IF_NOT_MODIFIED: HeaderName = HeaderName::from_static("x-riak-if-not-modified");
 pub const DELETED: HeaderName = HeaderName::from_static("x-riak-deleted");
+pub const TTL_IGNORED: HeaderName = HeaderName::from_static("x-starling-ttl-ignored");
 pub const EXPIRES_AT: HeaderName = HeaderName::from_static("x-starling-expires-at");
 pub const SIBLINGS: HeaderName = HeaderName::from_static("x-starling-siblings");
 pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");

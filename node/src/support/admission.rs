@@ -95,8 +95,26 @@ impl Admission {
     /// # Errors
     /// [`Refusal::Overloaded`] at any limit.
     pub fn admit_bulk(&self, bytes: usize) -> Result<AdmittedBulk, RequestError> {
-        let bulk_bytes = self.bulk_bytes.try_take(bytes).ok_or_else(|| self.overloaded())?;
-        Ok(AdmittedBulk { admitted: self.admit(bytes.min(self.max_bulk_bytes))?, bulk_bytes })
+        self.try_admit_bulk(bytes).ok_or_else(|| self.overloaded())
+    }
+
+    /// Admits a later part of a bulk request, which has to wait for the memory of its earlier parts.
+    ///
+    /// # Errors
+    /// [`Refusal::Overloaded`] at the deadline.
+    pub async fn admit_bulk_by(&self, deadline: Instant, bytes: usize) -> Result<AdmittedBulk, RequestError> {
+        while Instant::now() + CHECK_INTERVAL < deadline {
+            if let Some(admitted) = self.try_admit_bulk(bytes) {
+                return Ok(admitted);
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+        Err(self.overloaded())
+    }
+
+    fn try_admit_bulk(&self, bytes: usize) -> Option<AdmittedBulk> {
+        let bulk_bytes = self.bulk_bytes.try_take(bytes)?;
+        Some(AdmittedBulk { admitted: self.try_admit(bytes.min(self.max_bulk_bytes))?, bulk_bytes })
     }
 
     /// [`Admission::enlarge`] for a bulk request.

@@ -14,8 +14,8 @@ use starling_core::token::Partition;
 use starling_core::wall::WallTime;
 use starling_proto::data::{
     BucketsRequest, DataServiceRequest, DataServiceResponse, Effect, Expiry, GetReply, GetReplyOptions, GetRequest,
-    KeysPage, KeysRequest, ListingOptions, LocateRequest, OtherError, PutOptions, PutReply, PutRequest, RequestError,
-    SiblingView, Ttl, WithOptions,
+    KeysPage, KeysRequest, ListingOptions, LocateRequest, OtherError, PutOptions, PutReply, PutReplyOptions,
+    PutRequest, RequestError, SiblingView, Ttl, WithOptions,
 };
 use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest, FeedStart};
 use starling_proto::scan::{ScanContents, ScanEntry, ScanPage, ScanPosition, ScanRequest};
@@ -104,6 +104,9 @@ fn add_responses(table: &mut Table) {
     table.heading("options for restores");
     table.row("exceeds_limits", &PutOptions { exceeds_limits: true, ..PutOptions::default() });
     table.row("adds_up_puts", &GetReplyOptions { adds_up_puts: true });
+    table.heading("options for TTLs");
+    table.row("extends_ttl", &PutOptions { extends_ttl: true, ..PutOptions::default() });
+    table.row("ttl_ignored", &PutReplyOptions { ttl_ignored: true, ..PutReplyOptions::default() });
     table.heading("Effect");
     every!(table, Effect {
         NothingDone => Effect::NothingDone,

@@ -93,7 +93,7 @@ async fn links(cluster: &Cluster) -> Vec<Vec<LinkStatus>> {
     links
 }
 
-async fn wait_for_links(cluster: &Cluster, what: &str, holds: impl Fn(&LinkStatus) -> bool) {
+pub async fn wait_for_links(cluster: &Cluster, what: &str, holds: impl Fn(&LinkStatus) -> bool) {
     eventually(what, || async {
         let links = links(cluster).await;
         let is_done = links.iter().all(|of_node| !of_node.is_empty() && of_node.iter().all(&holds));

@@ -311,7 +311,14 @@ impl Scenario {
     /// In half of the runs, all updates of the last typed key have this TTL.
     pub fn typed_ttl(&self) -> Option<(ObjectKey, Duration)> {
         let (key, mut rng) = (self.typed_keys().last()?, rng_for(self.run_seed(), "TTL of a typed key"));
-        rng.random_bool(0.5).then(|| (key.clone(), Duration::from_millis(rng.random_range(500..=8_000))))
+        // A key that is extended expires only if its TTL is shorter than a pause between its updates.
+        let millis = if self.extends_typed_ttl() { 200..=1_500 } else { 500..=8_000 };
+        rng.random_bool(0.5).then(|| (key.clone(), Duration::from_millis(rng.random_range(millis))))
+    }
+
+    /// Whether the updates with [`Scenario::typed_ttl`] extend that TTL.
+    pub fn extends_typed_ttl(&self) -> bool {
+        rng_for(self.run_seed(), "extension of a TTL").random_bool(0.5)
     }
 
     pub fn strict_keys(&self) -> &[ObjectKey] {

@@ -17,7 +17,9 @@ use crate::transcript::{KeyFilter, Transcript, Verbosity};
 use crate::workload;
 
 /// The deliberate faults that only counters, sets and maps can reveal.
-const FAULTS_OF_DATA_TYPES: [Fault; 6] = [
+const FAULTS_OF_DATA_TYPES: [Fault; 8] = [
+    Fault::UpdateWithoutRead,
+    Fault::DropExpiredAtOnce,
     Fault::RepeatIncrement,
     Fault::RemoveUnseen,
     Fault::RemoveOnlyHeld,

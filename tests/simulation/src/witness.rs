@@ -141,6 +141,9 @@ pub struct Witness {
     /// When this region was emptied although its tail had reported a gap.
     pub incomplete_tail: Option<SimTime>,
     typed_ttl: Option<(ObjectKey, Duration)>,
+    /// The typed keys that each node has asked a peer for.
+    typed_reads: BTreeSet<(HostId, ObjectKey)>,
+    first_fault: Option<SimTime>,
     clock_errors: ClockErrors,
     names: Arc<Names>,
     transcript: Transcript,
@@ -197,6 +200,8 @@ impl Witness {
             values_in_tail: BTreeSet::new(),
             incomplete_tail: None,
             typed_ttl: scenario.typed_ttl(),
+            typed_reads: BTreeSet::new(),
+            first_fault: scenario.faults.iter().map(|fault| fault.start).min(),
             clock_errors: scenario.clock_errors(),
             names: Arc::clone(&names),
             transcript,

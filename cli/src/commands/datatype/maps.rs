@@ -15,6 +15,7 @@ const EXAMPLES: &str = "\
 Examples:
   starling maps update carts alice --add figs=2 --set coupon=XMAS --remove milk
   starling maps update carts alice --add figs=-1 --enable gift
+  starling maps update carts bob --set figs=3 --ttl 30d --extend-ttl
   starling maps update profiles bob --add-to tags=rust --remove-from tags=go
   starling maps get carts alice
 

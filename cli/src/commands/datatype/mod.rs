@@ -70,6 +70,9 @@ struct TtlArg {
     /// The TTL of a key that has no value yet, such as 30m, or `never`; a key with a value keeps its expiry time
     #[arg(long, value_name = "DURATION", value_parser = parse_ttl)]
     ttl: Option<Ttl>,
+    /// Count --ttl, or the bucket's TTL, from this update, also if the key has a value; never shortens a key's life
+    #[arg(long)]
+    extend_ttl: bool,
 }
 
 #[derive(Debug, Default, Args)]
@@ -120,7 +123,8 @@ impl<T: Mergeable> Type<T> {
         };
         let (updated, trace) = traced(request.common.trace, &session, out, send).await?;
         let (value, names) = (updated.value.map(self.value), request.explain.then_some(&session.names));
-        print(&Traced { report: TypedReport::of_update(&key, value, &updated.stored, names), trace }, out)?;
+        let report = TypedReport::of_update(&key, value, &updated.stored, names);
+        print(&Traced { report: TypedReport { ttl_ignored: updated.ttl_ignored, ..report }, trace }, out)?;
         Ok(ExitCode::SUCCESS)
     }
 
@@ -131,6 +135,7 @@ impl<T: Mergeable> Type<T> {
 
 impl TtlArg {
     fn applied_to<T>(&self, update: TypedUpdate<T>) -> TypedUpdate<T> {
+        let update = if self.extend_ttl { update.extend_ttl() } else { update };
         match self.ttl {
             None => update,
             Some(Ttl::Never) => update.for_good(),

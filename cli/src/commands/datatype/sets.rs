@@ -49,6 +49,8 @@ enum SetsCommand {
         #[arg(value_name = "ELEMENT", required = true, allow_negative_numbers = true)]
         elements: Vec<String>,
         #[command(flatten)]
+        ttl: TtlArg,
+        #[command(flatten)]
         removal: RemovalArgs,
     },
     /// Print the elements of a set, one on each line
@@ -65,8 +67,8 @@ pub async fn run(args: SetsArgs, global: &Global, out: &Out) -> Result<ExitCode,
             let add = |sets: Sets, key: Bytes| ttl.applied_to(sets.add(key, elements));
             SETS.update(update, RemovalArgs::default(), add, global, out).await
         }
-        SetsCommand::Remove { update, elements, removal } => {
-            SETS.update(update, removal, |sets, key| sets.remove(key, elements), global, out).await
+        SetsCommand::Remove { update, elements, ttl, removal } => {
+            SETS.update(update, removal, |sets, key| ttl.applied_to(sets.remove(key, elements)), global, out).await
         }
         SetsCommand::Get(args) => SETS.get(args, global, out).await,
         SetsCommand::Delete(args) => delete::run(args, SETS.name, global, out).await,

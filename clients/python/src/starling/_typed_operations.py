@@ -31,16 +31,17 @@ def increment(
     by: int = 1,
     *,
     ttl: Ttl | None = None,
+    extend_ttl: bool = False,
     w: Quorum | None = None,
     pw: Quorum | None = None,
     regions: int | None = None,
     timeout: float | None = None,
 ) -> Steps[Updated[int]]:
-    """Adds a positive or negative number, and returns the new value. `ttl` applies only if the key has no value.
+    """Adds a positive or negative number, and returns the new value. `Maps.update` explains the TTL.
 
     The increment has counted exactly once if the call returns, and at most once after `IncrementUnknown`.
     """
-    query = {"ttl": seconds_of(ttl), "w": w, "pw": pw, "regions": regions}
+    query = {**_ttl_query(ttl, extend_ttl), "w": w, "pw": pw, "regions": regions}
     return _send(operations, COUNTER, key, {"increment": _amount(by)}, query, None, timeout, has_increment=True)
 
 
@@ -50,14 +51,15 @@ def add_elements(
     elements: Strings,
     *,
     ttl: Ttl | None = None,
+    extend_ttl: bool = False,
     w: Quorum | None = None,
     pw: Quorum | None = None,
     regions: int | None = None,
     idempotency_key: str | None = None,
     timeout: float | None = None,
 ) -> Steps[Updated[frozenset[str]]]:
-    """Adds one string or several. `ttl` applies only if the key has no value."""
-    query = {"ttl": seconds_of(ttl), "w": w, "pw": pw, "regions": regions}
+    """Adds one string or several. `Maps.update` explains `ttl` and `extend_ttl`."""
+    query = {**_ttl_query(ttl, extend_ttl), "w": w, "pw": pw, "regions": regions}
     return _send(operations, SET, key, {"add_all": _strings(elements)}, query, idempotency_key, timeout)
 
 
@@ -67,6 +69,8 @@ def remove_elements(
     elements: Strings,
     *,
     context: str | None = None,
+    ttl: Ttl | None = None,
+    extend_ttl: bool = False,
     r: Quorum | None = None,
     w: Quorum | None = None,
     pw: Quorum | None = None,
@@ -79,7 +83,8 @@ def remove_elements(
     An addition that `context` has not seen survives. Without a context, the node reads the key first.
     """
     update = {"remove_all": _strings(elements), "context": context}
-    return _send(operations, SET, key, update, {"r": r, "w": w, "pw": pw, "regions": regions}, idempotency_key, timeout)
+    query = {**_ttl_query(ttl, extend_ttl), "r": r, "w": w, "pw": pw, "regions": regions}
+    return _send(operations, SET, key, update, query, idempotency_key, timeout)
 
 
 def update_map(
@@ -95,6 +100,7 @@ def update_map(
     remove: Strings = (),
     context: str | None = None,
     ttl: Ttl | None = None,
+    extend_ttl: bool = False,
     r: Quorum | None = None,
     w: Quorum | None = None,
     pw: Quorum | None = None,
@@ -113,7 +119,8 @@ def update_map(
         remove_from: Removes elements from sets.
         remove: Removes the fields of all types with these names.
         context: Limits the removals to what a read has seen. Without a context, the node reads the key first.
-        ttl: Applies only if the key has no value.
+        ttl: Applies only if the key has no value, or with `extend_ttl`.
+        extend_ttl: Counts `ttl`, or the bucket's TTL, from this update. A key that expires later keeps its expiry.
         idempotency_key: Repeats an update after `OutcomeUnknown`. It cannot be combined with `add`.
     """
     for option, given in [("add", add), ("set", set), ("add_to", add_to), ("remove_from", remove_from)]:
@@ -132,7 +139,7 @@ def update_map(
     removed = [f"{name}_{field_type}" for name in _strings(remove) for field_type in FIELD_TYPES]
     removed += [f"{name}_flag" for name in _strings(disable)]
     update = {"update": fields, "remove": removed, "context": context}
-    query = {"ttl": seconds_of(ttl), "r": r, "w": w, "pw": pw, "regions": regions}
+    query = {**_ttl_query(ttl, extend_ttl), "r": r, "w": w, "pw": pw, "regions": regions}
     return _send(operations, MAP, key, update, query, idempotency_key, timeout, has_increment=bool(add))
 
 
@@ -184,6 +191,12 @@ def _send(
 def _request(operations: Operations, method: str, key: Key, query: Mapping[str, object]) -> Request:
     query = {**operations.bucket_query, "key": key_bytes(key), **query}
     return Request(method, "/v1/datatype", query, feature=operations.type)
+
+
+def _ttl_query(ttl: Ttl | None, extend_ttl: bool) -> dict[str, object]:
+    if not isinstance(extend_ttl, bool):
+        raise TypeError("`extend_ttl` is True or False: pass the duration as `ttl`")
+    return {"ttl": seconds_of(ttl), "extend_ttl": "true" if extend_ttl else None}
 
 
 def _amount(by: int) -> int:

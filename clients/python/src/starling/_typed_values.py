@@ -49,6 +49,8 @@ class Updated(Generic[V]):
     """The coordinator's copy after the update. None if the user may not read it, or the node is short of memory."""
     context: str | None
     expires_at: datetime | None
+    ttl_ignored: bool = field(default=False, compare=False)
+    """The key does not have the TTL that the update has asked for. False if the user may not read the key."""
 
 
 @dataclass(frozen=True)
@@ -104,10 +106,11 @@ class DataType(Generic[V]):
 
     def updated(self, response: Response) -> Updated[V]:
         expect_status(response, 200, 204)
+        expires_at, ttl_ignored = expiry_of(response.headers), "x-starling-ttl-ignored" in response.headers
         if response.status == 204:
-            return Updated(None, None, expiry_of(response.headers))
+            return Updated(None, None, expires_at, ttl_ignored)
         answer = json.loads(response.body)
-        return Updated(self.parse(answer["value"]), answer.get("context"), expiry_of(response.headers))
+        return Updated(self.parse(answer["value"]), answer.get("context"), expires_at, ttl_ignored)
 
     def _event_of(self, event: Change | ScanBoundary) -> TypedChange[V] | ScanBoundary:
         if isinstance(event, ScanBoundary):

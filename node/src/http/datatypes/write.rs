@@ -24,7 +24,7 @@ use crate::http::datatypes::output::{Format, with_expiry};
 use crate::http::datatypes::{counter_of, data_type_of};
 use crate::http::error::HttpError;
 use crate::http::guard::Authorized;
-use crate::http::headers::{self, IDEMPOTENCY_KEY, VCLOCK, value_of};
+use crate::http::headers::{self, IDEMPOTENCY_KEY, TTL_IGNORED, VCLOCK, value_of};
 use crate::http::parameters::Parameters;
 use crate::http::target::{Query, bucket_of, key_of, path_of};
 use crate::http::write::{check_unconditional, delete_with, new_key, with_retry_advice};
@@ -39,6 +39,7 @@ struct HttpUpdate<'a> {
     key: ObjectKey,
     id: RequestId,
     attempt: UpdateAttempt,
+    extends_ttl: bool,
     parameters: Parameters,
     format: Format,
     headers: &'a HeaderMap,
@@ -115,13 +116,14 @@ impl<'a> HttpUpdate<'a> {
         };
         // Riak's Python client sends this spelling beside `returnbody`.
         let returns_body = query.switch("return_body")?;
+        let extends_ttl = query.switch("extend_ttl")? == Some(true);
         let mut parameters = Parameters::of(query)?;
         parameters.returns_body |= returns_body == Some(true);
-        // Every update keeps the expiry time, so `keep` needs no read.
-        if parameters.ttl == Ttl::Keep {
+        // An update keeps the expiry time by default, so `keep` needs no read.
+        if parameters.ttl == Ttl::Keep && !extends_ttl {
             parameters.ttl = Ttl::BucketDefault;
         }
-        Ok(HttpUpdate { key, id, attempt, parameters, format, headers })
+        Ok(HttpUpdate { key, id, attempt, extends_ttl, parameters, format, headers })
     }
 
     async fn send(&self, api: &Api, who: &Authorized, body: Body) -> Answer {
@@ -159,6 +161,7 @@ impl<'a> HttpUpdate<'a> {
         let value = Value::new(input.update.encode(), None, Metadata::default());
         let mut put = PutRequest { context, w, pw, r, ttl, ..PutRequest::new(self.key.clone(), value, self.id) };
         put.options.update = Some(self.attempt);
+        put.options.extends_ttl = self.extends_ttl;
         put.options.regions = self.parameters.regions;
         let written = Arc::clone(&api.node.coordinator).put(request, put, None).await.map_err(failed)?;
         let response = if may_read { self.respond(api, &written) } else { StatusCode::NO_CONTENT.into_response() };
@@ -179,7 +182,11 @@ impl<'a> HttpUpdate<'a> {
     fn respond(&self, api: &Api, written: &PutReply) -> Response {
         let value = written.options.updated.clone().filter(|_| self.parameters.returns_body);
         let response = value.and_then(|value| self.format.respond(api, value, written.context.clone()).ok());
-        with_expiry(response.unwrap_or_else(|| StatusCode::NO_CONTENT.into_response()), written.expiry)
+        let mut response = response.unwrap_or_else(|| StatusCode::NO_CONTENT.into_response());
+        if written.options.ttl_ignored {
+            response.headers_mut().insert(TTL_IGNORED, value_of("true".to_owned()));
+        }
+        with_expiry(response, written.expiry)
     }
 }
 

@@ -61,15 +61,15 @@ impl Coordinator {
         put: PutRequest,
     ) -> Result<PutReply, RequestError> {
         let ring = Arc::clone(&request.ring);
+        // However small a typed write is, it holds a copy of the whole key until the last replica has answered.
+        let is_typed = put.key.bucket().is_mergeable();
+        let held = if is_typed { Box::pin(self.prepare_own_copy(&request, &put)).await? } else { 0 };
         let (terms, write) = self.prepare_write(&request, put, self.cluster.expiry_time())?;
         let task = Task::begin(self, request, terms.key.clone(), |link| &link.writes)?;
         let plan = task.write_plan(&self.cluster, &terms, |node| task.candidate(&self.cluster, node))?;
         let (mut admitted, began) = (self.admission.admit(write.value.size())?, task.begun);
-        if matches!(terms.updates, Some(DataType::Set | DataType::Map)) {
-            // However small an update is, it holds a copy of the whole key until the last replica has answered.
-            let own = Box::pin(self.cluster.store.read_copy(ring.epoch(), terms.key.clone())).await;
-            let held = own.ok().and_then(|(_, object)| object).map_or(0, |object| object.weight());
-            self.admission.enlarge(&mut admitted, held + write.value.size())?;
+        if let Some(typed) = &write.typed {
+            self.admission.enlarge(&mut admitted, held + write.value.size() + typed.decoded_overhead())?;
         }
         self.counters.writes_coordinated.add(1);
         let (reply, answer) = oneshot::channel();
@@ -134,7 +134,7 @@ impl Coordinator {
             (Verdict::Acknowledged, Some(Minted { object, how })) => {
                 let live = object.present(kind, time.now);
                 let (seen, expiry) = match updates {
-                    Some(_) => (Some(kind.context(object, &time)), PresentExpiry::of(&live).into()),
+                    Some(_) => (Some(kind.context(object, &time)), PresentExpiry::of(&live).extended_in(object).into()),
                     None => (stands_alone(object, request_id).then(|| object.seen()), Expiry::Unknown),
                 };
                 let updated = updates.map(|data_type| data_type.read(object, time.now).to_json().into());
@@ -147,7 +147,7 @@ impl Coordinator {
                     quorum,
                     acknowledged,
                     replicas,
-                    options: PutReplyOptions { updated, number: None, clock },
+                    options: PutReplyOptions { updated, clock, ..PutReplyOptions::default() },
                 })
             }
         }

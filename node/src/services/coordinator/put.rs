@@ -15,7 +15,7 @@ use futures::FutureExt as _;
 use starling_core::condition::{Condition, RequestIdentity};
 use starling_core::expiry::ExpiryTime;
 use starling_core::kind::ValueKind;
-use starling_core::object::Sibling;
+use starling_core::object::{Object, Sibling};
 use starling_core::report::Refusal;
 use starling_core::wall::WallTime;
 use starling_proto::data::{Expiry, GetRequest, PutReply, PutRequest, RequestError, Ttl};
@@ -24,7 +24,7 @@ use crate::services::coordinator::get::Found;
 use crate::services::coordinator::regions::RegionWait;
 use crate::services::coordinator::response::{context_of, seen_by_writer};
 use crate::services::coordinator::route::{Origin, Route};
-use crate::services::coordinator::typed::{removes, with_own_context};
+use crate::services::coordinator::typed::{is_ttl_ignored, removes, with_own_context};
 use crate::services::coordinator::{Coordinator, Request};
 
 /// When the present value of a key expires. [`Ttl::Keep`] gives this time to the new value.
@@ -42,6 +42,14 @@ impl PresentExpiry {
             None => PresentExpiry::NoValue,
             Some(None) => PresentExpiry::Never,
             Some(Some(until)) => PresentExpiry::At(until),
+        }
+    }
+
+    /// The expiry with the extensions of a typed key.
+    pub fn extended_in(self, object: &Object) -> PresentExpiry {
+        match self {
+            PresentExpiry::At(until) => PresentExpiry::At(object.extended(until)),
+            PresentExpiry::NoValue | PresentExpiry::Never => self,
         }
     }
 }
@@ -107,12 +115,13 @@ impl Coordinator {
     }
 
     /// Completes the coordinator's reply, if this node has received the put from the client.
-    pub(super) fn reply_to_origin(&self, Route { origin, put, .. }: &Route, reply: PutReply) -> PutReply {
+    pub(super) fn reply_to_origin(&self, Route { origin, put, .. }: &Route, mut reply: PutReply) -> PutReply {
         if *origin == Origin::Peer {
             return reply;
         }
+        reply.options.ttl_ignored = is_ttl_ignored(put, &reply);
         let expiry = match put.options.update {
-            // An update keeps the expiry time of the key, which only the coordinator knows.
+            // Only the coordinator knows when the key expires after an update.
             Some(_) => reply.expiry,
             None if reply.repeated => Expiry::Unknown,
             None => put.value.until().map_or(Expiry::Never, Expiry::At),
@@ -177,7 +186,8 @@ impl Coordinator {
     ) -> Result<PresentExpiry, RequestError> {
         let found = self.read_key_of(request, put).await?;
         let kind = ValueKind::of(found.ring.read(), &put.key);
-        Ok(PresentExpiry::of(&found.answer.object.present(kind, self.cluster.expiry_time().now)))
+        let object = &found.answer.object;
+        Ok(PresentExpiry::of(&object.present(kind, self.cluster.expiry_time().now)).extended_in(object))
     }
 
     /// A context that covers the siblings that exist now, including those that a wrong clock may hide.

@@ -3,8 +3,9 @@
 use std::time::Instant;
 
 use starling_core::fault::{self, Fault};
-use starling_core::name::{BucketName, ObjectKey};
+use starling_core::name::{BucketName, ObjectKey, RegionName};
 use starling_proto::data::{Effect, PutReply, PutRequest, RequestError};
+use starling_proto::hello::Features;
 use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
 
 use crate::services::coordinator::{Coordinator, invalid};
@@ -41,6 +42,14 @@ impl Coordinator {
             bucket.label()
         );
         Err(RequestError::other(BUCKET_FILLING, Effect::TryElsewhere, message))
+    }
+
+    /// A connected region that shares the bucket, and whose gateway lacks these features.
+    pub(super) fn region_without(&self, bucket: &BucketName, features: Features) -> Option<RegionName> {
+        self.cluster.store.ring().filter(|ring| ring.mesh().buckets.include(bucket))?;
+        let remotes = self.remotes.all();
+        let older = remotes.iter().find(|remote| remote.contact().is_ok_and(|session| !session.has(features)))?;
+        Some(older.name.clone())
     }
 
     pub(super) fn check_regions(&self, put: &PutRequest) -> Result<(), RequestError> {

@@ -1,20 +1,27 @@
 //! What requests for counters, sets and maps need beyond the steps of plain requests. [`starling_core::datatype`] has the rules.
 
 use std::sync::Arc;
+use std::time::Instant;
 
-use starling_core::datatype::{DataType, TypedWrite, Update};
+use starling_core::datatype::{DataType, TypedWrite, Update, UpdateAttempt, is_ttl_applied, must_read_first};
 use starling_core::expiry::ExpiryTime;
 use starling_core::fault::{self, Fault};
 use starling_core::ids::NodeId;
-use starling_core::name::BucketName;
+use starling_core::name::{BucketName, ObjectKey};
+use starling_core::object::Object;
 use starling_core::quorum::Level;
 use starling_core::report::{Refusal, Role};
 use starling_proto::data::{
-    Effect, GetRequest, PutRequest, RequestError, STALE_CONTEXT, UNSEEN_CONTEXT, UPGRADE_NEEDED,
+    Effect, Expiry, GetRequest, PutReply, PutRequest, RequestError, STALE_CONTEXT, Ttl, UNSEEN_CONTEXT, UPGRADE_NEEDED,
 };
+use starling_proto::hello::Features;
+use starling_storage::StoreError;
 
 use crate::services::coordinator::route::{Attempt, attempt_of};
 use crate::services::coordinator::{Coordinator, Request, invalid};
+
+/// The read before an update may take the time that the request has left, divided by this number.
+const READ_SHARE: u32 = 4;
 
 impl Coordinator {
     /// # Errors
@@ -22,6 +29,64 @@ impl Coordinator {
     pub fn check_members_have_type(&self, bucket: &BucketName) -> Result<(), RequestError> {
         let Some(message) = self.cluster.upgrade_needed_for(bucket) else { return Ok(()) };
         Err(RequestError::other(UPGRADE_NEEDED, Effect::NothingDone, message))
+    }
+
+    /// Checks a put whose value already has its expiry time.
+    pub(super) fn check_extension(&self, put: &PutRequest) -> Result<(), RequestError> {
+        if !put.options.extends_ttl {
+            return Ok(());
+        }
+        if put.options.update.is_none() {
+            return Err(invalid("only an update of a counter, a set or a map can extend a TTL"));
+        }
+        if put.value.until().is_none() {
+            return Err(invalid("there is no TTL to extend by: give the update a TTL, or the bucket a default TTL"));
+        }
+        let member = self.cluster.member_without(Features::EXTENDED_TTL).map(|member| member.to_string());
+        let region = || self.region_without(put.key.bucket(), Features::EXTENDED_TTL);
+        let Some(older) = member.or_else(|| Some(format!("the region {}", region()?))) else { return Ok(()) };
+        let message = format!("{older} runs a release that cannot extend a TTL: upgrade all nodes first");
+        Err(RequestError::other(UPGRADE_NEEDED, Effect::NothingDone, message))
+    }
+
+    /// Catches up before an update, if this node's copy may lack the key's expiry time (R37). The update goes on even if
+    /// too few replicas answer, because both sides of a partition take updates. Returns the weight of the copy.
+    pub(super) async fn prepare_own_copy(
+        self: &Arc<Self>,
+        request: &Request,
+        put: &PutRequest,
+    ) -> Result<usize, RequestError> {
+        let own = self.own_copy(request, &put.key).await?;
+        let (now, awaits_hints) = (self.cluster.expiry_time().now, self.cluster.has_pending_hints(self.cluster.id()));
+        if put.options.update != Some(UpdateAttempt::Apply) || !must_read_first(&own, now, awaits_hints) {
+            return Ok(own.weight());
+        }
+        let (own_clock, own_weight) = (own.clock().clone(), own.weight());
+        drop(own);
+        let brief = Request { deadline: Instant::now() + request.time_left() / READ_SHARE, ..request.clone() };
+        let get = GetRequest { r: Level::Quorum, pr: Level::One, ..GetRequest::new(put.key.clone()) };
+        let found = match Box::pin(Arc::clone(self).read(brief, get)).await {
+            Ok(found) => found.answer.object,
+            Err(overloaded @ RequestError::Refused(Refusal::Overloaded)) => return Err(overloaded),
+            Err(_) => Object::default(),
+        };
+        let weight = own_weight.max(found.weight());
+        if !own_clock.covers_all(found.clock()) {
+            self.merge_into_own_copy(request, put.key.clone(), found).await.map_err(|error| match error {
+                StoreError::Refused(refusal) => RequestError::Refused(refusal),
+                StoreError::Damaged(_) | StoreError::Unknown | StoreError::Write(_) => {
+                    RequestError::Refused(Refusal::Damaged)
+                }
+            })?;
+        }
+        Ok(weight)
+    }
+
+    /// A copy that cannot be read counts as empty here, because the write then meets the same error.
+    pub(super) async fn own_copy(&self, request: &Request, key: &ObjectKey) -> Result<Object, RequestError> {
+        let _admitted = self.admission.admit(0)?;
+        let own = self.cluster.store.read_copy(request.ring.epoch(), key.clone()).await;
+        Ok(own.ok().and_then(|(_, object)| object).unwrap_or_default())
     }
 
     /// If this node has refused a removal because its copy is behind the context, it catches up and tries again (R21). It reads at
@@ -52,13 +117,17 @@ impl Coordinator {
     async fn catch_up(self: &Arc<Self>, request: &Request, get: GetRequest) -> bool {
         let key = get.key.clone();
         let Ok(found) = Box::pin(Arc::clone(self).read(request.clone(), get)).await else { return false };
+        self.merge_into_own_copy(request, key, found.answer.object).await.is_ok()
+    }
+
+    async fn merge_into_own_copy(&self, request: &Request, key: ObjectKey, object: Object) -> Result<(), StoreError> {
         let (epoch, layout) = (request.ring.epoch(), request.ring.read());
         let role = match request.ring.primaries(&key).all() {
             primaries if primaries.contains(&self.cluster.id()) => Role::Primary,
             primaries => Role::Fallback { stands_in_for: primaries[0] },
         };
         let fence = request.fences.over(epoch, layout.partition_of(&key));
-        self.cluster.store.merge(epoch, fence, key, found.answer.object, role).await.is_ok()
+        self.cluster.store.merge(epoch, fence, key, object, role).await
     }
 }
 
@@ -81,9 +150,20 @@ pub(super) fn typed_write(put: &PutRequest, time: ExpiryTime) -> Result<Option<B
         (None, Some(_)) => Err(invalid("an update needs a bucket of the type `counters`, `sets` or `maps`")),
         (Some(_), _) if put.condition.is_some() => Err(invalid("counters, sets and maps have no conditional writes")),
         (Some(data_type), attempt) => {
-            Ok(Some(Box::new(TypedWrite::new(data_type, &put.value, attempt, time).map_err(invalid)?)))
+            let write = TypedWrite::new(data_type, &put.value, attempt, time).map_err(invalid)?;
+            Ok(Some(Box::new(write.extending_ttl(put.options.extends_ttl))))
         }
     }
+}
+
+/// Whether an update has asked for a TTL that the key does not have.
+pub(super) fn is_ttl_ignored(put: &PutRequest, reply: &PutReply) -> bool {
+    let has_asked = put.options.extends_ttl || matches!(put.ttl, Ttl::For(_) | Ttl::Never);
+    if put.options.update.is_none() || !has_asked || reply.siblings == 0 {
+        return false;
+    }
+    let expires = if let Expiry::At(expires) = reply.expiry { Some(expires) } else { None };
+    !is_ttl_applied(put.value.until(), expires, put.options.extends_ttl || reply.repeated)
 }
 
 /// Whether the put is a delete, or an update that removes something.

@@ -27,6 +27,7 @@ impl Coordinator {
             // `keep_expiry` sets the expiry time after the read.
             Ttl::Keep => self.check_read_expiry(&put).map(|()| put)?,
         };
+        self.check_extension(&put)?;
         check_lengths(&put, &self.cluster.config.intake)?;
         let context = put.context.as_ref().map(|context| self.signer.check(&put.key, context));
         put.context = context.transpose().map_err(invalid)?;
@@ -71,6 +72,9 @@ impl Coordinator {
 
 /// A delete has no TTL. A client sends no expiry time, because that time would depend on the client's clock.
 fn check_ttl(put: &PutRequest) -> Result<(), RequestError> {
+    if put.value.options().is_some() {
+        return Err(invalid("only a node can set the options of a value"));
+    }
     if put.value.until().is_some() {
         return Err(invalid("a put takes a lifetime, and no expiry time"));
     }

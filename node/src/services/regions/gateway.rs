@@ -23,6 +23,7 @@ use starling_core::token::Partition;
 use starling_core::tombstone_gc::GcFence;
 use starling_core::tree::{Branch, Sum};
 use starling_proto::bulk::MAX_BULK_KEYS;
+use starling_proto::hello::Features;
 use starling_proto::peer::{Content, Store};
 use starling_proto::region::{Heartbeat, Packed, RegionError, Shipment, Terms};
 use starling_proto::rollback::Audited;
@@ -158,8 +159,15 @@ impl Gateway {
     /// Returns when each object has its majority, or cannot get one. The slower primaries still get their copies.
     async fn replicate(&self, copies: Vec<Store>, admitted: Arc<AdmittedBulk>) -> Vec<Outcome> {
         let primaries: Vec<_> = copies.iter().map(|copy| self.ring.primaries(&copy.key)).collect();
-        let targets: Vec<_> =
-            copies.iter().zip(&primaries).map(|(copy, of)| self.if_shared(&copy.key, of.all())).collect();
+        let has_older_member = self.cluster.member_without(Features::EXTENDED_TTL).is_some();
+        let targets = copies.iter().zip(&primaries).map(|(copy, of)| {
+            if has_older_member && copy.object.has_extension() {
+                Vec::new()
+            } else {
+                self.if_shared(&copy.key, of.all())
+            }
+        });
+        let targets: Vec<_> = targets.collect();
         let mut stores = FuturesUnordered::new();
         for (node, positions) in by_node(&targets) {
             let (cluster, admitted) = (Arc::clone(&self.cluster), Arc::clone(&admitted));

@@ -99,7 +99,9 @@ impl Remote {
         let (ring, now, ticket) = (self.cluster.serving_ring()?, self.cluster.store.wall(), &session.terms.ticket);
         let (mut outcomes, mut positions, mut objects) = (Vec::new(), Vec::new(), Vec::new());
         for (found, (version, theirs)) in self.read_batch(&ring, wanted).await?.into_iter().zip(wanted) {
-            let found = if agrees_on(&session, &ring, version) { found } else { Err(Undelivered::Mismatch) };
+            let is_readable = session.has(Features::EXTENDED_TTL) || !found.as_ref().is_ok_and(Object::has_extension);
+            let found =
+                if is_readable && agrees_on(&session, &ring, version) { found } else { Err(Undelivered::Mismatch) };
             if let Ok(object) = &found
                 && is_wanted(*theirs, is_due(object, now, self.cluster.config.reap_after))
             {

@@ -1,5 +1,6 @@
 //! Upgrades from c5a66c9, the first release with bucket types, the feed, backups and regions.
 
+mod extended_ttl;
 #[path = "../../../fixtures/c5a66c9/client.rs"]
 #[expect(dead_code, reason = "the tests call `run`, not `main`")]
 mod program;

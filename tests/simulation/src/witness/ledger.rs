@@ -58,6 +58,8 @@ pub struct Ledger {
     /// The clocks that an operator has sent as a tail. Their deleted values are allowed to return too.
     pub in_tails: BTreeMap<ObjectKey, Clock>,
     pub item_expiries: BTreeMap<(ObjectKey, ValueId), BTreeSet<WallTime>>,
+    /// The extensions of the typed key with a TTL, each with its start and its end.
+    pub extensions: BTreeSet<(WallTime, WallTime)>,
     /// The origins of all clusters of the run.
     pub origins: BTreeSet<ClusterId>,
     /// The buckets whose sibling mode has changed in any cluster.
@@ -124,6 +126,7 @@ impl Ledger {
             undetected_copies: BTreeMap::new(),
             in_tails: BTreeMap::new(),
             item_expiries: BTreeMap::new(),
+            extensions: BTreeSet::new(),
             origins: BTreeSet::new(),
             changed_modes: BTreeSet::new(),
         }

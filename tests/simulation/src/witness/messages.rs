@@ -98,6 +98,7 @@ impl Witness {
         match request {
             PeerServiceRequest::Forward { request } => self.write_requested(message.to, call, &request.body, None),
             PeerServiceRequest::Read { request } => {
+                self.typed_read_sent(message.from, &request.body.key);
                 self.pending_calls.insert(call, PendingCall::PeerRead(request.body.key.clone()));
             }
             PeerServiceRequest::Store { request } => self.store_requested(message.from, &request.body, link),
@@ -112,6 +113,7 @@ impl Witness {
         let directory = self.disks[from.0].directory;
         for own in object.siblings().iter().filter(|sibling| sibling.dot.history.directory == directory) {
             self.ledger().add_unsynced(key, own, object.clock());
+            self.check_read_before_update(from, key, own, object.clock());
         }
         self.check_object(key, object, link);
     }

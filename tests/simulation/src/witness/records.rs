@@ -45,6 +45,7 @@ impl Witness {
             self.ledger().own_counter_synced(self.disks[host.0].directory, own);
         }
         if let Some(before) = before {
+            self.check_extension(key, &before.object, &after.object, &new_siblings);
             self.check_progress(host, key, &before.object, &after.object);
             if self.fixed_kind(key) == Some(ValueKind::LastWriteWins) {
                 self.check_last_write_wins(host, key, &before.object, &after.object, &new_siblings);

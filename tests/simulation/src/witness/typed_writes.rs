@@ -1,15 +1,17 @@
-//! Checks which nodes apply a write of a counter, a set or a map (R20, R21). Clients notice such a mistake only by coincidence.
+//! Checks which nodes apply a write of a counter, a set or a map (R20, R21, R37). Clients notice such a mistake only by coincidence.
 
 use std::collections::BTreeSet;
 
 use starling_core::clock::Clock;
-use starling_core::datatype::UpdateAttempt;
+use starling_core::datatype::{Update, UpdateAttempt};
+use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Sibling;
 use starling_proto::data::PutRequest;
 
 use super::{Invariant, Witness};
 use crate::kernel::network::HostId;
+use crate::kernel::time;
 use crate::names;
 
 pub struct TypedWrite {
@@ -17,6 +19,8 @@ pub struct TypedWrite {
     seen: Clock,
     /// The nodes that were asked to apply the write, and not only to confirm it.
     may_apply: BTreeSet<HostId>,
+    /// None for a delete.
+    update: Option<Update>,
 }
 
 impl Witness {
@@ -26,10 +30,31 @@ impl Witness {
             return;
         }
         let seen = put.context.as_ref().and_then(|context| self.decode_context(&put.key, context)).unwrap_or_default();
-        let write = self.typed_writes.entry(put.request_id).or_insert(TypedWrite { seen, may_apply: BTreeSet::new() });
+        let update = put.options.update.and_then(|_| Update::decode(put.value.bytes()?).ok());
+        let write =
+            self.typed_writes.entry(put.request_id).or_insert(TypedWrite { seen, update, may_apply: BTreeSet::new() });
         if put.options.update != Some(UpdateAttempt::Confirm) {
             write.may_apply.insert(to);
         }
+    }
+
+    pub(super) fn typed_read_sent(&mut self, from: HostId, key: &ObjectKey) {
+        self.typed_reads.extend(key.bucket().is_mergeable().then(|| (from, key.clone())));
+    }
+
+    /// Checks a sibling that `host` has minted and sends to a peer. After a fault, no peer may have been there to ask.
+    pub(super) fn check_read_before_update(&mut self, host: HostId, key: &ObjectKey, minted: &Sibling, clock: &Clock) {
+        let is_undisturbed = self.first_fault.is_none_or(|first| time::now() < first);
+        let creates_key = clock.len() == 1 && self.only_adds(minted.request);
+        if is_undisturbed && creates_key && !self.typed_reads.contains(&(host, key.clone())) {
+            let what = format!("{}: {} has created the key without a read", names::key(key), self.names.host(host));
+            self.report_violation(Invariant::TypedWritesAllowed, what);
+        }
+    }
+
+    pub(super) fn only_adds(&self, request: RequestId) -> bool {
+        let update = self.typed_writes.get(&request).and_then(|write| write.update.as_ref());
+        update.is_some_and(|update| !update.has_removals())
     }
 
     /// Checks a sibling that `host` has minted. `clock` is the clock of its copy.

@@ -118,7 +118,8 @@ impl TypedClient {
         let (Levels { replicas, primaries }, timeout) =
             (draw_levels(rng), Duration::from_secs(rng.random_range(1..=3)));
         let ttl = self.scenario.typed_ttl().filter(|(expiring, _)| expiring == key).map(|(_, ttl)| ttl);
-        TypedRequest { client, log: self, key, replicas, primaries, timeout, ttl }
+        let extends_ttl = ttl.is_some() && self.scenario.extends_typed_ttl();
+        TypedRequest { client, log: self, key, replicas, primaries, timeout, ttl, extends_ttl }
     }
 
     async fn read(&self, request: &TypedRequest<'_>) -> Option<Context> {

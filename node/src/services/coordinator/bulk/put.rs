@@ -2,15 +2,14 @@
 //! together. Strict writes, writes that read first, and attempts after the first, continue as single writes.
 
 use std::collections::{BTreeMap, HashSet};
+use std::mem::take;
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use futures::future::{join, join_all};
 use futures::{FutureExt as _, StreamExt as _, stream};
-use starling_core::datatype::MAX_ENTRIES;
 use starling_core::ids::NodeId;
-use starling_core::object::SIBLING_OVERHEAD;
 use starling_core::report::Failure;
 use starling_core::write_routing::Coordinator as Target;
 use starling_proto::bulk::{MAX_BULK_BYTES, Results};
@@ -21,8 +20,13 @@ use super::{KEY_OVERHEAD, SINGLES_AT_ONCE, check_count, extra_time_for};
 use crate::services::coordinator::put::needs_read;
 use crate::services::coordinator::regions::RegionWait;
 use crate::services::coordinator::route::{Attempt, Forwarded, Origin, Route, attempt_of, attempt_of_primary};
+use crate::services::coordinator::typed::typed_write;
 use crate::services::coordinator::{Coordinator, Request, invalid};
 use crate::support::admission::AdmittedBulk;
+
+/// Decoded sets and maps can take a hundred times the bytes of their request. So a bulk is written in rounds, which each
+/// take at most this much memory besides the bytes of their puts.
+const MAX_ROUND_OVERHEAD: usize = 4 << 20;
 
 /// The position of a key in its request, and the key's result.
 type Written = (usize, Result<PutReply, RequestError>);
@@ -82,21 +86,67 @@ impl Coordinator {
         request: &Request,
         puts: Vec<PutRequest>,
     ) -> Result<Results<PutReply>, RequestError> {
-        let admitted = Arc::new(self.admission.admit_bulk(puts.iter().map(memory_of).sum())?);
-        let count = puts.len();
         let waits: Vec<_> = puts.iter().filter(|_| origin == Origin::Client).map(RegionWait::of).collect();
+        let mut results = Vec::with_capacity(puts.len());
+        for (puts, memory) in self.divide(request, puts).await? {
+            // An earlier round holds its memory until its last replica has answered.
+            let admitted = if results.is_empty() {
+                Ok(self.admission.admit_bulk(memory)?)
+            } else {
+                self.admission.admit_bulk_by(request.deadline, memory).await
+            };
+            match admitted {
+                Ok(admitted) => results.extend(self.write_round(origin, request, &Arc::new(admitted), puts).await),
+                Err(overloaded) => results.extend(vec![Err(overloaded); puts.len()]),
+            }
+        }
+        self.await_regions_of_many(waits, &mut results, request.deadline).boxed().await;
+        Ok(results)
+    }
+
+    /// Divides the puts into rounds, and returns each round with its memory. Plain puts are always one round.
+    async fn divide(
+        &self,
+        request: &Request,
+        puts: Vec<PutRequest>,
+    ) -> Result<Vec<(Vec<PutRequest>, usize)>, RequestError> {
+        let (mut rounds, mut round, mut bytes, mut overhead) = (Vec::new(), Vec::with_capacity(puts.len()), 0, 0);
+        for put in puts {
+            let further = if put.key.bucket().is_mergeable() { self.overhead_of(request, &put).await? } else { 0 };
+            if overhead + further > MAX_ROUND_OVERHEAD && !round.is_empty() {
+                rounds.push((take(&mut round), take(&mut bytes) + take(&mut overhead)));
+            }
+            bytes += KEY_OVERHEAD + put.key.key().len() + put.value.size() + put.context.as_ref().map_or(0, Bytes::len);
+            overhead += further;
+            round.push(put);
+        }
+        rounds.push((round, bytes + overhead));
+        Ok(rounds)
+    }
+
+    /// A typed put is decoded, and is merged with all that its key holds.
+    async fn overhead_of(&self, request: &Request, put: &PutRequest) -> Result<usize, RequestError> {
+        let decoded = typed_write(put, self.cluster.expiry_time()).ok().flatten().map_or(0, |it| it.decoded_overhead());
+        Ok(decoded + Box::pin(self.own_copy(request, &put.key)).await?.weight())
+    }
+
+    async fn write_round(
+        self: &Arc<Self>,
+        origin: Origin,
+        request: &Request,
+        admitted: &Arc<AdmittedBulk>,
+        puts: Vec<PutRequest>,
+    ) -> Results<PutReply> {
+        let count = puts.len();
         let Sorted { refused, groups, singles } = self.sort_puts(origin, request, puts);
-        let write = |(to, (positions, routes))| self.write_group(request, &admitted, to, positions, routes);
+        let write = |(to, (positions, routes))| self.write_group(request, admitted, to, positions, routes);
         let groups = join_all(groups.into_iter().map(write));
         let (groups, singles) = join(groups, self.write_singles(request, singles)).await;
         let mut results = vec![None; count];
         for (position, written) in groups.into_iter().flatten().chain(singles).chain(refused) {
             results[position] = Some(written);
         }
-        let mut results: Vec<_> =
-            results.into_iter().map(|written| written.expect("each key has taken one path")).collect();
-        self.await_regions_of_many(waits, &mut results, request.deadline).boxed().await;
-        Ok(results)
+        results.into_iter().map(|written| written.expect("each key has taken one path")).collect()
     }
 
     fn sort_puts(&self, origin: Origin, request: &Request, puts: Vec<PutRequest>) -> Sorted {
@@ -214,12 +264,4 @@ fn check_puts(puts: &[PutRequest]) -> Result<(), RequestError> {
         }
         None => Ok(()),
     }
-}
-
-fn memory_of(put: &PutRequest) -> usize {
-    // Each element and each field in the JSON of a typed value becomes a sibling.
-    let json = put.value.bytes().filter(|_| put.key.bucket().is_mergeable());
-    let siblings = json.map_or(0, |json| json.split(|byte| *byte == b',').take(2 * MAX_ENTRIES).count());
-    let overhead = KEY_OVERHEAD + siblings * SIBLING_OVERHEAD;
-    overhead + put.key.key().len() + put.value.size() + put.context.as_ref().map_or(0, Bytes::len)
 }
