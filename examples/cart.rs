@@ -1,15 +1,18 @@
-//! A shopping cart as a map with one counter for each item. Concurrent changes merge, and a removed item stays removed.
+//! A shopping cart as a map with one register for each item. Each command is safe to repeat, and a removed item stays removed.
+//! The cart expires 30 days after its last change.
 //!
-//! `cargo run --example cart -- alice add figs 2`
+//! `cargo run --example cart -- alice set figs 2`
 //!
 //! `STARLING_NODES` names the nodes, separated by commas. The default is the first node of `starling local`.
 
 use std::error::Error;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use starling_client::Client;
 
-const USAGE: &str = "usage: cart USER add ITEM N | cart USER remove ITEM | cart USER show";
+const USAGE: &str = "usage: cart USER set ITEM N | cart USER remove ITEM | cart USER show";
+const TTL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
@@ -19,7 +22,6 @@ async fn main() -> ExitCode {
     };
     eprintln!("{error}");
     if let Some(error) = error.downcast_ref::<starling_client::Error>() {
-        // The advice says whether the command may be repeated: an addition with an unknown outcome could count twice.
         eprintln!("{}", error.advice());
     }
     ExitCode::FAILURE
@@ -30,13 +32,14 @@ async fn run(arguments: &[&str]) -> Result<(), Box<dyn Error>> {
     let nodes = std::env::var("STARLING_NODES").unwrap_or_else(|_| "127.0.0.1:7401".to_owned());
     let carts = Client::connect(nodes.split(',').map(str::trim)).await?.maps("carts")?;
     let user = (*user).to_owned();
+    let update = carts.update(user.clone()).ttl(TTL).extend_ttl();
     let cart = match *command {
-        ["add", item, count] => carts.update(user).add(item, count.parse().map_err(|_| USAGE)?).await?.value,
-        ["remove", item] => carts.update(user).remove(item).await?.value,
+        ["set", item, count] if count.parse::<u32>().is_ok() => update.set(item, count).await?.value,
+        ["remove", item] => update.remove(item).await?.value,
         ["show"] => Some(carts.get(user).await?.value),
         _ => return Err(USAGE.into()),
     };
-    for (item, count) in cart.unwrap_or_default().counters {
+    for (item, count) in cart.unwrap_or_default().registers {
         println!("{count} {item}");
     }
     Ok(())

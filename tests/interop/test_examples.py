@@ -131,12 +131,12 @@ def test_the_rate_limiter_counts_no_request_twice_and_keeps_its_limit(cluster, c
         assert refused.status_code == 429 and int(refused.headers["retry-after"]) > 0
 
 
-def test_the_cart_keeps_each_addition_and_a_removed_item_stays_away(cluster, client):
-    def cart(*arguments, check=True):
+def test_the_cart_is_safe_to_repeat_and_a_removed_item_stays_away(cluster, client):
+    def cart(*arguments):
         env = cluster.env | {"STARLING_NODES": ",".join(cluster.addresses)}
         command = [PROGRAMS / "examples" / "cart", "alice", *arguments]
         done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=WAIT_LIMIT, check=False)
-        assert done.returncode == 0 or (not check and "may have counted" in done.stderr), done.stderr
+        assert done.returncode == 0, done.stderr
         return done
 
     def read_all_replicas():
@@ -144,16 +144,16 @@ def test_the_cart_keeps_each_addition_and_a_removed_item_stays_away(cluster, cli
         with suppress(Unavailable):
             return client.maps("carts").get("alice", r="all")
 
-    cart("add", "milk", "1")
+    cart("set", "milk", "1")
     node = first_primary(cluster, "carts", "alice", "--type", "maps")
-    codes = while_killing(cluster, node, lambda _: cart("add", "figs", "1", check=False).returncode)
-    assert len(codes) - codes.count(0) < REQUESTS
+    first_expiry = client.maps("carts").get("alice").expires_at
+    while_killing(cluster, node, lambda _: cart("set", "figs", "3"))
     cart("remove", "milk")
     # The killed node still has the milk.
     cluster.start(node)
-    items = eventually("all replicas answer", read_all_replicas).value.counters
-    assert list(items) == ["figs"] and codes.count(0) <= items["figs"] <= len(codes)
-    assert re.fullmatch(r"\d+ figs\n", cart("show").stdout)
+    read = eventually("all replicas answer", read_all_replicas)
+    assert read.value.registers == {"figs": "3"} and read.expires_at > first_expiry
+    assert cart("show").stdout == "3 figs\n"
 
 
 def test_each_step_of_a_job_is_recorded_once_although_its_worker_is_paused(cluster, client, tmp_path):
