@@ -151,8 +151,7 @@ impl PendingWrite {
     }
 
     fn request_id(&self) -> RequestId {
-        let now = || WallTime(0).after(UNIX_EPOCH.elapsed().unwrap_or_default());
-        *self.request.get_or_init(|| RequestId::dated(now(), rand::random()))
+        *self.request.get_or_init(new_request_id)
     }
 
     async fn send(self) -> Result<Stored, Error> {
@@ -201,6 +200,13 @@ impl PendingWrite {
         let put = PutRequest { context, w, pw, r, ttl, condition, options, ..PutRequest::new(key, value, request) };
         Ok((bucket.client, put))
     }
+}
+
+/// A dated id for one write, for [`Put::request`]. Save it before the write, so that you can repeat the write after a crash.
+///
+/// Make the id just before the write, because a strict key refuses an id that is older than its receipts.
+pub fn new_request_id() -> RequestId {
+    RequestId::dated(WallTime(0).after(UNIX_EPOCH.elapsed().unwrap_or_default()), rand::random())
 }
 
 async fn send_strict(client: Client, put: PutRequest, timeout: Duration) -> Result<Stored, Error> {
@@ -340,6 +346,10 @@ impl Put {
     pub(crate) fn into_request(self, value: Bytes) -> Result<(Client, PutRequest, Duration), ClientError> {
         let timeout = self.0.timeout;
         PendingWrite { value: Value::live(value), ..self.0 }.into_request().map(|(client, put)| (client, put, timeout))
+    }
+
+    pub(crate) fn key(&self) -> &Bytes {
+        &self.0.key
     }
 
     pub(crate) fn bucket(&self) -> &Bucket {

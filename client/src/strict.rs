@@ -10,6 +10,7 @@ use starling_core::ids::RequestId;
 use starling_core::name::BucketType;
 use starling_core::strict::Operation;
 use starling_proto::deadline_in;
+use starling_proto::strict::OUT_OF_BOUNDS;
 
 use crate::error::invalid;
 use crate::{Bucket, Client, ClientError, Error, ErrorKind, Put, Stored};
@@ -116,6 +117,27 @@ impl IntoFuture for Add {
 
     fn into_future(self) -> Self::IntoFuture {
         let Add { put, by, min, max } = self;
-        async move { put.operation(Operation::Add { by, min, max }).send().await?.number() }.boxed()
+        let (bucket, key) = (put.bucket().name.clone(), put.key().clone());
+        async move {
+            match put.operation(Operation::Add { by, min, max }).send().await {
+                Err(error) if error.kind() == ErrorKind::OutOfBounds => {
+                    Err(out_of_bounds(bucket.as_str(), &key, min, max))
+                }
+                stored => stored?.number(),
+            }
+        }
+        .boxed()
     }
+}
+
+fn out_of_bounds(bucket: &str, key: &[u8], min: Option<i64>, max: Option<i64>) -> Error {
+    let bounds = match (min, max) {
+        (Some(min), Some(max)) => format!("min {min}, max {max}"),
+        (Some(min), None) => format!("min {min}"),
+        (None, Some(max)) => format!("max {max}"),
+        (None, None) => "64 bits".to_owned(),
+    };
+    let key = String::from_utf8_lossy(key);
+    let message = format!("the sum would be out of bounds ({bounds}) for {key:?} in the bucket {bucket:?}");
+    Error::with_code(ClientError::Invalid(message), OUT_OF_BOUNDS.to_owned())
 }

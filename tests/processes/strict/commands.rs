@@ -63,6 +63,7 @@ async fn an_addition_counts_once_and_stays_within_its_bounds() {
     for refused in ["-3 --min 0", "1 --max 2", &i64::MAX.to_string()] {
         cli.refuses(6, &format!("strict add stock figs {refused}"), "out_of_bounds");
     }
+    cli.refuses(6, "strict add stock figs -3 --min 0", "(min 0) for");
     assert_eq!(cli.text(0, "strict get stock figs --raw"), "2");
     cli.refuses(2, "strict add stock figs --min 5 --max 2", "lower bound");
     cli.json(0, "strict put stock figs many");
