@@ -22,7 +22,6 @@ use crate::hello::{self, Hello, HelloError, ServerHello};
 const BACKLOG: u32 = 4096;
 /// The kernel closes a connection after this time without an acknowledgement from the other side. This frees the
 /// resources that a server holds for a dead connection. The calling side notices sooner (`liveness.rs`).
-#[cfg(target_os = "linux")]
 const DEAD_AFTER: Duration = Duration::from_secs(20);
 /// The most unsent bytes that the kernel buffers for a socket. With the default of several megabytes, a caller would
 /// not see the progress of an upload (`transfer_clock.rs`).
@@ -93,7 +92,7 @@ impl Network for Tcp {
             let stream = connect_to_first(&hosts, TcpStream::connect).await?;
             #[cfg(target_os = "linux")]
             SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT_BYTES)?;
-            with_options(stream)
+            with_options(stream, DEAD_AFTER)
         }
         .boxed()
     }
@@ -113,6 +112,21 @@ impl Tcp {
         socket.bind(address)?;
         socket.listen(BACKLOG)
     }
+
+    /// Waits for the next connection. Linux closes it after `dead_after` without an acknowledgement. That also ends the
+    /// connection of a live client whose receive buffer stays full for so long (tcp(7), `TCP_USER_TIMEOUT`).
+    ///
+    /// # Errors
+    /// The process is out of file descriptors or memory.
+    pub async fn accept(listener: &TcpListener, dead_after: Duration) -> io::Result<(BoxedStream, SocketAddr)> {
+        loop {
+            let (stream, from) = TcpListener::accept(listener).await?;
+            // If this fails, the connection is already closed.
+            if let Ok(stream) = with_options(stream, dead_after) {
+                return Ok((stream, from));
+            }
+        }
+    }
 }
 
 impl Listener for TcpListener {
@@ -121,16 +135,7 @@ impl Listener for TcpListener {
     }
 
     fn accept_from(&mut self) -> BoxFuture<'_, io::Result<(BoxedStream, Option<SocketAddr>)>> {
-        async move {
-            loop {
-                let (stream, from) = TcpListener::accept(self).await?;
-                // If this fails, the connection is already closed.
-                if let Ok(stream) = with_options(stream) {
-                    return Ok((stream, Some(from)));
-                }
-            }
-        }
-        .boxed()
+        Tcp::accept(self, DEAD_AFTER).map_ok(|(stream, from)| (stream, Some(from))).boxed()
     }
 }
 
@@ -170,12 +175,13 @@ fn unknown_host(error: io::Error) -> io::Error {
 
 /// Turns off Nagle's algorithm, because somebody waits for each message. Also sets the timeouts by which the kernel
 /// notices a dead connection. Without them, that takes 15 minutes if data was sent, and never happens otherwise.
-fn with_options(stream: TcpStream) -> io::Result<BoxedStream> {
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
+fn with_options(stream: TcpStream, dead_after: Duration) -> io::Result<BoxedStream> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(&stream);
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(PROBE_INTERVAL).with_interval(PROBE_INTERVAL))?;
     #[cfg(target_os = "linux")]
-    socket.set_tcp_user_timeout(Some(DEAD_AFTER))?;
+    socket.set_tcp_user_timeout(Some(dead_after))?;
     Ok(Box::new(stream))
 }
 
@@ -237,7 +243,7 @@ mod tests {
         let listener = Tcp::listen("127.0.0.1:0".parse().unwrap()).unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let socket = SockRef::from(&stream).try_clone().unwrap();
-        let _stream = with_options(stream).unwrap();
+        let _stream = with_options(stream, DEAD_AFTER).unwrap();
         assert!(socket.keepalive().unwrap());
         assert_eq!(socket.tcp_keepalive_time().unwrap(), PROBE_INTERVAL);
         assert_eq!(socket.tcp_user_timeout().unwrap(), Some(DEAD_AFTER));

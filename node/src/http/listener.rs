@@ -12,7 +12,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use starling_proto::network::{BoxedStream, Listener as _, Tcp};
+use starling_proto::network::{BoxedStream, Tcp};
 use starling_security::NodeTls;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::TcpListener;
@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 use crate::config::{Http, TlsMode};
 use crate::http::body::BodyBudget;
 use crate::http::transport::{Transport, Unopened};
-use crate::http::watched_stream::HTTP2_START;
+use crate::http::watched_stream::{HTTP2_START, IDLE_TIMEOUT};
 use crate::http::{Api, connection, health, routes};
 use crate::node::Node;
 use crate::runtime::connection_limit::ConnectionLimit;
@@ -73,7 +73,7 @@ impl HttpListener {
 
     /// Serves HTTP until the node stops.
     pub fn serve(self, node: &Arc<Node>) {
-        let Some(Bound { mut listener, address, max_connections, transport }) = self.0 else { return };
+        let Some(Bound { listener, address, max_connections, transport }) = self.0 else { return };
         node.http_address.get_or_init(|| address);
         let api = Arc::new(Api {
             node: Arc::clone(node),
@@ -87,7 +87,7 @@ impl HttpListener {
             log_start(address, api.transport.mode());
             let router = routes::router(Arc::clone(&api));
             loop {
-                let (stream, from) = accept(&mut listener).await;
+                let (stream, from) = accept(&listener).await;
                 api.node.cluster.tasks.spawn(connection::serve(Arc::clone(&api), router.clone(), stream, from));
             }
         });
@@ -114,10 +114,11 @@ async fn answer_probe(transport: Arc<Transport>, stream: BoxedStream) {
     }
 }
 
-async fn accept(listener: &mut TcpListener) -> (BoxedStream, Option<SocketAddr>) {
+async fn accept(listener: &TcpListener) -> (BoxedStream, Option<SocketAddr>) {
     loop {
-        match listener.accept_from().await {
-            Ok(accepted) => return accepted,
+        // The kernel's timeout also hits a reader that pauses, so it must not be shorter than our own.
+        match Tcp::accept(listener, IDLE_TIMEOUT).await {
+            Ok((stream, from)) => return (stream, Some(from)),
             Err(error) => {
                 // The process is probably out of file descriptors. Pause, so that other connections can close.
                 tracing::warn!(%error, "cannot accept an HTTP connection");

@@ -21,7 +21,7 @@ use crate::runtime::connection_limit::ConnectionSlot;
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// A connection is closed after this time without progress. Progress means that a request begins or ends, or that the
 /// client reads more of a streamed list.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The first bytes of the HTTP/2 preface. No HTTP/1.1 request begins with them.
 pub const HTTP2_START: &[u8] = b"PRI ";
 /// The first bytes of a TLS handshake.

@@ -201,3 +201,19 @@ async fn a_consumer_whose_permission_or_token_ends_during_its_wait_gets_no_chang
     let failure = data_of(&text);
     assert_eq!((&failure["status"], &failure["kind"]), (&json!(401), &json!("denied")));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_with_a_backlog_may_pause_for_longer_than_a_native_connection_may_be_silent() {
+    const KEYS: usize = 16;
+    let cluster = Cluster::start_with_flags(1, &PATIENT_NODES).await;
+    let http = cluster.http(1);
+    set_feed(http, true).await;
+    for key in 0..KEYS {
+        http.put(&format!("{BOB}{key}"), "v".repeat(200_000)).await.expect(204);
+    }
+    let mut stream = Events::open(http, &format!("{FEED}&from=start"), None).await;
+    // The backlog fills the receive buffer. The kernel would end a native connection after 20 s in that state.
+    tokio::time::sleep(Duration::from_secs(25)).await;
+    let (events, _) = stream.through("scanned").await;
+    assert_eq!(events.iter().filter(|event| event["type"] == "change").count(), KEYS);
+}
