@@ -1,9 +1,10 @@
 //! Findings about single nodes, which both the status of a cluster and its diagnosis report.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use starling_core::layout::Layout;
+use starling_core::name::Zone;
 use starling_proto::control::{NodeMetrics, PeerView};
 
 use crate::probe::{Answer, NodeStats};
@@ -16,6 +17,9 @@ pub const NOTICED: Duration = Duration::from_secs(10);
 /// Advice for two clusters that share one gossip network.
 pub const SEPARATE_CLUSTERS: &str =
     "give each cluster a `cluster_name` of its own, and remove the nodes of the other one from its `seeds`";
+
+/// The zone of a node that was started without the setting `zone`.
+const NO_ZONE: &str = "default";
 
 /// The clock skew of a node. It is positive if the node's clock is ahead of its peers' clocks.
 pub fn clock_ms(metrics: &NodeMetrics) -> Option<i64> {
@@ -54,16 +58,36 @@ pub fn displaced(PeerView { name, address, .. }: &PeerView) -> (String, String) 
     (format!("a second {name} runs at {address}, and is excluded because another directory has its place"), advice)
 }
 
+/// The zone in which a node runs. For a member that was started without a zone, only the layout knows the zone.
+pub fn zone_of<'a>(peer: &'a PeerView, layout: Option<&'a Layout>) -> &'a Zone {
+    let member = layout.and_then(|layout| layout.member(peer.node));
+    member.filter(|_| peer.zone.as_str() == NO_ZONE).map_or(&peer.zone, |member| &member.zone)
+}
+
 /// The finding and the advice for a member whose setting `zone` differs from its zone in the layout. The layout adopts
 /// the setting only when the node joins.
 pub fn misplaced(peer: &PeerView, layout: &Layout) -> Option<(String, String)> {
-    let PeerView { name, zone, .. } = peer;
+    let (name, zone) = (&peer.name, zone_of(peer, Some(layout)));
     let placed = &layout.member(peer.node)?.zone;
     (zone != placed).then(|| {
-        let advice = format!(
-            "if it has moved, `starling cluster zone {name}={zone}` and a commit move the data; otherwise correct its setting \
-             `zone`"
-        );
+        let advice = if spread(layout, peer, zone) < spread(layout, peer, placed) {
+            format!(
+                "correct its setting `zone` to {placed}; if it has really moved, the copies are in too few zones, so move it \
+                 back or replace it with a node in zone {placed}"
+            )
+        } else {
+            format!(
+                "if it has moved, `starling cluster zone {name}={zone}` and a commit move the data; otherwise correct its \
+                 setting `zone`"
+            )
+        };
         (format!("{name} was started in zone {zone}, but its copies are placed for zone {placed}"), advice)
     })
+}
+
+/// The number of zones that hold a copy of each key, if this member is in this zone.
+fn spread(layout: &Layout, peer: &PeerView, zone: &Zone) -> usize {
+    let others = layout.members().iter().filter(|member| member.node != peer.node);
+    let zones: BTreeSet<&Zone> = others.map(|member| &member.zone).chain([zone]).collect();
+    zones.len().min(layout.replicas().get())
 }

@@ -2,6 +2,7 @@
 //! members are.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -20,6 +21,9 @@ pub struct SmallZone {
     pub members: Vec<NodeName>,
     /// The share of all keys that each of these members holds, on average.
     pub share_of_keys: f64,
+    /// False if the whole cluster runs on one machine, where further members would add no capacity.
+    #[serde(skip)]
+    is_bottleneck: bool,
 }
 
 /// The total weight and the partition replicas of a group of members.
@@ -55,6 +59,7 @@ pub fn small_zones(layout: &Layout) -> Vec<SmallZone> {
             zone: zone.clone(),
             members: members.iter().map(|(member, _)| member.name.clone()).collect(),
             share_of_keys: (of_each * 1e4).round() / 1e4,
+            is_bottleneck: !layout.members().iter().all(is_on_loopback),
         })
     };
     zones.into_iter().filter_map(small_zone).collect()
@@ -65,11 +70,19 @@ fn has_every_key(zone: &Zone, layout: &Layout) -> bool {
     layout.partitions().all().all(|partition| layout.primaries(partition, layout.replicas()).any(is_in_zone))
 }
 
+fn is_on_loopback(member: &Member) -> bool {
+    member.address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback())
+}
+
 impl SmallZone {
     /// The consequence and the remedy, for people.
     pub fn describe(&self) -> String {
-        let SmallZone { zone, members, share_of_keys } = self;
+        let SmallZone { zone, members, share_of_keys, is_bottleneck } = self;
         match members.as_slice() {
+            [member] if !is_bottleneck => {
+                format!("{member} is the only member in zone {zone} and gets a copy of every key")
+            }
+            _ if !is_bottleneck => format!("zone {zone} has fewer members than others and gets a copy of every key"),
             [member] => format!(
                 "{member} is the only member in zone {zone} and gets a copy of every key, so it has to store and serve the \
                  whole data set, and is the bottleneck of the cluster: add members to zone {zone}"
@@ -94,14 +107,14 @@ mod tests {
     use super::*;
 
     /// The small zones of a cluster with a member in the zone of each letter. A capital letter stands for the weight 2.
-    fn small(zones: &str) -> Vec<(String, Vec<String>, f64)> {
+    fn small_at(network: &str, zones: &str) -> Vec<SmallZone> {
         let member = |(number, zone): (u64, char)| Member {
             node: NodeId(number),
             directory: DirectoryId(number),
             name: format!("n{number}").parse().unwrap(),
             zone: zone.to_ascii_lowercase().to_string().parse().unwrap(),
             weight: 1 + u32::from(zone.is_ascii_uppercase()),
-            address: format!("127.0.0.1:740{number}"),
+            address: format!("{network}.{number}:7401"),
         };
         let layout = Layout::first(FirstLayout {
             cluster: ClusterId(1),
@@ -110,10 +123,14 @@ mod tests {
             members: (1..).zip(zones.chars()).map(member).collect(),
             buckets: BTreeMap::new(),
         });
-        let summary = |SmallZone { zone, members, share_of_keys }: SmallZone| {
+        small_zones(&layout.unwrap())
+    }
+
+    fn small(zones: &str) -> Vec<(String, Vec<String>, f64)> {
+        let summary = |SmallZone { zone, members, share_of_keys, .. }: SmallZone| {
             (zone.to_string(), members.iter().map(ToString::to_string).collect(), share_of_keys)
         };
-        small_zones(&layout.unwrap()).into_iter().map(summary).collect()
+        small_at("10.0.0", zones).into_iter().map(summary).collect()
     }
 
     #[test]
@@ -133,11 +150,20 @@ mod tests {
     }
 
     #[test]
+    fn a_small_zone_is_a_bottleneck_unless_the_cluster_runs_on_one_machine() {
+        for zones in ["abcab", "abcabcab"] {
+            let warns = |network| small_at(network, zones)[0].describe().contains("bottleneck");
+            assert!(warns("10.0.0") && !warns("127.0.0"), "{zones}");
+        }
+    }
+
+    #[test]
     fn the_sentence_names_the_consequence_and_the_way_out() {
         let zone = |members: &[&str], share_of_keys| SmallZone {
             zone: "c".parse().unwrap(),
             members: members.iter().map(|name| name.parse().unwrap()).collect(),
             share_of_keys,
+            is_bottleneck: true,
         };
         let lone = "n3 is the only member in zone c and gets a copy of every key, so it has to store and serve the whole data \
                     set, and is the bottleneck of the cluster: add members to zone c";

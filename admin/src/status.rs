@@ -14,7 +14,7 @@ use starling_proto::control::{ClusterView, NodeMetrics, NodeStanding, NodeStatus
 use crate::availability::{Writes, unconnected, unreadable};
 use crate::declaration::{Declaration, Declared, NoCluster, Surveyed, Viewer};
 use crate::findings::{
-    NOTICED, SEPARATE_CLUSTERS, clock_finding, clock_ms, displaced, misplaced, mixed_builds, sees_cluster,
+    NOTICED, SEPARATE_CLUSTERS, clock_finding, clock_ms, displaced, misplaced, mixed_builds, sees_cluster, zone_of,
 };
 use crate::hints::hint_count;
 use crate::identity::ClusterIds;
@@ -251,7 +251,7 @@ impl Node {
         Node {
             node: peer.name.to_string(),
             id: peer.node.to_string(),
-            zone: peer.zone.to_string(),
+            zone: zone_of(peer, layout).to_string(),
             address: peer.address.clone(),
             member: share.is_some(),
             alive: peer.alive,
@@ -423,6 +423,13 @@ mod tests {
     fn report(answers: &[(PeerView, Answer)]) -> StatusReport {
         let view = ClusterView { seen_by: "n1".parse().unwrap(), layout: Some(layout()), peers: Vec::new() };
         StatusReport::new(&view, None, answers)
+    }
+
+    #[test]
+    fn a_member_that_was_started_without_a_zone_has_the_zone_of_the_layout() {
+        let unset = PeerView { zone: "default".parse().unwrap(), ..peer(1, true) };
+        let report = report(&[(unset, answer(1, crate::examples::metrics()))]);
+        assert_eq!((report.nodes[0].zone.as_str(), report.misplaced.len()), ("z1", 0));
     }
 
     #[test]

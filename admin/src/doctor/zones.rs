@@ -32,6 +32,16 @@ mod tests {
     use crate::doctor::examples::{examine, healthy};
 
     #[test]
+    fn no_advice_undoes_the_spread_over_zones() {
+        let mut probes = healthy();
+        probes[0].peer.zone = "default".parse().unwrap();
+        probes[2].peer.zone = "z1".parse().unwrap();
+        let text = examine(&probes).text();
+        assert!(!text.contains("n1 was started") && !text.contains("cluster zone"), "{text}");
+        assert!(text.contains("next: correct its setting `zone` to z3;"), "{text}");
+    }
+
+    #[test]
     fn a_changed_zone_comes_with_the_command_that_moves_the_data() {
         let mut probes = healthy();
         probes[0].peer.zone = "rack-7".parse().unwrap();
