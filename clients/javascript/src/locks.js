@@ -11,6 +11,8 @@ import { leaseTime } from "./lease-clock.js";
 import { operate, quote } from "./strict.js";
 
 const MAX_RENEWAL_TIMEOUT = 5000;
+/** The longest time to read the holder of a lock for an error message. */
+const HOLDER_TIMEOUT = 1000;
 /** Timers stop during a suspend, so a guard reads the clock of its lease at least this often. */
 const CHECK_INTERVAL = 1000;
 const pause = () => 25 + Math.random() * 225;
@@ -81,11 +83,15 @@ export class Locks {
    * @param {Key} name
    * @param {string} holder
    * @param {number} duration
+   * @param {Options} options
    */
   async tryAcquire(name, holder, duration, options = {}) {
-    if (typeof duration !== "number") throw new TypeError("the duration is a number of milliseconds");
-    const query = { holder, duration: secondsOf(duration) };
-    return Number(await operate(this.#target, "lock/acquire", name, query, options, "token"));
+    const deadline = this.#target.router.deadline(optionsOf(options).timeout);
+    try {
+      return await this.#sendAcquire(name, holder, duration, options);
+    } catch (error) {
+      throw error instanceof LockHeld ? await this.#withHolder(name, error, deadline.left()) : error;
+    }
   }
 
   /**
@@ -121,7 +127,7 @@ export class Locks {
   async #lockOnce(name, holder, duration, claim) {
     const { idempotencyKey, token: granted } = claim;
     if (!idempotencyKey && !granted) claim.sent = leaseTime();
-    const token = granted ?? (await this.tryAcquire(name, holder, duration, { idempotencyKey }));
+    const token = granted ?? (await this.#sendAcquire(name, holder, duration, { idempotencyKey }));
     Object.assign(claim, { token });
     let { sent } = claim;
     // A failover may have used up most of the duration.
@@ -135,12 +141,25 @@ export class Locks {
   }
 
   /**
+   * Like `tryAcquire`, but does not read the holder, so that a poll is one request.
+   * @param {Key} name
+   * @param {string} holder
+   * @param {number} duration
+   * @param {Options} options
+   */
+  async #sendAcquire(name, holder, duration, options) {
+    if (typeof duration !== "number") throw new TypeError("the duration is a number of milliseconds");
+    const query = { holder, duration: secondsOf(duration) };
+    return Number(await operate(this.#target, "lock/acquire", name, query, options, "token"));
+  }
+
+  /**
    * A refusal does not name the holder. The error stays as it is if the lock is free by now, or cannot be read.
    * @param {Key} name
    * @param {LockHeld} error
    */
-  async #withHolder(name, error) {
-    const state = await this.show(name).catch(() => undefined);
+  async #withHolder(name, error, left = HOLDER_TIMEOUT) {
+    const state = await this.show(name, { timeout: Math.min(left, HOLDER_TIMEOUT) }).catch(() => undefined);
     return state?.holder ? new LockHeld(`${error.message} has the holder ${quote(state.holder)}`) : error;
   }
 }

@@ -235,6 +235,7 @@ test("OutOfBounds names the key and the bounds", async () => {
 
 test("LockHeld names the lock, and the holder if the lock can be read", async () => {
   await locks.tryAcquire("job\n", "alice", 600_000);
+  await assert.rejects(locks.tryAcquire("job\n", "bob", 1000), /^LockHeld: .*'job\\n' in .* has the holder 'alice'/);
   await assert.rejects(locks.lock("job\n", { wait: 0 }), /^LockHeld: .*'job\\n' in .* has the holder 'alice'/);
   const unreadable = failing([undefined, "denied"]).locks();
   await assert.rejects(unreadable.lock("job\n", { wait: 0 }), /^LockHeld: .* in the bucket 'locks'$/);

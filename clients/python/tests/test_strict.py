@@ -308,6 +308,8 @@ def test_out_of_bounds_names_the_key_and_the_bounds(client, name):
 def test_lock_held_names_the_lock_and_the_holder_if_the_lock_can_be_read(proxied, proxy, name):
     locks = proxied.locks(name)
     locks.try_acquire("job\n", "alice", 600)
+    with pytest.raises(LockHeld, match=r"'job\\n' in .* has the holder 'alice'"):
+        locks.try_acquire("job\n", "bob", 600)
     with pytest.raises(LockHeld, match=r"'job\\n' in .* has the holder 'alice'"), locks.lock("job\n", wait=0):
         pass
     fail(proxy, None, "denied")

@@ -22,7 +22,7 @@ from starling._errors import (
 )
 from starling._operations import Key, Operations
 from starling._steps import Sleep, Steps
-from starling._strict_operations import release, renew, show, try_acquire
+from starling._strict_operations import release, renew, send_acquire, with_holder
 
 MAX_RENEWAL_TIMEOUT = 5.0
 
@@ -88,8 +88,8 @@ def acquire(operations: Operations, name: Key, holder: str | None, duration: flo
             return (yield from _acquire_once(operations, name, holder, duration, claim))
         except (LockHeld, LockLost, Unavailable, OutcomeUnknown) as error:
             if (left := end - _now()) <= 0:
-                if isinstance(error, LockHeld) and (rival := (yield from _holder_of(operations, name))):
-                    raise LockHeld(f"{error} has the holder {rival!r}") from None
+                if isinstance(error, LockHeld):
+                    raise (yield from with_holder(operations, name, error)) from None
                 raise
             if isinstance(error, LockHeld | LockLost | RequestForgotten):
                 claim = _Claim()
@@ -112,7 +112,7 @@ def _acquire_once(operations: Operations, name: Key, holder: str, duration: floa
     if claim.token is None:
         if claim.idempotency_key is None:
             claim.sent = _now()
-        claim.token = yield from try_acquire(operations, name, holder, duration, idempotency_key=claim.idempotency_key)
+        claim.token = yield from send_acquire(operations, name, holder, duration, claim.idempotency_key)
     sent = claim.sent
     # A failover may have used up most of the duration.
     if _now() - sent > duration / 3:
@@ -122,15 +122,6 @@ def _acquire_once(operations: Operations, name: Key, holder: str, duration: floa
     if not lease.left():
         raise LockLost("the lock ran out before the answer arrived: raise the duration")
     return lease
-
-
-def _holder_of(operations: Operations, name: Key) -> Steps[str | None]:
-    """A refusal does not name the holder. None if the lock is free by now, or cannot be read."""
-    try:
-        state = yield from show(operations, name)
-    except StarlingError:
-        return None
-    return state.holder if state else None
 
 
 def _now() -> float:

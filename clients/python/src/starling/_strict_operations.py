@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import TypeVar
 
-from starling._errors import LockHeld, OutOfBounds
+from starling._errors import LockHeld, OutOfBounds, StarlingError
 from starling._integrity import Unexpected
 from starling._objects import expect_status, key_bytes
 from starling._operations import Key, Operations, Ttl, seconds_of, strict_identity
@@ -13,6 +13,8 @@ from starling._retry import Request
 from starling._steps import Response, Steps
 
 T = TypeVar("T")
+# The most seconds to read the holder of a lock for an error message.
+HOLDER_TIMEOUT = 1.0
 
 
 @dataclass(frozen=True)
@@ -61,12 +63,37 @@ def try_acquire(
     timeout: float | None = None,
 ) -> Steps[int]:
     """Returns the fencing token, or raises `LockHeld`. Count the seconds of `duration` from before the first call."""
+    deadline = operations.router.deadline(timeout)
+    try:
+        return (yield from send_acquire(operations, name, holder, duration, idempotency_key, timeout))
+    except LockHeld as error:
+        raise (yield from with_holder(operations, name, error, deadline.left())) from None
+
+
+def send_acquire(
+    operations: Operations,
+    name: Key,
+    holder: str,
+    duration: float,
+    idempotency_key: str | None,
+    timeout: float | None = None,
+) -> Steps[int]:
+    """Like `try_acquire`, but does not read the holder, so that a poll is one request."""
     path, query = "lock/acquire", {"holder": holder, "duration": duration}
     steps = _send(operations, path, name, query, idempotency_key, timeout, lambda done: _number_of(done, "token"))
     try:
         return (yield from steps)
     except LockHeld:
         raise LockHeld(f"the lock is held: {_describe(operations, name)}") from None
+
+
+def with_holder(operations: Operations, name: Key, error: LockHeld, left: float = HOLDER_TIMEOUT) -> Steps[LockHeld]:
+    """A refusal does not name the holder. The error stays as it is if the lock is free by now, or cannot be read."""
+    try:
+        state = yield from show(operations, name, timeout=min(left, HOLDER_TIMEOUT))
+    except StarlingError:
+        return error
+    return LockHeld(f"{error} has the holder {state.holder!r}") if state and state.holder else error
 
 
 def renew(operations: Operations, name: Key, token: int, *, timeout: float | None = None) -> Steps[None]:
