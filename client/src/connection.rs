@@ -32,6 +32,8 @@ pub(crate) type Connection = Arc<OpenConnection>;
 
 pub(crate) struct OpenConnection {
     service: DataClient,
+    /// The cluster that the handshake has asked for, if the client knew its cluster then.
+    pub cluster: Option<ClusterId>,
     /// Calls above the node's limit wait here, because the node would reject them.
     pub in_flight: Semaphore,
     /// Set once the node has not understood a bulk call. An upgrade of the node ends the connection.
@@ -183,6 +185,13 @@ impl ConnectionPool {
         self.slot(address).remove(broken)
     }
 
+    /// Removes the connection to this address if it meets the condition. Its calls in flight continue.
+    pub fn remove_if(&self, address: &str, condition: impl FnOnce(&OpenConnection) -> bool) {
+        if let Some(open) = self.established(address).filter(|open| condition(open)) {
+            self.remove(address, &open);
+        }
+    }
+
     fn slot(&self, address: &str) -> Arc<Slot> {
         let mut slots = lock(&self.slots);
         Arc::clone(slots.entry(address.to_owned()).or_default())
@@ -213,7 +222,7 @@ impl Dialler {
             let hello = Hello::of_client(Class::Data, self.cluster);
             let (stream, welcome) = dial(&*self.network, &self.address, &hello, DIAL_TIMEOUT).await?;
             let carry = |node, liveness, calls| self.carry(node, liveness, calls);
-            Ok(connection_over(stream, welcome.protocol, carry))
+            Ok(connection_over(stream, welcome.protocol, hello.cluster, carry))
         }
         .boxed()
     }
@@ -249,6 +258,7 @@ impl Dialler {
 fn connection_over<F>(
     stream: impl ByteStream,
     protocol: u16,
+    cluster: Option<ClusterId>,
     carry: impl FnOnce(DataClient, Arc<Liveness>, BoxFuture<'static, ()>) -> F,
 ) -> Connection
 where
@@ -258,7 +268,7 @@ where
     let (service, calls) = spawn_client(Watched::new(stream, &liveness), protocol);
     let task = tokio::spawn(carry(service.clone(), Arc::clone(&liveness), calls.boxed())).abort_handle();
     let in_flight = Semaphore::new(calls_at_once(Class::Data));
-    Arc::new(OpenConnection { service, in_flight, lacks_bulk: AtomicBool::new(false), liveness, task })
+    Arc::new(OpenConnection { service, cluster, in_flight, lacks_bulk: AtomicBool::new(false), liveness, task })
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -275,7 +285,7 @@ mod tests {
     async fn the_replacement_of_a_broken_connection_stays_when_another_request_reports_the_broken_one() {
         let connection = || {
             let (stream, _other_end) = tokio::io::duplex(64);
-            connection_over(stream, PROTOCOLS.newest, |_, _, _| std::future::pending())
+            connection_over(stream, PROTOCOLS.newest, None, |_, _, _| std::future::pending())
         };
         let slot = Slot::default();
         let (broken, fresh) = (slot.put(connection()), connection());

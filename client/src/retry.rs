@@ -242,6 +242,17 @@ impl Retry {
         self.round.waiting.push_front(address);
     }
 
+    /// Sends the next attempt to this seed, in place of the unreachable member that has just failed. This retry is free,
+    /// unless a node may still be working on the request.
+    pub fn fall_back_to(&mut self, seed: String) {
+        if self.round.missed_quorum {
+            return;
+        }
+        self.is_costly &= self.uncertain > 0;
+        self.round.waiting.retain(|address| *address != seed);
+        self.round.waiting.push_front(seed);
+    }
+
     /// Records an attempt whose answer is no longer needed.
     pub fn abandon_attempt(&mut self) {
         self.uncertain += 1;

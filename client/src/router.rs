@@ -5,6 +5,7 @@
 //! `recovery.rs`), and writes pass over a node that is much slower than the others (`slow_nodes.rs`).
 //! `retry.rs` decides when another node is tried and when the request fails; `refresh.rs` keeps the map
 //! of the cluster up to date. `bulk/` does the same for many requests in one call, and `hedge.rs` for strict keys.
+//! While the members cannot be reached, requests go to the seeds (`seeds.rs`).
 //!
 //! An attempt has one timeout for both dialling and the answer; the transfer of long messages does not count. The call
 //! itself carries the deadline of the whole request, so a slow node may still finish the write. The retry then finds
@@ -18,6 +19,7 @@ pub(crate) mod bulk;
 mod hedge;
 mod recovery;
 mod refresh;
+mod seeds;
 mod slow_nodes;
 
 use std::pin::pin;
@@ -32,7 +34,7 @@ use starling_core::name::ObjectKey;
 use starling_core::options::NoOptions;
 use starling_proto::calls::{not_understood, undecodable_answer};
 use starling_proto::data::RequestError;
-use starling_proto::hello::HelloError;
+use starling_proto::hello::{HelloError, HelloRefused};
 use starling_proto::network::Network;
 use starling_proto::trace::Trace;
 use starling_proto::{CallContext, MAX_TIMEOUT, RpcError, call_within, deadline_in};
@@ -117,7 +119,17 @@ impl Router {
         timeout: Duration,
     ) -> Result<Router, ClientError> {
         let (pool, deadline) = (ConnectionPool::new(network), deadline_in(timeout));
-        let layout = first_answer(seeds.clone(), deadline, |seed| fetch_layout(&pool, seed, None, timeout)).await?;
+        let ask = |seed: String| async {
+            match pool.get(&seed, None).await {
+                Ok(_) => fetch_layout(&pool, seed, None, timeout).await,
+                // The only seed may be a load balancer, whose next connection leads to another node.
+                Err(error @ HelloError::NotWelcome(HelloRefused::Stopping)) if seeds.len() == 1 => {
+                    Err(NoAnswer::NotYet(error.to_string()))
+                }
+                Err(error) => Err(NoAnswer::of_dial(&error, &seed)),
+            }
+        };
+        let layout = first_answer(seeds.clone(), deadline, ask).await?;
         Ok(Router::new(pool, seeds, layout))
     }
 
@@ -212,7 +224,7 @@ impl Router {
                     let call = |node, context| call(node, context, uncertain);
                     match self.attempt(request, &address, live_since, until, &call).await {
                         Ok(answer) => return Ok(Reply { answer, via: address, uncertain }),
-                        Err(error) => retry.failed(address, error),
+                        Err(error) => self.note_failure(&mut retry, &request.target, address, error),
                     }
                 }
                 Step::Pause { until, refresh } => {
@@ -310,6 +322,7 @@ impl Router {
 
     /// Handles an error that the node returned.
     async fn request_failed(&self, error: RequestError, address: &str, deadline: Instant) -> AttemptError {
+        self.leave_seed_after(&error, address);
         self.refresh_for_new_replicas(&error, deadline).await;
         let unreached_primaries = self.unreached_primaries(&error);
         let (mut error, avoid_for) = classify(error, address);
@@ -394,6 +407,11 @@ impl Router {
         };
         let (avoided, now) = (lock(&self.avoided), Instant::now());
         addresses.sort_by_key(|address| avoided.contains(address, now));
+        let first_avoided = addresses.partition_point(|address| !avoided.contains(address, now));
+        drop(avoided);
+        if first_avoided < addresses.len() {
+            addresses.splice(first_avoided..first_avoided, self.needed_seeds());
+        }
         addresses
     }
 

@@ -64,6 +64,11 @@ impl AvoidedNodes {
         }
     }
 
+    /// Whether the node could not be reached or did not answer, and has answered no probe since.
+    pub fn is_unreachable(&self, address: &str) -> bool {
+        matches!(self.0.get(address), Some(Avoided::UntilItAnswers { .. }))
+    }
+
     /// The addresses in the list whose probe is due now.
     pub fn take_due_probes(&mut self, addresses: &[String], now: Instant) -> Vec<String> {
         let mut is_due = |address: &&String| match self.0.get_mut(*address) {

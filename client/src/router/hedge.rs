@@ -138,7 +138,7 @@ impl Router {
             };
             match result {
                 Ok(answer) => return Ok(Reply { answer, via: address, uncertain: retry.uncertain() }),
-                Err(error) => retry.failed(address, error),
+                Err(error) => self.note_failure(&mut retry, &request.target, address, error),
             }
         }
     }

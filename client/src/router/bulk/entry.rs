@@ -87,7 +87,7 @@ impl<Q: BulkRequest> Entry<Q> {
                 retry
             }
         };
-        retry.failed(address.to_owned(), error);
+        self.client.router.note_failure(&mut retry, &Target::AnyNode, address.to_owned(), error);
         self.retrying = Some(Box::new(Retrying { retry, allowance }));
     }
 
