@@ -128,7 +128,7 @@ pub use keys::Keys;
 pub use listing::Listing;
 pub use locks::{Acquire, LockGuard, Locks};
 pub use many::{DEFAULT_BULK_CONCURRENCY, DEFAULT_CONCURRENCY, KeyedRequest, Many};
-pub use put::{Delete, MAX_PAYLOAD_BYTES, Put, Stored};
+pub use put::{Delete, MAX_PAYLOAD_BYTES, Put, Stored, new_request_id};
 pub use router::bulk::Batcher;
 /// Only the types named under [Stability](crate#stability) are stable. The rest of `core` can change in any release.
 pub use starling_core as core;

@@ -1,6 +1,7 @@
 //! Locks with fencing tokens: the single calls, and waiting for a lock. `locks/guard.rs` keeps a lock.
 
 mod guard;
+mod lease_time;
 
 use std::future::IntoFuture;
 use std::ops::Range;
@@ -11,15 +12,19 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use starling_core::ids::RequestId;
 use starling_core::name::BucketType;
-use starling_core::strict::Operation;
+use starling_core::strict::{Lock, Operation};
+use starling_proto::strict::LOCK_HELD;
 
 pub use self::guard::LockGuard;
+use self::lease_time::LeaseTime;
 use crate::{Bucket, Client, ClientError, Error, ErrorKind, Put};
 
 const DEFAULT_DURATION: Duration = Duration::from_secs(15);
 const DEFAULT_WAIT: Duration = Duration::from_secs(60);
 /// The pause between two tries to acquire or renew a lock.
 const POLL_MILLIS: Range<u64> = 25..250;
+/// The longest time to read the holder of a lock for an error message.
+const HOLDER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A bucket of locks.
 #[derive(Clone)]
@@ -46,6 +51,8 @@ impl Locks {
 
     /// Tries once to acquire a lock, and returns its fencing token. Count the duration from before this call.
     ///
+    /// This is a single request, so its error names only the lock. [`Locks::lock`] also reads who the holder is.
+    ///
     /// # Errors
     /// [`ErrorKind::LockHeld`], even if the holder has the same label. Otherwise the errors of a put.
     pub async fn try_acquire(
@@ -54,7 +61,11 @@ impl Locks {
         holder: impl Into<String>,
         duration: Duration,
     ) -> Result<u64, Error> {
-        self.call(name.into(), Operation::Acquire { holder: holder.into(), duration }).send().await?.number()
+        let name: Bytes = name.into();
+        match self.call(name.clone(), Operation::Acquire { holder: holder.into(), duration }).send().await {
+            Err(error) if error.kind() == ErrorKind::LockHeld => Err(self.held(&name, None)),
+            stored => stored?.number(),
+        }
     }
 
     /// Keeps a lock for its duration again. Count the duration from before this call.
@@ -81,6 +92,19 @@ impl Locks {
     fn call(&self, name: Bytes, operation: Operation) -> Put {
         self.bucket.put(name, Bytes::new()).operation(operation)
     }
+
+    /// A refusal does not name the holder. None if the lock is free by now, or cannot be read.
+    async fn holder_of(&self, name: Bytes) -> Option<String> {
+        let read = self.bucket.get(name).timeout(self.bucket.client.timeout.min(HOLDER_TIMEOUT)).send().await.ok()?;
+        serde_json::from_slice::<Lock>(read.values().next()?).ok()?.holder
+    }
+
+    fn held(&self, name: &[u8], holder: Option<String>) -> Error {
+        let (name, bucket) = (String::from_utf8_lossy(name), self.bucket.name.as_str());
+        let holder = holder.map(|holder| format!(" has the holder {holder:?}")).unwrap_or_default();
+        let message = format!("the lock is held: {name:?} in the bucket {bucket:?}{holder}");
+        Error::with_code(ClientError::Invalid(message), LOCK_HELD.to_owned())
+    }
 }
 
 /// A request for a lock. Set its options, and send it with `.await`. Waiting clients get the lock in no particular order.
@@ -105,7 +129,7 @@ impl Acquire {
     }
 
     /// How long to keep trying; 60 s by default, and zero tries once. Then the result is the last error, usually
-    /// [`ErrorKind::LockHeld`].
+    /// [`ErrorKind::LockHeld`]. Reading the holder for that error takes up to 1 s more.
     pub fn wait(self, wait: Duration) -> Acquire {
         Acquire { wait, ..self }
     }
@@ -118,6 +142,9 @@ impl Acquire {
                 Err(error) => error,
             };
             let (kind, left) = (error.kind(), self.wait.saturating_sub(began.elapsed()));
+            if left.is_zero() && kind == ErrorKind::LockHeld {
+                return Err(self.locks.held(&self.name, self.locks.holder_of(self.name.clone()).await));
+            }
             if left.is_zero() || !(kind.is_temporary() || matches!(kind, ErrorKind::LockHeld | ErrorKind::LockLost)) {
                 return Err(error);
             }
@@ -127,12 +154,12 @@ impl Acquire {
 
     /// Returns the token, and the start of the lease. `unknown` is an earlier try that may have got the lock, with its time.
     /// That try is repeated, because a new try would have to wait for its lease.
-    async fn try_once(&self, unknown: &mut Option<(RequestId, Instant)>) -> Result<(u64, Instant), Error> {
+    async fn try_once(&self, unknown: &mut Option<(RequestId, LeaseTime)>) -> Result<(u64, LeaseTime), Error> {
         let acquire = Operation::Acquire { holder: self.holder.clone(), duration: self.duration };
         let put = self.locks.call(self.name.clone(), acquire);
         let (put, since) = match *unknown {
             Some((id, since)) => (put.request(id), since),
-            None => (put, Instant::now()),
+            None => (put, LeaseTime::now()),
         };
         let id = put.request_id();
         let result = self.acquire(put, since).await;
@@ -141,13 +168,13 @@ impl Acquire {
         result
     }
 
-    async fn acquire(&self, put: Put, since: Instant) -> Result<(u64, Instant), Error> {
+    async fn acquire(&self, put: Put, since: LeaseTime) -> Result<(u64, LeaseTime), Error> {
         let token = put.send().await?.number()?;
-        if since.elapsed() < self.duration / 3 {
+        if !since.plus(self.duration / 3).has_passed() {
             return Ok((token, since));
         }
         // The answer was slow, so little or nothing is left of the lease.
-        let since = Instant::now();
+        let since = LeaseTime::now();
         let renew = self.locks.call(self.name.clone(), Operation::Renew { token });
         renew.timeout(self.locks.bucket.client.timeout.min(self.duration / 2)).send().await.map(|_| (token, since))
     }

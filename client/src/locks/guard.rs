@@ -7,8 +7,8 @@ use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
-use tokio::time::{sleep_until, timeout_at};
 
+use super::lease_time::LeaseTime;
 use super::{Locks, poll_pause};
 use crate::{Error, ErrorKind};
 
@@ -19,7 +19,7 @@ use crate::{Error, ErrorKind};
 #[must_use = "dropping the guard releases the lock"]
 pub struct LockGuard {
     lease: Lease,
-    valid_until: watch::Receiver<Instant>,
+    valid_until: watch::Receiver<LeaseTime>,
     renewals: AbortHandle,
     /// The runtime on which a drop releases the lock. None if a drop must not release it.
     releases_on: Option<Handle>,
@@ -34,9 +34,9 @@ struct Lease {
 }
 
 impl LockGuard {
-    pub(super) fn new(locks: Locks, name: Bytes, token: u64, duration: Duration, since: Instant) -> LockGuard {
+    pub(super) fn new(locks: Locks, name: Bytes, token: u64, duration: Duration, since: LeaseTime) -> LockGuard {
         let lease = Lease { locks, name, token, duration };
-        let (extend, valid_until) = watch::channel(since + duration);
+        let (extend, valid_until) = watch::channel(since.plus(duration));
         let renewals = tokio::spawn(lease.clone().renew_until_lost(since, extend)).abort_handle();
         LockGuard { lease, valid_until, renewals, releases_on: Some(Handle::current()) }
     }
@@ -48,8 +48,10 @@ impl LockGuard {
     }
 
     /// When the lease ends unless it is renewed. Once this time has passed, the lock stays lost.
+    ///
+    /// An [`Instant`] stands still while the machine is suspended. So on Linux and macOS, a suspend makes this time earlier.
     pub fn valid_until(&self) -> Instant {
-        *self.valid_until.borrow()
+        self.valid_until.borrow().instant()
     }
 
     /// Waits until the lock is lost: the lease has ended, or the cluster has refused a renewal.
@@ -91,13 +93,19 @@ impl fmt::Debug for LockGuard {
 }
 
 impl Lease {
-    async fn renew_until_lost(self, mut since: Instant, valid_until: watch::Sender<Instant>) {
-        while let Ok(Some(sent)) = timeout_at((since + self.duration).into(), self.renew(since)).await {
+    async fn renew_until_lost(self, mut since: LeaseTime, valid_until: watch::Sender<LeaseTime>) {
+        loop {
+            let sent = tokio::select! {
+                biased;
+                () = since.plus(self.duration).wait() => None,
+                sent = self.renew(since) => sent,
+            };
+            let Some(sent) = sent else { break };
             // The time is read under the channel's lock, so that nobody sees an ended lease come back.
             let is_in_time = valid_until.send_if_modified(|until| {
-                let is_in_time = Instant::now() < *until;
+                let is_in_time = !until.has_passed();
                 if is_in_time {
-                    *until = sent + self.duration;
+                    *until = sent.plus(self.duration);
                 }
                 is_in_time
             });
@@ -106,19 +114,19 @@ impl Lease {
             }
             since = sent;
         }
-        valid_until.send_modify(|until| *until = Instant::now().min(*until));
+        valid_until.send_modify(|until| *until = if until.has_passed() { *until } else { LeaseTime::now() });
     }
 
     /// Returns when the successful renewal was sent, or `None` if the lock is lost.
-    async fn renew(&self, since: Instant) -> Option<Instant> {
-        let mut due = since + self.duration / 3;
+    async fn renew(&self, since: LeaseTime) -> Option<LeaseTime> {
+        let mut due = since.plus(self.duration / 3);
         loop {
-            sleep_until(due.into()).await;
-            let sent = Some(Instant::now()).filter(|now| *now < since + self.duration)?;
+            due.wait().await;
+            let sent = (!since.plus(self.duration).has_passed()).then(LeaseTime::now)?;
             match self.locks.renew(self.name.clone(), self.token).await {
                 Ok(()) => return Some(sent),
                 Err(error) if error.kind() == ErrorKind::LockLost => return None,
-                Err(_) => due = Instant::now() + poll_pause(),
+                Err(_) => due = LeaseTime::now().plus(poll_pause()),
             }
         }
     }

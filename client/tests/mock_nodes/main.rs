@@ -9,5 +9,8 @@ mod node;
 mod regions;
 mod ring;
 mod ring_change;
+mod stale_names;
 mod strict;
+#[cfg(target_os = "linux")]
+mod suspend;
 mod versions;

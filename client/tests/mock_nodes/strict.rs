@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use starling_client::{ClientError, ErrorKind};
+use starling_client::{ClientError, ErrorKind, new_request_id};
 use starling_core::condition::{Condition, ConditionNotMet};
 use starling_core::ids::RequestId;
 use starling_proto::data::RequestError;
@@ -60,6 +60,15 @@ async fn a_verdict_after_an_unanswered_attempt_is_not_definite_for_an_id_without
     let cluster = cluster(2, PATIENCE, |number, call| not_met(call).filter(|_| number > 0)).await;
     let error = cluster.client.strict("b").unwrap().put("k", "v").request(RequestId(7)).send().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::OutcomeUnknown);
+}
+
+#[tokio::test]
+async fn an_id_that_was_made_before_the_call_gets_a_definite_verdict() {
+    let cluster = cluster(2, PATIENCE, |number, call| not_met(call).filter(|_| number > 0)).await;
+    let id = new_request_id();
+    let error = cluster.client.strict("b").unwrap().put("k", "v").request(id).send().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::ConditionNotMet);
+    assert!(cluster.calls().iter().all(|call| call.ids == [id] && !call.has_first_attempt));
 }
 
 #[tokio::test]

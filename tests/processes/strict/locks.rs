@@ -119,11 +119,16 @@ async fn a_command_outlasts_the_duration_and_is_stopped_when_renewals_fail() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_guard_releases_its_lock_when_dropped_and_reports_a_loss() {
+async fn a_guard_is_named_to_rivals_releases_its_lock_when_dropped_and_reports_a_loss() {
     let mut cluster = Cluster::start(1).await;
     let locks = cluster.patient_client().await.locks("locks").unwrap();
     let lock = |seconds| locks.lock("job").duration(Duration::from_secs(seconds));
-    drop(lock(3600).await.unwrap());
+    let first = lock(3600).holder("alice").await.unwrap();
+    let held = r#"the lock is held: "job" in the bucket "locks""#;
+    let error = lock(3).wait(Duration::ZERO).await.unwrap_err();
+    assert_eq!((error.kind(), error.to_string()), (ErrorKind::LockHeld, format!(r#"{held} has the holder "alice""#)));
+    assert_eq!(locks.try_acquire("job", "bob", Duration::from_secs(3)).await.unwrap_err().to_string(), held);
+    drop(first);
     let refused = lock(3).await.unwrap();
     locks.release("job", refused.token()).await.unwrap();
     refused.lost().await;
