@@ -19,7 +19,7 @@ from cluster import ROOT, WAIT_LIMIT, Cluster, eventually
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
     with Cluster(1, "--replica-timeout", "30s", "--request-timeout", "60s") as cluster:
-        for bucket in ["orders", "piped", "carts", "cut"]:
+        for bucket in ["orders", "piped", "carts", "cut", "killed"]:
             cluster.run("bucket", "set", bucket, "--feed", "on")
         yield cluster
 
@@ -61,6 +61,17 @@ def test_exec_saves_the_cursor_only_after_its_command_has_read_everything_and_su
     assert "pipe" not in done.stderr
     cluster.run(*watch, "false")
     assert cluster.run("watch", "orders", "--until-caught-up", "--exec", "cat", check=False).returncode == 2
+
+
+def test_the_command_of_a_killed_watch_keeps_other_consumers_away_until_it_ends(cluster: Cluster) -> None:
+    watch = ["watch", "killed", "--from", "start", "--cursor-file", "cursor", "--until-caught-up", "--exec"]
+    Path("working").touch()
+    try:
+        cluster.run(*watch, "exec >&- 2>&-; kill -9 $PPID; while [ -e working ]; do sleep 0.05; done", check=False)
+        assert "is in use" in cluster.run(*watch, "cat", check=False).stderr
+    finally:
+        Path("working").unlink()
+    eventually("the next consumer starts", lambda: cluster.run(*watch, "cat", check=False).returncode == 0)
 
 
 def test_a_cursor_file_with_a_pipe_warns_people_but_not_a_program_that_reads_json(cluster: Cluster) -> None:

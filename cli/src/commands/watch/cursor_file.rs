@@ -1,9 +1,10 @@
 //! The file of `--cursor-file`. It has the cursor on one line.
 
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
+use rustix::io::{FdFlags, fcntl_setfd};
 use starling_client::watch::Cursor;
 use starling_core::feed::MAX_CURSOR_BYTES;
 
@@ -18,6 +19,10 @@ pub struct CursorFile {
     temporary: PathBuf,
 }
 
+/// Keeps other consumers away from a cursor file. The commands of `--exec` inherit the lock. So a command that outlives a
+/// killed `watch` cannot store its old page after a later consumer has stored a newer one.
+pub struct ConsumerLock(File);
+
 impl CursorFile {
     /// Checks that a cursor can be saved, before any event is printed.
     pub fn open(path: &Path) -> Result<CursorFile, Failure> {
@@ -28,7 +33,9 @@ impl CursorFile {
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(".tmp");
         let file = CursorFile { path: path.to_owned(), temporary: temporary.into() };
-        match File::create(&file.temporary).and_then(|_| fs::remove_file(&file.temporary)) {
+        // A running consumer may be using the temporary file.
+        let probe = file.temporary.with_added_extension(std::process::id().to_string());
+        match File::create(&probe).and_then(|_| fs::remove_file(&probe)) {
             Ok(()) => Ok(file),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 Err(Failure::usage(format!("the directory of the cursor file {} does not exist", path.display()))
@@ -36,6 +43,22 @@ impl CursorFile {
             }
             Err(error) => Err(file.cannot("write", &error)),
         }
+    }
+
+    pub fn lock(&self) -> Result<ConsumerLock, Failure> {
+        let path = self.path.with_added_extension("lock");
+        let file =
+            File::options().create(true).append(true).open(&path).map_err(|error| self.cannot("lock", &error))?;
+        file.try_lock().map_err(|error| match error {
+            TryLockError::WouldBlock => Failure::failed(format!("the cursor file {} is in use", self.path.display()))
+                .hint(format!(
+                    "another `watch --exec`, or its command, still runs: `fuser {}` lists them",
+                    path.display()
+                )),
+            TryLockError::Error(error) => self.cannot("lock", &error),
+        })?;
+        fcntl_setfd(&file, FdFlags::empty()).map_err(|error| self.cannot("lock", &error.into()))?;
+        Ok(ConsumerLock(file))
     }
 
     /// None if the file does not exist. A file without a cursor is an error, because beginning elsewhere would skip events.
@@ -72,6 +95,13 @@ impl CursorFile {
 
     fn cannot(&self, verb: &str, error: &io::Error) -> Failure {
         Failure::io(format_args!("{verb} the cursor file {}", self.path.display()), error)
+    }
+}
+
+/// Closing the file would not be enough if a command has left a daemon behind.
+impl Drop for ConsumerLock {
+    fn drop(&mut self) {
+        drop(self.0.unlock());
     }
 }
 

@@ -65,8 +65,8 @@ pub struct WatchArgs {
     /// Keep the cursor in this file. If the file exists, continue from its cursor and ignore --from
     #[arg(long, value_name = "FILE")]
     cursor_file: Option<PathBuf>,
-    /// Run this shell command for each page, with the events on its standard input. Save the cursor only if the command
-    /// reads all events and exits with 0; otherwise exit with 1
+    /// Run this command with /bin/sh for each page, with the events on its standard input. Save the cursor only if the command
+    /// reads all events and exits with 0; otherwise exit with 1. Needs --cursor-file
     #[arg(long, value_name = "COMMAND", requires = "cursor_file")]
     exec: Option<OsString>,
     /// Only these partitions, such as 0-31, so that several consumers can share the bucket [default: all]
@@ -89,6 +89,7 @@ enum Start {
 
 pub async fn run(args: WatchArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let file = args.cursor_file.as_deref().map(CursorFile::open).transpose()?;
+    let _lock = file.as_ref().filter(|_| args.exec.is_some()).map(CursorFile::lock).transpose()?;
     let saved = file.as_ref().map(CursorFile::read).transpose()?.flatten();
     let session = Session::open(global, args.timeout).await?;
     let start = saved.map_or_else(|| args.from.clone(), Start::After);
