@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 /// Timers stop during a suspend, so a wait reads the clocks at least this often.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A point in time that comes closer during a suspend, unlike an [`Instant`].
+/// A deadline that counts suspended time, unlike an [`Instant`].
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LeaseTime {
     start: Instant,

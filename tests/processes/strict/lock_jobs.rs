@@ -107,6 +107,13 @@ async fn a_child_that_ignores_an_interrupt_or_a_hangup_gets_sigterm() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_child_that_outlives_the_command_is_reported() {
+    let (_cluster, cli) = Cli::with_nodes(1).await;
+    let notes = cli.0.run(&["lock", "run", "job", "--", "sh", "-c", "sleep 300 &"]).stderr;
+    assert!(notes.contains("1 of the job's processes outlived the command"), "{notes}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_paused_job_is_reported_and_keeps_its_lock() {
     let (_cluster, cli) = Cli::with_nodes(1).await;
     let mut command = lock_run(&cli, "job --duration 1h", "echo $$ >pid; kill -STOP $$");

@@ -19,7 +19,6 @@ use starling_client::{Error, LockGuard, Locks};
 use starling_core::name::{BucketName, BucketType};
 use starling_core::strict::Operation;
 
-use self::lease_clock::LeaseClock;
 use self::supervisor::Job;
 use crate::args::{Global, key_parser, parse_duration};
 use crate::connect::session::Session;
@@ -139,8 +138,8 @@ pub async fn run(args: LockArgs, global: &Global, out: &Out) -> Result<ExitCode,
             if grace > MAX_GRACE {
                 return Err(Failure::usage("--grace can be at most 1h"));
             }
-            let (clock, guard) = LeaseClock::start(acquire.duration, acquire.guard(global)).await;
-            return supervisor::run(&Job { command, grace }, guard?, clock, out).await;
+            let guard = acquire.guard(global).await?;
+            return supervisor::run(&Job { command, grace }, guard, acquire.duration, out).await;
         }
         LockCommand::Show(lock) => return show(lock, global, out).await,
         LockCommand::Acquire(acquire) => {

@@ -18,7 +18,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::descendants::Descendants;
-use super::lease_clock::LeaseClock;
+use super::lease_clock::lease_end;
 use super::schedule::Schedule;
 use super::signals::{self, FORWARDED};
 use super::watchdog::{self, Cause, Outcome, Update};
@@ -38,8 +38,8 @@ pub struct Job {
     pub grace: Duration,
 }
 
-pub async fn run(job: &Job, guard: LockGuard, clock: LeaseClock, out: &Out) -> Result<ExitCode, Failure> {
-    let Outcome { cause, stopped } = supervise(job, &guard, clock, out)
+pub async fn run(job: &Job, guard: LockGuard, duration: Duration, out: &Out) -> Result<ExitCode, Failure> {
+    let Outcome { cause, stopped } = supervise(job, &guard, duration, out)
         .await
         .unwrap_or_else(|error| Outcome { cause: Cause::Failed(error.to_string()), stopped: Ok(()) });
     if let Err(survivors) = stopped {
@@ -48,11 +48,18 @@ pub async fn run(job: &Job, guard: LockGuard, clock: LeaseClock, out: &Out) -> R
     }
     let released = guard.release().await;
     let status = match cause {
-        Cause::Exited(status) => ExitStatus::from_raw(status),
+        Cause::Exited { status, leftovers } => {
+            if leftovers > 0 {
+                out.warn(format!("{leftovers} of the job's processes outlived the command, and had to be stopped; in a script, `wait` lets them finish"));
+            }
+            ExitStatus::from_raw(status)
+        }
         Cause::LostBeforeStart => return Err(lost("not started")),
         Cause::Lost => return Err(lost("stopped")),
         Cause::Failed(error) => {
-            return Err(Failure::failed(format!("cannot run {}: {error}", job.command[0].display())));
+            return Err(Failure::failed(format!("cannot run {}: {error}", job.command[0].display())).hint(
+                "the command runs without a shell: a script needs a `#!` line, and a pipeline needs `sh -c '…'`",
+            ));
         }
     };
     if let Err(error) = released {
@@ -64,12 +71,12 @@ pub async fn run(job: &Job, guard: LockGuard, clock: LeaseClock, out: &Out) -> R
 }
 
 /// An error means that no process was started.
-async fn supervise(job: &Job, guard: &LockGuard, mut clock: LeaseClock, out: &Out) -> io::Result<Outcome> {
+async fn supervise(job: &Job, guard: &LockGuard, duration: Duration, out: &Out) -> io::Result<Outcome> {
     let (mut signals, mut exits) = (signals::catch(&FORWARDED)?, signal(SignalKind::child())?);
     let descendants = Descendants::follow()?;
-    let schedule = Schedule::new(clock.duration, job.grace, clock.end(guard.valid_until()));
+    let schedule = Schedule::new(duration, job.grace, lease_end(guard));
     let (mut watchdog, socket) = start_watchdog(job, guard.token(), &schedule)?;
-    let (mut loss, mut reports) = (pin!(guard.lost().fuse()), interval(clock.duration / REPORTS));
+    let (mut loss, mut reports) = (pin!(guard.lost().fuse()), interval(duration / REPORTS));
     reports.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut pauses = pin!(warn_of_pauses(&descendants, out));
     while let Ok(None) = watchdog.try_wait() {
@@ -78,7 +85,7 @@ async fn supervise(job: &Job, guard: &LockGuard, mut clock: LeaseClock, out: &Ou
         let update = tokio::select! {
             Some(caught) = signals.next() => Update::Signal { number: caught.as_raw(), is_typed: signals::is_typed(caught) },
             () = &mut loss => Update::LeaseEnds(Duration::ZERO),
-            _ = reports.tick() => Update::LeaseEnds(clock.end(guard.valid_until())),
+            _ = reports.tick() => Update::LeaseEnds(lease_end(guard)),
             _ = exits.recv() => continue,
             never = &mut pauses => match never {},
         };
@@ -89,7 +96,7 @@ async fn supervise(job: &Job, guard: &LockGuard, mut clock: LeaseClock, out: &Ou
     Ok(outcome.unwrap_or_else(|| {
         let stopped = descendants.kill();
         out.warn(format!("the process {} has died, so the job got SIGKILL", watchdog::NAME));
-        Outcome { cause: Cause::Exited(Signal::KILL.as_raw()), stopped }
+        Outcome { cause: Cause::Exited { status: Signal::KILL.as_raw(), leftovers: 0 }, stopped }
     }))
 }
 
@@ -132,7 +139,7 @@ fn not_stopped(cause: &Cause, survivors: &[i32]) -> Failure {
     let message = format!("the job is still running, because SIGKILL did not end {pids}");
     let failure = match cause {
         Cause::Lost | Cause::LostBeforeStart => Failure::new(Kind::LockLost, format!("{LOST}; {message}")),
-        Cause::Exited(_) | Cause::Failed(_) => Failure::failed(message),
+        Cause::Exited { .. } | Cause::Failed(_) => Failure::failed(message),
     };
     failure.hint("stop the job yourself, because the lock is no longer renewed; for a job that needs sudo, put sudo before `starling`")
 }
@@ -143,7 +150,7 @@ mod tests {
 
     #[test]
     fn a_job_with_survivors_is_reported_as_running_and_never_as_a_success() {
-        for (cause, code) in [(Cause::Lost, 9), (Cause::Exited(0), 1)] {
+        for (cause, code) in [(Cause::Lost, 9), (Cause::Exited { status: 0, leftovers: 0 }, 1)] {
             let failure = not_stopped(&cause, &[7, 8]);
             assert_eq!(failure.kind.code(), code);
             assert!(failure.message.ends_with("still running, because SIGKILL did not end pid 7, pid 8"));

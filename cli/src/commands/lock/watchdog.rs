@@ -47,8 +47,11 @@ pub struct Outcome {
 
 #[derive(Serialize, Deserialize)]
 pub enum Cause {
-    /// The command has ended with this wait status.
-    Exited(i32),
+    /// The command has ended with this wait status. It has left `leftovers` processes behind, which got SIGTERM for that reason.
+    Exited {
+        status: i32,
+        leftovers: usize,
+    },
     LostBeforeStart,
     Lost,
     Failed(String),
@@ -88,13 +91,14 @@ fn run(command: &mut Command, job: &Descendants, mut schedule: Schedule, socket:
     survive_signals()?;
     let Step::WaitUntil(_) = schedule.step(boot_time()) else { return Ok(Cause::LostBeforeStart) };
     let events = listen(start(command)?, socket.try_clone()?)?;
-    let (mut status, mut has_ended) = (None, false);
+    let (mut status, mut has_ended, mut leftovers) = (None, false, 0);
     loop {
         let now = boot_time();
         let timeout = match schedule.step(now) {
             _ if has_ended => break,
             Step::Kill => break,
             Step::Terminate => {
+                leftovers = job.list().len();
                 signal(job, Signal::TERM, None);
                 continue;
             }
@@ -120,7 +124,7 @@ fn run(command: &mut Command, job: &Descendants, mut schedule: Schedule, socket:
             Event::JobEnded => has_ended = true,
         }
     }
-    Ok(status.filter(|_| !schedule.is_lost()).map_or(Cause::Lost, Cause::Exited))
+    Ok(status.filter(|_| !schedule.is_lost()).map_or(Cause::Lost, |status| Cause::Exited { status, leftovers }))
 }
 
 /// Uses handlers, because the command would inherit ignored signals.
