@@ -220,3 +220,17 @@ async fn the_doctor_names_a_full_set_and_does_not_advise_to_resolve_it() {
         assert!(doctor.contains(expected) && !doctor.contains("--resolve"), "{doctor}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_notices_an_extended_ttl_of_an_equal_value() {
+    let (_cluster, cli) = Cli::with_nodes(1).await;
+    cli.json(0, "sets add copies alice figs --ttl 1h");
+    cli.json(0, "sets add carts alice figs --ttl 1h");
+    cli.json(0, "sets add carts alice figs --ttl 30d --extend-ttl");
+    let import = format!("import copies {} --type sets", cli.export("carts", "sets"));
+    assert_eq!(cli.json(1, &format!("{import} --verify"))["different"], 1);
+    assert_eq!(cli.json(0, &format!("{import} --replace"))["stored"], 1);
+    let expiry = |bucket| text(&cli.json(0, &format!("sets get {bucket} alice"))["expires_at"]).to_owned();
+    cli.json(0, "sets add later alice figs --ttl 29d");
+    assert!(expiry("copies") > expiry("later"));
+}

@@ -61,7 +61,8 @@ impl Fingerprint {
         if others.len() == 0 {
             return self.clone();
         }
-        let path = format!("{} or another of the {} files", self.path.display(), others.len() + 1).into();
+        // The name leaves out the number of files, so that a longer list still finds the checkpoint, and is refused.
+        let path = format!("{} or a later file", self.path.display()).into();
         let (mut size, mut hash) = (self.size, Xxh3::new());
         hash.update(self.hash.as_bytes());
         for other in others {

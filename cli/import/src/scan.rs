@@ -130,7 +130,7 @@ fn not_text(input: &Input, reason: NotText) -> ImportError {
                 "save the sheet as CSV, or unpack the archive, and import that".to_owned()
             }
             NotText::Gzip | NotText::Tar => "unpack it, and import its content".to_owned(),
-            NotText::Binary => "have its program write csv or JSON, and import that".to_owned(),
+            NotText::Binary => "have its program write csv or JSON, and import that; for xz or bzip2, pipe `xzcat` or `bzcat` into `starling import BUCKET -`".to_owned(),
             NotText::Utf32 => format!("`iconv -f UTF-32 -t UTF-8 {path} | starling import BUCKET -` imports it"),
         },
     )

@@ -168,6 +168,8 @@ async fn export_to_stdout(args: &ExportArgs, session: &Session, header: &Header)
         Some(compressor) => compressor,
         None => &mut stdout,
     };
+    // After this, the output of a failed export is a truncated stream, which readers refuse, and never an empty input.
+    to.flush().map_err(writing)?;
     let totals = export(args, session, None, Sink::begin(to, header).map_err(writing)?, Failure::output).await?;
     if let Some(compressor) = compressor {
         compressor.finish().map_err(writing)?;

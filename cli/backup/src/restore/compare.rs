@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use starling_core::name::BucketType;
+use starling_core::wall::WallTime;
 
 use crate::data_file::Sibling;
 
@@ -74,11 +75,15 @@ fn missing(saved: &[Sibling], live: &[Sibling], is_equal: fn(&Sibling, &Sibling)
 }
 
 fn is_same(one: &Sibling, other: &Sibling) -> bool {
-    let expire_together = match (one.expires, other.expires) {
+    expire_together(one.expires, other.expires) && has_same_contents(one, other)
+}
+
+/// Whether two expiry times are as close as a restored value is to its original. `None` means never.
+pub fn expire_together(one: Option<WallTime>, other: Option<WallTime>) -> bool {
+    match (one, other) {
         (Some(one), Some(other)) => one.until(other).max(other.until(one)) <= EXPIRY_TOLERANCE,
         (one, other) => one == other,
-    };
-    expire_together && has_same_contents(one, other)
+    }
 }
 
 fn has_same_contents(one: &Sibling, other: &Sibling) -> bool {

@@ -26,6 +26,7 @@ use starling_client::{Client, ControlClient};
 use starling_core::name::BucketName;
 use starling_core::wall::WallTime;
 
+pub use self::compare::expire_together;
 use self::pass::{Pass, Purpose};
 use self::plan::{Plan, Source, Wanted};
 use self::resume::Saved;

@@ -55,7 +55,7 @@ pub fn no_key(key: &str, fields: &BTreeMap<String, &RawValue>) -> ImportError {
     }
     if let Some((list, _)) = fields.iter().find(|(name, value)| is_list_of_records(name, value)) {
         hints.push(format!(
-            "if the records are in `{list}`, import that: `jq -c '.\"{list}\"[]' FILE | starling import BUCKET - --key {key}`"
+            "if the records are in `{list}`, import that: `jq -c '.\"{list}\"[]' FILE | starling import BUCKET - --key {key}`, with any further `--key` that you gave"
         ));
     } else if !has_key && !fields.is_empty() {
         hints.push(

@@ -19,7 +19,8 @@ use crate::text::Text;
 /// Stands for a quote after a backslash. [`check`] refuses a file that has this pair already.
 const MASK: u8 = 0;
 const MAY_BE_ESCAPED: &str = "backslashes are stored as they are: if the file is from cqlsh, use --escape backslash";
-const MAY_BE_ESCAPED_TWICE: &str = "some values keep backslashes: if the file is from cqlsh, use --escape cqlsh";
+const MAY_BE_ESCAPED_TWICE: &str =
+    "some values keep backslashes: if the file is from cqlsh on Python 3.10 or later, use --escape cqlsh";
 /// The bytes that follow a backslash in cqlsh's text.
 const TEXT_ESCAPES: &[u8] = br"\nrtx";
 

@@ -12,7 +12,7 @@ use starling_admin::blob::Blob;
 use starling_admin::clock::ClusterClock;
 use starling_admin::names::Names;
 use starling_admin::units::plural;
-use starling_backup::{SavedValue, is_partly_written, may_be_partly_written, parts_of};
+use starling_backup::{SavedValue, expire_together, is_partly_written, may_be_partly_written, parts_of};
 use starling_client::{Batcher, Bucket, ClientError, Context, Fetched, KeyedRequest, Stored};
 use starling_core::ids::RequestId;
 use starling_core::name::BucketName;
@@ -221,7 +221,7 @@ impl Worker {
             if self.is_still_stored(&read, content) {
                 // The interrupted run may have restored only the first records of this key.
                 if holds(&read, content) {
-                    self.refilled.add(&content.key);
+                    self.refilled.add(&content.key, &content.value);
                 }
                 return Ok(Attempt::Done(Outcome::Skipped));
             }
@@ -234,7 +234,7 @@ impl Worker {
             Action::Store { replace, w, pw } if self.bucket.name().is_typed() => {
                 if typed_read.is_none() {
                     let read = self.read(content).await?;
-                    let renews_ttl = replace && self.ttl.is_some();
+                    let renews_ttl = replace && (self.ttl.is_some() || !has_expiry(&read, content));
                     if holds(&read, content) && !renews_ttl {
                         return Ok(Attempt::Done(Outcome::Unchanged));
                     }
@@ -265,7 +265,7 @@ impl Worker {
                 }
                 let stored = self.write(content, None, self.request_id(content, None), w, pw).await?;
                 if !stored.was_repeated() && stored.siblings() == 1 && !content.is_exported() {
-                    self.refilled.add(&content.key);
+                    self.refilled.add(&content.key, &content.value);
                 }
                 // Trust "repeated" only on the first attempt. After a retry, it may refer to this import's own earlier
                 // attempt. An empty or refilled key needs the record in either case.
@@ -280,7 +280,11 @@ impl Worker {
             }
             Action::Store { replace: true, w, pw } => {
                 let read = self.read(content).await?;
-                if read.siblings().len() == 1 && holds(&read, content) && self.ttl.is_none() {
+                if read.siblings().len() == 1
+                    && holds(&read, content)
+                    && has_expiry(&read, content)
+                    && self.ttl.is_none()
+                {
                     return Ok(Attempt::Done(Outcome::Unchanged));
                 }
                 let request = self.request_id(content, read.context().as_ref());
@@ -313,15 +317,15 @@ impl Worker {
     /// value.
     async fn restore(&self, content: &Content, w: Level, pw: Level) -> Result<Outcome, Failure> {
         let read = self.read(content).await?;
-        if !read.is_found() && !content.is_exported() {
-            self.refilled.add(&content.key);
-        }
-        if holds(&read, content) || !(content.is_exported() || self.refilled.contains(&content.key)) {
+        let is_refilled = !read.is_found() || self.refilled.is_untouched(&content.key, read.values());
+        if holds(&read, content) || !(content.is_exported() || is_refilled) {
             return Ok(Outcome::Repeated);
         }
         let context = read.context().filter(|_| !read.is_found());
         let request = self.request_id(content, read.context().as_ref());
-        Ok(outcome(&self.write(content, context, request, w, pw).await?, content))
+        let stored = self.write(content, context, request, w, pw).await?;
+        self.refilled.add(&content.key, &content.value);
+        Ok(outcome(&stored, content))
     }
 
     async fn read_if_allowed(&self, content: &Content) -> Result<Option<Fetched>, Failure> {
@@ -417,9 +421,21 @@ fn holds(read: &Fetched, content: &Content) -> bool {
     read.siblings().iter().enumerate().any(|(number, sibling)| sibling.value == content.value && has_metadata(number))
 }
 
+/// Whether the key's only value expires when the record does. Only exports have expiry times.
+fn has_expiry(read: &Fetched, content: &Content) -> bool {
+    match content.expiry {
+        Expiry::BucketDefault => true,
+        Expiry::Never => read.expires(0).is_none(),
+        Expiry::At(until) => expire_together(Some(until), read.expires(0)),
+    }
+}
+
 /// Only exported values may have siblings.
 fn compare(read: &Fetched, content: &Content) -> Attempt {
     match read.siblings() {
+        [_] if holds(read, content) && !has_expiry(read, content) => {
+            Attempt::Mismatch(Problem::Different, "the value is stored with a different expiry time".to_owned())
+        }
         [_] if holds(read, content) => Attempt::Done(Outcome::Matching),
         _ if content.is_exported() && holds(read, content) => Attempt::Done(Outcome::Matching),
         [] if read.is_deleted() => Attempt::Mismatch(Problem::Missing, "it was deleted".to_owned()),

@@ -26,7 +26,7 @@ mod siblings;
 mod state;
 
 use std::fmt::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -169,6 +169,9 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
     }
     let files = Files::open(&args)?;
     files.warn(out);
+    if Path::new(bucket.as_str()).is_file() {
+        out.warn(format!("{} is taken as the bucket, and the file of that name is not imported", bucket.label()));
+    }
     if args.dry_run {
         return dry_run::run(&files, out);
     }
