@@ -231,7 +231,7 @@ impl Failure {
         match kind {
             ErrorKind::OutOfBounds => Failure { kind: Kind::OutOfBounds, ..failure }.hint(advice),
             ErrorKind::LockHeld => Failure { kind: Kind::LockHeld, ..failure }
-                .hint("`starling lock show` names the holder, and --wait waits longer"),
+                .hint("--wait waits longer, and `starling lock show` describes the lock"),
             ErrorKind::LockLost => Failure { kind: Kind::LockLost, ..failure }.hint(advice),
             ErrorKind::ConditionNotMet => {
                 failure.hint("nothing was written: read the key again with `starling strict get`, then decide")

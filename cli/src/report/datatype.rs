@@ -81,9 +81,7 @@ impl TypedReport {
             Some(TypedValue::Set(elements)) if elements.is_empty() => Some("the set is empty".to_owned()),
             Some(TypedValue::Map(map)) if *map == Map::default() => Some("the map is empty".to_owned()),
             Some(_) if self.ttl_ignored => Some(match &self.expires_at {
-                Some(at) => format!(
-                    "expires {at}; the TTL was not applied: only --extend-ttl moves an expiry, and only to a later time"
-                ),
+                Some(at) => format!("expires {at}; the key keeps this time, so the new TTL was not applied"),
                 None => "the TTL was not applied: the key was created without a TTL, and never expires".to_owned(),
             }),
             Some(_) => self.expires_at.as_ref().map(|at| format!("expires {at}")),

@@ -66,7 +66,7 @@ impl Report for RestoredReport {
         if self.expired > 0 {
             let expired = plural(self.expired, "expired value");
             page.next(format!(
-                "left out {expired}; `--revive-expired` restores values with the TTL that they had left"
+                "left out {expired}; `--revive-expired` restores only those that expired after the restore point"
             ));
         }
     }

@@ -116,7 +116,8 @@ async fn answer_probe(transport: Arc<Transport>, stream: BoxedStream) {
 
 async fn accept(listener: &TcpListener) -> (BoxedStream, Option<SocketAddr>) {
     loop {
-        // The kernel's timeout also hits a reader that pauses, so it must not be shorter than our own.
+        // The kernel's timeout also hits a reader that pauses, so it must not be shorter than our own. A client that
+        // has vanished keeps its connection for just as long.
         match Tcp::accept(listener, IDLE_TIMEOUT).await {
             Ok((stream, from)) => return (stream, Some(from)),
             Err(error) => {

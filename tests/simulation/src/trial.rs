@@ -43,7 +43,7 @@ const SLOW_TO_FIND: [Fault; 11] = [
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 39] = [
+const KNOWN_SEEDS: [(Fault, u64); 40] = [
     (Fault::ReadBeforeSync, 38),
     (Fault::MintAfterRestore, 35),
     (Fault::BatchFromOneBase, 80),
@@ -69,6 +69,7 @@ const KNOWN_SEEDS: [(Fault, u64); 39] = [
     (Fault::FeedSkipsReaped, 26),
     (Fault::FeedForgetsDeparted, 22),
     (Fault::RemoveWithoutRead, 21),
+    (Fault::DropExpiredAtOnce, 5),
     (Fault::MajorityInOneLayout, 5),
     (Fault::RestartEpochs, 5),
     (Fault::CountCopyAsVote, 2),

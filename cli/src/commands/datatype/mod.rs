@@ -70,7 +70,7 @@ struct TtlArg {
     /// The TTL of a key that has no value yet, such as 30m, or `never`; a key with a value keeps its expiry time
     #[arg(long, value_name = "DURATION", value_parser = parse_ttl)]
     ttl: Option<Ttl>,
-    /// Count --ttl, or the bucket's TTL, from this update, also if the key has a value; never shortens a key's life
+    /// Restart the TTL (--ttl, or the bucket's) at this update; the expiry never moves earlier
     #[arg(long)]
     extend_ttl: bool,
 }

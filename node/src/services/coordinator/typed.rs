@@ -40,7 +40,9 @@ impl Coordinator {
             return Err(invalid("only an update of a counter, a set or a map can extend a TTL"));
         }
         if put.value.until().is_none() {
-            return Err(invalid("there is no TTL to extend by: give the update a TTL, or the bucket a default TTL"));
+            return Err(invalid(
+                "there is no TTL to extend by: give the update a duration, or set a default with `starling bucket set --type TYPE --ttl`",
+            ));
         }
         let member = self.cluster.member_without(Features::EXTENDED_TTL).map(|member| member.to_string());
         let region = || self.region_without(put.key.bucket(), Features::EXTENDED_TTL);
