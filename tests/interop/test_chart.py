@@ -21,6 +21,7 @@ OPTIONS = (
 EXISTING = "tls.source=existing,tls.existing.ca=ca,tls.existing.nodes=nodes,tls.existing.root=root"
 SECURE = [f"tls.enabled=true,{source}" for source in ["tls.source=generated", "tls.source=cert-manager", EXISTING]]
 LINK = "regions.buckets={carts*,old stock},regions.links.us.address=us.example:7401"
+GITOPS = "gitops.enabled=true"
 
 needs_helm = pytest.mark.skipif(not shutil.which("helm"), reason="helm is not installed (conda-forge: kubernetes-helm)")
 
@@ -141,6 +142,28 @@ def test_scaling_changes_no_pod():
 
 
 @needs_helm
+@pytest.mark.parametrize("tls", ["tls.enabled=false", *SECURE[1:]])
+def test_the_gitops_mode_renders_the_same_objects_each_time_and_no_hook_or_job(tls: str) -> None:
+    values = f"{GITOPS},{OPTIONS},{LINK},{tls}"
+    objects = render_all(values)
+    assert objects == render_all(values, "--is-upgrade")
+    assert "helm.sh/" not in json.dumps(objects)
+    assert not {found["kind"] for found in objects} & {"Job", "Pod", "Secret"}
+
+
+@needs_helm
+def test_switching_to_the_gitops_mode_changes_no_node() -> None:
+    assert nodes_of(render(f"{GITOPS},{SECURE[1]}")) == nodes_of(render(SECURE[1]))
+
+
+@needs_helm
+def test_the_first_apply_of_a_shrink_changes_only_the_ring_and_the_second_only_the_pods() -> None:
+    five, leaving, three = (render(f"{GITOPS},replicas={count}") for count in ["5", "5,gitops.members=3", "3"])
+    assert [key for key in five if five[key] != leaving[key]] == [("Deployment", "shop-starling-ring")]
+    assert [key for key in five if leaving[key] != three[key]] == [("StatefulSet", "shop-starling")]
+
+
+@needs_helm
 def test_a_node_accepts_the_settings_of_the_chart(tmp_path):
     settings = {"max_hints_per_node": 2_000_000, "trace_sample": 0.5, "http_hosts": ["a.example", "b.example"]}
     (tmp_path / "values.json").write_text(json.dumps({"settings": settings}))
@@ -224,7 +247,7 @@ def test_a_parent_chart_turns_the_chart_on_and_off(tmp_path: Path, enabled: bool
 
 @needs_helm
 def test_an_upgrade_may_reuse_values_that_lack_the_optional_ones() -> None:
-    missing = "ipv6=null,zones=null,cliPodLabels=null,cliPodAnnotations=null,service.appProtocol=null"
+    missing = "gitops=null,ipv6=null,zones=null,cliPodLabels=null,cliPodAnnotations=null,service.appProtocol=null"
     assert render_all(f"{OPTIONS},{missing}") == render_all(OPTIONS)
 
 
@@ -256,6 +279,9 @@ def test_the_monitoring_objects_hold_the_rules_and_the_dashboard():
         (f"{LINK},regions.service.type=NodePort,{SECURE[1]},settings.tls=prefer", "require TLS"),
         ("backup.continuous=true", "backup.continuous needs backup.target"),
         ("tls.enabled=true,tls.source=existing", "needs tls.existing.ca"),
+        (f"{GITOPS},tls.enabled=true", "needs tls.source=existing or cert-manager"),
+        (f"{GITOPS},gitops.members=4", "must not exceed replicas"),
+        ("gitops.members=3", "needs gitops.enabled"),
     ],
 )
 def test_a_wrong_value_is_named(values, expected):

@@ -1,7 +1,13 @@
 # docs/guide/kubernetes.md explains the tasks behind these values.
 
-# The number of nodes. Change it with `helm upgrade`, never with `kubectl scale`.
+# The number of nodes. Change it here, never with `kubectl scale`.
 replicas: 3
+
+# For Argo CD, `helm template | kubectl apply`, and other tools that only render the chart. See docs/guide/gitops.md.
+gitops:
+  enabled: false
+  # How many of the pods are members of the ring; 0 for all. To shrink, lower this number first, and `replicas` afterwards.
+  members: 0
 
 image:
   repository: starling

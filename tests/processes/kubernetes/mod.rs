@@ -1,6 +1,8 @@
 //! The Helm chart on a real Kubernetes cluster. `make kubernetes` starts that cluster, and runs these tests in its network.
 
 mod backup;
+mod gitops;
+mod install;
 mod regions;
 mod release;
 
@@ -11,7 +13,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use serde_json::json;
 use starling_checker::Assertion::{AcknowledgedWriteLost, ReplicasDiffer};
 use starling_tests::{Load, Recorder, eventually, list, text};
 
@@ -81,14 +82,9 @@ async fn a_release_without_tls_upgrades_without_a_failed_request_and_never_repla
     assert_eq!(release.client().await.layout().members().len(), 3, "a rollback hands off data too");
 
     release.uninstall();
-    run("kubectl delete pvc --selector app.kubernetes.io/instance=open-starling");
+    release.delete_volumes();
     assert!(!attempt(&release.install_command("--timeout 5s")).status.success());
-    eventually("the job refuses to create a cluster", || async {
-        let logs = run(&format!("kubectl logs {} || true", release.selector("ring")));
-        if logs.contains("lost or not mounted") { Ok(()) } else { Err(logs) }
-    })
-    .await;
-    assert_eq!(release.starling("cluster status")["cluster"], json!(null));
+    release.assert_refuses_to_create_a_cluster().await;
 
     release.uninstall();
     run("kubectl delete configmap open-starling-initialised");
@@ -99,38 +95,10 @@ async fn a_release_without_tls_upgrades_without_a_failed_request_and_never_repla
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs `make kubernetes`"]
-async fn an_unfinished_install_creates_no_second_cluster_and_an_uninstall_leaves_no_job() {
-    let release = Release::new("late-starling");
-    let fail_to_install = || String::from_utf8(attempt(&release.install_command("--timeout 1s")).stderr).unwrap();
-    fail_to_install();
-    release.wait_ready();
-    release.starling("put carts alice figs");
-    release.uninstall();
-    let refusal = fail_to_install();
-    let (_, command) = refusal.split_once("If it has stored data:").expect(&refusal);
-    run(command.lines().next().unwrap());
-    run(&release.install_command(""));
-    release.starling("get carts alice");
-
-    // The job that runs before an upgrade cannot start with this image.
-    let upgrade = release.upgrade_command("--timeout 15s --set image.tag=missing");
-    assert!(!attempt(&upgrade).status.success());
-    run("helm rollback late-starling --wait");
-    assert!(!attempt(&upgrade).status.success());
-    let names = "kubectl get jobs,configmaps --selector app.kubernetes.io/instance=late-starling --output name";
-    assert!(run(names).contains("late-starling-shrink"));
-    release.uninstall();
-    wait_for_success(&format!("[ \"$({names})\" = configmap/late-starling-initialised ]")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs `make kubernetes`"]
 async fn a_running_release_is_secured_with_existing_secrets() {
     let release = Release::install("own-starling", "");
     release.starling("put carts alice figs");
-    let certs = release.make_secrets().display();
-    let tls =
-        format!("{WITH_TLS},tls.source=existing,tls.existing.ca=ca,tls.existing.nodes=nodes,tls.existing.root=root");
+    let (tls, certs) = (release.make_secrets(), release.certs().display());
     let without_prefer = attempt(&release.upgrade_command(&tls));
     assert!(
         String::from_utf8_lossy(&without_prefer.stderr).contains("settings.tls=prefer first"),
@@ -178,9 +146,13 @@ fn log_in_with_a_service_account(release: &Release, certs: &Path) {
     assert!(whoami.contains(r#""user":"default.cart""#), "{whoami}");
 }
 
+fn upgrade_without_a_failed_request(release: &Release, flags: &str, curl_arguments: &str) {
+    restart_without_a_failed_request(release, curl_arguments, || release.upgrade(flags));
+}
+
 /// Upgrades while curl writes through the Service without retries. `curl_arguments` ends with the URL of a key, and each
 /// request appends a new number to that URL.
-fn upgrade_without_a_failed_request(release: &Release, flags: &str, curl_arguments: &str) {
+fn restart_without_a_failed_request(release: &Release, curl_arguments: &str, upgrade: impl FnOnce()) {
     let (upgrade_ended, curl, before) =
         (Arc::new(AtomicBool::new(false)), curl_arguments.to_owned(), release.pod_ids());
     let upgrade_ended_for_writer = Arc::clone(&upgrade_ended);
@@ -192,7 +164,7 @@ fn upgrade_without_a_failed_request(release: &Release, flags: &str, curl_argumen
         };
         (0..).take_while(|_| !upgrade_ended_for_writer.load(Ordering::Relaxed)).map(put).collect::<Vec<_>>()
     });
-    release.upgrade(flags);
+    upgrade();
     upgrade_ended.store(true, Ordering::Relaxed);
     let puts = writer.join().unwrap();
     let failed: Vec<_> = puts.iter().filter(|put| !put.status.success()).collect();

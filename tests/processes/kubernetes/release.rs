@@ -83,6 +83,15 @@ impl Release {
         format!("helm upgrade {} {CHART} --wait --reuse-values {flags}", self.name)
     }
 
+    /// The command of the guide, which installs the release or repeats a failed install.
+    pub fn repeatable_install_command(&self, flags: &str) -> String {
+        format!("helm upgrade --install {} {CHART} --wait {SMALL} {flags}", self.name)
+    }
+
+    pub fn template_command(&self, flags: &str) -> String {
+        format!("helm template {} {CHART} {SMALL} --set gitops.enabled=true {flags}", self.name)
+    }
+
     /// Waits for the pods with `kubectl`, because `helm uninstall --wait` sometimes gives up too early and reports an error.
     pub fn uninstall(&self) {
         run(&format!("helm uninstall {}", self.name));
@@ -109,26 +118,41 @@ impl Release {
         run(&format!("kubectl rollout status statefulset/{} --timeout 5m", self.name));
     }
 
+    /// Waits until the pod that changes the ring has logged this text.
+    pub async fn wait_for_ring_log(&self, text: &str) {
+        wait_for_success(&format!("kubectl logs {} | grep -F '{text}'", self.selector("ring"))).await;
+    }
+
+    pub fn delete_volumes(&self) {
+        run(&format!("kubectl delete pvc {}", self.selector("node")));
+    }
+
+    pub async fn assert_refuses_to_create_a_cluster(&self) {
+        self.wait_for_ring_log("lost or not mounted").await;
+        assert_eq!(self.starling("cluster status")["cluster"], Value::Null);
+    }
+
     pub fn certs(&self) -> &Path {
         self.certs.path()
     }
 
-    /// Makes the secrets `nodes` and `root` and the config map `ca`, and returns the directory of their files.
-    pub fn make_secrets(&self) -> &Path {
-        let starling = Starling::without_cluster();
-        let hosts = format!("node --shared --host {}", self.name);
+    /// Makes certificates and their secrets, and returns the flag of Helm that uses them.
+    pub fn make_secrets(&self) -> String {
+        let (name, starling) = (self.name, Starling::without_cluster());
+        let hosts = format!("node --shared --host {name}");
         for command in ["authority", &hosts, "client root"] {
             let arguments = format!("certs {command} --certs-dir {}", self.certs().display());
             starling.json(0, &arguments.split(' ').collect::<Vec<_>>());
         }
         run(&format!(
             "cd {}
-             kubectl create configmap ca --from-file nodes.crt=nodes-authority.crt --from-file clients.crt=clients-authority.crt
-             kubectl create secret tls nodes --cert nodes-shared.crt --key nodes-shared.key
-             kubectl create secret tls root --cert client-root.crt --key client-root.key",
+             kubectl create configmap ca-{name} --from-file nodes.crt=nodes-authority.crt --from-file clients.crt=clients-authority.crt
+             kubectl create secret tls nodes-{name} --cert nodes-shared.crt --key nodes-shared.key
+             kubectl create secret tls root-{name} --cert client-root.crt --key client-root.key",
             self.certs().display()
         ));
-        self.certs()
+        let existing = ["ca", "nodes", "root"].map(|key| format!("tls.existing.{key}={key}-{name}")).join(",");
+        format!("--set tls.enabled=true,tls.source=existing,{existing}")
     }
 
     /// Copies the generated certificates of root, and returns their directory.

@@ -18,9 +18,10 @@
 {{ include "starling.name" . }},{{ $short }},{{ $short }}.svc,{{ $short }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
-{{/* The names of the nodes, separated by commas. */}}
+{{/* The names of the ring's members, separated by commas. */}}
 {{- define "starling.members" -}}
-{{- range $number := until (int .Values.replicas) }}{{ if $number }},{{ end }}{{ include "starling.name" $ }}-{{ $number }}{{ end }}
+{{- range $number := until ((.Values.gitops).members | default .Values.replicas | int) }}
+{{- if $number }},{{ end }}{{ include "starling.name" $ }}-{{ $number }}{{ end }}
 {{- end }}
 
 {{/* The addresses of the first three nodes. A list of all nodes would restart the pods whenever `replicas` changes. */}}

@@ -99,8 +99,8 @@ projected:
 
 {{/*
 A pod that runs `script` in a shell, where `starling` is logged in as root. Takes `root`, `component`, `restartPolicy`, and
-optionally `args` for the script, `isBackup` for the credentials of the backup, and `isPreUpgrade` if the pod runs before Helm has
-created the release's objects.
+optionally `args` for the script, `isBackup` for the credentials of the backup, `readyFile` if the pod is ready only once that file
+exists, and `isPreUpgrade` if the pod runs before Helm has created the release's objects.
 */}}
 {{- define "starling.cliPod" -}}
 {{- $values := .root.Values -}}
@@ -133,8 +133,15 @@ spec:
         - sh
       args: {{ .args | default list | toJson }}
       resources: {{ toJson $values.cliResources }}
+      {{- with .readyFile }}
+      readinessProbe:
+        exec: { command: [test, -e, {{ . }}] }
+        periodSeconds: 5
+        timeoutSeconds: 5
+      {{- end }}
       env:
-        - { name: STARLING_NODES, value: {{ include "starling.seeds" .root | quote }} }
+        {{- /* The Service has only ready pods, but it works while DNS still has the old addresses of restarted pods. */}}
+        - { name: STARLING_NODES, value: "{{ include "starling.seeds" .root }},{{ $name }}:7401" }
         - { name: HOME, value: /tmp }
         - name: IS_INITIALISED
           valueFrom:

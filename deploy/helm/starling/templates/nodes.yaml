@@ -7,16 +7,20 @@
 {{- $_ := set $settings "http_listen" "[::]:7480" }}
 {{- end }}
 {{- $usesOidc := and .Values.tls.enabled (not (empty .Values.tls.serviceAccountIssuer)) }}
+{{- if .Values.tls.enabled }}
+{{- $_ := set $settings "certs_dir" "/etc/starling/certs" }}
+{{- end }}
+{{- if not (.Values.gitops).enabled }}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- $runsWithTls := dig "spec" "template" "spec" "volumes" list $running }}
 {{- $hadTls := and .Release.IsInstall (lookup "v1" "Secret" .Release.Namespace (print $name "-root")) }}
 {{- if .Values.tls.enabled }}
-{{- $_ := set $settings "certs_dir" "/etc/starling/certs" }}
 {{- if and (dig "status" "readyReplicas" 0 $running) (not $runsWithTls) (ne (get .Values.settings "tls" | toString) "prefer") }}
 {{- fail "the nodes run without TLS: upgrade with settings.tls=prefer first, and then with settings.tls=require" }}
 {{- end }}
 {{- else if and (or $runsWithTls $hadTls) (ne (get .Values.settings "tls" | toString) "off") }}
 {{- fail "this release has used TLS, and these values would turn it off: pass its former values, or confirm with settings.tls=off" }}
+{{- end }}
 {{- end }}
 {{- if $usesOidc }}
 {{- $_ := set $settings "oidc_issuer" .Values.tls.serviceAccountIssuer }}

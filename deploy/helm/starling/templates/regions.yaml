@@ -1,5 +1,5 @@
 {{- /*
-The Service for other regions, and a job for each link. A job adds the other region's user, and then links that region.
+The Service for other regions, and a job for each link. In the GitOps mode, the pod of `gitops.yaml` does the work of these jobs.
 
 The jobs are not hooks, because an upgrade must succeed while another region is down. A job cannot be changed, so its name has a
 hash of its pod.
@@ -28,24 +28,10 @@ spec:
   ports:
     - { name: native, port: 7401, targetPort: native }
 
-{{- $grants := "" }}
-{{- $buckets := "" }}
-{{- range $regions.buckets }}
-{{- $grants = printf "%s 'replicate:%s'" $grants . }}
-{{- $buckets = printf "%s --bucket='%s'" $buckets . }}
-{{- end }}
-{{- range $region, $link := $regions.links }}
-{{- $user := print "region-" $region }}
-{{- $steps := list }}
-{{- if $.Values.tls.enabled }}
-{{- $steps = printf "retry starling role set %s%s" $user $grants | append $steps }}
-{{- $steps = printf "starling user grant %[1]s %[1]s 2>/dev/null || starling user add %[1]s --role %[1]s" $user | append $steps }}
-{{- end }}
-{{- with $link.address }}
-{{- $steps = printf "retry starling region link %s --to='%s'%s" $region . $buckets | append $steps }}
-{{- end }}
-{{- if $steps }}
-{{- $script := prepend $steps `retry() { for _ in $(seq 120); do "$@" && return; sleep 10; done; return 1; }` | join "\n" }}
+{{- if not (.Values.gitops).enabled }}
+{{- range $region, $_ := $regions.links }}
+{{- with include "starling.linkScript" (list $ $region) }}
+{{- $script := print `retry() { for _ in $(seq 120); do "$@" && return; sleep 10; done; return 1; }` "\n" . }}
 {{- $pod := include "starling.cliPod" (dict "root" $ "component" "link" "restartPolicy" "Never" "script" $script) }}
 ---
 apiVersion: batch/v1
@@ -57,6 +43,7 @@ spec:
   backoffLimit: 2
   template:
     {{- $pod | nindent 4 }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}

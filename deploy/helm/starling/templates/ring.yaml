@@ -6,7 +6,7 @@ Three jobs make the ring follow `replicas`. Each runs `starling cluster apply`.
    pods are ready, and a pod is ready only when it is a member.
 3. `wait` ends when all data has moved. Helm then sets the mark (`mark.yaml`).
 
-`ring` may create a cluster only in an install, and only while there is no mark.
+`ring` may create a cluster only if the release has never had one (`_history.tpl`), and only while there is no mark.
 */}}
 {{- define "starling.retries" -}}
 backoffLimit: {{ . }}
@@ -14,6 +14,9 @@ backoffLimit: {{ . }}
 podFailurePolicy:
   rules: [{ action: FailJob, onExitCodes: { operator: In, values: [1] } }]
 {{- end }}
+{{- if not (.Values.gitops).enabled }}
+{{- $history := include "starling.history" . }}
+{{- $mayCreate := has $history (list "new" "unfinished") }}
 {{- $name := include "starling.name" . }}
 {{- $apply := printf "starling cluster apply %s --timeout 24h" (include "starling.members" .) }}
 
@@ -32,19 +35,23 @@ kind: Job
 metadata:
   {{- include "starling.metadata" (list . "-shrink") | nindent 2 }}
   annotations:
-    helm.sh/hook: pre-upgrade,pre-rollback
+    helm.sh/hook: {{ if not $mayCreate }}pre-upgrade,{{ end }}pre-rollback
+    helm.sh/hook-weight: "4"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 0
   template:
     {{- include "starling.cliPod" (dict "root" . "component" "shrink" "restartPolicy" "Never" "isPreUpgrade" true "script" $shrink) | nindent 4 }}
 ---
-{{- $create := printf "--init --replicas %d --partitions %d" (int .Values.newCluster.replicationFactor) (int .Values.newCluster.partitions) }}
-{{- $script := .Release.IsInstall | ternary (printf `[ -n "$IS_INITIALISED" ] || set -- %s; %s "$@"` $create $apply) $apply }}
+{{- $create := include "starling.initFlags" . }}
+{{- $script := $mayCreate | ternary (printf `[ -n "$IS_INITIALISED" ] || set -- %s; %s "$@"` $create $apply) $apply }}
 apiVersion: batch/v1
 kind: Job
 metadata:
   {{- include "starling.metadata" (list . "-ring") | nindent 2 }}
+  {{- if $mayCreate }}
+  annotations: { helm.sh/resource-policy: keep }
+  {{- end }}
 spec:
   {{- include "starling.retries" 6 | nindent 2 }}
   template:
@@ -66,20 +73,49 @@ spec:
 Helm leaves the jobs of a failed upgrade running, and they could undo a later change of the ring. A job also cannot be changed or
 run again. So the old jobs must be deleted. The empty jobs below are hooks with the same names, and Helm deletes each old job
 before it creates the hook. The empty jobs start no pod.
+
+The empty `shrink` runs only on uninstall, because in an upgrade it would delete a failed `shrink` and its log. A `ring` that may
+create the cluster must survive an uninstall, so it is deleted after the mark is set.
 */}}
-{{- range list "shrink" "ring" "wait" }}
+{{- $ringEnds := $mayCreate | ternary "post-install,post-upgrade,post-rollback" "pre-delete" }}
+{{- $hooks := dict "shrink" "pre-delete" "wait" "pre-upgrade,pre-rollback,pre-delete" }}
+{{- range $job, $events := print "pre-install,pre-upgrade,pre-rollback," $ringEnds | set $hooks "ring" }}
 ---
 apiVersion: batch/v1
 kind: Job
 metadata:
-  {{- include "starling.metadata" (list $ (print "-" .)) | nindent 2 }}
+  {{- include "starling.metadata" (list $ (print "-" $job)) | nindent 2 }}
   annotations:
-    {{- /* The empty `shrink` job runs only on uninstall. In an upgrade it would delete a failed `shrink` and its log. */}}
-    helm.sh/hook: {{ if ne . "shrink" }}pre-upgrade,pre-rollback,{{ end }}pre-delete
-    helm.sh/hook-weight: "-1"
+    helm.sh/hook: {{ $events }}
+    helm.sh/hook-weight: "3"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   completions: 0
   template:
-    {{- include "starling.cliPod" (dict "root" $ "component" . "restartPolicy" "Never" "script" "true") | nindent 4 }}
+    {{- include "starling.cliPod" (dict "root" $ "component" $job "restartPolicy" "Never" "script" "true") | nindent 4 }}
+{{- end }}
+{{- /*
+A rolling update waits for each pod to be ready, and no pod is ready without a cluster. So corrected values would reach only one
+pod of an unfinished install. This hook deletes the StatefulSet in the same way as the jobs. The volumes stay.
+*/}}
+{{- if eq $history "unfinished" }}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  {{- include "starling.metadata" (list . "") | nindent 2 }}
+  annotations:
+    helm.sh/hook: pre-upgrade
+    helm.sh/hook-weight: "4"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  replicas: 0
+  serviceName: {{ $name }}-nodes
+  selector:
+    matchLabels:
+      {{- include "starling.labels" . | nindent 6 }}
+      app.kubernetes.io/component: empty
+  template:
+    {{- include "starling.cliPod" (dict "root" . "component" "empty" "restartPolicy" "Always" "script" "true") | nindent 4 }}
+{{- end }}
 {{- end }}

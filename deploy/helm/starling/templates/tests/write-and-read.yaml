@@ -1,3 +1,5 @@
+{{- /* `kubectl apply` would start this hook as an ordinary pod. */}}
+{{- if not (.Values.gitops).enabled }}
 {{- $script := printf `export STARLING_NODES=%s:7401
 value="written by $HOSTNAME at $(date +%%s)"
 starling put helm-test probe "$value" --resolve --ttl 1h
@@ -14,3 +16,4 @@ metadata:
     {{- merge (dict "helm.sh/hook" "test") (.Values.cliPodAnnotations | default dict) | toYaml | nindent 4 }}
 spec:
   {{- toYaml $pod.spec | nindent 2 }}
+{{- end }}
