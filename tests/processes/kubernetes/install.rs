@@ -51,6 +51,19 @@ async fn a_repeated_install_never_replaces_the_lost_volumes_of_an_unfinished_ins
     release.uninstall();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs `make kubernetes`"]
+async fn an_install_asks_the_operator_if_the_job_of_the_last_attempt_has_failed() {
+    let release = Release::new("failed-starling");
+    time_out(&release, "--set image.tag=missing");
+    run(r#"kubectl patch job failed-starling-ring --patch '{"spec":{"activeDeadlineSeconds":1}}'"#);
+    wait_for_success("kubectl wait job/failed-starling-ring --for condition=Failed").await;
+    release.uninstall();
+    let refusal = String::from_utf8(attempt(&release.install_command("")).stderr).unwrap();
+    assert!(refusal.contains("If it has stored data:"), "{refusal}");
+    release.delete_volumes();
+}
+
 /// Runs an install that creates the release's objects, and gives up before the pods are ready.
 fn time_out(release: &Release, flags: &str) {
     let output = attempt(&release.repeatable_install_command(&format!("--timeout 3s {flags}")));

@@ -13,7 +13,7 @@ ConfigMap, `-installing`, exists from the start of the first install until the m
 {{- $history := include "starling.history" . }}
 {{- if and .Release.IsInstall (eq $history "unknown") }}
 {{- $kubectl := print "kubectl -n " $namespace }}
-{{- fail (printf `the last install of this release has not finished, and its job is gone. Run one of these commands, and install again.
+{{- fail (printf `the last install of this release has not finished, and its job has failed or is gone. Run one of these commands, and install again.
 If the release has never stored data:  %s delete configmap %s-installing
 If it has stored data:                 %s create configmap %s-initialised --from-literal initialised=yes` $kubectl $name $kubectl $name) }}
 {{- end }}
