@@ -93,7 +93,7 @@ impl Locks {
         self.bucket.put(name, Bytes::new()).operation(operation)
     }
 
-    /// A refusal does not name the holder. None if the lock is free by now, or cannot be read.
+    /// Reads the holder, which a refusal omits. None if the lock is now free or unreadable.
     async fn holder_of(&self, name: Bytes) -> Option<String> {
         let read = self.bucket.get(name).timeout(self.bucket.client.timeout.min(HOLDER_TIMEOUT)).send().await.ok()?;
         serde_json::from_slice::<Lock>(read.values().next()?).ok()?.holder

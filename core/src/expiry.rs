@@ -89,7 +89,7 @@ impl ExpiryTime {
         self.doubted_before == WallTime(0)
     }
 
-    /// The time with which the own expiry times of these siblings are compared. Extensions hold that time back.
+    /// The time to compare with each sibling's own expiry time. Extensions make the result earlier.
     pub(crate) fn for_siblings_of(&self, object: &Object) -> ExpiryTime {
         ExpiryTime { now: object.expired_up_to(self.now), ..*self }
     }

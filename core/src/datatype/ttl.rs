@@ -3,7 +3,7 @@
 //! New entries get the key's expiry time. An update that extends the TTL also adds an [`Extension`]. Both depend on the
 //! coordinator's copy, which may be behind. Two rules limit the harm (R37):
 //!
-//! - A coordinator whose copy has no value reads the key before an update. Otherwise it would take the key for a new one.
+//! - A coordinator whose copy has no value reads the key before an update. Otherwise it would treat the key as new.
 //! - A key that is extended keeps its expired entries, hidden, for one more TTL. They may only seem to have expired,
 //!   because an extension is still on the other side of a partition.
 
