@@ -19,7 +19,7 @@ pub const SEPARATE_CLUSTERS: &str =
     "give each cluster a `cluster_name` of its own, and remove the nodes of the other one from its `seeds`";
 
 /// The zone of a node that was started without the setting `zone`.
-const NO_ZONE: &str = "default";
+const DEFAULT_ZONE: &str = "default";
 
 /// The clock skew of a node. It is positive if the node's clock is ahead of its peers' clocks.
 pub fn clock_ms(metrics: &NodeMetrics) -> Option<i64> {
@@ -61,7 +61,7 @@ pub fn displaced(PeerView { name, address, .. }: &PeerView) -> (String, String) 
 /// The zone in which a node runs. For a member that was started without a zone, only the layout knows the zone.
 pub fn zone_of<'a>(peer: &'a PeerView, layout: Option<&'a Layout>) -> &'a Zone {
     let member = layout.and_then(|layout| layout.member(peer.node));
-    member.filter(|_| peer.zone.as_str() == NO_ZONE).map_or(&peer.zone, |member| &member.zone)
+    member.filter(|_| peer.zone.as_str() == DEFAULT_ZONE).map_or(&peer.zone, |member| &member.zone)
 }
 
 /// The finding and the advice for a member whose setting `zone` differs from its zone in the layout. The layout adopts

@@ -63,7 +63,7 @@ impl Locks {
     ) -> Result<u64, Error> {
         let name: Bytes = name.into();
         match self.call(name.clone(), Operation::Acquire { holder: holder.into(), duration }).send().await {
-            Err(error) if error.kind() == ErrorKind::LockHeld => Err(self.held(&name, None)),
+            Err(error) if error.kind() == ErrorKind::LockHeld => Err(self.lock_held_error(&name, None)),
             stored => stored?.number(),
         }
     }
@@ -99,7 +99,7 @@ impl Locks {
         serde_json::from_slice::<Lock>(read.values().next()?).ok()?.holder
     }
 
-    fn held(&self, name: &[u8], holder: Option<String>) -> Error {
+    fn lock_held_error(&self, name: &[u8], holder: Option<String>) -> Error {
         let (name, bucket) = (String::from_utf8_lossy(name), self.bucket.name.as_str());
         let holder = holder.map(|holder| format!(" has the holder {holder:?}")).unwrap_or_default();
         let message = format!("the lock is held: {name:?} in the bucket {bucket:?}{holder}");
@@ -143,7 +143,7 @@ impl Acquire {
             };
             let (kind, left) = (error.kind(), self.wait.saturating_sub(began.elapsed()));
             if left.is_zero() && kind == ErrorKind::LockHeld {
-                return Err(self.locks.held(&self.name, self.locks.holder_of(self.name.clone()).await));
+                return Err(self.locks.lock_held_error(&self.name, self.locks.holder_of(self.name.clone()).await));
             }
             if left.is_zero() || !(kind.is_temporary() || matches!(kind, ErrorKind::LockHeld | ErrorKind::LockLost)) {
                 return Err(error);

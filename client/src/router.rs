@@ -322,7 +322,7 @@ impl Router {
 
     /// Handles an error that the node returned.
     async fn request_failed(&self, error: RequestError, address: &str, deadline: Instant) -> AttemptError {
-        self.leave_seed_after(&error, address);
+        self.disconnect_seed_on_error(&error, address);
         self.refresh_for_new_replicas(&error, deadline).await;
         let unreached_primaries = self.unreached_primaries(&error);
         let (mut error, avoid_for) = classify(error, address);
@@ -410,7 +410,7 @@ impl Router {
         let first_avoided = addresses.partition_point(|address| !avoided.contains(address, now));
         drop(avoided);
         if first_avoided < addresses.len() {
-            addresses.splice(first_avoided..first_avoided, self.needed_seeds());
+            addresses.splice(first_avoided..first_avoided, self.fallback_seeds());
         }
         addresses
     }

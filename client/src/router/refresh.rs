@@ -124,7 +124,7 @@ impl Router {
     /// Also forgets failures at addresses that are no longer in use.
     fn update_map(&self, newer: impl Fn(&ClusterMap) -> Option<ClusterMap>) {
         self.map.rcu(|map| newer(map).map_or_else(|| Arc::clone(map), Arc::new));
-        let addresses = [self.map.load().addresses(), self.spare_seeds()].concat();
+        let addresses = [self.map.load().addresses(), self.non_member_seeds()].concat();
         lock(&self.avoided).keep_only(&addresses);
         lock(&self.slow_coordinators).keep_only(&addresses);
     }

@@ -20,7 +20,8 @@ impl Router {
     /// for every stale address.
     pub(super) fn note_failure(&self, retry: &mut Retry, target: &Target, address: String, error: AttemptError) {
         let is_unreachable = lock(&self.avoided).is_unreachable(&address);
-        let seeds = if is_unreachable && !matches!(target, Target::Node(_)) { self.needed_seeds() } else { Vec::new() };
+        let seeds =
+            if is_unreachable && !matches!(target, Target::Node(_)) { self.fallback_seeds() } else { Vec::new() };
         let is_seed = seeds.contains(&address);
         retry.failed(address, error);
         if let Some(seed) = seeds.into_iter().next().filter(|_| !is_seed) {
@@ -30,14 +31,14 @@ impl Router {
 
     /// The best seed comes first. Empty unless some member is unreachable, and no open connection leads to a member
     /// that serves.
-    pub(super) fn needed_seeds(&self) -> Vec<String> {
+    pub(super) fn fallback_seeds(&self) -> Vec<String> {
         let (members, now) = (self.map.load().addresses(), Instant::now());
         let avoided = lock(&self.avoided);
         let serves = |member: &String| !avoided.contains(member, now) && self.pool.established(member).is_some();
         if members.iter().any(serves) || !members.iter().any(|member| avoided.is_unreachable(member)) {
             return Vec::new();
         }
-        let mut seeds = self.spare_seeds();
+        let mut seeds = self.non_member_seeds();
         seeds.sort_by_key(|seed| avoided.contains(seed, now));
         // The seeds were first dialled before the cluster was known, and one of them may belong to another cluster.
         seeds.iter().for_each(|seed| self.pool.remove_if(seed, |open| open.cluster.is_none()));
@@ -45,16 +46,16 @@ impl Router {
     }
 
     /// Closes the connection to a seed whose node does not serve, so that a load balancer chooses a node again.
-    pub(super) fn leave_seed_after(&self, error: &RequestError, address: &str) {
+    pub(super) fn disconnect_seed_on_error(&self, error: &RequestError, address: &str) {
         if matches!(error, RequestError::NotServing(_) | RequestError::Refused(Refusal::Stopping))
-            && self.spare_seeds().iter().any(|seed| seed == address)
+            && self.non_member_seeds().iter().any(|seed| seed == address)
         {
             self.pool.remove_if(address, |_| true);
         }
     }
 
     /// The seeds that are not the address of a member. Empty if no member has a DNS name: `refresh.rs` finds new IP addresses.
-    pub(super) fn spare_seeds(&self) -> Vec<String> {
+    pub(super) fn non_member_seeds(&self) -> Vec<String> {
         let members = self.map.load().addresses();
         if !self.has_own_map() || members.iter().all(|member| member.parse::<SocketAddr>().is_ok()) {
             return Vec::new();

@@ -102,7 +102,11 @@ impl Admission {
     ///
     /// # Errors
     /// [`Refusal::Overloaded`] at the deadline.
-    pub async fn admit_bulk_by(&self, deadline: Instant, bytes: usize) -> Result<AdmittedBulk, RequestError> {
+    pub async fn admit_bulk_with_deadline(
+        &self,
+        deadline: Instant,
+        bytes: usize,
+    ) -> Result<AdmittedBulk, RequestError> {
         while Instant::now() + CHECK_INTERVAL < deadline {
             if let Some(admitted) = self.try_admit_bulk(bytes) {
                 return Ok(admitted);

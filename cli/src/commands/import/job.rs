@@ -234,7 +234,7 @@ impl Worker {
             Action::Store { replace, w, pw } if self.bucket.name().is_typed() => {
                 if typed_read.is_none() {
                     let read = self.read(content).await?;
-                    let renews_ttl = replace && (self.ttl.is_some() || !has_expiry(&read, content));
+                    let renews_ttl = replace && (self.ttl.is_some() || !expiry_matches(&read, content));
                     if holds(&read, content) && !renews_ttl {
                         return Ok(Attempt::Done(Outcome::Unchanged));
                     }
@@ -282,7 +282,7 @@ impl Worker {
                 let read = self.read(content).await?;
                 if read.siblings().len() == 1
                     && holds(&read, content)
-                    && has_expiry(&read, content)
+                    && expiry_matches(&read, content)
                     && self.ttl.is_none()
                 {
                     return Ok(Attempt::Done(Outcome::Unchanged));
@@ -422,7 +422,7 @@ fn holds(read: &Fetched, content: &Content) -> bool {
 }
 
 /// Whether the key's only value expires when the record does. Only exports have expiry times.
-fn has_expiry(read: &Fetched, content: &Content) -> bool {
+fn expiry_matches(read: &Fetched, content: &Content) -> bool {
     match content.expiry {
         Expiry::BucketDefault => true,
         Expiry::Never => read.expires(0).is_none(),
@@ -433,7 +433,7 @@ fn has_expiry(read: &Fetched, content: &Content) -> bool {
 /// Only exported values may have siblings.
 fn compare(read: &Fetched, content: &Content) -> Attempt {
     match read.siblings() {
-        [_] if holds(read, content) && !has_expiry(read, content) => {
+        [_] if holds(read, content) && !expiry_matches(read, content) => {
             Attempt::Mismatch(Problem::Different, "the value is stored with a different expiry time".to_owned())
         }
         [_] if holds(read, content) => Attempt::Done(Outcome::Matching),

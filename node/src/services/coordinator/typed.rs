@@ -21,7 +21,7 @@ use crate::services::coordinator::route::{Attempt, attempt_of};
 use crate::services::coordinator::{Coordinator, Request, invalid};
 
 /// The read before an update may take the time that the request has left, divided by this number.
-const READ_SHARE: u32 = 4;
+const READ_TIMEOUT_DIVISOR: u32 = 4;
 
 impl Coordinator {
     /// # Errors
@@ -65,7 +65,8 @@ impl Coordinator {
         }
         let (own_clock, own_weight) = (own.clock().clone(), own.weight());
         drop(own);
-        let brief = Request { deadline: Instant::now() + request.time_left() / READ_SHARE, ..request.clone() };
+        let brief =
+            Request { deadline: Instant::now() + request.time_left() / READ_TIMEOUT_DIVISOR, ..request.clone() };
         let get = GetRequest { r: Level::Quorum, pr: Level::One, ..GetRequest::new(put.key.clone()) };
         let found = match Box::pin(Arc::clone(self).read(brief, get)).await {
             Ok(found) => found.answer.object,

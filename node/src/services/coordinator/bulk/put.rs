@@ -88,12 +88,12 @@ impl Coordinator {
     ) -> Result<Results<PutReply>, RequestError> {
         let waits: Vec<_> = puts.iter().filter(|_| origin == Origin::Client).map(RegionWait::of).collect();
         let mut results = Vec::with_capacity(puts.len());
-        for (puts, memory) in self.divide(request, puts).await? {
+        for (puts, memory) in self.split_into_rounds(request, puts).await? {
             // An earlier round holds its memory until its last replica has answered.
             let admitted = if results.is_empty() {
                 Ok(self.admission.admit_bulk(memory)?)
             } else {
-                self.admission.admit_bulk_by(request.deadline, memory).await
+                self.admission.admit_bulk_with_deadline(request.deadline, memory).await
             };
             match admitted {
                 Ok(admitted) => results.extend(self.write_round(origin, request, &Arc::new(admitted), puts).await),
@@ -105,7 +105,7 @@ impl Coordinator {
     }
 
     /// Divides the puts into rounds, and returns each round with its memory. Plain puts are always one round.
-    async fn divide(
+    async fn split_into_rounds(
         &self,
         request: &Request,
         puts: Vec<PutRequest>,
