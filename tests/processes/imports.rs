@@ -108,3 +108,17 @@ async fn an_import_restores_all_records_of_a_deleted_key_and_none_of_a_replaced_
         assert_eq!(texts(&bucket.get("few").await.unwrap()), ["newer"], "{name}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_completes_a_key_that_an_unfinished_run_has_restored_in_part() {
+    let cluster = Cluster::start(1).await;
+    let (client, starling) = (cluster.client().await, Starling::of(&cluster));
+    // The refused record keeps the import unfinished.
+    starling.json(0, &["bucket", "set", "b", "--max-object-size=4KiB"]);
+    let file = starling.file("all.csv", &format!("key,v\nk,1\nk,2\nlarge,{}\n", "x".repeat(5000)));
+    starling.json(1, &["import", "b", &file, "--value=v"]);
+    starling.json(0, &["delete-all", "b", "-y"]);
+    starling.json(0, &["import", "b", &starling.file("first.csv", "key,v\nk,1\n"), "--value=v"]);
+    starling.json(1, &["import", "b", &file, "--value=v", "--restart"]);
+    assert_eq!(texts(&client.bucket("b").unwrap().get("k").await.unwrap()), ["1", "2"]);
+}

@@ -21,7 +21,7 @@ use starling_import::{Content, Expiry, Record};
 
 use crate::args::Ttl;
 use crate::commands::import::ImportArgs;
-use crate::commands::import::refilled::RefilledKeys;
+use crate::commands::import::last_values::{LastValues, Writer};
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Kind};
 use crate::report::import::{Problem, RecordFailure};
@@ -112,7 +112,9 @@ pub struct Worker {
     stop: Arc<AtomicBool>,
     /// A key that an earlier run has imported was found without a value.
     has_lost_records: AtomicBool,
-    refilled: RefilledKeys,
+    last_values: LastValues,
+    /// An unfinished run may have restored only the first records of a deleted key, even beyond its checkpoint.
+    follows_unfinished_run: bool,
     /// A read was denied.
     is_write_only: AtomicBool,
     batcher: OnceLock<Batcher>,
@@ -133,7 +135,13 @@ enum Attempt {
 
 impl Worker {
     /// After `stop`, no record is started or retried.
-    pub fn new(args: &ImportArgs, session: &Session, clock: ClusterClock, stop: Arc<AtomicBool>) -> Worker {
+    pub fn new(
+        args: &ImportArgs,
+        session: &Session,
+        clock: ClusterClock,
+        follows_unfinished_run: bool,
+        stop: Arc<AtomicBool>,
+    ) -> Worker {
         let store = Action::Store { replace: args.replace, w: args.write.w, pw: args.write.pw };
         let bucket = session.bucket(&args.bucket.name());
         // The bucket's default may be one replica. If that replica lacked a counter, the import would add to the counter.
@@ -149,7 +157,8 @@ impl Worker {
             clock,
             stop,
             has_lost_records: AtomicBool::new(false),
-            refilled: RefilledKeys::default(),
+            last_values: LastValues::default(),
+            follows_unfinished_run,
             is_write_only: AtomicBool::new(false),
             batcher: OnceLock::new(),
             first_pause: FIRST_PAUSE.mul_f64(rand::random_range(0.5..1.5)),
@@ -219,9 +228,8 @@ impl Worker {
             // Sending the record again could replace a newer value, because a key remembers only its last requests.
             let Some(read) = self.read_if_allowed(content).await? else { return Ok(Attempt::Done(Outcome::Unchecked)) };
             if self.is_still_stored(&read, content) {
-                // The interrupted run may have restored only the first records of this key.
                 if holds(&read, content) {
-                    self.refilled.add(&content.key, &content.value);
+                    self.last_values.add(&content.key, &content.value);
                 }
                 return Ok(Attempt::Done(Outcome::Skipped));
             }
@@ -265,16 +273,17 @@ impl Worker {
                 }
                 let stored = self.write(content, None, self.request_id(content, None), w, pw).await?;
                 if !stored.was_repeated() && stored.siblings() == 1 && !content.is_exported() {
-                    self.refilled.add(&content.key, &content.value);
+                    self.last_values.add(&content.key, &content.value);
                 }
                 // Trust "repeated" only on the first attempt. After a retry, it may refer to this import's own earlier
-                // attempt. An empty or refilled key needs the record in either case.
+                // attempt. A key that is empty or partly restored needs the record in either case.
                 let was_before = stored.was_repeated()
                     && ((is_first && stored.attempts() == 1)
                         || stored.siblings() == 0
-                        || self.refilled.contains(&content.key));
+                        || self.follows_unfinished_run
+                        || self.last_values.may_contain(&content.key));
                 match was_before {
-                    true => self.restore(content, w, pw).await.map(Attempt::Done),
+                    true => self.restore(content, w, pw).await,
                     false => Ok(Attempt::Done(outcome(&stored, content))),
                 }
             }
@@ -315,17 +324,30 @@ impl Worker {
     /// Handles a record that was imported before. The record is written again if it was deleted since, so that deleted
     /// data can be restored. If an exported value has since been replaced, it is written again as a sibling of the new
     /// value.
-    async fn restore(&self, content: &Content, w: Level, pw: Level) -> Result<Outcome, Failure> {
+    async fn restore(&self, content: &Content, w: Level, pw: Level) -> Result<Attempt, Failure> {
         let read = self.read(content).await?;
-        let is_refilled = !read.is_found() || self.refilled.is_untouched(&content.key, read.values());
-        if holds(&read, content) || !(content.is_exported() || is_refilled) {
-            return Ok(Outcome::Repeated);
+        if holds(&read, content) {
+            if self.follows_unfinished_run {
+                self.last_values.add(&content.key, &content.value);
+            }
+            return Ok(Attempt::Done(Outcome::Repeated));
+        }
+        if read.is_found() && !content.is_exported() {
+            match self.last_values.writer_of(&content.key, read.values()) {
+                Writer::ThisImport => {}
+                Writer::Other => return Ok(Attempt::Done(Outcome::Repeated)),
+                Writer::Unknown => {
+                    let message = "the record was imported before, and the key now has another value, from a client or \
+                                   from a much earlier record: --restart --replace overwrites it";
+                    return Ok(Attempt::Mismatch(Problem::Different, message.to_owned()));
+                }
+            }
         }
         let context = read.context().filter(|_| !read.is_found());
         let request = self.request_id(content, read.context().as_ref());
         let stored = self.write(content, context, request, w, pw).await?;
-        self.refilled.add(&content.key, &content.value);
-        Ok(outcome(&stored, content))
+        self.last_values.add(&content.key, &content.value);
+        Ok(Attempt::Done(outcome(&stored, content)))
     }
 
     async fn read_if_allowed(&self, content: &Content) -> Result<Option<Fetched>, Failure> {

@@ -142,7 +142,10 @@ impl Import {
         clock: ClusterClock,
     ) -> Result<Option<Failure>, Failure> {
         let stop = Arc::new(AtomicBool::new(false));
-        let worker = Arc::new(Worker::new(args, session, clock, Arc::clone(&stop)));
+        let follows_unfinished_run = self.state.as_ref().is_some_and(StateFile::exists);
+        // Saved before the first write, so that the next run knows of this run even after a kill.
+        self.save()?;
+        let worker = Arc::new(Worker::new(args, session, clock, follows_unfinished_run, Arc::clone(&stop)));
         let (sender, records) = reader::channel();
         let (checkpoint, reader_stop) = (self.checkpoint.clone(), Arc::clone(&stop));
         let earlier = checkpoint.clone();

@@ -90,6 +90,10 @@ impl StateFile {
         Ok((StateFile { path, input, options, _lock: lock }, checkpoint))
     }
 
+    pub fn exists(&self) -> bool {
+        self.path.exists()
+    }
+
     /// Replaces the file atomically: after a crash it has the old or the new state.
     pub fn save(&self, checkpoint: &Checkpoint, outdated: bool) -> Result<(), Failure> {
         let saved = Saved {
