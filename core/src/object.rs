@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use smallvec::SmallVec;
 
 pub use self::encoding::BorrowedObject;
-pub use self::extension::Extension;
+pub use self::extension::TtlExtension;
 pub use self::value::{LiveValue, Value, ValueOptions};
 use crate::clock::{Clock, Dot};
 #[doc(hidden)]
@@ -54,7 +54,7 @@ pub struct Sibling {
 }
 
 impl Sibling {
-    /// Whether this is a value that has not reached its own expiry time. An [`Extension`] can keep it alive for longer.
+    /// Whether this is a value that has not reached its own expiry time. A [`TtlExtension`] can keep it alive for longer.
     pub fn is_live(&self, now: WallTime) -> bool {
         !self.is_tombstone() && self.value.until().is_none_or(|until| now < until)
     }

@@ -76,7 +76,7 @@ impl Features {
     pub const UPLOADS_AND_DRAINS: Features = Features(1 << 30);
     /// The node exchanges [watermarks](crate::rollback), and reads cursors that have watermarks.
     pub const WATERMARKS: Features = Features(1 << 27);
-    /// The node reads the [extensions](starling_core::object::Extension) of TTLs.
+    /// The node reads the [extensions](starling_core::object::TtlExtension) of TTLs.
     pub const EXTENDED_TTL: Features = Features(1 << 28);
     /// All features of this build.
     pub const ALL: Features = Features(

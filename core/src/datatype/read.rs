@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::entry::{Content, Entry, EntryHash, SeenTotal};
 use super::{DataType, MAX_ENTRIES, Map, TypedValue};
 use crate::clock::Dot;
-use crate::object::{Extension, Object, Sibling};
+use crate::object::{Object, Sibling, TtlExtension};
 use crate::wall::WallTime;
 
 /// An entry that readers see.
@@ -61,7 +61,7 @@ pub(crate) fn visible(object: &Object, now: WallTime) -> impl Iterator<Item = &S
         superseded.any(|trace| EntryHash(sibling.value_hash).only_repeats(trace.value_hash))
     };
     let expired = object.expired_up_to(now);
-    let entries = object.siblings().iter().filter(|sibling| Extension::of(sibling).is_none());
+    let entries = object.siblings().iter().filter(|sibling| TtlExtension::of(sibling).is_none());
     entries.filter(move |sibling| sibling.is_live(expired) && !is_repetition(sibling))
 }
 

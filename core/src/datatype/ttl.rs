@@ -1,10 +1,10 @@
 //! What a write does to the expiry of a typed key.
 //!
-//! New entries get the key's expiry time. An update that extends the TTL also adds an [`Extension`]. Both depend on the
+//! New entries get the key's expiry time. An update that extends the TTL also adds a [`TtlExtension`]. Both depend on the
 //! coordinator's copy, which may be behind. Two rules limit the harm (R37):
 //!
 //! - A coordinator whose copy has no value reads the key before an update. Otherwise it would treat the key as new.
-//! - A key that is extended keeps its expired entries, hidden, for one more TTL. They may only seem to have expired,
+//! - A key keeps its expired entries, hidden, for one more TTL. They may only seem to have expired,
 //!   because an extension is still on the other side of a partition.
 
 use std::time::Duration;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::read::visible;
 use super::{MAX_ENTRIES, MAX_ENTRY_BYTES, TypedWrite};
 use crate::fault::{self, Fault};
-use crate::object::{Extension, Object, Sibling};
+use crate::object::{Object, Sibling, TtlExtension};
 use crate::wall::WallTime;
 
 /// Concurrent extensions can reach their coordinator in any order, and a retry asks for a later time than its first attempt. So
@@ -25,7 +25,7 @@ pub(super) struct ExpiryPlan<'a> {
     now: WallTime,
     /// Entries with a later expiry time of their own live as long as the key. None if the key has no expiry time.
     last_expired: Option<WallTime>,
-    extension: Option<Extension>,
+    extension: Option<TtlExtension>,
     /// The expiry time of new entries.
     pub until: Option<WallTime>,
     /// The write drops the entries that had expired by this time.
@@ -36,13 +36,17 @@ impl<'a> ExpiryPlan<'a> {
     pub fn new(object: &'a Object, typed: &TypedWrite, asked: Option<WallTime>) -> ExpiryPlan<'a> {
         let now = typed.time.now;
         let present = expiry_of(object, now).filter(|_| typed.is_update());
-        let extension = asked.filter(|_| typed.extends_ttl).map(|asked| Extension {
+        let extension = asked.filter(|_| typed.extends_ttl).map(|asked| TtlExtension {
             from: object.expired_up_to(now),
-            until: object.extended(present.flatten().map_or(asked, |present| present.max(asked))),
+            until: object.effective_expiry(present.flatten().map_or(asked, |present| present.max(asked))),
         });
         let until = present.unwrap_or(asked).map(|until| extension.map_or(until, |span| span.until));
-        let ttl_of = |sibling: &Sibling| Some(sibling.stamp.wall().until(Extension::of(sibling)?.until));
-        let ttls = object.siblings().iter().filter_map(ttl_of).chain(extension.map(|span| now.until(span.until)));
+        let ttl_of = |sibling: &Sibling| Some(sibling.stamp.wall().until(sibling.value.until()?));
+        let ttls = object
+            .siblings()
+            .iter()
+            .filter_map(ttl_of)
+            .chain(extension.map(|span| span.until).or(asked).map(|until| now.until(until)));
         let grace = ttls.max().filter(|_| !fault::is_on(Fault::DropExpiredAtOnce)).unwrap_or_default();
         let drops_at = Some(now.before(grace)).filter(|at| *at < now && has_room_for_expired(object, *at, now));
         let last_expired = present.flatten().map(|end| object.expired_up_to(end.before(Duration::from_millis(1))));
@@ -56,12 +60,14 @@ impl<'a> ExpiryPlan<'a> {
 
     /// The extension to add, and the earlier extensions that stay. `last` is the latest own expiry time of the entries that
     /// the write does not remove. An extension goes with its last entry, so that it cannot apply to the key's next value.
-    pub fn extensions(&self, last: Option<WallTime>, has_additions: bool) -> (Option<Extension>, Vec<&'a Sibling>) {
-        let (last, dropped) = (last.map(|last| self.object.extended(last)), self.object.expired_up_to(self.drops_at));
+    pub fn extensions(&self, last: Option<WallTime>, has_additions: bool) -> (Option<TtlExtension>, Vec<&'a Sibling>) {
+        let (last, dropped) =
+            (last.map(|last| self.object.effective_expiry(last)), self.object.expired_up_to(self.drops_at));
         let new = self.extension.filter(|_| (has_additions && self.until.is_some()) || last > Some(self.now));
-        let is_needed =
-            |old: Extension| old.until > dropped && Some(old.from) < last && !new.is_some_and(|new| new.contains(old));
-        (new, self.object.siblings().iter().filter(|old| Extension::of(old).is_some_and(is_needed)).collect())
+        let is_needed = |old: TtlExtension| {
+            old.until > dropped && Some(old.from) < last && !new.is_some_and(|new| new.contains(old))
+        };
+        (new, self.object.siblings().iter().filter(|old| TtlExtension::of(old).is_some_and(is_needed)).collect())
     }
 }
 
@@ -76,7 +82,7 @@ fn has_room_for_expired(object: &Object, since: WallTime, now: WallTime) -> bool
 /// When the last entry expires. `None` if the key has no value, and `Some(None)` if an entry never expires.
 pub(crate) fn expiry_of(object: &Object, now: WallTime) -> Option<Option<WallTime>> {
     let last = visible(object, now).map(|entry| entry.value.until()).max_by_key(|until| (until.is_none(), *until))?;
-    Some(last.map(|until| object.extended(until)))
+    Some(last.map(|until| object.effective_expiry(until)))
 }
 
 /// Whether a coordinator with this copy has to read the key before it applies an update.

@@ -18,14 +18,14 @@ use crate::wall::WallTime;
 
 /// Nothing expires after `from` and before `until`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Extension {
+pub struct TtlExtension {
     pub from: WallTime,
     pub until: WallTime,
 }
 
-impl Extension {
-    pub fn of(sibling: &Sibling) -> Option<Extension> {
-        Some(Extension { from: sibling.value.options()?.extends_from?, until: sibling.value.until()? })
+impl TtlExtension {
+    pub fn of(sibling: &Sibling) -> Option<TtlExtension> {
+        Some(TtlExtension { from: sibling.value.options()?.extends_from?, until: sibling.value.until()? })
     }
 
     pub(crate) fn into_value(self) -> Value {
@@ -33,18 +33,18 @@ impl Extension {
         Value::with_options(Bytes::new(), Some(self.until), Metadata::default(), options)
     }
 
-    pub(crate) fn contains(self, other: Extension) -> bool {
+    pub(crate) fn contains(self, other: TtlExtension) -> bool {
         self.from <= other.from && other.until <= self.until
     }
 }
 
 impl Object {
     pub fn has_extension(&self) -> bool {
-        self.siblings().iter().any(|sibling| Extension::of(sibling).is_some())
+        self.siblings().iter().any(|sibling| TtlExtension::of(sibling).is_some())
     }
 
     /// When a sibling with the expiry time `until` really expires.
-    pub fn extended(&self, until: WallTime) -> WallTime {
+    pub fn effective_expiry(&self, until: WallTime) -> WallTime {
         successors(Some(until), |at| self.extensions_at(*at).map(|span| span.until).max()).last().unwrap_or(until)
     }
 
@@ -53,7 +53,7 @@ impl Object {
         successors(Some(now), |at| self.extensions_at(*at).map(|span| span.from).min()).last().unwrap_or(now)
     }
 
-    fn extensions_at(&self, at: WallTime) -> impl Iterator<Item = Extension> {
-        self.siblings().iter().filter_map(Extension::of).filter(move |span| span.from < at && at < span.until)
+    fn extensions_at(&self, at: WallTime) -> impl Iterator<Item = TtlExtension> {
+        self.siblings().iter().filter_map(TtlExtension::of).filter(move |span| span.from < at && at < span.until)
     }
 }

@@ -41,7 +41,7 @@ crate::options! {
     /// A node of protocol 1 cannot decode a value with any option, and closes the connection. So a new option needs a feature
     /// bit, and nodes must refuse to write the option while `Cluster::member_without` names a member.
     pub struct ValueOptions {
-        /// The sibling is an [`Extension`](super::Extension) that begins at this time.
+        /// The sibling is a [`TtlExtension`](super::TtlExtension) that begins at this time.
         required 1 => pub extends_from: Option<WallTime>,
     }
 }

@@ -130,8 +130,9 @@ fn an_increment_keeps_the_expiry_time_and_an_expired_counter_begins_at_zero() {
     assert_eq!(increment_at(&mut a, 1), "1");
     b.learn(&a);
     assert_eq!([increment_at(&mut b, 100), increment_at(&mut b, 101)], ["2", "1"]);
-    assert_eq!(b.object.siblings().len(), 1);
+    assert_eq!(b.object.siblings().len(), 3, "both expired totals stay for one more TTL");
     assert_eq!(increment_at(&mut a, 100), "2");
     b.learn(&a);
     assert_eq!(b.shown(), "1", "a late increment brings nothing back");
+    assert_eq!((increment_at(&mut b, 301).as_str(), b.object.siblings().len()), ("1", 1));
 }

@@ -87,6 +87,19 @@ fn a_replica_that_has_missed_an_extension_hides_the_entries_and_does_not_drop_th
 }
 
 #[test]
+fn a_plain_update_keeps_the_entries_of_a_key_whose_first_extension_it_has_missed() {
+    let [mut a, mut b] = nodes(DataType::Set);
+    a.update_at(at(1), TTL, false, add("figs"));
+    b.learn(&a);
+    a.extend_at(90, add("milk"));
+    b.now = WallTime(150);
+    b.update(add("tea")).unwrap();
+    assert_eq!(b.shown(), r#"["tea"]"#);
+    b.learn(&a);
+    assert_eq!(b.shown(), r#"["figs","milk","tea"]"#);
+}
+
+#[test]
 fn an_extension_neither_shortens_a_life_nor_outlives_a_delete() {
     let [mut a, mut permanent] = nodes(DataType::Set);
     a.update_at(at(1), 1000, true, add("figs"));

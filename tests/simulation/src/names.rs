@@ -7,7 +7,7 @@ use rand::RngExt as _;
 use starling_core::clock::{Clock, Dot, History};
 use starling_core::ids::{DirectoryId, NodeId, RequestId};
 use starling_core::name::ObjectKey;
-use starling_core::object::{Extension, Object, Sibling, Value};
+use starling_core::object::{Object, Sibling, TtlExtension, Value};
 use starling_core::strict::Ballot;
 use starling_storage::Identity;
 
@@ -160,7 +160,7 @@ pub fn ballot_in(clock: &Clock) -> Option<Ballot> {
 }
 
 fn content(sibling: &Sibling) -> String {
-    if Extension::of(sibling).is_some() {
+    if TtlExtension::of(sibling).is_some() {
         return "extension".to_owned();
     }
     if sibling.is_removal() && !sibling.is_tombstone() { "reset".to_owned() } else { value(&sibling.value) }

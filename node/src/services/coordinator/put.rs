@@ -48,7 +48,7 @@ impl PresentExpiry {
     /// The expiry with the extensions of a typed key.
     pub fn extended_in(self, object: &Object) -> PresentExpiry {
         match self {
-            PresentExpiry::At(until) => PresentExpiry::At(object.extended(until)),
+            PresentExpiry::At(until) => PresentExpiry::At(object.effective_expiry(until)),
             PresentExpiry::NoValue | PresentExpiry::Never => self,
         }
     }

@@ -45,7 +45,7 @@ impl Coordinator {
     }
 
     /// A connected region that shares the bucket, and whose gateway lacks these features.
-    pub(super) fn region_without(&self, bucket: &BucketName, features: Features) -> Option<RegionName> {
+    pub(super) fn region_lacking_feature(&self, bucket: &BucketName, features: Features) -> Option<RegionName> {
         self.cluster.store.ring().filter(|ring| ring.mesh().buckets.include(bucket))?;
         let remotes = self.remotes.all();
         let older = remotes.iter().find(|remote| remote.contact().is_ok_and(|session| !session.has(features)))?;

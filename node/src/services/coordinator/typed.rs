@@ -45,7 +45,7 @@ impl Coordinator {
             ));
         }
         let member = self.cluster.member_without(Features::EXTENDED_TTL).map(|member| member.to_string());
-        let region = || self.region_without(put.key.bucket(), Features::EXTENDED_TTL);
+        let region = || self.region_lacking_feature(put.key.bucket(), Features::EXTENDED_TTL);
         let Some(older) = member.or_else(|| Some(format!("the region {}", region()?))) else { return Ok(()) };
         let message = format!("{older} runs a release that cannot extend a TTL: upgrade all nodes first");
         Err(RequestError::other(UPGRADE_NEEDED, Effect::NothingDone, message))

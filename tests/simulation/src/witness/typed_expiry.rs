@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use starling_checker::ValueId;
 use starling_core::name::ObjectKey;
-use starling_core::object::{Extension, Object, Sibling};
+use starling_core::object::{Object, Sibling, TtlExtension};
 use starling_core::wall::WallTime;
 
 use super::{Invariant, Witness};
@@ -17,7 +17,7 @@ impl Witness {
     /// Checks a synced copy of a key whose updates all have this TTL.
     pub(super) fn check_typed_expiry(&mut self, key: &ObjectKey, object: &Object, ttl: Duration) {
         let latest = time::wall().after(ttl + self.clock_errors.max_skew + TICK * 2);
-        let extensions = object.siblings().iter().filter_map(Extension::of);
+        let extensions = object.siblings().iter().filter_map(TtlExtension::of);
         self.ledger().extensions.extend(extensions.map(|span| (span.from, span.until)));
         let entries = object.siblings().iter().filter(|sibling| !sibling.is_removal());
         for until in entries.map(|entry| entry.value.until()).collect::<BTreeSet<_>>() {
@@ -34,7 +34,8 @@ impl Witness {
 
     /// An update that extends the TTL and removes nothing keeps each item that was alive one TTL ago (R37).
     pub(super) fn check_extension(&mut self, key: &ObjectKey, before: &Object, after: &Object, minted: &[Sibling]) {
-        let Some((sibling, span)) = minted.iter().find_map(|sibling| Some((sibling, Extension::of(sibling)?))) else {
+        let Some((sibling, span)) = minted.iter().find_map(|sibling| Some((sibling, TtlExtension::of(sibling)?)))
+        else {
             return;
         };
         // One sync can hold other writes too.
