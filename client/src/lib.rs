@@ -140,7 +140,7 @@ pub use starling_proto as proto;
 pub use starling_proto::login::Login;
 pub use starling_proto::trace::Trace;
 pub use starling_security::{ClientFiles, ClientTls, LoginSource, SecurityError, read_secret};
-pub use strict::Add;
+pub use strict::{Add, Added};
 
 /// Compiles the examples of the guide.
 #[cfg(doctest)]

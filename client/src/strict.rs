@@ -109,6 +109,20 @@ impl Add {
     pub fn request(self, id: RequestId) -> Add {
         Add { put: self.put.request(id), ..self }
     }
+
+    /// Sends the addition like `.await`, and also reports a TTL that was not applied.
+    ///
+    /// # Errors
+    /// [`ErrorKind::OutOfBounds`], or the errors of a put.
+    pub async fn detailed(self) -> Result<Added, Error> {
+        let Add { put, by, min, max } = self;
+        let (bucket, key) = (put.bucket().name.clone(), put.key().clone());
+        match put.operation(Operation::Add { by, min, max }).send().await {
+            Ok(stored) => Ok(Added { ttl_ignored: stored.reply.options.ttl_ignored, value: stored.number()? }),
+            Err(error) if error.kind() == ErrorKind::OutOfBounds => Err(out_of_bounds(bucket.as_str(), &key, min, max)),
+            Err(error) => Err(error),
+        }
+    }
 }
 
 impl IntoFuture for Add {
@@ -116,18 +130,18 @@ impl IntoFuture for Add {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Add { put, by, min, max } = self;
-        let (bucket, key) = (put.bucket().name.clone(), put.key().clone());
-        async move {
-            match put.operation(Operation::Add { by, min, max }).send().await {
-                Err(error) if error.kind() == ErrorKind::OutOfBounds => {
-                    Err(out_of_bounds(bucket.as_str(), &key, min, max))
-                }
-                stored => stored?.number(),
-            }
-        }
-        .boxed()
+        async move { Ok(self.detailed().await?.value) }.boxed()
     }
+}
+
+/// The result of [`Add::detailed`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Added {
+    /// The sum.
+    pub value: i64,
+    /// The key does not have the TTL that the addition has asked for.
+    pub ttl_ignored: bool,
 }
 
 fn out_of_bounds(bucket: &str, key: &[u8], min: Option<i64>, max: Option<i64>) -> Error {

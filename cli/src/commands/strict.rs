@@ -208,8 +208,14 @@ async fn add(args: AddArgs, global: &Global, out: &Out) -> Result<(), Failure> {
             add = add.request(id);
         }
         let id = add.request_id();
-        let sum = add.await.map_err(|error| Failure::from_strict(error, Intent::Write(Some(id)), &session.names))?;
-        Ok(SumReport::new(&key, sum, id))
+        let sum = add
+            .detailed()
+            .await
+            .map_err(|error| Failure::from_strict(error, Intent::Write(Some(id)), &session.names))?;
+        if sum.ttl_ignored {
+            out.note("the key already had a value and keeps its expiry, so the new TTL was not applied");
+        }
+        Ok(SumReport::new(&key, sum.value, sum.ttl_ignored, id))
     };
     let (report, trace) = traced(args.common.trace, &session, out, send).await?;
     out.print(&Traced { report, trace })

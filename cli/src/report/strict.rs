@@ -24,6 +24,9 @@ pub struct SumReport {
     key: Blob,
     /// The number after this addition.
     value: i64,
+    /// Only if true: the key does not have the TTL that `--ttl` has asked for.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    ttl_ignored: bool,
     /// The id of the addition, for `--request`.
     request: String,
 }
@@ -70,11 +73,12 @@ pub struct ReopenReport {
 }
 
 impl SumReport {
-    pub fn new(key: &ObjectKey, value: i64, request: RequestId) -> SumReport {
+    pub fn new(key: &ObjectKey, value: i64, ttl_ignored: bool, request: RequestId) -> SumReport {
         SumReport {
             bucket: NamedBucket::of(key.bucket()),
             key: Blob(key.key().clone()),
             value,
+            ttl_ignored,
             request: request.to_string(),
         }
     }
@@ -125,7 +129,7 @@ pub mod tests {
 
     pub fn sum() -> SumReport {
         let stock = "stock".parse::<BucketName>().unwrap().with_type(BucketType::Strict);
-        SumReport::new(&ObjectKey::new(stock, "figs").unwrap(), 7, RequestId(7))
+        SumReport::new(&ObjectKey::new(stock, "figs").unwrap(), 7, false, RequestId(7))
     }
 
     pub fn acquired() -> LockChange {

@@ -143,6 +143,15 @@ export interface StrictBucket extends Omit<Bucket, "ensureOverwriting"> {
    */
   add(key: Key, by?: number, options?: SumOptions<number>): Promise<number>;
   add(key: Key, by: bigint, options?: SumOptions<number | bigint>): Promise<bigint>;
+  /** Like {@link add}, and also reports a TTL that was not applied. */
+  addDetailed(key: Key, by?: number, options?: SumOptions<number>): Promise<Added<number>>;
+  addDetailed(key: Key, by: bigint, options?: SumOptions<number | bigint>): Promise<Added<bigint>>;
+}
+
+export interface Added<N> {
+  readonly value: N;
+  /** The key does not have the TTL that the addition has asked for. */
+  readonly ttlIgnored: boolean;
 }
 
 export type OperationOptions = Pick<WriteOptions, "idempotencyKey" | "timeout">;

@@ -251,6 +251,10 @@ class StrictBucket extends Bucket {
   }
 
   async add(key, by = 1, options = {}) {
+    return (await this.addDetailed(key, by, options)).value;
+  }
+
+  async addDetailed(key, by = 1, options = {}) {
     if (typeof options !== "object") throw new TypeError("the bounds are options: call add(key, by, { min, max })");
     return add(this.#target, key, by, options);
   }

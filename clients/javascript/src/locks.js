@@ -150,7 +150,7 @@ export class Locks {
   async #sendAcquire(name, holder, duration, options) {
     if (typeof duration !== "number") throw new TypeError("the duration is a number of milliseconds");
     const query = { holder, duration: secondsOf(duration) };
-    return Number(await operate(this.#target, "lock/acquire", name, query, options, "token"));
+    return Number((await operate(this.#target, "lock/acquire", name, query, options, "token")).digits);
   }
 
   /**

@@ -29,8 +29,8 @@ export async function add(target, key, by, { min, max, ttl, ...options }) {
     throw new TypeError("an amount and its bounds are safe integers: for more, pass the amount as a bigint");
   }
   const query = { ...Object.fromEntries(integers.map(([name, integer]) => [name, `${integer}`])), ttl: secondsOf(ttl) };
-  const sum = await operate(target, "add", key, query, options, "value");
-  return isBig ? BigInt(sum) : Number(sum);
+  const { digits, headers } = await operate(target, "add", key, query, options, "value");
+  return { value: isBig ? BigInt(digits) : Number(digits), ttlIgnored: "x-starling-ttl-ignored" in headers };
 }
 
 /**
@@ -40,7 +40,7 @@ export async function add(target, key, by, { min, max, ttl, ...options }) {
  * @param {Options} parameters
  * @param {Options} options
  * @param {string} [field] The integer in the answer, if the answer has a body.
- * @returns {Promise<string>} The digits of that integer.
+ * @returns {Promise<{ digits: string, headers: Verified["headers"] }>}
  */
 export async function operate({ router, name }, path, key, parameters, options, field) {
   const { idempotencyKey, timeout, ...unknown } = optionsOf(options);
@@ -53,7 +53,7 @@ export async function operate({ router, name }, path, key, parameters, options, 
     body: undefined,
     feature: "strict buckets",
   };
-  const interpret = (/** @type {Verified} */ answer) => digitsOf(answer, field);
+  const interpret = (/** @type {Verified} */ answer) => ({ digits: digitsOf(answer, field), headers: answer.headers });
   try {
     return await router.send(request, router.deadline(timeout), interpret);
   } catch (error) {

@@ -83,6 +83,12 @@ test("only a stale read asks one replica", async (t) => {
   assert.deepEqual(quorums, [null, "one"]);
 });
 
+test("an add reports a TTL that was not applied", async (t) => {
+  const calls = client.strict(t.name);
+  assert.deepEqual(await calls.addDetailed("k", 1, { ttl: 3600 }), { value: 1, ttlIgnored: false });
+  assert.deepEqual(await calls.addDetailed("k", 1, { ttl: 7200 }), { value: 2, ttlIgnored: true });
+});
+
 test("a sum is never rounded", async (t) => {
   const stock = client.strict(t.name);
   assert.equal(await stock.add("k", 2n ** 62n + 1n), 2n ** 62n + 1n);

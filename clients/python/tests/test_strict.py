@@ -91,6 +91,11 @@ def test_a_context_is_a_condition_and_a_write_without_one_overwrites(client, nam
         users.ensure_overwriting()
 
 
+def test_an_add_reports_a_ttl_that_was_not_applied(client, name):
+    results = [client.strict(name).add_detailed("k", ttl=ttl) for ttl in (3600, 7200, None)]
+    assert [(added.value, added.ttl_ignored) for added in results] == [(1, False), (2, True), (3, False)]
+
+
 def test_an_add_whose_answer_is_lost_counts_once_and_only_its_first_attempt_says_so(proxied, attempts, name):
     assert proxied.strict(name).add("k", 2**62 + 1) == 2**62 + 1
     (key,) = {headers["idempotency-key"] for headers in attempts}

@@ -20,7 +20,7 @@ use starling_core::name::{BucketType, ObjectKey};
 use starling_core::object::Value;
 use starling_core::quorum::Level;
 use starling_core::strict::Operation;
-use starling_proto::data::{PutRequest, Ttl};
+use starling_proto::data::{PutReplyOptions, PutRequest, Ttl};
 use starling_proto::strict::LOCK_HELD;
 
 use crate::http::attempt::Attempt;
@@ -29,7 +29,7 @@ use crate::http::call::Call;
 use crate::http::conditions::has_strict_condition;
 use crate::http::error::HttpError;
 use crate::http::guard::Authorized;
-use crate::http::headers::IDEMPOTENCY_KEY;
+use crate::http::headers::{IDEMPOTENCY_KEY, TTL_IGNORED};
 use crate::http::parameters::{TTL_SYNTAX, parse_lifetime, parse_ttl, timeout, wait};
 use crate::http::target::{Query, key_of};
 use crate::http::write::with_retry_advice;
@@ -57,8 +57,9 @@ pub async fn add(State(api): State<Arc<Api>>, Extension(who): Extension<Authoriz
     let bound = |name| call.query().parsed(name, INTEGER, |text| text.parse().ok());
     let by = call.required("by", INTEGER, |text| text.parse().ok())?;
     let add = Operation::Add { by, min: bound("min")?, max: bound("max")? };
-    let sum = call.send(add).await?;
-    Ok(json(&json!({ "value": sum })))
+    let added = call.send(add).await?;
+    let ttl_ignored = added.ttl_ignored.then_some([(TTL_IGNORED, "true")]);
+    Ok((ttl_ignored, json(&json!({ "value": added.number }))).into_response())
 }
 
 pub async fn acquire(State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>, request: Request) -> Answer {
@@ -74,7 +75,7 @@ pub async fn acquire(State(api): State<Arc<Api>>, Extension(who): Extension<Auth
     loop {
         let waited = began.elapsed();
         match call.send(Operation::Acquire { holder: holder.clone(), duration }).await {
-            Ok(token) => return Ok(json(&json!({ "token": token, "waited_ms": waited.as_millis() }))),
+            Ok(done) => return Ok(json(&json!({ "token": done.number, "waited_ms": waited.as_millis() }))),
             Err(error) if error.kind() == LOCK_HELD && began.elapsed() < wait => {}
             Err(error) => return Err(error),
         }
@@ -140,8 +141,8 @@ impl HttpOperation {
         self.query().parsed(name, expected, parse)?.ok_or_else(missing)
     }
 
-    /// Returns the sum of an add, or the token of a lock.
-    async fn send(&self, operation: Operation) -> Result<Option<i64>, HttpError> {
+    /// The result has the sum of an add, or the token of a lock.
+    async fn send(&self, operation: Operation) -> Result<PutReplyOptions, HttpError> {
         let HttpOperation { api, head, key, .. } = self;
         let attempt = Attempt::of(api, key.bucket(), &head.headers)?;
         let value = Value::new(Bytes::new(), None, Metadata::default());
@@ -152,7 +153,7 @@ impl HttpOperation {
         let work = |request| async move {
             let written = Arc::clone(&api.node.coordinator).put(request, put, None).await;
             written
-                .map(|written| (written.options.number, written.replicas))
+                .map(|written| (written.options, written.replicas))
                 .map_err(|error| api.error_in(key.bucket(), error))
         };
         api.call(call, work).await.map_err(|error| with_retry_advice(error, attempt.id))

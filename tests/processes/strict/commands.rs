@@ -65,6 +65,8 @@ async fn an_addition_counts_once_and_stays_within_its_bounds() {
     }
     cli.refuses(6, "strict add stock figs -3 --min 0", "(min 0) for");
     assert_eq!(cli.text(0, "strict get stock figs --raw"), "2");
+    let add = || cli.json(0, "strict add calls alice --ttl 1h")["ttl_ignored"].as_bool();
+    assert_eq!([add(), add()], [None, Some(true)]);
     cli.refuses(2, "strict add stock figs --min 5 --max 2", "lower bound");
     cli.json(0, "strict put stock figs many");
     cli.refuses(1, "strict add stock figs", "refused");

@@ -34,12 +34,13 @@ from starling._locks import AsyncLockGuard, AsyncLocks, LockGuard, Locks
 from starling._objects import Fetched, Resolve, Sibling, Written
 from starling._operations import new_idempotency_key
 from starling._scan import Scanned
-from starling._strict_operations import LockState
+from starling._strict_operations import Added, LockState
 from starling._typed_buckets import AsyncCounters, AsyncMaps, AsyncSets, Counters, Maps, Sets
 from starling._typed_values import Map, TypedChange, TypedFeedPage, TypedFetched, TypedScanned, Updated
 from starling._watch import Change, FeedPage, ScanBoundary
 
 __all__ = [
+    "Added",
     "AsyncBucket",
     "AsyncClient",
     "AsyncCounters",

@@ -11,7 +11,7 @@ from starling._listing import AsyncListing, Completeness, Listing
 from starling._operations import Key, Operations
 from starling._scan import Scan, Scanned
 from starling._steps import Steps
-from starling._strict_operations import add
+from starling._strict_operations import add, add_detailed
 from starling._watch import FeedPage, Watch
 
 if TYPE_CHECKING:
@@ -228,9 +228,11 @@ class StrictBucket(Bucket):
     """
 
     add = blocking(add)
+    add_detailed = blocking(add_detailed)
 
 
 class AsyncStrictBucket(AsyncBucket):
     """`StrictBucket` for asyncio. `AsyncClient.strict` returns it."""
 
     add = awaitable(add)
+    add_detailed = awaitable(add_detailed)

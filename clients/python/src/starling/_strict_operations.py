@@ -28,6 +28,15 @@ class LockState:
     renewals: int
 
 
+@dataclass(frozen=True)
+class Added:
+    """The result of `add_detailed`."""
+
+    value: int
+    ttl_ignored: bool
+    """The key does not have the TTL that the addition has asked for."""
+
+
 def add(
     operations: Operations,
     key: Key,
@@ -43,8 +52,26 @@ def add(
 
     A key without a value counts as 0, and only such a key takes the `ttl`.
     """
+    steps = add_detailed(
+        operations, key, by, min=min, max=max, ttl=ttl, idempotency_key=idempotency_key, timeout=timeout
+    )
+    return (yield from steps).value
+
+
+def add_detailed(
+    operations: Operations,
+    key: Key,
+    by: int = 1,
+    *,
+    min: int | None = None,
+    max: int | None = None,
+    ttl: Ttl | None = None,
+    idempotency_key: str | None = None,
+    timeout: float | None = None,
+) -> Steps[Added]:
+    """Like `add`, and also reports a TTL that was not applied."""
     query = {"by": by, "min": min, "max": max, "ttl": seconds_of(ttl)}
-    steps = _send(operations, "add", key, query, idempotency_key, timeout, lambda done: _number_of(done, "value"))
+    steps = _send(operations, "add", key, query, idempotency_key, timeout, _added_of)
     try:
         return (yield from steps)
     except OutOfBounds:
@@ -131,6 +158,10 @@ def _send(
 
 def _describe(operations: Operations, key: Key) -> str:
     return f"{key!r} in the bucket {operations.bucket!r}"
+
+
+def _added_of(response: Response) -> Added:
+    return Added(_number_of(response, "value"), "x-starling-ttl-ignored" in response.headers)
 
 
 def _number_of(response: Response, name: str) -> int:

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use starling_core::condition::{Condition, ConditionNotMet};
 use starling_core::coordinate::WriteRefused;
+use starling_core::datatype::is_ttl_applied;
 use starling_core::strict::{
     Applied, Attempt, Change, MAX_VERSIONS, Outcome, Precondition, Version, Write, retry_window,
 };
@@ -41,6 +42,8 @@ impl Coordinator {
             return Err(RequestError::Internal("a peer has answered a write like a read".to_owned()));
         };
         let (version, number) = self.result_of(outcome, &put)?;
+        let asks_for_ttl = put.options.operation.is_some() && matches!(put.ttl, Ttl::For(_) | Ttl::Never);
+        let ttl_ignored = asks_for_ttl && !is_ttl_applied(put.value.until(), until, repeated);
         Ok(PutReply {
             siblings: usize::from(version != Version::ABSENT),
             context: Some(self.signer.sign(&put.key, context_of(&request.ring, &put.key, version.context()))),
@@ -50,7 +53,7 @@ impl Coordinator {
             quorum: majority(&request.ring, &put.key),
             acknowledged: tally(&replicas),
             replicas,
-            options: PutReplyOptions { number, ..PutReplyOptions::default() },
+            options: PutReplyOptions { number, ttl_ignored, ..PutReplyOptions::default() },
         })
     }
 
