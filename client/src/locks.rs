@@ -51,10 +51,9 @@ impl Locks {
 
     /// Tries once to acquire a lock, and returns its fencing token. Count the duration from before this call.
     ///
-    /// This is a single request, so its error names only the lock. [`Locks::lock`] also reads who the holder is.
-    ///
     /// # Errors
-    /// [`ErrorKind::LockHeld`], even if the holder has the same label. Otherwise the errors of a put.
+    /// [`ErrorKind::LockHeld`], even if the holder has the same label. Reading the holder for that error takes up to 1 s
+    /// more. Otherwise the errors of a put.
     pub async fn try_acquire(
         &self,
         name: impl Into<Bytes>,
@@ -62,10 +61,16 @@ impl Locks {
         duration: Duration,
     ) -> Result<u64, Error> {
         let name: Bytes = name.into();
-        match self.call(name.clone(), Operation::Acquire { holder: holder.into(), duration }).send().await {
-            Err(error) if error.kind() == ErrorKind::LockHeld => Err(self.lock_held_error(&name, None)),
-            stored => stored?.number(),
+        match self.send_acquire(name.clone(), holder.into(), duration).await {
+            Err(error) if error.kind() == ErrorKind::LockHeld => Err(self.lock_held_error(&name).await),
+            token => token,
         }
+    }
+
+    /// [`Locks::try_acquire`] without the read of the holder, for tools that record each request.
+    #[doc(hidden)]
+    pub async fn send_acquire(&self, name: Bytes, holder: String, duration: Duration) -> Result<u64, Error> {
+        self.call(name, Operation::Acquire { holder, duration }).send().await?.number()
     }
 
     /// Keeps a lock for its duration again. Count the duration from before this call.
@@ -99,7 +104,8 @@ impl Locks {
         serde_json::from_slice::<Lock>(read.values().next()?).ok()?.holder
     }
 
-    fn lock_held_error(&self, name: &[u8], holder: Option<String>) -> Error {
+    async fn lock_held_error(&self, name: &Bytes) -> Error {
+        let holder = self.holder_of(name.clone()).await;
         let (name, bucket) = (String::from_utf8_lossy(name), self.bucket.name.as_str());
         let holder = holder.map(|holder| format!(" has the holder {holder:?}")).unwrap_or_default();
         let message = format!("the lock is held: {name:?} in the bucket {bucket:?}{holder}");
@@ -143,7 +149,7 @@ impl Acquire {
             };
             let (kind, left) = (error.kind(), self.wait.saturating_sub(began.elapsed()));
             if left.is_zero() && kind == ErrorKind::LockHeld {
-                return Err(self.locks.lock_held_error(&self.name, self.locks.holder_of(self.name.clone()).await));
+                return Err(self.locks.lock_held_error(&self.name).await);
             }
             if left.is_zero() || !(kind.is_temporary() || matches!(kind, ErrorKind::LockHeld | ErrorKind::LockLost)) {
                 return Err(error);

@@ -127,7 +127,10 @@ async fn a_guard_is_named_to_rivals_releases_its_lock_when_dropped_and_reports_a
     let held = r#"the lock is held: "job" in the bucket "locks""#;
     let error = lock(3).wait(Duration::ZERO).await.unwrap_err();
     assert_eq!((error.kind(), error.to_string()), (ErrorKind::LockHeld, format!(r#"{held} has the holder "alice""#)));
-    assert_eq!(locks.try_acquire("job", "bob", Duration::from_secs(3)).await.unwrap_err().to_string(), held);
+    assert_eq!(
+        locks.try_acquire("job", "bob", Duration::from_secs(3)).await.unwrap_err().to_string(),
+        error.to_string()
+    );
     drop(first);
     let refused = lock(3).await.unwrap();
     locks.release("job", refused.token()).await.unwrap();

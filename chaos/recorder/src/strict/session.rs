@@ -157,7 +157,7 @@ impl StrictSession {
             }
             Call::Acquire { duration } => {
                 let holder = format!("session {}", self.number.0);
-                let token = within(timeout, locks.try_acquire(name, holder, duration)).await?;
+                let token = within(timeout, locks.send_acquire(name, holder, duration)).await?;
                 self.tokens.insert(key.clone(), token);
                 Ok(Answer::Token(token))
             }
