@@ -2,6 +2,9 @@
 //! stops an older release from opening a store that it cannot read.
 
 use starling_core::codec::DecodeError;
+use starling_core::name::BucketName;
+use starling_core::replica::Record;
+use starling_core::ring::LogDecree;
 
 use crate::record::{Body, decode_body};
 
@@ -15,19 +18,42 @@ use crate::record::{Body, decode_body};
 /// | --- | --- | --- |
 /// | 1 | formats 1 to 5 | every release; a start raises it to 2 |
 /// | 2 | formats 1 to 6 | 5c3b54d and later |
-/// | 3 | formats 1 to 7; records, settings and GC promises may name typed buckets; the layout log may link regions | releases after 5c3b54d |
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// | 3 | formats 1 to 7; records, settings and GC promises may name typed buckets; the layout log may link regions | c5a66c9 and later |
+/// | 4 | also extensions of TTLs | releases after c5a66c9 |
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum StoreFormat {
+    #[default]
     WithoutOptions = 2,
     WithOptions = 3,
+    WithTtlExtensions = 4,
 }
 
 impl StoreFormat {
+    pub const NEWEST: StoreFormat = StoreFormat::WithTtlExtensions;
+
+    /// The format of a store that names this bucket.
+    pub fn for_bucket(bucket: &BucketName) -> StoreFormat {
+        if bucket.is_typed() { StoreFormat::WithOptions } else { StoreFormat::WithoutOptions }
+    }
+
+    pub fn for_record(record: &Record) -> StoreFormat {
+        match record.has_options() {
+            true if record.object.has_extension() => StoreFormat::WithTtlExtensions,
+            true => StoreFormat::WithOptions,
+            false => StoreFormat::WithoutOptions,
+        }
+    }
+
+    pub fn for_decree(decree: &LogDecree) -> StoreFormat {
+        if matches!(decree, LogDecree::Regions(_)) { StoreFormat::WithOptions } else { StoreFormat::WithoutOptions }
+    }
+
     /// The format to write from now on, if `stored` is on disk. None if this build does not know `stored`.
     pub fn after(stored: u8) -> Option<StoreFormat> {
         match stored {
             1 | 2 => Some(StoreFormat::WithoutOptions),
             3 => Some(StoreFormat::WithOptions),
+            4 => Some(StoreFormat::WithTtlExtensions),
             _ => None,
         }
     }

@@ -15,6 +15,8 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 
+use crate::compat::StoreFormat;
+
 /// A sorted key space, like a column family. One batch can change several spaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Space {
@@ -88,6 +90,8 @@ pub struct Batch {
     changes: Vec<Change>,
     /// Bytes of replaced and deleted values, by space and [`key_prefix`].
     garbage: Vec<(Space, u16, u64)>,
+    /// The store needs at least this format for the changes.
+    pub(crate) format: StoreFormat,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -99,6 +103,10 @@ pub struct Change {
 }
 
 impl Batch {
+    pub(crate) fn require(&mut self, format: StoreFormat) {
+        self.format = self.format.max(format);
+    }
+
     pub fn put(&mut self, space: Space, key: impl Into<Vec<u8>>, value: impl Into<Bytes>) {
         self.changes.push(Change { space, key: key.into(), value: Some(value.into()) });
     }

@@ -123,13 +123,6 @@ pub(crate) fn write_identity(batch: &mut Batch, format: StoreFormat, owner: &Ide
     batch.put(Space::Meta, IDENTITY, codec::encode(&(format as u8, owner.node, owner.directory)));
 }
 
-/// Keeps an older release from opening the store if that release would take the decree for damage.
-pub(crate) fn raise_format_for(batch: &mut Batch, decree: &LogDecree, owner: &Identity) {
-    if matches!(decree, LogDecree::Regions(_)) {
-        write_identity(batch, StoreFormat::WithOptions, owner);
-    }
-}
-
 pub(crate) fn read_run(engine: &dyn Engine) -> Result<Option<OwnRun>, EngineError> {
     read(engine, RUN)
 }
@@ -250,8 +243,7 @@ pub(crate) fn write_first_layout(batch: &mut Batch, layout: &Layout) {
 }
 
 /// Writes the whole layout log into a store that has none yet, together with the rebuild that the store begins with.
-pub(crate) fn write_log(batch: &mut Batch, owner: &Identity, first: &Layout, rest: &[LogEntry], rebuild: &Rebuild) {
-    rest.iter().for_each(|entry| raise_format_for(batch, &entry.decree, owner));
+pub(crate) fn write_log(batch: &mut Batch, first: &Layout, rest: &[LogEntry], rebuild: &Rebuild) {
     write_first_layout(batch, first);
     rest.iter().for_each(|entry| write_entry(batch, entry));
     rebuild.partitions().for_each(|at| write_rebuild(batch, at, rebuild.compared(at)));
@@ -264,6 +256,7 @@ pub(crate) fn read_entries(engine: &dyn Engine, after: Epoch, limit: usize) -> R
 }
 
 pub(crate) fn write_entry(batch: &mut Batch, entry: &LogEntry) {
+    batch.require(StoreFormat::for_decree(&entry.decree));
     write(batch, &numbered(DECREE, entry.epoch.0), entry);
 }
 
@@ -281,6 +274,7 @@ pub(crate) fn read_vote(engine: &dyn Engine, epoch: Epoch) -> Result<Vote<LogDec
 }
 
 pub(crate) fn write_vote(batch: &mut Batch, epoch: Epoch, vote: &Vote<LogDecree>) {
+    batch.require(vote.accepted().map(StoreFormat::for_decree).unwrap_or_default());
     write(batch, &numbered(VOTE, epoch.0), vote);
 }
 
@@ -360,6 +354,7 @@ pub(crate) fn read_gc_promises(engine: &dyn Engine) -> Result<Vec<GcPromise>, En
 }
 
 pub(crate) fn write_gc_promise(batch: &mut Batch, promise: &GcPromise) {
+    promise.round.tombstones.keys().for_each(|key| batch.require(StoreFormat::for_bucket(key.bucket())));
     write(batch, &of_partition(GC_PROMISE, promise.round.id.partition), promise);
 }
 
@@ -406,6 +401,7 @@ pub(crate) fn read_settings(engine: &dyn Engine) -> Result<Settings, EngineError
 }
 
 pub(crate) fn write_settings(batch: &mut Batch, bucket: &BucketName, registers: &Registers) {
+    batch.require(StoreFormat::for_bucket(bucket));
     let bucket_type = if bucket.is_typed() { format!("{}\0", bucket.bucket_type()) } else { String::new() };
     write(batch, &[SETTINGS, bucket_type.as_bytes(), bucket.as_str().as_bytes()].concat(), &(bucket, registers));
 }

@@ -10,7 +10,7 @@ use starling_core::feed::LogItem;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::region::author_of;
-use starling_core::replica::{BatchContext, DiskRoom, Finished, IndexEntries, Ownership, Record, Rejected, Replica};
+use starling_core::replica::{BatchContext, DiskRoom, Finished, IndexEntries, Ownership, Rejected, Replica};
 use starling_core::ring::Ring;
 use starling_core::tree::Position;
 
@@ -22,7 +22,6 @@ use crate::error::StoreError;
 use crate::gc_index;
 use crate::hint_index::{self, HintsChange};
 use crate::keys::RecordKey;
-use crate::meta;
 use crate::record;
 use crate::shared::Shared;
 use crate::store::GcState;
@@ -159,7 +158,7 @@ impl<'a> RecordBatch<'a> {
 
     pub fn finish(self) -> Changes {
         let Changes { mut batch, mut trees, mut linked_trees, mut hints, .. } = Changes::default();
-        let (mut raises_format, mut items) = (false, Vec::new());
+        let mut items = Vec::new();
         for Loaded { key, name, bytes, replica, logged } in self.records {
             let is_linked = self.ring.mesh().buckets.include(name.bucket());
             items.extend(logged.map(|(before, clock)| {
@@ -168,7 +167,8 @@ impl<'a> RecordBatch<'a> {
             }));
             let Some(change) = replica.ok().and_then(Replica::finish) else { continue };
             let Finished { record, before, after, .. } = &change;
-            raises_format |= name.bucket().is_typed() || record.as_ref().is_some_and(Record::has_options);
+            batch.require(StoreFormat::for_bucket(name.bucket()));
+            batch.require(record.as_ref().map(StoreFormat::for_record).unwrap_or_default());
             let encoded = record.as_ref().map(record::encode);
             // An overwrite of similar size does not count as garbage, because the new bytes already trigger RocksDB's
             // compactions. On a full disk it does count, because too few writes are accepted to trigger a compaction.
@@ -190,9 +190,6 @@ impl<'a> RecordBatch<'a> {
             }
             gc_index::replace(&mut batch, key, before.gc_reason, after.gc_reason);
             hint_index::update(&mut batch, &mut hints, key, &change);
-        }
-        if raises_format {
-            meta::write_identity(&mut batch, StoreFormat::WithOptions, self.owner);
         }
         let logged = self.log.append(&mut batch, &items);
         Changes { batch, trees, linked_trees, hints, logged }

@@ -106,7 +106,9 @@ pub fn begin_restored(from: &dyn Engine, to: &dyn Engine, identity: &Identity) -
     let LogDecree::Begin { layout, .. } = &first.decree else { return Ok(false) };
     if is_ours {
         let mut batch = Batch::default();
-        meta::write_log(&mut batch, identity, layout, rest, &rebuild_after(identity, rest, &ring));
+        meta::write_log(&mut batch, layout, rest, &rebuild_after(identity, rest, &ring));
+        let format = batch.format.max(meta::read_store_format(to)?);
+        meta::write_identity(&mut batch, format, identity);
         to.commit(batch)?;
     }
     Ok(is_ours)

@@ -21,6 +21,7 @@ use tokio::sync::watch;
 
 use crate::change_log::ChangeLog;
 use crate::commit_count::{CommitCount, Slot};
+use crate::compat::StoreFormat;
 use crate::directory::Identity;
 use crate::disk_space::DiskSpace;
 use crate::engine::{Batch, Engine, EngineError};
@@ -48,6 +49,8 @@ pub(crate) struct PeerRuns {
 pub(crate) struct Shared {
     pub engine: Arc<dyn Engine>,
     pub identity: Identity,
+    /// Held while a commit raises the format, so that a concurrent commit cannot lower it again.
+    pub format: Mutex<StoreFormat>,
     pub limits: StoreLimits,
     pub run: OwnRun,
     pub chain: RunChain,
@@ -177,9 +180,19 @@ impl Shared {
 
     /// [`Shared::commit`] for a batch that has its count already.
     pub fn commit_counted(&self, batch: Batch, slot: Slot) -> Result<(), StoreError> {
-        let committed = self.record_runs().and_then(|()| self.commit_alone(batch));
+        let committed = self.record_runs().and_then(|()| self.commit_with_format(batch));
         self.commits.end(slot, committed.is_ok());
         committed
+    }
+
+    fn commit_with_format(&self, mut batch: Batch) -> Result<(), StoreError> {
+        let (needed, mut format) = (batch.format, lock(&self.format));
+        if needed <= *format {
+            drop(format);
+            return self.commit_alone(batch);
+        }
+        meta::write_identity(&mut batch, needed, &self.identity);
+        self.commit_alone(batch).inspect(|()| *format = needed)
     }
 
     /// Stores the runs that peers have begun while the disk was full. This happens before any other commit. A node that

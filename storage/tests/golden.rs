@@ -481,10 +481,10 @@ fn a_newer_meta_value_keeps_an_older_build_from_starting() {
     for name in names {
         let before = engine.get(Space::Meta, name).unwrap();
         let mut newer = Batch::default();
-        newer.put(Space::Meta, name, vec![4, 0]);
+        newer.put(Space::Meta, name, vec![5, 0]);
         engine.commit(newer).unwrap();
         let refused = start().err().unwrap().to_string();
-        assert!(refused.contains("format 4, newer than this build"), "{refused}");
+        assert!(refused.contains("format 5, newer than this build"), "{refused}");
 
         let mut restored = Batch::default();
         match before {

@@ -114,7 +114,7 @@ impl Store {
         let rebuild = rebuild_after(own, rest, &ring);
         losses.review(&ring, own.node, &rebuild);
         self.write_meta(|batch| {
-            meta::write_log(batch, own, layout, rest, &rebuild);
+            meta::write_log(batch, layout, rest, &rebuild);
             meta::write_losses(batch, &losses);
         })?;
         *lock(&self.shared.acceptor.losses) = losses;
@@ -149,7 +149,6 @@ impl Store {
         let losses = self.reviewed_losses(&next, |_| {});
         self.write_meta(|batch| {
             meta::write_entry(batch, entry);
-            meta::raise_format_for(batch, &entry.decree, self.identity());
             self.begin_shipping(batch, &ring, &next);
             self.forget_unlinked(batch, &ring, &next);
             meta::delete_vote(batch, entry.epoch);
@@ -248,12 +247,7 @@ impl Store {
         }
         let mut vote = meta::read_vote(&*self.shared.engine, epoch).map_err(StoreError::from)?;
         let answer = change(&ring, &mut vote)?;
-        self.write_meta(|batch| {
-            meta::write_vote(batch, epoch, &vote);
-            if let Some(decree) = vote.accepted() {
-                meta::raise_format_for(batch, decree, identity);
-            }
-        })?;
+        self.write_meta(|batch| meta::write_vote(batch, epoch, &vote))?;
         Ok(answer)
     }
 

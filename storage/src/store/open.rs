@@ -126,6 +126,7 @@ impl Store {
             trusted: Mutex::new(TrustedCounters::OfThisRun),
             ended_histories: EndedHistories::default(),
             health: watch::Sender::new(retired.map_or(Health::Serving, |reason| Health::Retired { reason })),
+            format: Mutex::new(meta::read_store_format(&*engine)?),
             meta_change: Mutex::new(()),
             gc: ArcSwap::from_pointee(GcState::read(&*engine, ring.as_ref().map(Ring::epoch))?),
             rounds_over: watch::Sender::new(()),

@@ -8,7 +8,6 @@ use starling_core::settings::{Changes, SettingError, Settings, SettingsChecksum}
 use starling_core::wall::WallTime;
 
 use super::Store;
-use crate::compat::StoreFormat;
 use crate::error::StoreError;
 use crate::meta;
 use crate::shared::lock;
@@ -80,9 +79,6 @@ impl Store {
             feeds.iter().for_each(|feeds| feeds.write(batch));
             let changed = after.buckets().filter(|(bucket, registers)| before.registers(bucket) != Some(registers));
             changed.for_each(|(bucket, registers)| meta::write_settings(batch, bucket, registers));
-            if after.buckets().any(|(bucket, _)| bucket.is_typed()) {
-                meta::write_identity(batch, StoreFormat::WithOptions, &self.shared.identity);
-            }
         })?;
         feeds.into_iter().for_each(|feeds| self.shared.change_log.set_feeds(feeds));
         self.shared.settings.store(Arc::new(CurrentSettings::new(after)));

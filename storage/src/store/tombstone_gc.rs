@@ -29,7 +29,6 @@ use starling_core::wall::WallTime;
 use tokio::sync::watch;
 
 use super::Store;
-use crate::compat::StoreFormat;
 use crate::engine::{Engine, EngineError};
 use crate::error::StoreError;
 use crate::gc_index;
@@ -376,12 +375,7 @@ impl Store {
     }
 
     fn put_promise(&self, promise: GcPromise) -> Result<(), StoreError> {
-        self.write_meta(|batch| {
-            meta::write_gc_promise(batch, &promise);
-            if promise.round.tombstones.keys().any(|key| key.bucket().is_typed()) {
-                meta::write_identity(batch, StoreFormat::WithOptions, &self.shared.identity);
-            }
-        })?;
+        self.write_meta(|batch| meta::write_gc_promise(batch, &promise))?;
         let promise = Arc::new(promise);
         self.change_gc(|gc| {
             gc.promises.insert(promise.round.id.partition, Arc::clone(&promise));

@@ -97,7 +97,7 @@ fn a_record_with_an_unknown_required_part_is_refused_in_words_and_kept() {
 
 #[test]
 fn a_start_raises_the_format_of_the_store_to_2_and_never_lowers_it() {
-    for (before, after) in [(1, 2), (2, 2), (3, 3)] {
+    for (before, after) in [(1, 2), (2, 2), (3, 3), (4, 4)] {
         let engine = engine();
         drop(open(engine.clone()));
         overwrite(&*engine, Space::Meta, b"identity", vec![before, 1, 101]);

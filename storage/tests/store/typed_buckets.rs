@@ -1,6 +1,7 @@
 //! The bytes on disk for counters, sets and maps. If one of these tests fails, fix the code and not the test.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use starling_core::codec;
 use starling_core::coordinate::Mutation;
@@ -104,4 +105,17 @@ fn a_gc_promise_about_a_typed_key_raises_the_store_format() {
     let round = Round { id, tombstones: [(key, Peer::with(201, 1, "").object)].into() };
     open(engine.clone()).promise_gc(&round).unwrap();
     assert_eq!(store_format(&*engine), 3);
+}
+
+#[test]
+fn an_extended_ttl_raises_the_store_format_and_no_later_change_lowers_it() {
+    let (engine, mut update) = (engine(), Update::default());
+    let store = open(engine.clone());
+    update.enable("seen");
+    let value = Value::live(update.encode()).expiring_at(NOW.after(Duration::from_secs(60)));
+    let mut extension = write(1, value, Some(UpdateAttempt::Apply));
+    extension.typed = extension.typed.map(|typed| Box::new(typed.extending_ttl(true)));
+    block_on(store.coordinate(EPOCH, our_map(), extension, None)).unwrap();
+    store.set(&bucket(BucketType::Sets), &[("r".to_owned(), Some("1".to_owned()))].into(), NOW).unwrap();
+    assert_eq!(hex(&engine.get(Space::Meta, b"identity").unwrap().unwrap()), "040165");
 }
