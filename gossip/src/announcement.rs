@@ -43,7 +43,7 @@ pub struct Announcement {
     pub is_rebuilding: bool,
     /// Checksum of the node's cluster and bucket settings. Nodes compare checksums to notice that their settings
     /// differ.
-    pub settings: Option<SettingsChecksum>,
+    pub settings: SettingsChecksum,
     pub standing: Standing,
 }
 

@@ -15,10 +15,10 @@
 //! | `v1.hints`    | node ids, or `-` for none, or `*` for any node                              |
 //! | `v1.standing` | `starting`, `serving`, `leaving`, or `retired` and the reason               |
 //! | `v1.filling`  | `filling` or `-`                                                            |
-//! | `v1.settings` | checksum of the plain settings, in hexadecimal; optional                    |
+//! | `v1.settings` | checksum of the plain settings, in hexadecimal                              |
 //!
 //! Later versions may add keys, which earlier versions ignore. The keys above never change. A node always writes all
-//! required keys, so an announcement that lacks one has not arrived completely.
+//! these keys, so an announcement that lacks one has not arrived completely.
 
 use std::ops::RangeInclusive;
 
@@ -65,7 +65,7 @@ pub(crate) fn encode(announcement: &Announcement) -> Vec<(&'static str, String)>
         settings,
         standing,
     } = announcement;
-    let mut values = vec![
+    vec![
         ("v1.name", name.to_string()),
         ("v1.zone", zone.to_string()),
         ("v1.run", format!("{} {} {:016x}", run.directory, run.counter, run.nonce)),
@@ -79,9 +79,8 @@ pub(crate) fn encode(announcement: &Announcement) -> Vec<(&'static str, String)>
         ("v1.hints", write_targets(hints_for)),
         ("v1.standing", write_standing(standing)),
         ("v1.filling", if *is_rebuilding { FILLING } else { NONE }.to_owned()),
-    ];
-    values.extend(settings.map(|checksum| ("v1.settings", checksum.to_string())));
-    values
+        ("v1.settings", settings.to_string()),
+    ]
 }
 
 /// Decodes an announcement. `get` returns the value of a key.
@@ -101,7 +100,7 @@ pub(crate) fn decode<'a>(get: impl Fn(&str) -> Option<&'a str>) -> Result<Announ
         hints_for: fields.read("v1.hints", read_targets)?,
         standing: fields.read("v1.standing", read_standing)?,
         is_rebuilding: fields.read("v1.filling", |text| Some(text == FILLING))?,
-        settings: (fields.get)("v1.settings").and_then(hexadecimal).map(SettingsChecksum),
+        settings: SettingsChecksum(fields.read("v1.settings", hexadecimal)?),
     })
 }
 

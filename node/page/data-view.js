@@ -74,7 +74,7 @@ async function loadBuckets(signal) {
   const list = (path) => report(url(path, { buckets: "true" }), signal);
   const plain = await list("buckets");
   for (const type of plain.error ? [] : BUCKET_TYPES) {
-    // Nodes refuse these lists during a rolling upgrade, when no typed bucket exists yet.
+    // Nodes refuse the list of a new type during a rolling upgrade, when no such bucket exists yet.
     const { value } = await list(`types/${type}/buckets`);
     if (value?.buckets) typedBuckets.set(type, value.buckets);
   }

@@ -26,6 +26,8 @@ pub const MAX_HELLO_BYTES: usize = 4096;
 
 /// The protocol versions of this build. Version 1 is in [`compat`].
 pub const PROTOCOLS: ProtocolRange = ProtocolRange { oldest: compat::PROTOCOL, newest: 2 };
+/// The protocol versions between two nodes, on connections of every class.
+pub const PEER_PROTOCOLS: ProtocolRange = ProtocolRange { oldest: 2, ..PROTOCOLS };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProtocolRange {
@@ -58,11 +60,13 @@ pub enum Class {
 ///
 /// A new method or option needs no bit, because a node that does not know it refuses the request. Add a bit only for something that
 /// no node may use until every member understands it, such as a new kind of value. Bits 0 to 21 are in [`compat`].
+///
+/// Every peer has the bits up to [`Features::REGIONS`]. A node still announces them, because c5a66c9 checks them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Features(pub u64);
 
 impl Features {
-    /// The [bulk calls](crate::bulk). A node that knows about this feature in advance can send single calls instead.
+    /// The [bulk calls](crate::bulk).
     pub const BULK: Features = Features(1 << 22);
     /// The node keeps a change log for the [feed](crate::feed).
     pub const FEED: Features = Features(1 << 23);
@@ -122,6 +126,11 @@ impl Hello {
         let build = BUILD.to_owned();
         Hello { class, protocols: PROTOCOLS, cluster, from: None, features: Features::ALL, build }
     }
+
+    /// The hello of a node to another node. A node that is too old refuses this hello, and logs the refusal.
+    pub fn of_node(class: Class, cluster: Option<ClusterId>, from: NodeIdentity) -> Hello {
+        Hello { protocols: PEER_PROTOCOLS, from: Some(from), ..Hello::of_client(class, cluster) }
+    }
 }
 
 /// The acceptor's answer to a [`Hello`] that it accepts.
@@ -178,7 +187,9 @@ pub enum HelloRefused {
 impl std::fmt::Display for HelloRefused {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            HelloRefused::Protocol(compat::releases::FIRST_RELEASE) => f.write_str(compat::releases::UPGRADE_PATH),
+            HelloRefused::Protocol(compat::releases::OLD_PROTOCOLS) => {
+                write!(f, "its release is too old for this build: {}", compat::releases::UPGRADE_PATH)
+            }
             HelloRefused::Protocol(range) => {
                 write!(f, "this build does not support its protocol versions {} to {}", range.oldest, range.newest)
             }
@@ -366,6 +377,19 @@ mod tests {
         let refused = dial(&mut dialer, &hello()).await.unwrap_err();
         assert!(matches!(refused, HelloError::NotWelcome(HelloRefused::OtherCluster(None))));
         assert_eq!(accepting.await.unwrap(), hello());
+    }
+
+    #[tokio::test]
+    async fn a_client_accepts_a_node_of_5c3b54d_and_refuses_a_node_of_227e1fb_with_the_upgrade_path() {
+        let dial_node_with = async |features| {
+            let welcome = ServerHello { protocol: 1, cluster: None, node: identity(), features, build: String::new() };
+            let (mut dialer, mut acceptor) = tokio::io::duplex(1024);
+            answer(&mut acceptor, &Ok(welcome)).await.unwrap();
+            dial(&mut dialer, &Hello::of_client(Class::Data, None)).await
+        };
+        dial_node_with(compat::releases::PREVIOUS_FEATURES).await.unwrap();
+        let refused = dial_node_with(Features((1 << 10) - 1)).await.unwrap_err();
+        assert!(refused.to_string().ends_with(compat::releases::UPGRADE_PATH), "{refused}");
     }
 
     #[tokio::test]

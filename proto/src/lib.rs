@@ -22,8 +22,8 @@
 //! can never get another field. A message therefore ends with its [options](mod@starling_core::options), and a new
 //! field is a new option. tarpc identifies a method by its position in the service, and bincode identifies an enum
 //! variant by its position in the enum, so new methods and variants go to the end. A control call has an explicit
-//! number instead: see [`control::call`]. [`compat`] has protocol 1, and `tests/golden` pins the bytes of both
-//! protocols.
+//! number instead: see [`control::call`]. [`compat`] has protocol 1 for clients, and `tests/golden` pins the bytes of
+//! both protocols.
 //!
 //! Not in this crate: what the calls do (node), retries (client), and TLS itself (`starling-security`, as another
 //! [`network::Network`]).

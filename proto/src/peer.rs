@@ -26,7 +26,7 @@ use starling_core::transition::Progress;
 use starling_core::tree::{Answer, Branch, ReplicationClass, Sum};
 
 use crate::bulk::{Bulk, Results};
-use crate::compat::peer::PeerStub;
+use crate::calls::client::{self, Caller};
 use crate::data::{PutReply, PutRequest, RequestError, WithOptions};
 use crate::feed::{LogEnd, LogEndReply, ReadLog};
 use crate::hello::Class;
@@ -109,17 +109,13 @@ pub trait PeerService {
 pub type Reply<T, E = PeerError, O = NoOptions> = WithOptions<Result<T, E>, O>;
 
 /// Makes the calls of this service.
-pub type PeerClient = PeerServiceClient<PeerStub>;
+pub type PeerClient = PeerServiceClient<Caller<PeerServiceRequest, PeerServiceResponse>>;
 
-/// Opens the calling side of a connection, in the protocol that the handshake has agreed on. The calls are carried until the
-/// future is dropped. The future ends when the connection does.
-pub fn spawn_client<S: ByteStream>(
-    stream: S,
-    class: Class,
-    protocol: u16,
-) -> (PeerClient, impl Future<Output = ()> + Send + use<S>) {
-    let (stub, calls) = PeerStub::spawn(stream, class, protocol);
-    (PeerClient::from(stub), calls)
+/// Opens the calling side of a connection. The calls are carried until the future is dropped. The future ends when the
+/// connection does.
+pub fn spawn_client<S: ByteStream>(stream: S, class: Class) -> (PeerClient, impl Future<Output = ()> + Send + use<S>) {
+    let (caller, calls) = client::spawn(stream, class);
+    (PeerClient::from(caller), calls)
 }
 
 /// Most branches in one [`Compare`].

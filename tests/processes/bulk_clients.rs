@@ -118,16 +118,13 @@ async fn neither_a_denied_key_nor_overload_fails_other_keys() {
 #[ignore = "needs `make old-upgrades`"]
 async fn nodes_of_5c3b54d_get_single_calls() {
     let Some(previous_release) = previous_release() else { return };
-    let mut cluster = Cluster::builder(3).program(previous_release).flags(&PATIENT_NODES).start().await;
-    cluster.set_build(None);
-    cluster.stop(1);
-    cluster.restart(1).await;
+    let cluster = Cluster::builder(3).program(previous_release).flags(&PATIENT_NODES).start().await;
     let client = cluster.patient_client().await;
     let carts = client.bucket("carts").unwrap();
     let stored = carts.put_many(entries(0..200)).await;
     for (stored, (key, _)) in stored.into_iter().zip(entries(0..200)) {
         let (stored, first) = (stored.unwrap(), cluster.primaries(&client, "carts", &key)[0]);
-        assert!(first == 1 || (stored.via(), stored.attempts()) == (cluster.address(first), 1), "{stored:?}");
+        assert_eq!((stored.via(), stored.attempts()), (cluster.address(first), 1), "{stored:?}");
     }
     assert_stored(&carts, 0..200).await;
 
@@ -135,4 +132,6 @@ async fn nodes_of_5c3b54d_get_single_calls() {
     let file = starling.file("records.jsonl", &records(0..200, 1));
     assert_eq!(starling.json(0, &["import", "many", &file])["stored"], 200);
     assert_eq!(starling.json(0, &["import", "many", &file, "--verify"])["matching"], 200);
+    assert_eq!(starling.run(&["export", "carts"]).text().matches("value of").count(), 200);
+    assert_eq!(starling.json(0, &["delete-all", "carts", "-y"])["deleted"], 200);
 }

@@ -56,7 +56,7 @@ async fn members_that_start_at_once_get_ready_without_a_dead_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_gets_ready_among_peers_of_an_earlier_release() {
+async fn a_node_gets_ready_among_peers_of_c5a66c9() {
     let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::start_build(3, previous_release).await;
     cluster.stop(3);

@@ -66,8 +66,8 @@ async fn check_that_n1_points_to_the_newer_ring(cluster: &Cluster) {
     let n2 = cluster.status(2).await.unwrap();
     let from = Some(NodeIdentity { node: n2.node, name: n2.name, run: n2.run });
     let hello = Hello { from, ..Hello::of_client(Class::Peer, n2.cluster) };
-    let (stream, answer) = dial(&Tcp, cluster.address(1), &hello, LIMIT).await.unwrap();
-    let (peer, calls) = spawn_client(stream, Class::Peer, answer.protocol);
+    let (stream, _) = dial(&Tcp, cluster.address(1), &hello, LIMIT).await.unwrap();
+    let (peer, calls) = spawn_client(stream, Class::Peer);
     tokio::spawn(calls);
     let reply = peer.linked_sums(call_within(LIMIT), (Epoch(1), Vec::new()).into()).await.unwrap();
     assert_eq!(reply.body.err(), Some(PeerError::Refused(Refusal::OtherLayout)));

@@ -181,7 +181,7 @@ async fn a_user_who_may_not_read_can_delete_all_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_commands_work_before_and_during_an_upgrade_from_the_previous_release() {
+async fn the_commands_work_before_and_during_an_upgrade_from_c5a66c9() {
     let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::start_build(3, previous_release).await;
     let starling = Starling::of(&cluster);

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId, Run};
+use starling_core::settings::SettingsChecksum;
 use starling_gossip::{Announcement, Gossip, HintTargets, Settings, ShortText, Standing, Timing};
 use starling_proto::calls::{self, not_understood};
 use starling_proto::control::{ControlRequest, ControlResponse, call};
@@ -101,7 +102,7 @@ async fn a_node_that_is_not_a_member_is_refused_with_the_reason() {
     let stranger = NodeIdentity { node: NodeId(99), name: "n9".parse().unwrap(), run };
     let hello = |class, cluster, from: Option<&NodeIdentity>| Hello {
         class,
-        protocols: ProtocolRange { oldest: 1, newest: 1 },
+        protocols: hello::PROTOCOLS,
         cluster,
         from: from.cloned(),
         features: Features::ALL,
@@ -176,7 +177,7 @@ async fn forged_gossip(cluster: &Cluster, node: NodeId, name: &str, timing: Timi
         log: None,
         hints_for: HintTargets::anyone(),
         is_rebuilding: false,
-        settings: None,
+        settings: SettingsChecksum(0),
         standing: Standing::Serving,
     };
     let settings = Settings {

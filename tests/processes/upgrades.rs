@@ -1,4 +1,6 @@
 //! Upgrades from the releases, and rolling restarts. The README.txt of each fixture says how it was made.
+//!
+//! `make old-upgrades` skips the tests with `c5a66c9` in their names. A test in which two builds are peers needs such a name.
 
 mod c5a66c9;
 mod data_types;
@@ -6,6 +8,7 @@ mod data_types;
 #[expect(dead_code, reason = "the tests call `run`, not `main`")]
 mod program_of_5c3b54d;
 mod protocol_1;
+mod too_old;
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -21,10 +24,6 @@ use starling_core::ids::RequestId;
 use starling_proto::RpcError;
 use starling_proto::control::call;
 use starling_proto::data::{GetReply, GetRequest, PutReply, PutRequest, RequestError};
-use starling_proto::hello::{
-    self, Class, Features, Hello, HelloError, HelloRefused, NodeIdentity, ProtocolRange, ServerHello,
-};
-use starling_proto::network::{Tcp, dial};
 use starling_tests::{
     Cluster, DirectClient, Load, Recorder, Starling, blocking, eventually, level, list, previous_release, put_request,
     texts,
@@ -34,13 +33,13 @@ const ALICE: &str = "/buckets/carts/keys/alice";
 const VCLOCK: &str = "X-Riak-Vclock";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rolling_upgrade_from_the_previous_release_fails_no_request() {
+async fn a_rolling_upgrade_from_c5a66c9_fails_no_request() {
     let Some(previous_release) = previous_release() else { return };
     replace_builds(Cluster::builder(5).secure().program(previous_release).start().await, None).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rolling_downgrade_to_the_previous_release_fails_no_request() {
+async fn a_rolling_downgrade_to_c5a66c9_fails_no_request() {
     let Some(previous_release) = previous_release() else { return };
     replace_builds(Cluster::start(5).await, Some(previous_release)).await;
 }
@@ -80,7 +79,7 @@ async fn a_node_of_the_previous_release_reports_its_refused_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mixed_cluster_changes_its_users_and_its_ring() {
+async fn a_cluster_with_nodes_of_c5a66c9_changes_its_users_and_its_ring() {
     let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::builder(5).secure().program(previous_release).start().await;
     cluster.set_build(None);
@@ -118,39 +117,6 @@ async fn a_program_built_against_the_previous_release_runs_on_todays_nodes() {
     let mut client = Command::new(previous_release.with_file_name("client"));
     let output = blocking(|| client.arg(cluster.address(1)).arg(cluster.certs().path()).output().unwrap());
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_node_of_the_first_release_is_refused_in_both_directions_with_the_upgrade_path() {
-    let mut cluster = Cluster::start(2).await;
-    let n2 = cluster.status(2).await.unwrap();
-    let (node, features) = (NodeIdentity { node: n2.node, name: n2.name, run: n2.run }, Features((1 << 10) - 1));
-    cluster.kill(2);
-    let is_logged = async |event: &str| {
-        let log = cluster.log_of(1);
-        log.lines().any(|line| line.contains(event) && line.contains("to 5c3b54d first")).then_some(()).ok_or(log)
-    };
-
-    for class in [Class::Peer, Class::Bulk, Class::Control] {
-        let (protocols, from) = (ProtocolRange { oldest: 1, newest: 1 }, Some(node.clone()));
-        let hello = Hello { protocols, from, features, ..Hello::of_client(class, n2.cluster) };
-        let refused = dial(&Tcp, cluster.address(1), &hello, Duration::from_secs(30)).await.err();
-        assert!(matches!(refused, Some(HelloError::NotWelcome(HelloRefused::Protocol(_)))), "{refused:?}");
-    }
-    eventually("n1 logs why it refuses", || is_logged("refused a connection")).await;
-
-    let listener = Tcp::listen(cluster.address(2).parse().unwrap()).unwrap();
-    let answer = Ok(ServerHello { protocol: 1, cluster: n2.cluster, node, features, build: String::new() });
-    tokio::spawn(async move {
-        while let Ok((mut stream, _)) = listener.accept().await {
-            if hello::accept(&mut stream).await.is_ok() {
-                drop(hello::answer(&mut stream, &answer).await);
-            }
-        }
-    });
-    eventually("n1 logs why it does not connect", || is_logged("cannot connect")).await;
-    let doctor = Starling::of_node(&cluster, 1).run(&["doctor"]).text();
-    assert!(doctor.contains("5c3b54d"), "{doctor}");
 }
 
 /// Restarts each node with another program while clients read and write.

@@ -67,6 +67,10 @@ pub fn limits(probes: &[NodeProbe]) -> Vec<Problem> {
 }
 
 pub fn versions(probes: &[NodeProbe]) -> Vec<Problem> {
+    // That problem has its own advice: this rolling upgrade must not go on.
+    if probes.iter().any(|probe| probe.reports("peer_too_old")) {
+        return Vec::new();
+    }
     let advice = "adjacent versions run together: go on with the upgrade, one node after another";
     let mixed =
         mixed_builds(answers(probes).map(|NodeStats { status, .. }| (status.build.as_str(), status.name.as_str())));

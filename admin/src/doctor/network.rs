@@ -16,6 +16,11 @@ pub fn broken_connections(probes: &[NodeProbe], names: &Names) -> Vec<Problem> {
         let from = probe.peer.name.to_string();
         let problem = |reached: &PeerProbe| {
             let reason = reached.outcome.as_ref().err().filter(|_| serves(reached))?;
+            // The check `versions` explains this refusal. Only nodes before c5a66c9 have no list of problems.
+            let is_old = |stats: &NodeStats| stats.status.node == reached.node && stats.status.problems().is_none();
+            if probe.reports("peer_too_old") && answers(probes).any(is_old) {
+                return None;
+            }
             let (to, address) = (names.node(reached.node), &reached.address);
             let is_full =
                 |stats: &NodeStats| stats.status.node == reached.node && stats.status.conditions().is_disk_full;
@@ -59,6 +64,8 @@ pub fn connections(probes: &[NodeProbe]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use starling_proto::problems::{Impact, NodeProblem};
+
     use super::*;
     use crate::doctor::examples::{examine, healthy, probe};
     use crate::examples::{layout, metrics};
@@ -71,6 +78,20 @@ mod tests {
         let text = examine(&probes).text();
         assert!(text.contains("wrong: network: n1 cannot connect to n2 at 127.0.0.1:7402: timed out\n"), "{text}");
         assert!(text.contains("wrong: gossip: n2 is up, but considered dead by n3\n"), "{text}");
+    }
+
+    #[test]
+    fn a_peer_that_is_too_old_gets_only_the_advice_of_the_node_that_refuses_it() {
+        let [name, check, finding, advice] = ["peer_too_old", "versions", "it refuses n2", "stop"].map(str::to_owned);
+        let mut probes = healthy();
+        probes[0].problems = Ok(vec![NodeProblem { name, check, impact: Impact::Critical, finding, advice }]);
+        probes[0].reached.as_mut().unwrap()[0].outcome = Err("its release is too old".to_owned());
+        let old = &mut probes[1].answer.as_mut().unwrap().status;
+        old.counters.remove("problems");
+        old.build = "5c3b54d".to_owned();
+        let text = examine(&probes).text();
+        assert!(text.contains("wrong: versions: n1: it refuses n2\nnext: stop\n"), "{text}");
+        assert!(!text.contains("TCP port") && !text.contains("go on with the upgrade"), "{text}");
     }
 
     #[test]

@@ -38,7 +38,7 @@ crate::options! {
     /// A node stores a value without the optional fields that it does not know. Read repair and anti-entropy compare only
     /// clocks, so they never restore these fields. A field that changes what readers see must therefore be required.
     ///
-    /// A node of protocol 1 cannot decode a value with any option, and closes the connection. So a new option needs a feature
+    /// A node refuses a value with a required option that it does not know. So a new required option needs a feature
     /// bit, and nodes must refuse to write the option while `Cluster::member_without` names a member.
     pub struct ValueOptions {
         /// The sibling is a [`TtlExtension`](super::TtlExtension) that begins at this time.

@@ -21,7 +21,7 @@ fn example() -> Announcement {
         log: Some((Epoch(9), EntryChecksum(0xabc))),
         hints_for: [NodeId(2), NodeId(3)].into_iter().collect(),
         is_rebuilding: true,
-        settings: Some(SettingsChecksum(0x5e7)),
+        settings: SettingsChecksum(0x5e7),
         standing: Standing::Retired { reason: ShortText::new("sync failed") },
     }
 }
@@ -92,11 +92,7 @@ fn an_announcement_without_a_required_key_has_not_arrived() {
     for index in 0..encode(&example()).len() {
         let mut values = encode(&example());
         let (key, _) = values.remove(index);
-        let read = read_back(&values);
-        match key {
-            "v1.settings" => assert_eq!(read, Ok(Announcement { settings: None, ..example() })),
-            key => assert_eq!(read, Err(Unreadable::Missing(key))),
-        }
+        assert_eq!(read_back(&values), Err(Unreadable::Missing(key)));
     }
 }
 
@@ -151,7 +147,7 @@ prop_compose! {
         (oldest, newest) in any::<(u16, u16)>(),
         features in any::<u64>(),
         build in any_text(),
-        (cluster, layout, log, settings) in any::<(Option<u64>, Option<u64>, Option<(u64, u64)>, Option<u64>)>(),
+        (cluster, layout, log, settings) in any::<(Option<u64>, Option<u64>, Option<(u64, u64)>, u64)>(),
         hints_for in any_targets(),
         is_rebuilding in any::<bool>(),
         standing in any_standing(),
@@ -169,7 +165,7 @@ prop_compose! {
             log: log.map(|(epoch, checksum)| (Epoch(epoch), EntryChecksum(checksum))),
             hints_for,
             is_rebuilding,
-            settings: settings.map(SettingsChecksum),
+            settings: SettingsChecksum(settings),
             standing,
         }
     }

@@ -1,4 +1,5 @@
 use starling_core::ids::{DirectoryId, Run as NodeRun};
+use starling_core::settings::SettingsChecksum;
 use tokio::time::Instant;
 
 use super::*;
@@ -71,7 +72,7 @@ fn announcement(name: &str) -> Announcement {
         log: None,
         hints_for: HintTargets::none(),
         is_rebuilding: false,
-        settings: None,
+        settings: SettingsChecksum(0),
         standing: Standing::Serving,
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use starling_core::ids::{DirectoryId, NodeId, Run};
+use starling_core::settings::SettingsChecksum;
 use starling_gossip::{Announcement, Gossip, HintTargets, Settings, ShortText, Standing, Timing, View};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -40,7 +41,7 @@ pub fn announcement(name: &str) -> Announcement {
         log: None,
         hints_for: HintTargets::none(),
         is_rebuilding: false,
-        settings: None,
+        settings: SettingsChecksum(0),
         standing: Standing::Serving,
     }
 }

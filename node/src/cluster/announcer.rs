@@ -47,7 +47,7 @@ impl Cluster {
             announcement.log = ring.as_ref().map(|ring| (ring.epoch(), ring.tip()));
             announcement.hints_for = hints;
             announcement.is_rebuilding = is_rebuilding;
-            announcement.settings = Some(settings);
+            announcement.settings = settings;
             announcement.standing = standing;
         });
     }

@@ -36,7 +36,7 @@ impl Cluster {
         network: &dyn Network,
         address: &str,
     ) -> Result<(ControlChannel, ServerHello), HelloError> {
-        let hello = Hello { from: Some(self.node_identity()), ..Hello::of_client(Class::Control, None) };
+        let hello = Hello::of_node(Class::Control, None, self.node_identity());
         let (stream, answer) = dial(network, address, &hello, DIAL_TIMEOUT).await?;
         Ok((ControlChannel::spawn(stream, &answer), answer))
     }

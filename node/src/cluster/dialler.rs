@@ -49,7 +49,7 @@ struct Connection {
 impl Connection {
     fn new(stream: impl ByteStream, class: Class, peer: &ServerHello, cluster: Option<ClusterId>) -> Connection {
         let liveness = Liveness::new(WhenIdle::Ping);
-        let (client, calls) = spawn_client(Watched::new(stream, &liveness), class, peer.protocol);
+        let (client, calls) = spawn_client(Watched::new(stream, &liveness), class);
         Connection { client, calls: calls.boxed(), liveness, run: peer.node.run, features: peer.features, cluster }
     }
 }
@@ -137,7 +137,7 @@ impl Cluster {
 
     async fn dial_at(self: &Arc<Self>, address: &str, link: &Link) -> Result<Option<Connection>, HelloError> {
         let cluster = self.store.cluster();
-        let hello = Hello { from: Some(self.node_identity()), ..Hello::of_client(link.class, cluster) };
+        let hello = Hello::of_node(link.class, cluster, self.node_identity());
         let dialled = tokio::select! {
             dialled = dial(&*self.network, address, &hello, DIAL_TIMEOUT) => dialled,
             () = self.tasks.stopping.cancelled() => return Ok(None),

@@ -20,8 +20,8 @@ use starling_proto::peer::PeerClient;
 use starling_proto::trace::Trace;
 use starling_storage::{AdoptError, Health, Store, StoreError};
 
-use crate::cluster::Cluster;
 use crate::cluster::link::peer_failure;
+use crate::cluster::{Cluster, is_too_old};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// This timeout is longer, because the answer has an entry for each partition.
@@ -225,7 +225,8 @@ impl Cluster {
         let is_member = |node: NodeId| ring.is_member(node) && !ring.is_dead(node);
         let peers =
             view.live().filter(|peer| peer.announcement.cluster == Some(ring.cluster()) || is_member(peer.node));
-        let epochs = peers.filter_map(|peer| Some((peer.announcement.log?.0, peer.node)));
+        let epochs =
+            peers.filter(|peer| !is_too_old(peer)).filter_map(|peer| Some((peer.announcement.log?.0, peer.node)));
         epochs.filter(|(epoch, _)| *epoch > ring.epoch()).max().map(|(_, node)| node)
     }
 

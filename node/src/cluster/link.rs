@@ -337,7 +337,6 @@ fn rpc_failure(error: &RpcError) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use starling_proto::hello::PROTOCOLS;
     use starling_proto::liveness::WhenIdle;
     use starling_proto::peer::spawn_client;
 
@@ -347,7 +346,7 @@ mod tests {
     async fn after_many_unanswered_calls_only_a_probe_still_waits() {
         let link = Link::new(NodeId(2), "n2".parse().unwrap(), Class::Peer, None);
         let (near, _says_nothing) = tokio::io::duplex(1 << 20);
-        let (client, calls) = spawn_client(near, Class::Peer, PROTOCOLS.newest);
+        let (client, calls) = spawn_client(near, Class::Peer);
         tokio::spawn(calls);
         link.connect(client, &Liveness::new(WhenIdle::Ping), 1, Features::ALL);
         let call = |timeout| {

@@ -33,7 +33,7 @@ use starling_core::name::{BucketName, NodeName};
 use starling_core::ring::Ring;
 use starling_core::wall::ClockSkew;
 use starling_gossip::{Peer, Standing, View};
-use starling_proto::hello::{Class, Features, NodeIdentity};
+use starling_proto::hello::{Class, Features, NodeIdentity, PEER_PROTOCOLS};
 use starling_proto::names::Names;
 use starling_proto::network::Network;
 use tokio::sync::{Mutex as AsyncMutex, watch};
@@ -149,7 +149,7 @@ impl Cluster {
     pub fn is_available(&self, node: NodeId) -> bool {
         let view = self.view();
         let peer = view.peer(node);
-        let is_willing = peer.is_some_and(|peer| {
+        let is_willing = peer.filter(|peer| !is_too_old(peer)).is_some_and(|peer| {
             peer.alive && matches!(peer.announcement.standing, Standing::Starting | Standing::Serving)
         });
         let known_run = peer.filter(|peer| peer.was_alive).map(|peer| peer.announcement.run.nonce);
@@ -169,10 +169,11 @@ impl Cluster {
     /// could not decode it.
     ///
     /// Checks gossip first, then the open connections, which may be more current. A member that is down and unknown to gossip does
-    /// not count, because writes have to stay possible without it.
+    /// not count, because writes have to stay possible without it. Nor does a member that is too old to connect.
     pub fn member_without(&self, features: Features) -> Option<NodeName> {
         let view = self.view();
-        let mut lacking = view.peers.values().filter(|peer| !Features(peer.announcement.features).include(features));
+        let peers = view.peers.values().filter(|peer| !is_too_old(peer));
+        let mut lacking = peers.filter(|peer| !Features(peer.announcement.features).include(features));
         let is_member =
             |peer: &&Peer| self.store.ring().is_some_and(|ring| ring.is_member(peer.node) && !ring.is_dead(peer.node));
         let gossiped = lacking.find(is_member).map(|peer| peer.announcement.name.clone());
@@ -188,6 +189,14 @@ impl Cluster {
         };
         let member = bucket.is_typed().then(|| self.member_without(features))??;
         Some(format!("{member} runs a release without {what}: upgrade all nodes first"))
+    }
+
+    /// The running members whose release is too old to connect. Before this node has a ring, any node may be a member.
+    pub fn too_old_members(&self) -> Vec<NodeId> {
+        let view = self.view();
+        let is_member =
+            |node: &NodeId| self.store.ring().is_none_or(|ring| ring.is_member(*node) && !ring.is_dead(*node));
+        view.live().filter(|peer| is_too_old(peer)).map(|peer| peer.node).filter(is_member).collect()
     }
 
     /// The nodes that hold hints for a node.
@@ -249,4 +258,10 @@ impl Cluster {
     fn connected_run(&self, node: NodeId) -> Option<u64> {
         self.links.get(node, Class::Peer)?.connected_run()
     }
+}
+
+/// Whether the handshake refuses this peer for its release. The peer still gossips. It stays in the view, so that it is
+/// neither removed as dead nor replaced while it runs.
+fn is_too_old(peer: &Peer) -> bool {
+    *peer.announcement.protocol.end() < PEER_PROTOCOLS.oldest
 }

@@ -22,7 +22,7 @@ use starling_proto::compat::{PROTOCOL, releases};
 use starling_proto::connection::{ReceiveBudget, channel, drive};
 use starling_proto::control::NodeStanding;
 use starling_proto::hello::{
-    self, Class, Features, Hello, HelloError, HelloRefused, NodeIdentity, PROTOCOLS, ServerHello,
+    self, Class, Features, Hello, HelloError, HelloRefused, NodeIdentity, PEER_PROTOCOLS, PROTOCOLS, ServerHello,
 };
 use starling_proto::network::{BoxedStream, ByteStream, Listener};
 use starling_storage::StoreError;
@@ -163,7 +163,7 @@ impl Server {
                 let (Some(node), Some(cluster)) = (node, cluster) else { return };
                 let service = Peer::new(&self.node, node, cluster, Capacity::of(class), self.peer_budget.unsent());
                 tokio::select! {
-                    () = service.serve_connection(stream, class, protocol, &self.peer_budget) => {}
+                    () = service.serve_connection(stream, class, &self.peer_budget) => {}
                     () = self.node.cluster.cluster_id_changed(cluster) => {}
                 }
             }
@@ -200,9 +200,9 @@ impl Server {
         let hello = hello::accept(&mut stream).await?;
         // Further delays are caused by this node, so the handshake can no longer be evicted.
         drop(handshake);
-        if let Some(refusal) = releases::refusal_of_dialer(&hello) {
-            self.log_refused(&releases::UPGRADE_PATH);
-            return hello::answer(&mut stream, &Err(refusal)).await.map(|()| None);
+        if let Some(peer) = hello.from.as_ref().filter(|_| hello.protocols.newest < PEER_PROTOCOLS.oldest) {
+            self.log_refused(&format!("{}: {}", peer.name, releases::TOO_OLD));
+            return hello::answer(&mut stream, &Err(HelloRefused::Protocol(PEER_PROTOCOLS))).await.map(|()| None);
         }
         // The dialer's claimed identity is checked first, because `refusal` records the run of a peer.
         let refused = match login::refusal_of_claim(&self.node, &caller, &hello) {
@@ -293,7 +293,7 @@ async fn refusal(cluster: &Cluster, hello: &Hello) -> Option<HelloRefused> {
             Some(HelloRefused::OtherCluster(ours))
         }
         Class::Peer | Class::Bulk => match &hello.from {
-            Some(from) => peer_refusal(cluster, from, hello).await,
+            Some(from) => peer_refusal(cluster, from).await,
             None => Some(HelloRefused::NotAMember),
         },
     }
@@ -301,7 +301,7 @@ async fn refusal(cluster: &Cluster, hello: &Hello) -> Option<HelloRefused> {
 
 /// A peer has to be a member with its registered directory, in a run that is not older than the last known one. The run
 /// is recorded durably before the peer is accepted (R3). If a full disk prevents that, the welcome says so.
-async fn peer_refusal(cluster: &Cluster, from: &NodeIdentity, hello: &Hello) -> Option<HelloRefused> {
+async fn peer_refusal(cluster: &Cluster, from: &NodeIdentity) -> Option<HelloRefused> {
     if matches!(cluster.standing(), NodeStanding::Excluded(_) | NodeStanding::Failed(_)) {
         return Some(HelloRefused::Retired);
     }
@@ -319,11 +319,7 @@ async fn peer_refusal(cluster: &Cluster, from: &NodeIdentity, hello: &Hello) -> 
             tracing::warn!(peer = %from.node, name = %from.name, "refused a peer on an old copy of its directory");
             Some(HelloRefused::OldCopy { remembered: cluster.store.last_run_of(run.directory).unwrap_or(run) })
         }
-        Err(StoreError::Refused(Refusal::DiskFull))
-            if releases::understands_unrecorded_run(hello) && cluster.store.last_run_of(run.directory) == Some(run) =>
-        {
-            None
-        }
+        Err(StoreError::Refused(Refusal::DiskFull)) if cluster.store.last_run_of(run.directory) == Some(run) => None,
         Err(StoreError::Refused(Refusal::DiskFull | Refusal::Overloaded)) => Some(HelloRefused::Busy),
         Err(_) => Some(HelloRefused::Retired),
     }

@@ -25,7 +25,6 @@ use starling_core::transition::Progress;
 use starling_core::tree::{Answer, Branch, Sum};
 use starling_proto::bulk::{MAX_BULK_KEYS, Results};
 use starling_proto::calls::server::serve;
-use starling_proto::compat::PROTOCOL;
 use starling_proto::connection::{ReceiveBudget, UnsentAnswers};
 use starling_proto::control::NodeStanding;
 use starling_proto::data::{PutReply, PutRequest, RequestError, WithOptions};
@@ -47,7 +46,6 @@ use tracing::{Instrument, Span};
 use crate::cluster::capacity::Capacity;
 use crate::local_store::listing::{ScanLimits, list_partitions, stored_buckets};
 use crate::node::Node;
-use crate::server::compat;
 use crate::services::tombstone_gc::epoch_of;
 use crate::support::region::{members, survey};
 use crate::support::telemetry::tracer::OpenSpan;
@@ -76,27 +74,17 @@ impl Peer {
     }
 
     /// Answers the calls of a connection until it closes.
-    pub async fn serve_connection(&self, stream: BoxedStream, class: Class, protocol: u16, budget: &ReceiveBudget) {
+    pub async fn serve_connection(&self, stream: BoxedStream, class: Class, budget: &ReceiveBudget) {
         // A peer reads this node's clock as soon as it uses a connection, so the first call shows that its requests arrive.
         // An exchange of watermarks comes before that use.
         let mut is_first = class == Class::Peer;
-        let mut service = |is_in_use: bool| {
-            if is_in_use && std::mem::take(&mut is_first) {
+        let answer = |context, request: Request| {
+            if !matches!(request, Request::ExchangeWatermarks { .. }) && std::mem::take(&mut is_first) {
                 self.node.health.note_call(self.from);
             }
-            self.clone()
+            self.clone().answer(context, request)
         };
-        if protocol == PROTOCOL {
-            serve(stream, class, budget, |context, request| {
-                compat::peer::answer(service(true), context, request).boxed()
-            })
-            .await;
-        } else {
-            let answer = |context, request: Request| {
-                service(!matches!(request, Request::ExchangeWatermarks { .. })).answer(context, request)
-            };
-            serve(stream, class, budget, answer).await;
-        }
+        serve(stream, class, budget, answer).await;
     }
 
     /// Each method is boxed separately. One future for all methods would be as large as the largest method.
@@ -147,11 +135,7 @@ impl Peer {
         }
     }
 
-    pub async fn read(
-        self,
-        context: CallContext,
-        Read { epoch, key, digest_only }: Read,
-    ) -> Result<ReadReply, PeerError> {
+    async fn read(self, context: CallContext, Read { epoch, key, digest_only }: Read) -> Result<ReadReply, PeerError> {
         let span = self.span("read", &context);
         async move {
             self.ring(epoch).await?;
@@ -169,7 +153,7 @@ impl Peer {
         .await
     }
 
-    pub async fn store(self, context: CallContext, request: Store) -> Result<(), PeerError> {
+    async fn store(self, context: CallContext, request: Store) -> Result<(), PeerError> {
         let span = self.span("store", &context);
         async move {
             let Store { epoch, key, object, role, gc_fence } = request;
@@ -184,7 +168,7 @@ impl Peer {
         .await
     }
 
-    pub async fn forward(self, context: CallContext, put: PutRequest) -> Result<PutReply, RequestError> {
+    async fn forward(self, context: CallContext, put: PutRequest) -> Result<PutReply, RequestError> {
         let span = tracing::debug_span!(parent: self.node.cluster.tasks.span(), "forwarded put",
             request = %put.request_id, trace = %Trace::of_call(&context));
         async move {
@@ -261,14 +245,14 @@ impl Peer {
         .await
     }
 
-    pub async fn offer(self, context: CallContext, request: Offer) -> Result<OfferReply, PeerError> {
+    async fn offer(self, context: CallContext, request: Offer) -> Result<OfferReply, PeerError> {
         self.ring(request.epoch).await?;
         let span = self.span("offer", &context);
         let wanted = self.node.replica.wanted(request).instrument(span.clone()).await;
         Ok(OfferReply { wanted: wanted.map_err(|error| span.in_scope(|| peer_error(error)))? })
     }
 
-    pub async fn list(self, context: CallContext, request: List) -> Result<ListReply, PeerError> {
+    async fn list(self, context: CallContext, request: List) -> Result<ListReply, PeerError> {
         self.ring(request.epoch).await?;
         let (span, epoch) = (self.span("list", &context), request.epoch);
         let scan = ScanLimits::new(context.deadline, self.node.cluster.store.wall(), Instant::now);
@@ -276,58 +260,58 @@ impl Peer {
         listed.map_err(|error| span.in_scope(|| peer_error(error)))
     }
 
-    pub async fn buckets(self, context: CallContext, epoch: Epoch) -> Result<Vec<BucketName>, PeerError> {
+    async fn buckets(self, context: CallContext, epoch: Epoch) -> Result<Vec<BucketName>, PeerError> {
         let ring = self.ring(epoch).await?;
         let span = self.span("buckets", &context);
         let listed = self.node.cluster.store.read_in(epoch, move |store| stored_buckets(store, ring.read())).await;
         listed.map_err(|error| span.in_scope(|| peer_error(error)))
     }
 
-    pub fn clock(&self) -> u64 {
+    fn clock(&self) -> u64 {
         self.node.cluster.store.wall().0
     }
 
-    pub async fn prepare(self, request: Prepare) -> Result<Option<(Ballot, LogDecree)>, VoteRefused> {
+    async fn prepare(self, request: Prepare) -> Result<Option<(Ballot, LogDecree)>, VoteRefused> {
         self.catch_up_before(request.epoch).await;
         let Prepare { epoch, ballot } = request;
         self.node.proposer.vote(move |store| store.promise(self.cluster, epoch, ballot)).await
     }
 
-    pub async fn accept(self, request: Accept) -> Result<(), VoteRefused> {
+    async fn accept(self, request: Accept) -> Result<(), VoteRefused> {
         self.catch_up_before(request.epoch).await;
         let Accept { epoch, ballot, decree } = request;
         self.node.proposer.vote(move |store| store.accept(self.cluster, epoch, ballot, decree)).await
     }
 
-    pub fn progress(&self) -> Result<Progress, PeerError> {
+    fn progress(&self) -> Result<Progress, PeerError> {
         self.check_cluster().map_err(PeerError::Refused)?;
         self.node.cluster.store.progress().map_err(peer_error)
     }
 
-    pub async fn pull(self, context: CallContext, request: PullPage) -> Result<PulledPage, PeerError> {
+    async fn pull(self, context: CallContext, request: PullPage) -> Result<PulledPage, PeerError> {
         self.ring(request.epoch).await?;
         let span = self.span("pull", &context);
         self.node.streaming.answer_pull(self.from, request, self.capacity).instrument(span).await
     }
 
-    pub async fn compare(self, context: CallContext, request: Compare) -> Result<Vec<Answer>, PeerError> {
+    async fn compare(self, context: CallContext, request: Compare) -> Result<Vec<Answer>, PeerError> {
         self.ring(request.epoch).await?;
         let span = self.span("compare", &context);
         self.node.tree_sync.answer_exchange(request).instrument(span).await
     }
 
-    pub async fn fetch(self, context: CallContext, request: Fetch) -> Result<Fetched, PeerError> {
+    async fn fetch(self, context: CallContext, request: Fetch) -> Result<Fetched, PeerError> {
         self.ring(request.epoch).await?;
         let span = self.span("fetch", &context);
         self.node.tree_sync.answer_fetch(request, self.capacity).instrument(span).await
     }
 
-    pub async fn gc_fences(self, epoch: Epoch) -> Result<BTreeMap<Partition, GcFence>, PeerError> {
+    async fn gc_fences(self, epoch: Epoch) -> Result<BTreeMap<Partition, GcFence>, PeerError> {
         self.ring(epoch).await?;
         Ok(self.node.cluster.store.fences().all(epoch))
     }
 
-    pub async fn gc_step(self, context: CallContext, request: GcStep) -> Result<BTreeSet<ObjectKey>, PeerError> {
+    async fn gc_step(self, context: CallContext, request: GcStep) -> Result<BTreeSet<ObjectKey>, PeerError> {
         let ring = self.ring(epoch_of(&request)).await?;
         let span = self.span("gc_step", &context);
         self.node.tombstone_gc.take_part(&ring, request).instrument(span).await.map_err(peer_error)

@@ -12,7 +12,6 @@ use starling_core::ids::{ClusterId, NodeId};
 use starling_core::settings::{AnySetting, Registers, SettingsChecksum};
 use starling_proto::call_within;
 use starling_proto::control::{ControlError, NodeStanding, SettingsChange, call};
-use starling_proto::hello::Features;
 use starling_storage::SetError;
 
 use crate::cluster::Cluster;
@@ -74,11 +73,6 @@ impl SettingsSync {
             return Err(ControlError::Invalid(message));
         }
         let turns_feed_on = changes.get(AnySetting::FEED).is_some_and(|text| text.as_deref() == Some("on"));
-        if let Some(member) = self.cluster.member_without(Features::FEED).filter(|_| turns_feed_on) {
-            return Err(ControlError::Invalid(format!(
-                "{member} runs a release without a change feed: upgrade it first"
-            )));
-        }
         // A continuous backup records its time every minute, which would flood the log.
         let names: Vec<String> = changes.keys().filter(|name| *name != AnySetting::LAST_BACKUP).cloned().collect();
         // Otherwise the old backup would count as overdue when the feed is turned on again.
@@ -123,7 +117,7 @@ impl SettingsSync {
         known.note_own(self.cluster.store.settings_checksum());
         known.merged.retain(|peer, _| view.peer(*peer).is_some());
         let members = view.live().filter(|peer| peer.announcement.cluster == cluster);
-        let checksums = members.filter_map(|peer| Some((peer.node, peer.announcement.settings?, peer)));
+        let checksums = members.map(|peer| (peer.node, peer.announcement.settings, peer));
         let new = checksums.filter(|(node, theirs, _)| known.is_new(*node, *theirs));
         new.map(|(node, theirs, peer)| (node, theirs, peer.announcement.address.as_str().to_owned())).collect()
     }

@@ -22,7 +22,7 @@ use starling_core::settings::Setting;
 use starling_core::wall::Lifetime;
 use starling_proto::control::{ControlError, OVERWRITE_TIMEOUT, OverwriteError, SettingsChange};
 use starling_proto::feed::LogEnd;
-use starling_proto::hello::{Class, Features};
+use starling_proto::hello::Class;
 use starling_proto::trace::Trace;
 use tokio::sync::Mutex as AsyncMutex;
 
@@ -180,8 +180,8 @@ impl Overwriting {
 
     /// Before a member answers [`LogEnd`], it adopts the caller's epoch and merges the caller's settings.
     async fn exchange_settings(&self, node: NodeId, bucket: &BucketName) -> Result<(), Failure> {
-        let link = self.cluster.links.get(node, Class::Peer).filter(|link| link.features().include(Features::FEED));
-        let (link, store) = (link.ok_or(Failure::Unreachable)?, &self.cluster.store);
+        let link = self.cluster.links.get(node, Class::Peer).ok_or(Failure::Unreachable)?;
+        let store = &self.cluster.store;
         let (epoch, own) = (self.cluster.serving_ring()?.epoch(), store.settings().only_of(|of| of == bucket));
         let ask = LogEnd { epoch, settings: own.clone(), bucket: Some(bucket.clone()) };
         let merged = link.log_end(ask, Trace::random(), CALL_TIMEOUT).await?.settings;

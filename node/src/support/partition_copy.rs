@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join;
-use starling_core::feed::LogPosition;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::report::{Failure, Refusal};
@@ -22,7 +21,7 @@ use starling_core::tombstone_gc::GcFence;
 use starling_core::transition::Pull;
 use starling_core::tree::{Comparison, ReplicationClass};
 use starling_proto::feed::LogEnd;
-use starling_proto::hello::{Class, Features};
+use starling_proto::hello::Class;
 use starling_proto::peer::{PeerClient, PullPage};
 use starling_proto::trace::Trace;
 use tokio::sync::Mutex;
@@ -188,12 +187,8 @@ impl PartitionCopy {
             return Ok(());
         }
         let source = ring.directory_of(pull.source).ok_or(SyncError::Remote(Failure::Refused(Refusal::NotAMember)))?;
-        let up_to = if link.features().include(Features::FEED) {
-            let ask = LogEnd { epoch: ring.epoch(), settings: Settings::default(), bucket: None };
-            link.log_end(ask, Trace::random(), CALL_TIMEOUT).await.map_err(SyncError::Remote)?.end
-        } else {
-            LogPosition::NEVER
-        };
+        let ask = LogEnd { epoch: ring.epoch(), settings: Settings::default(), bucket: None };
+        let up_to = link.log_end(ask, Trace::random(), CALL_TIMEOUT).await.map_err(SyncError::Remote)?.end;
         let noted = store.change(move |store| store.note_copy(pull.partition, source, up_to)).await;
         noted.map_err(|error| SyncError::Local(store_failure(error)))
     }

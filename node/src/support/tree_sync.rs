@@ -291,7 +291,7 @@ pub fn encode_page(objects: &[(ObjectKey, Object)], capacity: Capacity) -> Resul
 }
 
 /// None if the page is damaged.
-pub fn decode_page(page: &Bytes, checksum: u64) -> Option<Vec<(ObjectKey, Object)>> {
+fn decode_page(page: &Bytes, checksum: u64) -> Option<Vec<(ObjectKey, Object)>> {
     if xxh3_64(page) != checksum {
         return None;
     }

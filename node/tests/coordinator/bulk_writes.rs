@@ -1,7 +1,5 @@
 //! Bulk writes: which messages they share, and that each key keeps the promises of a single write.
 
-use std::sync::Arc;
-
 use futures::future::{join, join_all};
 use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
@@ -9,7 +7,6 @@ use starling_core::report::{Refusal, Role};
 use starling_core::tombstone_gc::GcFence;
 use starling_proto::bulk::{MAX_BULK_BYTES, MAX_BULK_KEYS};
 use starling_proto::data::{PutRequest, RequestError};
-use starling_proto::hello::Features;
 use starling_proto::peer::Store;
 use starling_proto::trace::Trace;
 use tokio::time::sleep;
@@ -18,8 +15,6 @@ use crate::clock::{ms, settle, timed};
 use crate::conditions::if_absent;
 use crate::mock_peer::{Call, SILENT};
 use crate::test_node::{TestNode, delete, object, put};
-
-const WITHOUT_BULK: Features = Features(Features::ALL.0 & !Features::BULK.0);
 
 fn puts(keys: &[ObjectKey]) -> Vec<PutRequest> {
     keys.iter().map(|key| put(key, "apples")).collect()
@@ -213,7 +208,7 @@ async fn a_bulk_write_is_refused_while_too_many_others_wait_for_the_writer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_link_divides_many_objects_into_messages_and_sends_single_objects_to_an_older_peer() {
+async fn a_link_divides_many_objects_into_messages() {
     let node = TestNode::of_three().await;
     let (keys, small, large) = (node.keys(MAX_BULK_KEYS + 6, true), object("apples"), object(&"v".repeat(1 << 20)));
     let (epoch, role, gc_fence) = (node.ring().epoch(), Role::Primary, GcFence(0));
@@ -221,21 +216,10 @@ async fn a_link_divides_many_objects_into_messages_and_sends_single_objects_to_a
         let object = if index > MAX_BULK_KEYS { large.clone() } else { small.clone() };
         Store { epoch, key: key.clone(), object, role, gc_fence }
     };
-    node.peers[1].connect(&node.link(&node.peers[1]), WITHOUT_BULK);
-    for (peer, messages) in node.peers.iter().zip([3, 0]) {
-        peer.script().refused_keys = [keys[MAX_BULK_KEYS].clone()].into();
-        let stores = keys.iter().enumerate().map(store).collect();
-        let stored = node.link(peer).store_many(stores, Trace::random(), ms(500)).await;
-        let refused: Vec<usize> = (0..keys.len()).filter(|index| stored[*index].is_err()).collect();
-        assert_eq!((refused, peer.count(Call::StoreMany)), (vec![MAX_BULK_KEYS], messages));
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn all_keys_are_written_one_by_one_while_a_member_lacks_the_bulk_calls() {
-    let node = TestNode::start().await;
-    node.gossip(&node.peers[0], |peer| Arc::make_mut(&mut peer.announcement).features = WITHOUT_BULK.0);
-    let keys = [node.keys(5, true), node.keys(5, false)].concat();
-    assert!(node.write_many(puts(&keys)).await.unwrap().iter().all(Result::is_ok));
-    assert_eq!([Call::StoreMany, Call::ForwardMany, Call::Forward].map(|call| node.calls(call)), [0, 0, 5]);
+    let peer = &node.peers[0];
+    peer.script().refused_keys = [keys[MAX_BULK_KEYS].clone()].into();
+    let stores = keys.iter().enumerate().map(store).collect();
+    let stored = node.link(peer).store_many(stores, Trace::random(), ms(500)).await;
+    let refused: Vec<usize> = (0..keys.len()).filter(|index| stored[*index].is_err()).collect();
+    assert_eq!((refused, peer.count(Call::StoreMany)), (vec![MAX_BULK_KEYS], 3));
 }

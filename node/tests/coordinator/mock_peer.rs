@@ -20,7 +20,7 @@ use starling_node::cluster::link::Link;
 use starling_proto::connection::{MAX_LARGE_BYTES, ReceiveBudget};
 use starling_proto::data::{Expiry, PutReply, PutRequest, RequestError};
 use starling_proto::feed::{LogEndReply, ReadLog};
-use starling_proto::hello::{Features, PROTOCOLS};
+use starling_proto::hello::Features;
 use starling_proto::liveness::{Liveness, WhenIdle};
 use starling_proto::peer::{
     Content, List, ListReply, PeerError, PeerServiceRequest as Request, PeerServiceResponse as Response, Read,
@@ -110,7 +110,7 @@ impl MockPeer {
     pub fn connect(&self, link: &Link, features: Features) {
         let (near, far) = tokio::io::duplex(1 << 20);
         let (peer, class) = (self.clone(), link.class);
-        let (client, calls) = spawn_client(near, class, PROTOCOLS.newest);
+        let (client, calls) = spawn_client(near, class);
         tokio::spawn(calls);
         tokio::spawn(async move {
             let handle = |context, request| Box::pin(peer.clone().answer(context, request));

@@ -1,12 +1,18 @@
-//! Tells the releases apart by their feature bits, and refuses the nodes of 227e1fb.
+//! Tells the releases apart. A node refuses peers before c5a66c9, and a client refuses nodes of 227e1fb.
 
-use crate::hello::{Features, Hello, HelloRefused, PROTOCOLS, ProtocolRange, ServerHello};
+use crate::hello::{Features, HelloRefused, ProtocolRange, ServerHello};
 
-/// The bits of 5c3b54d. This build still sends them, because both releases check them.
+/// The bits of 5c3b54d. This build still sends them, because the nodes and clients of the releases check them.
 pub(crate) const PREVIOUS_FEATURES: Features = Features((1 << 22) - 1);
 
-/// Why this build does not talk to a node of 227e1fb, and what the operator has to do.
-pub const UPGRADE_PATH: &str = "it runs release 227e1fb, which is too old for this build: upgrade all nodes to 5c3b54d first, then to c5a66c9, and then to this build";
+/// What the operator has to do about a node that is [`TOO_OLD`].
+pub const UPGRADE_PATH: &str = "do a rolling upgrade to c5a66c9 first (from 227e1fb, by way of 5c3b54d), or stop all nodes \
+                                and upgrade them together; this build opens the data directories of all releases";
+
+/// What a node before c5a66c9 answers to the hello of a current node. It is displayed with the [`UPGRADE_PATH`].
+pub const TOO_OLD: HelloRefused = HelloRefused::Protocol(OLD_PROTOCOLS);
+
+pub(crate) const OLD_PROTOCOLS: ProtocolRange = ProtocolRange { oldest: super::PROTOCOL, newest: super::PROTOCOL };
 
 /// 227e1fb has the feature bits up to `CHAOS`. 5c3b54d has every bit in this list.
 #[doc(hidden)]
@@ -35,31 +41,9 @@ impl Features {
     pub const SECURITY: Features = Features(1 << 21);
 }
 
-/// The answer to a dialer that is a node of 227e1fb. The clients of that release are still served.
-///
-/// The refused node prints the protocol range of this refusal, so the range must exclude the protocol that the node
-/// speaks.
-pub fn refusal_of_dialer(hello: &Hello) -> Option<HelloRefused> {
-    let newer = ProtocolRange { oldest: super::PROTOCOL + 1, ..PROTOCOLS };
-    let is_too_old = hello.from.is_some() && is_first_release(hello.protocols.newest, hello.features);
-    is_too_old.then_some(HelloRefused::Protocol(newer))
-}
-
-/// Whether the answer to this hello can say that the dialer's run is not recorded. Protocol 1 cannot.
-pub fn understands_unrecorded_run(hello: &Hello) -> bool {
-    hello.protocols.newest > super::PROTOCOL
-}
-
-/// The error for a dialer that a node of 227e1fb has answered. It is displayed as [`UPGRADE_PATH`].
+/// The error for a client that a node of 227e1fb has answered.
 pub(crate) fn refusal_of_acceptor(answer: &ServerHello) -> Option<HelloRefused> {
-    is_first_release(answer.protocol, answer.features).then_some(HelloRefused::Protocol(FIRST_RELEASE))
-}
-
-/// Stands for a node of 227e1fb in [`HelloRefused::Protocol`].
-pub(crate) const FIRST_RELEASE: ProtocolRange = ProtocolRange { oldest: super::PROTOCOL, newest: super::PROTOCOL };
-
-fn is_first_release(protocol: u16, features: Features) -> bool {
-    protocol == super::PROTOCOL && !features.include(PREVIOUS_FEATURES)
+    (answer.protocol == super::PROTOCOL && !answer.features.include(PREVIOUS_FEATURES)).then_some(TOO_OLD)
 }
 
 /// Names of 227e1fb.

@@ -15,7 +15,6 @@ mod errors;
 mod examples;
 mod hello;
 mod peer;
-mod peer_2;
 mod region;
 mod rollback;
 mod strict;
@@ -25,7 +24,6 @@ use std::time::Instant;
 
 use futures::SinkExt as _;
 use starling_proto::compat::data::DataServiceRequest;
-use starling_proto::compat::peer::PeerServiceResponse;
 use starling_proto::connection::client_transport;
 use starling_proto::hello::Class;
 use tarpc::{ClientMessage, Request, Response, ServerError};
@@ -38,7 +36,7 @@ use crate::table::Table;
 fn the_wire_format_has_not_changed() {
     let mut table = Table::default();
     data::add_rows(&mut table);
-    peer::add_rows(&mut table);
+    peer::add_gc_steps(&mut table);
     control::add_rows(&mut table);
     errors::add_rows(&mut table);
     enums::add_rows(&mut table);
@@ -73,10 +71,11 @@ fn envelope(table: &mut Table) {
     let message = DataServiceRequest::Buckets {};
     table.row("Request", &ClientMessage::Request(Request { context, id: 7, message }));
     table.row("Cancel", &ClientMessage::<DataServiceRequest>::Cancel { trace_context, request_id: 7 });
-    let message = Ok(PeerServiceResponse::Clock(1));
+    // The number of a method, and its reply.
+    let message = Ok((6_u8, 1_u8));
     table.row("Response", &Response { request_id: 7, message });
     // The error kind is lost: tarpc 0.38 writes a signed number and reads an unsigned one, so `WouldBlock` arrives as
     // another kind. No code may depend on it.
     let overloaded = ServerError::new(std::io::ErrorKind::WouldBlock, text());
-    table.one_way("Response, error", &Response::<PeerServiceResponse> { request_id: 7, message: Err(overloaded) });
+    table.one_way("Response, error", &Response::<()> { request_id: 7, message: Err(overloaded) });
 }

@@ -111,23 +111,15 @@ pub fn add_control_parts(table: &mut Table) {
     table.row("handing_off", &LinkStatusOptions { handing_off: vec!["n4".parse().unwrap()] });
 }
 
-pub fn peer_calls() -> Vec<(&'static str, Request, Response)> {
+pub fn peer_calls() -> Vec<(Request, Response)> {
     let (epoch, fence) = (Epoch(1), GcFence(2));
     let inspect = Inspect { epoch, partition: PARTITION, fence: Some(fence), tombstones: vec![(key(), clock())] };
     let (branches, held) = (vec![Branch::root(PARTITION)], vec![(GcRole::Primary, Holding::Nothing)]);
     vec![
-        (
-            "LinkedSums",
-            Request::LinkedSums { request: (epoch, branches).into() },
-            Response::LinkedSums(Ok(vec![Some(SUM)]).into()),
-        ),
-        (
-            "RaiseFence",
-            Request::RaiseFence { request: (epoch, PARTITION).into() },
-            Response::RaiseFence(Ok(fence).into()),
-        ),
-        ("Inspect", Request::Inspect { request: inspect.into() }, Response::Inspect(Ok(held).into())),
-        ("IsNewest", Request::IsNewest { request: epoch.into() }, Response::IsNewest(Ok(true).into())),
+        (Request::LinkedSums { request: (epoch, branches).into() }, Response::LinkedSums(Ok(vec![Some(SUM)]).into())),
+        (Request::RaiseFence { request: (epoch, PARTITION).into() }, Response::RaiseFence(Ok(fence).into())),
+        (Request::Inspect { request: inspect.into() }, Response::Inspect(Ok(held).into())),
+        (Request::IsNewest { request: epoch.into() }, Response::IsNewest(Ok(true).into())),
     ]
 }
 

@@ -13,17 +13,15 @@ use crate::control_calls::Examples;
 const RUN: Run = Run { directory: DirectoryId(2), counter: 3, nonce: 4 };
 const SEEN: Watermark = Watermark { run: RUN, commits: 5 };
 
-pub fn peer_calls() -> Vec<(&'static str, Request, Response)> {
+pub fn peer_calls() -> Vec<(Request, Response)> {
     let watermarks = Watermarks { of_sender: Some(SEEN), of_receiver: None };
     let exchanged = Exchanged { watermarks, met_runs: vec![RUN], regions: vec![(ClusterId(10), Epoch(6), record())] };
     vec![
         (
-            "ExchangeWatermarks",
             Request::ExchangeWatermarks { request: Exchange { run: RUN, watermarks, wants_regions: true }.into() },
             Response::ExchangeWatermarks(Ok(exchanged).into()),
         ),
         (
-            "CheckWatermark",
             Request::CheckWatermark { request: Some(SEEN).into() },
             Response::CheckWatermark(Ok(WatermarkCheck::Kept(Some(SEEN))).into()),
         ),

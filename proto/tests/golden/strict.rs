@@ -25,7 +25,7 @@ const NOW: WallTime = WallTime(1_800_000_000_000);
 const BALLOT: Ballot = Ballot(1 << 44 | 5);
 const ADD: Operation = Operation::Add { by: -2, min: Some(-9), max: None };
 
-pub fn calls() -> Vec<(&'static str, Request, Response)> {
+pub fn calls() -> Vec<(Request, Response)> {
     let (epoch, key) = (Epoch(1), ObjectKey::new(bucket().with_type(BucketType::Strict), "k").unwrap());
     let prepare = Some(Prepare { ballot: BALLOT, gc_fence: GcFence(2) });
     let read = StrictRead { epoch, key: key.clone(), prepare, known: Ballot(3) };
@@ -37,14 +37,10 @@ pub fn calls() -> Vec<(&'static str, Request, Response)> {
     let accept = StrictAccept { epoch, key: key.clone(), object: register.into_object(BALLOT) };
     let propose = Propose { key, command: Command::Read };
     vec![
-        ("StrictRead", Request::StrictRead { request: read.into() }, Response::StrictRead(Ok(Ok(held)).into())),
-        ("StrictAccept", Request::StrictAccept { request: accept.into() }, Response::StrictAccept(Ok(Ok(())).into())),
-        (
-            "StrictPropose",
-            Request::StrictPropose { request: propose.into() },
-            Response::StrictPropose(Ok(decided).into()),
-        ),
-        ("Abstains", Request::Abstains { request: (epoch, Partition(3)).into() }, Response::Abstains(Ok(true).into())),
+        (Request::StrictRead { request: read.into() }, Response::StrictRead(Ok(Ok(held)).into())),
+        (Request::StrictAccept { request: accept.into() }, Response::StrictAccept(Ok(Ok(())).into())),
+        (Request::StrictPropose { request: propose.into() }, Response::StrictPropose(Ok(decided).into())),
+        (Request::Abstains { request: (epoch, Partition(3)).into() }, Response::Abstains(Ok(true).into())),
     ]
 }
 

@@ -73,12 +73,6 @@ macro_rules! every {
 }
 pub(crate) use every;
 
-/// The bytes of one row of a golden file. `name` begins with the row's heading.
-pub fn example(golden: &str, name: &str) -> Vec<u8> {
-    let hex = entries(golden)[name];
-    (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
-}
-
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -8,7 +8,6 @@ use futures::StreamExt as _;
 use libfuzzer_sys::fuzz_target;
 use starling_proto::compat::control::{ControlServiceRequest, ControlServiceResponse};
 use starling_proto::compat::data as data_1;
-use starling_proto::compat::peer as old_peer;
 use starling_proto::connection::{MAX_MESSAGE_BYTES, ReceiveBudget, channel};
 use starling_proto::control::{ControlRequest, ControlResponse};
 use starling_proto::data::{DataServiceRequest, DataServiceResponse};
@@ -29,8 +28,6 @@ fuzz_target!(|bytes: &[u8]| {
         while let Some(Ok(_)) = old_data.next().await {}
         let mut peer = channel::<_, PeerServiceRequest, PeerServiceResponse>(stream(), Class::Bulk, &budget);
         while let Some(Ok(_)) = peer.next().await {}
-        let mut old_peer = channel::<_, old_peer::PeerServiceRequest, old_peer::PeerServiceResponse>(stream(), Class::Bulk, &budget);
-        while let Some(Ok(_)) = old_peer.next().await {}
         let mut control =
             channel::<_, ControlServiceRequest, ControlServiceResponse>(stream(), Class::Control, &budget);
         while let Some(Ok(_)) = control.next().await {}

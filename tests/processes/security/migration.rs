@@ -22,7 +22,7 @@ async fn an_open_cluster_becomes_secure_by_rolling_restarts_and_fails_no_request
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_of_the_previous_release_is_upgraded_and_secured_in_the_same_restarts() {
+async fn a_cluster_of_c5a66c9_is_upgraded_and_secured_in_the_same_restarts() {
     let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::start_build(3, previous_release).await;
     cluster.set_build(None);

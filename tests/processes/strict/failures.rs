@@ -1,12 +1,12 @@
-//! Strict keys while nodes fail, fill up, join, or are too old.
+//! Strict keys while nodes fail, fill up or join.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use futures::future::join_all;
-use starling_client::{Bucket, ErrorKind};
+use starling_client::Bucket;
 use starling_core::change::Change;
-use starling_tests::{Cluster, PATIENT_NODES, eventually, previous_release, text};
+use starling_tests::{Cluster, PATIENT_NODES, eventually, text};
 
 use super::read;
 use super::recovery::store;
@@ -108,26 +108,4 @@ async fn full_disks_serve_reads_and_deletes_but_new_values_need_a_majority_with_
         cluster.restart(index).await;
     }
     assert_eq!(add_once(&bucket, 0).await, 1);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs `make old-upgrades`"]
-async fn strict_keys_and_locks_are_refused_until_the_last_member_is_upgraded() {
-    let Some(previous_release) = previous_release() else { return };
-    let mut cluster = Cluster::builder(3).program(previous_release).start().await;
-    cluster.set_build(None);
-    for index in 1..=3 {
-        let client = cluster.patient_client().await;
-        let bucket = client.strict("b").unwrap();
-        for refused in [
-            bucket.get("0").send().await.unwrap_err(),
-            bucket.put("0", "7").send().await.unwrap_err(),
-            client.locks("b").unwrap().lock("0").await.unwrap_err(),
-        ] {
-            assert!(refused.kind() == ErrorKind::Unsupported && refused.to_string().contains("upgrade"), "{refused}");
-        }
-        cluster.stop(index);
-        cluster.restart(index).await;
-    }
-    assert_eq!(add_once(&cluster.client().await.strict("b").unwrap(), 0).await, 1);
 }

@@ -1,10 +1,9 @@
-//! Counters, sets and maps beside nodes and clients of 5c3b54d, which cannot decode the names of typed buckets.
+//! Bucket types with nodes and clients of 5c3b54d, which cannot decode the names of typed buckets.
 
 use std::process::Command;
 use std::time::Duration;
 
 use starling_client::{Client, Error, ErrorKind};
-use starling_core::change::Change;
 use starling_proto::control::{SettingsChange, call};
 use starling_tests::{Cluster, blocking, eventually, level, previous_release};
 
@@ -16,41 +15,34 @@ async fn set_ttl_of_views(cluster: &Cluster, client: &Client, index: usize) -> R
     cluster.control(index).await.unwrap().try_ask(call::change_settings(change), WITHIN).await.map(drop)
 }
 
-async fn upgrade(cluster: &mut Cluster, index: usize) {
-    cluster.set_build(None);
-    cluster.stop(index);
-    cluster.restart(index).await;
-}
-
-async fn wait_for_data_types(cluster: &Cluster, client: &Client) {
-    for index in 1..=cluster.size() {
-        let accepts = || async { set_ttl_of_views(cluster, client, index).await.map_err(|error| error.to_string()) };
-        eventually("the node knows that all members are upgraded", accepts).await;
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs `make old-upgrades`"]
-async fn data_types_are_refused_in_words_until_the_last_node_is_upgraded_and_then_prevent_a_downgrade() {
+async fn bucket_types_are_refused_in_words_until_all_nodes_are_upgraded_together_and_then_prevent_a_downgrade() {
     let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::builder(3).program(previous_release.clone()).start().await;
-    for index in 1..=3 {
-        let client = cluster.patient_client().await;
-        let views = client.counters("views").unwrap();
-        for refused in [views.add("home", 1).await.unwrap_err(), views.get("home").await.unwrap_err()] {
-            assert!(refused.kind() == ErrorKind::Unsupported && refused.to_string().contains("upgrade"), "{refused}");
-        }
-        let refused = set_ttl_of_views(&cluster, &client, 1).await.unwrap_err();
-        assert!(refused.to_string().contains("counters, sets and maps"), "{refused}");
-        let ensured = client.bucket("sessions").unwrap().ensure_overwriting(None).await;
-        assert_eq!(
-            ensured.map_err(|error| error.kind()),
-            [Err(ErrorKind::Unsupported), Ok(true), Ok(false)][index - 1]
-        );
-        upgrade(&mut cluster, index).await;
-    }
     let client = cluster.patient_client().await;
-    wait_for_data_types(&cluster, &client).await;
+    let (views, strict) = (client.counters("views").unwrap(), client.strict("b").unwrap());
+    for refused in [
+        views.add("home", 1).await.unwrap_err(),
+        views.get("home").await.unwrap_err(),
+        strict.get("0").send().await.unwrap_err(),
+        strict.put("0", "7").send().await.unwrap_err(),
+        client.locks("b").unwrap().lock("0").await.unwrap_err(),
+    ] {
+        assert!(refused.kind() == ErrorKind::Unsupported && refused.to_string().contains("upgrade"), "{refused}");
+    }
+    let refused = set_ttl_of_views(&cluster, &client, 1).await.unwrap_err();
+    assert!(refused.to_string().contains("counters, sets and maps"), "{refused}");
+    let ensured = client.bucket("sessions").unwrap().ensure_overwriting(None).await;
+    assert_eq!(ensured.map_err(|error| error.kind()), Err(ErrorKind::Unsupported));
+
+    for index in 1..=3 {
+        cluster.stop(index);
+    }
+    cluster.set_build(None);
+    cluster.restart_all().await;
+    let client = cluster.patient_client().await;
+    set_ttl_of_views(&cluster, &client, 1).await.unwrap();
     assert_eq!(client.counters("views").unwrap().add("home", 1).await.unwrap().value, Some(1));
 
     cluster.stop(1);
@@ -87,32 +79,4 @@ async fn a_program_built_against_5c3b54d_runs_beside_typed_data() {
     let mut program = Command::new(previous_release.with_file_name("client"));
     let output = blocking(|| program.arg(cluster.address(1)).arg(cluster.certs().path()).output().unwrap());
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs `make old-upgrades`"]
-async fn a_node_of_5c3b54d_finishes_its_join_to_typed_data_only_after_its_upgrade() {
-    let Some(previous_release) = previous_release() else { return };
-    let mut cluster = Cluster::start_with_spares(1, 2).await;
-    let client = cluster.patient_client().await;
-    client.counters("views").unwrap().add("home", 7).await.unwrap();
-    set_ttl_of_views(&cluster, &client, 1).await.unwrap();
-    cluster.stop(2);
-    cluster.set_build(Some(previous_release));
-    cluster.launch(2);
-    eventually("n2 runs", || cluster.status(2)).await;
-    let version = cluster.change(1, vec![Change::Join { name: Cluster::name(2), weight: 1 }]).await;
-    eventually("n2 logs why it cannot copy", || async {
-        let log = cluster.log_of(2);
-        log.contains("has counters, sets or maps: upgrade").then_some(()).ok_or(log)
-    })
-    .await;
-    client.bucket("carts").unwrap().put("alice", "figs").await.unwrap();
-    assert!(cluster.control(1).await.unwrap().transition(WITHIN).await.unwrap().read < version);
-
-    cluster.mark_joined(2);
-    upgrade(&mut cluster, 2).await;
-    cluster.wait_settled(1, version).await;
-    let views = cluster.patient_client().await.counters("views").unwrap();
-    assert_eq!(starling_tests::texts(&views.as_bucket().get_replica("n2", "home").await.unwrap()), ["7"]);
 }

@@ -10,7 +10,6 @@ use futures::{StreamExt as _, stream};
 use starling_core::fault::{self, Fault};
 use starling_core::report::{Failure, Refusal};
 use starling_proto::bulk::{MAX_BULK_BYTES, MAX_BULK_KEYS, Results};
-use starling_proto::hello::Features;
 use starling_proto::peer::{PeerClient, Read, ReadReply, Store};
 use starling_proto::trace::Trace;
 
@@ -22,17 +21,11 @@ const LARGE_BYTES: usize = 64 << 10;
 const USUAL_OBJECT_BYTES: usize = 1 << 10;
 /// The messages of one [`Link::store_many`] that are in flight at once.
 const MESSAGES_AT_ONCE: usize = 4;
-/// The same, for a peer that takes only single objects.
-const SINGLE_CALLS_AT_ONCE: usize = 64;
 
 impl Link {
-    /// Sends many objects for the peer to merge, and returns the result of each, as [`Link::store`] does. Works with every
-    /// peer, and with any number of objects of any size. The timeout applies to each message.
+    /// Sends many objects for the peer to merge, and returns the result of each, as [`Link::store`] does. Works with any
+    /// number of objects of any size. The timeout applies to each message.
     pub async fn store_many(&self, requests: Vec<Store>, trace: Trace, timeout: Duration) -> Results<(), Failure> {
-        if !self.features().include(Features::BULK) {
-            let stored = stream::iter(requests).map(|request| self.store(request, trace, timeout));
-            return stored.buffered(SINGLE_CALLS_AT_ONCE).collect().await;
-        }
         let stored = stream::iter(messages_of(requests)).map(|message| self.store_message(message, trace, timeout));
         stored.buffered(MESSAGES_AT_ONCE).concat().await
     }

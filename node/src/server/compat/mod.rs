@@ -1,6 +1,5 @@
-//! Serves protocol 1, which the releases 227e1fb and 5c3b54d speak, by calling today's services.
+//! Serves protocol 1, which the clients of 227e1fb and 5c3b54d speak, by calling today's services.
 
 pub(super) mod control;
 pub(super) mod data;
-pub(super) mod peer;
 pub(super) mod plain_text;

@@ -18,7 +18,6 @@ use starling_core::token::Partition;
 use starling_core::transition::Pull;
 use starling_core::tree::{Branch, ReplicationClass};
 use starling_proto::control::RebuildProgress;
-use starling_proto::hello::Features;
 use starling_storage::Arrival;
 
 use crate::cluster::Cluster;
@@ -146,13 +145,9 @@ impl Rebuild {
         self.copy.check_source(self, pull).await
     }
 
-    /// Whether the peer can send pages, and this node lacks most of the keys that both should hold.
+    /// Whether this node lacks most of the keys that it shares with the peer.
     async fn lacks_most_of(&self, pull: Pull) -> Result<bool, SyncError> {
         let (ring, link) = (self.ring().map_err(SyncError::Local)?, self.copy.link_to(pull)?);
-        // An older peer would read the whole partition, only to send empty pages.
-        if !link.features().include(Features::BULK) {
-            return Ok(false);
-        }
         let layout = ring.read();
         let place = |node| layout.primaries(pull.partition, layout.replicas()).take_while(|at| *at != node).count();
         let shared = ReplicationClass::shared_by(place(self.cluster.id()), place(pull.source));

@@ -264,7 +264,7 @@ impl Feed {
 
     /// Members that seem to be down are left out, because each round would wait for them again.
     fn link_to(&self, node: NodeId) -> Result<Arc<Link>, Failure> {
-        let link = self.cluster.links.get(node, Class::Peer).filter(|link| link.features().include(Features::FEED));
+        let link = self.cluster.links.get(node, Class::Peer);
         link.filter(|_| self.cluster.is_available(node)).ok_or(Failure::Unreachable)
     }
 

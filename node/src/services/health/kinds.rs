@@ -1,9 +1,10 @@
 //! Every problem that a node can find in itself. `docs/reference/monitoring.md` has a row for each.
 
+use starling_proto::compat::releases::UPGRADE_PATH;
 use starling_proto::problems::{Impact, NodeProblem};
 
 macro_rules! kinds {
-    ($($kind:ident = $name:literal, $area:ident, $impact:ident, $advice:literal;)+) => {
+    ($($kind:ident = $name:literal, $area:ident, $impact:ident, $advice:expr;)+) => {
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Kind {
             $($kind,)+
@@ -37,6 +38,7 @@ kinds! {
         "check that its `advertise` leads to it from the other nodes, and that its TCP port is open to them";
     PartlyUnreachable = "partly_unreachable", Peers, Critical,
         "open its TCP port to these members, and check that its name resolves there";
+    PeerTooOld = "peer_too_old", Versions, Critical, UPGRADE_PATH;
     StoreFailed = "store_failed", Store, Down, "see its log, repair its disk, and start it again";
     DiskNotAnswering = "disk_not_answering", Store, Down, "read the kernel's log, and check the disk or its mount";
     DiskFull = "disk_full", Store, Critical,
@@ -93,6 +95,7 @@ pub enum Area {
     Clocks,
     Limits,
     Restart,
+    Versions,
 }
 
 /// A problem that the node has now.
@@ -120,6 +123,7 @@ impl Area {
             Area::Clocks => "clocks",
             Area::Limits => "limits",
             Area::Restart => "restart",
+            Area::Versions => "versions",
         }
     }
 }

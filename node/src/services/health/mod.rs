@@ -85,6 +85,7 @@ impl Health {
                 .into_iter()
                 .flatten()
                 .collect();
+        problems.extend(self.too_old_members());
         problems.extend(security::problems(&self.security, self.environment.wall.now()));
         problems.extend(lock(&self.inspected).iter().cloned());
         problems.extend(lock(&self.of_feed).iter().cloned());
@@ -143,6 +144,14 @@ impl Health {
         let quorum = usize::from(layout.replicas().at_most(layout.members().len()).majority());
         let served = self.serving_since.get_or_init(Instant::now).elapsed();
         lock(&self.peers).judge(&others.collect::<Vec<_>>(), quorum, served)
+    }
+
+    fn too_old_members(&self) -> Option<Problem> {
+        let mut names =
+            Vec::from_iter(self.cluster.too_old_members().into_iter().map(|node| self.cluster.name_of(node)));
+        names.sort();
+        let cause = || format!("it refuses {}, whose release is too old for this build", names.join(", "));
+        (!names.is_empty()).then(|| Kind::PeerTooOld.because(cause()))
     }
 
     fn disk(&self) -> Option<Problem> {

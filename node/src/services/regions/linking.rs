@@ -10,7 +10,6 @@ use starling_core::region::{Inventory, LinkChange, LinkCheck, LinkError, LinkReq
 use starling_core::ring::{Epoch, LogDecree};
 use starling_proto::call_within;
 use starling_proto::control::{ControlError, call};
-use starling_proto::hello::Features;
 use starling_proto::region::RegionError;
 use starling_proto::trace::Trace;
 
@@ -29,9 +28,6 @@ const ADOPTION_INTERVAL: Duration = Duration::from_millis(50);
 impl Regions {
     pub(crate) async fn link(&self, request: LinkRequest) -> Result<(), ControlError> {
         let ring = self.cluster.serving_ring().map_err(|not| invalid(not.reason))?;
-        if let Some(member) = self.cluster.member_without(Features::REGIONS) {
-            return Err(invalid(format!("{member} runs a release without regions: upgrade all nodes first")));
-        }
         let check = self.prepare_check(ring.mesh(), &request).await?;
         let (id, fills) = (check.other.profile.id, check.admit().map_err(invalid)?);
         let expected = ring.mesh().clone().linked(request.clone(), id, ring.epoch(), &fills).map_err(invalid)?;

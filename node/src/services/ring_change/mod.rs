@@ -189,7 +189,8 @@ impl RingChanges {
     fn check_dead(&self, ring: &Ring, plan: &Plan) -> Result<(), ControlError> {
         let members = ring.members();
         let mut dead = members.values().filter(|member| plan.dead.contains(&member.node));
-        if let Some(member) = dead.find(|member| self.cluster.is_available(member.node)) {
+        let is_alive = |node| self.cluster.is_available(node) || self.cluster.too_old_members().contains(&node);
+        if let Some(member) = dead.find(|member| is_alive(member.node)) {
             return Err(ControlError::Invalid(format!(
                 "`{0}` is alive: `starling cluster leave {0}` lets it go. If it was stopped just now, that is noticed in \
                  some seconds",

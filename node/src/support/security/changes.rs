@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use starling_core::access::{Access, AccessChange, ChangeId, InvalidChange, Permission, TokenRecord};
+use starling_core::access::{Access, AccessChange, ChangeId, InvalidChange, TokenRecord};
 use starling_core::expiry::ExpiryTime;
 use starling_core::keyring::{Generation, KeyPurpose, Keyring, SecretKey};
 use starling_core::name::{NodeName, RoleName, UserName};
@@ -13,7 +13,6 @@ use starling_core::ring::Ring;
 use starling_core::secret::Secret;
 use starling_core::wall::WallTime;
 use starling_proto::access::{AccessCommand, AccessError, AccessReply, NewToken, SecurityOffer};
-use starling_proto::hello::Features;
 
 use crate::support::security::{Caller, Security, TlsState, passwords, tokens};
 
@@ -57,21 +56,7 @@ impl Security {
                     .to_owned(),
             ));
         }
-        self.check_members_know(&request)?;
         Ok((ring, tls_state.apply(request, self.cluster.expiry_time()).await?))
-    }
-
-    /// A member refuses all users and roles if one role has a permission that its build lacks.
-    fn check_members_know(&self, request: &AccessCommand) -> Result<(), AccessError> {
-        if let AccessCommand::SetRole { grants, .. } = request
-            && grants.iter().any(|grant| matches!(grant, Permission::Replicate(_)))
-            && let Some(member) = self.cluster.member_without(Features::REGIONS)
-        {
-            return Err(AccessError::Invalid(format!(
-                "{member} runs a release without the permission `replicate`: upgrade all nodes first"
-            )));
-        }
-        Ok(())
     }
 }
 

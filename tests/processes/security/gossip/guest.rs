@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use starling_core::ids::{DirectoryId, NodeId, Run};
 use starling_core::keyring::Keyring;
+use starling_core::settings::SettingsChecksum;
 use starling_core::wall::WallTime;
 use starling_gossip::seal::{MAX_DATAGRAM_BYTES, SealMode, Sealer, SessionId};
 use starling_gossip::{Announcement, Gossip, HintTargets, Settings, ShortText, Standing, Timing};
@@ -126,7 +127,7 @@ fn announcement(name: &str, address: SocketAddr) -> Announcement {
         log: None,
         hints_for: HintTargets::none(),
         is_rebuilding: false,
-        settings: None,
+        settings: SettingsChecksum(0),
         standing: Standing::Starting,
     }
 }

@@ -15,7 +15,6 @@ use starling_proto::call_within;
 use starling_proto::calls::client::{self, Caller};
 use starling_proto::compat::control::{ControlServiceRequest, ControlServiceResponse};
 use starling_proto::compat::data::{DataServiceRequest as OldData, DataServiceResponse as OldDataResponse};
-use starling_proto::compat::peer::{PeerServiceRequest as OldPeer, PeerServiceResponse as OldPeerResponse};
 use starling_proto::control::call::{link_inventory, link_region};
 use starling_proto::control::{ControlRequest, ControlResponse};
 use starling_proto::data::{DataServiceRequest as Data, DataServiceResponse, PutRequest};
@@ -247,12 +246,6 @@ async fn the_peer_service_answers_a_member_and_not_even_root() {
         let member = open::<Peer, PeerServiceResponse>(&cluster, &*network_of_node(&cluster, 2), &as_member).await;
         for example in rows(PEER_GOLDEN, "[peer: requests]") {
             assert_eq!(call(&member, &example).await, Ok(()), "{}", decode::<Peer>(&example).name());
-        }
-        let as_old_member = Hello { protocols: ProtocolRange { oldest: 1, newest: 1 }, ..as_member };
-        let member = open::<OldPeer, OldPeerResponse>(&cluster, &*network_of_node(&cluster, 2), &as_old_member).await;
-        // Method 1 was called only by nodes of 227e1fb.
-        for example in examples::<OldPeer>("[peer: requests]").iter().filter(|example| example[0] != 1) {
-            assert_eq!(call(&member, example).await, Ok(()), "{}", decode::<OldPeer>(example).name());
         }
     }
 }

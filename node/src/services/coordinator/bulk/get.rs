@@ -105,7 +105,7 @@ impl Coordinator {
     }
 
     fn plan_reads(&self, request: &Request, gets: Vec<GetRequest>) -> Vec<KeyRead> {
-        let (mut plans, takes_bulks) = (BTreeMap::new(), self.all_members_take_bulks());
+        let mut plans = BTreeMap::new();
         let mut plan_of = |get: &GetRequest| {
             if get.options.own_copy {
                 return Err(invalid("a bulk get cannot read a node's own copy; use a single get"));
@@ -115,7 +115,7 @@ impl Coordinator {
             }
             let (_, _, quorum) = self.read_quorum(request, get)?;
             // A read that waits for its repair takes this path too: a quorum that agrees already holds the result.
-            if !takes_bulks || request.ring.phase() != Phase::Settled {
+            if request.ring.phase() != Phase::Settled {
                 return Ok(None);
             }
             let primaries = request.ring.read().primaries_of(&get.key);

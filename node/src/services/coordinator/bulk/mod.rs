@@ -15,9 +15,8 @@ use std::time::Duration;
 
 use starling_proto::bulk::MAX_BULK_KEYS;
 use starling_proto::data::RequestError;
-use starling_proto::hello::Features;
 
-use crate::services::coordinator::{Coordinator, invalid};
+use crate::services::coordinator::invalid;
 
 /// The most keys of one bulk request that continue as single requests at once.
 const SINGLES_AT_ONCE: usize = 64;
@@ -25,12 +24,6 @@ const SINGLES_AT_ONCE: usize = 64;
 const KEY_OVERHEAD: usize = 2 << 10;
 /// For each key of a message, a node gets this much more time than for a single request.
 const TIME_PER_KEY: Duration = Duration::from_millis(1);
-
-impl Coordinator {
-    fn all_members_take_bulks(&self) -> bool {
-        self.cluster.member_without(Features::BULK).is_none()
-    }
-}
 
 fn check_count(keys: usize) -> Result<(), RequestError> {
     if keys > MAX_BULK_KEYS {

@@ -150,17 +150,14 @@ impl Coordinator {
     }
 
     fn sort_puts(&self, origin: Origin, request: &Request, puts: Vec<PutRequest>) -> Sorted {
-        let (mut sorted, takes_bulks) = (Sorted::default(), self.all_members_take_bulks());
+        let mut sorted = Sorted::default();
         for (position, put) in puts.into_iter().enumerate() {
             let accepted = match origin {
                 Origin::Client => self.validate(put),
                 Origin::Peer => self.check_forwarded(request, &put).map(|()| put),
             };
             let routed = match accepted {
-                Ok(put)
-                    if origin == Origin::Client
-                        && (needs_read(&put) || put.key.bucket().is_strict() || !takes_bulks) =>
-                {
+                Ok(put) if origin == Origin::Client && (needs_read(&put) || put.key.bucket().is_strict()) => {
                     sorted.singles.push((position, Single::Validated(put)));
                     continue;
                 }
