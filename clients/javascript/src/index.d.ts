@@ -435,6 +435,8 @@ export interface UpdateOptions extends ValueOptions {
 
 /** The result of a read. */
 export interface Fetched {
+  /** Whether the key has a value. The client always sets it. Unlike `value`, it never merges siblings. */
+  readonly exists?: boolean;
   /** Empty if the key has no value. */
   readonly siblings: readonly Sibling[];
   /** A write with this context replaces exactly these siblings. Deleted keys and strict keys always have a context. */

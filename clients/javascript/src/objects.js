@@ -40,6 +40,12 @@ class Fetched {
     this.#resolve = resolve;
   }
 
+  /** @returns {boolean} */
+  get exists() {
+    // The entries of a scan have `deleted`, and have no siblings if the scan leaves out the values.
+    return this.siblings.length > 0 || ("deleted" in this && !this.deleted);
+  }
+
   get value() {
     if (this.siblings.length <= 1) return this.siblings[0]?.value;
     if (!this.#resolve) {

@@ -45,6 +45,21 @@ function losesAnswers(isLost) {
   };
 }
 
+test("a key exists while it has a value", async (t) => {
+  const bucket = client.bucket(t.name);
+  const exist = (reads) => reads.map((read) => read.exists);
+  assert.equal((await bucket.get("k")).exists, false);
+  for (const value of ["", "a sibling"]) {
+    await bucket.put("k", value, { w: "all" });
+    assert.equal((await bucket.get("k")).exists, true);
+  }
+  assert.deepEqual(exist(await bucket.getMany(["k", "other"])), [true, false]);
+  assert.deepEqual(exist(await collect(bucket.scan({ values: false }))), [true]);
+  await bucket.delete("k", { w: "all" });
+  assert.equal((await bucket.get("k")).exists, false);
+  assert.deepEqual(exist(await collect(bucket.scan({ tombstones: true }))), [false]);
+});
+
 test("a value comes back with its content type and metadata", async (t) => {
   const bucket = client.bucket(t.name);
   await bucket.put("k", ALL_BYTES, { contentType: "image/png", metadata: { City: "Zürich: 東京 à", empty: "" } });

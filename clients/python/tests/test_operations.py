@@ -40,6 +40,18 @@ def union(siblings):
     return ",".join(sorted({item for sibling in siblings for item in sibling.text.split(",")}))
 
 
+def test_a_key_exists_while_it_has_a_value(bucket):
+    assert bucket.get("k").exists is False
+    for value in ["", "a sibling"]:
+        bucket.put("k", value, w="all")
+        assert bucket.get("k").exists is True
+    assert [read.exists for read in bucket.get_many(["k", "other"])] == [True, False]
+    assert [entry.exists for entry in bucket.scan(values=False)] == [True]
+    bucket.delete("k", w="all")
+    assert bucket.get("k").exists is False
+    assert [entry.exists for entry in bucket.scan(tombstones=True)] == [False]
+
+
 def test_a_value_comes_back_with_its_content_type_and_metadata(bucket):
     bucket.put("k", bytes(range(256)), content_type="image/png", metadata={"City": "Zürich: 東京", "empty": ""})
     (sibling,) = bucket.get("k", r="all").siblings

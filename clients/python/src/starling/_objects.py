@@ -53,6 +53,11 @@ class Fetched:
     _resolve: Resolve | None = field(default=None, repr=False, compare=False)
 
     @property
+    def exists(self) -> bool:
+        """Whether the key has a value. Unlike `value`, this never merges siblings."""
+        return bool(self.siblings)
+
+    @property
     def value(self) -> bytes | None:
         """The only value, or the merge of all siblings. Raises `UnresolvedSiblings` if nothing can merge them."""
         if len(self.siblings) <= 1:

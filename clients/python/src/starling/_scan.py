@@ -23,6 +23,11 @@ class Scanned(Fetched):
     cursor: str
     """A scan with this cursor and the same options continues after this key."""
 
+    @property
+    def exists(self) -> bool:
+        """Whether the key has a value, even if the scan has left out the values."""
+        return not self.deleted
+
 
 Page = tuple[list[Scanned], str | None, bool]
 """The entries, the next cursor, and whether the page may be incomplete. An empty page need not be the last."""
