@@ -71,6 +71,8 @@ pub enum ErrorKind {
     LockLost,
     /// An increment has counted in its own region, but too few other regions have confirmed it. Do not repeat it.
     IncrementNotReplicated,
+    /// An update has found several values. Merge them with [`Bucket::update_siblings`](crate::Bucket::update_siblings).
+    UnresolvedSiblings,
 }
 
 impl ErrorKind {
@@ -113,6 +115,7 @@ impl Error {
             ErrorKind::OutOfBounds => "nothing was added; the key keeps its number",
             ErrorKind::LockHeld => "wait longer for the lock, or try again later",
             ErrorKind::LockLost => "stop the work that the lock protects, and acquire the lock again",
+            ErrorKind::UnresolvedSiblings => "nothing was written; merge the siblings into one value",
             _ => match self.code() {
                 Some(PARTITION_CLOSED) => "nothing was done; `starling doctor` says how to reopen the partition",
                 Some(REQUEST_FORGOTTEN) => "the write may have happened; read the key, and check this machine's clock",
@@ -152,6 +155,12 @@ impl Error {
             other => other,
         };
         Error { kind, ..self }
+    }
+
+    pub(crate) fn unresolved_siblings(siblings: usize) -> Error {
+        let message =
+            format!("the key has {siblings} siblings, from concurrent writes: `update_siblings` can merge them");
+        Error { kind: ErrorKind::UnresolvedSiblings, ..ClientError::Invalid(message).into() }
     }
 
     pub(crate) fn unsupported(message: String) -> Error {

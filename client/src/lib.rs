@@ -112,6 +112,7 @@ pub mod ring_change;
 mod router;
 pub mod scan;
 mod strict;
+mod update;
 pub mod watch;
 
 pub use bucket::Bucket;
@@ -126,7 +127,7 @@ pub use error::{Attempt, ClientError, Error, ErrorKind};
 pub use get::{Fetched, Get};
 pub use keys::Keys;
 pub use listing::Listing;
-pub use locks::{Acquire, LockGuard, Locks};
+pub use locks::{Acquire, LockGuard, LockState, Locks};
 pub use many::{DEFAULT_BULK_CONCURRENCY, DEFAULT_CONCURRENCY, KeyedRequest, Many};
 pub use put::{Delete, MAX_PAYLOAD_BYTES, Put, Stored, new_request_id};
 pub use router::bulk::Batcher;

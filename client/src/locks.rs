@@ -32,6 +32,20 @@ pub struct Locks {
     bucket: Bucket,
 }
 
+/// The result of [`Locks::show`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LockState {
+    /// None after a release. A holder whose lease has ended is shown until another client takes the lock.
+    pub holder: Option<String>,
+    /// The fencing token of the last grant.
+    pub token: u64,
+    /// How long the lock lasts without a renewal.
+    pub duration: Duration,
+    /// How often the holder has renewed the lock.
+    pub renewals: u64,
+}
+
 impl Client {
     /// Opens a bucket of locks. The CLI uses the bucket `locks` by default.
     ///
@@ -89,6 +103,14 @@ impl Locks {
         self.call(name.into(), Operation::Release { token }).send().await.map(drop)
     }
 
+    /// Reads a lock. None if the lock was never acquired, or was deleted.
+    ///
+    /// # Errors
+    /// The errors of a get.
+    pub async fn show(&self, name: impl Into<Bytes>) -> Result<Option<LockState>, Error> {
+        self.show_within(name.into(), self.bucket.client.timeout).await
+    }
+
     /// The same bucket for gets, listings and the feed, where each lock is one JSON value. A released lock can be deleted.
     pub fn as_bucket(&self) -> &Bucket {
         &self.bucket
@@ -98,10 +120,19 @@ impl Locks {
         self.bucket.put(name, Bytes::new()).operation(operation)
     }
 
+    async fn show_within(&self, name: Bytes, timeout: Duration) -> Result<Option<LockState>, Error> {
+        let read = self.bucket.get(name).timeout(timeout).send().await?;
+        let Some(json) = read.values().next() else { return Ok(None) };
+        let Ok(Lock { holder, token, duration_ms, renewals }) = serde_json::from_slice::<Lock>(json) else {
+            let reason = "sent a value that is no lock".to_owned();
+            return Err(ClientError::Internal { address: read.via().to_owned(), reason }.into());
+        };
+        Ok(Some(LockState { holder, token, duration: Duration::from_millis(duration_ms), renewals }))
+    }
+
     /// Reads the holder, which a refusal omits. None if the lock is now free or unreadable.
     async fn holder_of(&self, name: Bytes) -> Option<String> {
-        let read = self.bucket.get(name).timeout(self.bucket.client.timeout.min(HOLDER_TIMEOUT)).send().await.ok()?;
-        serde_json::from_slice::<Lock>(read.values().next()?).ok()?.holder
+        self.show_within(name, self.bucket.client.timeout.min(HOLDER_TIMEOUT)).await.ok()??.holder
     }
 
     async fn lock_held_error(&self, name: &Bytes) -> Error {

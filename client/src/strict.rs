@@ -1,7 +1,7 @@
-//! What strict buckets offer besides gets, puts and deletes: exact sums, and read-modify-write.
+//! What strict buckets offer besides gets, puts and deletes: exact sums.
 
 use std::future::IntoFuture;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -9,15 +9,9 @@ use futures::future::BoxFuture;
 use starling_core::ids::RequestId;
 use starling_core::name::BucketType;
 use starling_core::strict::Operation;
-use starling_proto::deadline_in;
 use starling_proto::strict::OUT_OF_BOUNDS;
 
-use crate::error::invalid;
-use crate::{Bucket, Client, ClientError, Error, ErrorKind, Put, Stored};
-
-/// The pause after the first conflict of an update. It doubles up to [`MAX_PAUSE`], with jitter.
-const FIRST_PAUSE: Duration = Duration::from_millis(4);
-const MAX_PAUSE: Duration = Duration::from_millis(250);
+use crate::{Bucket, Client, ClientError, Error, ErrorKind, Put};
 
 impl Client {
     /// Opens a strict bucket, whose keys are linearizable and never have siblings. Each request needs a majority of the key's
@@ -34,33 +28,6 @@ impl Bucket {
     /// Adds to the number in a strict key, and returns the sum. The value is decimal text, and a missing key counts as 0.
     pub fn add(&self, key: impl Into<Bytes>, by: i64) -> Add {
         Add { put: self.put(key, Bytes::new()), by, min: None, max: None }
-    }
-
-    /// Replaces the value of a strict key with the result of `change`, and keeps its metadata and expiry time. If another
-    /// client writes in between, `change` is called again with the new value. At most one of its results is stored.
-    ///
-    /// # Errors
-    /// [`ErrorKind::ConditionNotMet`] if other writers were faster until the client's timeout. [`ErrorKind::Invalid`] if the
-    /// bucket is not strict. Otherwise the errors of a get and a put.
-    pub async fn update<V: Into<Bytes>>(
-        &self,
-        key: impl Into<Bytes>,
-        mut change: impl FnMut(Option<&Bytes>) -> V,
-    ) -> Result<Stored, Error> {
-        if self.name.bucket_type() != BucketType::Strict {
-            return Err(invalid("`update` needs a strict bucket: open it with `Client::strict`").into());
-        }
-        let (key, retry_until, mut pause) = (key.into(), deadline_in(self.client.timeout), FIRST_PAUSE);
-        loop {
-            let read = self.get(key.clone()).send().await?;
-            let put = self.put(key.clone(), change(read.values().next())).metadata(read.metadata(0));
-            match put.keep_ttl().if_unchanged(read.context()).send().await {
-                Err(error) if error.kind() == ErrorKind::ConditionNotMet && Instant::now() < retry_until => {}
-                result => return result,
-            }
-            tokio::time::sleep(pause.mul_f64(rand::random())).await;
-            pause = (pause * 2).min(MAX_PAUSE);
-        }
     }
 }
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use starling_checker::Assertion::{self, AcknowledgedWriteLost, FailedWriteVisible, ReplicasDiffer};
-use starling_client::{ClientError, Stored};
+use starling_client::{ClientError, ErrorKind, Metadata, Stored};
 use starling_core::condition::Condition;
 use starling_core::ids::RequestId;
 use starling_proto::data::RequestError;
@@ -180,4 +180,38 @@ async fn during_a_partition_a_write_on_each_side_can_succeed_and_both_are_kept()
     cluster.heal();
     recorder.judge_without_read_repair(&mut cluster, &[AcknowledgedWriteLost, ReplicasDiffer]).await;
     assert_eq!(texts(&majority_names.get("alice").await.unwrap()), ["1", "2"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_updates_of_a_plain_key_all_count() {
+    let cluster = start_patient(3).await;
+    let client = cluster.patient_client().await;
+    let bucket = client.bucket("b").unwrap();
+    let append = |_| bucket.update("k", |old| "x".repeat(old.map_or(0, |old| old.len()) + 1));
+    futures::future::try_join_all((0..8).map(append)).await.unwrap();
+    assert_eq!(texts(&bucket.get("k").await.unwrap()), ["x".repeat(8)]);
+
+    let (counters, locks) = (client.counters("b").unwrap(), client.locks("b").unwrap());
+    for other in [counters.as_bucket(), locks.as_bucket()] {
+        assert_eq!(other.update("k", |_| "1").await.unwrap_err().kind(), ErrorKind::Invalid);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_update_replaces_siblings_only_if_its_function_gets_all_of_them() {
+    let cluster = start_patient(1).await;
+    let bucket = cluster.patient_client().await.bucket("b").unwrap();
+    let older = Metadata::new([("content-type", "text/csv"), ("meta-a", "1"), ("meta-b", "1")]).unwrap();
+    bucket.put("k", "figs").metadata(older).ttl(Duration::from_secs(7200)).await.unwrap();
+    let expires = bucket.get("k").await.unwrap().expires(0);
+    let newer = Metadata::new([("meta-b", "2")]).unwrap();
+    bucket.put("k", "milk").metadata(newer).ttl(Duration::from_secs(3600)).await.unwrap();
+    assert_eq!(bucket.update("k", |_| "tea").await.unwrap_err().kind(), ErrorKind::UnresolvedSiblings);
+
+    bucket.update_siblings("k", |read| texts(read).join(",")).await.unwrap();
+    bucket.update("k", |old| old.unwrap().to_ascii_uppercase()).await.unwrap();
+    let read = bucket.get("k").await.unwrap();
+    assert_eq!(texts(&read), ["FIGS,MILK"]);
+    assert_eq!(read.metadata(0), Metadata::new([("meta-a", "1"), ("meta-b", "2")]).unwrap());
+    assert_eq!(read.expires(0), expires);
 }
