@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
 use schemars::JsonSchema;
 use serde::Serialize;
+use starling_admin::bucket_names::NamedBucket;
 use starling_admin::units::{count, moment, parse_moment, plural, size};
 use starling_backup::{Behind, ClusterReport, GenerationReport, NO_CLAIM, Point, Scope, TargetReport};
 use starling_core::name::BucketName;
@@ -22,8 +23,12 @@ pub struct PointReport {
     pub resumed: bool,
     /// The buckets in the point. In all reports of backups, a type follows its name, as in `views (counters)`.
     pub buckets: Vec<String>,
+    /// `buckets`, with each name and type in separate fields.
+    pub bucket_refs: Vec<NamedBucket>,
     /// The buckets that had to be scanned again, because their change feeds did not have all changes.
     pub rescanned: Vec<String>,
+    /// `rescanned`, with each name and type in separate fields.
+    pub rescanned_refs: Vec<NamedBucket>,
     /// The buckets that the point could not bring up to date.
     pub behind: Vec<BucketBehind>,
     /// Why there may be buckets that the point does not name, or `null`.
@@ -45,6 +50,8 @@ pub struct PointReport {
 pub struct BucketBehind {
     /// The name of the bucket.
     pub bucket: String,
+    /// `bucket`, with the name and the type in separate fields.
+    pub bucket_ref: NamedBucket,
     /// For people: what went wrong.
     pub reason: String,
     /// The time through which the point's generation has the bucket.
@@ -90,6 +97,8 @@ pub struct ListedGeneration {
     pub bytes: u64,
     /// The buckets in that last point.
     pub buckets: Vec<String>,
+    /// `buckets`, with each name and type in separate fields.
+    pub bucket_refs: Vec<NamedBucket>,
     /// The first partition that the generation covers.
     pub first_partition: Option<u16>,
     /// The last partition that the generation covers.
@@ -122,6 +131,7 @@ impl From<&Point> for PointReport {
     fn from(point: &Point) -> PointReport {
         let behind = |Behind { bucket, setback, complete_through }: &Behind| BucketBehind {
             bucket: bucket.label(),
+            bucket_ref: NamedBucket::of(bucket),
             reason: setback.to_string(),
             complete_through: moment(*complete_through),
         };
@@ -130,7 +140,9 @@ impl From<&Point> for PointReport {
             full: point.is_full,
             resumed: point.is_resumed,
             buckets: point.buckets.iter().map(BucketName::label).collect(),
+            bucket_refs: point.buckets.iter().map(NamedBucket::of).collect(),
             rescanned: point.rescanned.iter().map(BucketName::label).collect(),
+            rescanned_refs: point.rescanned.iter().map(NamedBucket::of).collect(),
             behind: point.behind.iter().map(behind).collect(),
             unlisted: point.unlisted.as_ref().map(ToString::to_string),
             complete_through: moment(point.complete_through),
@@ -168,6 +180,7 @@ impl From<GenerationReport> for ListedGeneration {
             points: generation.points,
             bytes: generation.bytes,
             buckets: generation.buckets.iter().map(BucketName::label).collect(),
+            bucket_refs: generation.buckets.iter().map(NamedBucket::of).collect(),
             first_partition: scope.map(|scope| scope.first_partition),
             last_partition: scope.map(|scope| scope.last_partition),
             encrypted: scope.map(|Scope { recipients, .. }| !recipients.is_empty()),
@@ -186,7 +199,7 @@ impl Report for PointReport {
         let resumed = if self.resumed { ", resumed" } else { "" };
         page.line(format!("{kind} backup of {buckets}{resumed}: {contents}, {}", size(self.bytes)));
         page.line(both_times(&self.complete_through, &self.closed));
-        for BucketBehind { bucket, reason, complete_through } in &self.behind {
+        for BucketBehind { bucket, reason, complete_through, .. } in &self.behind {
             page.labelled("behind:", Tone::Bad, format!("{bucket} is {}: {reason}", claim(complete_through)));
         }
         if let Some(reason) = &self.unlisted {
@@ -303,7 +316,9 @@ pub mod tests {
             full: true,
             resumed: false,
             buckets: vec!["carts".to_owned()],
+            bucket_refs: vec![NamedBucket::plain("carts")],
             rescanned: Vec::new(),
+            rescanned_refs: Vec::new(),
             behind: Vec::new(),
             unlisted: None,
             complete_through: COMPLETE.to_owned(),
@@ -324,6 +339,7 @@ pub mod tests {
             points: 1,
             bytes: 3072,
             buckets: vec!["carts".to_owned()],
+            bucket_refs: vec![NamedBucket::plain("carts")],
             first_partition: Some(0),
             last_partition: Some(255),
             encrypted: Some(false),

@@ -2,6 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::Serialize;
+use starling_admin::bucket_names::NamedBucket;
 use starling_admin::units::{count, plural};
 
 use crate::output::{Page, Report, Tone};
@@ -23,8 +24,12 @@ pub struct RestoredReport {
     pub closed: String,
     /// The restored buckets, by their names in the backup.
     pub buckets: Vec<String>,
+    /// `buckets`, with each name and type in separate fields.
+    pub bucket_refs: Vec<NamedBucket>,
     /// The buckets that no backup had saved whole by that time. If there are any, the command fails.
     pub missing: Vec<String>,
+    /// `missing`, with each name and type in separate fields.
+    pub missing_refs: Vec<NamedBucket>,
     /// The bucket of `--into`, or `null`.
     pub into: Option<String>,
     /// Keys that had no value.
@@ -88,9 +93,11 @@ pub mod tests {
             complete_through: "2026-12-26T08:00:03.950Z".to_owned(),
             closed: "2026-12-26T08:00:04.020Z".to_owned(),
             buckets: vec!["carts".to_owned()],
+            bucket_refs: vec![NamedBucket::plain("carts")],
             cluster: "5f0c1d2e3a4b6978".to_owned(),
             own_cluster: true,
             missing: Vec::new(),
+            missing_refs: Vec::new(),
             into: None,
             created: 38,
             changed: 0,

@@ -72,7 +72,8 @@ async fn a_bucket_whose_cursor_has_expired_is_scanned_again() {
     starling.json(0, &["bucket", "set", "carts", "--feed", "off"]);
     carts.delete("alice").await.unwrap();
     set(&carts, "carol", "corn").await;
-    assert_eq!(target.create(&[])["rescanned"], json!(["carts"]));
+    let again = target.create(&[]);
+    assert_eq!((&again["rescanned"], &again["rescanned_refs"]), (&json!(["carts"]), &json!([{"bucket": "carts"}])));
     set(&carts, "dave", "dates").await;
     assert_eq!(target.create(&[])["rescanned"], json!([]));
 

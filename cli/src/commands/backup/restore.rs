@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
+use starling_admin::bucket_names::NamedBucket;
 use starling_admin::clock::ClusterClock;
 use starling_admin::units::{moment, plural, wall_time};
 use starling_backup::{BackupError, Counts, Progress, Restore, RestoreOptions};
@@ -230,11 +231,13 @@ fn report(args: &RestoreArgs, restore: &Restore, counts: Counts, mut notes: Vec<
         cluster: cluster.to_owned(),
         own_cluster,
         missing: restore.missing().iter().map(BucketName::label).collect(),
+        missing_refs: restore.missing().iter().map(NamedBucket::of).collect(),
         dry_run: args.dry_run,
         resumed: restore.is_resumed(),
         complete_through: moment(restore.complete_through()),
         closed: moment(restore.closed()),
         buckets: restore.buckets().into_iter().map(|(bucket, _)| bucket.label()).collect(),
+        bucket_refs: restore.buckets().into_iter().map(|(bucket, _)| NamedBucket::of(bucket)).collect(),
         into: args.into.as_ref().map(ToString::to_string),
         created,
         changed,

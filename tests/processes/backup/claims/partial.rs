@@ -132,6 +132,7 @@ async fn a_point_does_not_wait_for_each_of_many_unreadable_buckets() {
     assert_eq!(behind(&points[0]).len(), 30, "{points:?}");
     // The client's own retries would pause for each bucket, until they have used up its retry budget.
     for bucket in list(&points[0]["behind"]) {
+        assert_eq!(bucket["bucket_ref"]["bucket"], bucket["bucket"]);
         let reason = text(&bucket["reason"]);
         assert!(reason.contains("needs a majority") && !reason.contains("too many recent requests"), "{reason}");
     }
