@@ -66,7 +66,7 @@ fn main() -> ExitCode {
             return refuse(error, &words, format);
         }
     };
-    if let Command::Backup(_) = cli.command {
+    if matches!(&cli.command, Command::Backup(args) if !args.is_restore()) {
         mi_option_set_default(PURGE_DELAY, BACKUP_PURGE_DELAY_MILLIS);
     }
     let out = Out::new(cli.global.output);

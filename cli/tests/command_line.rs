@@ -144,6 +144,49 @@ fn every_command_shows_examples() {
 }
 
 #[test]
+fn the_help_lists_each_command_once_under_a_heading() {
+    for help in [stdout(&run(&["--help"])), stdout(&run(&["-h"])), stdout(&run(&["help"])), stderr(&run(&[]))] {
+        for part in ["[OPTIONS] <COMMAND>\n\nKeys:\n  get ", "\n\nCluster:\n  status ", "\n  put ", "\nEverywhere:\n"] {
+            assert_eq!(help.matches(part).count(), 1, "{part:?} in {help}");
+        }
+        assert!(!help.contains("Commands:") && !help.contains('\u{1b}'), "{help}");
+    }
+    assert!(stdout(&run(&["help", "get"])).contains("Usage: starling get "));
+}
+
+#[test]
+fn the_relay_is_hidden_but_accepted() {
+    assert!(!stdout(&run(&["local", "--help"])).contains("\n  relay "));
+    assert!(run(&["local", "relay", "--help"]).status.success());
+}
+
+#[test]
+fn what_does_not_apply_to_a_bucket_type_is_refused_before_a_request() {
+    let address = silent_address();
+    for (line, expected) in [
+        ("put b k 1 --type counters", "`starling counters add "),
+        ("put b k v --type sets", "`starling sets add "),
+        ("put b k v --type maps", "`starling maps update "),
+        ("put b k v --type locks", "`starling lock acquire "),
+        ("put b k v --type strict --w all", "--w does not apply to --type strict"),
+        ("put b k v --type strict --resolve", "--resolve does not apply"),
+        ("put b k v --type strict --regions 2", "--regions does not apply"),
+        ("put b k v --type strict --if-context=", "the context is empty"),
+        ("get b k --type strict --r one", "`starling strict get --stale`"),
+        ("get b k --type locks --wait-repair", "--wait-repair does not apply"),
+        ("get b k --type locks --explain", "--explain does not apply"),
+        ("delete b k --type locks --pw 1", "--pw does not apply"),
+        ("delete b k --type strict --context=", "the context is empty"),
+        ("get b k --type lists", "default, counters"),
+        ("counters delete b k --type sets", "'--type'"),
+    ] {
+        let output = starling(&["--node", &address]).args(line.split(' ')).output().unwrap();
+        assert_eq!(output.status.code(), Some(2), "{line}");
+        assert!(stderr(&output).contains(expected), "{line}: {}", stderr(&output));
+    }
+}
+
+#[test]
 fn the_version_names_the_build() {
     let output = run(&["--version"]);
     let text = stdout(&output);
@@ -297,4 +340,5 @@ fn every_command_has_a_manual_page() {
         let text = std::fs::read_to_string(pages.join(page)).unwrap();
         assert!(text.contains(expected), "{page} lacks {expected}");
     }
+    assert!(!pages.join("starling-local-relay.1").exists());
 }

@@ -234,3 +234,25 @@ async fn an_import_notices_an_extended_ttl_of_an_equal_value() {
     cli.json(0, "sets add later alice figs --ttl 29d");
     assert!(expiry("copies") > expiry("later"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn get_and_delete_with_a_type_act_like_the_commands_of_that_type() {
+    let (_cluster, cli) = Cli::with_nodes(1).await;
+    cli.json(0, "put b k plain --type default");
+    let node = cli.json(0, "status")["nodes"][0]["node"].take();
+    for (name, write, raw) in [
+        ("counters", "counters add b k 5", "5"),
+        ("sets", "sets add b k a", r#"["a"]"#),
+        ("maps", "maps update b k --add figs=2", r#"{"figs_counter":2}"#),
+        ("strict", "put b k v --type strict", "v"),
+    ] {
+        cli.json(0, write);
+        let get = format!("get b k --type {name}");
+        assert_eq!(cli.json(0, &get), cli.json(0, &format!("{name} get b k")));
+        assert_eq!(cli.text(0, &format!("{get} --raw")), raw);
+        assert_eq!(cli.text(0, &format!("{get} --raw --replica {}", text(&node))), raw);
+        assert_eq!(cli.json(0, &format!("delete b k --type {name}"))["bucket_type"], name);
+        assert_eq!(cli.json(3, &get)["found"], false);
+    }
+    assert_eq!(cli.text(0, "get b k --raw"), "plain");
+}

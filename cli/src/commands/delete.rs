@@ -7,11 +7,11 @@ use starling_client::{Context, Stored};
 use starling_core::name::{BucketType, ObjectKey};
 use starling_core::quorum::Level;
 
-use crate::args::{Global, KeyArgs, WriteArgs};
+use crate::args::{Global, KeyArgs, TypeArg, WriteArgs};
 use crate::commands::other_types;
 use crate::commands::trace::traced;
 use crate::connect::session::Session;
-use crate::output::{Failure, Intent, Out};
+use crate::output::{Failure, Intent, Kind, Out};
 use crate::report::trace::Traced;
 use crate::report::write::WriteReport;
 
@@ -19,22 +19,33 @@ const EXAMPLES: &str = "\
 Examples:
   starling delete carts alice              all siblings that a read returns now
   starling delete carts alice --context AQIDBA
-  starling delete carts alice --w all --explain";
+  starling delete carts alice --w all --explain
+  starling delete views home --type counters
+
+For a strict key, --context is a condition. A lock can be deleted only after its release.";
 
 /// Delete a key: the values that a context covers, or else all that a read returns now
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
+pub struct TypedDeleteArgs {
+    #[command(flatten)]
+    pub delete: DeleteArgs,
+    #[command(flatten)]
+    pub of: TypeArg,
+}
+
+#[derive(Debug, Args)]
 pub struct DeleteArgs {
     #[command(flatten)]
-    place: KeyArgs,
+    pub place: KeyArgs,
     /// Delete exactly what the read with this context returned
     #[arg(long)]
-    context: Option<Context>,
+    pub context: Option<Context>,
     /// Without --context: replicas that have to answer the first read
     #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true, conflicts_with = "context")]
-    r: Level,
+    pub r: Level,
     #[command(flatten)]
-    write: WriteArgs,
+    pub write: WriteArgs,
 }
 
 pub async fn run(args: DeleteArgs, bucket_type: BucketType, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
@@ -47,7 +58,7 @@ pub async fn run(args: DeleteArgs, bucket_type: BucketType, global: &Global, out
     let names = args.write.explain.then_some(&session.names);
     let report = WriteReport::new("delete", &key, &stored, names).in_regions(args.write.regions.count);
     out.print(&Traced { report, trace })?;
-    if args.context.is_none() {
+    if args.context.is_none() && !key.bucket().is_strict() {
         other_types::note_key(&key, &session, out).await;
     }
     Ok(ExitCode::SUCCESS)
@@ -61,5 +72,8 @@ async fn delete(args: &DeleteArgs, key: &ObjectKey, session: &Session) -> Result
         delete = delete.request(request);
     }
     let request = delete.request_id();
-    delete.send().await.map_err(|error| Failure::from_error(error, Intent::Write(Some(request)), &session.names))
+    delete.send().await.map_err(|error| {
+        let failure = session.key_failure(key, error, Intent::Write(Some(request)));
+        failure.hint_for(Kind::LockHeld, "only a free lock can be deleted: `starling lock release` frees it")
+    })
 }

@@ -1,20 +1,23 @@
-//! `starling get`.
+//! `starling get`, which also serves the `get` of `counters`, `sets`, `maps` and `strict`.
 
 use std::process::ExitCode;
 
 use clap::Args;
-use starling_admin::bucket_names::how_to_overwrite;
+use starling_admin::bucket_names::NamedBucket;
 use starling_admin::units::plural;
 use starling_client::Fetched;
+use starling_core::datatype::DataType;
 use starling_core::name::{BucketType, ObjectKey};
 
-use crate::args::{Global, KeyArgs, ReadQuorum, Timeout};
-use crate::commands::other_types;
+use crate::args::{Global, KeyArgs, ReadQuorum, Timeout, TypeArg};
 use crate::commands::trace::traced;
+use crate::commands::{datatype, lock, other_types};
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, NOT_FOUND, Out};
+use crate::report::datatype::TypedReport;
 use crate::report::get::GetReport;
 use crate::report::trace::Traced;
+use crate::report::write::overwrite_advice;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -23,6 +26,7 @@ Examples:
   starling get carts alice --trace         each step on each node, with its time
   starling get images logo --raw > logo.png
   starling get carts alice --replica n2    the copy on n2
+  starling get views home --type counters  as `starling counters get`
   starling get carts alice -o json | jq -r .context
 
 The context is for `starling put --context`, which replaces exactly what was read. A terminal shows it with siblings or with \
@@ -35,36 +39,45 @@ pub struct GetArgs {
     #[command(flatten)]
     pub place: KeyArgs,
     #[command(flatten)]
-    read: ReadQuorum,
+    pub of: TypeArg,
     #[command(flatten)]
-    timeout: Timeout,
+    pub read: ReadQuorum,
+    #[command(flatten)]
+    pub timeout: Timeout,
     /// Wait until read repair has stored the result on a quorum, so that no later read returns anything older
     #[arg(long)]
-    wait_repair: bool,
+    pub wait_repair: bool,
     /// Print only the bytes of the value; fails if there are several siblings
     #[arg(long, conflicts_with = "explain")]
-    raw: bool,
+    pub raw: bool,
     /// Print what each replica answered, and the context
     #[arg(long)]
-    explain: bool,
+    pub explain: bool,
     /// Print the steps of the request on all nodes, with their times
     #[arg(long, conflicts_with = "raw")]
-    trace: bool,
+    pub trace: bool,
     /// Print the copy of this member (a name, or host:port)
     #[arg(long, value_name = "NODE", conflicts_with_all = ["r", "pr", "wait_repair", "explain", "trace"])]
-    replica: Option<String>,
+    pub replica: Option<String>,
 }
 
 pub async fn run(args: GetArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
-    let key = args.place.object(BucketType::Default)?;
+    if args.of.bucket_type == BucketType::Locks {
+        let name = lock::NameArgs { name: args.place.key, bucket: args.place.bucket, timeout: args.timeout.timeout };
+        return lock::show(name, global, out).await;
+    }
+    let key = args.place.object(args.of.bucket_type)?;
     let session = Session::open(global, args.timeout.timeout).await?;
     let (fetched, trace) = traced(args.trace, &session, out, async |session| fetch(&args, &key, session).await).await?;
     let names = args.explain.then_some(&session.names);
     let report = GetReport::new(&key, &fetched, args.replica.clone(), names);
-    let is_found = report.found;
-    if !(is_found || out.is_json() || args.explain || args.trace) {
+    let (is_found, is_raw) = (report.found, args.raw && !out.is_json());
+    if let Some(data_type) = DataType::of(args.of.bucket_type).filter(|_| !is_raw) {
+        let value = datatype::value_of(data_type, &fetched)?;
+        datatype::print(&Traced { report: TypedReport::of_get(report, value), trace }, out)?;
+    } else if !(is_found || out.is_json() || args.explain || args.trace) {
         out.note(report.not_found());
-    } else if args.raw && !out.is_json() {
+    } else if is_raw {
         out.raw(only_value(&key, &fetched)?)?;
     } else {
         out.print(&Traced { report, trace })?;
@@ -78,18 +91,18 @@ pub async fn run(args: GetArgs, global: &Global, out: &Out) -> Result<ExitCode, 
 }
 
 async fn fetch(args: &GetArgs, key: &ObjectKey, session: &Session) -> Result<Fetched, Failure> {
+    let bucket = session.bucket(key.bucket());
     let fetched = match &args.replica {
         Some(node) => {
             session.check_member(node)?;
-            session.client().get_replica(node, key.bucket().as_str(), key.key().clone()).await
+            bucket.get_replica(node, key.key().clone()).await
         }
         None => {
             session.check_read(key.bucket(), args.read.r, args.read.pr)?;
-            let bucket = session.bucket(key.bucket());
-            bucket.get(key.key().clone()).r(args.read.r).pr(args.read.pr).wait_for_repair(args.wait_repair).await
+            bucket.get(key.key().clone()).r(args.read.r).pr(args.read.pr).wait_for_repair(args.wait_repair).send().await
         }
     };
-    fetched.map_err(|error| session.failure(error, Intent::Read))
+    fetched.map_err(|error| session.key_failure(key, error, Intent::Read))
 }
 
 fn only_value<'a>(key: &ObjectKey, fetched: &'a Fetched) -> Result<&'a [u8], Failure> {
@@ -104,5 +117,6 @@ fn only_value<'a>(key: &ObjectKey, fetched: &'a Fetched) -> Result<&'a [u8], Fai
 }
 
 fn how_to_resolve(key: &ObjectKey) -> String {
-    format!("`starling put --resolve` replaces the siblings by one value; {}", how_to_overwrite(key.bucket().as_str()))
+    let overwrite = overwrite_advice(&NamedBucket::of(key.bucket()));
+    format!("`starling put --resolve` replaces the siblings by one value{overwrite}")
 }

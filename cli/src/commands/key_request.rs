@@ -10,9 +10,9 @@ use crate::output::Failure;
 #[derive(Debug, Args)]
 pub struct KeyRequest {
     #[command(flatten)]
-    place: KeyArgs,
+    pub place: KeyArgs,
     #[command(flatten)]
-    timeout: Timeout,
+    pub timeout: Timeout,
     /// Print the steps of the request on all nodes, with their times
     #[arg(long)]
     pub trace: bool,

@@ -31,4 +31,5 @@ pub mod strict;
 pub mod tombstones;
 mod top;
 mod trace;
+mod type_checks;
 pub mod watch;

@@ -1,4 +1,4 @@
-//! `starling put`.
+//! `starling put`, which also serves `strict put`.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -10,10 +10,10 @@ use clap::{ArgGroup, Args};
 use starling_admin::units::size;
 use starling_client::{Context, MAX_PAYLOAD_BYTES, Metadata, Put, Stored};
 use starling_core::metadata::CONTENT_TYPE;
-use starling_core::name::{BucketType, ObjectKey};
+use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
 
-use crate::args::{Global, KeyArgs, Ttl, WriteArgs, bytes_parser, parse_ttl};
+use crate::args::{Global, KeyArgs, Ttl, TypeArg, WriteArgs, bytes_parser, parse_ttl};
 use crate::commands::trace::traced;
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Out};
@@ -31,6 +31,7 @@ Examples:
   starling put sessions alice 'still there' --resolve --keep-ttl
   starling put names alice 'user 17' --if-absent
   starling put carts alice '5 apples' --if-context AQIDBA
+  starling put stock figs 7 --type strict  as `starling strict put`
 
 Without --context or --resolve, the value becomes a sibling of the values that are there. After `starling bucket \
 overwrite`, each put replaces them instead.
@@ -53,28 +54,30 @@ may succeed: no value is lost, and the key has siblings. The conditions of `star
 )]
 pub struct PutArgs {
     #[command(flatten)]
-    place: KeyArgs,
+    pub place: KeyArgs,
     #[command(flatten)]
-    value: ValueArgs,
+    pub of: TypeArg,
+    #[command(flatten)]
+    pub value: ValueArgs,
     /// Overwrite exactly what the read with this context returned
     #[arg(long)]
-    context: Option<Context>,
+    pub context: Option<Context>,
     /// Read first, and overwrite all siblings, with their content types and other metadata
     #[arg(long, conflicts_with = "context", group = "reads")]
-    resolve: bool,
+    pub resolve: bool,
     /// Write only if the key has no value
     #[arg(long, conflicts_with = "context", group = "reads")]
-    if_absent: bool,
+    pub if_absent: bool,
     /// Write only if the key was not written since the read with this context
     #[arg(long, value_name = "CONTEXT", conflicts_with = "context", group = "reads")]
-    if_context: Option<Context>,
+    pub if_context: Option<Context>,
     #[command(flatten)]
-    expiry: ExpiryArgs,
+    pub expiry: ExpiryArgs,
     /// Replicas that have to answer the read of --resolve, --if-absent or --if-context
     #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true, requires = "reads")]
-    r: Level,
+    pub r: Level,
     #[command(flatten)]
-    write: WriteArgs,
+    pub write: WriteArgs,
 }
 
 #[derive(Debug, Args)]
@@ -107,7 +110,7 @@ fn parse_content_type(text: &str) -> Result<Metadata, String> {
 }
 
 pub async fn run(args: PutArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
-    let key = args.place.object(BucketType::Default)?;
+    let key = args.place.object(args.of.bucket_type)?;
     let value = args.value.read()?;
     let session = Session::open(global, args.write.timeout.timeout).await?;
     session.check_write(key.bucket(), args.write.quorum.w, args.write.quorum.pw)?;
@@ -136,7 +139,7 @@ async fn write(args: &PutArgs, key: &ObjectKey, value: Bytes, session: &Session)
         put = put.request(request);
     }
     let request = put.request_id();
-    put.send().await.map_err(|error| Failure::from_error(error, Intent::Write(Some(request)), &session.names))
+    put.send().await.map_err(|error| session.key_failure(key, error, Intent::Write(Some(request))))
 }
 
 async fn read_context(args: &PutArgs, key: &ObjectKey, session: &Session) -> Result<Option<Context>, Failure> {

@@ -6,19 +6,23 @@ use clap::{Args, Subcommand};
 use starling_client::Context;
 use starling_core::ids::RequestId;
 use starling_core::name::BucketType;
+use starling_core::quorum::Level;
 use starling_core::strict::Operation;
 
-use crate::args::{Global, Ttl, parse_ttl};
+use crate::args::{self, Global, KeyArgs, ReadQuorum, RegionQuorum, Ttl, TypeArg, WriteQuorum, parse_ttl};
 use crate::commands::key_request::KeyRequest;
-use crate::commands::other_types;
 use crate::commands::put::{ExpiryArgs, ValueArgs};
 use crate::commands::trace::traced;
+use crate::commands::{delete, get, put};
 use crate::connect::session::Session;
-use crate::output::{Failure, Intent, NOT_FOUND, Out};
-use crate::report::get::GetReport;
+use crate::output::{Failure, Intent, Out};
 use crate::report::strict::SumReport;
 use crate::report::trace::Traced;
-use crate::report::write::WriteReport;
+
+pub const EMPTY_CONTEXT: &str =
+    "the context is empty: `starling strict get -o json` prints the context, even of a missing key";
+
+const STRICT: TypeArg = TypeArg { bucket_type: BucketType::Strict };
 
 const EXAMPLES: &str = "\
 Examples:
@@ -123,69 +127,51 @@ struct AddArgs {
 
 pub async fn run(args: StrictArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     match args.command {
-        StrictCommand::Get(args) => return get(args, global, out).await,
-        StrictCommand::Put(args) => put(args, global, out).await?,
-        StrictCommand::Delete(args) => delete(args, global, out).await?,
-        StrictCommand::Add(args) => add(args, global, out).await?,
+        StrictCommand::Get(args) => get::run(args.into_get(), global, out).await,
+        StrictCommand::Put(args) => put::run(args.into_put(), global, out).await,
+        StrictCommand::Delete(args) => delete::run(args.into_delete(), BucketType::Strict, global, out).await,
+        StrictCommand::Add(args) => add(args, global, out).await.map(|()| ExitCode::SUCCESS),
     }
-    Ok(ExitCode::SUCCESS)
 }
 
-async fn get(args: GetArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
-    let (key, session) = args.common.open(BucketType::Strict, global).await?;
-    let send = async |session: &Session| {
-        let get = session.bucket(key.bucket()).get(key.key().clone());
-        let get = if args.stale { get.stale() } else { get };
-        get.send().await.map_err(|error| Failure::from_strict(error, Intent::Read, &session.names))
-    };
-    let (fetched, trace) = traced(args.common.trace, &session, out, send).await?;
-    let report = GetReport::new(&key, &fetched, None, args.explain.then_some(&session.names));
-    match fetched.siblings().first() {
-        None if !(out.is_json() || args.explain || args.common.trace) => out.note(report.not_found()),
-        Some(only) if args.raw && !out.is_json() => out.raw(&only.value)?,
-        Some(_) | None => out.print(&Traced { report, trace })?,
+impl GetArgs {
+    fn into_get(self) -> get::GetArgs {
+        let GetArgs { common: KeyRequest { place, timeout, trace }, stale, raw, explain } = self;
+        let read = ReadQuorum { r: if stale { Level::One } else { Level::Default }, pr: Level::Default };
+        get::GetArgs { place, of: STRICT, read, timeout, wait_repair: false, raw, explain, trace, replica: None }
     }
-    if fetched.is_found() {
-        return Ok(ExitCode::SUCCESS);
-    }
-    other_types::note_key(&key, &session, out).await;
-    Ok(NOT_FOUND.into())
 }
 
-async fn put(PutArgs { write, value, if_absent, expiry }: PutArgs, global: &Global, out: &Out) -> Result<(), Failure> {
-    let bytes = value.read()?;
-    let (key, session) = write.common.open(BucketType::Strict, global).await?;
-    let send = async |session: &Session| {
-        let put = session.bucket(key.bucket()).put(key.key().clone(), bytes).metadata(value.metadata());
-        let mut put = expiry.applied_to(if if_absent { put.if_absent() } else { put.context(write.if_context) });
-        if let Some(id) = write.request {
-            put = put.request(id);
+impl PutArgs {
+    fn into_put(self) -> put::PutArgs {
+        let PutArgs { write, value, if_absent, expiry } = self;
+        let ((place, context, write), r) = (write.into_parts(), Level::Default);
+        put::PutArgs {
+            place,
+            of: STRICT,
+            value,
+            context,
+            resolve: false,
+            if_absent,
+            if_context: None,
+            expiry,
+            r,
+            write,
         }
-        let intent = Intent::Write(Some(put.request_id()));
-        put.send().await.map_err(|error| Failure::from_strict(error, intent, &session.names))
-    };
-    let (stored, trace) = traced(write.common.trace, &session, out, send).await?;
-    out.print(&Traced {
-        report: WriteReport::new("put", &key, &stored, write.explain.then_some(&session.names)),
-        trace,
-    })
+    }
 }
 
-async fn delete(args: WriteArgs, global: &Global, out: &Out) -> Result<(), Failure> {
-    let (key, session) = args.common.open(BucketType::Strict, global).await?;
-    let send = async |session: &Session| {
-        let mut delete = session.bucket(key.bucket()).delete(key.key().clone()).context(args.if_context);
-        if let Some(id) = args.request {
-            delete = delete.request(id);
-        }
-        let intent = Intent::Write(Some(delete.request_id()));
-        delete.send().await.map_err(|error| Failure::from_strict(error, intent, &session.names))
-    };
-    let (stored, trace) = traced(args.common.trace, &session, out, send).await?;
-    out.print(&Traced {
-        report: WriteReport::new("delete", &key, &stored, args.explain.then_some(&session.names)),
-        trace,
-    })
+impl WriteArgs {
+    fn into_delete(self) -> delete::DeleteArgs {
+        let (place, context, write) = self.into_parts();
+        delete::DeleteArgs { place, context, r: Level::Default, write }
+    }
+
+    fn into_parts(self) -> (KeyArgs, Option<Context>, args::WriteArgs) {
+        let WriteArgs { common: KeyRequest { place, timeout, trace }, if_context, explain, request } = self;
+        let (quorum, regions) = (WriteQuorum { w: Level::Default, pw: Level::Default }, RegionQuorum { count: 1 });
+        (place, if_context, args::WriteArgs { quorum, regions, timeout, explain, trace, request })
+    }
 }
 
 async fn add(args: AddArgs, global: &Global, out: &Out) -> Result<(), Failure> {
@@ -223,9 +209,7 @@ async fn add(args: AddArgs, global: &Global, out: &Out) -> Result<(), Failure> {
 
 fn parse_context(text: &str) -> Result<Context, String> {
     if text.is_empty() {
-        return Err(
-            "the context is empty: `starling strict get -o json` prints the context, even of a missing key".to_owned()
-        );
+        return Err(EMPTY_CONTEXT.to_owned());
     }
     text.parse::<Context>().map_err(|error| error.to_string())
 }

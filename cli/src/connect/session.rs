@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use starling_admin::names::{Names, natural};
 use starling_admin::network;
-use starling_client::{Bucket, Client, ClientError, Trace};
+use starling_client::{Bucket, Client, ClientError, Error, Trace};
 use starling_core::layout::Layout;
-use starling_core::name::BucketName;
+use starling_core::name::{BucketName, ObjectKey};
 use starling_core::quorum::{InvalidQuorum, Level, Quorum};
 use starling_proto::deadline_in;
 
@@ -29,7 +29,7 @@ impl Session {
         let seeds = log_in(global)?;
         let deadline = deadline_in(timeout);
         let client = Client::builder(seeds.addresses.clone()).network(network::current()).timeout(timeout);
-        match client.connect().await.map_err(starling_client::Error::into_details) {
+        match client.connect().await.map_err(Error::into_details) {
             Ok(client) => {
                 let names = Names::of_layout(&client.layout());
                 Ok(Session { client, names, deadline })
@@ -80,6 +80,15 @@ impl Session {
     /// As for [`Session::check_read`].
     pub fn check_write(&self, bucket: &BucketName, w: Level, pw: Level) -> Result<(), Failure> {
         Quorum::of_write(w, pw, self.layout().replicas_of(bucket)).map(drop).map_err(impossible)
+    }
+
+    /// The failure of a request for a key of any bucket type.
+    pub fn key_failure(&self, key: &ObjectKey, error: Error, intent: Intent) -> Failure {
+        if key.bucket().is_strict() {
+            Failure::from_strict(error, intent, &self.names)
+        } else {
+            Failure::from_error(error, intent, &self.names)
+        }
     }
 
     pub fn failure(&self, error: ClientError, intent: Intent) -> Failure {

@@ -6,7 +6,7 @@ use clap::CommandFactory as _;
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-use crate::dispatch::Cli;
+use crate::dispatch::{Cli, help, visible_subcommands};
 use crate::output::{Failure, Format, Out, shortened};
 
 /// Commands that begin with a bucket and a key.
@@ -17,7 +17,13 @@ pub const TYPED: [&str; 4] = ["counters", "sets", "maps", "strict"];
 
 /// Prints why a command line cannot be parsed. clap also returns help and version as errors; they exit with 0.
 pub fn refuse(error: clap::Error, words: &[String], format: Format) -> ExitCode {
-    let error = explain(error, words);
+    let error = match error.kind() {
+        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+            let line = std::iter::once("starling").chain(words.iter().map(String::as_str));
+            help::grouped().try_get_matches_from(line).err().unwrap_or(error)
+        }
+        _ => explain(error, words),
+    };
     if !error.use_stderr() {
         // A closed standard output is not an error here.
         let _ = error.print();
@@ -70,7 +76,7 @@ fn similar_command(error: &clap::Error, words: &[String]) -> Option<String> {
     let all = Cli::command();
     let known = words.iter().take_while(|word| *word != typed);
     let command = known.fold(&all, |command, word| command.find_subcommand(word).unwrap_or(command));
-    let names = command.get_subcommands().map(|command| command.get_name().to_owned());
+    let names = visible_subcommands(command).map(|command| command.get_name().to_owned());
     names.into_iter().find(|name| has_one_typo(typed, name))
 }
 

@@ -1,6 +1,7 @@
 //! The whole command line: parses it, and runs the command that it names.
 
 mod completions;
+mod help;
 mod man;
 pub mod mistakes;
 #[cfg(test)]
@@ -9,7 +10,6 @@ mod reference;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use starling_core::name::BucketType;
 use starling_proto::BUILD;
 
 use crate::args::Global;
@@ -27,7 +27,7 @@ Examples:
   starling get carts alice                 read it back
   starling counters add views home 1       count, without conflicts
   starling import packages packages.jsonl --key Package
-  starling cluster status                  show every node
+  starling status                          show every node
 
 The addresses come from --node, else from STARLING_NODES (separated by commas), else from the configuration file \
 (~/.config/starling/config.toml: nodes = [\"host:port\"]), else from the local cluster. The options \
@@ -55,7 +55,7 @@ lines that begin with a space.";
 
 /// Starling, a leaderless key-value database: read and write data, and manage clusters
 #[derive(Debug, Parser)]
-#[command(name = "starling", version = BUILD, after_help = EXAMPLES, max_term_width = 100)]
+#[command(name = "starling", version = BUILD, after_help = EXAMPLES, max_term_width = help::MAX_WIDTH)]
 pub struct Cli {
     #[command(flatten)]
     pub global: Global,
@@ -67,11 +67,12 @@ pub struct Cli {
 pub enum Command {
     Get(get::GetArgs),
     Put(put::PutArgs),
-    Delete(delete::DeleteArgs),
+    Delete(delete::TypedDeleteArgs),
     Counters(counters::CountersArgs),
     Sets(sets::SetsArgs),
     Maps(maps::MapsArgs),
     Strict(strict::StrictArgs),
+    #[command(visible_alias = "locks")]
     Lock(lock::LockArgs),
     DeleteAll(delete_all::DeleteAllArgs),
     Keys(keys::KeysArgs),
@@ -85,6 +86,9 @@ pub enum Command {
     Locate(locate::LocateArgs),
     Repair(repair::RepairArgs),
     Tombstones(tombstones::TombstonesArgs),
+    /// Show the state of every node; short for `cluster status`
+    #[command(after_help = "Examples:\n  starling status\n  starling status --watch")]
+    Status(cluster::StatusArgs),
     Cluster(cluster::ClusterArgs),
     Region(region::RegionArgs),
     Node(node::NodeArgs),
@@ -106,6 +110,16 @@ pub enum Command {
 }
 
 impl Command {
+    /// Refuses what does not apply to the bucket type of `--type`. clap's conflicts cannot depend on the value of a flag.
+    pub fn check_type(&self) -> Result<(), Failure> {
+        match self {
+            Command::Get(args) => args.check_type(),
+            Command::Put(args) => args.check_type(),
+            Command::Delete(args) => args.check_type(),
+            _ => Ok(()),
+        }
+    }
+
     /// A hint for after ctrl-C: what keeps running in the background, or how to continue.
     pub fn interrupt_hint(&self) -> Option<String> {
         match self {
@@ -117,13 +131,19 @@ impl Command {
     }
 }
 
+/// The subcommands that are meant for users.
+pub fn visible_subcommands(command: &clap::Command) -> impl Iterator<Item = &clap::Command> {
+    command.get_subcommands().filter(|below| !below.is_hide_set())
+}
+
 /// Runs any command except `shell`, which `main` starts: the shell calls this function for each line.
 pub async fn run(cli: Cli, out: &Out) -> Result<ExitCode, Failure> {
     let Cli { global, command } = cli;
+    command.check_type()?;
     match command {
         Command::Get(args) => get::run(args, &global, out).await,
         Command::Put(args) => put::run(args, &global, out).await,
-        Command::Delete(args) => delete::run(args, BucketType::Default, &global, out).await,
+        Command::Delete(args) => delete::run(args.delete, args.of.bucket_type, &global, out).await,
         Command::Counters(args) => counters::run(args, &global, out).await,
         Command::Sets(args) => sets::run(args, &global, out).await,
         Command::Maps(args) => maps::run(args, &global, out).await,
@@ -142,6 +162,7 @@ pub async fn run(cli: Cli, out: &Out) -> Result<ExitCode, Failure> {
         Command::Backup(args) => Box::pin(backup::run(args, &global, out)).await,
         Command::Restore(args) => Box::pin(backup::restore::run(args, &global, out)).await,
         Command::Locate(args) => locate::run(args, &global, out).await,
+        Command::Status(args) => cluster::run(args.into(), &global, out).await,
         Command::Cluster(args) => cluster::run(args, &global, out).await,
         Command::Region(args) => Box::pin(region::run(args, &global, out)).await,
         Command::Node(args) => node::run(args, &global, out).await,

@@ -5,7 +5,7 @@ use std::{env, fs};
 use clap::{Arg, Command, CommandFactory as _};
 
 use crate::args::login::HEADING;
-use crate::dispatch::Cli;
+use crate::dispatch::{Cli, visible_subcommands};
 
 const INTRODUCTION: &str = "\
 # CLI
@@ -33,7 +33,7 @@ fn page() -> String {
     let help = cli.get_after_help().unwrap().to_string();
     let exit_codes = help.lines().find(|line| line.starts_with("Exit codes")).unwrap();
     let global: String = cli.get_arguments().map(|flag| format!("{} {} |\n", row(flag), variable(flag))).collect();
-    let commands: String = cli.get_subcommands().map(|command| section(command, "starling", "##")).collect();
+    let commands: String = visible_subcommands(&cli).map(|command| section(command, "starling", "##")).collect();
     format!(
         "{INTRODUCTION}\n\n{exit_codes}\n\n## Flags of every command\n\n\
          | flag | default | meaning | environment variable |\n| --- | --- | --- | --- |\n{global}{commands}"
@@ -54,11 +54,12 @@ fn variable(flag: &Arg) -> String {
 fn section(command: &Command, parent: &str, level: &str) -> String {
     let name = format!("{parent} {}", command.get_name());
     let mut text = format!("\n{level} {name}\n\n{}.\n", command.get_about().unwrap());
+    text.extend(command.get_visible_aliases().map(|alias| format!("\nAlias: `{parent} {alias}`.\n")));
     let rows: String = command.get_arguments().map(|argument| row(argument) + "\n").collect();
     if !rows.is_empty() {
         text += &format!("\n| argument | default | meaning |\n| --- | --- | --- |\n{rows}");
     }
-    text.extend(command.get_subcommands().map(|below| section(below, &name, "###")));
+    text.extend(visible_subcommands(command).map(|below| section(below, &name, "###")));
     text
 }
 

@@ -5,8 +5,7 @@ use serde::Serialize;
 use starling_admin::blob::Blob;
 use starling_admin::bucket_names::NamedBucket;
 use starling_admin::names::Names;
-use starling_admin::units::moment;
-use starling_client::{Fetched, Stored};
+use starling_client::Stored;
 use starling_core::datatype::{FieldType, Map, TypedValue};
 use starling_core::name::ObjectKey;
 
@@ -45,10 +44,9 @@ pub struct TypedReport {
 }
 
 impl TypedReport {
-    /// With `names`, the report also explains what each replica answered.
-    pub fn of_get(key: &ObjectKey, value: TypedValue, fetched: &Fetched, names: Option<&Names>) -> TypedReport {
-        let (bucket, expires_at) = (NamedBucket::of(key.bucket()), fetched.expires(0).map(moment));
-        let GetReport { key, found, context, via, explain, .. } = GetReport::new(key, fetched, None, names);
+    pub fn of_get(read: GetReport, value: TypedValue) -> TypedReport {
+        let GetReport { bucket, key, found, siblings, context, via, explain, .. } = read;
+        let expires_at = siblings.into_iter().next().and_then(|only| only.expires_at);
         TypedReport {
             bucket,
             key,

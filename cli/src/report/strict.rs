@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use starling_admin::blob::Blob;
 use starling_admin::bucket_names::NamedBucket;
-use starling_admin::units::plural;
+use starling_admin::units::{millis, plural};
 use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
 
@@ -52,7 +52,7 @@ pub struct LockReport {
     pub state: LockState,
 }
 
-#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Default, Serialize, JsonSchema)]
 pub struct LockState {
     /// The label of the holder; `null` if the lock is free. The exit code is then 3.
     pub holder: Option<String>,
@@ -80,6 +80,17 @@ impl SumReport {
             value,
             ttl_ignored,
             request: request.to_string(),
+        }
+    }
+}
+
+impl From<starling_client::LockState> for LockState {
+    fn from(lock: starling_client::LockState) -> LockState {
+        LockState {
+            holder: lock.holder,
+            token: lock.token,
+            duration_ms: millis(lock.duration),
+            renewals: lock.renewals,
         }
     }
 }

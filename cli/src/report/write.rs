@@ -104,9 +104,9 @@ impl Report for WriteReport {
         let regions = self.regions.map(|count| format!(", and in {count} regions")).unwrap_or_default();
         page.line(format!("{verb}, durable on {}{fallback_part}{regions}", plural(primaries + fallbacks, "replica")));
         if self.siblings > 1 {
-            let (siblings, overwrite) = (plural(self.siblings, "sibling"), how_to_overwrite(&self.bucket.name));
+            let (siblings, overwrite) = (plural(self.siblings, "sibling"), overwrite_advice(&self.bucket));
             page.prose(format!(
-                "the key has {siblings} now: a put with --resolve replaces them by one value; {overwrite}"
+                "the key has {siblings} now: a put with --resolve replaces them by one value{overwrite}"
             ));
         }
         if let Some(at) = &self.expires_at {
@@ -120,6 +120,12 @@ impl Report for WriteReport {
             explain.show(&self.via, page);
         }
     }
+}
+
+/// The last clause of the advice about siblings. It is empty for a typed bucket, because `bucket overwrite` would change the
+/// plain bucket of the same name.
+pub fn overwrite_advice(bucket: &NamedBucket) -> String {
+    if bucket.bucket_type.is_some() { String::new() } else { format!("; {}", how_to_overwrite(&bucket.name)) }
 }
 
 #[cfg(test)]

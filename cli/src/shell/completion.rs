@@ -17,8 +17,8 @@ use crate::args::Global;
 use crate::commands::access::accounts;
 use crate::connect::admin::connect;
 use crate::connect::session::Session;
-use crate::dispatch::Cli;
 use crate::dispatch::mistakes::{TYPED, WITH_KEYS};
+use crate::dispatch::{Cli, visible_subcommands};
 use crate::output::{Failure, Intent};
 
 /// A completion should not make the user wait.
@@ -189,7 +189,7 @@ fn wanted(before: &[String], word: &str) -> Wanted {
         return Wanted::Names(options.map(|option| format!("--{option}")).collect());
     }
     if command.has_subcommands() {
-        let names = command.get_subcommands().map(|sub| sub.get_name().to_owned());
+        let names = visible_subcommands(command).map(|sub| sub.get_name().to_owned());
         let own = SHELL_COMMANDS.iter().filter(|_| before.is_empty()).map(|own| (*own).to_owned());
         return Wanted::Names(names.chain(own).filter(|name| name != "shell").collect());
     }
@@ -272,6 +272,8 @@ mod tests {
         let views = || Wanted::KeysOf("views".to_owned());
         for (line, expected, bucket_type) in [
             ("get views ", views(), BucketType::Default),
+            ("get --type strict views ", views(), BucketType::Strict),
+            ("locks show job --bucket ", Wanted::Buckets, BucketType::Locks),
             ("sets remove ", Wanted::Buckets, BucketType::Sets),
             ("counters add views ", views(), BucketType::Counters),
             ("keys --type maps ", Wanted::Buckets, BucketType::Maps),
@@ -295,6 +297,7 @@ mod tests {
         assert_eq!(at("node info n"), Wanted::Nodes);
         assert_eq!(at("cluster leave n1 "), Wanted::Nodes);
         assert_eq!(at("cluster replace n1 "), Wanted::Nodes);
+        assert!(matches!(at("local re"), Wanted::Names(names) if !names.contains(&"relay".to_owned())));
         assert_eq!(at("local kill "), Wanted::LocalNodes);
         assert_eq!((at("user grant "), at("user grant alice ")), (Wanted::Users, Wanted::Roles));
         assert_eq!(at("cluster zone "), Wanted::Nothing);

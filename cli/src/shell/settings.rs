@@ -88,7 +88,9 @@ impl Settings {
             let mut more = line.clone();
             more.insert(end, format!("{flag}={value}"));
             // A default that does not fit is skipped. For example, --r applies only to a put that reads.
-            if let Ok(fitting) = Cli::try_parse_from(&more) {
+            if let Ok(fitting) = Cli::try_parse_from(&more)
+                && fitting.command.check_type().is_ok()
+            {
                 (line, cli) = (more, fitting);
             }
         }
@@ -135,6 +137,18 @@ mod tests {
             "a setting of the bucket, not a default"
         );
         assert!(levels(&settings, "get carts -- --r").contains("r: One"), "after -- it is a key");
+    }
+
+    #[test]
+    fn a_default_quorum_is_skipped_for_a_strict_key() {
+        let settings = set(&["w all", "r one", "timeout 9s"]);
+        for line in ["get b k --type strict", "put b k v --type strict", "delete b k --type locks", "locks show k"] {
+            let parsed = levels(&settings, line);
+            assert!(
+                parsed.contains("timeout: 9s") && !parsed.contains("w: All") && !parsed.contains("r: One"),
+                "{parsed}"
+            );
+        }
     }
 
     #[test]

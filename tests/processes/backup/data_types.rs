@@ -94,3 +94,21 @@ async fn an_import_and_a_restore_that_retry_an_unknown_write_add_a_counter_once(
         assert_eq!(counters.get("home").r(level("quorum")).await.unwrap().value, 7, "{bucket}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reports_tell_a_typed_bucket_from_a_plain_bucket_with_the_same_label() {
+    let (_cluster, starling, _client) = single_node().await;
+    let target = Target::new(&starling, "backups");
+    run(&starling, "counters add c k 5");
+    starling.json(0, &["put", "c (counters)", "k", "plain"]);
+    let (point, listed) = (target.create(&[]), target.generations(0, "list", &[]));
+    run(&starling, "counters delete c k");
+    let restored = starling.json(0, &target.backup_args("restore", &[]));
+    assert_eq!(counts(&restored), "1 created, 1 unchanged");
+    let expected = json!([{"bucket": "c", "bucket_type": "counters"}, {"bucket": "c (counters)"}]);
+    for report in [&point, &listed[0], &restored] {
+        assert_eq!(report["buckets"], json!(["c (counters)", "c (counters)"]));
+        assert_eq!(report["bucket_refs"], expected);
+    }
+    assert_eq!(restored["missing_refs"], json!([]));
+}

@@ -190,3 +190,15 @@ async fn conditions_additions_and_locks_need_the_permissions_to_read_and_to_writ
         assert_eq!(bucket.get("k").await.is_ok(), user != "writer");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_context_is_a_condition_for_put_and_delete_with_the_strict_type() {
+    let (_cluster, cli) = Cli::with_nodes(1).await;
+    let first = cli.json(0, "put names bob one --type strict --if-absent");
+    let old = text(&first["context"]);
+    cli.json(0, &format!("put names bob two --type strict --if-context={old}"));
+    for write in ["put names bob three --if-context", "put names bob three --context", "delete names bob --context"] {
+        cli.refuses(6, &format!("{write}={old} --type strict"), "`starling strict get`");
+    }
+    assert_eq!(cli.text(0, "strict get names bob --raw"), "two");
+}

@@ -142,3 +142,22 @@ async fn a_guard_is_named_to_rivals_releases_its_lock_when_dropped_and_reports_a
     cut_off.lost().await;
     assert!(cut_off.valid_until() <= Instant::now().min(killed + Duration::from_secs(3)));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lock_is_shown_until_it_is_released_and_deleted() {
+    let (cluster, cli) = Cli::with_nodes(1).await;
+    let (locks, hour) = (cluster.patient_client().await.locks("b").unwrap(), Duration::from_secs(3600));
+    assert_eq!(locks.show("job").await.unwrap(), None);
+    let token = locks.try_acquire("job", "alice", hour).await.unwrap();
+    locks.renew("job", token).await.unwrap();
+    let held = locks.show("job").await.unwrap().unwrap();
+    assert_eq!((held.holder.as_deref(), held.token, held.duration, held.renewals), (Some("alice"), token, hour, 1));
+    assert_eq!(cli.json(0, "get b job --type locks"), cli.json(0, "locks show job --bucket b"));
+    cli.refuses(6, "delete b job --type locks", "`starling lock release`");
+
+    locks.release("job", token).await.unwrap();
+    assert_eq!(locks.show("job").await.unwrap().unwrap().holder, None);
+    assert_eq!(cli.json(3, "get b job --type locks")["token"], token);
+    cli.json(0, "delete b job --type locks");
+    assert_eq!(locks.show("job").await.unwrap(), None);
+}

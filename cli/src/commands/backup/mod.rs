@@ -76,6 +76,8 @@ pub struct BackupArgs {
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
     Create(CreateArgs),
+    /// Restore buckets from a backup; the same as `starling restore`
+    Restore(restore::RestoreArgs),
     /// Show the times that can be restored
     #[command(after_help = LIST_EXAMPLES)]
     List {
@@ -117,14 +119,22 @@ struct Cluster {
 
 impl BackupArgs {
     pub fn interrupt_hint(&self) -> Option<String> {
-        let can_continue = matches!(&self.command, BackupCommand::Create(args) if !args.follow);
-        can_continue.then(|| "the same command continues the backup".to_owned())
+        match &self.command {
+            BackupCommand::Create(args) => (!args.follow).then(|| "the same command continues the backup".to_owned()),
+            BackupCommand::Restore(args) => args.interrupt_hint(),
+            BackupCommand::List { .. } | BackupCommand::Verify { .. } | BackupCommand::Prune { .. } => None,
+        }
+    }
+
+    pub fn is_restore(&self) -> bool {
+        matches!(self.command, BackupCommand::Restore(_))
     }
 }
 
 pub async fn run(args: BackupArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     match args.command {
         BackupCommand::Create(args) => create::run(args, global, out).await?,
+        BackupCommand::Restore(args) => return Box::pin(restore::run(args, global, out)).await,
         BackupCommand::List { target } => {
             out.print(&list(&target.open()?, None, &Check::Presence, &Progress::default(), out).await?)?;
         }

@@ -107,7 +107,7 @@ enum ClusterCommand {
 }
 
 #[derive(Debug, Args)]
-struct StatusArgs {
+pub struct StatusArgs {
     /// Update every second until ctrl-C
     #[arg(long, short)]
     watch: bool,
@@ -117,6 +117,12 @@ struct StatusArgs {
 struct RingArgs {
     #[command(flatten)]
     timeout: Timeout,
+}
+
+impl From<StatusArgs> for ClusterArgs {
+    fn from(args: StatusArgs) -> ClusterArgs {
+        ClusterArgs { command: ClusterCommand::Status(args) }
+    }
 }
 
 pub async fn run(args: ClusterArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {

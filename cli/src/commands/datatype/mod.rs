@@ -10,17 +10,17 @@ use std::process::ExitCode;
 use bytes::Bytes;
 use clap::Args;
 use starling_client::datatype::{Map, Mergeable, TypedBucket, TypedUpdate};
-use starling_client::{Client, ClientError, Context};
-use starling_core::datatype::TypedValue;
+use starling_client::{Client, ClientError, Context, Fetched};
+use starling_core::datatype::{DataType, TypedValue};
 use starling_core::name::{BucketType, ObjectKey};
 use starling_core::quorum::Level;
 
-use crate::args::{Global, ReadQuorum, RegionQuorum, Ttl, WriteQuorum, parse_ttl};
+use crate::args::{Global, ReadQuorum, RegionQuorum, Ttl, TypeArg, WriteQuorum, parse_ttl};
+use crate::commands::get::{self, GetArgs};
 use crate::commands::key_request::KeyRequest;
-use crate::commands::other_types;
 use crate::commands::trace::traced;
 use crate::connect::session::Session;
-use crate::output::{Failure, Intent, NOT_FOUND, Out};
+use crate::output::{Failure, Intent, Kind, Out};
 use crate::report::datatype::TypedReport;
 use crate::report::trace::Traced;
 
@@ -87,21 +87,10 @@ struct RemovalArgs {
 
 impl<T: Mergeable> Type<T> {
     async fn get(&self, args: ReadArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
-        let ReadArgs { request, quorum: ReadQuorum { r, pr }, wait_repair } = args;
-        let (key, session) = request.common.open(self.name, global).await?;
-        session.check_read(key.bucket(), r, pr)?;
-        let send = async |session: &Session| {
-            let get = self.bucket(&key, session)?.get(key.key().clone()).r(r).pr(pr).wait_for_repair(wait_repair);
-            get.await.map_err(|error| Failure::from_error(error, Intent::Read, &session.names))
-        };
-        let (read, trace) = traced(request.common.trace, &session, out, send).await?;
-        let (value, names) = ((self.value)(read.value), request.explain.then_some(&session.names));
-        print(&Traced { report: TypedReport::of_get(&key, value, &read.fetched, names), trace }, out)?;
-        if read.fetched.is_found() {
-            return Ok(ExitCode::SUCCESS);
-        }
-        other_types::note_key(&key, &session, out).await;
-        Ok(NOT_FOUND.into())
+        let ReadArgs { request: RequestArgs { common, explain }, quorum: read, wait_repair } = args;
+        let (KeyRequest { place, timeout, trace }, of) = (common, TypeArg { bucket_type: self.name });
+        let args = GetArgs { place, of, read, timeout, wait_repair, raw: false, explain, trace, replica: None };
+        get::run(args, global, out).await
     }
 
     /// `changes` begins the update of a key.
@@ -144,7 +133,13 @@ impl TtlArg {
     }
 }
 
-fn print(traced: &Traced<TypedReport>, out: &Out) -> Result<(), Failure> {
+/// A missing key reads as zero or as empty.
+pub fn value_of(data_type: DataType, fetched: &Fetched) -> Result<TypedValue, Failure> {
+    let Some(json) = fetched.values().next() else { return Ok(TypedValue::of_fields(data_type, Map::default())) };
+    TypedValue::from_json(data_type, json).map_err(|error| Failure::new(Kind::Refused, error.to_string()))
+}
+
+pub fn print(traced: &Traced<TypedReport>, out: &Out) -> Result<(), Failure> {
     out.print(traced)?;
     if let Some(remark) = traced.report.remark() {
         out.note(remark);

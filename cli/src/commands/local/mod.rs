@@ -91,7 +91,7 @@ enum LocalCommand {
     )]
     Wipe(processes::WipeArgs),
     /// Carry and delay the traffic between local regions; `up` runs this in the background
-    #[command(after_help = "Examples:\n  starling local relay")]
+    #[command(hide = true, after_help = "Examples:\n  starling local relay")]
     Relay,
 }
 

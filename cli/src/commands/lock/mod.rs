@@ -22,7 +22,7 @@ use starling_core::strict::Operation;
 use self::supervisor::Job;
 use crate::args::{Global, key_parser, parse_duration};
 use crate::connect::session::Session;
-use crate::output::{Failure, Intent, Kind, NOT_FOUND, Out};
+use crate::output::{Failure, Intent, NOT_FOUND, Out};
 use crate::report::strict::{LockChange, LockReport, LockState};
 
 const MAX_GRACE: Duration = Duration::from_secs(3600);
@@ -89,16 +89,16 @@ enum LockCommand {
 }
 
 #[derive(Debug, Args)]
-struct NameArgs {
+pub struct NameArgs {
     /// The name of the lock: 1 to 2048 bytes
     #[arg(value_parser = key_parser())]
-    name: Bytes,
+    pub name: Bytes,
     /// The bucket of the lock
     #[arg(long, default_value = "locks")]
-    bucket: BucketName,
+    pub bucket: BucketName,
     /// The longest time for each request, with retries
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
-    timeout: Duration,
+    pub timeout: Duration,
 }
 
 #[derive(Debug, Args)]
@@ -161,13 +161,11 @@ pub async fn run(args: LockArgs, global: &Global, out: &Out) -> Result<ExitCode,
     Ok(ExitCode::SUCCESS)
 }
 
-async fn show(lock: NameArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
+pub async fn show(lock: NameArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let (locks, names) = lock.open(global).await?;
-    let read = locks.as_bucket().get(lock.name.clone()).send().await;
+    let read = locks.show(lock.name.clone()).await;
     let read = read.map_err(|error| Failure::from_strict(error, Intent::Read, &names))?;
-    let state = read.values().next().map_or_else(|| Ok(LockState::default()), |json| serde_json::from_slice(json));
-    let state =
-        state.map_err(|_| Failure::new(Kind::Internal, format!("{} sent a value that is no lock", read.via())))?;
+    let state = read.map(LockState::from).unwrap_or_default();
     let code = if state.holder.is_some() { ExitCode::SUCCESS } else { NOT_FOUND.into() };
     out.print(&LockReport { bucket: lock.bucket.to_string(), key: Blob(lock.name), state }).map(|()| code)
 }

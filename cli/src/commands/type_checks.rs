@@ -1,0 +1,101 @@
+//! What `get`, `put` and `delete` refuse for the bucket type of `--type`. A type of plain values accepts everything.
+
+use starling_client::Context;
+use starling_core::name::BucketType;
+use starling_core::quorum::Level;
+
+use crate::args::WriteArgs;
+use crate::commands::delete::{DeleteArgs, TypedDeleteArgs};
+use crate::commands::get::GetArgs;
+use crate::commands::put::PutArgs;
+use crate::commands::strict::EMPTY_CONTEXT;
+use crate::output::Failure;
+
+const NEEDS_MAJORITY: &str = "strict keys and locks always need a majority of their primaries";
+
+impl GetArgs {
+    pub fn check_type(&self) -> Result<(), Failure> {
+        let bucket_type = self.of.bucket_type;
+        if !self.place.object(bucket_type)?.bucket().is_strict() {
+            return Ok(());
+        }
+        let quorums = [("r", is_set(self.read.r)), ("pr", is_set(self.read.pr)), ("wait-repair", self.wait_repair)];
+        if bucket_type != BucketType::Locks {
+            return refuse(
+                bucket_type,
+                &quorums,
+                "a strict read needs a majority; `starling strict get --stale` reads one replica",
+            );
+        }
+        refuse(bucket_type, &quorums, NEEDS_MAJORITY)?;
+        let views =
+            [("raw", self.raw), ("explain", self.explain), ("trace", self.trace), ("replica", self.replica.is_some())];
+        refuse(
+            bucket_type,
+            &views,
+            "`-o json` prints the lock for scripts, and `starling locate --type locks` shows its replicas",
+        )
+    }
+}
+
+impl PutArgs {
+    pub fn check_type(&self) -> Result<(), Failure> {
+        let bucket_type = self.of.bucket_type;
+        if let Some(command) = instead_of_put(bucket_type) {
+            return Err(Failure::usage(format!("`put` does not apply to --type {bucket_type}"))
+                .hint(format!("use `starling {command}`")));
+        }
+        if !self.place.object(bucket_type)?.bucket().is_strict() {
+            return Ok(());
+        }
+        refuse(bucket_type, &[("resolve", self.resolve)], "a strict key has no siblings: each put replaces its value")?;
+        check_strict_write(bucket_type, &self.write, self.r, self.context.as_ref().or(self.if_context.as_ref()))
+    }
+}
+
+impl TypedDeleteArgs {
+    pub fn check_type(&self) -> Result<(), Failure> {
+        let DeleteArgs { place, context, r, write } = &self.delete;
+        if !place.object(self.of.bucket_type)?.bucket().is_strict() {
+            return Ok(());
+        }
+        check_strict_write(self.of.bucket_type, write, *r, context.as_ref())
+    }
+}
+
+/// The command that changes a key, if the type has operations instead of whole values.
+fn instead_of_put(bucket_type: BucketType) -> Option<&'static str> {
+    match bucket_type {
+        BucketType::Counters => Some("counters add BUCKET KEY NUMBER"),
+        BucketType::Sets => Some("sets add BUCKET KEY ELEMENT"),
+        BucketType::Maps => Some("maps update BUCKET KEY --set FIELD=TEXT"),
+        BucketType::Locks => Some("lock acquire NAME --bucket BUCKET"),
+        _ => None,
+    }
+}
+
+fn check_strict_write(
+    bucket_type: BucketType,
+    write: &WriteArgs,
+    r: Level,
+    context: Option<&Context>,
+) -> Result<(), Failure> {
+    if context.is_some_and(|context| context.as_bytes().is_empty()) {
+        return Err(Failure::usage(EMPTY_CONTEXT));
+    }
+    let quorums = [("r", is_set(r)), ("w", is_set(write.quorum.w)), ("pw", is_set(write.quorum.pw))];
+    refuse(bucket_type, &quorums, NEEDS_MAJORITY)?;
+    refuse(bucket_type, &[("regions", write.regions.count > 1)], "strict keys and locks stay in their own region")
+}
+
+fn is_set(level: Level) -> bool {
+    level != Level::Default
+}
+
+/// Refuses the first of these flags that was given.
+fn refuse(bucket_type: BucketType, flags: &[(&str, bool)], hint: &str) -> Result<(), Failure> {
+    match flags.iter().find(|(_, is_given)| *is_given) {
+        Some((flag, _)) => Err(Failure::usage(format!("--{flag} does not apply to --type {bucket_type}")).hint(hint)),
+        None => Ok(()),
+    }
+}
