@@ -1,6 +1,6 @@
 # The commands for developers. Every target works from a fresh checkout.
 
-.PHONY: help build run release package test-package install setup setup-test demo containers kubernetes at-rest check test test-binaries test-build lint lint-scripts deny unit process old-upgrades interop \
+.PHONY: help build run quick release package test-package install setup setup-test demo containers kubernetes at-rest check test test-binaries test-build lint lint-scripts deny unit process old-upgrades interop \
 	simulation simulate trial figures doc reference soak fuzz mutants bench microbench fmt fmt-check
 
 # Scripts and tests look for the binaries in this directory.
@@ -10,6 +10,11 @@ PROGRAMS = --workspace --bin starling --bin starling-node
 # The optimised simulator, for thousands of seeds. It takes minutes to build, needs no RocksDB, and is twice as fast as
 # the debug build that CI runs.
 SIMULATOR = --profile simulation --package starling-simulation
+# Optimised binaries report the last commit that has changed their sources, so other commits compile nothing.
+SOURCES = Cargo.toml Cargo.lock .cargo admin benches/load chaos cli client core gossip node proto security storage \
+	':!*.md' ':!*/tests/*' ':!*/tests.rs' ':!*/examples/*'
+STARLING_COMMIT ?= $(shell git log -1 --abbrev=12 --format=%h -- $(SOURCES) 2>/dev/null)
+OPTIMISED = STARLING_COMMIT=$(STARLING_COMMIT) cargo build --package starling-cli --package starling-node
 SEEDS ?= 1000
 FIRST ?= 1
 SECONDS ?= 60
@@ -29,11 +34,14 @@ build: setup     ## Build starling-node and starling (target/debug)
 run: build       ## Build them, and start five nodes on this machine
 	target/debug/starling local up
 
-release: setup   ## Build them optimised (target/release)
-	cargo build --release --package starling-cli --package starling-node
+quick: setup     ## Build them optimised (target/quick); ALSO="-p starling-baseline" adds the benchmark
+	$(OPTIMISED) --profile quick $(ALSO)
 
-install: release ## Build them optimised and install them (~/.cargo/bin)
-	install -D -s -t "$${CARGO_HOME:-$$HOME/.cargo}/bin" target/release/starling target/release/starling-node
+release: setup   ## Build them with fat LTO, as in the packages (target/release)
+	$(OPTIMISED) --release
+
+install: quick   ## Build them optimised and install them (~/.cargo/bin)
+	install -D -s -t "$${CARGO_HOME:-$$HOME/.cargo}/bin" target/quick/starling target/quick/starling-node
 
 package:         ## A Debian package, and a tarball for any Linux with glibc 2.28 (target/package)
 	@scripts/setup --package
@@ -97,9 +105,9 @@ unit: setup-test ## Unit, property, conformance, CLI and process tests
 	older=$$(scripts/older) && STARLING_OLDER_NODE=$$older cargo nextest run --workspace --test-threads $$(($$(nproc) * 3))
 	@sed -n 's/.*skipped: /some tests: /p' target/nextest/default/junit.xml | sort -u | xargs -r -d '\n' scripts/skipped
 
-old-upgrades: setup-test ## The tests of upgrades with nodes and a client of 5c3b54d, which `make test` does not build
+old-upgrades: setup-test ## Tests with nodes and a client of 5c3b54d: clients work, peers are refused, directories open
 	older=$$(scripts/older 5c3b54d) && STARLING_OLDER_NODE=$$older cargo nextest run --workspace --run-ignored all \
-		-E 'package(starling-tests) & test(/upgrade|5c3b54d|earlier_release/) & not test(/c5a66c9|^kubernetes::|^backup::/)'
+		-E 'package(starling-tests) & test(/upgrade|5c3b54d/) & not test(/c5a66c9|^kubernetes::|^backup::/)'
 
 process: setup-test ## The process tests alone
 	cargo nextest run --workspace -E 'package(starling-tests)'

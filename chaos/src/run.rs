@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use starling_client::Error;
 use starling_core::name::{BucketName, BucketType, ObjectKey};
-use starling_proto::BUILD;
+use starling_proto::build_id;
 use starling_recorder::{Convergence, Recorder, StrictWorkload, VerdictError, retry_until};
 use tokio::time::{MissedTickBehavior, interval, sleep_until};
 
@@ -123,7 +123,7 @@ pub async fn run(
     let Monitor { timelines: node_timelines, forecasts, .. } = monitor;
     Ok(Outcome {
         format: FORMAT,
-        build: BUILD.to_owned(),
+        build: build_id().to_owned(),
         began_at: run.started_at,
         experiment: experiment.clone(),
         injections: run.injection_log.entries(),

@@ -55,6 +55,7 @@ unsafe extern "C" {
 }
 
 fn main() -> ExitCode {
+    starling_proto::set_commit(option_env!("STARLING_COMMIT"));
     if env::args_os().next().is_some_and(|name| name == watchdog::NAME) {
         return watchdog::main();
     }

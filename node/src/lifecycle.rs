@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use starling_gossip::{Address, Announcement, Gossip, HintTargets, Settings, ShortText, Standing, Timing};
-use starling_proto::BUILD;
+use starling_proto::build_id;
 use starling_proto::hello::{Features, PROTOCOLS};
 use starling_proto::network::Listener;
 use starling_storage::{Health, Store};
@@ -134,7 +134,7 @@ pub async fn gossip_parts(
         address: config.advertise.parse::<Address>()?,
         protocol: PROTOCOLS.oldest..=PROTOCOLS.newest,
         features: Features::ALL.0,
-        build: ShortText::new(BUILD),
+        build: ShortText::new(build_id()),
         cluster: store.cluster(),
         layout: store.layout().map(|layout| layout.version()),
         log: store.ring().map(|ring| (ring.epoch(), ring.tip())),
@@ -174,7 +174,7 @@ fn log_start(cluster: &Cluster) {
         tracing::warn!(%zone, %placed, "the data stays placed for another zone until `starling cluster zone {name}={zone}` and a commit");
     }
     let (id, directory, start) = (cluster.id(), run.directory, run.counter);
-    tracing::info!(%listen, %id, %directory, start, build = BUILD, "started");
+    tracing::info!(%listen, %id, %directory, start, build = build_id(), "started");
 }
 
 /// Returns when the store or gossip has failed, so that the node cannot continue. After a store failure, only a restart

@@ -19,6 +19,7 @@ unsafe extern "C" {
 }
 
 fn main() -> std::process::ExitCode {
+    starling_proto::set_commit(option_env!("STARLING_COMMIT"));
     mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MILLIS);
     starling_node::process::program::main(save_memory)
 }

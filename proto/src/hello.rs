@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 #[doc(hidden)]
 pub use crate::compat::releases::names::*;
 use crate::login::Denied;
-use crate::{BUILD, compat};
+use crate::{build_id, compat};
 
 const VERSION: u8 = 1;
 const HELLO: Format = Format { magic: b"STARLING", max_bytes: MAX_HELLO_BYTES, what: "a hello" };
@@ -123,7 +123,7 @@ pub struct Hello {
 impl Hello {
     /// The hello of a client or an administration tool.
     pub fn of_client(class: Class, cluster: Option<ClusterId>) -> Hello {
-        let build = BUILD.to_owned();
+        let build = build_id().to_owned();
         Hello { class, protocols: PROTOCOLS, cluster, from: None, features: Features::ALL, build }
     }
 

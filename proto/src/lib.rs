@@ -29,6 +29,7 @@
 //! [`network::Network`]).
 
 pub mod access;
+mod build_id;
 pub mod bulk;
 pub mod calls;
 pub mod compat;
@@ -55,13 +56,11 @@ mod transfer_clock;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
+pub use build_id::{build_id, set_commit};
 pub use tarpc::ServerError;
 pub use tarpc::client::RpcError;
 pub use tarpc::context::Context as CallContext;
 pub use tarpc::trace::TraceId;
-
-/// Version and git hash of this build, as `0.1.0 (0123456789ab)`; `0.1.0 (debug)` if it is not optimised.
-pub const BUILD: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("STARLING_GIT_HASH"), ")");
 
 /// Longest time for a request. tarpc panics on deadlines beyond two years.
 pub const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 60 * 60);

@@ -10,7 +10,7 @@ use starling_proto::calls::{self, not_understood};
 use starling_proto::control::{ControlRequest, ControlResponse, call};
 use starling_proto::hello::{self, Class, Features, Hello, HelloError, HelloRefused, NodeIdentity, ProtocolRange};
 use starling_proto::network::Tcp;
-use starling_proto::{BUILD, call_within};
+use starling_proto::{build_id, call_within};
 use starling_tests::{Bucket, Cluster, Recorder, eventually, level};
 use tarpc::client::stub::Stub as _;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -106,7 +106,7 @@ async fn a_node_that_is_not_a_member_is_refused_with_the_reason() {
         cluster,
         from: from.cloned(),
         features: Features::ALL,
-        build: BUILD.to_owned(),
+        build: build_id().to_owned(),
     };
     let theirs = Some(ClusterId(1));
     let newer = ProtocolRange { oldest: 7, newest: 9 };

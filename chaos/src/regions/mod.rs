@@ -17,7 +17,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures::future::{join, try_join_all};
 use starling_core::name::BucketName;
-use starling_proto::BUILD;
+use starling_proto::build_id;
 use starling_recorder::Recorder;
 use tokio::sync::watch;
 
@@ -81,7 +81,7 @@ pub(crate) async fn run(
     seconds.resize_with(seconds.len().max(run.log.second()), Default::default);
     Ok(Outcome {
         format: FORMAT,
-        build: BUILD.to_owned(),
+        build: build_id().to_owned(),
         began_at,
         experiment: experiment.clone(),
         plan: run.plan.clone(),

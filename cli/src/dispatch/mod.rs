@@ -10,7 +10,7 @@ mod reference;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use starling_proto::BUILD;
+use starling_proto::build_id;
 
 use crate::args::Global;
 use crate::commands::datatype::{counters, maps, sets};
@@ -55,7 +55,7 @@ lines that begin with a space.";
 
 /// Starling, a leaderless key-value database: read and write data, and manage clusters
 #[derive(Debug, Parser)]
-#[command(name = "starling", version = BUILD, after_help = EXAMPLES, max_term_width = help::MAX_WIDTH)]
+#[command(name = "starling", version = build_id(), after_help = EXAMPLES, max_term_width = help::MAX_WIDTH)]
 pub struct Cli {
     #[command(flatten)]
     pub global: Global,

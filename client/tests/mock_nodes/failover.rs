@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use starling_client::{Bucket, Client, ClientError, ClientOptions};
 use starling_core::ids::{ClusterId, NodeId};
 use starling_core::name::ObjectKey;
-use starling_proto::BUILD;
+use starling_proto::build_id;
 use starling_proto::control::{ClusterView, PeerView};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, oneshot};
@@ -138,7 +138,7 @@ fn peer(number: u64, address: &str) -> PeerView {
         standing: String::new(),
         cluster: Some(ClusterId(1)),
         layout: None,
-        build: BUILD.to_owned(),
+        build: build_id().to_owned(),
         hints_for: Vec::new(),
     }
 }

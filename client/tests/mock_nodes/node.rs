@@ -23,7 +23,7 @@ use starling_proto::feed::{FeedPage, FeedRequest};
 use starling_proto::hello::{self, Class, Features, NodeIdentity, ServerHello};
 use starling_proto::login::Denied;
 use starling_proto::scan::{ScanPage, ScanRequest};
-use starling_proto::{BUILD, CallContext, compat};
+use starling_proto::{CallContext, build_id, compat};
 use tarpc::RequestName;
 use tarpc::server::{Channel as _, Serve};
 use tokio::net::{TcpListener, TcpStream};
@@ -114,7 +114,7 @@ impl MockNode {
         let class = hello::accept(&mut stream).await.unwrap().class;
         let run = Run { directory: DirectoryId(1), counter: 1, nonce: 1 };
         let node = NodeIdentity { node: NodeId(1), name: self.view.seen_by.clone(), run };
-        let (features, build) = (Features::ALL, BUILD.to_owned());
+        let (features, build) = (Features::ALL, build_id().to_owned());
         let accepted = ServerHello { protocol: self.protocol, cluster: None, node, features, build };
         hello::answer(&mut stream, &Ok(accepted)).await.unwrap();
         let (budget, forgotten) = (ReceiveBudget::new(MAX_MESSAGE_BYTES), Arc::clone(&self.forgotten));

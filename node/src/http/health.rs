@@ -9,7 +9,7 @@ use hyper::StatusCode;
 use hyper::http::request::Parts;
 use serde_json::{Map, json};
 use starling_core::access::Need;
-use starling_proto::BUILD;
+use starling_proto::build_id;
 
 use crate::http::error::HttpError;
 use crate::http::feed::EventStream;
@@ -72,7 +72,7 @@ pub async fn stats(State(api): State<Arc<Api>>) -> Response {
     let members = ring.as_ref().map(|ring| cluster.names_in(ring, ring.members().keys())).unwrap_or_default();
     let facts = [
         ("riak_kv_version", json!(RIAK_VERSION)),
-        ("starling_version", json!(BUILD)),
+        ("starling_version", json!(build_id())),
         ("nodename", json!(cluster.config.name)),
         ("ring_members", json!(members)),
         ("ring_num_partitions", json!(ring.map(|ring| ring.read().partitions().get()))),

@@ -11,7 +11,7 @@ use prometheus::core::Collector as _;
 use prometheus::proto::MetricFamily;
 use prometheus::{CounterVec, GaugeVec, Opts, TEXT_FORMAT, TextEncoder};
 use starling_core::ring::Phase;
-use starling_proto::BUILD;
+use starling_proto::build_id;
 use starling_proto::conditions::Protection;
 use starling_proto::region::LinkStatus;
 
@@ -60,7 +60,7 @@ pub async fn scrape(State(api): State<Arc<Api>>) -> Response {
 impl Scrape {
     fn process(&mut self, node: &Node) {
         let (config, usage) = (&node.cluster.config, process_usage());
-        let build = [([config.name.as_str(), config.zone.as_str(), BUILD], 1.0)];
+        let build = [([config.name.as_str(), config.zone.as_str(), build_id()], 1.0)];
         self.gauges("starling_build_info", "The node and its build", ["node", "zone", "version"], build);
         self.gauge("starling_uptime_seconds", "Time since the start", node.stats.started.elapsed().as_secs_f64());
         self.gauge(

@@ -12,7 +12,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 use rustix::fs::Mode;
 use rustix::process::umask;
-use starling_proto::BUILD;
+use starling_proto::build_id;
 use starling_proto::names::MAX_LOOKUPS;
 
 use crate::config::{Config, KEYS, Key, Settings};
@@ -69,7 +69,7 @@ fn command() -> Command {
         .about("Print the effective settings, and where each comes from")
         .after_help("Example:\n  starling-node config --name n1 --listen 127.0.0.1:7402");
     with_settings(Command::new("starling-node"))
-        .version(BUILD)
+        .version(build_id())
         .about("One node of a Starling cluster")
         .after_help(
             "Settings come from the TOML file given by --config, environment variables (STARLING_NAME, …) and flags; \

@@ -39,7 +39,7 @@ use starling_proto::region::{
 };
 use starling_proto::rollback::Audited;
 use starling_proto::trace::Span;
-use starling_proto::{BUILD, ServerError};
+use starling_proto::{ServerError, build_id};
 
 use crate::node::Node;
 use crate::runtime::chaos::Chaos;
@@ -63,7 +63,7 @@ impl Control {
 
     /// Answers a call if the caller has the permission, and writes the audit record of a call that changes something.
     pub async fn answer(self, request: ControlRequest) -> Result<ControlResponse, ServerError> {
-        let accepted = self.clone().accept(&request).map_err(|error| refusal(BUILD, error.reason()));
+        let accepted = self.clone().accept(&request).map_err(|error| refusal(build_id(), error.reason()));
         let Accepted { requirement, act, answer } = accepted?;
         let (security, caller) = (Arc::clone(&self.node.security), self.caller);
         match requirement {

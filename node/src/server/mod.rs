@@ -17,7 +17,7 @@ use starling_core::ids::{ClusterId, NodeId, RunVerdict};
 use starling_core::layout::MAX_MEMBERS;
 use starling_core::report::Refusal;
 use starling_core::ring::Membership;
-use starling_proto::BUILD;
+use starling_proto::build_id;
 use starling_proto::compat::{PROTOCOL, releases};
 use starling_proto::connection::{ReceiveBudget, channel, drive};
 use starling_proto::control::NodeStanding;
@@ -233,7 +233,7 @@ impl Server {
             cluster: store.cluster(),
             node: self.node.cluster.node_identity(),
             features: Features::ALL,
-            build: BUILD.to_owned(),
+            build: build_id().to_owned(),
         };
         let welcome = if is_unrecorded { welcome.with_unrecorded_run() } else { welcome };
         hello::answer(&mut stream, &Ok(welcome)).await?;

@@ -14,7 +14,7 @@ use starling_proto::control::{
     Usage,
 };
 use starling_proto::hello::{HelloError, HelloRefused};
-use starling_proto::{BUILD, problems};
+use starling_proto::{build_id, problems};
 use starling_storage::directory;
 use tokio::time::sleep;
 
@@ -61,7 +61,7 @@ impl Stats {
             standing: self.cluster.standing(),
             cluster: store.cluster(),
             layout: layout.as_ref().map(|layout| layout.version()),
-            build: BUILD.to_owned(),
+            build: build_id().to_owned(),
             uptime: self.started.elapsed(),
             partitions: layout.map_or(0, |layout| self.own_share(&layout)),
             disk_used_bytes: store.used_bytes(),

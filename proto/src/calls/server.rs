@@ -26,7 +26,7 @@ use crate::connection::{MAX_LARGE_BYTES, MessageLimits, ReceiveBudget, calls_at_
 use crate::frames::{Frames, SMALL};
 use crate::hello::Class;
 use crate::network::ByteStream;
-use crate::{BUILD, CallContext};
+use crate::{CallContext, build_id};
 
 /// Answers the calls of a connection until it closes, or this future is dropped.
 pub async fn serve<Req, Resp, F>(
@@ -187,7 +187,7 @@ where
         let Ok(ClientMessage::Request(Request { id, .. })) = header else {
             return Err(io::Error::other(error));
         };
-        self.frames.append(&Response::<Resp> { request_id: id, message: Err(refusal(BUILD, error.reason())) })
+        self.frames.append(&Response::<Resp> { request_id: id, message: Err(refusal(build_id(), error.reason())) })
     }
 
     fn is_full(&self) -> bool {

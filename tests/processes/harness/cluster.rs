@@ -16,7 +16,7 @@ use starling_client::{Client, ClientError, ClientOptions, ControlClient};
 use starling_core::layout::BucketRules;
 use starling_core::name::{BucketName, NodeName};
 use starling_local::{EphemeralCluster, Launch, NodeState, Ports, Shape};
-use starling_proto::BUILD;
+use starling_proto::build_id;
 use starling_proto::network::Network;
 use starling_recorder::DirectClient;
 use starling_security::Folder;
@@ -164,7 +164,7 @@ impl Cluster {
     async fn check_build(&self) {
         for index in 1..=self.size() {
             let build = self.status(index).await.unwrap().build;
-            assert_eq!(build, BUILD, "n{index} is not of this test's build: {BUILD_FIRST}");
+            assert_eq!(build, build_id(), "n{index} is not of this test's build: {BUILD_FIRST}");
         }
     }
 

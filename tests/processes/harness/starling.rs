@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 use std::{env, fs};
 
 use serde_json::Value;
-use starling_proto::BUILD;
+use starling_proto::build_id;
 use tempfile::TempDir;
 
 use crate::{BUILD_FIRST, Cluster, blocking};
@@ -70,8 +70,9 @@ impl Starling {
         let starling = Starling { program: program("starling"), nodes, certs: None, home, _own_home: own_home };
         let version = starling.run(&["--version"]).text().trim().to_owned();
         assert!(
-            version.contains(BUILD),
-            "`starling` is not of this test's build ({BUILD}), but {version}: {BUILD_FIRST}"
+            version.contains(build_id()),
+            "`starling` is not of this test's build ({}), but {version}: {BUILD_FIRST}",
+            build_id()
         );
         starling
     }

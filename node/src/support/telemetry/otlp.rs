@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
-use starling_proto::BUILD;
+use starling_proto::build_id;
 use starling_proto::trace::SpanKind;
 use tokio::time::{Instant, sleep_until};
 
@@ -97,7 +97,7 @@ fn request_json(config: &Config, spans: &[Unexported]) -> Value {
         ("service.name", "starling"),
         ("service.namespace", config.cluster_name.as_str()),
         ("service.instance.id", config.name.as_str()),
-        ("service.version", BUILD),
+        ("service.version", build_id()),
     ]);
     resource.extend(config.tracing.options.resource.iter().map(|(key, value)| (key.as_str(), value.as_str())));
     let resource: Vec<Value> = resource.into_iter().map(|(key, value)| attribute(key, value)).collect();

@@ -1,0 +1,23 @@
+//! The version and the commit that a process reports.
+//!
+//! Each binary's `main` supplies the commit. If a library contained it, every commit would recompile that library and all
+//! crates above it.
+
+use std::sync::OnceLock;
+
+static BUILD_ID: OnceLock<String> = OnceLock::new();
+
+/// For example `0.1.4 (0123456789ab)`. Without a commit, the brackets hold `debug` or `unknown`.
+pub fn build_id() -> &'static str {
+    BUILD_ID.get_or_init(|| describe(None))
+}
+
+/// Has no effect after the first call of [`build_id`].
+pub fn set_commit(commit: Option<&str>) {
+    BUILD_ID.get_or_init(|| describe(commit));
+}
+
+fn describe(commit: Option<&str>) -> String {
+    let commit = commit.filter(|commit| !commit.is_empty()).unwrap_or("unknown");
+    format!("{} ({})", env!("CARGO_PKG_VERSION"), if cfg!(debug_assertions) { "debug" } else { commit })
+}
