@@ -1,37 +1,27 @@
 //! Compares builds of `starling-node`, such as those before and after a change. The builds run in turns, because a
 //! machine's speed drifts by more than most changes gain.
 
-use std::path::{Path, PathBuf};
+use crate::args::BuildsArgs;
+use crate::measure::{Case, ready};
+use crate::samples::{self, CPU, P99, RATE, SWITCHES, Sample};
+use crate::systems::{Setup, StarlingCluster};
 
-use anyhow::Context as _;
-
-use crate::args::LoadArgs;
-use crate::measure::{Case, filled};
-use crate::samples::{self, CPU, RATE, SWITCHES, Sample};
-use crate::systems::{BareCluster, Name, Setup, StarlingCluster};
-
-/// Returns a table for each number of clients, with ratios to the bare cluster, which has the RocksDB options of the
-/// last build. The caller creates and removes the directory `data`.
-pub async fn compare(programs: &[PathBuf], args: &LoadArgs, data: &Path) -> anyhow::Result<String> {
+pub async fn compare(args: &BuildsArgs) -> anyhow::Result<()> {
+    let load = &args.load;
+    let _data = load.data_folder()?;
     let mut builds = Vec::new();
-    for (number, program) in (1..).zip(programs) {
-        let setup = Setup { program: Some(program), ..Setup::default() };
-        let cluster = filled(StarlingCluster::start(setup, args.keys, args.values()).await?, args.keys).await?;
-        builds.push((format!("{number}: {}", program.display()), cluster));
+    for (number, binary) in (1..).zip(&args.binaries) {
+        let setup = Setup { program: Some(binary.as_path()), ..Setup::default() };
+        let cluster = ready(StarlingCluster::start(setup, load.keys, load.values()).await?, load.keys).await?;
+        builds.push((format!("{number}: {}", binary.display()), cluster));
     }
-    let like = builds.last().context("no build was named")?.1.store_folder()?;
-    let bare = filled(BareCluster::start(data, &like, args.values()).await?, args.keys).await?;
-    let mut tables = Vec::new();
-    for clients in args.clients.iter().copied().map(usize::from) {
-        let mut samples = Vec::new();
-        for operation in (0..args.rounds()).flat_map(|_| args.only.iter().copied()) {
-            let case = Case { operation, clients, rate: None };
-            samples.push(Sample::take(&bare, Name::BareCluster.text(), case, args.keys, args.duration()).await?);
-            for (name, cluster) in &builds {
-                samples.push(Sample::take(cluster, name, case, args.keys, args.duration()).await?);
-            }
+    let mut samples = Vec::new();
+    for operation in (0..load.rounds).flat_map(|_| args.only.iter().copied()) {
+        let case = Case { operation, clients: args.clients.into(), rate: None };
+        for (name, cluster) in &builds {
+            samples.push(Sample::take_until_idle(cluster, name, case, load).await?);
         }
-        tables.push(samples::table(&format!("{clients} clients"), [CPU, SWITCHES, RATE], &samples));
     }
-    Ok(tables.join("\n"))
+    println!("{}", samples::table(&[CPU, SWITCHES, RATE, P99], &samples));
+    Ok(())
 }

@@ -1,52 +1,49 @@
 //! Describes the machine and the build with which the results were measured.
 
-use std::fmt;
-use std::fs;
-use std::thread;
 use std::time::SystemTime;
+use std::{fs, thread};
 
-use anyhow::Context as _;
-use serde::Serialize;
+use anyhow::{Context as _, ensure};
 use starling_local::find_binary;
 
+use crate::args::folder_of_this_program;
 use crate::process::version_line;
+use crate::usage::field;
 
-#[derive(Debug, Serialize)]
-pub struct Machine {
-    cores: usize,
-    processor: String,
-    kernel: String,
-    /// The date of the measurement in UTC, such as `2026-01-31`.
-    date: String,
-    /// Version and git hash of the nodes.
-    starling: String,
+/// A Markdown list of the build, the machine and the date in UTC.
+pub fn describe() -> anyhow::Result<String> {
+    let cores = thread::available_parallelism()?;
+    let processor = processor(&fs::read_to_string("/proc/cpuinfo")?);
+    let kib = field(&fs::read_to_string("/proc/meminfo")?, "MemTotal").context("/proc/meminfo has another format")?;
+    let kernel = fs::read_to_string("/proc/sys/kernel/osrelease")?;
+    let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
+    let date: String = now.chars().take_while(|letter| *letter != 'T').collect();
+    Ok(format!(
+        "- Build: {}\n- Machine: {cores} cores ({processor}), {} GiB of memory, Linux {}\n- Date: {date}\n",
+        build()?,
+        kib.div_ceil(1 << 20),
+        kernel.trim_end(),
+    ))
 }
 
-impl Machine {
-    pub fn this() -> anyhow::Result<Machine> {
-        let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
-        let node = version_line(&find_binary(None)?).context("starling-node does not print its version")?;
-        Ok(Machine {
-            starling: node.trim_start_matches("starling-node ").to_owned(),
-            cores: thread::available_parallelism()?.get(),
-            processor: processor(&fs::read_to_string("/proc/cpuinfo")?),
-            kernel: fs::read_to_string("/proc/sys/kernel/osrelease")?.trim_end().to_owned(),
-            date: now.chars().take_while(|letter| *letter != 'T').collect(),
-        })
-    }
+/// The version and the profile. Cargo names the directory of the binaries after their profile.
+fn build() -> anyhow::Result<String> {
+    let (directory, node) = (folder_of_this_program()?, find_binary(None)?);
+    ensure!(
+        node.parent() == Some(directory.as_path()),
+        "{} belongs to another build: all binaries must be in {}",
+        node.display(),
+        directory.display()
+    );
+    let version = version_line(&node).context("starling-node does not print its version")?;
+    let profile = directory.file_name().unwrap_or_default().to_string_lossy();
+    Ok(format!("Starling {}, cargo profile `{profile}`", version.trim_start_matches("starling-node ")))
 }
 
 /// The CPU model. Falls back to the architecture, because on some architectures the kernel does not name the model.
 fn processor(cpuinfo: &str) -> String {
     let model = cpuinfo.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
     model.map_or(std::env::consts::ARCH, |(_, name)| name).to_owned()
-}
-
-impl fmt::Display for Machine {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Machine { cores, processor, kernel, date, starling } = self;
-        write!(f, "{date}, {cores} cores ({processor}), Linux {kernel}; Starling {starling}")
-    }
 }
 
 #[cfg(test)]

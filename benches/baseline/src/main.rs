@@ -1,4 +1,4 @@
-//! `starling-baseline`: compares Starling with baselines.
+//! `starling-baseline`: measures Starling beside etcd and Valkey.
 
 /// The same allocator as in `starling-node`.
 #[global_allocator]

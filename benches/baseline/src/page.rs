@@ -1,58 +1,100 @@
-//! Replaces a section of a Markdown page. The main comparison has a section, and so does each scenario.
+//! The performance page. It is always written as a whole, so it never has a figure or a chart of an earlier run.
 
-use std::fs;
+use std::collections::BTreeMap;
 use std::path::Path;
+use std::{env, fs};
 
 use anyhow::Context as _;
+use clap::ValueEnum as _;
 
-/// The section of the main comparison.
-pub const COMPARISON: &str = "compare";
+use crate::args::LoadArgs;
+use crate::chart::Chart;
+use crate::machine;
+use crate::report::grouped;
+use crate::scenarios::Scenario;
+use crate::systems::{CACHE_BYTES, NODES};
 
-const END: &str = "<!-- end of the measurements -->";
-
-/// Fails if the Markdown page has no place for the results. Call this before measuring, which takes minutes.
-pub fn check(page: &Path, section: &str) -> anyhow::Result<()> {
-    replaced_in(page, section, "").map(drop)
+#[derive(Default)]
+pub struct Page {
+    introduction: String,
+    pub sections: BTreeMap<Scenario, Section>,
 }
 
-pub fn write(page: &Path, section: &str, measurements: &str) -> anyhow::Result<()> {
-    let text = replaced_in(page, section, measurements)?;
-    fs::write(page, text).with_context(|| format!("cannot write {}", page.display()))
+/// What a scenario has measured. Its text states conditions and results, but no conclusion that another run could refute.
+pub struct Section {
+    /// Markdown, without a heading.
+    pub text: String,
+    pub chart: Option<Chart>,
 }
 
-fn replaced_in(page: &Path, section: &str, measurements: &str) -> anyhow::Result<String> {
-    let text = fs::read_to_string(page).with_context(|| format!("cannot read {}", page.display()))?;
-    let begin = format!("<!-- begin of the measurements of `{section}`: `--write` replaces them -->");
-    let replaced = replace(&text, &begin, measurements);
-    replaced.with_context(|| format!("{} has no line `{begin}` with a line `{END}` after it", page.display()))
+impl Page {
+    /// A page without results, which names the build, the machine and the command of this process.
+    pub fn new(load: &LoadArgs) -> anyhow::Result<Page> {
+        let arguments: Vec<String> = env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
+        let introduction = format!(
+            include_str!("introduction.txt"),
+            machine = machine::describe()?,
+            arguments = arguments.join(" "),
+            nodes = NODES,
+            cache = CACHE_BYTES >> 20,
+            keys = grouped(load.keys),
+            bytes = grouped(load.value_size.into()),
+            rounds = load.rounds,
+            duration = load.duration.as_secs_f64(),
+        );
+        Ok(Page { introduction, sections: BTreeMap::new() })
+    }
+
+    pub fn introduction(&self) -> &str {
+        &self.introduction
+    }
+
+    /// Writes the page, and its charts beside it. A scenario without results keeps its heading, because other pages
+    /// link to it.
+    pub fn write(&self, path: &Path) -> anyhow::Result<()> {
+        let stem = path.file_stem().unwrap_or_default().to_string_lossy();
+        let mut text = self.introduction.clone();
+        for scenario in Scenario::value_variants() {
+            let section = self.sections.get(scenario);
+            let results = section.map_or("This run did not measure this scenario.", |section| section.text.trim_end());
+            text += &format!("\n## {}\n\n{results}\n", scenario.heading());
+
+            let name = format!("{stem}-{}.svg", scenario.name());
+            let image = path.with_file_name(&name);
+            if let Some(chart) = section.and_then(|section| section.chart.as_ref()) {
+                write_file(&image, &chart.svg)?;
+                text += &format!("\n![{}]({name})\n", chart.title);
+            } else if image.exists() {
+                fs::remove_file(&image).with_context(|| format!("cannot remove {}", image.display()))?;
+            }
+        }
+        write_file(path, &text)
+    }
 }
 
-fn replace(text: &str, begin: &str, measurements: &str) -> Option<String> {
-    let (before, rest) = text.split_once(begin)?;
-    let (_, after) = rest.split_once(END)?;
-    Some(format!("{before}{begin}\n\n{}\n\n{END}{after}", measurements.trim_end()))
+fn write_file(path: &Path, text: &str) -> anyhow::Result<()> {
+    fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
 }
 
 #[cfg(test)]
 mod tests {
-    use clap::ValueEnum as _;
-
     use super::*;
-    use crate::scenarios::Scenario;
+    use crate::chart::timeline;
 
     #[test]
-    fn only_the_text_between_the_markers_of_one_section_is_replaced() {
-        let page = format!("<a>\nkept\n{END}\n<b>\nold\n{END}\n<c>\nkept\n{END}\n");
-        let expected = format!("<a>\nkept\n{END}\n<b>\n\nnew\n\n{END}\n<c>\nkept\n{END}\n");
-        assert_eq!(replace(&page, "<b>", "new\n"), Some(expected.clone()));
-        assert_eq!(replace(&expected, "<b>", "new"), Some(expected));
-        assert_eq!(replace(&page, "<d>", "new"), None);
-    }
+    fn a_page_keeps_no_figure_and_no_chart_of_an_earlier_run() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, image) = (dir.path().join("page.md"), dir.path().join("page-steady.svg"));
+        let mut earlier = Page::default();
+        let section = Section { text: "123 puts".to_owned(), chart: Some(timeline("Puts", &[123.0])) };
+        earlier.sections.insert(Scenario::Steady, section);
+        earlier.write(&path).unwrap();
+        assert!(fs::read_to_string(&path).unwrap().contains("123 puts\n\n![Puts](page-steady.svg)\n"));
+        assert!(image.exists());
 
-    #[test]
-    fn the_documentation_has_a_place_for_all_measurements() {
-        let page = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/performance.md"));
-        check(page, COMPARISON).unwrap();
-        Scenario::value_variants().iter().for_each(|scenario| check(page, &scenario.name()).unwrap());
+        Page::default().write(&path).unwrap();
+        let text = fs::read_to_string(&path).unwrap();
+        assert!(text.contains("## Sustained writes\n\nThis run did not measure") && !text.contains("123"), "{text}");
+        assert!(!image.exists());
     }
 }

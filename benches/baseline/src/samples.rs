@@ -2,33 +2,38 @@
 
 use std::time::Duration;
 
-use serde::Serialize;
 use starling_load::Operation;
 
-use crate::measure::{Case, Run, measure};
-use crate::report::{self, markdown, median, number};
+use crate::args::LoadArgs;
+use crate::chart::{self, Bar, Chart};
+use crate::measure::{Case, QUIET, Run, measure};
+use crate::report::{self, grouped, markdown, median, number};
 use crate::systems::System;
+use crate::usage::{Usage, wait_until_idle};
 
 /// One run under some condition.
-#[derive(Debug, Clone, Serialize)]
 pub struct Sample {
-    pub condition: String,
-    pub processes: usize,
-    #[serde(flatten)]
+    condition: String,
     pub run: Run,
 }
 
 /// A column of the table: its title, and a function that gives its value.
-pub type Column = (&'static str, fn(&Sample) -> f64);
+pub type Column = (&'static str, fn(&Run) -> f64);
 
-pub const RATE: Column = ("per second", |sample| sample.run.per_second);
-pub const P50: Column = ("p50, µs", |sample| sample.run.p50_micros);
-pub const P99: Column = ("p99, µs", |sample| sample.run.p99_micros);
-pub const SLOWEST: Column = ("slowest, µs", |sample| sample.run.max_micros);
-pub const CPU: Column = ("CPU, µs", |sample| sample.run.cpu_micros);
-pub const SWITCHES: Column = ("context switches", |sample| sample.run.context_switches);
-pub const MEMORY: Column =
-    ("MiB per process", |sample| (sample.run.resident_bytes >> 20) as f64 / sample.processes as f64);
+pub const RATE: Column = ("ops/s", |run| run.per_second);
+pub const P50: Column = ("p50, ms", |run| run.p50_micros / 1e3);
+pub const P99: Column = ("p99, ms", |run| run.p99_micros / 1e3);
+pub const P999: Column = ("p99.9, ms", |run| run.p999_micros / 1e3);
+pub const CPU: Column = ("CPU, µs", |run| run.cpu_micros);
+pub const SWITCHES: Column = ("context switches", |run| run.context_switches);
+pub const MEMORY: Column = ("MiB per node", |run| (run.resident_bytes >> 20) as f64);
+
+/// The runs of one operation under one condition.
+struct Row<'a> {
+    operation: Operation,
+    label: String,
+    runs: Vec<&'a Run>,
+}
 
 impl Sample {
     /// Makes a run, and prints its line.
@@ -41,56 +46,107 @@ impl Sample {
     ) -> anyhow::Result<Sample> {
         let run = measure(system, case, keys, duration).await?;
         eprintln!("{}  ({condition})", report::line(&run));
-        Ok(Sample { condition: condition.to_owned(), processes: system.pids().len(), run })
+        Ok(Sample { condition: condition.to_owned(), run })
+    }
+
+    /// Makes a run. The work that puts leave behind, such as a compaction, counts as their CPU time, and has ended
+    /// before the next run.
+    pub async fn take_until_idle(
+        system: &impl System,
+        condition: &str,
+        case: Case,
+        args: &LoadArgs,
+    ) -> anyhow::Result<Sample> {
+        let mut sample = Sample::take(system, condition, case, args.keys, args.duration).await?;
+        if case.operation == Operation::Put {
+            let pids = system.pids();
+            let before = Usage::of(&pids)?;
+            wait_until_idle(&pids, QUIET).await?;
+            let puts = sample.run.per_second * args.duration.as_secs_f64();
+            sample.run.cpu_micros += Usage::of(&pids)?.cpu_micros_since(&before) as f64 / puts;
+        }
+        Ok(sample)
     }
 }
 
-/// A table with the medians for each operation and condition. The ratio compares the first column with its value under
-/// the first condition.
-pub fn table(title: &str, [compared, second, third]: [Column; 3], samples: &[Sample]) -> String {
-    let mut rows = vec![["", "", compared.0, "ratio", second.0, third.0, "errors"].map(str::to_owned).to_vec()];
-    for operation in [Operation::Get, Operation::Put] {
-        let groups = by_condition(samples, operation);
-        let value = |group: &[&Sample], (_, of): Column| median(group.iter().copied().map(of)).unwrap_or(0.0);
-        for group in &groups {
-            let ratio = value(group, compared) / value(&groups[0], compared);
-            let numbers = [value(group, compared), ratio, value(group, second), value(group, third)].map(number);
-            let errors: u64 = group.iter().map(|sample| sample.run.errors).sum();
-            let names = [operation.name().to_owned(), group[0].condition.clone()];
-            rows.push(names.into_iter().chain(numbers).chain([errors.to_string()]).collect());
-        }
+/// A table with the medians for each operation and condition. If any request has failed, a column counts the failures.
+pub fn table(columns: &[Column], samples: &[Sample]) -> String {
+    let has_errors = samples.iter().any(|sample| sample.run.errors > 0);
+    let titles = ["request"].into_iter().chain(columns.iter().map(|column| column.0));
+    let mut lines: Vec<Vec<String>> = vec![titles.chain(has_errors.then_some("failed")).map(str::to_owned).collect()];
+    for row in rows(samples) {
+        let mut cells = vec![row.label.clone()];
+        cells.extend(columns.iter().map(|column| number(row.median(*column))));
+        cells.extend(has_errors.then(|| grouped(row.runs.iter().map(|run| run.errors).sum())));
+        lines.push(cells);
     }
-    format!("**{title}**\n\n{}", markdown(&rows))
+    markdown(&lines)
 }
 
-/// Groups the samples of an operation by condition, in the order in which the conditions first ran.
-fn by_condition(samples: &[Sample], operation: Operation) -> Vec<Vec<&Sample>> {
-    let mut groups: Vec<Vec<&Sample>> = Vec::new();
-    for sample in samples.iter().filter(|sample| sample.run.case.operation == operation) {
-        match groups.iter_mut().find(|group| group[0].condition == sample.condition) {
-            Some(group) => group.push(sample),
-            None => groups.push(vec![sample]),
+/// One column of the table, as a chart.
+pub fn bars(title: &'static str, column: Column, samples: &[Sample]) -> Chart {
+    let bar = |row: Row<'_>| Bar { value: row.median(column), operation: row.operation, label: row.label };
+    chart::bars(title, &rows(samples).into_iter().map(bar).collect::<Vec<_>>())
+}
+
+/// Gets come before puts. The conditions keep the order in which they first ran.
+fn rows(samples: &[Sample]) -> Vec<Row<'_>> {
+    let mut rows: Vec<Row<'_>> = Vec::new();
+    for Sample { condition, run } in samples {
+        let operation = run.case.operation;
+        let label = format!("{}, {condition}", operation.name());
+        match rows.iter_mut().find(|row| row.label == label) {
+            Some(row) => row.runs.push(run),
+            None => rows.push(Row { operation, label, runs: vec![run] }),
         }
     }
-    groups
+    rows.sort_by_key(|row| row.operation);
+    rows
+}
+
+impl Row<'_> {
+    fn median(&self, (_, value): Column) -> f64 {
+        median(self.runs.iter().copied().map(value)).expect("a row has at least one run")
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::tests::run;
+    use crate::measure::{GETS, PUTS};
     use crate::systems::Name;
 
-    #[test]
-    fn each_condition_is_compared_with_the_first_one() {
-        let sample = |(condition, rate): (&str, f64)| Sample {
-            condition: condition.to_owned(),
-            processes: 2,
-            run: run(Name::Starling, rate),
+    fn sample(case: Case, condition: &str, per_second: f64, errors: u64) -> Sample {
+        let run = Run {
+            system: Name::Starling,
+            case,
+            per_second,
+            p50_micros: 900.0,
+            p99_micros: 2500.0,
+            p999_micros: 9000.0,
+            cpu_micros: 80.0,
+            context_switches: 3.0,
+            resident_bytes: 64 << 20,
+            errors,
         };
-        let table =
-            table("", [RATE, CPU, MEMORY], &[("b", 400.0), ("a", 100.0), ("b", 400.0), ("a", 300.0)].map(sample));
-        let last: Vec<&str> = table.lines().last().unwrap().split('|').map(str::trim).collect();
-        assert_eq!(last, ["", "put", "a", "200", "0.50", "80.0", "32.0", "0", ""]);
+        Sample { condition: condition.to_owned(), run }
+    }
+
+    fn lines(samples: &[Sample]) -> Vec<String> {
+        table(&[RATE, P99], samples).lines().map(|line| line.replace(' ', "")).collect()
+    }
+
+    #[test]
+    fn a_row_has_the_medians_of_one_operation_under_one_condition() {
+        let samples = [(PUTS, "b", 100.0), (PUTS, "a", 400.0), (GETS, "b", 900.0), (PUTS, "b", 300.0)];
+        let lines = lines(&samples.map(|(case, condition, rate)| sample(case, condition, rate, 0)));
+        assert_eq!(lines[2..], ["|get,b|900|2.50|", "|put,b|200|2.50|", "|put,a|400|2.50|"]);
+    }
+
+    #[test]
+    fn a_median_does_not_hide_failed_requests() {
+        let lines = lines(&[0, 7, 0].map(|errors| sample(PUTS, "a", 100.0, errors)));
+        assert_eq!(lines[0], "|request|ops/s|p99,ms|failed|");
+        assert_eq!(lines[2], "|put,a|100|2.50|7|");
     }
 }

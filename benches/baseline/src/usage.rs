@@ -22,8 +22,6 @@ pub struct Usage {
     context_switches: BTreeMap<u32, u64>,
     /// The current resident memory.
     pub resident_bytes: u64,
-    /// The highest resident memory that any one of the processes has had.
-    pub peak_bytes: u64,
 }
 
 impl Usage {
@@ -51,7 +49,6 @@ impl Usage {
         self.cpu_micros += cpu_ticks(&stat).context("/proc/PID/stat has another format")? * MICROS_PER_TICK;
         let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
         self.resident_bytes += field(&status, "VmRSS").unwrap_or(0) * 1024;
-        self.peak_bytes = self.peak_bytes.max(field(&status, "VmHWM").unwrap_or(0) * 1024);
         for task in fs::read_dir(format!("/proc/{pid}/task"))? {
             let task = task?;
             // The thread may end at any moment.
@@ -101,7 +98,7 @@ fn context_switches(status: &str) -> u64 {
 }
 
 /// The number in a line such as `VmRSS:      1024 kB`.
-fn field(status: &str, name: &str) -> Option<u64> {
+pub fn field(status: &str, name: &str) -> Option<u64> {
     let value = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
     value.split_whitespace().next()?.parse().ok()
 }

@@ -1,4 +1,4 @@
-//! The change feed: what it adds to a put, how soon an event arrives, and whether a consumer keeps up.
+//! The change feed: how soon an event arrives, and what a consumer costs the writers.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -11,31 +11,21 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use starling_client::Bucket;
 use starling_client::watch::{Event, Page};
-use starling_load::{Operation, Store, StoreError, Values};
+use starling_load::{Store, StoreError, Values};
 use tokio::time::timeout;
 
-use super::Outcome;
-use super::peers::{QUIET, ready, take_until_idle};
-use crate::aims::Aim;
-use crate::aims::Bound::{AtLeast, AtMost};
 use crate::args::LoadArgs;
-use crate::measure::Case;
-use crate::report::{median, number};
-use crate::samples::{self, CPU, P99, RATE, Sample};
-use crate::systems::{BUCKET, Name, Setup, StarlingCluster, System, failed, key_name};
+use crate::measure::{CLIENTS, Case, PUTS, QUIET};
+use crate::page::Section;
+use crate::report::number;
+use crate::samples::{self, CPU, RATE, Sample};
+use crate::systems::{Name, Setup, StarlingCluster, System, failed, key_name};
 use crate::usage::wait_until_idle;
 
-const PEAK: Case = Case { operation: Operation::Put, clients: 64, rate: None };
-const LIGHT: Case = Case { operation: Operation::Put, clients: 16, rate: Some(LIGHT_RATE) };
+const LIGHT: Case = Case { clients: 16, rate: Some(LIGHT_RATE), ..PUTS };
 const LIGHT_RATE: f64 = 200.0;
-const DELAY_LIMIT_MILLIS: f64 = 50.0;
 /// A key counts as lost if its event has not arrived this long after the last put.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(300);
-
-const OTHER_BUCKET: &str = "other";
-const OFF: &str = "no feed";
-const ELSEWHERE: &str = "feed of another bucket";
-const ON: &str = "feed on";
 
 /// Writes a new key with each put, so that a consumer cannot save work by skipping states of a key.
 #[derive(Clone)]
@@ -53,67 +43,28 @@ struct Delivery {
     arrived: Instant,
 }
 
-pub async fn measure(args: &LoadArgs) -> anyhow::Result<Outcome> {
-    eprintln!("starting the nodes and writing {} keys", args.keys);
-    let cluster = ready(StarlingCluster::start(Setup::default(), args.keys, args.values()).await?, args).await?;
+pub async fn measure(args: &LoadArgs) -> anyhow::Result<Section> {
+    let cluster = StarlingCluster::start(Setup::default(), 0, args.values()).await?;
     measure_on(&cluster, args).await.map_err(|error| cluster.with_logs(error))
 }
 
-async fn measure_on(cluster: &StarlingCluster, args: &LoadArgs) -> anyhow::Result<Outcome> {
-    let costs = alternate_feeds(cluster, args).await?;
-    cluster.set_feed(BUCKET, true).await?;
-    let (writer, duration) = (Writer::new(cluster, args), args.duration() * args.rounds());
-    let (light, light_deliveries) = writer.with_consumer("light load, one consumer", LIGHT, duration).await?;
+async fn measure_on(cluster: &StarlingCluster, args: &LoadArgs) -> anyhow::Result<Section> {
+    cluster.turn_on_feed().await?;
+    let (writer, duration) = (Writer::new(cluster, args), args.total_duration());
+    let (_, light_deliveries) = writer.with_consumer("light load, one consumer", LIGHT, duration).await?;
     // The bucket grows, so the run with a consumer lies between two runs without a consumer.
-    let before = writer.run("no consumer", PEAK, duration).await?;
-    let (followed, deliveries) = writer.with_consumer("one consumer", PEAK, duration).await?;
-    let peaks = vec![before, followed, writer.run("no consumer", PEAK, duration).await?];
-
-    let cpu =
-        |condition: &str| median(costs.iter().filter(|sample| sample.condition == condition).map(CPU.1)).unwrap_or(0.0);
-    let delay = p99_delay_millis(&light_deliveries);
-    let (writing, reading) = spans(&deliveries).context("no put was acknowledged")?;
-    let rate = |span: Duration| deliveries.len() as f64 / span.as_secs_f64();
-    let aims = vec![
-        Aim::new("puts with the feed on, beside no feed: CPU, µs", cpu(ON), cpu(OFF), AtMost(1.05)),
-        Aim::new(
-            "puts while another bucket has a feed, beside no feed: CPU, µs",
-            cpu(ELSEWHERE),
-            cpu(OFF),
-            AtMost(1.02),
-        ),
-        Aim::new("p99 from acknowledgement to event, beside its limit: ms", delay, DELAY_LIMIT_MILLIS, AtMost(1.0)),
-        Aim::new("a consumer at full load, beside the puts: keys/s", rate(reading), rate(writing), AtLeast(0.95)),
-    ];
-    let details = format!(
-        "{}\n{}\nAt full load, the consumer received all {} keys, and had caught up {} ms after the last put. The p99 \
-         from acknowledgement to event was {} ms in that run.\n",
-        samples::table("Puts without a consumer", [CPU, RATE, P99], &costs),
-        samples::table("Puts of new keys, with the feed on", [RATE, CPU, P99], &peaks),
-        number(deliveries.len() as f64),
-        number(reading.saturating_sub(writing).as_secs_f64() * 1e3),
+    let before = writer.run("no consumer", PUTS, duration).await?;
+    let (followed, deliveries) = writer.with_consumer("one consumer", PUTS, duration).await?;
+    let peaks = [before, followed, writer.run("no consumer", PUTS, duration).await?];
+    let text = format!(
+        "{CLIENTS} clients write new keys for {} s. The p99 from the acknowledgement of a put to its event was {} ms \
+         at this full load, and {} ms at {LIGHT_RATE} puts/s.\n\n{}",
+        number(duration.as_secs_f64()),
         number(p99_delay_millis(&deliveries)),
+        number(p99_delay_millis(&light_deliveries)),
+        samples::table(&[RATE, CPU], &peaks),
     );
-    let (seconds, light_rate) = (duration.as_secs_f64(), number(LIGHT_RATE));
-    let sizes = format!(
-        "{} Runs with new keys take {seconds} s. The light load has {light_rate} puts/s.",
-        args.describe(args.keys)
-    );
-    Ok(Outcome { sizes, aims, details, samples: [costs, peaks, vec![light]].concat() })
-}
-
-/// Each round begins with another condition, so that periodic compactions do not always hit the same condition.
-async fn alternate_feeds(cluster: &StarlingCluster, args: &LoadArgs) -> anyhow::Result<Vec<Sample>> {
-    let (mut samples, mut conditions) = (Vec::new(), [OFF, ELSEWHERE, ON]);
-    for _ in 0..args.rounds() {
-        for condition in conditions {
-            cluster.set_feed(BUCKET, condition == ON).await?;
-            cluster.set_feed(OTHER_BUCKET, condition == ELSEWHERE).await?;
-            samples.push(take_until_idle(cluster, condition, PEAK, args).await?);
-        }
-        conditions.rotate_left(1);
-    }
-    Ok(samples)
+    Ok(Section { text, chart: None })
 }
 
 /// An event that arrives before the acknowledgement has no delay.
@@ -124,21 +75,13 @@ fn p99_delay_millis(deliveries: &[Delivery]) -> f64 {
     delays.get(delays.len() * 99 / 100).map_or(0.0, |delay| delay.as_secs_f64() * 1e3)
 }
 
-/// The times from the first acknowledgement to the last acknowledgement, and to the last event.
-fn spans(deliveries: &[Delivery]) -> Option<(Duration, Duration)> {
-    let first = deliveries.iter().map(|put| put.acknowledged).min()?;
-    let last_put = deliveries.iter().map(|put| put.acknowledged).max()?;
-    let last_event = deliveries.iter().map(|put| put.arrived).max()?;
-    Some((last_put - first, last_event.saturating_duration_since(first)))
-}
-
 impl Writer {
     fn new(cluster: &StarlingCluster, args: &LoadArgs) -> Writer {
         Writer {
             pids: cluster.pids(),
             bucket: cluster.bucket.clone(),
             values: args.values(),
-            next_key: Arc::new(AtomicU64::new(args.keys)),
+            next_key: Arc::default(),
             acknowledged: Arc::default(),
         }
     }
@@ -227,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delays_count_from_the_acknowledgement_and_spans_from_the_first_put() {
+    fn delays_count_from_the_acknowledgement() {
         let start = Instant::now();
         let deliveries = [(1, 0), (2, 5), (3, 4)].map(|(acknowledged, arrived)| Delivery {
             acknowledged: start + Duration::from_secs(acknowledged),
@@ -235,6 +178,5 @@ mod tests {
         });
         assert_eq!(p99_delay_millis(&deliveries[..1]), 0.0);
         assert_eq!(p99_delay_millis(&deliveries), 3000.0);
-        assert_eq!(spans(&deliveries), Some((Duration::from_secs(2), Duration::from_secs(4))));
     }
 }

@@ -6,32 +6,22 @@ use anyhow::Context as _;
 use starling_load::{Distribution, Load, Operation, Pace, Running, Workload};
 use tokio::time::sleep;
 
-use super::Outcome;
-use crate::aims::{Aim, Bound};
 use crate::args::LoadArgs;
-use crate::measure::{Case, WARM_UP, filled};
-use crate::report::{median, number};
+use crate::chart;
+use crate::measure::{Case, PUTS, WARM_UP, ready};
+use crate::page::Section;
+use crate::report::{grouped, markdown, median, number};
 use crate::samples::Sample;
 use crate::systems::{Setup, StarlingCluster, System as _};
 
 /// The peak is the better rate of these two numbers of clients. The steady load has the larger number.
 const CLIENTS: [usize; 2] = [64, 256];
 const SECOND: Duration = Duration::from_secs(1);
-const AIM: Bound = Bound::AtLeast(0.5);
+const QUANTILES: [(&str, f64); 4] = [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999), ("slowest", 1.0)];
 
-pub async fn measure(args: &LoadArgs, duration: Duration) -> anyhow::Result<Outcome> {
-    eprintln!("starting the nodes and writing {} keys", args.keys);
-    let cluster = filled(StarlingCluster::start(Setup::default(), args.keys, args.values()).await?, args.keys).await?;
-    let (mut samples, mut peak) = (Vec::new(), 0.0_f64);
-    for clients in CLIENTS {
-        let case = Case { operation: Operation::Put, clients, rate: None };
-        for _ in 0..args.rounds() {
-            samples.push(Sample::take(&cluster, "peak", case, args.keys, args.duration()).await?);
-        }
-        let rates = samples.iter().filter(|sample| sample.run.case == case).map(|sample| sample.run.per_second);
-        peak = peak.max(median(rates).unwrap_or(0.0));
-    }
-
+pub async fn measure(args: &LoadArgs, duration: Duration) -> anyhow::Result<Section> {
+    let cluster = ready(StarlingCluster::start(Setup::default(), args.keys, args.values()).await?, args.keys).await?;
+    let peak = peak_rate(&cluster, args).await?;
     let (per_second, time) = (peak / 2.0, humantime::format_duration(duration));
     eprintln!("{} puts/s for {time}", number(per_second));
     let (workload, pace) = (Workload::PUT, Pace::Open { per_second });
@@ -42,18 +32,32 @@ pub async fn measure(args: &LoadArgs, duration: Duration) -> anyhow::Result<Outc
     let puts = running.finish().await?.operations.remove(&Operation::Put).context("the load has no puts")?;
 
     let slowest = rates.iter().copied().reduce(f64::min).context("the load has ended within a second")?;
-    let details = format!(
-        "The peak was {} puts/s. In {time}, {} puts/s succeeded on average, and {} puts failed. The rate was below \
-         half of the target for {} s. The p99 was {} µs, and the slowest put took {} µs.\n",
-        number(peak),
+    let titles = QUANTILES.map(|(name, _)| format!("{name}, ms"));
+    let latencies = QUANTILES.map(|(_, quantile)| number(puts.micros.value_at_quantile(quantile) as f64 / 1e3));
+    let text = format!(
+        "A short run can end before flushes and compactions begin. Here clients start {} puts/s for {} s, which is \
+         half of the peak rate in short runs. Latencies count from the scheduled start of each put.\n\n{}\n\
+         On average, {} puts/s succeeded, and {} in the slowest second. {} puts failed.",
+        number(per_second),
+        duration.as_secs(),
+        markdown(&[titles.to_vec(), latencies.to_vec()]),
         number(puts.micros.len() as f64 / duration.as_secs_f64()),
-        puts.errors,
-        rates.iter().filter(|rate| **rate < per_second / 2.0).count(),
-        number(puts.micros.value_at_quantile(0.99) as f64),
-        number(puts.micros.max() as f64),
+        number(slowest),
+        grouped(puts.errors),
     );
-    let aims = vec![Aim::new("puts in the slowest second, beside the target rate", slowest, per_second, AIM)];
-    Ok(Outcome { sizes: args.describe(args.keys), aims, details, samples })
+    Ok(Section { text, chart: Some(chart::timeline("Successful puts in each second", &rates)) })
+}
+
+async fn peak_rate(cluster: &StarlingCluster, args: &LoadArgs) -> anyhow::Result<f64> {
+    let mut peak = 0.0_f64;
+    for clients in CLIENTS {
+        let (case, mut rates) = (Case { clients, ..PUTS }, Vec::new());
+        for _ in 0..args.rounds {
+            rates.push(Sample::take(cluster, "peak", case, args.keys, args.duration).await?.run.per_second);
+        }
+        peak = peak.max(median(rates.into_iter()).unwrap_or(0.0));
+    }
+    Ok(peak)
 }
 
 /// The rate of successful puts in each whole second of the run.

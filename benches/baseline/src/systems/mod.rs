@@ -1,8 +1,5 @@
 //! The systems that are measured. Each has its own processes, which are killed when the system is dropped.
 
-mod bare;
-mod commit;
-mod echo;
 mod etcd;
 mod grpc;
 mod resp;
@@ -12,14 +9,10 @@ mod valkey;
 use std::fmt::Display;
 
 use bytes::Bytes;
-use serde::Serialize;
 use starling_load::{Store, StoreError};
 
-pub use bare::BareCluster;
-pub use commit::GroupCommit;
-pub use echo::EchoServer;
 pub use etcd::{Client as EtcdClient, Etcd};
-pub use starling::{BUCKET, Client as StarlingClient, Fault, Setup, StarlingCluster};
+pub use starling::{BUCKET, CACHE_BYTES, Client as StarlingClient, Fault, SLOW_SYNC, Setup, StarlingCluster};
 pub use valkey::Valkey;
 
 use crate::process::version_line;
@@ -27,13 +20,9 @@ use crate::process::version_line;
 /// The number of nodes in each cluster. Every node holds all keys.
 pub const NODES: usize = 3;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Name {
     Starling,
-    BareCluster,
-    TarpcEcho,
-    GroupCommit,
     Etcd,
     Valkey,
 }
@@ -42,9 +31,6 @@ impl Name {
     pub fn text(self) -> &'static str {
         match self {
             Name::Starling => "Starling",
-            Name::BareCluster => "bare cluster",
-            Name::TarpcEcho => "tarpc echo",
-            Name::GroupCommit => "group commit",
             Name::Etcd => "etcd",
             Name::Valkey => "Valkey",
         }

@@ -16,11 +16,12 @@ use starling_local::{EphemeralCluster, Launch, NodeState, Ports, Shape};
 use starling_proto::control::{Init, InjectedFaults, NodeStanding, SettingsChange};
 use starling_recorder::retry_until;
 
-use crate::local_store::CACHE_BYTES;
 use crate::systems::{NODES, Name, System, failed, found, key_name};
 
 /// The bucket of all keys.
 pub const BUCKET: &str = "compare";
+/// The cache size of a node. It is fixed, so that results do not depend on the machine's memory.
+pub const CACHE_BYTES: usize = 512 << 20;
 
 const START_LIMIT: Duration = Duration::from_secs(60);
 const CALL_LIMIT: Duration = Duration::from_secs(5);
@@ -30,7 +31,7 @@ const VERIFY_LIMIT: Duration = Duration::from_secs(120);
 const LOG_LINES: usize = 10;
 
 /// The sync time of a slow disk: about a hundred times that of an SSD.
-const SLOW_SYNC: Duration = Duration::from_millis(25);
+pub const SLOW_SYNC: Duration = Duration::from_millis(25);
 
 /// How the cluster is set up. All other node settings keep their defaults.
 #[derive(Clone, Copy)]
@@ -125,26 +126,20 @@ impl StarlingCluster {
         self.nodes().view().dir().to_owned()
     }
 
-    /// The RocksDB directory of the first node.
-    pub fn store_folder(&self) -> anyhow::Result<PathBuf> {
-        Ok(self.nodes().view().data_dir(1)?.join("db"))
-    }
-
     /// Makes the next put of each key read the key first. Call this after another program has written the keys.
     pub fn forget_contexts(&self) {
         (0..self.contexts.0.len() as u64).for_each(|key| *self.contexts.of(key) = LastWrite::Unknown);
     }
 
-    /// Turns the feed of a bucket on or off. Returns when all nodes have the setting.
-    pub async fn set_feed(&self, bucket: &str, is_on: bool) -> anyhow::Result<()> {
-        let bucket: BucketName = bucket.parse()?;
-        let text = if is_on { "on" } else { "off" };
-        let changes = BTreeMap::from([(AnySetting::FEED.to_owned(), Some(text.to_owned()))]);
+    /// Turns on the feed of the bucket. Returns when all nodes have the setting.
+    pub async fn turn_on_feed(&self) -> anyhow::Result<()> {
+        let bucket: BucketName = BUCKET.parse()?;
+        let changes = BTreeMap::from([(AnySetting::FEED.to_owned(), Some("on".to_owned()))]);
         let change = SettingsChange { bucket: bucket.clone(), changes };
         ControlClient::connect(&self.addresses[0]).await?.change_settings(change, CALL_LIMIT).await?;
         let deadline = Instant::now() + START_LIMIT;
         for address in &self.addresses {
-            retry_until(deadline, || check_feed(address, &bucket, is_on)).await?;
+            retry_until(deadline, || check_feed(address, &bucket)).await?;
         }
         Ok(())
     }
@@ -259,9 +254,9 @@ async fn check_serving(address: &str, others: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn check_feed(address: &str, bucket: &BucketName, is_on: bool) -> anyhow::Result<()> {
+async fn check_feed(address: &str, bucket: &BucketName) -> anyhow::Result<()> {
     let settings = ControlClient::connect(address).await?.settings(CALL_LIMIT).await?;
-    ensure!(settings.has_feed(bucket) == is_on, "{address} lacks the new setting `feed` of the bucket {bucket}");
+    ensure!(settings.has_feed(bucket), "{address} lacks the new setting `feed` of the bucket {bucket}");
     Ok(())
 }
 

@@ -4,7 +4,7 @@ use std::env;
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use futures::future::try_join_all;
@@ -27,30 +27,20 @@ pub struct Commands<'a> {
 }
 
 impl Commands<'_> {
-    /// Returns the import, and the time after it until the nodes are idle and each of them has all records.
-    pub async fn import(&self) -> anyhow::Result<(Step, Step)> {
-        let import = self.import_unchecked().await?;
-        Ok((import, self.until_idle("import: until idle").await?))
-    }
-
-    /// Only the import, for a cluster that holds other records too.
-    pub async fn import_unchecked(&self) -> anyhow::Result<Step> {
+    pub async fn import(&self) -> anyhow::Result<Step> {
         self.run("import", Some(&self.records.path), Stdio::null()).await
     }
 
-    /// Restores the last point before `at`. Returns the same two steps as an import.
-    pub async fn restore(&self, target: &Path, at: SystemTime) -> anyhow::Result<(Step, Step)> {
+    pub async fn restore(&self, target: &Path) -> anyhow::Result<Step> {
         let mut command = self.cli()?;
-        command.arg("restore").arg(target).arg(format!("--at={}", humantime::format_rfc3339_millis(at)));
-        let restore = self.time("restore", command, Stdio::null(), self.records.count).await?;
-        Ok((restore, self.until_idle("restore: until idle").await?))
+        command.arg("restore").arg(target);
+        self.time("restore", command, Stdio::null()).await
     }
 
-    /// `records` is the number of records that the backup has to store.
-    pub async fn backup(&self, name: &'static str, target: &Path, records: u64) -> anyhow::Result<Step> {
+    pub async fn backup(&self, target: &Path) -> anyhow::Result<Step> {
         let mut command = self.cli()?;
         command.args(["backup", "create"]).arg(target);
-        self.time(name, command, Stdio::null(), records).await
+        self.time("full backup", command, Stdio::null()).await
     }
 
     pub async fn export(&self) -> anyhow::Result<Step> {
@@ -70,17 +60,17 @@ impl Commands<'_> {
     }
 
     /// Waits until the nodes are idle and each of them has all records.
-    async fn until_idle(&self, name: &'static str) -> anyhow::Result<Step> {
+    pub async fn until_idle(&self) -> anyhow::Result<Step> {
         let meter = Meter::of_nodes(self.cluster.pids())?;
         let (copies, mut deadline) = (self.records.count * NODES as u64, None);
         loop {
             wait_until_idle(&self.cluster.pids(), QUIET).await?;
-            let compaction = meter.stop(name, self.records.count)?;
+            let compaction = meter.stop("until idle", self.records.count)?;
             let stored = try_join_all((1..=NODES).map(|node| self.cluster.count_records(node))).await?;
             if stored.iter().all(|stored| *stored == self.records.count) {
                 return Ok(compaction);
             }
-            let shortfall = format!("{name}: the nodes hold {stored:?} records, and should hold {copies}");
+            let shortfall = format!("the nodes hold {stored:?} records, and should hold {copies}");
             ensure!(Instant::now() < *deadline.get_or_insert(Instant::now() + REPAIR_LIMIT), shortfall);
             eprintln!("{shortfall}; waiting for the repair");
         }
@@ -90,7 +80,7 @@ impl Commands<'_> {
     async fn run(&self, name: &'static str, file: Option<&Path>, output: Stdio) -> anyhow::Result<Step> {
         let mut command = self.cli()?;
         command.args([name, BUCKET]).args(file);
-        self.time(name, command, output, self.records.count).await
+        self.time(name, command, output).await
     }
 
     /// The `starling` beside this binary.
@@ -101,16 +91,10 @@ impl Commands<'_> {
         Ok(command)
     }
 
-    async fn time(
-        &self,
-        name: &'static str,
-        mut command: Command,
-        output: Stdio,
-        records: u64,
-    ) -> anyhow::Result<Step> {
+    async fn time(&self, name: &'static str, mut command: Command, output: Stdio) -> anyhow::Result<Step> {
         command.args(self.cluster.addresses.iter().flat_map(|address| ["--node", address]));
         let meter = Meter::of_nodes(self.cluster.pids())?;
         Process::run(&mut command, output, STEP_LIMIT).await?;
-        meter.stop(name, records)
+        meter.stop(name, self.records.count)
     }
 }

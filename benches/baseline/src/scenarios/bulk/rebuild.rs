@@ -11,12 +11,11 @@ use starling_load::{Distribution, Load, Measured, Operation, Pace, Workload};
 
 use super::step::{Meter, Step};
 use super::{QUIET, STEP_LIMIT};
-use crate::measure::WARM_UP;
+use crate::measure::{CLIENTS, WARM_UP};
 use crate::systems::{NODES, StarlingCluster, System as _};
 use crate::usage::wait_until_idle;
 
 const WIPED: usize = NODES;
-const CLIENTS: usize = 64;
 const POLL: Duration = Duration::from_millis(25);
 const CALL_LIMIT: Duration = Duration::from_secs(30);
 

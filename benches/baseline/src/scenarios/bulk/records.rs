@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::systems::key_name;
 
 /// Where a line has its key.
-pub const KEY: Range<usize> = 8..24;
+const KEY: Range<usize> = 8..24;
 const MIN_BYTES: usize = 64;
 /// Random text of these letters needs no escapes in JSON, and LZ4 cannot compress it.
 const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
@@ -24,7 +24,7 @@ pub struct Records {
     pub path: PathBuf,
     pub count: u64,
     /// The length of each line, without its line break.
-    pub size: usize,
+    size: usize,
     /// The sum of the hashes of all records, which does not depend on their order.
     checksum: u64,
 }

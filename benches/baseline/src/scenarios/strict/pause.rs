@@ -9,15 +9,13 @@ use rustix::process::{Pid, Signal, kill_process};
 use starling_load::Store;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::CLIENTS;
-use crate::aims::{Aim, Bound};
 use crate::args::LoadArgs;
-use crate::report::{markdown, median, number};
-use crate::scenarios::Outcome;
+use crate::measure::CLIENTS;
+use crate::report::{markdown, number};
 use crate::systems::{Etcd, NODES, StarlingCluster, System as _};
 
 const FAULTS: [(&str, Signal); 2] = [("`kill -9`", Signal::KILL), ("SIGSTOP", Signal::STOP)];
-const BEFORE_FAULT: Duration = Duration::from_secs(2);
+const BEFORE_FAULT: Duration = Duration::from_secs(1);
 const AFTER_FAULT: Duration = Duration::from_secs(5);
 /// The time between two writes of a client. The load is light, so that a pause is not a wait for the CPU.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -28,8 +26,8 @@ const ETCD_PATIENCE: Duration = Duration::from_millis(100);
 const PAUSE_LIMIT: Duration = Duration::from_secs(30);
 
 /// Each trial has a new cluster, so that no node and no client remembers an earlier fault.
-pub async fn measure(args: &LoadArgs, data: &Path, outcome: &mut Outcome) -> anyhow::Result<()> {
-    let mut rows = vec![["fault", "Starling: n1, n2, n3", "etcd: the leader, three times"].map(str::to_owned).to_vec()];
+pub async fn measure(args: &LoadArgs, data: &Path) -> anyhow::Result<String> {
+    let mut rows = vec![["fault", "Starling, ms", "etcd, ms"].map(str::to_owned).to_vec()];
     for (fault, signal) in FAULTS {
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
         for node in 0..NODES {
@@ -37,15 +35,14 @@ pub async fn measure(args: &LoadArgs, data: &Path, outcome: &mut Outcome) -> any
             theirs.push(etcd_trial(signal, args, tempfile::tempdir_in(data)?.path()).await?);
             eprintln!("pause after {fault}: Starling {:.0} ms, etcd {:.0} ms", ours[node], theirs[node]);
         }
-        let (worst, typical) =
-            (ours.iter().copied().fold(0.0, f64::max), median(theirs.iter().copied()).unwrap_or(0.0));
-        let name = format!("longest pause after {fault} of any node, beside etcd's leader: ms");
-        outcome.aims.push(Aim::new(name, worst, typical, Bound::AtMost(0.25)));
         let list = |pauses: Vec<f64>| pauses.into_iter().map(number).collect::<Vec<_>>().join("; ");
         rows.push(vec![fault.to_owned(), list(ours), list(theirs)]);
     }
-    outcome.details += &format!("**Longest pause, ms**\n\n{}", markdown(&rows));
-    Ok(())
+    Ok(format!(
+        "The next table has the longest wait of any write after one server fails, in {NODES} trials. The fault hits \
+         each of Starling's nodes in turn, and always etcd's leader. etcd has its default election timeout.\n\n{}",
+        markdown(&rows)
+    ))
 }
 
 async fn starling_trial(node: usize, signal: Signal, args: &LoadArgs) -> anyhow::Result<f64> {

@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};
 
-use bytes::Bytes;
-use starling_load::{Operation, Store, StoreError, Values};
+use starling_load::{Operation, Store, StoreError};
 
 use crate::args::LoadArgs;
 use crate::systems::{EtcdClient, Name, StarlingClient, System, failed, key_name};
@@ -16,8 +15,6 @@ pub const HOT_KEY: &str = "hot";
 pub enum Request {
     /// Writes a key if it still has the version of its last write.
     Replace,
-    /// Writes a new key if it is absent.
-    Create,
     Read,
     /// Adds 1 to one key. etcd has no addition, so it only overwrites the key with a short value.
     Hot,
@@ -31,7 +28,6 @@ pub struct Requests<S> {
 }
 
 struct Shared {
-    values: Values,
     /// The revision of the last write of each key in etcd. Starling's clients remember their contexts themselves.
     revisions: Vec<AtomicU64>,
     sent_adds: AtomicI64,
@@ -42,7 +38,7 @@ impl Request {
     pub fn operation(self) -> Operation {
         match self {
             Request::Read => Operation::Get,
-            Request::Replace | Request::Create | Request::Hot => Operation::Put,
+            Request::Replace | Request::Hot => Operation::Put,
         }
     }
 }
@@ -50,7 +46,7 @@ impl Request {
 impl<S> Requests<S> {
     pub fn new(system: S, args: &LoadArgs) -> Requests<S> {
         let revisions = (0..args.keys).map(|_| AtomicU64::new(0)).collect();
-        let shared = Shared { values: args.values(), revisions, sent_adds: 0.into(), acknowledged_adds: 0.into() };
+        let shared = Shared { revisions, sent_adds: 0.into(), acknowledged_adds: 0.into() };
         Requests { system, request: Request::Replace, shared: Arc::new(shared) }
     }
 
@@ -89,9 +85,6 @@ impl Store for Requests<StarlingClient> {
         match self.request {
             // In a strict bucket, a put with a context is conditional.
             Request::Replace | Request::Read => self.system.put(key).await,
-            Request::Create => {
-                bucket.put(new_key(), shared.values.random()).if_absent().await.map(drop).map_err(failed)
-            }
             Request::Hot => {
                 shared.sent_adds.fetch_add(1, Relaxed);
                 bucket.add(HOT_KEY, 1).await.map_err(failed)?;
@@ -116,12 +109,7 @@ impl Store for Requests<EtcdClient> {
                 revision.store(self.system.compare_and_set(&key_name(key), revision.load(Relaxed)).await?, Relaxed);
                 Ok(())
             }
-            Request::Create => self.system.compare_and_set(&new_key(), 0).await.map(drop),
             Request::Hot => self.system.overwrite(HOT_KEY.as_bytes(), b"1").await,
         }
     }
-}
-
-fn new_key() -> Bytes {
-    format!("{:016x}", rand::random::<u64>()).into()
 }

@@ -1,0 +1,93 @@
+//! Runs the scenarios one after another. A failure or an interruption keeps the results of the other scenarios.
+
+use std::fs::File;
+use std::panic::AssertUnwindSafe;
+use std::path::Path;
+use std::time::Instant;
+
+use anyhow::{Context as _, anyhow, ensure};
+use clap::ValueEnum as _;
+use futures::FutureExt as _;
+
+use crate::args::RunArgs;
+use crate::page::{Page, Section};
+use crate::scenarios::Scenario;
+
+pub async fn run(args: &RunArgs) -> anyhow::Result<()> {
+    let (page, data) = (Page::new(&args.load)?, args.load.data_folder()?);
+    if let Some(path) = &args.write {
+        // Report a wrong path before the measurements, which take minutes.
+        let opened = File::options().create(true).append(true).open(path);
+        opened.with_context(|| format!("cannot write {}", path.display()))?;
+    }
+    println!("{}", page.introduction());
+    let scenarios = if args.scenarios.is_empty() { Scenario::value_variants() } else { args.scenarios.as_slice() };
+    run_each(scenarios, page, args.write.as_deref(), |scenario| scenario.measure(args, data.path())).await
+}
+
+/// Prints the section and writes the page after each scenario.
+async fn run_each<F: Future<Output = anyhow::Result<Section>>>(
+    scenarios: &[Scenario],
+    mut page: Page,
+    path: Option<&Path>,
+    measure: impl Fn(Scenario) -> F,
+) -> anyhow::Result<()> {
+    let mut failed = Vec::new();
+    for &scenario in scenarios {
+        let (name, began) = (scenario.name(), Instant::now());
+        let measured = AssertUnwindSafe(measure(scenario)).catch_unwind().await;
+        eprintln!("the scenario {name} took {} s", began.elapsed().as_secs());
+        let section = match measured.unwrap_or_else(|_| Err(anyhow!("it has panicked"))) {
+            Ok(section) => section,
+            Err(error) => {
+                eprintln!("the scenario {name} has failed: {error:#}");
+                failed.push(name);
+                Section { text: "This scenario failed in this run.".to_owned(), chart: None }
+            }
+        };
+        println!("## {}\n\n{}\n", scenario.heading(), section.text.trim_end());
+        page.sections.insert(scenario, section);
+        if let Some(path) = path {
+            page.write(path)?;
+        }
+    }
+    ensure!(failed.is_empty(), "these scenarios have failed: {}", failed.join(", "));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, future};
+
+    use super::*;
+
+    async fn measure(scenario: Scenario) -> anyhow::Result<Section> {
+        match scenario {
+            Scenario::Steady => Err(anyhow!("a node has died")),
+            Scenario::Faults => panic!("the scenario has a bug"),
+            Scenario::Feed => future::pending().await,
+            _ => Ok(Section { text: format!("results of {}", scenario.name()), chart: None }),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_failed_scenario_fails_the_run_and_keeps_the_other_results() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("page.md");
+        let scenarios = [Scenario::Peers, Scenario::Steady, Scenario::Faults, Scenario::Large];
+        let error = run_each(&scenarios, Page::default(), Some(path.as_path()), measure).await.unwrap_err();
+        assert_eq!(error.to_string(), "these scenarios have failed: steady, faults");
+        let text = fs::read_to_string(&path).unwrap();
+        assert!(text.contains("results of peers") && text.contains("results of large"), "{text}");
+        assert_eq!(text.matches("This scenario failed").count(), 2);
+    }
+
+    #[test]
+    fn an_interrupted_run_leaves_the_results_so_far() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("page.md");
+        let scenarios = [Scenario::Peers, Scenario::Feed];
+        assert!(run_each(&scenarios, Page::default(), Some(path.as_path()), measure).now_or_never().is_none());
+        assert!(fs::read_to_string(&path).unwrap().contains("results of peers"));
+    }
+}
