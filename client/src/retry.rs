@@ -22,15 +22,15 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use starling_core::backoff::Backoff;
 use starling_core::fault::{self, Fault};
 
 use crate::attempt::AttemptError;
 use crate::error::{Attempt, ClientError, Error, ErrorKind};
 use crate::failover::Health;
 
-/// The pause after the first round of attempts. It doubles after each further round, up to [`MAX_PAUSE`], with jitter.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const MAX_PAUSE: Duration = Duration::from_secs(1);
+/// The pauses between rounds of attempts.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// How many other nodes are tried after a missed quorum. The first node may be cut off from its peers.
 const QUORUM_RETRIES: usize = 1;
 
@@ -125,7 +125,7 @@ pub(crate) struct Retry {
     access: Access,
     deadline: Instant,
     patience: Duration,
-    pause: Duration,
+    backoff: Backoff,
     round: Round,
     tried: Vec<Attempt>,
     /// Attempts that may have been carried out although they did not succeed.
@@ -172,7 +172,7 @@ impl Retry {
             access,
             deadline,
             patience,
-            pause: FIRST_PAUSE,
+            backoff: BACKOFF,
             round: Round::default(),
             tried: Vec::new(),
             uncertain: 0,
@@ -314,11 +314,11 @@ impl Retry {
         }
         // Wait 1 to 2 times as long as the node asked, so that no client retries too early, and not all retry at once.
         let free = self.round.free_after.map(|after| after.mul_f64(jitter + 0.5));
-        let until = now + self.pause.mul_f64(jitter).max(free.unwrap_or_default());
+        let until = now + self.backoff.pause().mul_f64(jitter).max(free.unwrap_or_default());
         if until >= self.deadline {
             return Step::GiveUp(self.give_up(Limit::Deadline));
         }
-        self.pause = (self.pause * 2).min(MAX_PAUSE);
+        self.backoff.advance();
         Step::Pause { until, refresh: !self.round.missed_quorum }
     }
 

@@ -3,15 +3,15 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use starling_core::backoff::Backoff;
 use starling_core::metadata::{CONTENT_ENCODING, CONTENT_TYPE};
 use starling_proto::deadline_in;
 
 use crate::error::invalid;
 use crate::{Bucket, BucketType, ClientError, Error, ErrorKind, Fetched, Metadata, Stored};
 
-/// The pause after the first conflict of an update. It doubles up to [`MAX_PAUSE`], with jitter.
-const FIRST_PAUSE: Duration = Duration::from_millis(4);
-const MAX_PAUSE: Duration = Duration::from_millis(250);
+/// The pauses after the conflicts of an update.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(4), Duration::from_millis(250));
 
 impl Bucket {
     /// Replaces the value of a key with the result of `change`, and keeps its metadata and expiry time. If another
@@ -63,7 +63,7 @@ impl Bucket {
                 invalid(format!("`update` needs a plain or a strict bucket: use `Client::{bucket_type}`")).into()
             );
         }
-        let (retry_until, mut pause) = (deadline_in(self.client.timeout), FIRST_PAUSE);
+        let (retry_until, mut backoff) = (deadline_in(self.client.timeout), BACKOFF);
         loop {
             let read = self.get(key.clone()).send().await?;
             let put = self.put(key.clone(), change(&read)?).metadata(merged_metadata(&read)?);
@@ -71,8 +71,7 @@ impl Bucket {
                 Err(error) if error.kind() == ErrorKind::ConditionNotMet && Instant::now() < retry_until => {}
                 result => return result,
             }
-            tokio::time::sleep(pause.mul_f64(rand::random())).await;
-            pause = (pause * 2).min(MAX_PAUSE);
+            tokio::time::sleep(backoff.advance().mul_f64(rand::random())).await;
         }
     }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt as _};
+use starling_core::backoff::Backoff;
 use starling_core::name::ObjectKey;
 use starling_core::token::Partition;
 use starling_proto::data::RequestError;
@@ -29,8 +30,8 @@ const DEFAULT_WAIT: Duration = Duration::from_secs(10);
 const ROUND_TIME: Duration = Duration::from_secs(2);
 /// How long [`Watch::pages`] keeps trying, unless [`Watch::retry_for`] says otherwise.
 const DEFAULT_RETRY_FOR: Duration = Duration::from_secs(5 * 60);
-/// The pauses between failed requests begin with the first time, and double up to the second.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// The pauses between failed requests.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
 impl Bucket {
     /// Follows the changes of the bucket. Its feed has to be on.
@@ -195,15 +196,14 @@ impl Watch {
     }
 
     async fn page_with_retries(&mut self) -> Result<Page, Error> {
-        let (mut pause, mut first_failure) = (PAUSES.0, None);
+        let (mut backoff, mut first_failure) = (BACKOFF, None);
         loop {
             match self.page().await {
                 Err(error) if error.kind().is_temporary() => {
                     if first_failure.get_or_insert_with(tokio::time::Instant::now).elapsed() >= self.retry_for {
                         return Err(error);
                     }
-                    tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.5))).await;
-                    pause = PAUSES.1.min(2 * pause);
+                    tokio::time::sleep(backoff.advance().mul_f64(rand::random_range(0.5..1.5))).await;
                 }
                 page => return page,
             }

@@ -29,6 +29,7 @@
 
 pub mod access;
 pub mod agreement;
+pub mod backoff;
 mod attempt;
 pub mod change;
 pub mod clock;

@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use starling_core::backoff::Backoff;
 use starling_core::fault::{self, Fault};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Notify;
@@ -36,9 +37,8 @@ const PING_TIMEOUT: Duration = Duration::from_millis(500);
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// How often a silent connection is checked while a second one is dialled.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// The pause after a second connection could not be opened. It doubles up to [`MAX_PAUSE`].
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
-const MAX_PAUSE: Duration = Duration::from_secs(4);
+/// The pause after a second connection could not be opened.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
 /// A replaced connection is closed after this time if it is still silent.
 const LAST_CHANCE: Duration = Duration::from_millis(250);
 /// A replaced connection that has answered after all, or that is still sending, may finish its calls within this time.
@@ -146,22 +146,22 @@ impl Liveness {
         P: Future,
         D: Future<Output = Option<T>>,
     {
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = BACKOFF;
         loop {
             self.silence(&ping).await;
             let dialled = async {
                 let dialled = dial().await;
                 if dialled.is_none() {
-                    sleep(pause).await;
+                    sleep(backoff.pause()).await;
                 }
                 dialled
             };
             tokio::select! {
                 biased;
-                () = self.sign_of_life() => pause = FIRST_PAUSE,
+                () = self.sign_of_life() => backoff = BACKOFF,
                 dialled = dialled => match dialled {
                     Some(other) => return other,
-                    None => pause = (pause * 2).min(MAX_PAUSE),
+                    None => _ = backoff.advance(),
                 }
             }
         }
@@ -339,7 +339,7 @@ mod tests {
             ready((*dials == 3).then_some("another"))
         };
         assert_eq!(liveness.replacement(pending::<()>, dial).await, "another");
-        let pauses = FIRST_PAUSE * 3;
+        let pauses = BACKOFF.pause() * 3;
         assert!(began.elapsed() < HEARTBEAT + SILENCE + pauses + CHECK_INTERVAL * 3, "{:?}", began.elapsed());
     }
 

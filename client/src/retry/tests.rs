@@ -298,7 +298,7 @@ fn an_overloaded_node_is_not_tried_again_before_its_retry_time() {
     request.round(&["a:1", "b:1"]);
     request.fails(overloaded(10));
     request.fails(refused());
-    assert_eq!(request.pauses().0, FIRST_PAUSE * 2, "never shorter than the normal pause");
+    assert_eq!(request.pauses().0, BACKOFF.pause() * 2, "never shorter than the normal pause");
     request.round(&["a:1"]);
     request.fails(overloaded(700));
     request.now += TIMEOUT;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture};
+use starling_core::backoff::Backoff;
 use starling_core::expiry::CLOCK_PRECISION;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId, Run, RunVerdict};
 use starling_core::report::Refusal;
@@ -24,8 +25,7 @@ use crate::cluster::Cluster;
 use crate::cluster::link::Link;
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
-const FIRST_BACKOFF: Duration = Duration::from_millis(50);
-const MAX_BACKOFF: Duration = Duration::from_secs(2);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// How often the peer's clock is read on an established connection.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(10);
 /// How often this node checks whether its own clock was set.
@@ -96,13 +96,13 @@ impl Cluster {
     }
 
     async fn keep_connected(self: Arc<Self>, link: &Link) {
-        let mut backoff = FIRST_BACKOFF;
+        let mut backoff = BACKOFF;
         let mut is_mismatch_logged = false;
         while !self.tasks.stopping.is_cancelled() && !link.dropped.is_cancelled() {
             match self.dial(link).await {
                 Ok(Some(connection)) => {
                     self.use_connection(link, connection).await;
-                    (backoff, is_mismatch_logged) = (FIRST_BACKOFF, false);
+                    (backoff, is_mismatch_logged) = (BACKOFF, false);
                 }
                 Ok(None) => {}
                 Err(HelloError::NotWelcome(reason @ HelloRefused::Protocol(_))) if !is_mismatch_logged => {
@@ -112,8 +112,7 @@ impl Cluster {
                 Err(error) => tracing::debug!(peer = %link.node, class = ?link.class, %error, "cannot connect"),
             }
             link.tried.send_replace(true);
-            let pause = backoff.mul_f64(rand::random_range(0.5..1.5));
-            backoff = (backoff * 2).min(MAX_BACKOFF);
+            let pause = backoff.advance().mul_f64(rand::random_range(0.5..1.5));
             tokio::select! {
                 () = self.tasks.stopping.cancelled() => break,
                 () = link.dropped.cancelled() => break,

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use starling_core::backoff::Backoff;
 use starling_core::ids::NodeId;
 use starling_core::paxos::{Action, Ballot, Event, Exclusion, Proposer};
 use starling_core::report::Failure;
@@ -25,9 +26,8 @@ pub const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A round that has not ended after this long is started again.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
-/// The backoff of a proposer whose ballot was overtaken by a higher ballot. It doubles each time.
-const FIRST_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(2);
+/// The backoff of a proposer whose ballot was overtaken by a higher ballot.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
 /// The entry that was chosen.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -139,7 +139,7 @@ impl LayoutProposer {
         let (mut proposer, mut actions) =
             Proposer::start(self.cluster.id(), rand::random(), acceptors.clone(), decree.clone());
         let mut running: FuturesUnordered<BoxFuture<'static, Vote>> = FuturesUnordered::new();
-        let (mut backoff, mut wait) = (FIRST_BACKOFF, ROUND_TIMEOUT);
+        let (mut backoff, mut wait) = (BACKOFF, ROUND_TIMEOUT);
         loop {
             for action in std::mem::take(&mut actions) {
                 match action {
@@ -152,8 +152,7 @@ impl LayoutProposer {
                         wait = ROUND_TIMEOUT;
                     }
                     Action::BackOff => {
-                        wait = backoff.mul_f64(rand::random_range(0.5..1.5));
-                        backoff = (backoff * 2).min(MAX_BACKOFF);
+                        wait = backoff.advance().mul_f64(rand::random_range(0.5..1.5));
                     }
                     Action::Chosen(decree) => return Outcome::Chosen(decree),
                     Action::Bound(decree) => return Outcome::Bound(decree),

@@ -14,6 +14,7 @@ use starling_admin::names::Names;
 use starling_admin::units::plural;
 use starling_backup::{SavedValue, expire_together, is_partly_written, may_be_partly_written, parts_of};
 use starling_client::{Batcher, Bucket, ClientError, Context, Fetched, KeyedRequest, Stored};
+use starling_core::backoff::Backoff;
 use starling_core::ids::RequestId;
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
@@ -174,7 +175,7 @@ impl Worker {
         content: &Content,
         mut was_imported: bool,
     ) -> Option<Outcome> {
-        let mut pause = self.first_pause;
+        let mut backoff = Backoff::new(self.first_pause, Duration::MAX);
         // Keeps the first failure that may have written the record. A later failure would hide that possibility.
         let mut doubt: Option<Failure> = None;
         let mut typed_read: Option<Fetched> = None;
@@ -197,8 +198,7 @@ impl Worker {
                 }
                 Err(failure) if attempt < ATTEMPTS && failure.kind.is_transient() => {
                     doubt = doubt.or((failure.kind == Kind::OutcomeUnknown).then_some(failure));
-                    tokio::time::sleep(pause).await;
-                    pause *= 2;
+                    tokio::time::sleep(backoff.advance()).await;
                 }
                 // Tombstone GC may have removed a typed key since the read, so that the put's context was refused.
                 Err(failure) if attempt == 1 && failure.kind == Kind::Refused && self.bucket.name().is_mergeable() => {}

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use starling_core::backoff::Backoff;
 use starling_core::feed::{Advanced, Cursor, Delivered, InvalidCursor, LogGap, Round, Selection};
 use starling_core::ids::DirectoryId;
 use starling_core::name::MAX_KEY_BYTES;
@@ -41,8 +42,8 @@ use crate::support::admission::Admission;
 const MAX_CONSUMERS: usize = 256;
 /// A waiting consumer begins a round at least this often. The round notices members that have come back.
 const MAX_QUIET: Duration = Duration::from_secs(2);
-/// The pauses between rounds that make no progress begin with the first time, and double up to the second.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(250));
+/// The pauses between rounds that make no progress.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(250));
 /// Rounds may fail for this long before the consumer gets the error. That covers the moment of a ring change.
 const RETRY_ROUNDS_FOR: Duration = Duration::from_secs(1);
 /// A wait ends this long before the caller's deadline, to leave time for the last round.
@@ -191,7 +192,7 @@ impl Feed {
 
     async fn follow(&self, query: &Query, mut cursor: Cursor) -> Result<FeedPage, RequestError> {
         let mut delivered = self.sessions.take(cursor.session);
-        let (mut pause, mut last_success) = (PAUSES.0, Instant::now());
+        let (mut backoff, mut last_success) = (BACKOFF, Instant::now());
         loop {
             let request = self.coordinator.request(query.trace, query.deadline)?;
             let predates_mode = cursor.predates_mode(&request.ring, &query.selection);
@@ -235,10 +236,9 @@ impl Feed {
                 let ends =
                     read_to_end.into_iter().filter_map(|directory| Some((directory, cursor.position(directory)?)));
                 self.await_change(&request, &query.selection, &ends.collect(), time_left.min(MAX_QUIET)).await;
-                (pause, last_success) = (PAUSES.0, Instant::now());
+                (backoff, last_success) = (BACKOFF, Instant::now());
             } else if !has_more {
-                tokio::time::sleep(pause.min(time_left)).await;
-                pause = PAUSES.1.min(2 * pause);
+                tokio::time::sleep(backoff.advance().min(time_left)).await;
             }
         }
     }

@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt, stream};
+use starling_core::backoff::Backoff;
 use starling_core::fault::{self, Fault};
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
@@ -45,9 +46,9 @@ const QUICK_PAGE: Duration = Duration::from_millis(250);
 const BATCH: usize = 256;
 /// One batch is sent while another batch is confirmed.
 const PARALLEL_BATCHES: usize = 2;
-/// Pause between two deliveries to a target. Doubled after each failure, up to the maximum.
+/// Pause between two deliveries to a target. It grows after each failure.
 const MIN_INTERVAL: Duration = Duration::from_millis(250);
-const MAX_INTERVAL: Duration = Duration::from_secs(4);
+const BACKOFF: Backoff = Backoff::new(MIN_INTERVAL, Duration::from_secs(4));
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// A refused or unanswered object is sent again after this long.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
@@ -112,10 +113,10 @@ impl HintedHandoff {
     /// Delivers hints to all targets.
     pub async fn deliver_hints(self: Arc<Self>) {
         let (mut served, mut running) = (BTreeSet::new(), FuturesUnordered::new());
-        let mut intervals: BTreeMap<NodeId, Duration> = BTreeMap::new();
+        let mut intervals: BTreeMap<NodeId, Backoff> = BTreeMap::new();
         loop {
             for target in self.cluster.store.hints().into_keys().filter(|target| served.insert(*target)) {
-                let interval = intervals.remove(&target).unwrap_or(MIN_INTERVAL);
+                let interval = intervals.remove(&target).unwrap_or(BACKOFF);
                 running.push(self.serve_target(target, interval));
             }
             tokio::select! {
@@ -129,13 +130,13 @@ impl HintedHandoff {
     }
 
     /// Delivers to a target once and pauses. Returns the next pause.
-    async fn serve_target(&self, target: NodeId, interval: Duration) -> (NodeId, Duration) {
+    async fn serve_target(&self, target: NodeId, mut interval: Backoff) -> (NodeId, Backoff) {
         let delivered = self.deliver_to(target).await;
         if let Err(failure) = &delivered {
             tracing::debug!(%target, %failure, "handoff failed and will be repeated");
         }
-        tokio::time::sleep(interval).await;
-        (target, if delivered.is_ok() { MIN_INTERVAL } else { (interval * 2).min(MAX_INTERVAL) })
+        tokio::time::sleep(interval.advance()).await;
+        (target, if delivered.is_ok() { BACKOFF } else { interval })
     }
 
     async fn deliver_to(&self, target: NodeId) -> Result<(), Failure> {

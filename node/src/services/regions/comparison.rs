@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt as _, stream};
+use starling_core::backoff::Backoff;
 use starling_core::name::ObjectKey;
 use starling_core::region::{Descent, LastComparison, OfferKind, Undelivered};
 use starling_core::ring::Ring;
@@ -26,8 +27,8 @@ const GROUPS_AT_ONCE: usize = 2;
 const BRANCHES_PER_CALL: usize = 128;
 /// With a longer backlog, a comparison would mostly find what the log is about to ship.
 const TOLERATED_LAG: Duration = Duration::from_secs(2);
-/// The pause after a failed pass doubles up to this time.
-const MAX_BACKOFF: Duration = Duration::from_secs(16);
+/// The pauses after failed passes.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(16));
 
 /// The partitions of a group whose comparison has not succeeded.
 #[derive(Default)]
@@ -41,9 +42,9 @@ struct Failed {
 impl Sender {
     pub(super) async fn compare_regularly(&self) {
         let interval = self.cluster.config.anti_entropy_interval.saturating_mul(SLOWDOWN);
-        let (mut last_full, mut backoff, mut recorded) = (Instant::now(), Duration::ZERO, None);
+        let (mut last_full, mut pause, mut backoff, mut recorded) = (Instant::now(), Duration::ZERO, BACKOFF, None);
         loop {
-            tokio::time::sleep(backoff).await;
+            tokio::time::sleep(pause).await;
             self.remote.next_heartbeat().await;
             if self.ready_to_compare().is_some() {
                 drop(tokio::time::timeout(interval, self.wait_for_log()).await);
@@ -65,7 +66,7 @@ impl Sender {
             if is_complete && recorded.as_ref() != Some(&comparison) {
                 recorded = self.record(comparison).await;
             }
-            backoff = if is_complete { Duration::ZERO } else { (2 * backoff).clamp(MAX_BACKOFF / 64, MAX_BACKOFF) };
+            (pause, backoff) = if is_complete { (Duration::ZERO, BACKOFF) } else { (backoff.advance(), backoff) };
         }
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
+use starling_core::backoff::Backoff;
 use starling_proto::build_id;
 use starling_proto::trace::SpanKind;
 use tokio::time::{Instant, sleep_until};
@@ -23,8 +24,7 @@ const MAX_BATCH: usize = 2048;
 const INTERVAL: Duration = Duration::from_millis(500);
 /// A batch is dropped after this many attempts.
 const MAX_ATTEMPTS: u32 = 5;
-/// The pause after the first attempt. It doubles with each further one.
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), MAX_PAUSE);
 /// A longer `Retry-After` is cut to this.
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 
@@ -68,7 +68,7 @@ pub async fn export(telemetry: Arc<Telemetry>, Collector { address, url }: Colle
 
 impl Exporter {
     async fn deliver(&mut self, json: Bytes) -> anyhow::Result<Rejected> {
-        let mut attempt = 1;
+        let (mut attempt, mut backoff) = (1, BACKOFF);
         loop {
             sleep_until(self.not_before).await;
             let (error, retry_after) = match self.client.post(json.clone()).await {
@@ -76,7 +76,7 @@ impl Exporter {
                 Answer::Failed(error) => return Err(error),
                 Answer::NotNow { error, retry_after } => (error, retry_after),
             };
-            self.not_before = Instant::now() + pause(attempt, retry_after, rand::random_range(0.5..1.5));
+            self.not_before = Instant::now() + pause(&mut backoff, retry_after, rand::random_range(0.5..1.5));
             if attempt == MAX_ATTEMPTS {
                 return Err(error);
             }
@@ -86,9 +86,8 @@ impl Exporter {
 }
 
 /// The time to wait after an attempt. The jitter keeps the nodes of a cluster from all retrying at the same moment.
-fn pause(attempt: u32, retry_after: Option<Duration>, jitter: f64) -> Duration {
-    let backoff = (FIRST_PAUSE * 2_u32.pow(attempt - 1)).mul_f64(jitter);
-    backoff.max(retry_after.unwrap_or_default()).min(MAX_PAUSE)
+fn pause(backoff: &mut Backoff, retry_after: Option<Duration>, jitter: f64) -> Duration {
+    backoff.advance().mul_f64(jitter).max(retry_after.unwrap_or_default()).min(MAX_PAUSE)
 }
 
 /// An `ExportTraceServiceRequest`.
@@ -142,8 +141,9 @@ mod tests {
 
     #[test]
     fn pauses_double_and_are_as_long_as_the_collector_asks_up_to_a_limit() {
-        assert_eq!([1, 2, 3].map(|attempt| pause(attempt, None, 1.0).as_millis()), [500, 1000, 2000]);
-        let asked = |seconds| pause(2, Some(Duration::from_secs(seconds)), 1.0).as_secs();
-        assert_eq!([0, 3, u64::MAX].map(asked), [1, 3, 60]);
+        let mut backoff = BACKOFF;
+        assert_eq!([(); 3].map(|()| pause(&mut backoff, None, 1.0).as_millis()), [500, 1000, 2000]);
+        let asked = |seconds| pause(&mut backoff.clone(), Some(Duration::from_secs(seconds)), 1.0).as_secs();
+        assert_eq!([0, 5, u64::MAX].map(asked), [4, 5, 60]);
     }
 }
