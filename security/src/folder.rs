@@ -17,11 +17,11 @@ use starling_core::name::{NodeName, UserName};
 use starling_core::wall::WallTime;
 
 use crate::certificate::Certificate;
+use crate::durable_file::create_secret;
 use crate::folder::issue::{Issued, Signer};
 pub use crate::folder::stem::CertificateKind;
 use crate::folder::stem::Stem;
 use crate::pem::PemFile;
-use crate::secret_file::create_secret;
 use crate::{ClientFiles, NodeFiles, SecurityError};
 
 const DAY: u64 = 24 * 60 * 60;

@@ -11,6 +11,7 @@
 //! | dial another region | [`ClientTls::for_region`] |
 //! | make and renew certificates | [`Folder`] |
 //! | read and write secrets | [`read_secret`], [`write_secret`] |
+//! | replace any small file atomically | [`replace_file`] |
 //!
 //! Read `verifiers.rs` next for who is accepted, and `dialer.rs` for how a connection is opened.
 //!
@@ -21,6 +22,7 @@ mod certificate;
 mod client;
 mod configs;
 mod dialer;
+mod durable_file;
 mod error;
 mod folder;
 mod login_source;
@@ -35,11 +37,12 @@ mod verifiers;
 
 pub use client::{ClientFiles, ClientTls};
 pub use dialer::PlainText;
+pub use durable_file::{replace_file, write_secret};
 pub use error::SecurityError;
 pub use folder::{AUTHORITY_LIFETIME, CERTIFICATE_LIFETIME, CertificateInfo, CertificateKind, Folder};
 pub use login_source::LoginSource;
 pub use node::{CertificateInUse, CertificateRole, Handshake, HttpsFiles, NodeFiles, NodeTls, Port};
-pub use secret_file::{forbid_core_dumps, read_secret, read_secret_bytes, write_secret};
+pub use secret_file::{forbid_core_dumps, read_secret, read_secret_bytes};
 pub use sniff::sniff;
 pub use validity::{Urgency, Validity};
 pub use verifiers::{Certified, Subject};

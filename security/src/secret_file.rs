@@ -1,15 +1,14 @@
 //! Files that hold secrets: only their owner may read them, unless a container platform has mounted them.
 
-use std::fs::{self, File, Metadata, OpenOptions, Permissions};
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
+use std::fs::{self, File, Metadata};
+use std::io::{self, Read as _};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::Path;
 
 use rustix::process::{Resource, Rlimit, geteuid, setrlimit};
 use starling_core::secret::Secret;
 
 use crate::SecurityError;
-use crate::configs::random;
 use crate::error::quoted;
 
 /// Maximum size of a file with a secret, a key or certificates.
@@ -51,15 +50,6 @@ pub fn read_secret_bytes(path: &Path, limit: usize) -> Result<Vec<u8>, SecurityE
     read_at_most(file, path, limit)
 }
 
-/// Atomically replaces a file with a new file of mode 0600, and syncs the file and its directory.
-///
-/// # Errors
-///
-/// The directory cannot be written. The old file is then unchanged.
-pub fn write_secret(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    replace(path, bytes, None)
-}
-
 /// Keeps the keys in this process's memory out of core dumps.
 pub fn forbid_core_dumps() {
     if let Err(error) = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) }) {
@@ -75,49 +65,6 @@ pub fn forbid_core_dumps() {
 /// Reads a file whose mode does not matter.
 pub(crate) fn read_public(path: &Path) -> Result<Vec<u8>, SecurityError> {
     read_at_most(File::open(path).map_err(unreadable(path))?, path, MAX_FILE_BYTES)
-}
-
-/// Creates a file with mode 0600. Fails if the file exists.
-pub(crate) fn create_secret(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    create(path, bytes, None)?;
-    sync_directory_of(path)
-}
-
-/// The owner and the mode of a file that replaces another.
-#[derive(Clone, Copy)]
-pub(crate) struct Ownership {
-    user: u32,
-    group: u32,
-    mode: u32,
-}
-
-impl Ownership {
-    pub fn of_certificate(old: &Metadata) -> Ownership {
-        Ownership { user: old.uid(), group: old.gid(), mode: 0o600 | (old.mode() & 0o044) }
-    }
-
-    /// The ownership for a replaced key. The key stays group-readable only if root owns it and this process runs as
-    /// root.
-    pub fn of_key(old: &Metadata) -> Ownership {
-        let readers = if old.uid() == 0 && geteuid().is_root() { old.mode() & 0o040 } else { 0 };
-        Ownership { mode: 0o600 | readers, ..Ownership::of_certificate(old) }
-    }
-
-    fn apply_to(self, file: &File) -> io::Result<()> {
-        // Only root can change the owner of a file.
-        if geteuid().is_root() {
-            fchown(file, Some(self.user), Some(self.group))?;
-        }
-        file.set_permissions(Permissions::from_mode(self.mode))
-    }
-}
-
-/// As [`write_secret`], but with this owner and mode.
-pub(crate) fn replace(path: &Path, bytes: &[u8], ownership: Option<Ownership>) -> io::Result<()> {
-    let temporary = path.with_file_name(format!(".{:016x}.tmp", u64::from_be_bytes(random())));
-    create(&temporary, bytes, ownership)?;
-    fs::rename(&temporary, path).inspect_err(|_| drop(fs::remove_file(&temporary)))?;
-    sync_directory_of(path)
 }
 
 /// The text of a file in UTF-8, or in UTF-16 as Windows PowerShell writes it, without its byte order mark.
@@ -212,21 +159,10 @@ fn advice(path: &Path, kind: io::ErrorKind) -> Option<String> {
     }
 }
 
-fn create(path: &Path, bytes: &[u8], ownership: Option<Ownership>) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    let owned = ownership.map_or(Ok(()), |ownership| ownership.apply_to(&file));
-    let written = owned.and_then(|()| file.write_all(bytes)).and_then(|()| file.sync_all());
-    written.inspect_err(|_| drop(fs::remove_file(path)))
-}
-
-fn sync_directory_of(path: &Path) -> io::Result<()> {
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::write_secret;
 
     fn read(bytes: &[u8]) -> Result<String, String> {
         let directory = tempfile::tempdir().unwrap();

@@ -2,9 +2,8 @@
 //!
 //! The file is not in the target. It can name a key, and a restore may have no permission to write there.
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs;
+use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -38,9 +37,7 @@ impl Checkpoint {
 
     fn replace(&self, bytes: &[u8]) -> io::Result<()> {
         self.0.parent().map_or(Ok(()), fs::create_dir_all)?;
-        let new = self.0.with_added_extension(std::process::id().to_string());
-        OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?.write_all(bytes)?;
-        fs::rename(new, &self.0)
+        starling_security::write_secret(&self.0, bytes)
     }
 
     fn failed(&self, source: io::Error) -> BackupError {

@@ -27,7 +27,6 @@ use crate::forker::on_forker;
 use crate::launch::{Lifetime, detach};
 use crate::lock::ClusterLock;
 use crate::process::{Process, ProcessId};
-use crate::state::replace;
 use crate::view::absolute;
 use crate::{log, ports};
 
@@ -176,5 +175,5 @@ fn load<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, LocalError> {
 
 fn store(path: &Path, value: &impl Serialize) -> Result<(), LocalError> {
     let text = toml::to_string(value).expect("strings, numbers and tables can be written as TOML");
-    replace(path, &text).map_err(failed_to("write", path))
+    starling_security::replace_file(path, text.as_bytes()).map_err(failed_to("write", path))
 }

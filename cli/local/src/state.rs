@@ -1,7 +1,7 @@
 //! `cluster.toml`: the state of a cluster between two commands.
 
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -82,7 +82,7 @@ impl State {
     pub fn save(&self, dir: &Path) -> Result<(), LocalError> {
         let path = path_in(dir);
         let body = toml::to_string(self).expect("strings, numbers and tables can be written as TOML");
-        replace(&path, &format!("{HEADING}{body}")).map_err(failed_to("write", &path))
+        starling_security::replace_file(&path, format!("{HEADING}{body}").as_bytes()).map_err(failed_to("write", &path))
     }
 
     pub fn remove(dir: &Path) -> Result<(), LocalError> {
@@ -103,15 +103,6 @@ fn parse(text: &str, path: &Path) -> Result<State, LocalError> {
         return Err(LocalError::NewerFormat { path: path.to_owned(), found });
     }
     toml::from_str(text).map_err(malformed)
-}
-
-pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
-    let temporary = path.with_extension("toml.new");
-    let mut file = fs::File::create(&temporary)?;
-    file.write_all(text.as_bytes())?;
-    // Without this sync, a power failure after the rename can leave an empty file.
-    file.sync_all()?;
-    fs::rename(&temporary, path)
 }
 
 #[cfg(test)]

@@ -8,11 +8,11 @@ use std::fs::Metadata;
 use std::path::Path;
 use std::time::Duration;
 
+use crate::SecurityError;
 use crate::certificate::Certificate;
+use crate::durable_file::{self, Ownership, PRIVATE};
 use crate::folder::stem::Stem;
 use crate::folder::{CertificateInfo, Folder, issue, unwritable};
-use crate::secret_file::Ownership;
-use crate::{SecurityError, secret_file};
 
 impl Folder {
     /// Replaces the certificate `stem`, such as `node-n1`. A node or a client gets a new key, and keeps its name and
@@ -102,5 +102,6 @@ fn authority(text: &str) -> Result<Stem, SecurityError> {
 /// Replaces a file but keeps its owner and read permissions, so that a node can still read a file that root has
 /// renewed.
 fn replace(path: &Path, text: &str, ownership: fn(&Metadata) -> Ownership) -> Result<(), SecurityError> {
-    secret_file::replace(path, text.as_bytes(), path.metadata().ok().as_ref().map(ownership)).map_err(unwritable(path))
+    durable_file::replace(path, text.as_bytes(), PRIVATE, path.metadata().ok().as_ref().map(ownership))
+        .map_err(unwritable(path))
 }

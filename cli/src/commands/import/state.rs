@@ -106,9 +106,7 @@ impl StateFile {
             failures: checkpoint.failures.range(..=checkpoint.done).map(|(_, failure)| failure.clone()).collect(),
         };
         let text = toml::to_string(&saved).expect("strings, numbers and tables can be written as TOML");
-        let temporary = self.path.with_extension("new");
-        fs::write(&temporary, text)
-            .and_then(|()| fs::rename(&temporary, &self.path))
+        starling_security::replace_file(&self.path, text.as_bytes())
             .map_err(|error| Failure::io(format_args!("write {}", self.path.display()), &error))
     }
 

@@ -1,7 +1,7 @@
 //! The file of `--cursor-file`. It has the cursor on one line.
 
 use std::fs::{self, File, TryLockError};
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use rustix::io::{FdFlags, fcntl_setfd};
@@ -15,8 +15,6 @@ const MAX_TEXT_BYTES: usize = 2 * MAX_CURSOR_BYTES;
 
 pub struct CursorFile {
     path: PathBuf,
-    /// A new cursor is written here first, and then renamed.
-    temporary: PathBuf,
 }
 
 /// Keeps other consumers away from a cursor file. The commands of `--exec` inherit the lock. So a command that outlives a
@@ -30,11 +28,8 @@ impl CursorFile {
             return Err(Failure::usage(format!("the cursor file {} is not a regular file", path.display()))
                 .hint("name a file with --cursor-file; it need not exist yet"));
         }
-        let mut temporary = path.as_os_str().to_owned();
-        temporary.push(".tmp");
-        let file = CursorFile { path: path.to_owned(), temporary: temporary.into() };
-        // A running consumer may be using the temporary file.
-        let probe = file.temporary.with_added_extension(std::process::id().to_string());
+        let file = CursorFile { path: path.to_owned() };
+        let probe = path.with_added_extension(format!("tmp.{}", std::process::id()));
         match File::create(&probe).and_then(|_| fs::remove_file(&probe)) {
             Ok(()) => Ok(file),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -83,14 +78,8 @@ impl CursorFile {
 
     /// Replaces the file atomically.
     pub fn write(&self, cursor: &Cursor) -> Result<(), Failure> {
-        let replace = || -> io::Result<()> {
-            let mut file = File::create(&self.temporary)?;
-            file.write_all(format!("{cursor}\n").as_bytes())?;
-            // Without this sync, a power failure after the rename can leave an empty file.
-            file.sync_data()?;
-            fs::rename(&self.temporary, &self.path)
-        };
-        replace().map_err(|error| self.cannot("write", &error))
+        starling_security::replace_file(&self.path, format!("{cursor}\n").as_bytes())
+            .map_err(|error| self.cannot("write", &error))
     }
 
     fn cannot(&self, verb: &str, error: &io::Error) -> Failure {
