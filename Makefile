@@ -12,7 +12,7 @@ PROGRAMS = --workspace --bin starling --bin starling-node
 SIMULATOR = --profile simulation --package starling-simulation
 # Optimised binaries report the last commit that has changed their sources, so other commits compile nothing.
 SOURCES = Cargo.toml Cargo.lock .cargo admin benches/load chaos cli client core gossip node proto security storage \
-	':!*.md' ':!*/tests/*' ':!*/tests.rs' ':!*/examples/*'
+	':!*.md' ':!*/tests/*' ':!*/examples/*'
 STARLING_COMMIT ?= $(shell git log -1 --abbrev=12 --format=%h -- $(SOURCES) 2>/dev/null)
 OPTIMISED = STARLING_COMMIT=$(STARLING_COMMIT) cargo build --package starling-cli --package starling-node
 SEEDS ?= 1000
@@ -157,10 +157,9 @@ mutants: setup   ## Which small changes of the code does no test notice? [FILES=
 	cargo run --quiet --locked --manifest-path tests/mutants/Cargo.toml --target-dir target/mutants/tool -- \
 		--seeds $(SEEDS) $(if $(AGAIN),--again) $(FILES)
 
-bench: setup     ## Starling beside a bare cluster, one RocksDB, etcd and Valkey: an hour, writes docs/reference/performance.md
-	cargo build --release --package starling-cli --package starling-node --package starling-baseline
-	target/release/starling-baseline compare --rounds 7 --seconds 1.5 --open \
-		--scenarios bulk,peers,steady,feed,backup,counter,strict,regions,growth,faults,large --write docs/reference/performance.md
+bench: setup     ## Starling beside etcd and Valkey: an hour, writes docs/reference/performance.md and its charts
+	$(OPTIMISED) --release --package starling-baseline
+	target/release/starling-baseline run --write docs/reference/performance.md
 
 microbench: setup ## Single steps, such as a synced commit, each beside its lower bound
 	cargo bench --workspace

@@ -84,7 +84,7 @@ fn every_test_that_repeats_a_measurement_exists() {
     let files = folders.iter().flat_map(|folder| std::fs::read_dir(folder).unwrap()).map(|entry| entry.unwrap().path());
     let files = files.filter(|path| path.extension().is_some_and(|extension| extension == "rs"));
     let sources: String = files.map(|path| std::fs::read_to_string(path).unwrap()).collect();
-    let commands = include_str!("../../docs/reference/performance.md").split("test(").skip(1);
+    let commands = include_str!("../../benches/README.md").split("test(").skip(1);
     for name in commands.filter_map(|rest| Some(rest.split_once(')')?.0)) {
         assert!(sources.contains(&format!("fn {name}")), "no test is named {name}");
     }

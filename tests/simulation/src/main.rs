@@ -2,7 +2,7 @@
 //!
 //! Real nodes and real clients run on a simulated network, disk and clock while faults are injected. Two components
 //! look for broken promises. The witness sees every disk and every message at each step, and the checker sees only what
-//! clients saw. `docs/reference/simulator.md` lists what they check.
+//! clients saw. `docs/internals/simulator.md` lists what they check.
 //!
 //! Where to read next: [`scenario`] (which faults happen, and when), [`run`] (the steps of a run), [`workload`] (the clients),
 //! [`availability`] (which requests must succeed), [`witness`] (the invariants), `kernel` (simulated time, network and

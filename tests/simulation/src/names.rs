@@ -1,4 +1,4 @@
-//! Short names for hosts, ids, clocks and objects, as the transcript prints them. `docs/reference/simulator.md` explains the notation.
+//! Short names for hosts, ids, clocks and objects, as the transcript prints them. `docs/internals/simulator.md` explains the notation.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};

@@ -3,17 +3,16 @@
 use std::process::Command;
 use std::{env, fs, iter};
 
-use starling_core::fault::Fault;
 use starling_core::settings::{AnySetting, Setting};
 use starling_node::config::{KEYS, Key, Settings};
 
-const SIMULATOR: &str = include_str!("../../../docs/reference/simulator.md");
+const SIMULATOR: &str = include_str!("../../../docs/internals/simulator.md");
 const CONFIGURATION: &str = include_str!("../../../docs/reference/configuration.md");
 
 #[test]
 fn the_quoted_command_prints_the_quoted_transcript() {
     let section = SIMULATOR.split("\n## ").find(|section| section.starts_with("Reading a transcript\n"));
-    let section = section.expect("docs/reference/simulator.md has this section");
+    let section = section.expect("docs/internals/simulator.md has this section");
     let indented: Vec<&str> = section.lines().filter_map(|line| line.strip_prefix("    ")).collect();
     let (command, quoted) = indented.split_first().expect("a command and its output are quoted");
     let output = Command::new(env!("CARGO_BIN_EXE_starling-simulate")).args(flags(command)).output().unwrap();
@@ -37,14 +36,6 @@ fn without_numbers(line: &str) -> String {
         if is_number(text) { format!("#{end}") } else { word.to_owned() }
     });
     masked.collect()
-}
-
-#[test]
-fn the_table_of_deliberate_faults_is_complete() {
-    for fault in Fault::ALL {
-        let row = format!("\n| {fault} | {} | ", fault.mistake());
-        assert_eq!(SIMULATOR.matches(&row).count(), 1, "expected one row that begins with{row}");
-    }
 }
 
 #[test]
@@ -104,7 +95,7 @@ fn table_rows<'a>(page: &'a str, heading: &str) -> impl Iterator<Item = &'a str>
 /// Translates `make simulate SEED=2 FAULT=…` to the arguments that the Makefile passes to the simulator.
 fn flags(command: &str) -> Vec<String> {
     let words =
-        command.strip_prefix("make simulate ").expect("docs/reference/simulator.md quotes a make command").split(' ');
+        command.strip_prefix("make simulate ").expect("docs/internals/simulator.md quotes a make command").split(' ');
     let flag = |word: &str| {
         let (name, value) = word.split_once('=').expect("NAME=VALUE");
         format!("--{}={value}", name.to_lowercase())

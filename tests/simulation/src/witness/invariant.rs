@@ -1,4 +1,4 @@
-//! The invariants, with the numbers that `docs/reference/simulator.md` gives them.
+//! The invariants, with the numbers that `docs/internals/simulator.md` gives them.
 
 /// What must hold at every moment of a run. [`Invariant::claim`] says it in words.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
