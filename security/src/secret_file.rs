@@ -1,6 +1,6 @@
 //! Files that hold secrets: only their owner may read them, unless a container platform has mounted them.
 
-use std::fs::{self, File, Metadata};
+use std::fs::{File, Metadata};
 use std::io::{self, Read as _};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::Path;
@@ -161,6 +161,9 @@ fn advice(path: &Path, kind: io::ErrorKind) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt as _;
+
     use super::*;
     use crate::write_secret;
 
