@@ -116,11 +116,11 @@ interop: test-binaries ## The clients for Python and JavaScript, the dashboard i
 	scripts/with-tools --interop scripts/interop $(if $(ONLY),-k $(ONLY))
 
 simulation: test-binaries ## What CI simulates: the same seeds twice, broken builds, many seeds
-	target/debug/starling-simulate twice --seeds 20
+	target/debug/starling-simulate twice --seeds 5
 	target/debug/starling-simulate trial --quick --searches 1 --first 200001 --seeds 400
-	target/debug/starling-simulate campaign --seeds 200
+	target/debug/starling-simulate campaign --seeds 50
 	target/debug/starling-simulate twice --regions --seeds 1
-	target/debug/starling-simulate campaign --regions --seeds 6
+	target/debug/starling-simulate campaign --regions --seeds 3
 
 simulate:        ## Whole clusters in simulated time: SEEDS=1000 [FIRST=1 LOG=FILE], or SEED=1 [TRACE=1|all KEY=carts/k0 SMALLER=FLAGS]; [FAULT=NAME]
 ifdef SEED
@@ -142,7 +142,10 @@ doc: setup       ## Doc tests, and docs without warnings
 reference: setup-test ## Rewrite the generated pages of docs/reference from the code
 	STARLING_UPDATE_DOCS=1 cargo nextest run --workspace -E 'test(/reference_is_current$$/)'
 
-soak: setup-test ## The long variants of the process tests
+soak: setup-test test-binaries ## The long variants of the simulation and of the process tests
+	target/debug/starling-simulate twice --seeds 20
+	target/debug/starling-simulate campaign --seeds 200
+	target/debug/starling-simulate campaign --regions --seeds 20
 	STARLING_SOAK=1 cargo nextest run --workspace --profile soak -E 'package(starling-tests)' --no-capture
 
 fuzz:            ## Random bytes for what reads bytes: SECONDS=60 each (a nightly compiler, and cargo-fuzz)
