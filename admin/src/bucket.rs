@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use schemars::JsonSchema;
 use serde::Serialize;
+use starling_core::bucket_type::Values;
 use starling_core::layout::Layout;
 use starling_core::name::BucketName;
 use starling_core::object::SiblingMode;
@@ -61,6 +62,9 @@ pub struct BucketSetting {
     pub set_at: String,
     /// The node that took the change; `null` if that node has left, or has another directory now.
     pub set_on: Option<String>,
+    /// Why the value has no effect on a bucket of this type; absent if the setting applies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ignored_because: Option<&'static str>,
 }
 
 impl Declared for BucketsReport {
@@ -99,14 +103,19 @@ impl BucketReport {
             value: register.text.clone(),
             set_at: moment(register.version.at),
             set_on: names.directory(register.version.by),
+            ignored_because: register.text.as_ref().and_then(|_| bucket.properties().why_ignored(name.parse().ok()?)),
         });
         let (replicas, mode) = (layout.replicas_of(bucket).get(), layout.rules(bucket).mode);
         let feed = registers.and_then(|registers| registers.get(AnySetting::FEED));
-        let of_type = if bucket.is_strict() { "none" } else { "merge" };
+        let siblings = match bucket.properties().values {
+            Values::Siblings => mode.flag(),
+            Values::Merged(_) => "merge",
+            Values::Register | Values::Lock => "none",
+        };
         BucketReport {
             bucket: NamedBucket::of(bucket),
             own_rules: layout.buckets().contains_key(bucket),
-            rules: Rules { replicas, siblings: if bucket.is_typed() { of_type } else { mode.flag() } },
+            rules: Rules { replicas, siblings },
             feed: feed.is_some_and(|register| register.text.as_deref() == Some("on")),
             settings: settings.collect(),
         }

@@ -4,6 +4,7 @@ use std::fmt;
 
 use schemars::JsonSchema;
 use serde::Serialize;
+use starling_core::bucket_type::TypeProperties;
 use starling_core::name::{BucketName, BucketType, ObjectKey};
 
 use crate::blob::Blob;
@@ -13,18 +14,22 @@ use crate::blob::Blob;
 pub struct NamedBucket {
     #[serde(rename = "bucket")]
     pub name: String,
-    /// `counters`, `sets`, `maps`, `strict` or `locks`; absent for a bucket of plain values.
+    #[schemars(with = "Option<String>", description = describe_type_field())]
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub bucket_type: Option<&'static str>,
+    pub bucket_type: Option<BucketType>,
 }
 
 impl NamedBucket {
     pub fn of(bucket: &BucketName) -> NamedBucket {
-        NamedBucket { name: bucket.to_string(), bucket_type: bucket.is_typed().then(|| bucket.bucket_type().as_str()) }
+        NamedBucket { name: bucket.to_string(), bucket_type: bucket.explicit_type() }
     }
 
     pub fn plain(name: &str) -> NamedBucket {
         NamedBucket { name: name.to_owned(), bucket_type: None }
+    }
+
+    pub fn properties(&self) -> &'static TypeProperties {
+        self.bucket_type.unwrap_or_default().properties()
     }
 }
 
@@ -36,15 +41,25 @@ impl fmt::Display for NamedBucket {
     }
 }
 
+/// The description of a field `bucket_type` in a JSON schema.
+pub fn describe_type_field() -> String {
+    let types = BucketType::choices(|row| row.name != BucketType::Default.as_str());
+    format!("{types}; absent for a bucket of plain values.")
+}
+
 /// A command for a key that can be pasted into a shell: `starling get carts alice`, or `starling maps get carts alice`.
 /// For a lock, the command is always `starling lock show`.
 pub fn key_command(verb: &str, key: &ObjectKey) -> String {
     let (bucket, key) = (key.bucket(), Blob(key.key().clone()).shell_word());
-    if bucket.bucket_type() == BucketType::Locks {
-        return format!("starling lock show {key} --bucket {}", Blob::of_text(bucket.as_str()).shell_word());
+    let name = Blob::of_text(bucket.as_str()).shell_word();
+    match (bucket.properties().command, bucket.explicit_type()) {
+        (Some(command), _) if bucket.properties().holds_locks() => {
+            format!("starling {command} show {key} --bucket {name}")
+        }
+        (Some(command), _) => format!("starling {command} {verb} {name} {key}"),
+        (None, Some(bucket_type)) => format!("starling {verb} --type {bucket_type} {name} {key}"),
+        (None, None) => format!("starling {verb} {name} {key}"),
     }
-    let verb = if bucket.is_typed() { format!("{} {verb}", bucket.bucket_type()) } else { verb.to_owned() };
-    format!("starling {verb} {} {key}", Blob::of_text(bucket.as_str()).shell_word())
 }
 
 /// The advice for an application that does not want to resolve siblings.

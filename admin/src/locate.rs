@@ -3,7 +3,6 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 use starling_core::clock::{Clock, History};
-use starling_core::datatype::DataType;
 use starling_core::ids::NodeId;
 use starling_core::kind::ValueKind;
 use starling_core::layout::Layout;
@@ -114,14 +113,13 @@ impl LocateReport {
         let preference = &location.preference;
         let primaries = preference.primaries().iter().map(|node| replica(node, "primary"));
         let fallbacks = preference.fallbacks().iter().map(|node| replica(node, "fallback"));
-        let unmerged = if key.bucket().is_strict() { ValueKind::Strict } else { location.mode.into() };
         LocateReport {
             bucket: NamedBucket::of(key.bucket()),
             key: Blob(key.key().clone()),
             token: location.token.to_string(),
             partition: preference.partition().0,
             partitions: layout.partitions().get(),
-            mode: DataType::of(key.bucket().bucket_type()).map_or(unmerged, ValueKind::Typed).name(),
+            mode: ValueKind::of_values(key.bucket().properties().values, location.mode).name(),
             replicas: primaries.chain(fallbacks).collect(),
         }
     }

@@ -10,6 +10,7 @@ use starling_proto::control::call;
 use starling_proto::region::{LinkStatus, RegionsStatus};
 
 use crate::SilentNode;
+use crate::bucket_names::NamedBucket;
 use crate::declaration::{Declaration, Declared, NoCluster, Surveyed, Viewer};
 use crate::probe::STATUS_LIMIT;
 use crate::survey::{NodeAddress, Replies, Survey};
@@ -93,6 +94,8 @@ pub enum LinkState {
 pub struct RegionFill {
     /// The buckets that this region refuses until they are filled, for people.
     pub buckets: Vec<String>,
+    /// `buckets`, with each name and type in separate fields.
+    pub bucket_refs: Vec<NamedBucket>,
     /// The partitions that have arrived, or `null` if that is not known.
     pub filled: Option<u32>,
     /// The number of all partitions.
@@ -223,16 +226,19 @@ impl RegionFill {
     /// `filling carts, orders (3 of 64 partitions)`.
     pub fn describe(&self) -> String {
         const MAX_NAMED: usize = 5;
-        let RegionFill { buckets, filled, partitions } = self;
+        let RegionFill { buckets, filled, partitions, .. } = self;
         let buckets = if buckets.len() > MAX_NAMED { plural(buckets.len(), "bucket") } else { buckets.join(", ") };
         let progress = filled.map(|filled| format!(" ({filled} of {partitions} partitions)"));
         format!("filling {buckets}{}", progress.unwrap_or_default())
     }
 
     fn of(parts: &[&LinkStatus], partitions: u32) -> Option<RegionFill> {
-        let buckets = distinct(parts.iter().flat_map(|part| &part.link.filling).map(BucketName::label));
+        let filling = parts.iter().flat_map(|part| &part.link.filling);
+        let by_label: BTreeSet<(String, &BucketName)> = filling.map(|bucket| (bucket.label(), bucket)).collect();
+        let (buckets, bucket_refs): (Vec<_>, _) =
+            by_label.into_iter().map(|(label, bucket)| (label, NamedBucket::of(bucket))).unzip();
         let filled = parts.iter().filter_map(|part| part.filled).max();
-        (!buckets.is_empty()).then_some(RegionFill { buckets, filled, partitions })
+        (!buckets.is_empty()).then_some(RegionFill { buckets, bucket_refs, filled, partitions })
     }
 }
 

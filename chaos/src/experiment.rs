@@ -169,7 +169,7 @@ impl Experiment {
         if self.last_write_wins && self.target != Target::Own {
             return Err(InvalidExperiment::LastWriteWinsNeedsOwnNodes);
         }
-        if self.last_write_wins && self.workload.bucket_type() != BucketType::Default {
+        if self.last_write_wins && !self.workload.bucket_type().properties().has_siblings() {
             return Err(InvalidExperiment::LastWriteWinsNeedsPlainValues(self.workload));
         }
         let requests = u64::from(self.rate).saturating_mul(self.duration_ms) / 1000;

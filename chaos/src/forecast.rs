@@ -34,7 +34,7 @@ pub struct LiveNode {
 impl LiveNode {
     /// A node that lacks data does not vote on strict keys.
     fn accepts_writes_of(&self, key: &ObjectKey) -> bool {
-        !(self.is_full || (self.lacks_data && key.bucket().is_strict()))
+        !(self.is_full || (self.lacks_data && key.bucket().properties().uses_paxos()))
     }
 }
 
@@ -77,7 +77,7 @@ impl Forecast {
             })
         });
         // A read of a strict key writes the value back if the replicas differ, as they do after a failed write.
-        let is_strict = keys.iter().any(|key| key.bucket().is_strict());
+        let is_strict = keys.iter().any(|key| key.bucket().properties().uses_paxos());
         Forecast { reads: if is_strict { reads.min(writes) } else { reads }, writes }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use starling_client::Error;
-use starling_core::name::{BucketName, BucketType, ObjectKey};
+use starling_core::name::{BucketName, ObjectKey};
 use starling_proto::build_id;
 use starling_recorder::{Convergence, Recorder, StrictWorkload, VerdictError, retry_until};
 use tokio::time::{MissedTickBehavior, interval, sleep_until};
@@ -288,7 +288,7 @@ impl<'a> Run<'a> {
         let (locks, strict) = (client.locks(self.bucket.as_str())?, self.recorder.strict_workload());
         let strict_keys: Vec<ObjectKey> = strict.iter().flat_map(StrictWorkload::keys).collect();
         for key in self.recorder.keys().into_iter().chain(strict_keys) {
-            if key.bucket().bucket_type() == BucketType::Locks {
+            if key.bucket().properties().holds_locks() {
                 // Only a released lock can be deleted.
                 let guard = locks.lock(key.key().clone()).await.map_err(Error::into_details)?;
                 guard.release().await.map_err(Error::into_details)?;

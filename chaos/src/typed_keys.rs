@@ -27,7 +27,7 @@ struct Slot {
 impl TypedKeys {
     /// None for a bucket of plain values.
     pub fn of(bucket: &BucketName) -> Option<TypedKeys> {
-        let data_type = DataType::of(bucket.bucket_type())?;
+        let data_type = bucket.properties().data_type()?;
         Some(TypedKeys { bucket: bucket.clone(), data_type, slots: Mutex::default() })
     }
 

@@ -108,7 +108,7 @@ impl Failover {
 impl Bucket {
     pub(crate) fn fails_over(&self) -> bool {
         let Some(failover) = &self.client.failover else { return false };
-        !self.name.is_strict() && failover.buckets.iter().any(|pattern| pattern.matches(&self.name))
+        self.name.properties().is_linked && failover.buckets.iter().any(|pattern| pattern.matches(&self.name))
     }
 
     /// Calls `send` with this bucket in one region after another, and with the time limit for that region. Also returns the

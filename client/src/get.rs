@@ -169,7 +169,7 @@ impl Get {
         let timeout = self.timeout;
         let (client, get) = self.into_request()?;
         let context = client.request(Target::Key(get.key.clone()), Access::Read, timeout);
-        let is_strict = get.key.bucket().is_strict();
+        let is_strict = get.key.bucket().properties().uses_paxos();
         let call = move |node: Connection, context| {
             let get = get.clone();
             async move { node.get(context, get).await }

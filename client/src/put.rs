@@ -132,7 +132,7 @@ struct PendingWrite {
 
 impl PendingWrite {
     fn new(bucket: Bucket, key: Bytes, value: Value) -> PendingWrite {
-        let is_strict = bucket.name.is_strict();
+        let is_dated = bucket.name.properties().dates_requests();
         PendingWrite {
             timeout: bucket.client.timeout,
             bucket,
@@ -141,11 +141,11 @@ impl PendingWrite {
             ttl: Ttl::BucketDefault,
             context: None,
             condition: None,
-            request: if is_strict { OnceLock::new() } else { RequestId(rand::random()).into() },
+            request: if is_dated { OnceLock::new() } else { RequestId(rand::random()).into() },
             w: Level::Default,
             pw: Level::Default,
             r: Level::Default,
-            options: PutOptions { first_attempt: is_strict, ..PutOptions::default() },
+            options: PutOptions { first_attempt: is_dated, ..PutOptions::default() },
             batcher: None,
         }
     }
@@ -158,7 +158,7 @@ impl PendingWrite {
         let timeout = self.timeout;
         let (client, put) = self.into_request()?;
         // Only a dated id makes the refusal of a retry final. A write with any other id is retried like a plain write.
-        if put.key.bucket().is_strict() && put.request_id.date().is_some() {
+        if put.key.bucket().properties().dates_requests() && put.request_id.date().is_some() {
             return Box::pin(send_strict(client, put, timeout)).await;
         }
         let (context, request) = (client.write_request(target_of(&put), &put, timeout), put.request_id);
@@ -177,7 +177,7 @@ impl PendingWrite {
 
     fn send_with_failover(self, batcher: Option<Batcher>) -> BoxFuture<'static, Result<Stored, Error>> {
         // The put of a whole counter can act as an increment, so it could count twice in two regions.
-        let may_add = self.bucket.name.is_mergeable() && self.value != Value::Tombstone;
+        let may_add = self.bucket.name.properties().has_entries() && self.value != Value::Tombstone;
         let kind = if may_add { RequestKind::Increment } else { RequestKind::Write };
         let (bucket, timeout) = (self.bucket.clone(), self.timeout);
         let send = move |bucket: Bucket, timeout: Duration| {

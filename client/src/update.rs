@@ -8,7 +8,7 @@ use starling_core::metadata::{CONTENT_ENCODING, CONTENT_TYPE};
 use starling_proto::deadline_in;
 
 use crate::error::invalid;
-use crate::{Bucket, BucketType, ClientError, Error, ErrorKind, Fetched, Metadata, Stored};
+use crate::{Bucket, ClientError, Error, ErrorKind, Fetched, Metadata, Stored};
 
 /// The pauses after the conflicts of an update.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(4), Duration::from_millis(250));
@@ -58,7 +58,7 @@ impl Bucket {
         mut change: impl FnMut(&Fetched) -> Result<Bytes, Error>,
     ) -> Result<Stored, Error> {
         let bucket_type = self.name.bucket_type();
-        if self.name.is_mergeable() || bucket_type == BucketType::Locks {
+        if !bucket_type.properties().has_opaque_values() {
             return Err(
                 invalid(format!("`update` needs a plain or a strict bucket: use `Client::{bucket_type}`")).into()
             );

@@ -32,6 +32,21 @@ pub mod stamp {
 }
 
 #[doc(hidden)]
+impl BucketName {
+    pub fn is_typed(&self) -> bool {
+        self.explicit_type().is_some()
+    }
+
+    pub fn is_mergeable(&self) -> bool {
+        self.properties().has_entries()
+    }
+
+    pub fn is_strict(&self) -> bool {
+        self.properties().uses_paxos()
+    }
+}
+
+#[doc(hidden)]
 impl Run {
     pub fn is_of_another_line(&self, known: &Run) -> bool {
         self.has_forked_from(known)

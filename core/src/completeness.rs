@@ -35,7 +35,7 @@ impl<'a> WriteQuorums<'a> {
         partitions: RangeInclusive<Partition>,
     ) -> WriteQuorums<'a> {
         let mut all = WriteQuorums { layout, partitions, quorums: Vec::new() };
-        if !bucket.is_strict() {
+        if !bucket.properties().uses_paxos() {
             all.add(layout.replicas_of(bucket), &settings.of(bucket));
         }
         all
@@ -43,7 +43,7 @@ impl<'a> WriteQuorums<'a> {
 
     /// For all buckets of a type, including the buckets that have no keys yet.
     pub fn of_type(layout: &'a Layout, settings: &Settings, bucket_type: BucketType) -> WriteQuorums<'a> {
-        if matches!(bucket_type, BucketType::Strict | BucketType::Locks) {
+        if bucket_type.properties().uses_paxos() {
             return WriteQuorums { layout, partitions: WriteQuorums::ALL_PARTITIONS, quorums: Vec::new() };
         }
         WriteQuorums::of_buckets(layout, settings, |bucket| bucket.bucket_type() == bucket_type)
@@ -57,8 +57,9 @@ impl<'a> WriteQuorums<'a> {
     ) -> WriteQuorums<'a> {
         let mut all = WriteQuorums { layout, partitions: WriteQuorums::ALL_PARTITIONS, quorums: Vec::new() };
         all.add(layout.replicas().at_most(layout.members().len()), &BucketSettings::default());
-        let configured = layout.buckets().keys().chain(settings.buckets().map(|(bucket, _)| bucket));
-        for bucket in configured.filter(|bucket| is_selected(bucket) && !bucket.is_strict()) {
+        let with_rules: Vec<BucketName> = layout.buckets().keys().flat_map(BucketName::sharing_rules).collect();
+        let configured = with_rules.iter().chain(settings.buckets().map(|(bucket, _)| bucket));
+        for bucket in configured.filter(|bucket| is_selected(bucket) && !bucket.properties().uses_paxos()) {
             all.add(layout.replicas_of(bucket), &settings.of(bucket));
         }
         all

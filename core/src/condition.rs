@@ -49,6 +49,18 @@ pub struct RequestIdentity {
     pub value_hash: ValueHash,
 }
 
+impl RequestIdentity {
+    /// Whether `found` shows an earlier attempt of this write (R7). Such a write must not be judged by `found` again: its
+    /// condition could fail because of its own effect, and a delete would get a context that covers later values.
+    pub fn is_repeated_in(self, found: &Object, kind: ValueKind) -> bool {
+        found.traces_of(self.request).any(|trace| match kind {
+            // Entries have hashes of their own, which the coordinator compares.
+            ValueKind::Typed(_) => true,
+            ValueKind::Siblings | ValueKind::LastWriteWins | ValueKind::Strict => trace.value_hash == self.value_hash,
+        })
+    }
+}
+
 impl Condition {
     /// Checks the condition on `found`, the result of the read before the write. Returns the condition that the
     /// coordinator then has to check on its own copy. Returns `None` for a retry of a write that was already carried
@@ -65,7 +77,9 @@ impl Condition {
         kind: impl Into<ValueKind>,
         now: WallTime,
     ) -> Result<Option<Condition>, ConditionNotMet> {
-        let is_repeated = found.traces_of(asked.request).any(|trace| trace.value_hash == asked.value_hash);
+        let kind = kind.into();
+        // A typed key has no conditions, so its coordinator has to see this one, and refuse it.
+        let is_repeated = !matches!(kind, ValueKind::Typed(_)) && asked.is_repeated_in(found, kind);
         if is_repeated { Ok(None) } else { self.check(found, seen, kind, now).map(|()| Some(self)) }
     }
 
@@ -85,5 +99,34 @@ impl Condition {
             Condition::Unchanged => seen.clock.covers_all(copy.clock()),
         };
         if met { Ok(()) } else { Err(ConditionNotMet { condition: self }) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clock::{Dot, History};
+    use crate::datatype::DataType;
+    use crate::hlc::Hlc;
+    use crate::ids::{Birth, DirectoryId};
+    use crate::metadata::Metadata;
+    use crate::object::{Sibling, Value};
+
+    #[test]
+    fn a_repeated_delete_is_recognised_after_a_later_write_has_replaced_its_tombstone() {
+        let (mut found, history) = (Object::default(), History { directory: DirectoryId(1), birth: Birth(1) });
+        let later = Value::new("later".into(), None, Metadata::default());
+        for (counter, value) in [(1, Value::Tombstone), (2, later)] {
+            let (dot, request) = (Dot { history, counter }, RequestId(counter.into()));
+            found.supersede(
+                &found.seen(),
+                Sibling { dot, stamp: Hlc::default(), request, value_hash: value.hash(), value },
+            );
+        }
+        let deletes =
+            [1, 2, 3].map(|id| RequestIdentity { request: RequestId(id), value_hash: Value::Tombstone.hash() });
+        let repeated = |kind| deletes.map(|delete| delete.is_repeated_in(&found, kind));
+        assert_eq!(repeated(ValueKind::Siblings), [true, false, false]);
+        assert_eq!(repeated(ValueKind::Typed(DataType::Set)), [true, true, false]);
     }
 }

@@ -15,7 +15,7 @@ use crate::kind::SiblingMode;
 use crate::name::{BucketName, NodeName, ObjectKey, Zone};
 use crate::preference::PreferenceList;
 use crate::quorum::ReplicaCount;
-use crate::token::{Partition, PartitionCount, Token};
+use crate::token::{Partition, PartitionCount};
 use crate::{codec, placement};
 
 /// Longest encoded layout that is decoded. There is room for 32768 partitions with 7 replicas, a thousand members and
@@ -287,7 +287,7 @@ impl Layout {
     }
 
     pub fn rules(&self, bucket: &BucketName) -> BucketRules {
-        self.buckets.get(bucket).copied().unwrap_or_default()
+        self.buckets.get(&*bucket.rules_owner()).copied().unwrap_or_default()
     }
 
     /// The number of replicas of this bucket's objects, limited to the number of members.
@@ -297,7 +297,7 @@ impl Layout {
     }
 
     pub fn partition_of(&self, key: &ObjectKey) -> Partition {
-        self.partitions.partition_of(Token::of(key))
+        self.partitions.place(key)
     }
 
     /// The primaries of a partition for objects with this many replicas, in order of preference.

@@ -13,6 +13,7 @@
 //! - a write: [`put`] → [`coordinate`] → [`replica`]; a read: [`agreement`] and [`get`]; when they succeed: [`quorum`];
 //!   who coordinates a write: [`write_routing`];
 //! - versions: [`clock`] → [`object`], with [`context`], [`dot_generator`], [`request`] and [`condition`] beside them;
+//! - what each bucket type is: [`bucket_type`];
 //! - how a write applies and what a reader sees, for each kind of value: [`kind`]; counters, sets and maps: [`datatype`];
 //! - where a key lives: [`token`] → [`layout`] → [`preference`] (placement: `placement.rs`);
 //! - changes of the ring: [`change`] → [`ring`] → [`transition`]; the members agree on them with [`paxos`];
@@ -29,8 +30,9 @@
 
 pub mod access;
 pub mod agreement;
-pub mod backoff;
 mod attempt;
+pub mod backoff;
+pub mod bucket_type;
 pub mod change;
 pub mod clock;
 pub mod codec;

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
 
-pub use self::bucket::{BucketName, BucketType, UnknownBucketType};
+pub use self::bucket::BucketName;
+pub use crate::bucket_type::{BucketType, UnknownBucketType};
 use crate::token::Token;
 
 /// Longest name of a node or a zone, in bytes (a DNS label's limit, RFC 1035 section 2.3.4).

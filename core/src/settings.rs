@@ -307,11 +307,22 @@ impl Settings {
         self.0.get(bucket)
     }
 
-    /// The settings of a bucket. Values that only a newer build can parse are ignored.
+    /// The stored settings of a bucket. Values that only a newer build can parse are ignored.
     pub fn of(&self, bucket: &BucketName) -> BucketSettings {
+        self.parse(bucket, |_| true)
+    }
+
+    /// The settings that requests use: those that suit the bucket's type.
+    pub fn in_effect(&self, bucket: &BucketName) -> BucketSettings {
+        self.parse(bucket, |setting| bucket.properties().why_ignored(setting).is_none())
+    }
+
+    fn parse(&self, bucket: &BucketName, is_wanted: impl Fn(Setting) -> bool) -> BucketSettings {
         let mut settings = BucketSettings::default();
         for (name, register) in self.0.get(bucket).into_iter().flatten() {
-            if let (Ok(setting), Some(text)) = (name.parse(), &register.text) {
+            if let (Ok(setting), Some(text)) = (name.parse(), &register.text)
+                && is_wanted(setting)
+            {
                 drop(settings.read(setting, text));
             }
         }

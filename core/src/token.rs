@@ -9,6 +9,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
 
+use crate::bucket_type::KeyPlacement;
 use crate::name::{BucketName, ObjectKey};
 
 /// A position on the ring of 64-bit hashes.
@@ -68,6 +69,13 @@ impl PartitionCount {
 
     pub fn get(self) -> u32 {
         self.0
+    }
+
+    /// The partition of a key, by the placement of its bucket type.
+    pub fn place(self, key: &ObjectKey) -> Partition {
+        match key.bucket().properties().placement {
+            KeyPlacement::WholeKey => self.partition_of(Token::of(key)),
+        }
     }
 
     /// The partition of a token: its highest log2(Q) bits.

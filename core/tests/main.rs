@@ -2,6 +2,7 @@
 
 mod access;
 mod agreement;
+mod bucket_types;
 mod causality;
 mod change;
 mod compat;

@@ -1,16 +1,26 @@
 // A bucket is identified by its name and its type. Buckets of different types may have the same name.
 
+import { TYPES } from "./bucket-types.js";
+
 /** @typedef {{bucket: string, type?: string | null}} Bucket A plain bucket has no type, or the type `default`. */
 
-const DATA_TYPES = ["counters", "sets", "maps"];
 /** All types but `default`. */
-export const BUCKET_TYPES = [...DATA_TYPES, "strict", "locks"];
+export const BUCKET_TYPES = TYPES.map(({ name }) => name).filter((name) => name !== "default");
+
+/**
+ * Undefined if the URL names an unknown type.
+ * @param {{type?: string | null}} bucket
+ */
+export const propertiesOf = ({ type }) => TYPES.find(({ name }) => name === (type || "default"));
+
+/** @param {{type?: string | null}} bucket */
+export const holdsLocks = (bucket) => propertiesOf(bucket)?.values === "lock";
 
 /**
  * Whether the bucket holds counters, sets or maps.
  * @param {{type?: string | null}} bucket
  */
-export const isMergeable = ({ type }) => DATA_TYPES.includes(type ?? "");
+export const isMergeable = (bucket) => propertiesOf(bucket)?.values === "merged";
 
 /**
  * Undefined for a plain bucket, so that URLs leave the type out.

@@ -1,7 +1,8 @@
 // The data browser: a bucket, its keys with a prefix, and the selected object.
 
 import { report, url } from "./api.js";
-import { BUCKET_TYPES, bucketId, bucketLabel, bucketOf, bucketOfId, isMergeable } from "./buckets.js";
+import { TYPES } from "./bucket-types.js";
+import { BUCKET_TYPES, bucketId, bucketLabel, bucketOf, bucketOfId, isMergeable, propertiesOf } from "./buckets.js";
 import { fromJson, printable, toQuery, toText, utf8 } from "./bytes.js";
 import { byId, html, render } from "./dom.js";
 import { plural } from "./format.js";
@@ -24,6 +25,9 @@ let typing;
 /** The numbers of the last listing that was requested, and of the one that is shown. */
 let [requestedListing, shownListing] = [0, 0];
 
+for (const { name, noun, values } of TYPES) {
+  if (values !== "lock") byId("new-key").querySelector("select").add(new Option(noun, name));
+}
 byId("bucket").addEventListener("change", ({ target }) => (location.hash = dataLink(bucketOfId(target.value))));
 byId("prefix").addEventListener("input", ({ target }) => {
   clearTimeout(typing);
@@ -114,8 +118,8 @@ function draw() {
 
 function describeRules({ buckets, others }) {
   const ofType = isMergeable(route) ? "merges concurrent updates" : "linearizable";
-  if (route.type) return `${plural(others.replicas, "replica")}, ${ofType}`;
-  const { replicas, siblings } = buckets.find((other) => bucketId(bucketOf(other)) === bucketId(route)) ?? others;
+  if (!propertiesOf(route)?.hasRules) return `${plural(others.replicas, "replica")}, ${ofType}`;
+  const { replicas, siblings } = buckets.find((other) => bucketId(bucketOf(other)) === route.bucket) ?? others;
   return `${plural(replicas, "replica")}, ${siblings === "keep" ? "keeps siblings" : "last write wins"}`;
 }
 

@@ -5,7 +5,7 @@
 // the user has not seen. Updates of counters, sets and maps merge, so these values stay live while the user types.
 
 import { LoggedOut, Refused, Unreachable, report, url } from "./api.js";
-import { bucketLabel, isMergeable } from "./buckets.js";
+import { bucketLabel, holdsLocks, isMergeable, propertiesOf } from "./buckets.js";
 import { printable } from "./bytes.js";
 import { byId, html, render } from "./dom.js";
 import { deletes, drawEditor, openDraft, rebaseDraft, valueOf } from "./editor.js";
@@ -87,7 +87,7 @@ export async function refresh(signal) {
   const needsRead = !state.object || mayHaveChanged || state.object.siblings.some(hasExpired);
   if (needsRead && !state.draft) await read(state, { clocks, signal });
   const ring = may("metrics") ? await report("v1/ring", signal) : {};
-  render(byId("replicas"), replicas(location, ring.value, Boolean(state.target.type)));
+  render(byId("replicas"), replicas(location, ring.value, propertiesOf(state.target)?.values !== "siblings"));
 }
 
 /** The controls do nothing while a write is under way. */
@@ -183,7 +183,7 @@ function body({ target, object, error, draft }) {
   const { siblings, isDeleted } = object;
   if (siblings.length === 0)
     return empty(isDeleted ? "This key was deleted, or has expired." : "This key has no value.");
-  if (target.type === "locks") return lockValue(siblings[0]);
+  if (holdsLocks(target)) return lockValue(siblings[0]);
   if (isMergeable(target)) return typedValue(target.type, siblings[0], may("write", target.bucket) && !draft);
   const next = may("write", target.bucket) ? "Choose the one to keep." : "Resolving them takes the right to write.";
   const advice = `These values were written concurrently. ${next}`;
@@ -198,7 +198,7 @@ function drawControls() {
   const { target, object, draft, isWriting = false } = shown ?? {};
   const isWritable = Boolean(object) && may("write", target.bucket);
   const siblings = isWritable || draft ? object.siblings : [];
-  const [isLock, hasUpdates] = [target?.type === "locks", isMergeable(target ?? {})];
+  const [isLock, hasUpdates] = [holdsLocks(target ?? {}), isMergeable(target ?? {})];
   const obstacle = siblings.length === 1 && !isLock && !hasUpdates && whyNotEditable(siblings[0]);
   byId("actions").hidden = !isWritable || Boolean(draft);
   byId("edit").hidden = isLock || hasUpdates || Boolean(obstacle) || siblings.length > 1;

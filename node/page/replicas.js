@@ -9,7 +9,7 @@ import { clusterLink } from "./route.js";
 import { badge, heading, notice, table } from "./widgets.js";
 
 /** Takes the answers of `/v1/locate` and `/v1/ring`. Fallbacks are listed only if they hold a copy. */
-export function replicas({ value: location, error }, ring, isTyped) {
+export function replicas({ value: location, error }, ring, hasOneValue) {
   if (!location) return error && [heading("Replicas"), notice("warn", error)];
   const members = ring ? membersOf(ring) : new Map();
   const down = new Set(location.replicas.filter(({ alive }) => alive === false).map(({ node }) => node));
@@ -21,7 +21,7 @@ export function replicas({ value: location, error }, ring, isTyped) {
       html("th", { scope: "row" }, link(replica.node)),
       html("td.muted", replica.zone),
       html("td", replica.role),
-      html("td", holding(replica, isTyped)),
+      html("td", holding(replica, hasOneValue)),
     );
   const rows = location.replicas.filter(({ role, holds }) => role === "primary" || holds === "copy").map(row);
   return [
@@ -34,9 +34,9 @@ export function replicas({ value: location, error }, ring, isTyped) {
   ];
 }
 
-function holding({ holds, siblings: count, behind, alive, reason }, isTyped) {
+function holding({ holds, siblings: count, behind, alive, reason }, hasOneValue) {
   // The siblings of a typed key are the parts of one value.
-  const siblings = isTyped ? Math.min(count, 1) : count;
+  const siblings = hasOneValue ? Math.min(count, 1) : count;
   if (holds === "unknown") return alive === false ? badge("bad", "down") : badge("warn", explainOsErrors(reason));
   const copy = siblings === 0 ? "a tombstone" : siblings === 1 ? "the value" : plural(siblings, "sibling");
   if (holds === "nothing") return behind ? badge("warn", "nothing, behind") : badge("idle", "nothing");

@@ -20,6 +20,7 @@ use crate::runtime::counters::Counters;
 use crate::runtime::environment::Environment;
 use crate::services::anti_entropy::AntiEntropy;
 use crate::services::anti_entropy::repair::Repairs;
+use crate::services::bucket_config::BucketConfig;
 use crate::services::bucket_settings::SettingsSync;
 use crate::services::coordinator::Coordinator;
 use crate::services::disk_check::DiskCheck;
@@ -70,6 +71,7 @@ pub struct Node {
     pub restoration: Arc<Restoration>,
     pub rebuild: Arc<Rebuild>,
     pub settings: Arc<SettingsSync>,
+    pub bucket_config: Arc<BucketConfig>,
     pub overwriting: Arc<Overwriting>,
     pub health: Arc<Health>,
     pub stats: Stats,
@@ -122,6 +124,7 @@ impl Node {
         let disks = DiskReplacement::new(cluster.clone(), proposer.clone());
         let health = Health::new(cluster.clone(), coordinator.clone(), security.clone(), environment);
         let settings = SettingsSync::new(cluster.clone());
+        let bucket_config = BucketConfig::new(cluster.clone(), proposer.clone());
         let stats = Stats {
             health: health.clone(),
             cluster: cluster.clone(),
@@ -147,7 +150,8 @@ impl Node {
             restoration: Restoration::new(cluster.clone(), disks.clone()),
             disks,
             rebuild: Rebuild::new(cluster.clone(), tree_sync.clone(), counters.clone()),
-            overwriting: Overwriting::new(cluster.clone(), proposer.clone(), settings.clone(), security.clone()),
+            overwriting: Overwriting::new(cluster.clone(), bucket_config.clone(), settings.clone(), security.clone()),
+            bucket_config,
             settings,
             cluster,
             counters,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use starling_core::clock::{Clock, Dot};
-use starling_core::condition::{Condition, ConditionNotMet};
+use starling_core::condition::{Condition, ConditionNotMet, RequestIdentity};
 use starling_core::datatype::UpdateAttempt;
 use starling_core::hlc::Hlc;
 use starling_core::ids::{NodeId, RequestId};
@@ -219,6 +219,21 @@ impl PutRequest {
 
     pub fn is_delete(&self) -> bool {
         self.value == Value::Tombstone
+    }
+
+    pub fn identity(&self) -> RequestIdentity {
+        RequestIdentity { request: self.request_id, value_hash: self.value.hash() }
+    }
+
+    /// The stated condition, or else the one that the context implies in a bucket of this type.
+    pub fn effective_condition(&self) -> Option<Condition> {
+        let is_implied = self.context.is_some() && self.key.bucket().properties().context_is_condition();
+        self.condition.or(is_implied.then_some(Condition::Unchanged))
+    }
+
+    /// Whether the outcome tells the writer what the key holds. Such a write also needs the permission to read.
+    pub fn reveals_content(&self) -> bool {
+        self.effective_condition().is_some() || self.options.precondition.is_some() || self.options.operation.is_some()
     }
 }
 
@@ -445,6 +460,29 @@ impl RequestError {
             | RequestError::Overloaded { .. }
             | RequestError::ConditionNotMet(_)
             | RequestError::Other(_) => &[],
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_context_is_a_condition_only_on_a_strict_key() {
+        for (bucket_type, implied) in [
+            (BucketType::Default, None),
+            (BucketType::Sets, None),
+            (BucketType::Strict, Some(Condition::Unchanged)),
+            (BucketType::Locks, Some(Condition::Unchanged)),
+        ] {
+            let key = ObjectKey::new("b".parse::<BucketName>().unwrap().with_type(bucket_type), "k").unwrap();
+            let mut put = PutRequest::new(key, Value::Tombstone, RequestId(1));
+            assert_eq!(put.effective_condition(), None);
+            put.context = Some("read".into());
+            assert_eq!((put.effective_condition(), put.reveals_content()), (implied, implied.is_some()));
+            put.condition = Some(Condition::Absent);
+            assert_eq!(put.effective_condition(), put.condition);
         }
     }
 }

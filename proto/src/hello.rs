@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use starling_core::codec;
 use starling_core::ids::{ClusterId, NodeId, Run};
-use starling_core::name::NodeName;
+use starling_core::name::{BucketType, NodeName};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 #[doc(hidden)]
@@ -71,9 +71,9 @@ impl Features {
     /// The node keeps a change log for the [feed](crate::feed).
     pub const FEED: Features = Features(1 << 23);
     /// The node has the bucket types `counters`, `sets` and `maps`.
-    pub const DATA_TYPES: Features = Features(1 << 24);
+    pub const DATA_TYPES: Features = Features::of_type(BucketType::Counters);
     /// The node has the bucket types `strict` and `locks`.
-    pub const STRICT: Features = Features(1 << 25);
+    pub const STRICT: Features = Features::of_type(BucketType::Strict);
     /// The node can read links to [other regions](crate::region) in the layout log.
     pub const REGIONS: Features = Features(1 << 26);
     /// The node takes [uploads](crate::region::UploadId) and the marks of copies over a link, and can wait for a link.
@@ -83,17 +83,21 @@ impl Features {
     /// The node reads the [extensions](starling_core::object::TtlExtension) of TTLs.
     pub const EXTENDED_TTL: Features = Features(1 << 28);
     /// All features of this build.
-    pub const ALL: Features = Features(
+    pub const ALL: Features = Features(Features::OTHER_THAN_TYPES.0 | BucketType::FEATURES);
+    const OTHER_THAN_TYPES: Features = Features(
         compat::releases::PREVIOUS_FEATURES.0
             | Features::BULK.0
             | Features::FEED.0
-            | Features::DATA_TYPES.0
-            | Features::STRICT.0
             | Features::UPLOADS_AND_DRAINS.0
             | Features::REGIONS.0
             | Features::EXTENDED_TTL.0
             | Features::WATERMARKS.0,
     );
+
+    /// What a node needs for buckets of this type. The table of types assigns these bits.
+    pub const fn of_type(bucket_type: BucketType) -> Features {
+        Features(bucket_type.properties().feature)
+    }
 
     pub fn include(self, others: Features) -> bool {
         self.0 & others.0 == others.0
@@ -339,6 +343,11 @@ mod tests {
     use starling_core::ids::DirectoryId;
 
     use super::*;
+
+    #[test]
+    fn no_bucket_type_takes_the_bit_of_another_feature() {
+        assert_eq!(Features::OTHER_THAN_TYPES.0 & BucketType::FEATURES, 0);
+    }
 
     fn identity() -> NodeIdentity {
         let run = Run { directory: DirectoryId(2), counter: 3, nonce: 4 };

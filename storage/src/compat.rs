@@ -2,7 +2,7 @@
 //! stops an older release from opening a store that it cannot read.
 
 use starling_core::codec::DecodeError;
-use starling_core::name::BucketName;
+use starling_core::name::{BucketName, BucketType};
 use starling_core::replica::Record;
 use starling_core::ring::LogDecree;
 
@@ -20,42 +20,47 @@ use crate::record::{Body, decode_body};
 /// | 2 | formats 1 to 6 | 5c3b54d and later |
 /// | 3 | formats 1 to 7; records, settings and GC promises may name typed buckets; the layout log may link regions | c5a66c9 and later |
 /// | 4 | also extensions of TTLs | releases after c5a66c9 |
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum StoreFormat {
-    #[default]
-    WithoutOptions = 2,
-    WithOptions = 3,
-    WithTtlExtensions = 4,
+///
+/// The table of bucket types says which format each type needs, and may add formats.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct StoreFormat(pub u8);
+
+impl Default for StoreFormat {
+    fn default() -> StoreFormat {
+        StoreFormat::WITHOUT_OPTIONS
+    }
 }
 
 impl StoreFormat {
-    pub const NEWEST: StoreFormat = StoreFormat::WithTtlExtensions;
+    const WITHOUT_OPTIONS: StoreFormat = StoreFormat(2);
+    const WITH_OPTIONS: StoreFormat = StoreFormat(3);
+    const WITH_TTL_EXTENSIONS: StoreFormat = StoreFormat(4);
+
+    pub fn newest() -> StoreFormat {
+        let of_types = BucketType::ALL.iter().map(|of| StoreFormat(of.properties().store_format));
+        of_types.fold(StoreFormat::WITH_TTL_EXTENSIONS, Ord::max)
+    }
 
     /// The format of a store that names this bucket.
     pub fn for_bucket(bucket: &BucketName) -> StoreFormat {
-        if bucket.is_typed() { StoreFormat::WithOptions } else { StoreFormat::WithoutOptions }
+        StoreFormat(bucket.properties().store_format)
     }
 
     pub fn for_record(record: &Record) -> StoreFormat {
         match record.has_options() {
-            true if record.object.has_extension() => StoreFormat::WithTtlExtensions,
-            true => StoreFormat::WithOptions,
-            false => StoreFormat::WithoutOptions,
+            true if record.object.has_extension() => StoreFormat::WITH_TTL_EXTENSIONS,
+            true => StoreFormat::WITH_OPTIONS,
+            false => StoreFormat::WITHOUT_OPTIONS,
         }
     }
 
     pub fn for_decree(decree: &LogDecree) -> StoreFormat {
-        if matches!(decree, LogDecree::Regions(_)) { StoreFormat::WithOptions } else { StoreFormat::WithoutOptions }
+        if matches!(decree, LogDecree::Regions(_)) { StoreFormat::WITH_OPTIONS } else { StoreFormat::WITHOUT_OPTIONS }
     }
 
     /// The format to write from now on, if `stored` is on disk. None if this build does not know `stored`.
     pub fn after(stored: u8) -> Option<StoreFormat> {
-        match stored {
-            1 | 2 => Some(StoreFormat::WithoutOptions),
-            3 => Some(StoreFormat::WithOptions),
-            4 => Some(StoreFormat::WithTtlExtensions),
-            _ => None,
-        }
+        (1..=StoreFormat::newest().0).contains(&stored).then(|| StoreFormat(stored).max(StoreFormat::default()))
     }
 }
 

@@ -115,12 +115,12 @@ pub(crate) fn read_identity(engine: &dyn Engine) -> Result<Option<(NodeId, Direc
 
 /// The format in which the store's identity has to be written from now on.
 pub(crate) fn read_store_format(engine: &dyn Engine) -> Result<StoreFormat, EngineError> {
-    let Some(entry) = engine.get(Space::Meta, IDENTITY)? else { return Ok(StoreFormat::WithoutOptions) };
+    let Some(entry) = engine.get(Space::Meta, IDENTITY)? else { return Ok(StoreFormat::default()) };
     Ok(split_format(&entry, StoreFormat::after)?.0)
 }
 
 pub(crate) fn write_identity(batch: &mut Batch, format: StoreFormat, owner: &Identity) {
-    batch.put(Space::Meta, IDENTITY, codec::encode(&(format as u8, owner.node, owner.directory)));
+    batch.put(Space::Meta, IDENTITY, codec::encode(&(format.0, owner.node, owner.directory)));
 }
 
 pub(crate) fn read_run(engine: &dyn Engine) -> Result<Option<OwnRun>, EngineError> {
@@ -402,7 +402,7 @@ pub(crate) fn read_settings(engine: &dyn Engine) -> Result<Settings, EngineError
 
 pub(crate) fn write_settings(batch: &mut Batch, bucket: &BucketName, registers: &Registers) {
     batch.require(StoreFormat::for_bucket(bucket));
-    let bucket_type = if bucket.is_typed() { format!("{}\0", bucket.bucket_type()) } else { String::new() };
+    let bucket_type = bucket.explicit_type().map(|of| format!("{of}\0")).unwrap_or_default();
     write(batch, &[SETTINGS, bucket_type.as_bytes(), bucket.as_str().as_bytes()].concat(), &(bucket, registers));
 }
 

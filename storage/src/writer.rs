@@ -158,7 +158,7 @@ impl Writer {
         let keys_of = |job: &Job| (RecordKey::new(ring.read().partition_of(&job.key), &job.key), job.key.clone());
         let keys: Vec<(RecordKey, ObjectKey)> = jobs.iter().map(keys_of).collect();
         let (mut records, slots) = RecordBatch::load(&self.shared, ring, &gc, context, &keys);
-        let limits_of = |bucket: &BucketName| settings.settings.of(bucket).limits_or(limits.object);
+        let limits_of = |bucket: &BucketName| settings.settings.in_effect(bucket).limits_or(limits.object);
         let mut early_sends = EarlySends::default();
         let (jobs, acceptor) = (jobs.into_iter().zip(slots), &self.shared.acceptor.shards[self.shard]);
         let outcomes =

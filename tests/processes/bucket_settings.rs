@@ -78,6 +78,24 @@ async fn a_change_on_one_node_reaches_all_others_even_if_that_node_is_killed() {
     assert_eq!((texts(&bob), bob.expires(0)), (vec!["apples".to_owned()], None));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cli_and_http_store_the_same_settings_and_wait_until_all_members_have_them() {
+    let cluster = Cluster::start(3).await;
+    let starling = Starling::of(&cluster);
+    let check = async |bucket: &str| {
+        for index in 1..=3 {
+            let shown = cluster.http(index).get(&format!("/v1/buckets/{bucket}?type=strict")).await.expect(200).json();
+            assert_eq!(shown["settings"][0]["value"], "one", "n{index}: {shown}");
+            assert_eq!(shown["settings"][0]["ignored_because"], "keys of this type always need a majority");
+        }
+    };
+    starling.json(0, &["bucket", "set", "a", "--type", "strict", "--r", "one"]);
+    check("a").await;
+    let props = json!({"props": {"r": "one"}}).to_string();
+    cluster.http(1).send("PUT", "/types/strict/buckets/b/props", &[], props).await.expect(204);
+    check("b").await;
+}
+
 /// Requests use r=3 and w=3 by default, although the bucket has fewer replicas for a while.
 #[tokio::test(flavor = "multi_thread")]
 async fn default_quorums_stay_possible_while_the_number_of_replicas_changes() {

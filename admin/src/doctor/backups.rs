@@ -20,7 +20,7 @@ pub fn overdue_backups(settings: Option<&Settings>, now: WallTime) -> Vec<Proble
         0 => String::new(),
         count => format!(", and overdue for {}", plural(count, "other bucket")),
     };
-    let of_type = if bucket.is_typed() { format!(" --type {}", bucket.bucket_type()) } else { String::new() };
+    let of_type = bucket.explicit_type().map(|of| format!(" --type {of}")).unwrap_or_default();
     // A backup records the time 0 for a bucket that it has failed to save, or that still needs other workers.
     let finding = match time {
         WallTime(0) => "no backup is complete".to_owned(),

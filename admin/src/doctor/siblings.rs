@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use starling_core::bucket_type::Values;
 use starling_core::datatype::{MAX_ENTRIES, MAX_ENTRY_BYTES};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_proto::control::{BucketRefusals, KeyLimit};
@@ -43,13 +44,15 @@ pub fn refused_writes(probes: &[NodeProbe], viewer: Viewer<'_>) -> Vec<Problem> 
 
 fn problem(bucket: &BucketName, Refusals { latest, count, first }: &Refusals, viewer: Viewer<'_>) -> Problem {
     let key = latest.key.as_ref().filter(|key| viewer.may_see(key));
-    let (why, advice) = match latest.limit {
-        _ if bucket.is_strict() => {
+    let (why, advice) = match (bucket.properties().values, latest.limit) {
+        (Values::Register | Values::Lock, _) => {
             ("a value is too large", "write smaller values, or raise `max_object_size`".to_owned())
         }
-        _ if bucket.is_mergeable() => ("a key is full", how_to_shrink(key)),
-        KeyLimit::Siblings => ("a key has too many siblings", how_to_resolve(bucket, key)),
-        KeyLimit::Bytes => ("the siblings of a key are too large together", how_to_resolve(bucket, key)),
+        (Values::Merged(_), _) => ("a key is full", how_to_shrink(key)),
+        (Values::Siblings, KeyLimit::Siblings) => ("a key has too many siblings", how_to_resolve(bucket, key)),
+        (Values::Siblings, KeyLimit::Bytes) => {
+            ("the siblings of a key are too large together", how_to_resolve(bucket, key))
+        }
     };
     let (refused, when) = (plural(*count, "write"), when(*first, latest.latest));
     Problem::warning(format!("bucket {} has refused {refused} {when}, because {why}", bucket.label()), advice)

@@ -83,7 +83,7 @@ impl fmt::Display for Items {
 impl ValueId {
     /// The writes that one sibling of a read shows: the value of a plain key, or the items in the JSON of a typed key.
     pub fn shown_in(key: &ObjectKey, sibling: &[u8]) -> Vec<ValueId> {
-        let data_type = DataType::of(key.bucket().bucket_type());
+        let data_type = key.bucket().properties().data_type();
         let typed = data_type.and_then(|data_type| TypedValue::from_json(data_type, sibling).ok());
         typed.map_or_else(|| vec![ValueId::of(sibling)], ValueId::of_items)
     }

@@ -107,7 +107,7 @@ impl Describer<'_> {
     fn describe_write(&self, write: &Write) -> String {
         let RequestedQuorum { replicas, primaries, copies } = write.quorum;
         let what = match write.change {
-            Change::Put { value, .. } if self.index.key.bucket().is_mergeable() => format!("add {value}"),
+            Change::Put { value, .. } if self.index.key.bucket().properties().has_entries() => format!("add {value}"),
             Change::Put { value, context } => {
                 format!("put {}, {}", self.history.value_name(value), self.context(context))
             }
@@ -152,7 +152,7 @@ impl Describer<'_> {
     fn values(&self, values: &[ValueId]) -> String {
         let named = |value: &ValueId| match self.index.writer_of(*value) {
             Some(write) => format!("{} of {}", self.history.value_name(*value), self.index.writes[write].entry.number),
-            None if self.index.key.bucket().is_strict() => self.history.value_name(*value),
+            None if self.index.key.bucket().properties().uses_paxos() => self.history.value_name(*value),
             None => format!("{}, which was never written", self.history.value_name(*value)),
         };
         let mut described: Vec<String> = values.iter().take(MAX_VALUES).map(named).collect();

@@ -23,15 +23,10 @@ pub(crate) async fn bucket_listing(client: &Client) -> Result<(BTreeSet<BucketNa
             listed => listed.map(Some),
         }
     };
-    let lists: Vec<_> = BucketType::ALL.iter().copied().filter(|of| is_backed_up(*of)).map(list).collect();
+    let lists: Vec<_> = BucketType::ALL.iter().copied().filter(|of| of.properties().is_backed_up).map(list).collect();
     let lists = try_join_all(lists).await?;
     let may_be_incomplete = lists.iter().flatten().any(|list| list.may_be_incomplete);
     Ok((lists.into_iter().flatten().flat_map(|list| list.found).collect(), may_be_incomplete))
-}
-
-/// A restored lock would give an old holder its lock back.
-pub(crate) fn is_backed_up(bucket_type: BucketType) -> bool {
-    bucket_type != BucketType::Locks
 }
 
 /// The buckets of all types that have the name of this bucket.

@@ -60,7 +60,7 @@ pub fn may_be_partly_written(bucket: &BucketName, saved: &[u8], live: &[u8]) -> 
 
 /// None if one put takes the value, or if the value is invalid and the cluster will refuse it.
 fn split(bucket: &BucketName, json: &[u8]) -> Option<(DataType, Vec<BTreeSet<Entry>>)> {
-    let data_type = DataType::of(bucket.bucket_type())?;
+    let data_type = bucket.properties().data_type()?;
     if json.len() <= PART_BYTES && json.split(|byte| *byte == b',').count() <= MAX_PUT_ENTRIES {
         return None;
     }

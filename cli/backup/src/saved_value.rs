@@ -49,7 +49,7 @@ impl SavedValue<'_> {
 /// the write. Otherwise the client's id is better: it counts as a first attempt, which even a hot key accepts.
 pub(crate) fn redated_request(bucket: &Bucket, clock: &ClusterClock) -> Option<RequestId> {
     let is_wrong = || clock.now().0.abs_diff(wall_time().0) > CLOCK_PRECISION.as_millis() as u64;
-    (bucket.name().is_strict() && is_wrong()).then(|| RequestId::dated(clock.now(), rand::random()))
+    (bucket.name().properties().dates_requests() && is_wrong()).then(|| RequestId::dated(clock.now(), rand::random()))
 }
 
 #[cfg(test)]

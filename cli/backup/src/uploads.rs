@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use starling_core::codec;
 use starling_core::name::{BucketName, ObjectKey};
-use starling_core::token::{PartitionCount, Token};
+use starling_core::token::PartitionCount;
 use tokio::task::JoinHandle;
 
 use crate::data_file::{DataFile, Record};
@@ -92,5 +92,5 @@ impl<P> Drop for Uploads<P> {
 /// None if no key can have this name.
 pub(crate) fn partition_of(bucket: &BucketName, record: &Record, partitions: PartitionCount) -> Option<u16> {
     let key = ObjectKey::new(bucket.clone(), record.key.clone()).ok()?;
-    Some(partitions.partition_of(Token::of(&key)).0)
+    Some(partitions.place(&key).0)
 }

@@ -20,8 +20,7 @@ use starling_core::quorum::{Level, Quorum, ReplicaCount};
 use starling_core::settings::{AnySetting, Changes, Registers, Setting, Settings};
 use starling_core::wall::Lifetime;
 use starling_proto::access::WhoamiReply;
-use starling_proto::control::SettingsChange;
-use starling_proto::control::call;
+use starling_proto::control::{SYNC_TIMEOUT, SettingsChange, call};
 
 use crate::args::{BucketArg, Global, parse_duration};
 use crate::commands::cluster::{parse_replicas, run_stage};
@@ -44,8 +43,8 @@ Examples:
   starling cluster commit --wait
 
 The rules, --replicas and --siblings, are part of the layout: they are staged, `cluster plan` shows their effect, and `cluster \
-commit` applies them. The other options are settings: they take effect at once on one node, and within seconds on all others. \
-Buckets of counters, sets and maps have settings of their own, but no rules.";
+commit` applies them. The other options are settings: they take effect at once on all reachable nodes. \
+A bucket with a --type has settings of its own, but no rules of its own.";
 
 const OVERWRITE_EXAMPLES: &str = "\
 Examples:
@@ -178,17 +177,13 @@ pub async fn run(args: BucketArgs, global: &Global, out: &Out) -> Result<ExitCod
 
 async fn stage_or_set(SetArgs { bucket, rules, settings }: SetArgs, global: &Global, out: &Out) -> Result<(), Failure> {
     let bucket = bucket.name();
-    if bucket.is_typed() && (rules.replicas.is_some() || rules.siblings.is_some() || settings.max_siblings.is_some()) {
-        let of_type = bucket.bucket_type();
-        return Err(Failure::usage(format!("--replicas, --siblings and --max-siblings do not apply to {of_type}"))
-            .hint("leave them out: such a bucket has no siblings, and has as many replicas as the cluster"));
+    if let Some(reason) = bucket.properties().why_no_rules()
+        && (rules.replicas.is_some() || rules.siblings.is_some())
+    {
+        return Err(Failure::usage(format!("--replicas and --siblings do not apply to {}", bucket.bucket_type()))
+            .hint(format!("leave them out for this bucket: {reason}")));
     }
     let (levels, changes) = (settings.levels(), settings.changes());
-    if bucket.is_strict()
-        && [Setting::R, Setting::W].into_iter().any(|quorum| changes.get(quorum.name()).is_some_and(Option::is_some))
-    {
-        return Err(Failure::usage("quorums do not apply to strict keys and locks, which always need a majority"));
-    }
     if changes.is_empty() {
         let member = MemberConnection::open(global, STATUS_LIMIT).await?;
         let rules = rules.applied_to(member.layout.rules(&bucket));
@@ -252,6 +247,8 @@ async fn set(
     let registers =
         member.control.change_settings(SettingsChange { bucket: bucket.clone(), changes }, STATUS_LIMIT).await;
     let registers = registers.map_err(|error| member.failure(error, Intent::Write(None)))?;
+    // The change is made. If this call fails, or the node is too old for it, gossip spreads the change within seconds.
+    drop(member.control.ask(call::sync_bucket(bucket.clone()), 2 * SYNC_TIMEOUT).await);
     Ok((layout, registers, names_of(member).await))
 }
 

@@ -58,7 +58,7 @@ pub async fn run(args: DeleteArgs, bucket_type: BucketType, global: &Global, out
     let names = args.write.explain.then_some(&session.names);
     let report = WriteReport::new("delete", &key, &stored, names).in_regions(args.write.regions.count);
     out.print(&Traced { report, trace })?;
-    if args.context.is_none() && !key.bucket().is_strict() {
+    if args.context.is_none() && !key.bucket().properties().uses_paxos() {
         other_types::note_key(&key, &session, out).await;
     }
     Ok(ExitCode::SUCCESS)

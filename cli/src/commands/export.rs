@@ -27,7 +27,6 @@ use starling_admin::bucket_names::NamedBucket;
 use starling_admin::units::{age, millis, moment};
 use starling_client::{Bucket, ClientError};
 use starling_core::metadata::Metadata;
-use starling_core::name::BucketType;
 use starling_core::quorum::Level;
 use starling_core::wall::WallTime;
 use starling_import::Compression;
@@ -447,7 +446,7 @@ fn refuse_other_export(path: &Path, found: &Header, wanted: &Header) -> Result<(
         return Ok(());
     }
     let Header { bucket, bucket_type, prefix, .. } = found;
-    let bucket = NamedBucket { name: bucket.clone(), bucket_type: bucket_type.map(BucketType::as_str) };
+    let bucket = NamedBucket { name: bucket.clone(), bucket_type: *bucket_type };
     Err(Failure::failed(format!(
         "{} is an export of bucket {bucket}, with the prefix '{}', or of another cluster",
         path.display(),

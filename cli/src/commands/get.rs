@@ -7,7 +7,7 @@ use starling_admin::bucket_names::NamedBucket;
 use starling_admin::units::plural;
 use starling_client::Fetched;
 use starling_core::datatype::DataType;
-use starling_core::name::{BucketType, ObjectKey};
+use starling_core::name::ObjectKey;
 
 use crate::args::{Global, KeyArgs, ReadQuorum, Timeout, TypeArg};
 use crate::commands::trace::traced;
@@ -62,7 +62,7 @@ pub struct GetArgs {
 }
 
 pub async fn run(args: GetArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
-    if args.of.bucket_type == BucketType::Locks {
+    if args.of.bucket_type.properties().holds_locks() {
         let name = lock::NameArgs { name: args.place.key, bucket: args.place.bucket, timeout: args.timeout.timeout };
         return lock::show(name, global, out).await;
     }

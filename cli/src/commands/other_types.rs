@@ -23,7 +23,7 @@ pub async fn note_key(key: &ObjectKey, session: &Session, out: &Out) {
     let look = async |bucket: BucketName| {
         let (bucket_type, other) = (bucket.bucket_type(), ObjectKey::new(bucket.clone(), key.key().clone()).ok()?);
         let get = client.bucket_named(bucket).get(key.key().clone());
-        let get = if other.bucket().is_strict() { get.stale() } else { get };
+        let get = if other.bucket().properties().uses_paxos() { get.stale() } else { get };
         let is_found = get.await.ok()?.is_found();
         is_found.then(|| format!("the type `{bucket_type}` has this key: `{}`", key_command("get", &other)))
     };

@@ -35,7 +35,7 @@ const POLL: Duration = Duration::from_millis(200);
 pub struct RepairArgs {
     /// Only this bucket
     bucket: Option<BucketName>,
-    /// Only the counters, sets or maps of that name; with `default`, the repair covers all types
+    /// Only the bucket of this type; with `default`, the repair covers all types
     #[arg(long = "type", value_name = "TYPE", default_value_t, value_parser = type_parser(), requires = "bucket")]
     bucket_type: BucketType,
     /// Only this partition of the ring: `locate` shows the partition of a key

@@ -1,6 +1,8 @@
 //! What `get`, `put` and `delete` refuse for the bucket type of `--type`. A type of plain values accepts everything.
 
 use starling_client::Context;
+use starling_core::bucket_type::Values;
+use starling_core::datatype::DataType;
 use starling_core::name::BucketType;
 use starling_core::quorum::Level;
 
@@ -16,11 +18,11 @@ const NEEDS_MAJORITY: &str = "strict keys and locks always need a majority of th
 impl GetArgs {
     pub fn check_type(&self) -> Result<(), Failure> {
         let bucket_type = self.of.bucket_type;
-        if !self.place.object(bucket_type)?.bucket().is_strict() {
+        if !bucket_type.properties().uses_paxos() {
             return Ok(());
         }
         let quorums = [("r", is_set(self.read.r)), ("pr", is_set(self.read.pr)), ("wait-repair", self.wait_repair)];
-        if bucket_type != BucketType::Locks {
+        if !bucket_type.properties().holds_locks() {
             return refuse(
                 bucket_type,
                 &quorums,
@@ -45,7 +47,7 @@ impl PutArgs {
             return Err(Failure::usage(format!("`put` does not apply to --type {bucket_type}"))
                 .hint(format!("use `starling {command}`")));
         }
-        if !self.place.object(bucket_type)?.bucket().is_strict() {
+        if !bucket_type.properties().uses_paxos() {
             return Ok(());
         }
         refuse(bucket_type, &[("resolve", self.resolve)], "a strict key has no siblings: each put replaces its value")?;
@@ -55,8 +57,8 @@ impl PutArgs {
 
 impl TypedDeleteArgs {
     pub fn check_type(&self) -> Result<(), Failure> {
-        let DeleteArgs { place, context, r, write } = &self.delete;
-        if !place.object(self.of.bucket_type)?.bucket().is_strict() {
+        let DeleteArgs { context, r, write, .. } = &self.delete;
+        if !self.of.bucket_type.properties().uses_paxos() {
             return Ok(());
         }
         check_strict_write(self.of.bucket_type, write, *r, context.as_ref())
@@ -65,12 +67,12 @@ impl TypedDeleteArgs {
 
 /// The command that changes a key, if the type has operations instead of whole values.
 fn instead_of_put(bucket_type: BucketType) -> Option<&'static str> {
-    match bucket_type {
-        BucketType::Counters => Some("counters add BUCKET KEY NUMBER"),
-        BucketType::Sets => Some("sets add BUCKET KEY ELEMENT"),
-        BucketType::Maps => Some("maps update BUCKET KEY --set FIELD=TEXT"),
-        BucketType::Locks => Some("lock acquire NAME --bucket BUCKET"),
-        _ => None,
+    match bucket_type.properties().values {
+        Values::Merged(DataType::Counter) => Some("counters add BUCKET KEY NUMBER"),
+        Values::Merged(DataType::Set) => Some("sets add BUCKET KEY ELEMENT"),
+        Values::Merged(DataType::Map) => Some("maps update BUCKET KEY --set FIELD=TEXT"),
+        Values::Lock => Some("lock acquire NAME --bucket BUCKET"),
+        Values::Siblings | Values::Register => None,
     }
 }
 

@@ -84,7 +84,7 @@ impl Session {
 
     /// The failure of a request for a key of any bucket type.
     pub fn key_failure(&self, key: &ObjectKey, error: Error, intent: Intent) -> Failure {
-        if key.bucket().is_strict() {
+        if key.bucket().properties().uses_paxos() {
             Failure::from_strict(error, intent, &self.names)
         } else {
             Failure::from_error(error, intent, &self.names)

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use clap::CommandFactory as _;
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use starling_core::name::BucketType;
 
 use crate::dispatch::{Cli, help, visible_subcommands};
 use crate::output::{Failure, Format, Out, shortened};
@@ -12,8 +13,15 @@ use crate::output::{Failure, Format, Out, shortened};
 /// Commands that begin with a bucket and a key.
 pub const WITH_KEYS: [&str; 4] = ["get", "put", "delete", "locate"];
 
-/// Commands whose subcommands all begin with a bucket and a key. Each is named after its bucket type.
-pub const TYPED: [&str; 4] = ["counters", "sets", "maps", "strict"];
+/// The bucket type that has this command to itself.
+pub fn type_of_command(command: &str) -> Option<BucketType> {
+    BucketType::ALL.iter().copied().find(|of| of.properties().command == Some(command))
+}
+
+/// Whether all subcommands of this command begin with a bucket and a key.
+pub fn has_key_subcommands(command: &str) -> bool {
+    type_of_command(command).is_some_and(|of| !of.properties().holds_locks())
+}
 
 /// Prints why a command line cannot be parsed. clap also returns help and version as errors; they exit with 0.
 pub fn refuse(error: clap::Error, words: &[String], format: Format) -> ExitCode {
@@ -98,7 +106,7 @@ fn separate_bucket_and_key(words: &[String]) -> Option<String> {
     let (bucket, key) =
         words.get(at + 1)?.split_once('/').filter(|(bucket, key)| !bucket.is_empty() && !key.is_empty())?;
     let value = if words[at] == "put" { " VALUE" } else { "" };
-    let first = at.checked_sub(1).filter(|before| TYPED.contains(&words[*before].as_str())).unwrap_or(at);
+    let first = at.checked_sub(1).filter(|before| has_key_subcommands(&words[*before])).unwrap_or(at);
     Some(format!("{} {bucket} {key}{value}", words[first..=at].join(" ")))
 }
 

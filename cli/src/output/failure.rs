@@ -243,7 +243,7 @@ impl Failure {
 
     /// Like [`Failure::from_client`], for a key of a bucket that may be strict.
     pub fn in_bucket(bucket: &BucketName, error: ClientError, intent: Intent, names: &Names) -> Failure {
-        if bucket.is_strict() {
+        if bucket.properties().uses_paxos() {
             Failure::from_strict(error.into(), intent, names)
         } else {
             Failure::from_client(error, intent, names)

@@ -81,7 +81,12 @@ impl Report for BucketReport {
                 .left("set at", |setting| Tone::Faint.cell(&setting.set_at))
                 .left("on", |setting| setting.set_on.clone())
                 .show(page);
-        } else if !self.own_rules && self.bucket.bucket_type.is_none() {
+            for setting in &self.settings {
+                if let Some(reason) = setting.ignored_because {
+                    page.prose(format!("`{}` has no effect, because {reason}", setting.setting));
+                }
+            }
+        } else if !self.own_rules && self.bucket.properties().why_no_rules().is_none() {
             page.blank();
             page.prose("the bucket has the same rules as all others: `starling bucket set` changes them");
         }

@@ -132,7 +132,7 @@ pub mod tests {
 
     fn report(bucket_type: BucketType, bucket: &str, key: &str, json: &str) -> TypedReport {
         TypedReport {
-            bucket: NamedBucket { name: bucket.to_owned(), bucket_type: Some(bucket_type.as_str()) },
+            bucket: NamedBucket { name: bucket.to_owned(), bucket_type: Some(bucket_type) },
             key: Blob::of_text(key),
             found: Some(true),
             value: Some(TypedValue::from_json(DataType::of(bucket_type).unwrap(), json.as_bytes()).unwrap()),

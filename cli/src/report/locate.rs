@@ -2,13 +2,14 @@
 
 use starling_admin::locate::{ClockEntry, LocateReport, Replica};
 use starling_admin::units::plural;
+use starling_core::bucket_type::Values;
 
 use crate::output::{Cell, Page, Report, Table, Tone};
 
-fn holding(replica: &Replica, is_typed: bool) -> Cell {
+fn holding(replica: &Replica, has_siblings: bool) -> Cell {
     match (replica.siblings, &replica.reason) {
         (Some(0), _) => Tone::Plain.cell("deleted or expired"),
-        (Some(_), _) if is_typed => Tone::Good.cell("a value"),
+        (Some(_), _) if !has_siblings => Tone::Good.cell("a value"),
         (Some(siblings), _) => Tone::Good.cell(plural(siblings, "sibling")),
         (None, Some(reason)) => Tone::Warn.cell(format!("? {reason}")),
         (None, None) => Tone::Faint.cell("nothing"),
@@ -16,12 +17,12 @@ fn holding(replica: &Replica, is_typed: bool) -> Cell {
 }
 
 /// `n1/3fa2:7`: the node, the beginning of the history's id, and the number of writes. The clock of a strict key is a ballot.
-fn clock(replica: &Replica, is_strict: bool) -> Cell {
+fn clock(replica: &Replica, is_ballot: bool) -> Cell {
     let entry = |ClockEntry { node, directory, birth, counter }: &ClockEntry| {
         format!("{}/{}:{counter}", node.as_deref().unwrap_or(&directory[..4]), &birth[..4])
     };
     let clock = match replica.clock.first() {
-        Some(ballot) if is_strict => format!("{:x}", ballot.counter),
+        Some(ballot) if is_ballot => format!("{:x}", ballot.counter),
         Some(_) | None => replica.clock.iter().map(entry).collect::<Vec<_>>().join(" "),
     };
     if replica.behind == Some(true) { Tone::Warn.cell(format!("{clock} (behind)")) } else { clock.into() }
@@ -29,11 +30,11 @@ fn clock(replica: &Replica, is_strict: bool) -> Cell {
 
 impl Report for LocateReport {
     fn show(&self, page: &mut Page) {
-        let is_typed = self.bucket.bucket_type.is_some();
-        let conflicts = match self.mode {
-            "strict" => "none, because a majority orders the writes".to_owned(),
-            mode if is_typed => format!("merged as a {mode}"),
-            mode => mode.replace('_', " "),
+        let of_type = self.bucket.properties();
+        let conflicts = match of_type.values {
+            Values::Siblings => self.mode.replace('_', " "),
+            Values::Merged(data_type) => format!("merged as a {}", data_type.as_str()),
+            Values::Register | Values::Lock => "none, because a majority orders the writes".to_owned(),
         };
         page.facts(&[
             ("key", format!("{}/{}", self.bucket, self.key.line())),
@@ -51,10 +52,8 @@ impl Report for LocateReport {
                 Some(false) => Tone::Bad.cell("down"),
                 None => Tone::Faint.cell("?"),
             })
-            .left("holds", |replica| holding(replica, is_typed))
-            .left(if self.mode == "strict" { "ballot" } else { "clock" }, |replica| {
-                clock(replica, self.mode == "strict")
-            })
+            .left("holds", |replica| holding(replica, of_type.has_siblings()))
+            .left(if of_type.uses_paxos() { "ballot" } else { "clock" }, |replica| clock(replica, of_type.uses_paxos()))
             .show(page);
     }
 }

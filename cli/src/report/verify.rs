@@ -4,8 +4,9 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::SilentNode;
 use starling_admin::blob::Blob;
-use starling_admin::bucket_names::NamedBucket;
+use starling_admin::bucket_names::{NamedBucket, describe_type_field};
 use starling_admin::units::{count, size};
+use starling_core::name::BucketType;
 use starling_proto::control::{Flaw, FlawKind, VerifiedPage};
 
 use crate::output::{Page, Report, Table, Tone};
@@ -40,9 +41,9 @@ struct FoundFlaw {
     partition: u16,
     /// The bucket, if it is known.
     bucket: Option<String>,
-    /// `counters`, `sets` or `maps`; absent for a bucket of plain values.
+    #[schemars(with = "Option<String>", description = describe_type_field())]
     #[serde(skip_serializing_if = "Option::is_none")]
-    bucket_type: Option<&'static str>,
+    bucket_type: Option<BucketType>,
     /// The key, if it is known.
     key: Option<Blob>,
     /// `unreadable`: the record cannot be read. `wrong_leaf`: the hash tree has another hash for the record.
@@ -75,7 +76,7 @@ impl FoundFlaw {
             FlawKind::WrongSum => ("wrong_sum", "a sum in the hash tree does not match its leaves", None),
             FlawKind::Misplaced => ("misplaced", "a record has an invalid key", None),
         };
-        let bucket_type = key.as_ref().and_then(|key| NamedBucket::of(key.bucket()).bucket_type);
+        let bucket_type = key.as_ref().and_then(|key| key.bucket().explicit_type());
         let (bucket, key) = key.map(|key| (key.bucket().to_string(), Blob(key.key().clone()))).unzip();
         FoundFlaw { partition: partition.0, bucket, bucket_type, key, flaw, reason, description }
     }

@@ -7,7 +7,8 @@ use starling_admin::bucket_names::{NamedBucket, how_to_overwrite};
 use starling_admin::names::Names;
 use starling_admin::units::{moment, plural};
 use starling_client::Stored;
-use starling_core::name::{BucketType, ObjectKey};
+use starling_core::bucket_type::{RulesSource, Values};
+use starling_core::name::ObjectKey;
 use starling_core::quorum::Tally;
 use starling_proto::data::Expiry;
 
@@ -90,10 +91,10 @@ impl WriteReport {
 
 impl Report for WriteReport {
     fn show(&self, page: &mut Page) {
-        let is_strict = self.bucket.bucket_type == Some(BucketType::Strict.as_str());
+        let is_register = self.bucket.properties().values == Values::Register;
         let verb = match (self.done, self.repeated) {
             // "Deleted" alone would imply that the strict key had a value. The reply does not say whether it did.
-            ("delete", false) if is_strict => "deleted or already missing",
+            ("delete", false) if is_register => "deleted or already missing",
             ("delete", false) => "deleted",
             ("delete", true) => "already deleted by an earlier attempt",
             (_, false) => "stored",
@@ -122,10 +123,12 @@ impl Report for WriteReport {
     }
 }
 
-/// The last clause of the advice about siblings. It is empty for a typed bucket, because `bucket overwrite` would change the
-/// plain bucket of the same name.
+/// The last clause of the advice about siblings. `bucket overwrite` changes the rules of the plain bucket.
 pub fn overwrite_advice(bucket: &NamedBucket) -> String {
-    if bucket.bucket_type.is_some() { String::new() } else { format!("; {}", how_to_overwrite(&bucket.name)) }
+    match bucket.properties().rules {
+        RulesSource::Own | RulesSource::PlainBucket => format!("; {}", how_to_overwrite(&bucket.name)),
+        RulesSource::Cluster => String::new(),
+    }
 }
 
 #[cfg(test)]

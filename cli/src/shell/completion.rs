@@ -17,7 +17,7 @@ use crate::args::Global;
 use crate::commands::access::accounts;
 use crate::connect::admin::connect;
 use crate::connect::session::Session;
-use crate::dispatch::mistakes::{TYPED, WITH_KEYS};
+use crate::dispatch::mistakes::{WITH_KEYS, has_key_subcommands, type_of_command};
 use crate::dispatch::{Cli, visible_subcommands};
 use crate::output::{Failure, Intent};
 
@@ -194,7 +194,7 @@ fn wanted(before: &[String], word: &str) -> Wanted {
         return Wanted::Names(names.chain(own).filter(|name| name != "shell").collect());
     }
     let name = command.get_name();
-    let has_key = WITH_KEYS.contains(&name) || TYPED.contains(&before[0].as_str());
+    let has_key = WITH_KEYS.contains(&name) || has_key_subcommands(&before[0]);
     let is_type = |at: usize| at > 0 && others[at - 1] == "--type";
     let positional = others.iter().enumerate().filter(|(at, word)| !word.starts_with('-') && !is_type(*at));
     let words: Vec<&String> = positional.map(|(_, word)| word).collect();
@@ -221,11 +221,7 @@ fn wanted(before: &[String], word: &str) -> Wanted {
 fn type_among(words: &[String]) -> BucketType {
     let apart = words.iter().skip_while(|word| *word != "--type").nth(1).or(words.first()).map(String::as_str);
     let joined = words.iter().find_map(|word| word.strip_prefix("--type="));
-    joined
-        .or(apart)
-        .map(|name| if name == "lock" { "locks" } else { name })
-        .and_then(|name| name.parse().ok())
-        .unwrap_or_default()
+    joined.or(apart).and_then(|name| type_of_command(name).or_else(|| name.parse().ok())).unwrap_or_default()
 }
 
 /// Whether the next argument has one of these names. `others`: the number of arguments before it.

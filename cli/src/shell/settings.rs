@@ -8,11 +8,11 @@ use starling_core::quorum::Level;
 
 use crate::args::parse_duration;
 use crate::dispatch::Cli;
-use crate::dispatch::mistakes::TYPED;
+use crate::dispatch::mistakes::has_key_subcommands;
 use crate::output::Failure;
 
-/// The options that can be set, with their commands besides [`TYPED`]. Other commands use the same names for something
-/// else.
+/// The options that can be set, with their commands besides those of bucket types. Other commands use the same names
+/// for something else.
 const OPTIONS: [(&str, &[&str]); 5] = [
     ("pr", &["get", "export"]),
     ("pw", &["put", "delete", "delete-all", "import"]),
@@ -77,7 +77,7 @@ impl Settings {
         // Options can stand before the command.
         let command = Cli::command().try_get_matches_from(&line)?.subcommand_name().unwrap_or_default().to_owned();
         for (name, value) in &self.0 {
-            let applies = TYPED.contains(&command.as_str())
+            let applies = has_key_subcommands(command.as_str())
                 || OPTIONS.iter().any(|(option, commands)| option == name && commands.contains(&command.as_str()));
             let (flag, with_value) = (format!("--{name}"), format!("--{name}="));
             // After `--` there are no options.

@@ -60,14 +60,9 @@ pub enum DataType {
 }
 
 impl DataType {
-    /// None for the type of plain values.
+    /// None if the values of the type do not merge.
     pub fn of(bucket_type: BucketType) -> Option<DataType> {
-        match bucket_type {
-            BucketType::Counters => Some(DataType::Counter),
-            BucketType::Default | BucketType::Locks | BucketType::Strict => None,
-            BucketType::Maps => Some(DataType::Map),
-            BucketType::Sets => Some(DataType::Set),
-        }
+        bucket_type.properties().data_type()
     }
 
     pub fn as_str(self) -> &'static str {

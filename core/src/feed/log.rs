@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::clock::Clock;
 use crate::ids::DirectoryId;
 use crate::name::{BucketName, ObjectKey};
-use crate::token::{Partition, PartitionCount, Token};
+use crate::token::{Partition, PartitionCount};
 
 /// A place between two items of a change log.
 ///
@@ -59,7 +59,7 @@ impl Selection {
             LogItem::Changed { key, .. } => {
                 *key.bucket() == self.bucket
                     && key.key().starts_with(&self.prefix)
-                    && range.contains(&partitions.partition_of(Token::of(key)))
+                    && range.contains(&partitions.place(key))
             }
             LogItem::Copied { partition, .. } => range.contains(partition),
         }

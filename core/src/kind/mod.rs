@@ -4,7 +4,7 @@
 //! tombstone GC work for every kind.
 //!
 //! To add a kind, implement `Behaviour` in a module beside `siblings.rs`, add a variant to [`ValueKind`], and select it in
-//! [`ValueKind::of_bucket`]. Other code asks a [`ValueKind`] what to do, and does not match on it.
+//! `ValueKind::of_values`. Other code asks a [`ValueKind`] what to do, and does not match on it.
 
 mod last_write_wins;
 mod sibling_mode;
@@ -13,6 +13,7 @@ mod strict;
 mod typed;
 
 pub use self::sibling_mode::SiblingMode;
+use crate::bucket_type::Values;
 use crate::datatype::DataType;
 use crate::expiry::ExpiryTime;
 use crate::layout::Layout;
@@ -64,10 +65,16 @@ impl ValueKind {
     }
 
     pub fn of_bucket(layout: &Layout, bucket: &BucketName) -> ValueKind {
-        if bucket.is_strict() {
-            return ValueKind::Strict;
+        ValueKind::of_values(bucket.properties().values, layout.rules(bucket).mode)
+    }
+
+    #[doc(hidden)]
+    pub fn of_values(values: Values, mode: SiblingMode) -> ValueKind {
+        match values {
+            Values::Siblings => mode.into(),
+            Values::Merged(data_type) => ValueKind::Typed(data_type),
+            Values::Register | Values::Lock => ValueKind::Strict,
         }
-        DataType::of(bucket.bucket_type()).map_or_else(|| layout.rules(bucket).mode.into(), ValueKind::Typed)
     }
 
     /// The name of the kind in JSON reports.

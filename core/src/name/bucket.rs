@@ -1,11 +1,13 @@
-//! The names and the types of buckets.
+//! The names of buckets.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::{InvalidName, MAX_BUCKET_BYTES};
+use crate::bucket_type::{BucketType, RulesSource, TypeProperties};
 
 /// Follows the type in an encoded name. No name contains it.
 const END_OF_TYPE: char = '\0';
@@ -20,27 +22,6 @@ pub struct BucketName {
     name: Box<str>,
 }
 
-/// A namespace of buckets that hold one kind of value. The types are ordered by name, as their records are on disk.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
-#[serde(into = "&str", try_from = "String")]
-#[non_exhaustive]
-pub enum BucketType {
-    Counters,
-    /// Values that Starling does not interpret.
-    #[default]
-    Default,
-    Locks,
-    Maps,
-    Sets,
-    /// Linearizable keys.
-    Strict,
-}
-
-/// The name of a bucket type that this build does not have.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("there is no such bucket type; the types are `default`, `counters`, `sets`, `maps`, `strict` and `locks`")]
-pub struct UnknownBucketType;
-
 impl BucketName {
     /// The name without the type.
     pub fn as_str(&self) -> &str {
@@ -51,19 +32,31 @@ impl BucketName {
         self.bucket_type
     }
 
-    /// Whether the bucket has another type than the default.
-    pub fn is_typed(&self) -> bool {
-        self.bucket_type != BucketType::Default
+    /// The type as encodings, URLs and commands state it. None for the default type, which they leave out.
+    pub fn explicit_type(&self) -> Option<BucketType> {
+        Some(self.bucket_type).filter(|of| *of != BucketType::Default)
     }
 
-    /// Whether the bucket holds counters, sets or maps.
-    pub fn is_mergeable(&self) -> bool {
-        self.is_typed() && !self.is_strict()
+    #[doc(hidden)]
+    #[inline]
+    pub fn properties(&self) -> &'static TypeProperties {
+        self.bucket_type.properties()
     }
 
-    /// Whether the keys of the bucket are linearizable. Locks are strict keys too.
-    pub fn is_strict(&self) -> bool {
-        matches!(self.bucket_type, BucketType::Strict | BucketType::Locks)
+    /// The name under which a layout has the rules of this bucket, if it has any.
+    #[doc(hidden)]
+    pub fn rules_owner(&self) -> Cow<'_, BucketName> {
+        match self.properties().rules {
+            RulesSource::Own | RulesSource::Cluster => Cow::Borrowed(self),
+            RulesSource::PlainBucket => Cow::Owned(self.clone().with_type(BucketType::Default)),
+        }
+    }
+
+    /// All buckets with the same [`rules_owner`](BucketName::rules_owner), including this bucket.
+    #[doc(hidden)]
+    pub fn sharing_rules(&self) -> Vec<BucketName> {
+        let namesakes = BucketType::ALL.iter().map(|of| self.clone().with_type(*of));
+        namesakes.filter(|other| other.rules_owner() == self.rules_owner()).collect()
     }
 
     /// The bucket of that type with the same name.
@@ -73,12 +66,12 @@ impl BucketName {
 
     /// The bucket as arguments of the CLI: `carts`, or `views --type counters`.
     pub fn as_arguments(&self) -> String {
-        if self.is_typed() { format!("{self} --type {}", self.bucket_type) } else { self.to_string() }
+        self.explicit_type().map_or_else(|| self.to_string(), |of| format!("{self} --type {of}"))
     }
 
     /// The bucket in a message for people: `carts`, or `views (counters)`.
     pub fn label(&self) -> String {
-        if self.is_typed() { format!("{self} ({})", self.bucket_type) } else { self.to_string() }
+        self.explicit_type().map_or_else(|| self.to_string(), |of| format!("{self} ({of})"))
     }
 }
 
@@ -121,9 +114,8 @@ impl fmt::Debug for BucketName {
 
 impl Serialize for BucketName {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if self.is_typed() {
-            return serializer
-                .serialize_str(&[self.bucket_type.as_str(), END_OF_TYPE.encode_utf8(&mut [0]), &self.name].concat());
+        if let Some(of) = self.explicit_type() {
+            return serializer.serialize_str(&[of.as_str(), END_OF_TYPE.encode_utf8(&mut [0]), &self.name].concat());
         }
         serializer.serialize_str(&self.name)
     }
@@ -137,56 +129,6 @@ impl<'de> Deserialize<'de> for BucketName {
         };
         let bucket_type = bucket_type.parse().map_err(de::Error::custom)?;
         Ok(BucketName::from_str(name).map_err(de::Error::custom)?.with_type(bucket_type))
-    }
-}
-
-impl BucketType {
-    pub const ALL: &[BucketType] = &[
-        BucketType::Default,
-        BucketType::Counters,
-        BucketType::Sets,
-        BucketType::Maps,
-        BucketType::Strict,
-        BucketType::Locks,
-    ];
-
-    pub fn as_str(self) -> &'static str {
-        match self {
-            BucketType::Counters => "counters",
-            BucketType::Default => "default",
-            BucketType::Locks => "locks",
-            BucketType::Maps => "maps",
-            BucketType::Sets => "sets",
-            BucketType::Strict => "strict",
-        }
-    }
-}
-
-impl FromStr for BucketType {
-    type Err = UnknownBucketType;
-
-    fn from_str(name: &str) -> Result<BucketType, UnknownBucketType> {
-        BucketType::ALL.iter().copied().find(|known| known.as_str() == name).ok_or(UnknownBucketType)
-    }
-}
-
-impl TryFrom<String> for BucketType {
-    type Error = UnknownBucketType;
-
-    fn try_from(name: String) -> Result<BucketType, UnknownBucketType> {
-        name.parse()
-    }
-}
-
-impl From<BucketType> for &'static str {
-    fn from(bucket_type: BucketType) -> &'static str {
-        bucket_type.as_str()
-    }
-}
-
-impl fmt::Display for BucketType {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
     }
 }
 

@@ -158,7 +158,7 @@ impl RegionId {
 
 impl Patterns {
     pub fn include(&self, bucket: &BucketName) -> bool {
-        self.0.iter().any(|pattern| pattern.matches(bucket)) && !bucket.is_strict()
+        self.0.iter().any(|pattern| pattern.matches(bucket)) && bucket.properties().is_linked
     }
 }
 

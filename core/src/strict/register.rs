@@ -115,7 +115,7 @@ impl Register {
 
     /// The tombstone of a lock is dated after the last token. So the next token is higher, even if a slower clock grants it.
     fn time_of(&self, value: &Value) -> WallTime {
-        let deletes_lock = self.bucket_type == BucketType::Locks && *value == Value::Tombstone;
+        let deletes_lock = self.bucket_type.properties().holds_locks() && *value == Value::Tombstone;
         if !deletes_lock {
             return self.moment.now;
         }
@@ -134,7 +134,7 @@ impl Register {
             return Err(Outcome::ConditionNotMet);
         }
         match &write.change {
-            Change::Set(_) if self.bucket_type == BucketType::Locks && self.is_locked() => Err(Outcome::LockHeld),
+            Change::Set(_) if self.bucket_type.properties().holds_locks() && self.is_locked() => Err(Outcome::LockHeld),
             Change::Set(value) => Ok((value.clone(), None)),
             Change::SetKeepingExpiry(value) => {
                 let (bytes, metadata) = (value.bytes().cloned(), value.metadata().cloned());

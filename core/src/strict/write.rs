@@ -130,7 +130,7 @@ impl Change {
         match self {
             Change::Apply { operation, .. } => operation.check(bucket_type),
             Change::Set(Value::Tombstone) => Ok(()),
-            Change::Set(_) | Change::SetKeepingExpiry(_) if bucket_type == BucketType::Locks => {
+            Change::Set(_) | Change::SetKeepingExpiry(_) if bucket_type.properties().holds_locks() => {
                 Err(InvalidOperation::PutOfLock)
             }
             Change::Set(_) | Change::SetKeepingExpiry(_) => Ok(()),
@@ -151,7 +151,11 @@ impl Operation {
             }
             Operation::Acquire { .. } | Operation::Renew { .. } | Operation::Release { .. } => BucketType::Locks,
         };
-        if bucket_type == needed { Ok(()) } else { Err(InvalidOperation::BucketType(needed)) }
+        if bucket_type.properties().values == needed.properties().values {
+            Ok(())
+        } else {
+            Err(InvalidOperation::BucketType(needed))
+        }
     }
 }
 

@@ -182,13 +182,9 @@ impl Cluster {
 
     /// The reason to refuse a bucket whose type some member lacks.
     pub fn upgrade_needed_for(&self, bucket: &BucketName) -> Option<String> {
-        let (features, what) = if bucket.is_strict() {
-            (Features::STRICT, "strict buckets and locks")
-        } else {
-            (Features::DATA_TYPES, "counters, sets and maps")
-        };
-        let member = bucket.is_typed().then(|| self.member_without(features))??;
-        Some(format!("{member} runs a release without {what}: upgrade all nodes first"))
+        let bucket_type = bucket.explicit_type()?;
+        let member = self.member_without(Features::of_type(bucket_type))?;
+        Some(format!("{member} runs a release without the bucket type `{bucket_type}`: upgrade all nodes first"))
     }
 
     /// The running members whose release is too old to connect. Before this node has a ring, any node may be a member.

@@ -25,11 +25,11 @@ impl Attempt {
     pub fn of(api: &Api, bucket: &BucketName, headers: &HeaderMap) -> Result<Attempt, HttpError> {
         let is_first = single(headers, &FIRST_ATTEMPT)?.map_or(Ok(false), str::parse);
         let is_first = is_first.map_err(|_| HttpError::invalid("X-Starling-First-Attempt is true or false"))?;
-        if bucket.is_strict() && !headers.contains_key(IDEMPOTENCY_KEY) {
+        if bucket.properties().dates_requests() && !headers.contains_key(IDEMPOTENCY_KEY) {
             let id = RequestId::dated(api.node.cluster.expiry_time().now, rand::random());
             return Ok(Attempt { id, is_first: true });
         }
-        Ok(Attempt { id: request_id(headers)?, is_first: is_first && bucket.is_strict() })
+        Ok(Attempt { id: request_id(headers)?, is_first: is_first && bucket.properties().dates_requests() })
     }
 
     /// An attempt that may repeat an earlier one.

@@ -7,7 +7,6 @@ use hyper::{HeaderMap, StatusCode};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::quorum::Level;
 use starling_core::report::ReplicaReport;
-use starling_core::settings::BucketSettings;
 use starling_proto::data::{GetRequest, RequestError};
 use starling_proto::trace::Trace;
 use tracing::Instrument as _;
@@ -87,14 +86,12 @@ impl Api {
 
     /// [`Api::error`] for a key of this bucket.
     pub fn error_in(&self, bucket: &BucketName, error: RequestError) -> HttpError {
-        if bucket.is_strict() { HttpError::of_strict(&self.node, error) } else { self.error(error) }
+        if bucket.properties().uses_paxos() { HttpError::of_strict(&self.node, error) } else { self.error(error) }
     }
 
-    /// Strict keys ignore the quorums of their bucket. Otherwise a bucket's `r=one` would make all reads stale.
     pub fn defaults(&self, request: &Request, key: &ObjectKey) -> Defaults {
-        let store = &self.node.cluster.store;
         Defaults {
-            settings: if key.bucket().is_strict() { BucketSettings::default() } else { store.bucket_settings(key) },
+            settings: self.node.cluster.store.bucket_settings(key),
             replicas: request.ring.read().replicas_of(key.bucket()),
         }
     }

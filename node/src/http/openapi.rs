@@ -4,6 +4,7 @@
 //!
 //! - An object with the field `x-like` gets all fields that it lacks from the object at that JSON pointer.
 //! - The operations and schemas of the reports come from their declarations in `starling-admin`.
+//! - The lists of bucket types come from their table in `starling-core`.
 //! - Each path under `/types/{type}` gets that parameter, and the 404 for an unknown type.
 //! - Each operation gets the refusals that follow from its permission and its request body.
 //!
@@ -17,12 +18,16 @@ use serde_json::{Value, json};
 use starling_admin::access::ChangeReport;
 use starling_admin::catalog;
 use starling_admin::declaration::{Declaration, Parameters, Topic};
+use starling_core::name::BucketType;
 
 pub static DOCUMENT: LazyLock<String> = LazyLock::new(|| format!("{:#}\n", document()));
 
 fn document() -> Value {
     let written: Value = serde_json::from_str(include_str!("openapi.json")).expect("a test parses this file");
     let mut document = expanded(&written, &written);
+    let schemas = &mut document["components"]["schemas"];
+    schemas["BucketTypeName"] = json!({ "type": "string", "enum": BucketType::ALL });
+    schemas["MergedTypeName"] = json!({ "type": "string", "enum": BucketType::names(|row| row.has_entries()) });
     add_reports(&mut document);
     let paths = document["paths"].as_object_mut().into_iter().flatten();
     paths.filter(|(path, _)| path.starts_with("/types/{type}")).for_each(|(_, item)| add_bucket_type(item));

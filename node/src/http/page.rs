@@ -1,9 +1,13 @@
 //! The dashboard at `/`. Its files in `node/page` are compiled into the binary, and load nothing from other sites.
 //! `check.js` is a symbolic link to a file of the JavaScript client.
 
+use std::sync::LazyLock;
+
 use axum::response::Response;
 use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS};
 use hyper::{StatusCode, Uri};
+use serde_json::{Value, json};
+use starling_core::bucket_type::{BucketType, RulesSource, Values};
 
 use crate::http::error::HttpError;
 use crate::http::{Answer, response};
@@ -57,6 +61,11 @@ const FILES: &[(&str, &str)] = files![
     "widgets.js",
 ];
 
+/// The module `bucket-types.js`, which `bucket-types.d.ts` describes.
+static BUCKET_TYPES: LazyLock<String> = LazyLock::new(|| {
+    format!("export const TYPES = {};\n", BucketType::ALL.iter().map(describe_type).collect::<Value>())
+});
+
 /// The content security policy. It allows only files from this node, and forbids turning strings into markup or
 /// scripts.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -73,7 +82,10 @@ pub async fn file(uri: Uri) -> Answer {
 }
 
 fn named(name: &str) -> Option<Response> {
-    let (_, text) = FILES.iter().find(|(other, _)| *other == name)?;
+    let text = match name {
+        "bucket-types.js" => BUCKET_TYPES.as_str(),
+        _ => FILES.iter().find(|(other, _)| *other == name)?.1,
+    };
     let content_type = match name.rsplit_once('.')?.1 {
         "html" => "text/html; charset=utf-8",
         "css" => "text/css; charset=utf-8",
@@ -81,9 +93,20 @@ fn named(name: &str) -> Option<Response> {
         "svg" => "image/svg+xml",
         _ => return None,
     };
-    let mut response = response(content_type, *text);
+    let mut response = response(content_type, text);
     let headers =
         [(CONTENT_SECURITY_POLICY, POLICY), (X_CONTENT_TYPE_OPTIONS, "nosniff"), (REFERRER_POLICY, "same-origin")];
     response.headers_mut().extend(headers.map(|(name, value)| (name, HeaderValue::from_static(value))));
     Some(response)
+}
+
+fn describe_type(bucket_type: &BucketType) -> Value {
+    let row = bucket_type.properties();
+    let values = match row.values {
+        Values::Siblings => "siblings",
+        Values::Merged(_) => "merged",
+        Values::Register => "register",
+        Values::Lock => "lock",
+    };
+    json!({ "name": row.name, "noun": row.noun, "values": values, "hasRules": row.rules != RulesSource::Cluster })
 }

@@ -22,7 +22,8 @@ pub async fn get(State(api): State<Arc<Api>>, request: extract::Request) -> Answ
     let mut query = Query::of(&head.uri);
     let key = key_of(&head.uri, &mut query)?;
     let (parameters, conditions) = (Parameters::of(query)?, Preconditions::of(&head.headers)?);
-    let conditions = if key.bucket().is_strict() { conditions.without_modified_since() } else { conditions };
+    let conditions =
+        if key.bucket().properties().has_versions() { conditions.without_modified_since() } else { conditions };
     let trace = api.trace(&head.headers);
     let call = Call { verb: Verb::Get, level: parameters.r, key: Some(&key), trace, timeout: parameters.timeout };
     api.call(call, async |request| {

@@ -21,6 +21,7 @@ use starling_core::object::{Object, Sibling};
 use starling_core::report::ReplicaReport;
 use starling_core::strict::Version;
 use starling_core::wall::WallTime;
+use starling_proto::data::PutRequest;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::http::Answer;
@@ -85,7 +86,7 @@ impl Snapshot {
 
     /// The entity tag and the modification time of the values. `None` if there are no values.
     pub fn validators(&self, values: &[&Sibling]) -> Option<Validators> {
-        if self.key.bucket().is_strict() {
+        if self.key.bucket().properties().has_versions() {
             let value = values.first()?;
             return Some(Validators { tag: self.vtag_of(value), modified: date_of(value.stamp.wall()) });
         }
@@ -100,7 +101,16 @@ impl Snapshot {
 
     /// The tag of one of the [`values`](Snapshot::values). The dot of a strict value shows its version.
     pub fn vtag_of(&self, value: &Sibling) -> String {
-        if self.key.bucket().is_strict() { tag_of_version(Version(value.dot.counter)) } else { tag_of(&[value]) }
+        if self.key.bucket().properties().has_versions() {
+            tag_of_version(Version(value.dot.counter))
+        } else {
+            tag_of(&[value])
+        }
+    }
+
+    /// Whether the key shows an earlier attempt of this write (R7).
+    pub fn has_attempt_of(&self, put: &PutRequest) -> bool {
+        put.identity().is_repeated_in(self.object(), self.kind)
     }
 
     /// Whether the key has no value, even allowing for clock skew that might make a value look expired.

@@ -3,6 +3,7 @@
 //! Each part is percent-decoded exactly once, to bytes. Nothing is normalised, so `.` and `..` are keys like any other.
 
 use std::borrow::Cow;
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 use hyper::{StatusCode, Uri};
@@ -77,7 +78,10 @@ pub fn segment(uri: &Uri, position: usize) -> Result<Cow<'_, [u8]>, HttpError> {
 /// The path of a bucket: `/buckets/NAME`, or `/types/TYPE/buckets/NAME`.
 pub fn path_of(bucket: &BucketName) -> String {
     let path = format!("/buckets/{}", percent_encode(bucket.as_str().as_bytes(), ENCODED));
-    if bucket.is_typed() { format!("/types/{}{path}", bucket.bucket_type()) } else { path }
+    match bucket.explicit_type() {
+        Some(bucket_type) => format!("/types/{bucket_type}{path}"),
+        None => path,
+    }
 }
 
 impl<'a> Query<'a> {
@@ -127,8 +131,8 @@ impl<'a> Query<'a> {
     }
 
     fn bucket_type(&mut self) -> Result<BucketType, HttpError> {
-        self.parsed("type", "default, counters, sets, maps, strict or locks", |text| text.parse().ok())
-            .map(Option::unwrap_or_default)
+        static CHOICES: LazyLock<String> = LazyLock::new(|| BucketType::choices(|_| true));
+        self.parsed("type", &CHOICES, |text| text.parse().ok()).map(Option::unwrap_or_default)
     }
 
     fn required(&mut self, name: &str) -> Result<Cow<'a, [u8]>, HttpError> {

@@ -22,7 +22,7 @@ use starling_admin::units::moment;
 use starling_core::access::Need;
 use starling_core::condition::Condition;
 use starling_core::ids::RequestId;
-use starling_core::name::{BucketType, ObjectKey};
+use starling_core::name::ObjectKey;
 use starling_core::object::Value;
 use starling_core::quorum::Level;
 use starling_core::strict::{Precondition, Version};
@@ -85,7 +85,8 @@ pub async fn create(
     let bucket = bucket_of(&head.uri)?;
     let attempt = Attempt::of(&api, &bucket, &head.headers)?;
     let name = new_key(attempt.id);
-    let prefix = if head.uri.path().starts_with("/types/") && !bucket.is_typed() { "/types/default" } else { "" };
+    let prefix =
+        if head.uri.path().starts_with("/types/") && bucket.explicit_type().is_none() { "/types/default" } else { "" };
     let location = value_of(format!("{prefix}{}/keys/{name}", path_of(&bucket)));
     let key = ObjectKey::new(bucket, name).map_err(HttpError::invalid)?;
     let write = HttpWrite::new(key, attempt, Query::of(&head.uri), &head.headers)?;
@@ -128,7 +129,7 @@ impl<'a> HttpWrite<'a> {
         headers: &'a HeaderMap,
     ) -> Result<HttpWrite<'a>, HttpError> {
         let (parameters, preconditions) = (Parameters::of(query)?, Preconditions::of(headers)?);
-        if key.bucket().is_mergeable() {
+        if key.bucket().properties().has_entries() {
             check_unconditional(headers)?;
         }
         let is_if_not_modified = headers.contains_key(IF_NOT_MODIFIED);
@@ -144,19 +145,23 @@ impl<'a> HttpWrite<'a> {
             ));
         }
         let context = headers::context(headers, &if is_if_not_modified { IF_NOT_MODIFIED } else { VCLOCK })?;
-        if key.bucket().is_strict() && !is_if_not_modified && context.is_none() && headers.contains_key(VCLOCK) {
+        if key.bucket().properties().context_is_condition()
+            && !is_if_not_modified
+            && context.is_none()
+            && headers.contains_key(VCLOCK)
+        {
             return Err(HttpError::empty_strict_context());
         }
         Ok(HttpWrite { key, attempt, parameters, context, is_if_not_modified, preconditions, headers })
     }
 
     async fn store(&self, api: &Api, who: &Authorized, body: Body) -> Answer {
-        if self.key.bucket().is_mergeable() {
+        if self.key.bucket().properties().has_entries() {
             let path = path_of(self.key.bucket());
             let message = format!("counters, sets and maps are changed by updates: POST one to {path}/datatypes/KEY");
             return Err(HttpError::invalid(message));
         }
-        if self.key.bucket().bucket_type() == BucketType::Locks {
+        if self.key.bucket().properties().holds_locks() {
             return Err(HttpError::invalid("a lock cannot be put: POST to /v1/lock/acquire, renew or release"));
         }
         let may_read = self.check_reading(api, who)?;
@@ -184,9 +189,8 @@ impl<'a> HttpWrite<'a> {
         Ok(api.node.security.may_read(&who.caller, self.key.bucket()))
     }
 
-    /// For a strict key, a context is a condition too.
     fn is_conditional(&self) -> bool {
-        let has_strict_context = self.key.bucket().is_strict() && self.context.is_some();
+        let has_strict_context = self.key.bucket().properties().context_is_condition() && self.context.is_some();
         self.is_if_not_modified || self.preconditions.restrict_a_write() || has_strict_context
     }
 
@@ -226,7 +230,7 @@ impl<'a> HttpWrite<'a> {
     ) -> Result<Done<Response>, HttpError> {
         let mut put = self.put_request(api, &request, value)?;
         let mut present = None;
-        if self.key.bucket().is_strict() {
+        if self.key.bucket().properties().has_versions() {
             self.make_exact(&mut put)?;
         } else if self.needs_a_read(&put) {
             // Checked before the read, so that the error for a bad context does not depend on what the key holds.
@@ -266,7 +270,7 @@ impl<'a> HttpWrite<'a> {
             HttpError::not_found()
         } else if self.is_if_not_modified || !self.preconditions.restrict_a_write() {
             error.with_status(StatusCode::CONFLICT)
-        } else if self.key.bucket().is_strict() {
+        } else if self.key.bucket().properties().has_versions() {
             HttpError::condition_not_met("the key does not meet the condition of the write")
         } else {
             error
@@ -314,10 +318,8 @@ impl<'a> HttpWrite<'a> {
         put: &mut PutRequest,
     ) -> Result<(), HttpError> {
         let is_delete = put.is_delete();
-        // Skip the checks if an earlier attempt of this request has met the conditions and changed the key. The
-        // entries of a typed key have hashes of their own, which the coordinator compares.
-        let (id, is_mergeable) = (self.attempt.id, self.key.bucket().is_mergeable());
-        if snapshot.object().traces_of(id).any(|trace| is_mergeable || trace.value_hash == put.value.hash()) {
+        // Skip the checks if an earlier attempt of this request has met the conditions and changed the key.
+        if snapshot.has_attempt_of(put) {
             return Ok(());
         }
         self.preconditions.check_write(snapshot.validators(&snapshot.values()).as_ref())?;

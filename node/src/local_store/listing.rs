@@ -79,7 +79,7 @@ pub fn list_partitions<Now: Fn() -> Instant>(
     let limit = request.limit.clamp(1, MAX_LISTED);
     let share = (limit / request.partitions.len().max(1)).clamp(4, limit.max(4));
     // A few large sets can fill the answer, and all further records would be read in vain.
-    let read_ahead = if request.bucket.is_mergeable() { 1 } else { share };
+    let read_ahead = if request.bucket.properties().has_entries() { 1 } else { share };
     let left_out = usize::from(fault::is_on(Fault::ListTooLittle));
     let cursors: Result<Vec<Cursor>, StoreError> = request
         .partitions
@@ -169,7 +169,7 @@ impl LocalStore {
 /// A listing implies that unlisted keys have no value. A node cannot know that while it rebuilds the partition (R8), or
 /// has closed the partition for strict keys (R28).
 fn may_lack_keys(store: &Store, bucket: &BucketName, partition: Partition) -> bool {
-    store.is_rebuilding(partition) || (bucket.is_strict() && store.check_vote(partition).is_err())
+    store.is_rebuilding(partition) || (bucket.properties().uses_paxos() && store.check_vote(partition).is_err())
 }
 
 /// The buckets with records on this node. Blocks on the disk.

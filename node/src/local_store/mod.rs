@@ -244,7 +244,7 @@ impl LocalStore {
     }
 
     pub fn bucket_settings(&self, key: &ObjectKey) -> BucketSettings {
-        self.store.settings().of(key.bucket())
+        self.store.settings().in_effect(key.bucket())
     }
 
     /// How many rounds of tombstone GC have ended in the key's partition. When an object is sent with this number, get

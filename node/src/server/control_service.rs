@@ -43,11 +43,10 @@ use starling_proto::{ServerError, build_id};
 
 use crate::node::Node;
 use crate::runtime::chaos::Chaos;
-use crate::services::closed_partitions;
 use crate::services::coordinator::covers;
 use crate::services::regions::Gateway;
 use crate::services::ring_change::rejoin::start_as_new_node;
-use crate::services::stats;
+use crate::services::{closed_partitions, stats};
 use crate::support::security::Caller;
 
 #[derive(Clone)]
@@ -172,8 +171,8 @@ impl ControlService for Control {
     }
 
     async fn change_rules(self, bucket: BucketName, rules: BucketRules) -> Result<Option<LayoutVersion>, ControlError> {
-        let (changes, change) = (Arc::clone(&self.node.ring_changes), Change::Bucket { bucket, rules });
-        self.finish(async move { changes.commit_alone(change).await }, ControlError::Internal).await
+        let config = Arc::clone(&self.node.bucket_config);
+        self.finish(async move { config.change_rules(bucket, rules).await }, ControlError::Internal).await
     }
 
     async fn transition(self) -> Result<Transition, ControlError> {
@@ -218,6 +217,10 @@ impl ControlService for Control {
 
     async fn change_settings(self, request: SettingsChange) -> Result<Registers, ControlError> {
         self.node.settings.set(request).await
+    }
+
+    async fn sync_bucket(self, bucket: BucketName) -> Result<Vec<NodeName>, ControlError> {
+        self.node.bucket_config.sync_members(&bucket).await
     }
 
     async fn ensure_overwriting(self, bucket: BucketName, ttl: Option<Duration>) -> Result<bool, OverwriteError> {

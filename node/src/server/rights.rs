@@ -21,7 +21,7 @@ pub fn authorize_data(security: &Security, caller: &Caller, request: &Data) -> R
         if put.options.exceeds_limits {
             check(Need::Settings(put.key.bucket().clone()), "write beyond the limits")?;
         }
-        if reveals_content(put) { read(put.key.bucket()) } else { Ok(()) }
+        if put.reveals_content() { read(put.key.bucket()) } else { Ok(()) }
     };
     match request {
         Data::Get { request } => read(request.key.bucket()),
@@ -34,7 +34,7 @@ pub fn authorize_data(security: &Security, caller: &Caller, request: &Data) -> R
         Data::PutMany { request } => {
             let needs_the_same = |one: &PutRequest, next: &PutRequest| {
                 one.key.bucket() == next.key.bucket()
-                    && reveals_content(one) == reveals_content(next)
+                    && one.reveals_content() == next.reveals_content()
                     && one.options.exceeds_limits == next.options.exceeds_limits
             };
             request.body.chunk_by(needs_the_same).try_for_each(|run| write(&run[0]))
@@ -56,11 +56,4 @@ pub fn authorize_feed(security: &Security, caller: &Caller, bucket: &BucketName)
     }
     security.authorize(caller, &Need::List(bucket.clone()), "watch")?;
     security.authorize(caller, &Need::Read(bucket.clone()), "watch")
-}
-
-/// Whether the outcome of a write tells the writer what the key holds.
-fn reveals_content(put: &PutRequest) -> bool {
-    // The context of a strict write is a condition.
-    let is_conditional = put.condition.is_some() || (put.context.is_some() && put.key.bucket().is_strict());
-    is_conditional || put.options.precondition.is_some() || put.options.operation.is_some()
 }

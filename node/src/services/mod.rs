@@ -1,6 +1,7 @@
 //! The services of a node. `node.rs` creates and connects them.
 
 pub(crate) mod anti_entropy;
+pub(crate) mod bucket_config;
 pub(crate) mod bucket_settings;
 pub mod closed_partitions;
 pub mod coordinator;

@@ -3,46 +3,32 @@
 //! Applications ask for this at each start, often from many processes at once. So a request changes only what differs, and only
 //! these changes need a permission and get an audit record. The sibling mode is part of the layout (R1). The TTL is a setting.
 
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
-use futures::future::join_all;
 use starling_core::access::Need;
-use starling_core::change::Change;
-use starling_core::ids::NodeId;
 use starling_core::kind::SiblingMode;
 use starling_core::layout::{BucketRules, Layout};
 use starling_core::name::BucketName;
-use starling_core::report::{Failure, Refusal};
 use starling_core::ring::{Phase, Ring};
 use starling_core::settings::Setting;
 use starling_core::wall::Lifetime;
 use starling_proto::control::{ControlError, OVERWRITE_TIMEOUT, OverwriteError, SettingsChange};
-use starling_proto::feed::LogEnd;
-use starling_proto::hello::Class;
-use starling_proto::trace::Trace;
 use tokio::sync::Mutex as AsyncMutex;
 
 use crate::cluster::Cluster;
-use crate::local_store::store_failure;
+use crate::services::bucket_config::BucketConfig;
 use crate::services::bucket_settings::SettingsSync;
 use crate::services::ring_change::check_may_have_rules;
-use crate::support::proposer::{LayoutProposer, PROPOSAL_TIMEOUT};
 use crate::support::security::{Caller, Security};
 
-/// A member that is silent for this long counts as unreachable. It learns of the change through gossip.
-const CALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// A member refuses a call if it has a later epoch, and one change of the layout has three epochs.
-const CALLS_PER_MEMBER: usize = 4;
 const TIMED_OUT: &str = "the sibling mode is part of the layout, and a change of the layout has not ended: start the members \
                          that are down, or wait for what `starling cluster transfers` shows, and then try again";
 
 pub struct Overwriting {
     cluster: Arc<Cluster>,
-    proposer: Arc<LayoutProposer>,
+    config: Arc<BucketConfig>,
     settings: Arc<SettingsSync>,
     security: Arc<Security>,
     /// Held during a change, so that the callers of this node do not compete, and do not repeat each other's changes.
@@ -52,11 +38,11 @@ pub struct Overwriting {
 impl Overwriting {
     pub fn new(
         cluster: Arc<Cluster>,
-        proposer: Arc<LayoutProposer>,
+        config: Arc<BucketConfig>,
         settings: Arc<SettingsSync>,
         security: Arc<Security>,
     ) -> Arc<Overwriting> {
-        Arc::new(Overwriting { cluster, proposer, settings, security, changing: Arc::default() })
+        Arc::new(Overwriting { cluster, config, settings, security, changing: Arc::default() })
     }
 
     /// Returns whether this call has changed something, once the reachable members use the mode and the TTL. Without `ttl`, the
@@ -88,12 +74,12 @@ impl Overwriting {
         let known = || self.ring().map(|ring| (ring.epoch(), self.cluster.store.settings_checksum()));
         let before = known()?;
         // Another node may have made the change a moment ago. The caller then needs no permission for it.
-        self.sync_members(bucket).await?;
+        self.config.sync_members(bucket).await?;
         let has_changed = self.change(caller, bucket, ttl).await?;
         // The end of the layout's change would need every member, but reads and writes use the new mode before that.
-        self.wait_for(|ring| overwrites(ring.read(), bucket)).await;
+        self.config.wait_for(|ring| overwrites(ring.read(), bucket)).await;
         if known()? != before {
-            self.sync_members(bucket).await?;
+            self.config.sync_members(bucket).await?;
         }
         Ok(has_changed)
     }
@@ -111,7 +97,7 @@ impl Overwriting {
         }
         while !overwrites(self.ring()?.newest(), bucket) {
             self.authorize(caller, &Need::Operate)?;
-            self.wait_for(|ring| ring.phase() == Phase::Settled || overwrites(ring.newest(), bucket)).await;
+            self.config.wait_for(|ring| ring.phase() == Phase::Settled || overwrites(ring.newest(), bucket)).await;
             let act = format!("change the sibling mode of `{bucket}` to last-write-wins");
             has_changed |= self.audited(caller, act, Arc::clone(self).propose_mode(bucket.clone())).await?;
         }
@@ -148,8 +134,7 @@ impl Overwriting {
         let is_due = |ring: &Arc<Ring>| ring.phase() == Phase::Settled && !overwrites(ring.newest(), &bucket);
         let Some(ring) = self.cluster.store.ring().filter(is_due) else { return Ok(false) };
         let rules = BucketRules { mode: SiblingMode::LastWriteWins, ..ring.newest().rules(&bucket) };
-        let decree = ring.decree_of(&[Change::Bucket { bucket, rules }], &BTreeMap::new()).map_err(super::invalid)?;
-        Ok(self.proposer.propose(&ring, decree, Instant::now() + PROPOSAL_TIMEOUT).await?.is_ours)
+        Ok(self.config.propose_rules(&ring, bucket, rules).await?.is_some())
     }
 
     async fn set_ttl(self: Arc<Self>, bucket: BucketName, ttl: Lifetime) -> Result<bool, ControlError> {
@@ -158,45 +143,6 @@ impl Overwriting {
         }
         let changes = [(Setting::Ttl.name().to_owned(), Some(ttl.get().as_millis().to_string()))].into();
         self.settings.set(SettingsChange { bucket, changes }).await.map(|_| true)
-    }
-
-    /// Exchanges the layout log and the bucket's settings with each reachable member.
-    async fn sync_members(&self, bucket: &BucketName) -> Result<(), OverwriteError> {
-        let mut members: Vec<NodeId> = self.ring()?.members().into_keys().collect();
-        members.retain(|node| *node != self.cluster.id() && self.cluster.is_available(*node));
-        join_all(members.into_iter().map(|node| self.sync_member(node, bucket))).await;
-        Ok(())
-    }
-
-    async fn sync_member(&self, node: NodeId, bucket: &BucketName) {
-        for _ in 0..CALLS_PER_MEMBER {
-            let Err(failure) = self.exchange_settings(node, bucket).await else { return };
-            tracing::debug!(%node, %failure, "cannot exchange the settings of a bucket");
-            if failure != Failure::Refused(Refusal::OtherLayout) || self.cluster.catch_up_with(node).await.is_err() {
-                return;
-            }
-        }
-    }
-
-    /// Before a member answers [`LogEnd`], it adopts the caller's epoch and merges the caller's settings.
-    async fn exchange_settings(&self, node: NodeId, bucket: &BucketName) -> Result<(), Failure> {
-        let link = self.cluster.links.get(node, Class::Peer).ok_or(Failure::Unreachable)?;
-        let store = &self.cluster.store;
-        let (epoch, own) = (self.cluster.serving_ring()?.epoch(), store.settings().only_of(|of| of == bucket));
-        let ask = LogEnd { epoch, settings: own.clone(), bucket: Some(bucket.clone()) };
-        let merged = link.log_end(ask, Trace::random(), CALL_TIMEOUT).await?.settings;
-        if merged != own {
-            store.change(move |store| store.learn_settings(&merged)).await.map_err(store_failure)?;
-        }
-        Ok(())
-    }
-
-    /// Looks at the store's ring, because the published ring can be older.
-    async fn wait_for(&self, is_reached: impl Fn(&Ring) -> bool) {
-        let mut rings = self.cluster.watch_ring();
-        while !self.cluster.store.ring().is_some_and(|ring| is_reached(&ring)) {
-            rings.changed().await.expect("the cluster holds the sender");
-        }
     }
 
     /// Settings have whole milliseconds.

@@ -14,7 +14,6 @@ use starling_core::report::Refusal;
 use starling_core::ring::Epoch;
 use starling_core::rollback::WatermarkCheck;
 use starling_core::settings::Settings;
-use starling_core::token::Token;
 use starling_core::tombstone_gc::GcFence;
 use starling_node::cluster::link::Link;
 use starling_proto::connection::{MAX_LARGE_BYTES, ReceiveBudget};
@@ -203,8 +202,7 @@ impl Script {
     fn list(&mut self, list: List) -> Result<ListReply, PeerError> {
         self.accept(Call::List, list.epoch)?;
         let is_wanted = |key: &ObjectKey| {
-            list.partitions.contains(&partitions().partition_of(Token::of(key)))
-                && Some(key.key()) > list.after.as_ref()
+            list.partitions.contains(&partitions().place(key)) && Some(key.key()) > list.after.as_ref()
         };
         let mut wanted = self.objects.iter().filter(|(key, _)| is_wanted(key));
         let keys =

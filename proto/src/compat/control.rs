@@ -14,7 +14,7 @@ use starling_core::change::Change;
 use starling_core::codec::{self, DecodeError};
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::layout::{Layout, LayoutChecksum, Member};
-use starling_core::name::{BucketName, NodeName, ObjectKey};
+use starling_core::name::{NodeName, ObjectKey};
 use starling_core::options::NoOptions;
 use starling_core::ring::{Entry, Epoch, LogEntry};
 use starling_core::settings::{Registers, Settings};
@@ -150,12 +150,16 @@ pub(crate) async fn send(
 
 fn names_typed_bucket(request: &ControlServiceRequest) -> bool {
     match request {
-        ControlServiceRequest::Init { request } => request.buckets.keys().any(BucketName::is_typed),
-        ControlServiceRequest::Stage { changes } => {
-            changes.iter().any(|change| matches!(change, Change::Bucket { bucket, .. } if bucket.is_typed()))
+        ControlServiceRequest::Init { request } => {
+            request.buckets.keys().any(|bucket| bucket.explicit_type().is_some())
         }
-        ControlServiceRequest::Repair { scope } => scope.bucket.as_ref().is_some_and(BucketName::is_typed),
-        ControlServiceRequest::Set { request } => request.bucket.is_typed(),
+        ControlServiceRequest::Stage { changes } => changes
+            .iter()
+            .any(|change| matches!(change, Change::Bucket { bucket, .. } if bucket.explicit_type().is_some())),
+        ControlServiceRequest::Repair { scope } => {
+            scope.bucket.as_ref().is_some_and(|bucket| bucket.explicit_type().is_some())
+        }
+        ControlServiceRequest::Set { request } => request.bucket.explicit_type().is_some(),
         _ => false,
     }
 }
@@ -206,9 +210,11 @@ impl ControlServiceResponse {
 
     /// The releases cannot decode the name of a typed bucket.
     fn without_typed_buckets(mut self) -> ControlServiceResponse {
-        let is_plain = |key: &ObjectKey| !key.bucket().is_typed();
+        let is_plain = |key: &ObjectKey| key.bucket().explicit_type().is_none();
         match &mut self {
-            ControlServiceResponse::Settings(settings) => *settings = settings.only_of(|bucket| !bucket.is_typed()),
+            ControlServiceResponse::Settings(settings) => {
+                *settings = settings.only_of(|bucket| bucket.explicit_type().is_none())
+            }
             ControlServiceResponse::RefusedWrites(refused) => refused.retain(|writes| is_plain(&writes.key)),
             ControlServiceResponse::BusiestKeys(busiest) => busiest.keys.retain(|busy| is_plain(&busy.key)),
             ControlServiceResponse::Verify(Ok(page)) => {

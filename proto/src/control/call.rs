@@ -129,6 +129,9 @@ calls! {
         needs: Need::Settings(change.bucket.clone()),
         audit: format!("change {} of bucket {}", list(change.changes.keys()), change.bucket.label())
     }
+    /// Waits until the running members have this node's rules and settings of a bucket, and returns the members that have
+    /// not confirmed them. It only does sooner what gossip does anyway, and reveals nothing about the bucket.
+    87 => fn sync_bucket(bucket: BucketName) -> Result<Vec<NodeName>, ControlError> { needs: Login }
     /// Makes a bucket last-write-wins, sets its TTL if one is given, and returns whether anything has changed. Safe to repeat.
     /// The handler checks the permissions for what changes, and writes the audit records.
     50 => fn ensure_overwriting(bucket: BucketName, ttl: Option<Duration>) -> Result<bool, OverwriteError> { needs: Login }

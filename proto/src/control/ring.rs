@@ -17,6 +17,8 @@ use starling_core::transition::WaitReason;
 use super::ControlError;
 use crate::login::Denied;
 
+/// How long [`sync_bucket`](super::call::sync_bucket) waits for a member. A slower member learns of the change by gossip.
+pub const SYNC_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a node works on [`ensure_overwriting`](super::call::ensure_overwriting).
 pub const OVERWRITE_TIMEOUT: Duration = Duration::from_secs(20);
 

@@ -19,11 +19,10 @@ use starling_proto::login::{Denied, DeniedKind};
 use starling_proto::problems::{Impact, NodeProblem};
 use tarpc::RequestName as _;
 
-use crate::access;
 use crate::control::{change, changes, faults, init, registration, silenced};
 use crate::examples::{bucket, layout, text};
-use crate::region;
 use crate::table::{Table, every};
+use crate::{access, region};
 
 #[test]
 fn the_control_calls_have_not_changed() {
@@ -53,6 +52,7 @@ fn the_control_calls_have_not_changed() {
     region::add_operator_calls(&mut calls);
     region::add_link_calls(&mut calls);
     crate::rollback::add_link_call(&mut calls);
+    calls.add(&call::sync_bucket(bucket()), &Ok(Vec::new()));
 
     let mut table = calls.into_table();
     table.heading("Impact");

@@ -86,7 +86,7 @@ fn salvage_into(
 ) -> Result<RocksEngine, EngineError> {
     let old = RocksEngine::open(old, OpenMode::Existing, options)?;
     let format = match meta::read_store_format(&old) {
-        Err(error) if error.is_damage() => StoreFormat::NEWEST,
+        Err(error) if error.is_damage() => StoreFormat::newest(),
         format => format?,
     };
     let salvaged = salvage(&old, &engine)?;

@@ -115,7 +115,7 @@ impl Store {
         let entries = range.entries_up_to(&*self.shared.engine, Space::Objects, limit);
         let listed = entries.map(|entry| {
             let (key, value) = entry?;
-            if bucket.is_mergeable() && value.len() > MAX_DECODED {
+            if bucket.properties().has_entries() && value.len() > MAX_DECODED {
                 let name = keys::object_of(&key).ok_or_else(misplaced)?;
                 return Ok(ListedKey { key: name.key().clone(), outline: Outline::Unread(name) });
             }

@@ -163,7 +163,7 @@ impl Store {
 
     /// Refuses the ballots of a GC round's strict tombstones for good (R27). The caller holds `meta_change`.
     pub(super) fn retire_ballots(&self, round: &Round) -> Result<(), StoreError> {
-        let mut strict = round.tombstones.iter().filter(|(key, _)| key.bucket().is_strict());
+        let mut strict = round.tombstones.iter().filter(|(key, _)| key.bucket().properties().uses_paxos());
         strict.try_for_each(|(key, tombstone)| {
             let promised = self.acceptor_of(round.id.partition).promises.retire(Token::of(key), tombstone);
             self.cover(promised)

@@ -18,7 +18,9 @@ async fn an_operator_links_limits_pauses_and_resumes_a_region() {
 
     in_eu.json(0, "put carts alice apples");
     in_us.json(0, &format!("region link eu --to {} --bucket carts*", eu.address(1)));
-    assert_eq!(in_us.json(0, "region status")["links"][0]["filling"]["buckets"], json!(["carts"]));
+    let filling = in_us.json(0, "region status")["links"][0]["filling"].take();
+    assert_eq!(filling["buckets"], json!(["carts"]));
+    assert_eq!(filling["bucket_refs"], json!([{"bucket": "carts"}]));
     in_eu.json(0, &format!("region link us --to {} --bucket carts* --bandwidth 1MiB", us.address(1)));
     in_us.json(0, WAIT);
     assert_eq!(in_us.text(0, "get carts alice --raw"), "apples");

@@ -113,7 +113,8 @@ async fn expired_and_deleted_keys_are_collected_and_can_be_created_again() {
 async fn a_strict_bucket_is_listed_watched_and_emptied() {
     let (_cluster, cli) = Cli::with_nodes(3).await;
     assert_eq!(cli.json(0, "bucket set b --type strict --feed on")["siblings"], "none");
-    cli.refuses(2, "bucket set b --type strict --w all", "always need a majority");
+    let set = cli.text(0, "bucket set b --type strict --w all");
+    assert!(set.contains("`w` has no effect, because keys of this type always need a majority"), "{set}");
     let file = cli.0.file("rows.csv", "key,name\na,figs\nb,milk\n");
     assert_eq!(cli.json(0, &format!("import b {file} --type strict"))["stored"], 2);
     assert_eq!(cli.text(0, "keys b --type strict"), "a\nb\n");

@@ -130,7 +130,7 @@ async fn gossip_as_5c3b54d(cluster: &Cluster, index: usize, member: NodeStatus) 
         generation: u64::MAX / 2,
         listen: "127.0.0.1:0".parse().unwrap(),
         advertise: "127.0.0.1:0".parse().unwrap(),
-        seeds: vec![cluster.address(1).parse().unwrap()],
+        seeds: [cluster.address(1).parse().unwrap()].into(),
         timing: Timing::default(),
     };
     Gossip::start(settings, announcement).await.unwrap()

@@ -133,7 +133,8 @@ impl Circumstances<'_> {
         let has_left = |node: &HostId| !placement.members.contains(node) && !faults.hosts.contains(node);
         let needs_first_primary = request.access == Access::AtFirstPrimary;
         let is_stalled = placement.layouts.iter().any(|primaries| faults.stalled.contains(&primaries[0]));
-        let may_refuse_retry = needs_first_primary || (self.has_sibling_limit() && !request.key.bucket().is_typed());
+        let may_refuse_retry =
+            needs_first_primary || (self.has_sibling_limit() && request.key.bucket().properties().has_siblings());
         let is_unreachable = |node: HostId| faults.hosts.contains(&node) || faults.silenced.contains(&node);
         first_of([
             (FAULTY_TARGET, !request.is_repeated && request.direct.is_some_and(is_unreachable)),
@@ -159,9 +160,9 @@ impl Circumstances<'_> {
         let is_damaged = |node: &HostId| self.timeline.incomplete_nodes(&request.during).contains(node);
         let is_cut = |a: HostId, b: HostId| faults.links.contains(&(a, b)) || faults.links.contains(&(b, a));
         let is_faulty = |node: &HostId| faults.hosts.contains(node) || hosts.iter().any(|host| is_cut(*host, *node));
-        let has_waited = (is_unconfirmed(request) && !request.key.bucket().is_typed())
+        let has_waited = (is_unconfirmed(request) && request.key.bucket().properties().has_siblings())
             || (request.access == Access::Read
-                && !request.key.bucket().is_strict()
+                && !request.key.bucket().properties().uses_paxos()
                 && has_missed_short_deadline(request));
         first_of([
             (DAMAGED_HINTS, request.access == Access::Scan && holders.iter().any(is_damaged)),

@@ -301,7 +301,7 @@ impl Scenario {
     }
 
     pub fn plain_keys(&self) -> &[ObjectKey] {
-        &self.keys[..self.keys.partition_point(|key| !key.bucket().is_typed())]
+        &self.keys[..self.keys.partition_point(|key| key.bucket().properties().has_siblings())]
     }
 
     pub fn typed_keys(&self) -> &[ObjectKey] {
@@ -322,7 +322,7 @@ impl Scenario {
     }
 
     pub fn strict_keys(&self) -> &[ObjectKey] {
-        &self.keys[self.keys.partition_point(|key| !key.bucket().is_strict())..]
+        &self.keys[self.keys.partition_point(|key| !key.bucket().properties().uses_paxos())..]
     }
 
     /// How many clients use the plain keys.

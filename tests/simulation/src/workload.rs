@@ -23,7 +23,7 @@ use starling_client::{Bucket, Client, ClientOptions, Fetched, Get};
 use starling_core::condition::Condition;
 use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::quorum::Level;
-use starling_core::token::{Partition, PartitionCount, Token};
+use starling_core::token::{Partition, PartitionCount};
 
 use crate::kernel::network::NetworkHandle;
 use crate::kernel::rng::{SimRng, rng_for};
@@ -56,7 +56,7 @@ pub fn partitions() -> PartitionCount {
 }
 
 pub fn partition_of(key: &ObjectKey) -> Partition {
-    partitions().partition_of(Token::of(key))
+    partitions().place(key)
 }
 
 /// More keys in the bucket and the partition of `key`. With these keys, bulk messages between nodes carry several keys,
@@ -77,7 +77,7 @@ pub fn key(number: usize, rng: &mut SimRng) -> ObjectKey {
 }
 
 pub fn bucket(key: &ObjectKey) -> &'static str {
-    if key.bucket().is_typed() {
+    if key.bucket().explicit_type().is_some() {
         return key.bucket().bucket_type().as_str();
     }
     let name = key.bucket().as_str();

@@ -42,7 +42,7 @@ impl History {
         let mut report = Report::new(self);
         for (key, entries) in self.keys() {
             let index = KeyIndex::new(key, entries, self, end)?;
-            if key.bucket().is_mergeable() {
+            if key.bucket().properties().has_entries() {
                 check_typed_key(&index, &mut report);
                 continue;
             }
@@ -52,7 +52,7 @@ impl History {
         self.strict_keys().try_for_each(|key| key.check(&mut report))?;
         for key in end.replicas.keys().filter(|key| !self.holds(key)) {
             let index = KeyIndex::new(key, &[], self, end)?;
-            if key.bucket().is_strict() {
+            if key.bucket().properties().uses_paxos() {
                 convergence::check(&index, &mut report);
                 continue;
             }

@@ -78,7 +78,7 @@ fn check_once(index: &KeyIndex<'_>, values: &[ValueId], seen_by: Option<&Entry>,
         let writer = index.writer_of(value).map(|writer| &index.writes[writer]);
         // An increment is recorded with one attempt, however often it was sent.
         let may_be_repeated =
-            index.key.bucket().is_mergeable() || writer.is_some_and(|writer| writer.write.attempts > 1);
+            index.key.bucket().properties().has_entries() || writer.is_some_and(|writer| writer.write.attempts > 1);
         report.tested(ShownTwice, usize::from(may_be_repeated || same.len() > 1));
         if same.len() > 1 {
             let culprits: Vec<&Entry> = writer.map(|writer| writer.entry).into_iter().chain(seen_by).collect();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use rand::RngExt;
 use starling_checker::{Answer, Call, Expected, Session, StrictOperation};
 use starling_client::{Add, Client, ClientError, Context, Error, ErrorKind, Put};
-use starling_core::name::{BucketType, ObjectKey};
+use starling_core::name::ObjectKey;
 use starling_proto::strict::NOT_A_NUMBER;
 
 use super::{StrictOptions, StrictWorkload};
@@ -55,7 +55,7 @@ impl StrictSession {
     pub async fn final_reads(&mut self, client: &Client, timeout: Duration) -> Vec<StrictStep> {
         let mut steps = Vec::new();
         for key in self.workload.keys() {
-            let call = if key.bucket().bucket_type() == BucketType::Locks { self.acquire() } else { Call::Get };
+            let call = if key.bucket().properties().holds_locks() { self.acquire() } else { Call::Get };
             steps.push(self.perform(client, &key, call, timeout).await);
         }
         steps

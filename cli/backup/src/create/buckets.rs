@@ -14,7 +14,7 @@ use starling_core::settings::{BucketSettings, Settings};
 
 use super::Backup;
 use super::setback::{Patience, Setback};
-use crate::bucket_types::{bucket_listing, is_backed_up};
+use crate::bucket_types::bucket_listing;
 use crate::definitions::layout_of;
 use crate::{BackupError, CALL_TIMEOUT, with_each_type};
 
@@ -53,7 +53,7 @@ impl Backup {
         let with_settings = settings.buckets().map(|(bucket, _)| bucket).filter(has_settings);
         let existing = listed.iter().chain(with_settings).chain(layout.buckets().keys());
         let mut names: BTreeSet<BucketName> = existing
-            .filter(|bucket| is_backed_up(bucket.bucket_type()) && self.scope.includes(bucket))
+            .filter(|bucket| bucket.properties().is_backed_up && self.scope.includes(bucket))
             .cloned()
             .collect();
         for bucket in &self.known_buckets - &names {

@@ -13,7 +13,7 @@ use starling_core::object::SiblingMode;
 use starling_core::quorum::ReplicaCount;
 use starling_core::settings::{AnySetting, Changes, Registers, Setting};
 
-use super::{CALL_TIMEOUT, layout_of, spread};
+use super::{CALL_TIMEOUT, Spread, layout_of};
 use crate::BackupError;
 
 /// How long a restore waits for one change of the ring. The restore then fails, and the change continues.
@@ -69,15 +69,16 @@ impl SavedBucket {
         })
     }
 
-    /// Waits until the cluster uses the result. Returns a note for each rule or setting that differs from the backup then.
+    /// Returns a note for each rule or setting that still differs from the backup.
     pub async fn restore(
         &self,
         control: &ControlClient,
         destination: Destination<'_>,
+        spread: &mut Spread,
     ) -> Result<Vec<String>, BackupError> {
         let Destination { bucket: into, resets, is_linked, is_dry_run } = destination;
         let (layout, settings) = (layout_of(control).await?, control.settings(CALL_TIMEOUT).await?);
-        let (own_rules, mut notes) = (layout.buckets().get(into).copied(), Vec::new());
+        let (own_rules, mut notes) = (layout.buckets().get(&*into.rules_owner()).copied(), Vec::new());
         let mut registers = settings.registers(into).cloned().unwrap_or_default();
         let mut rules = self.rules_for(own_rules, layout.replicas(), resets, &mut notes);
         let changes = self.changes_for(&registers, resets, &mut notes);
@@ -97,7 +98,7 @@ impl SavedBucket {
         }
         let needs_new_rules = rules != own_rules.unwrap_or_default();
         if needs_new_rules {
-            change_rules(control, into, rules).await?;
+            change_rules(control, &into.rules_owner(), rules).await?;
         }
         if !changes.is_empty() {
             registers = control.change_settings(SettingsChange { bucket: into.clone(), changes }, CALL_TIMEOUT).await?;
@@ -105,7 +106,7 @@ impl SavedBucket {
         registers.retain(|name, _| is_saved(name));
         // Wait even if nothing was changed here, because another worker may have made the change a moment ago.
         if needs_new_rules || own_rules.is_some() || !registers.is_empty() {
-            notes.extend(spread::wait_for_members(control, into, &registers).await?);
+            notes.extend(spread.sync(control, into).await?);
         }
         Ok(notes.into_iter().map(named).collect())
     }

@@ -57,7 +57,7 @@ impl Policy {
     /// contain the restored value twice.
     pub fn has_diverged(self, saved: &[Sibling], live: &[Sibling]) -> bool {
         let is_saved = |live: &Sibling| saved.iter().any(|saved| has_same_contents(saved, live));
-        let adds_up = matches!(self.bucket_type, BucketType::Counters | BucketType::Maps);
+        let adds_up = self.bucket_type.properties().has_counters();
         match missing(saved, live, has_same_contents) {
             Some(missing) => !missing.is_empty() && (live.is_empty() || !self.overwrites),
             None => self.replaces || adds_up || live.iter().all(is_saved),

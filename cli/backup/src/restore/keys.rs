@@ -152,8 +152,8 @@ impl KeyWriter<'_> {
         for (record, KeyState { is_begun, first_context }) in records.iter().zip(states) {
             let live = found.next().await.expect("each get has an outcome")?;
             // A context would make the write of a strict key conditional.
-            let mut context = live.context().filter(|_| !self.bucket.name().is_strict());
-            if self.bucket.name().is_mergeable() {
+            let mut context = live.context().filter(|_| !self.bucket.name().properties().context_is_condition());
+            if self.bucket.name().properties().has_entries() {
                 // A retry keeps its context, and so its request id. Otherwise a counter could add up both puts. If tombstone GC
                 // has removed the key meanwhile, the first context is no longer valid.
                 context = context.and(first_context.get_or_insert_with(|| live.context()).clone());
@@ -220,11 +220,11 @@ impl KeyWriter<'_> {
         let (Sibling { expires, metadata, .. }, name) = (&record.siblings[at], self.bucket.name());
         let saved = SavedValue { key: &record.key, value, metadata };
         let put = saved.put_until(&self.bucket, &self.clock, *expires);
-        if name.is_strict() {
+        if name.properties().has_versions() {
             return if self.policy.replaces { put } else { put.if_absent() };
         }
         // Concurrent puts of a counter add up. So all runs that find a typed key in the same state make the same request.
-        let request = if name.is_mergeable() {
+        let request = if name.properties().has_entries() {
             saved.request_id(name.as_str(), context.as_ref())
         } else {
             let write: (&Bytes, usize, Option<&Bytes>) = (&record.key, at, context.as_ref().map(Context::as_bytes));

@@ -87,7 +87,8 @@ impl<'a> Pass<'a> {
     /// A count comes before the bucket gets the sibling mode of the backup.
     fn awaits_saved_mode(&self, slice: &Slice<'_>) -> bool {
         let (restore, name) = (self.restore, self.restore.options.destination_of(slice.bucket));
-        let is_new = !self.in_use.contains(&name) && !self.layout.buckets().contains_key(&name);
+        let is_known = |bucket: &BucketName| self.in_use.contains(bucket) || self.layout.buckets().contains_key(bucket);
+        let is_new = !name.sharing_rules().iter().any(is_known);
         let gets_mode = !restore.is_linked(slice.bucket) && (restore.replaces_settings() || is_new);
         gets_mode && matches!(self.purpose, Purpose::Count)
     }

@@ -70,8 +70,8 @@ pub struct Totals {
 
 impl Header {
     pub fn new(cluster: String, bucket: &BucketName, prefix: Bytes) -> Header {
-        let bucket_type = bucket.is_typed().then(|| bucket.bucket_type());
-        let format = if bucket.is_typed() { TYPED_FORMAT } else { PLAIN_FORMAT };
+        let bucket_type = bucket.explicit_type();
+        let format = if bucket_type.is_some() { TYPED_FORMAT } else { PLAIN_FORMAT };
         Header { format, cluster, bucket: bucket.to_string(), bucket_type, prefix }
     }
 }

@@ -47,7 +47,7 @@ pub struct RateArg {
 pub struct JobArgs {
     #[command(flatten)]
     pub target: TargetArg,
-    /// Only this bucket, with the counters, sets, maps and strict keys of the same name; repeat it for several [default: all]
+    /// Only this bucket, with the buckets of other types that have its name; repeat it for several [default: all]
     #[arg(long = "bucket", value_name = "BUCKET")]
     buckets: Vec<BucketName>,
     /// Only these partitions, such as 0-127, so that several workers can share the work [default: all]

@@ -96,7 +96,7 @@ fn open(path: &Path, args: &ImportArgs) -> Result<ImportFile, Failure> {
         columns: args.columns.as_deref(),
     };
     let bucket = args.bucket.name();
-    let expects_export = bucket.is_mergeable() && args.format.is_none();
+    let expects_export = !bucket.properties().has_opaque_values() && args.format.is_none();
     let input = match ImportFile::open(path, options) {
         // Advice about `--key` would mislead, because counters, sets and maps accept only exports.
         Err(ImportError::NoKeyField { .. }) if expects_export => {
@@ -113,10 +113,10 @@ fn open(path: &Path, args: &ImportArgs) -> Result<ImportFile, Failure> {
             .hint("import each export with its own command"));
     }
     let source = input.records()?;
-    if format == RecordFormat::Export || !bucket.is_strict() {
+    if format == RecordFormat::Export || !bucket.properties().has_opaque_values() {
         check_type(&file, source.bucket_type(), bucket.bucket_type())?;
     }
-    if format == RecordFormat::Export && args.replace && !bucket.is_typed() {
+    if format == RecordFormat::Export && args.replace && bucket.properties().has_siblings() {
         return Err(Failure::usage("--replace would let each sibling of a key overwrite the one before")
             .hint("import the export into an empty bucket, or without --replace"));
     }

@@ -146,7 +146,8 @@ impl Worker {
         let store = Action::Store { replace: args.replace, w: args.write.w, pw: args.write.pw };
         let bucket = session.bucket(&args.bucket.name());
         // The bucket's default may be one replica. If that replica lacked a counter, the import would add to the counter.
-        let r = if bucket.name().is_typed() && args.r == Level::Default { Level::Quorum } else { args.r };
+        let r =
+            if !bucket.name().properties().has_siblings() && args.r == Level::Default { Level::Quorum } else { args.r };
         Worker {
             bucket,
             names: session.names.clone(),
@@ -190,7 +191,7 @@ impl Worker {
             if self.stop.load(Ordering::Relaxed) {
                 return doubt.map(given_up);
             }
-            typed_read.take_if(|_| doubt.is_none() || self.bucket.name().is_strict());
+            typed_read.take_if(|_| doubt.is_none() || self.bucket.name().properties().context_is_condition());
             match self.attempt(content, attempt == 1, &mut was_imported, &mut typed_read).await {
                 Ok(Attempt::Done(outcome)) => return Some(outcome),
                 Ok(Attempt::Mismatch(problem, message)) => {
@@ -201,7 +202,10 @@ impl Worker {
                     tokio::time::sleep(backoff.advance()).await;
                 }
                 // Tombstone GC may have removed a typed key since the read, so that the put's context was refused.
-                Err(failure) if attempt == 1 && failure.kind == Kind::Refused && self.bucket.name().is_mergeable() => {}
+                Err(failure)
+                    if attempt == 1
+                        && failure.kind == Kind::Refused
+                        && self.bucket.name().properties().has_entries() => {}
                 // A strict key was written since the read.
                 Err(failure) if attempt < ATTEMPTS && failure.kind == Kind::ConditionNotMet => {}
                 Err(failure) => return Some(given_up(doubt.unwrap_or(failure))),
@@ -239,7 +243,7 @@ impl Worker {
         match self.action {
             Action::Compare => Ok(compare(&self.read(content).await?, content)),
             // A put adds up with whatever its context has not seen, so a typed key is read first.
-            Action::Store { replace, w, pw } if self.bucket.name().is_typed() => {
+            Action::Store { replace, w, pw } if !self.bucket.name().properties().has_siblings() => {
                 if typed_read.is_none() {
                     let read = self.read(content).await?;
                     let renews_ttl = replace && (self.ttl.is_some() || !expiry_matches(&read, content));
@@ -390,7 +394,7 @@ impl Worker {
                 (Expiry::At(until), _) => saved.put_until(&self.bucket, &self.clock, Some(*until)),
             };
             // A strict key could take a fixed id for a retry of an earlier import. The condition makes a repetition harmless.
-            let put = match self.bucket.name().is_strict() {
+            let put = match self.bucket.name().properties().dates_requests() {
                 true => put.if_unchanged(context.clone()),
                 false => put.context(context.clone()).request(request),
             };

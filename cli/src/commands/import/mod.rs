@@ -34,7 +34,6 @@ use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use starling_admin::clock::ClusterClock;
 use starling_client::DEFAULT_BULK_CONCURRENCY;
-use starling_core::name::BucketType;
 use starling_core::object::SiblingMode;
 use starling_core::quorum::Level;
 use starling_core::wall::Lifetime;
@@ -164,8 +163,9 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
         Lifetime::try_from(ttl).map_err(|error| Failure::usage(error.to_string()))?;
     }
     let bucket = args.bucket.name();
-    if bucket.bucket_type() == BucketType::Locks {
-        return Err(Failure::usage("locks cannot be imported, because an old holder would get its lock back"));
+    if !bucket.properties().is_backed_up {
+        let of_type = bucket.bucket_type();
+        return Err(Failure::usage(format!("{of_type} cannot be imported, because an old state must never come back")));
     }
     let files = Files::open(&args)?;
     files.warn(out);
@@ -185,9 +185,9 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
         siblings::refuse_any(input.records()?, input.name(), &bucket)?;
     }
     // Exported values have expiry times, and strict writes have dates.
-    let has_times = format == RecordFormat::Export || bucket.is_strict();
+    let has_times = format == RecordFormat::Export || bucket.properties().dates_requests();
     let clock = if has_times { clock::read(global, out).await? } else { ClusterClock::local() };
-    let writes_copies = format == RecordFormat::Export && !bucket.is_strict() && !args.verify;
+    let writes_copies = format == RecordFormat::Export && bucket.properties().is_linked && !args.verify;
     let has_linked_counters = writes_copies && regions::prepare(&bucket, global, out).await?;
     let import = Import::begin(&args, files.clone(), &session, out)?;
     let code = import.run(&args, &session, clock, out).await?;
@@ -199,7 +199,7 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
 
 fn check_read_levels(args: &ImportArgs) -> Result<(), Failure> {
     let asked = args.r != Level::Default || args.pr != Level::Default;
-    if asked && !args.replace && !args.verify && !args.bucket.name().is_typed() {
+    if asked && !args.replace && !args.verify && args.bucket.name().properties().has_siblings() {
         return Err(Failure::usage("--r and --pr are for reads, which only --replace and --verify make"));
     }
     Ok(())

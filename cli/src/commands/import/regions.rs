@@ -7,7 +7,7 @@ use futures::TryStreamExt as _;
 use starling_admin::probe::STATUS_LIMIT;
 use starling_admin::units::wall_time;
 use starling_client::{ControlClient, Error, ErrorKind};
-use starling_core::name::{BucketName, BucketType};
+use starling_core::name::BucketName;
 use starling_core::quorum::Level;
 use starling_core::settings::AnySetting;
 use starling_import::Source;
@@ -31,7 +31,7 @@ const KEYS_AT_ONCE: usize = 1000;
 /// Returns whether the bucket has linked counters, which need [`check_counters`] after the import.
 pub async fn prepare(bucket: &BucketName, global: &Global, out: &Out) -> Result<bool, Failure> {
     let member = MemberConnection::open(global, STATUS_LIMIT).await?;
-    let has_counters = matches!(bucket.bucket_type(), BucketType::Counters | BucketType::Maps);
+    let has_counters = bucket.properties().has_counters();
     let left = match mark(&member.control, bucket).await {
         Ok(true) if has_counters => wait_for_links(&member.control, bucket).await,
         Ok(_) => return Ok(false),

@@ -58,7 +58,7 @@ impl BulkRequest for PutRequest {
     const ACCESS: Access = Access::Write;
 
     fn is_dated_strict_write(&self) -> bool {
-        self.key.bucket().is_strict() && self.request_id.date().is_some()
+        self.key.bucket().properties().dates_requests() && self.request_id.date().is_some()
     }
 
     fn key(&self) -> &ObjectKey {
@@ -78,11 +78,8 @@ impl BulkRequest for PutRequest {
     }
 
     fn has_same_needs(&self, other: &PutRequest) -> bool {
-        // A condition needs the permission to read.
-        let is_conditional =
-            |put: &PutRequest| put.condition.is_some() || (put.context.is_some() && put.key.bucket().is_strict());
         let needs = |put: &PutRequest| {
-            (is_conditional(put), put.w, put.pw, put.r, put.options.regions, put.options.exceeds_limits)
+            (put.reveals_content(), put.w, put.pw, put.r, put.options.regions, put.options.exceeds_limits)
         };
         needs(self) == needs(other)
     }

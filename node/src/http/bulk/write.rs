@@ -100,13 +100,15 @@ pub async fn put_many(
     let (bucket, parameters) = (query.bucket()?, Parameters::of(query)?);
     let (Writes { writes }, _share) = receive(&api, body, EXAMPLE).await?;
     let writes = writes.of_request()?;
-    if bucket.is_strict() && has_strict_condition(&head.headers)? {
+    if bucket.properties().has_versions() && has_strict_condition(&head.headers)? {
         return Err(HttpError::invalid(
             "a bulk write takes no condition or context in a header: put it into each write",
         ));
     }
     let attempt = Attempt::of(&api, &bucket, &head.headers)?;
-    if writes.iter().any(|write| write.condition.is_some() || (bucket.is_strict() && write.context.is_some())) {
+    if writes.iter().any(|write| {
+        write.condition.is_some() || (bucket.properties().context_is_condition() && write.context.is_some())
+    }) {
         api.authorize(&who, &Need::Read(bucket.clone()))?;
     }
     let trace = api.trace(&head.headers);
@@ -171,7 +173,10 @@ impl BulkWrite<'_> {
         let context = headers::decode_context(write.context.as_deref().unwrap_or_default())
             .map_err(|_| HttpError::invalid("the context is not base64: copy it from the result of a read"))?;
         let is_empty = write.context.is_some() && context.is_none();
-        if is_empty && self.bucket.is_strict() && !matches!(write.condition, Some(If::Unchanged)) {
+        if is_empty
+            && self.bucket.properties().context_is_condition()
+            && !matches!(write.condition, Some(If::Unchanged))
+        {
             return Err(HttpError::empty_strict_context());
         }
         let id = write.idempotency_key.as_deref().map(headers::request_id_of).transpose()?;

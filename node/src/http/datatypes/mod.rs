@@ -19,12 +19,13 @@ use crate::http::target::{Query, key_of};
 
 /// The answer to a request for a data type in a bucket of plain values.
 pub fn wrong_type() -> HttpError {
-    let message = "data types need the bucket type counters, sets or maps, as in /types/sets/buckets/B/datatypes/KEY";
+    let types = BucketType::choices(|row| row.has_entries());
+    let message = format!("data types need the bucket type {types}, as in /types/sets/buckets/B/datatypes/KEY");
     HttpError::refused(StatusCode::NOT_FOUND, message)
 }
 
 fn data_type_of(key: &ObjectKey) -> Result<DataType, HttpError> {
-    DataType::of(key.bucket().bucket_type()).ok_or_else(wrong_type)
+    key.bucket().properties().data_type().ok_or_else(wrong_type)
 }
 
 /// The key of `/buckets/B/counters/K`. The permission for the path's bucket covers all types of that name.

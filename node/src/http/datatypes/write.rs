@@ -150,16 +150,13 @@ impl<'a> HttpUpdate<'a> {
         let failed = |error| self.error(api, if may_read { error } else { without_read_results(error) });
         let (r, w) = self.parameters.levels_of_write(api.defaults(&request, &self.key))?;
         let Parameters { pr, pw, ttl, .. } = self.parameters;
-        let mut context = input.context.clone();
-        // The coordinator's own read before a removal has no `pr`.
-        if pr != Level::Default && context.is_none() && input.update.has_removals() {
-            let snapshot = api.read(&request, &self.key, r, pr).await.map_err(failed)?;
-            // A repeated removal gets no new context, which would cover later additions (R7).
-            let is_repeated = snapshot.object().traces_of(self.id).next().is_some();
-            context = (!is_repeated).then(|| snapshot.whole_context());
-        }
-        let value = Value::new(input.update.encode(), None, Metadata::default());
+        let (value, context) = (Value::new(input.update.encode(), None, Metadata::default()), input.context.clone());
         let mut put = PutRequest { context, w, pw, r, ttl, ..PutRequest::new(self.key.clone(), value, self.id) };
+        // The coordinator's own read before a removal has no `pr`.
+        if pr != Level::Default && put.context.is_none() && input.update.has_removals() {
+            let snapshot = api.read(&request, &self.key, r, pr).await.map_err(failed)?;
+            put.context = (!snapshot.has_attempt_of(&put)).then(|| snapshot.whole_context());
+        }
         put.options.update = Some(self.attempt);
         put.options.extends_ttl = self.extends_ttl;
         put.options.regions = self.parameters.regions;

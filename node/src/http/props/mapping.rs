@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
+use starling_core::bucket_type::TypeProperties;
 use starling_core::coordinate::ObjectLimits;
-use starling_core::datatype::DataType;
 use starling_core::layout::BucketRules;
 use starling_core::name::{BucketName, BucketType};
 use starling_core::object::SiblingMode;
@@ -52,36 +52,28 @@ impl Owner {
         }
     }
 
-    fn data_type(&self) -> Option<DataType> {
-        DataType::of(self.bucket_type())
-    }
-
-    fn is_strict(&self) -> bool {
-        matches!(self.bucket_type(), BucketType::Strict | BucketType::Locks)
-    }
-
-    fn bucket_type(&self) -> BucketType {
+    fn of_type(&self) -> &'static TypeProperties {
         match self {
-            Owner::Bucket(bucket) => bucket.bucket_type(),
-            Owner::Type(bucket_type) => *bucket_type,
+            Owner::Bucket(bucket) => bucket.properties(),
+            Owner::Type(bucket_type) => bucket_type.properties(),
         }
     }
 }
 
 impl Properties {
     pub fn shown(&self) -> Map<String, Value> {
-        let (keeps_siblings, is_strict) = (self.rules.mode == SiblingMode::Keep, self.owner.is_strict());
+        let (keeps_siblings, of_type) = (self.rules.mode == SiblingMode::Keep, self.owner.of_type());
         let name = self.owner.bucket().map(|bucket| ("name", json!(bucket.as_str())));
-        let data_type = self.owner.data_type().map(|data_type| ("datatype", json!(data_type.as_str())));
+        let data_type = of_type.data_type().map(|data_type| ("datatype", json!(data_type.as_str())));
         let rules = [
             ("n_val", json!(self.replicas(self.rules).get())),
-            ("allow_mult", json!(keeps_siblings && !is_strict)),
+            ("allow_mult", json!(keeps_siblings && !of_type.has_versions())),
             ("last_write_wins", json!(!keeps_siblings)),
             ("dvv_enabled", json!(true)),
         ];
         let settings = all_settings().map(|setting| (setting.name(), self.shown_setting(setting)));
         let settings = settings.chain([(AnySetting::FEED, json!(self.has_feed))]).chain(data_type);
-        let settings = settings.chain(is_strict.then(|| ("consistent", json!(true))));
+        let settings = settings.chain(of_type.uses_paxos().then(|| ("consistent", json!(true))));
         name.into_iter().chain(rules).chain(settings).map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
@@ -91,17 +83,18 @@ impl Properties {
     ///
     /// Every invalid property, with its reason.
     pub fn update(&self, props: &Map<String, Value>) -> Result<Update, Reasons> {
-        let (shown, mut reasons) = (self.shown(), Reasons::new());
+        let (shown, of_type, mut reasons) = (self.shown(), self.owner.of_type(), Reasons::new());
         let mut note = |name: &str, reason| drop(reasons.insert(name.to_owned(), reason));
         let mode = sibling_mode(props).map_err(|(name, reason)| note(name, reason.to_owned())).ok().flatten();
         // Strict buckets show `allow_mult: false`, but have no sibling mode.
-        let mode = mode.filter(|_| !self.owner.is_strict());
+        let mode = mode.filter(|_| !of_type.has_versions());
         let mut rules = BucketRules { mode: mode.unwrap_or(self.rules.mode), ..self.rules };
         let changed = || props.iter().filter(|(name, value)| shown.get(*name) != Some(value));
         if let Some((name, value)) = changed().find(|(name, _)| *name == "n_val") {
             rules.replicas = self.n_val(value).map_err(|reason| note(name, reason)).unwrap_or(rules.replicas);
         }
         let mut settings = Changes::new();
+        let fixed = || format!("cannot be changed for the bucket type `{}`: leave it out", of_type.name);
         for (name, value) in changed() {
             match (name.as_str(), name.parse()) {
                 (_, Ok(setting)) => match stored_form(setting, value, self.replicas(rules)) {
@@ -112,17 +105,16 @@ impl Properties {
                     Ok(text) => drop(settings.insert(name.clone(), text)),
                     Err(reason) => note(name, reason),
                 },
-                ("n_val" | "allow_mult" | "last_write_wins" | "datatype", _) if self.owner.data_type().is_some() => {
-                    note(name, "cannot be changed for counters, sets and maps: leave it out".to_owned());
+                ("n_val" | "allow_mult" | "last_write_wins", _) if of_type.why_no_rules().is_some() => {
+                    note(name, fixed())
                 }
-                ("n_val" | "allow_mult" | "last_write_wins" | "consistent", _) if self.owner.is_strict() => {
-                    note(name, "cannot be changed for strict buckets and locks: leave it out".to_owned());
-                }
+                ("datatype" | "consistent", _) if shown.contains_key(name) => note(name, fixed()),
                 ("consistent", _) if *value != json!(false) => {
                     note(name, "this bucket type lacks this feature: use /types/strict".to_owned());
                 }
                 ("datatype", _) if *value != json!(false) => {
-                    note(name, "the default type lacks this feature: use /types/counters, sets or maps".to_owned());
+                    let types = BucketType::choices(TypeProperties::has_entries);
+                    note(name, format!("this bucket type lacks this feature: use the type {types}"));
                 }
                 ("n_val" | "allow_mult" | "last_write_wins", _) => {}
                 // Accept `dvv_enabled=false` for last-write-wins buckets. Riak requires it there, and without siblings
@@ -151,7 +143,8 @@ impl Properties {
     pub fn reset(&self) -> Update {
         let names = all_settings().map(|setting| setting.name()).chain([AnySetting::FEED]);
         let settings = names.map(|name| (name.to_owned(), None)).collect();
-        Update { rules: Some(BucketRules::default()).filter(|rules| *rules != self.rules), settings }
+        let has_own_rules = self.owner.of_type().why_no_rules().is_none() && self.rules != BucketRules::default();
+        Update { rules: has_own_rules.then(BucketRules::default), settings }
     }
 
     fn replicas(&self, rules: BucketRules) -> ReplicaCount {

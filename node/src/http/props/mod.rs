@@ -12,7 +12,6 @@ use hyper::{StatusCode, Uri};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use starling_core::access::Need;
-use starling_core::change::Change;
 use starling_core::layout::{BucketRules, LayoutVersion};
 use starling_core::name::BucketName;
 use starling_core::ring::{Phase, Ring};
@@ -110,7 +109,8 @@ async fn apply(api: &Api, who: &Authorized, bucket: BucketName, Update { rules, 
     if !settings.is_empty() {
         let names: Vec<&str> = settings.keys().map(String::as_str).collect();
         let act = format!("change the settings of `{}`: {}", bucket.label(), names.join(", "));
-        let (sync, change) = (Arc::clone(&api.node.settings), SettingsChange { bucket, changes: settings });
+        let (sync, change) =
+            (Arc::clone(&api.node.settings), SettingsChange { bucket: bucket.clone(), changes: settings });
         audited(api, who, act, async move { sync.set(change).await.map_err(control_error) }).await?;
     }
     match version {
@@ -120,7 +120,10 @@ async fn apply(api: &Api, who: &Authorized, bucket: BucketName, Update { rules, 
             );
             Ok((StatusCode::ACCEPTED, text(message)).into_response())
         }
-        Some(_) | None => Ok(StatusCode::NO_CONTENT.into_response()),
+        Some(_) | None => {
+            api.node.bucket_config.sync_members(&bucket).await.map_err(control_error)?;
+            Ok(StatusCode::NO_CONTENT.into_response())
+        }
     }
 }
 
@@ -138,8 +141,8 @@ async fn commit(
         return Err(busy());
     }
     let act = format!("change the replicas or the sibling mode of `{bucket}`");
-    let (changes, change) = (Arc::clone(&api.node.ring_changes), Change::Bucket { bucket, rules });
-    let vote = async move { changes.commit_alone(change).await.map_err(control_error)?.ok_or_else(busy) };
+    let config = Arc::clone(&api.node.bucket_config);
+    let vote = async move { config.change_rules(bucket, rules).await.map_err(control_error)?.ok_or_else(busy) };
     audited(api, who, act, vote).await
 }
 
@@ -162,10 +165,8 @@ async fn audited<T: Send + 'static>(
 
 /// Waits until this layout or a later one is the only one in use. False if that takes too long.
 async fn settles(api: &Api, version: LayoutVersion) -> bool {
-    let is_settled = |ring: &Arc<Ring>| ring.phase() == Phase::Settled && ring.read().version() >= version;
-    let mut rings = api.node.cluster.watch_ring();
-    let settled = rings.wait_for(|ring| ring.as_ref().is_some_and(is_settled));
-    tokio::time::timeout(SETTLE_TIMEOUT, settled).await.is_ok_and(|settled| settled.is_ok())
+    let is_settled = |ring: &Ring| ring.phase() == Phase::Settled && ring.read().version() >= version;
+    tokio::time::timeout(SETTLE_TIMEOUT, api.node.bucket_config.wait_for(is_settled)).await.is_ok()
 }
 
 fn control_error(error: ControlError) -> HttpError {

@@ -26,8 +26,7 @@ use starling_core::tree::{Answer, Branch, Comparison, Difference, Fingerprint, P
 use starling_proto::hello::Class;
 use starling_proto::peer::{BranchSum, MAX_BRANCHES, Store};
 use starling_proto::trace::Trace;
-use starling_storage::Arrival;
-use starling_storage::StoreError;
+use starling_storage::{Arrival, StoreError};
 
 use crate::cluster::Cluster;
 use crate::cluster::link::Link;
@@ -59,7 +58,11 @@ pub struct Scope {
 impl Scope {
     fn includes(&self, key: &ObjectKey) -> bool {
         self.bucket.as_ref().is_none_or(|bucket| {
-            if bucket.is_typed() { key.bucket() == bucket } else { key.bucket().as_str() == bucket.as_str() }
+            if bucket.explicit_type().is_some() {
+                key.bucket() == bucket
+            } else {
+                key.bucket().as_str() == bucket.as_str()
+            }
         })
     }
 }

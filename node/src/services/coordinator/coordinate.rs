@@ -62,8 +62,8 @@ impl Coordinator {
     ) -> Result<PutReply, RequestError> {
         let ring = Arc::clone(&request.ring);
         // However small a typed write is, it holds a copy of the whole key until the last replica has answered.
-        let is_typed = put.key.bucket().is_mergeable();
-        let held = if is_typed { Box::pin(self.prepare_own_copy(&request, &put)).await? } else { 0 };
+        let has_entries = put.key.bucket().properties().has_entries();
+        let held = if has_entries { Box::pin(self.prepare_own_copy(&request, &put)).await? } else { 0 };
         let (terms, write) = self.prepare_write(&request, put, self.cluster.expiry_time())?;
         let task = Task::begin(self, request, terms.key.clone(), |link| &link.writes)?;
         let plan = task.write_plan(&self.cluster, &terms, |node| task.candidate(&self.cluster, node))?;
@@ -90,7 +90,7 @@ impl Coordinator {
         let (kind, (w, pw)) = (ValueKind::of(request.ring.read(), &put.key), self.write_levels(request, &put));
         let quorum = Quorum::of_write(w, pw, request.ring.read().replicas_of(put.key.bucket())).map_err(invalid)?;
         self.check_clock(kind)?;
-        let updates = put.options.update.and(DataType::of(put.key.bucket().bucket_type()));
+        let updates = put.options.update.and(put.key.bucket().properties().data_type());
         let returns_clock = put.options.regions.is_some_and(|regions| regions > 1);
         let write = Mutation {
             typed: typed_write(&put, time)?,
@@ -140,7 +140,7 @@ impl Coordinator {
                 let updated = updates.map(|data_type| data_type.read(object, time.now).to_json().into());
                 let clock = returns_clock.then(|| Box::new(object.clock().clone()));
                 Ok(PutReply {
-                    siblings: if key.bucket().is_typed() { live.len().min(1) } else { live.len() },
+                    siblings: if key.bucket().properties().has_siblings() { live.len() } else { live.len().min(1) },
                     context: seen.map(|seen| context_of(ring, &key, seen)),
                     repeated: *how == Coordinated::Repeated,
                     expiry,

@@ -60,8 +60,10 @@ impl Coordinator {
 
     /// The siblings of a typed key are its entries, and not conflicts.
     pub(super) fn note_siblings(&self, key: &ObjectKey, found: &Result<Found, RequestError>) {
-        if let Some(found) =
-            found.as_ref().ok().filter(|found| !found.answer.object.is_unwritten() && !key.bucket().is_typed())
+        if let Some(found) = found
+            .as_ref()
+            .ok()
+            .filter(|found| !found.answer.object.is_unwritten() && key.bucket().properties().has_siblings())
         {
             self.telemetry.metrics.note_siblings(found.answer.object.siblings().len());
         }
@@ -72,7 +74,7 @@ impl Coordinator {
     /// # Errors
     /// [`RequestError`].
     pub async fn read(self: Arc<Self>, request: Request, get: GetRequest) -> Result<Found, RequestError> {
-        if get.key.bucket().is_strict() {
+        if get.key.bucket().properties().uses_paxos() {
             return self.strict_get(request, get).boxed().await;
         }
         self.read_quorum_of_replicas(request, &get).await

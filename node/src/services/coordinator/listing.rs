@@ -82,7 +82,9 @@ impl Coordinator {
             let copies = request.ring.read().replicas_of(&keys.bucket);
             let holders = self.hint_holders(request.ring.read(), copies);
             let failed = match Arc::clone(&self).list_records_once(request, keys, records, copies, &holders).await {
-                Ok(page) if keys.bucket.is_strict() => return self.list_chosen(request, &keys.bucket, page).await,
+                Ok(page) if keys.bucket.properties().uses_paxos() => {
+                    return self.list_chosen(request, &keys.bucket, page).await;
+                }
                 Ok(page) => return Ok(page),
                 Err(failed) => failed,
             };
@@ -338,7 +340,7 @@ fn incomplete(layout: &Layout, bucket: Option<&BucketName>, failed: &FailedNodes
     let name = |node: &NodeId| layout.member(*node).map_or_else(|| node.to_string(), |member| member.name.to_string());
     let mut reasons: Vec<String> = failed.iter().map(|(node, failure)| format!("{} {failure}", name(node))).collect();
     // A closed partition has no refusal of its own, because released clients could not decode that refusal.
-    if bucket.is_some_and(BucketName::is_strict)
+    if bucket.is_some_and(|bucket| bucket.properties().uses_paxos())
         && failed.values().any(|why| *why == Failure::Refused(Refusal::Filling))
     {
         reasons.push("a partition may be closed for strict keys: run `starling doctor`".to_owned());
@@ -352,7 +354,7 @@ fn merge_pages(layout: &Layout, request: &KeysRequest, listed: &[ListReply], now
     let horizon: Option<Bytes> = truncated.map(|(key, _)| key.clone()).min();
     let is_merged = |key: &Bytes| horizon.as_ref().is_none_or(|horizon| key <= horizon);
     // All strict keys stay in the page, because a tombstone that is not chosen can hide a value.
-    let is_strict = request.bucket.is_strict();
+    let is_strict = request.bucket.properties().uses_paxos();
     // Merge only keys that may be live on some node. A key that is dead on every node is dead.
     let may_live =
         listed.iter().flat_map(|reply| &reply.keys).filter(|(_, outline)| is_strict || outline.may_be_present(now));

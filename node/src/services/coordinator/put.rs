@@ -12,7 +12,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use starling_core::condition::{Condition, RequestIdentity};
+use starling_core::condition::Condition;
 use starling_core::expiry::ExpiryTime;
 use starling_core::kind::ValueKind;
 use starling_core::object::{Object, Sibling};
@@ -103,7 +103,7 @@ impl Coordinator {
         put: PutRequest,
         present: Option<PresentExpiry>,
     ) -> Result<PutReply, RequestError> {
-        if put.key.bucket().is_strict() {
+        if put.key.bucket().properties().uses_paxos() {
             return self.strict_put(request, put).boxed().await;
         }
         let had_context = put.context.is_some();
@@ -161,8 +161,7 @@ impl Coordinator {
             let found = self.read_key_of(request, &put).await?;
             let (object, time) = (found.answer.object, self.cluster.expiry_time());
             let kind = ValueKind::of(found.ring.read(), &put.key);
-            let asked = RequestIdentity { request: put.request_id, value_hash: put.value.hash() };
-            let left = condition.before_write(asked, &object, &seen, kind, time.now);
+            let left = condition.before_write(put.identity(), &object, &seen, kind, time.now);
             put.condition = left.map_err(RequestError::ConditionNotMet)?;
             if put.condition == Some(Condition::Absent) {
                 if object.siblings().iter().any(|sibling| time.doubts(sibling)) {
@@ -202,14 +201,13 @@ impl Coordinator {
     ) -> Result<Option<Bytes>, RequestError> {
         let found = self.read_key_of(request, put).await?;
         let object = found.answer.object;
-        // The entries of a typed key have hashes of their own, which the coordinator compares.
-        let is_typed = put.key.bucket().is_typed();
-        if object.traces_of(put.request_id).any(|trace| is_typed || trace.value_hash == put.value.hash()) {
+        let kind = ValueKind::of(found.ring.read(), &put.key);
+        if put.identity().is_repeated_in(&object, kind) {
             let get = GetRequest { wait_for_repair: true, ..read_for(put) };
             return Box::pin(Arc::clone(self).read(request.clone(), get)).await.map(|_repaired| None);
         }
         let time = ExpiryTime::agreed(self.cluster.expiry_time().now);
-        let seen = ValueKind::of(found.ring.read(), &put.key).context(&object, &time);
+        let seen = kind.context(&object, &time);
         Ok((!object.is_unwritten()).then(|| context_of(&found.ring, &put.key, seen)))
     }
 

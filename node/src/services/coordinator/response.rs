@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use starling_core::context::{Context, InvalidContext};
-use starling_core::datatype::DataType;
 use starling_core::expiry::ExpiryTime;
 use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
@@ -33,7 +32,7 @@ pub fn reply_to_get(
         return Err(RequestError::Refused(Refusal::TooLarge));
     }
     let kind = ValueKind::of(ring.read(), key);
-    let adds_up_puts = DataType::of(key.bucket().bucket_type()).is_some_and(|of| of.adds_up_puts(object, time.now));
+    let adds_up_puts = key.bucket().properties().data_type().is_some_and(|of| of.adds_up_puts(object, time.now));
     Ok(GetReply {
         siblings: views(kind, object, &object.present(kind, time.now), time.now),
         context: has_context(key, object).then(|| signer.sign(key, context_of(ring, key, kind.context(object, time)))),
@@ -46,7 +45,7 @@ pub fn reply_to_get(
 
 /// Whether a read returns a context. A missing strict key has a context, so that the write after the read is conditional.
 pub fn has_context(key: &ObjectKey, object: &Object) -> bool {
-    !object.is_unwritten() || key.bucket().is_strict()
+    !object.is_unwritten() || key.bucket().properties().context_is_condition()
 }
 
 /// The siblings that a client gets for the `live` siblings of an object.

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use starling_core::datatype::{DataType, TypedWrite, Update, UpdateAttempt, is_ttl_applied, must_read_first};
+use starling_core::datatype::{TypedWrite, Update, UpdateAttempt, is_ttl_applied, must_read_first};
 use starling_core::expiry::ExpiryTime;
 use starling_core::fault::{self, Fault};
 use starling_core::ids::NodeId;
-use starling_core::name::{BucketName, ObjectKey};
+use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::object::Object;
 use starling_core::quorum::Level;
 use starling_core::report::{Refusal, Role};
@@ -148,9 +148,12 @@ pub(super) fn with_own_context(error: RequestError) -> RequestError {
 
 /// What a put means for a typed key. None if the key is plain.
 pub(super) fn typed_write(put: &PutRequest, time: ExpiryTime) -> Result<Option<Box<TypedWrite>>, RequestError> {
-    match (DataType::of(put.key.bucket().bucket_type()), put.options.update) {
+    match (put.key.bucket().properties().data_type(), put.options.update) {
         (None, None) => Ok(None),
-        (None, Some(_)) => Err(invalid("an update needs a bucket of the type `counters`, `sets` or `maps`")),
+        (None, Some(_)) => {
+            let types = BucketType::choices(|row| row.has_entries());
+            Err(invalid(format!("an update needs a bucket of the type {types}")))
+        }
         (Some(_), _) if put.condition.is_some() => Err(invalid("counters, sets and maps have no conditional writes")),
         (Some(data_type), attempt) => {
             let write = TypedWrite::new(data_type, &put.value, attempt, time).map_err(invalid)?;

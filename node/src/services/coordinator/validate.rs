@@ -1,7 +1,7 @@
 //! The first step of a put: checks what a client has sent, and turns its TTL into an expiry time.
 
 use bytes::Bytes;
-use starling_core::name::MAX_WRITTEN_BUCKET_BYTES;
+use starling_core::name::{BucketType, MAX_WRITTEN_BUCKET_BYTES};
 use starling_core::report::Refusal;
 use starling_core::wall::Lifetime;
 use starling_proto::data::{PutRequest, RequestError, Ttl};
@@ -85,8 +85,11 @@ fn check_ttl(put: &PutRequest) -> Result<(), RequestError> {
 }
 
 fn check_strict_options(put: &PutRequest) -> Result<(), RequestError> {
-    if !put.key.bucket().is_strict() && (put.options.operation.is_some() || put.options.precondition.is_some()) {
-        return Err(invalid("this operation needs a bucket of the type `strict` or `locks`"));
+    if !put.key.bucket().properties().has_versions()
+        && (put.options.operation.is_some() || put.options.precondition.is_some())
+    {
+        let types = BucketType::choices(|row| row.has_versions());
+        return Err(invalid(format!("this operation needs a bucket of the type {types}")));
     }
     Ok(())
 }
@@ -104,7 +107,7 @@ fn check_lengths(put: &PutRequest, limits: &IntakeLimits) -> Result<(), RequestE
     check("key", put.key.key().len(), limits.key, " (max_key_size)")?;
     // Small updates can build a value whose JSON exceeds `max_value_size`, and a restore has to put that JSON. The data type
     // has its own limits for a put.
-    if put.key.bucket().is_mergeable() && put.options.update.is_none() {
+    if put.key.bucket().properties().has_entries() && put.options.update.is_none() {
         return Ok(());
     }
     check("value", value, limits.value, " (max_value_size)")

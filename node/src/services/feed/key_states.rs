@@ -93,7 +93,7 @@ impl Feed {
         let read = |key: ObjectKey| {
             let (coordinator, request) = (Arc::clone(&self.coordinator), request.clone());
             // The logged proposal of a strict key may never be chosen. A write-back gets past its ballot either way.
-            let found = if key.bucket().is_strict() {
+            let found = if key.bucket().properties().uses_paxos() {
                 coordinator.write_back(request, key.clone()).boxed()
             } else {
                 coordinator.read(request, majority_get(key.clone())).boxed()

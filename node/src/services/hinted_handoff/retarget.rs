@@ -83,7 +83,9 @@ impl HintedHandoff {
             classes.get(bucket).copied().unwrap_or(ReplicationClass::ANY)
         };
         let all: BTreeSet<&BucketName> = now.keys().chain(noted.keys()).collect();
-        for bucket in all.into_iter().filter(|bucket| class_of(&now, bucket) != class_of(&noted, bucket)) {
+        let changed = all.into_iter().filter(|bucket| class_of(&now, bucket) != class_of(&noted, bucket));
+        let changed: Vec<BucketName> = changed.flat_map(BucketName::sharing_rules).collect();
+        for bucket in &changed {
             for partition in layout.partitions().all() {
                 self.move_leaves_of(ring, partition, bucket).await?;
             }

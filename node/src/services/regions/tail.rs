@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use starling_core::ids::ClusterId;
-use starling_core::name::{BucketName, BucketType};
+use starling_core::name::BucketName;
 use starling_core::object::Sibling;
 use starling_core::region::{Holding, LinkError, LinkStanding, Undelivered};
 use starling_proto::control::ControlError;
@@ -74,7 +74,7 @@ impl Regions {
         theirs: &[Holding],
     ) -> Result<Vec<Outcome>, ControlError> {
         let bucket = |at: usize| versions[at].0.bucket();
-        let has_counters = |at: usize| matches!(bucket(at).bucket_type(), BucketType::Counters | BucketType::Maps);
+        let has_counters = |at: usize| bucket(at).properties().has_counters();
         let mut held_back: Vec<usize> =
             (0..versions.len()).filter(|at| theirs[*at] == Holding::Other && has_counters(*at)).collect();
         if !held_back.is_empty() {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use starling_core::change::Change;
-use starling_core::layout::{LayoutChecksum, LayoutVersion, Member};
+use starling_core::layout::{LayoutChecksum, Member};
 use starling_core::name::{BucketName, NodeName};
 use starling_core::ring::{LogDecree, Ring};
 use starling_core::transition::Waiting;
@@ -127,16 +127,6 @@ impl RingChanges {
         }
     }
 
-    /// Commits one change by itself, and leaves the staged ones as they are. Returns the new layout's version; none if another
-    /// entry of the log came first.
-    pub async fn commit_alone(&self, change: Change) -> Result<Option<LayoutVersion>, ControlError> {
-        let ring = current_ring(&self.cluster)?;
-        check_change(&change)?;
-        let decree = ring.decree_of(&[change], &BTreeMap::new()).map_err(invalid)?;
-        let chosen = self.proposer.propose(&ring, decree, Instant::now() + PROPOSAL_TIMEOUT).await?;
-        Ok(chosen.is_ours.then(|| LayoutVersion(ring.newest().version().0 + 1)))
-    }
-
     /// Removes the committed changes from the staged ones. Changes that were staged during the commit stay.
     async fn unstage_committed(&self, committed: &[Change]) -> Result<(), ControlError> {
         let _one_at_a_time = self.staging.lock().await;
@@ -230,14 +220,8 @@ impl RingChanges {
 /// # Errors
 /// [`ControlError::Invalid`] if the bucket is typed.
 pub(super) fn check_may_have_rules(bucket: &BucketName) -> Result<(), ControlError> {
-    if !bucket.is_typed() {
-        return Ok(());
-    }
-    Err(invalid(format!(
-        "bucket {} has no sibling mode and no replica count of its own: its keys have no siblings, and it has as many \
-         replicas as the cluster keeps",
-        bucket.label()
-    )))
+    let Some(reason) = bucket.properties().why_no_rules() else { return Ok(()) };
+    Err(invalid(format!("bucket {} has no sibling mode and no replica count of its own: {reason}", bucket.label())))
 }
 
 fn check_change(change: &Change) -> Result<(), ControlError> {
@@ -261,7 +245,7 @@ fn only_address<'a>(name: &NodeName, new: &BTreeSet<&'a str>) -> Result<Option<&
 
 /// # Errors
 /// [`ControlError::Invalid`] if this node has no ring.
-fn current_ring(cluster: &Cluster) -> Result<Arc<Ring>, ControlError> {
+pub(super) fn current_ring(cluster: &Cluster) -> Result<Arc<Ring>, ControlError> {
     let none = || ControlError::Invalid(format!("{} does not belong to a cluster yet", cluster.config.name));
     cluster.store.ring().ok_or_else(none)
 }

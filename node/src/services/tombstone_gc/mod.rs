@@ -323,8 +323,8 @@ impl TombstoneGc {
     async fn without_unchosen(&self, tombstones: BTreeMap<ObjectKey, Object>) -> BTreeMap<ObjectKey, Object> {
         let deadline = Instant::now() + CALL_TIMEOUT;
         let check = |(key, outline): (ObjectKey, Object)| async move {
-            let may_go =
-                !key.bucket().is_strict() || Box::pin(self.coordinator.may_collect(&key, &outline, deadline)).await;
+            let may_go = !key.bucket().properties().uses_paxos()
+                || Box::pin(self.coordinator.may_collect(&key, &outline, deadline)).await;
             may_go.then_some((key, outline))
         };
         stream::iter(tombstones)

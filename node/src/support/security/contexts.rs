@@ -203,8 +203,8 @@ impl ContextKeys {
 fn tag_of(secret: &hmac::Key, key: &ObjectKey, context: &[u8]) -> hmac::Tag {
     let mut hmac = hmac::Context::with_key(secret);
     // The type cannot be mistaken for the length of a plain name, which begins with a zero byte.
-    if key.bucket().is_typed() {
-        hmac.update(key.bucket().bucket_type().as_str().as_bytes());
+    if let Some(bucket_type) = key.bucket().explicit_type() {
+        hmac.update(bucket_type.as_str().as_bytes());
     }
     for name in [key.bucket().as_str().as_bytes(), &key.key()[..]] {
         hmac.update(&(name.len() as u64).to_be_bytes());

@@ -105,8 +105,8 @@ impl Request {
     pub fn requirement(&self) -> &'static str {
         let [read, write, scan, typed, strict] = Request::REQUIREMENTS;
         match self.access {
-            _ if self.key.bucket().is_strict() => strict,
-            _ if self.key.bucket().is_typed() => typed,
+            _ if self.key.bucket().properties().uses_paxos() => strict,
+            _ if self.key.bucket().properties().has_entries() => typed,
             Access::Read => read,
             Access::Scan => scan,
             Access::Write | Access::ReadThenWrite | Access::AtFirstPrimary => write,

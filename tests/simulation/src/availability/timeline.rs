@@ -106,7 +106,8 @@ impl Timeline {
     }
 
     pub(super) fn is_closed(&self, key: &ObjectKey, at: u64) -> bool {
-        key.bucket().is_strict() && self.closed.get(&workload::partition_of(key)).is_some_and(|since| since.0 <= at)
+        key.bucket().properties().uses_paxos()
+            && self.closed.get(&workload::partition_of(key)).is_some_and(|since| since.0 <= at)
     }
 
     pub(super) fn has_dropped(&self, key: &ObjectKey, by: u64) -> bool {

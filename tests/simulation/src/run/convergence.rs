@@ -273,7 +273,7 @@ async fn read_all(network: NetworkHandle, scenario: &Scenario, complete: &BTreeS
     let mut succeeded = true;
     for key in &scenario.keys {
         let bucket = client.bucket_named(key.bucket().clone());
-        let r = if complete.contains(key) || key.bucket().is_strict() { Level::All } else { Level::One };
+        let r = if complete.contains(key) || key.bucket().properties().uses_paxos() { Level::All } else { Level::One };
         succeeded &= bucket.get(key.key().clone()).r(r).await.is_ok();
     }
     succeeded

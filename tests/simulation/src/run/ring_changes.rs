@@ -11,7 +11,7 @@ use starling_core::name::{BucketName, NodeName};
 use starling_core::quorum::ReplicaCount;
 use starling_core::ring::Phase;
 use starling_core::settings::{Register, Registers, Setting};
-use starling_proto::control::{Committed, SettingsChange};
+use starling_proto::control::{Committed, SettingsChange, call};
 
 use super::convergence::CONVERGENCE_LIMIT;
 use super::{SharedState, Simulation, buckets, lock};
@@ -173,7 +173,13 @@ async fn change_setting(
     change: SettingsChange,
 ) -> Result<Registers, ClientError> {
     let control = ControlClient::connect_over(network, &node.address().to_string()).await?;
-    control.change_settings(change, SET_TIMEOUT).await
+    let bucket = change.bucket.clone();
+    let registers = control.change_settings(change, SET_TIMEOUT).await?;
+    // The other nodes leave their changes to gossip, as they do for released clients.
+    if node.0.is_multiple_of(2) {
+        drop(control.ask(call::sync_bucket(bucket), SET_TIMEOUT).await);
+    }
+    Ok(registers)
 }
 
 async fn propose(network: &NetworkHandle, node: HostId, changes: &[Change]) -> Result<Committed, ClientError> {

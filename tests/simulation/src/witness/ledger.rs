@@ -317,7 +317,7 @@ impl Ledger {
             found.push((Invariant::ClocksWithinHistory, what));
         }
         // The entries of a typed key have the hash of their request. The checker judges which of them may be gone.
-        let is_plain = !key.bucket().is_typed();
+        let is_plain = key.bucket().properties().has_siblings();
         let Some(key) = self.keys.get(key) else { return found };
         for sibling in object.siblings() {
             let changed = key.dots.get(&sibling.dot).filter(|written| !written.is_same(sibling));

@@ -140,12 +140,14 @@ impl Witness {
     fn client_request(&mut self, to: HostId, call: CallId, request: &DataServiceRequest) {
         match request {
             DataServiceRequest::Put { request } => self.write_requested(to, call, request, request.condition),
-            DataServiceRequest::Get { request } if !request.options.own_copy && !request.key.bucket().is_strict() => {
+            DataServiceRequest::Get { request }
+                if !request.options.own_copy && !request.key.bucket().properties().uses_paxos() =>
+            {
                 let levels = Levels { replicas: request.r, primaries: request.pr };
                 let (read, waits_for_repair) = (self.pending_read(&request.key, levels), request.wait_for_repair);
                 self.pending_calls.insert(call, PendingCall::Get { read, waits_for_repair });
             }
-            DataServiceRequest::Scan { request } if request.bucket.is_strict() => {}
+            DataServiceRequest::Scan { request } if request.bucket.properties().uses_paxos() => {}
             DataServiceRequest::Scan { request } if request.contents.values && request.contents.clocks => {
                 let (bucket, has_tombstones) = (request.bucket.clone(), request.contents.tombstones);
                 let reads = self.pending_scan(request);
@@ -238,7 +240,7 @@ impl Witness {
     }
 
     fn check_clock(&mut self, key: &ObjectKey, clock: &Clock, at: &str) {
-        if key.bucket().is_strict() {
+        if key.bucket().properties().uses_paxos() {
             return;
         }
         self.count_check(Invariant::ClocksWithinHistory);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
 use starling_core::object::{Object, Sibling};
-use starling_core::token::{Partition, Token};
+use starling_core::token::Partition;
 use starling_storage::inspect::HeldRecord;
 
 use super::{Invariant, Witness};
@@ -21,7 +21,7 @@ impl Witness {
         before: Option<&HeldRecord>,
         after: &HeldRecord,
     ) {
-        if key.bucket().is_strict() {
+        if key.bucket().properties().uses_paxos() {
             self.strict_record_synced(host, before, after);
         }
         let new_siblings = self.new_siblings(host, key, before, after);
@@ -114,7 +114,7 @@ impl Witness {
 
     /// Checks an object on a disk or in a message.
     pub(super) fn check_object(&mut self, key: &ObjectKey, object: &Object, at: &str) {
-        if key.bucket().is_strict() {
+        if key.bucket().properties().uses_paxos() {
             return self.check_strict_object(key, object);
         }
         self.count_check(Invariant::OneValuePerDot);
@@ -128,7 +128,7 @@ impl Witness {
 
     pub(super) fn check_trees(&mut self, host: HostId, changed: &BTreeSet<ObjectKey>) {
         let Some(partitions) = self.ring().map(|ring| ring.read().partitions()) else { return };
-        let changed: BTreeSet<Partition> = changed.iter().map(|key| partitions.partition_of(Token::of(key))).collect();
+        let changed: BTreeSet<Partition> = changed.iter().map(|key| partitions.place(key)).collect();
         for partition in changed {
             self.count_check(Invariant::HashTreesConsistent);
             if !self.disks[host.0].has_correct_tree(partition, partitions) {

@@ -19,7 +19,7 @@ const ON_OLD_COPY: Excuse = Excuse("deleted value has returned: an old copy that
 
 impl Witness {
     pub(super) fn check_removed_tombstone(&mut self, host: HostId, key: &ObjectKey, removed: &HeldRecord) {
-        if key.bucket().is_strict() {
+        if key.bucket().properties().uses_paxos() {
             self.strict_tombstone_removed(host, key, &removed.object);
         }
         self.count_check(Invariant::NoResurrection);

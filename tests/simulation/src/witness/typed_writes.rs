@@ -26,7 +26,7 @@ pub struct TypedWrite {
 impl Witness {
     /// Records a write that a client or a forwarding node has sent. The client's message is always the first.
     pub(super) fn typed_write_sent(&mut self, to: HostId, put: &PutRequest) {
-        if !put.key.bucket().is_mergeable() {
+        if !put.key.bucket().properties().has_entries() {
             return;
         }
         let seen = put.context.as_ref().and_then(|context| self.decode_context(&put.key, context)).unwrap_or_default();
@@ -39,7 +39,7 @@ impl Witness {
     }
 
     pub(super) fn typed_read_sent(&mut self, from: HostId, key: &ObjectKey) {
-        self.typed_reads.extend(key.bucket().is_mergeable().then(|| (from, key.clone())));
+        self.typed_reads.extend(key.bucket().properties().has_entries().then(|| (from, key.clone())));
     }
 
     /// Checks a sibling that `host` has minted and sends to a peer. After a fault, no peer may have been there to ask.

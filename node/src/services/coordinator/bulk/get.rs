@@ -110,7 +110,7 @@ impl Coordinator {
             if get.options.own_copy {
                 return Err(invalid("a bulk get cannot read a node's own copy; use a single get"));
             }
-            if get.key.bucket().is_strict() {
+            if get.key.bucket().properties().uses_paxos() {
                 return Ok(None);
             }
             let (_, _, quorum) = self.read_quorum(request, get)?;

@@ -112,7 +112,8 @@ impl Coordinator {
     ) -> Result<Vec<(Vec<PutRequest>, usize)>, RequestError> {
         let (mut rounds, mut round, mut bytes, mut overhead) = (Vec::new(), Vec::with_capacity(puts.len()), 0, 0);
         for put in puts {
-            let further = if put.key.bucket().is_mergeable() { self.overhead_of(request, &put).await? } else { 0 };
+            let further =
+                if put.key.bucket().properties().has_entries() { self.overhead_of(request, &put).await? } else { 0 };
             if overhead + further > MAX_ROUND_OVERHEAD && !round.is_empty() {
                 rounds.push((take(&mut round), take(&mut bytes) + take(&mut overhead)));
             }
@@ -157,7 +158,9 @@ impl Coordinator {
                 Origin::Peer => self.check_forwarded(request, &put).map(|()| put),
             };
             let routed = match accepted {
-                Ok(put) if origin == Origin::Client && (needs_read(&put) || put.key.bucket().is_strict()) => {
+                Ok(put)
+                    if origin == Origin::Client && (needs_read(&put) || put.key.bucket().properties().uses_paxos()) =>
+                {
                     sorted.singles.push((position, Single::Validated(put)));
                     continue;
                 }

@@ -61,7 +61,7 @@ impl EqualTrees {
             return is_primary;
         }
         // Equal trees do not show whether the peers have closed the partition (R28).
-        if step.bucket.is_strict() {
+        if step.bucket.properties().uses_paxos() {
             return false;
         }
         let are_up = sources.primaries.iter().all(|primary| node.cluster.is_available(*primary));

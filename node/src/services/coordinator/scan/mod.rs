@@ -47,7 +47,11 @@ impl Coordinator {
         while let Some(step) = page.next_step().filter(|_| is_first || Instant::now() < until) {
             let read = async {
                 let scanned = self.read_step(&mut request, &step, &mut trees, &mut admitted).await?;
-                if step.bucket.is_strict() { self.scan_chosen(&request, &step, scanned).await } else { Ok(scanned) }
+                if step.bucket.properties().uses_paxos() {
+                    self.scan_chosen(&request, &step, scanned).await
+                } else {
+                    Ok(scanned)
+                }
             };
             let scanned = if std::mem::take(&mut is_first) {
                 read.await?

@@ -61,7 +61,7 @@ impl PageBuilder {
     /// The bytes to reserve for the page.
     pub fn memory(&self) -> usize {
         let ScanRequest { limit, bytes, .. } = self.scan;
-        let has_only_keys = !self.scan.contents.values && !self.scan.bucket.is_mergeable();
+        let has_only_keys = !self.scan.contents.values && !self.scan.bucket.properties().has_entries();
         limit * ENTRY_OVERHEAD + if has_only_keys { bytes.min(limit * MAX_KEY_BYTES) } else { bytes }
     }
 
@@ -130,7 +130,7 @@ impl PageBuilder {
 
     /// The context of a typed key contains the totals of its counters.
     fn reads_values(&self) -> bool {
-        self.scan.contents.values || (self.scan.contents.clocks && self.scan.bucket.is_mergeable())
+        self.scan.contents.values || (self.scan.contents.clocks && self.scan.bucket.properties().has_entries())
     }
 }
 

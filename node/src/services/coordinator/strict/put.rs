@@ -107,16 +107,15 @@ impl Coordinator {
     }
 }
 
-/// A context is always a condition. Otherwise a write could replace a value that its writer has not seen.
 fn precondition(request: &Request, put: &PutRequest) -> Result<Precondition, RequestError> {
     let mut precondition = put.options.precondition.as_deref().cloned().unwrap_or_default();
     if precondition.versions() > MAX_VERSIONS {
         return Err(invalid(format!("the condition names more than {MAX_VERSIONS} versions")));
     }
-    if put.condition == Some(Condition::Absent) {
-        precondition.require(Version::ABSENT);
-    } else if put.condition.is_some() || put.context.is_some() {
-        precondition.require(Version::seen_in(&seen_by_writer(&request.ring, put)?));
+    match put.effective_condition() {
+        Some(Condition::Absent) => precondition.require(Version::ABSENT),
+        Some(Condition::Unchanged) => precondition.require(Version::seen_in(&seen_by_writer(&request.ring, put)?)),
+        None => {}
     }
     Ok(precondition)
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use starling_core::name::{BucketType, ObjectKey};
+use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::report::{Failure, Refusal, ReplicaReport};
 use starling_core::strict::{Applied, Declined, Moment, Register, Version, retry_window};
@@ -106,7 +106,7 @@ impl Coordinator {
 }
 
 fn is_lock(key: &ObjectKey) -> bool {
-    key.bucket().bucket_type() == BucketType::Locks
+    key.bucket().properties().holds_locks()
 }
 
 fn not_chosen(request: &Request, key: &ObjectKey, Acceptors { declined, replicas, .. }: Acceptors) -> NotChosen {

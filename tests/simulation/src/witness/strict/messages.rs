@@ -44,13 +44,13 @@ impl Witness {
         let call = match &message.body {
             Body::PeerRequest(Peer::StrictRead { request }) => self.read_sent(message.to, &request.body),
             Body::PeerRequest(Peer::StrictAccept { request }) => self.accept_sent(message.from, &request.body),
-            Body::ClientRequest(Data::Get { request }) if request.key.bucket().is_strict() => {
+            Body::ClientRequest(Data::Get { request }) if request.key.bucket().properties().uses_paxos() => {
                 StrictCall::Get { key: request.key.clone(), chosen: self.rounds(&request.key).last_chosen(|_| true) }
             }
-            Body::ClientRequest(Data::Scan { request }) if request.bucket.is_strict() => {
+            Body::ClientRequest(Data::Scan { request }) if request.bucket.properties().uses_paxos() => {
                 StrictCall::Page(request.bucket.clone())
             }
-            Body::ClientRequest(Data::Feed { request }) if request.bucket.is_strict() => {
+            Body::ClientRequest(Data::Feed { request }) if request.bucket.properties().uses_paxos() => {
                 StrictCall::Page(request.bucket.clone())
             }
             Body::PeerResponse(_) | Body::ClientResponse(_) => {

@@ -1,0 +1,109 @@
+//! Changes the rules of one bucket, and waits until the members have its rules and settings.
+//!
+//! HTTP's properties and `overwriting.rs` call this service. The CLI and restores reach it through the control calls
+//! `change_rules` and `sync_bucket`. The callers check permissions, and write the audit records.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures::future::join_all;
+use starling_core::change::Change;
+use starling_core::ids::NodeId;
+use starling_core::layout::{BucketRules, LayoutVersion};
+use starling_core::name::{BucketName, NodeName};
+use starling_core::report::{Failure, Refusal};
+use starling_core::ring::Ring;
+use starling_proto::control::{ControlError, SYNC_TIMEOUT};
+use starling_proto::feed::LogEnd;
+use starling_proto::hello::Class;
+use starling_proto::trace::Trace;
+
+use crate::cluster::Cluster;
+use crate::local_store::store_failure;
+use crate::services::ring_change::{check_may_have_rules, current_ring};
+use crate::support::proposer::{LayoutProposer, PROPOSAL_TIMEOUT};
+
+/// A member refuses a call if it has a later epoch, and one change of the layout has three epochs.
+const CALLS_PER_MEMBER: usize = 4;
+
+pub struct BucketConfig {
+    cluster: Arc<Cluster>,
+    proposer: Arc<LayoutProposer>,
+}
+
+impl BucketConfig {
+    pub fn new(cluster: Arc<Cluster>, proposer: Arc<LayoutProposer>) -> Arc<BucketConfig> {
+        Arc::new(BucketConfig { cluster, proposer })
+    }
+
+    /// Commits the rules by themselves, and leaves the staged changes as they are. Returns the new layout's version; none if
+    /// another entry of the layout log came first.
+    pub async fn change_rules(
+        &self,
+        bucket: BucketName,
+        rules: BucketRules,
+    ) -> Result<Option<LayoutVersion>, ControlError> {
+        let ring = current_ring(&self.cluster)?;
+        self.propose_rules(&ring, bucket, rules).await
+    }
+
+    /// Like [`BucketConfig::change_rules`], but only as the next entry after `ring`.
+    pub async fn propose_rules(
+        &self,
+        ring: &Arc<Ring>,
+        bucket: BucketName,
+        rules: BucketRules,
+    ) -> Result<Option<LayoutVersion>, ControlError> {
+        check_may_have_rules(&bucket)?;
+        let decree = ring.decree_of(&[Change::Bucket { bucket, rules }], &BTreeMap::new()).map_err(super::invalid)?;
+        let chosen = self.proposer.propose(ring, decree, Instant::now() + PROPOSAL_TIMEOUT).await?;
+        Ok(chosen.is_ours.then(|| LayoutVersion(ring.newest().version().0 + 1)))
+    }
+
+    /// The caller sets the deadline. Looks at the store's ring, because the published ring can be older.
+    pub async fn wait_for(&self, is_reached: impl Fn(&Ring) -> bool) {
+        let mut rings = self.cluster.watch_ring();
+        while !self.cluster.store.ring().is_some_and(|ring| is_reached(&ring)) {
+            rings.changed().await.expect("the cluster holds the sender");
+        }
+    }
+
+    /// Exchanges the layout log and the bucket's settings with each member that seems to run. Returns the members that have
+    /// not confirmed the exchange within [`SYNC_TIMEOUT`].
+    pub async fn sync_members(&self, bucket: &BucketName) -> Result<Vec<NodeName>, ControlError> {
+        let ring = current_ring(&self.cluster)?;
+        let mut members: Vec<_> =
+            ring.members().into_iter().map(|(node, member)| (node, member.name.clone())).collect();
+        members.retain(|(node, _)| *node != self.cluster.id() && self.cluster.is_available(*node));
+        let syncs = members.into_iter().map(|(node, name)| async move {
+            let has_confirmed = tokio::time::timeout(SYNC_TIMEOUT, self.sync_member(node, bucket)).await;
+            (has_confirmed != Ok(true)).then_some(name)
+        });
+        Ok(join_all(syncs).await.into_iter().flatten().collect())
+    }
+
+    async fn sync_member(&self, node: NodeId, bucket: &BucketName) -> bool {
+        for _ in 0..CALLS_PER_MEMBER {
+            let Err(failure) = self.exchange_settings(node, bucket).await else { return true };
+            tracing::debug!(%node, %failure, "cannot exchange the settings of a bucket");
+            if failure != Failure::Refused(Refusal::OtherLayout) || self.cluster.catch_up_with(node).await.is_err() {
+                break;
+            }
+        }
+        false
+    }
+
+    /// Before a member answers [`LogEnd`], it adopts the caller's epoch and merges the caller's settings.
+    async fn exchange_settings(&self, node: NodeId, bucket: &BucketName) -> Result<(), Failure> {
+        let link = self.cluster.links.get(node, Class::Peer).ok_or(Failure::Unreachable)?;
+        let store = &self.cluster.store;
+        let (epoch, own) = (self.cluster.serving_ring()?.epoch(), store.settings().only_of(|of| of == bucket));
+        let ask = LogEnd { epoch, settings: own.clone(), bucket: Some(bucket.clone()) };
+        let merged = link.log_end(ask, Trace::random(), SYNC_TIMEOUT).await?.settings;
+        if merged != own {
+            store.change(move |store| store.learn_settings(&merged)).await.map_err(store_failure)?;
+        }
+        Ok(())
+    }
+}
