@@ -12,7 +12,7 @@ PROGRAMS = --workspace --bin starling --bin starling-node
 SIMULATOR = --profile simulation --package starling-simulation
 # Optimised binaries report the last commit that has changed their sources, so other commits compile nothing.
 SOURCES = Cargo.toml Cargo.lock .cargo admin benches/load chaos cli client core gossip node proto security storage \
-	':!*.md' ':!*/tests/*' ':!*/examples/*'
+	clients/javascript/src/check.js ':!*.md' ':!*/tests/*' ':!*/examples/*'
 STARLING_COMMIT ?= $(shell git log -1 --abbrev=12 --format=%h -- $(SOURCES) 2>/dev/null)
 OPTIMISED = STARLING_COMMIT=$(STARLING_COMMIT) cargo build --package starling-cli --package starling-node
 SEEDS ?= 1000

@@ -114,7 +114,7 @@ impl BucketReport {
         };
         BucketReport {
             bucket: NamedBucket::of(bucket),
-            own_rules: layout.buckets().contains_key(bucket),
+            own_rules: layout.buckets().contains_key(&*bucket.rules_owner()),
             rules: Rules { replicas, siblings },
             feed: feed.is_some_and(|register| register.text.as_deref() == Some("on")),
             settings: settings.collect(),

@@ -395,7 +395,7 @@ impl Ring {
 
     /// The epoch since which reads use the present sibling mode of a bucket. None if the mode has never changed.
     pub fn mode_since(&self, bucket: &BucketName) -> Option<Epoch> {
-        self.mode_since.get(bucket).copied()
+        self.mode_since.get(&*bucket.rules_owner()).copied()
     }
 
     /// The layout to which the new primaries copy data, in phase dual.

@@ -5,6 +5,10 @@
 
 use std::sync::OnceLock;
 
+/// The version without a commit. Released programs can name this constant; our own code calls [`build_id`].
+#[doc(hidden)]
+pub const BUILD: &str = concat!(env!("CARGO_PKG_VERSION"), " (unknown)");
+
 static BUILD_ID: OnceLock<String> = OnceLock::new();
 
 /// For example `0.1.4 (0123456789ab)`. Without a commit, the brackets hold `debug` or `unknown`.

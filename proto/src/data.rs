@@ -227,8 +227,7 @@ impl PutRequest {
 
     /// The stated condition, or else the one that the context implies in a bucket of this type.
     pub fn effective_condition(&self) -> Option<Condition> {
-        let is_implied = self.context.is_some() && self.key.bucket().properties().context_is_condition();
-        self.condition.or(is_implied.then_some(Condition::Unchanged))
+        self.condition.or(self.key.bucket().properties().implied_condition(self.context.is_some()))
     }
 
     /// Whether the outcome tells the writer what the key holds. Such a write also needs the permission to read.

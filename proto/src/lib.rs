@@ -56,7 +56,7 @@ mod transfer_clock;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-pub use build_id::{build_id, set_commit};
+pub use build_id::{BUILD, build_id, set_commit};
 pub use tarpc::ServerError;
 pub use tarpc::client::RpcError;
 pub use tarpc::context::Context as CallContext;

@@ -10,24 +10,28 @@ use rustix::process::geteuid;
 use crate::configs::random;
 
 /// Only the owner can read the file.
-pub(crate) const PRIVATE: u32 = 0o600;
+const PRIVATE: u32 = 0o600;
 /// The umask decides who can read the file.
 const ORDINARY: u32 = 0o666;
 
-/// Atomically replaces or creates a file, and syncs the file and its directory.
+/// Atomically replaces or creates a file, and syncs the file and its directory. Only one process at a time may write the
+/// file: the temporary file has a fixed name, so that killed writers do not fill the directory.
 ///
 /// # Errors
 /// The directory cannot be written.
 pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    replace(path, bytes, ORDINARY, None)
+    let temporary = path.with_added_extension("tmp");
+    drop(fs::remove_file(&temporary));
+    create(&temporary, bytes, ORDINARY, None)?;
+    rename(&temporary, path)
 }
 
-/// Like [`replace_file`], with mode 0600.
+/// Like [`replace_file`], with mode 0600. Several processes may write at once.
 ///
 /// # Errors
 /// The directory cannot be written.
 pub fn write_secret(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    replace(path, bytes, PRIVATE, None)
+    replace_secret(path, bytes, None)
 }
 
 /// Creates a file with mode 0600. Fails if the file exists.
@@ -65,10 +69,14 @@ impl Ownership {
     }
 }
 
-pub(crate) fn replace(path: &Path, bytes: &[u8], mode: u32, ownership: Option<Ownership>) -> io::Result<()> {
+pub(crate) fn replace_secret(path: &Path, bytes: &[u8], ownership: Option<Ownership>) -> io::Result<()> {
     let temporary = path.with_file_name(format!(".{:016x}.tmp", u64::from_be_bytes(random())));
-    create(&temporary, bytes, mode, ownership)?;
-    fs::rename(&temporary, path).inspect_err(|_| drop(fs::remove_file(&temporary)))?;
+    create(&temporary, bytes, PRIVATE, ownership)?;
+    rename(&temporary, path)
+}
+
+fn rename(temporary: &Path, path: &Path) -> io::Result<()> {
+    fs::rename(temporary, path).inspect_err(|_| drop(fs::remove_file(temporary)))?;
     sync_directory_of(path)
 }
 

@@ -22,7 +22,6 @@ use starling_core::name::BucketName;
 
 use self::access::SavedAccess;
 pub(crate) use self::bucket::{Destination, Resets, SavedBucket};
-pub(crate) use self::spread::Spread;
 use crate::{BackupError, CALL_TIMEOUT};
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]

@@ -190,7 +190,7 @@ async fn stage_or_set(SetArgs { bucket, rules, settings }: SetArgs, global: &Glo
         run_stage(vec![Change::Bucket { bucket, rules }], global, out).await?;
         return Ok(());
     }
-    let (layout, registers, names) = set(global, &bucket, levels, changes).await?;
+    let (layout, registers, names) = set(global, &bucket, levels, changes, out).await?;
     out.print(&BucketReport::new(&layout, &bucket, Some(&registers), &names))?;
     if !out.is_json()
         && let Ok(session) = Session::open(global, other_types::TIMEOUT).await
@@ -238,6 +238,7 @@ async fn set(
     bucket: &BucketName,
     (r, w): (Level, Level),
     changes: Changes,
+    out: &Out,
 ) -> Result<(Arc<Layout>, Registers, Names), Failure> {
     let member = MemberConnection::open(global, STATUS_LIMIT).await?;
     let layout = Arc::clone(&member.layout);
@@ -248,7 +249,9 @@ async fn set(
         member.control.change_settings(SettingsChange { bucket: bucket.clone(), changes }, STATUS_LIMIT).await;
     let registers = registers.map_err(|error| member.failure(error, Intent::Write(None)))?;
     // The change is made. If this call fails, or the node is too old for it, gossip spreads the change within seconds.
-    drop(member.control.ask(call::sync_bucket(bucket.clone()), 2 * SYNC_TIMEOUT).await);
+    for name in member.control.try_ask(call::sync_bucket(bucket.clone()), 2 * SYNC_TIMEOUT).await.unwrap_or_default() {
+        out.note(format!("{name} has not confirmed the change, and uses its old settings until gossip reaches it"));
+    }
     Ok((layout, registers, names_of(member).await))
 }
 

@@ -8,6 +8,7 @@ mod table;
 
 pub use self::names::UnknownBucketType;
 pub use self::table::BucketType;
+use crate::condition::Condition;
 use crate::datatype::DataType;
 use crate::settings::Setting;
 
@@ -127,6 +128,11 @@ impl TypeProperties {
     /// so the write would otherwise replace a value that its writer has not seen.
     pub fn context_is_condition(&self) -> bool {
         self.has_versions()
+    }
+
+    /// The condition of a write that states no condition.
+    pub fn implied_condition(&self, has_context: bool) -> Option<Condition> {
+        (has_context && self.context_is_condition()).then_some(Condition::Unchanged)
     }
 
     /// Whether applications put any bytes that they like. Other values are changed by operations.

@@ -78,6 +78,7 @@ impl Profile {
 
     /// Whether the bucket has the same sibling mode in the region of this profile as in `ring`.
     pub fn has_mode_of(&self, ring: &Ring, bucket: &BucketName) -> bool {
+        let bucket = &*bucket.rules_owner();
         let is_last_write_wins =
             ring.newest().buckets().get(bucket).is_some_and(|rules| rules.mode != SiblingMode::Keep);
         is_last_write_wins == self.last_write_wins.contains(bucket)

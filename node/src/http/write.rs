@@ -190,8 +190,8 @@ impl<'a> HttpWrite<'a> {
     }
 
     fn is_conditional(&self) -> bool {
-        let has_strict_context = self.key.bucket().properties().context_is_condition() && self.context.is_some();
-        self.is_if_not_modified || self.preconditions.restrict_a_write() || has_strict_context
+        let implied = self.key.bucket().properties().implied_condition(self.context.is_some());
+        self.is_if_not_modified || self.preconditions.restrict_a_write() || implied.is_some()
     }
 
     async fn receive_value(&self, api: &Api, body: Body) -> Result<(Value, Share), HttpError> {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::SecurityError;
 use crate::certificate::Certificate;
-use crate::durable_file::{self, Ownership, PRIVATE};
+use crate::durable_file::{self, Ownership};
 use crate::folder::stem::Stem;
 use crate::folder::{CertificateInfo, Folder, issue, unwritable};
 
@@ -102,6 +102,6 @@ fn authority(text: &str) -> Result<Stem, SecurityError> {
 /// Replaces a file but keeps its owner and read permissions, so that a node can still read a file that root has
 /// renewed.
 fn replace(path: &Path, text: &str, ownership: fn(&Metadata) -> Ownership) -> Result<(), SecurityError> {
-    durable_file::replace(path, text.as_bytes(), PRIVATE, path.metadata().ok().as_ref().map(ownership))
+    durable_file::replace_secret(path, text.as_bytes(), path.metadata().ok().as_ref().map(ownership))
         .map_err(unwritable(path))
 }

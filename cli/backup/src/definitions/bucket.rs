@@ -13,7 +13,7 @@ use starling_core::object::SiblingMode;
 use starling_core::quorum::ReplicaCount;
 use starling_core::settings::{AnySetting, Changes, Registers, Setting};
 
-use super::{CALL_TIMEOUT, Spread, layout_of};
+use super::{CALL_TIMEOUT, layout_of, spread};
 use crate::BackupError;
 
 /// How long a restore waits for one change of the ring. The restore then fails, and the change continues.
@@ -69,12 +69,11 @@ impl SavedBucket {
         })
     }
 
-    /// Returns a note for each rule or setting that still differs from the backup.
+    /// Waits until the cluster uses the result. Returns a note for each rule or setting that still differs from the backup.
     pub async fn restore(
         &self,
         control: &ControlClient,
         destination: Destination<'_>,
-        spread: &mut Spread,
     ) -> Result<Vec<String>, BackupError> {
         let Destination { bucket: into, resets, is_linked, is_dry_run } = destination;
         let (layout, settings) = (layout_of(control).await?, control.settings(CALL_TIMEOUT).await?);
@@ -106,7 +105,7 @@ impl SavedBucket {
         registers.retain(|name, _| is_saved(name));
         // Wait even if nothing was changed here, because another worker may have made the change a moment ago.
         if needs_new_rules || own_rules.is_some() || !registers.is_empty() {
-            notes.extend(spread.sync(control, into).await?);
+            notes.extend(spread::wait_for_members(control, into, &registers).await?);
         }
         Ok(notes.into_iter().map(named).collect())
     }

@@ -9,7 +9,7 @@ use starling_core::name::{BucketName, BucketType};
 
 use super::{Restore, labels};
 use crate::bucket_types::bucket_listing;
-use crate::definitions::{Destination, Resets, SavedBucket, Spread};
+use crate::definitions::{Destination, Resets, SavedBucket};
 use crate::error::utc;
 use crate::{BackupError, CALL_TIMEOUT, Definitions};
 
@@ -37,7 +37,6 @@ impl Restore {
             Err(_) if self.replaces_settings() => BTreeSet::new(),
             listed => listed?,
         };
-        let mut spread = Spread::default();
         for (bucket, into) in self.buckets() {
             let Some(saved) = self.saved_bucket(bucket) else { continue };
             let is_in_use = into.sharing_rules().iter().any(|bucket| in_use.contains(bucket));
@@ -48,9 +47,8 @@ impl Restore {
                 (false, false) => Resets::Unset,
             };
             let destination = Destination { bucket: &into, resets, is_linked: self.is_linked(bucket), is_dry_run };
-            notes.extend(saved.restore(&control, destination, &mut spread).await?);
+            notes.extend(saved.restore(&control, destination).await?);
         }
-        spread.finish().await;
         let restored: BTreeSet<BucketName> = self.buckets().into_iter().map(|(_, into)| into).collect();
         let settings = control.settings(CALL_TIMEOUT).await?;
         let without_feed = labels(restored.iter().filter(|bucket| !settings.has_feed(bucket)));

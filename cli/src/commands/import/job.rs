@@ -394,7 +394,7 @@ impl Worker {
                 (Expiry::At(until), _) => saved.put_until(&self.bucket, &self.clock, Some(*until)),
             };
             // A strict key could take a fixed id for a retry of an earlier import. The condition makes a repetition harmless.
-            let put = match self.bucket.name().properties().dates_requests() {
+            let put = match self.bucket.name().properties().has_versions() {
                 true => put.if_unchanged(context.clone()),
                 false => put.context(context.clone()).request(request),
             };

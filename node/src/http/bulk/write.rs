@@ -107,7 +107,7 @@ pub async fn put_many(
     }
     let attempt = Attempt::of(&api, &bucket, &head.headers)?;
     if writes.iter().any(|write| {
-        write.condition.is_some() || (bucket.properties().context_is_condition() && write.context.is_some())
+        write.condition.is_some() || bucket.properties().implied_condition(write.context.is_some()).is_some()
     }) {
         api.authorize(&who, &Need::Read(bucket.clone()))?;
     }
