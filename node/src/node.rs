@@ -185,8 +185,7 @@ impl Node {
         tasks.spawn_until_stopped(Arc::clone(&self.cluster).introduce());
         tasks.spawn_until_stopped(Arc::clone(&self.cluster).save_watermarks());
         tasks.spawn_until_stopped(Arc::clone(&self.cluster).follow_layout_log());
-        let joining =
-            Joining::new(self.cluster.clone(), self.reservation.clone(), self.settings.clone(), self.disks.clone());
+        let joining = Joining::new(self.cluster.clone(), self.reservation.clone(), self.disks.clone());
         tasks.spawn_until_stopped(joining.look_for_cluster());
         tasks.spawn_until_stopped(Arc::clone(&self.settings).follow_peers());
         tasks.spawn_until_stopped(Arc::clone(&self.phases).drive());

@@ -34,7 +34,7 @@ use starling_node::lifecycle::{Ended, Parts, Running, gossip_parts};
 use starling_node::node::Node;
 use starling_node::runtime::chaos::Chaos;
 use starling_node::runtime::environment::{Blocking, Environment, Unfinished, WallClock, Work};
-use starling_proto::control::{Init, InjectedFaults, LostTraffic, SilencedConnections};
+use starling_proto::control::{Init, InjectedFaults, LostTraffic, SettingsChange, SilencedConnections};
 use starling_proto::names::Resolver;
 use starling_proto::network::{BoxedStream, Listener, Network};
 use starling_proto::peer::GcStep;
@@ -629,4 +629,23 @@ async fn a_member_keeps_its_promise_while_the_gc_round_waits_for_another_member(
         assert_eq!(node.cluster.store.gc_promises().len(), 1);
         assert_eq!(node.cluster.store.rounds_over(round.id.epoch, round.id.partition), GcFence(0));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_node_learns_the_settings_that_it_has_missed_before_it_serves() {
+    let _clock = paused_clock::PausedClock::install();
+    let (cluster, disks) = (TestCluster::default(), [(); 2].map(|()| MemoryDisk::default()));
+    let members = [cluster.start(1, &disks[0]).await, cluster.start(2, &disks[1]).await];
+    cluster.init(2, &members).await;
+    let [first, second] = members;
+    stop(second).await;
+    let changes = [("ttl".to_owned(), Some("3600".to_owned()))].into();
+    first.node.settings.set(SettingsChange { bucket: "carts".parse().unwrap(), changes }).await.unwrap();
+
+    let without_gossip = TestCluster { network: cluster.network.clone(), ..TestCluster::default() };
+    let second = without_gossip.start(2, &disks[1]).await;
+    while second.node.cluster.serving_ring().is_err() {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    assert_eq!(second.node.cluster.store.settings(), first.node.cluster.store.settings());
 }

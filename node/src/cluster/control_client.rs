@@ -3,15 +3,17 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use starling_core::ids::NodeId;
+use starling_core::ids::{ClusterId, NodeId};
 use starling_core::name::NodeName;
-use starling_proto::control::ControlChannel;
+use starling_proto::call_within;
+use starling_proto::control::{ControlChannel, call};
 use starling_proto::hello::{Class, Hello, HelloError, NodeIdentity, ServerHello};
 use starling_proto::network::{Network, dial};
 
 use crate::cluster::Cluster;
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Cluster {
     /// A control connection for a few calls.
@@ -39,6 +41,18 @@ impl Cluster {
         let hello = Hello::of_node(Class::Control, None, self.node_identity());
         let (stream, answer) = dial(network, address, &hello, DIAL_TIMEOUT).await?;
         Ok((ControlChannel::spawn(stream, &answer), answer))
+    }
+
+    /// Fetches and merges the settings of the node at this address, which has to belong to `cluster`.
+    ///
+    /// # Errors
+    /// The node cannot be reached, or belongs to another cluster. The check matters because merged settings cannot be
+    /// removed again.
+    pub async fn merge_settings_from(&self, address: &str, cluster: ClusterId) -> anyhow::Result<()> {
+        let (control, hello) = self.control_and_hello_at(address).await?;
+        anyhow::ensure!(hello.cluster == Some(cluster), "a node of another cluster answers at {address}");
+        let theirs = control.ask(call_within(SETTINGS_TIMEOUT), &call::settings()).await?;
+        Ok(self.store.change(move |store| store.learn_settings(&theirs)).await?)
     }
 
     /// A control connection to the node with this name, at the address that it advertises.

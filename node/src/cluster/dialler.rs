@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, OptionFuture};
+use futures::future::{BoxFuture, OptionFuture, join_all};
 use starling_core::backoff::Backoff;
 use starling_core::expiry::CLOCK_PRECISION;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId, Run, RunVerdict};
@@ -75,14 +75,20 @@ impl Cluster {
     /// directory, the directory is retired before the node serves (R3).
     pub async fn introduce(self: Arc<Self>) {
         let links = self.links.all(Class::Peer);
-        let all_tried = async {
-            for link in links {
-                // The sender lives as long as the link.
-                drop(link.tried.subscribe().wait_for(|tried| *tried).await);
-            }
-        };
-        drop(tokio::time::timeout(INTRODUCTION_TIMEOUT, all_tried).await);
+        let introductions = join_all(links.iter().map(|link| self.introduce_to(link)));
+        drop(tokio::time::timeout(INTRODUCTION_TIMEOUT, introductions).await);
         self.allow_serving();
+    }
+
+    /// Also fetches the peer's bucket settings. Gossip would bring them only after the first writes had got an old TTL.
+    async fn introduce_to(&self, link: &Link) {
+        // The sender lives as long as the link.
+        drop(link.tried.subscribe().wait_for(|tried| *tried).await);
+        let Some(cluster) = self.store.cluster().filter(|_| link.is_connected()) else { return };
+        for address in self.addresses_of(link.node) {
+            let Err(error) = self.merge_settings_from(&address, cluster).await else { return };
+            tracing::debug!(peer = %link.node, %error, "cannot fetch a peer's settings");
+        }
     }
 
     /// Returns once the cluster has another id. Connections made under the old id are then closed.

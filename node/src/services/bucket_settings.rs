@@ -8,15 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use starling_core::ids::{ClusterId, NodeId};
+use starling_core::ids::NodeId;
 use starling_core::settings::{AnySetting, Registers, SettingsChecksum};
-use starling_proto::call_within;
-use starling_proto::control::{ControlError, NodeStanding, SettingsChange, call};
+use starling_proto::control::{ControlError, NodeStanding, SettingsChange};
 use starling_storage::SetError;
 
 use crate::cluster::Cluster;
 
-const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a failed fetch is tried again if gossip has no news.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How many checksums of its own earlier settings a node remembers. A peer that announces one of these checksums has
@@ -124,19 +122,7 @@ impl SettingsSync {
 
     async fn merge_from_peer(&self, address: &str) -> anyhow::Result<()> {
         let cluster = self.cluster.store.cluster().context("this node belongs to no cluster")?;
-        self.merge_from(address, cluster).await
-    }
-
-    /// Fetches and merges the settings of the node at this address, which has to belong to `cluster`.
-    ///
-    /// # Errors
-    /// The node cannot be reached, or belongs to another cluster. The check matters because merged settings cannot be
-    /// removed again.
-    pub async fn merge_from(&self, address: &str, cluster: ClusterId) -> anyhow::Result<()> {
-        let (control, hello) = self.cluster.control_and_hello_at(address).await?;
-        anyhow::ensure!(hello.cluster == Some(cluster), "a node of another cluster answers at {address}");
-        let theirs = control.ask(call_within(CALL_TIMEOUT), &call::settings()).await?;
-        Ok(self.cluster.store.change(move |store| store.learn_settings(&theirs)).await?)
+        self.cluster.merge_settings_from(address, cluster).await
     }
 }
 

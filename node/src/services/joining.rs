@@ -14,7 +14,6 @@ use starling_core::ring::{Epoch, LogEntry, Membership, Ring};
 use starling_gossip::{Peer, Standing};
 
 use crate::cluster::Cluster;
-use crate::services::bucket_settings::SettingsSync;
 use crate::services::disk_recovery::{DiskReplacement, member_named};
 use crate::services::ring_change::init::Reservation;
 
@@ -26,18 +25,12 @@ const MAX_INTERVAL: Duration = Duration::from_secs(2);
 pub struct Joining {
     cluster: Arc<Cluster>,
     reservation: Arc<Reservation>,
-    settings: Arc<SettingsSync>,
     disks: Arc<DiskReplacement>,
 }
 
 impl Joining {
-    pub fn new(
-        cluster: Arc<Cluster>,
-        reservation: Arc<Reservation>,
-        settings: Arc<SettingsSync>,
-        disks: Arc<DiskReplacement>,
-    ) -> Joining {
-        Joining { cluster, reservation, settings, disks }
+    pub fn new(cluster: Arc<Cluster>, reservation: Arc<Reservation>, disks: Arc<DiskReplacement>) -> Joining {
+        Joining { cluster, reservation, disks }
     }
 
     /// Searches until this node has a layout, or has to restart with another identity.
@@ -97,7 +90,7 @@ impl Joining {
             return tracing::debug!(cluster = %ring.cluster(), "reserved for another cluster at the moment");
         }
         // The node serves as soon as it has the log, so it needs the settings first: they include each bucket's TTL.
-        if let Err(error) = self.settings.merge_from(address, ring.cluster()).await {
+        if let Err(error) = self.cluster.merge_settings_from(address, ring.cluster()).await {
             return tracing::warn!(address, %error, "cannot fetch the cluster's settings");
         }
         match self.cluster.adopt_log(log).await {
