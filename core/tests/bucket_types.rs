@@ -37,6 +37,7 @@ fn a_setting_that_does_not_suit_the_type_is_stored_and_has_no_effect() {
         (BucketType::Default, [true, true, true]),
         (BucketType::Sets, [true, false, true]),
         (BucketType::Strict, [false, false, true]),
+        (BucketType::Locks, [false, false, false]),
     ] {
         let (bucket, mut settings) = ("b".parse::<BucketName>().unwrap().with_type(bucket_type), Settings::default());
         settings.apply(&bucket, &changes, WallTime(1), DirectoryId(1)).unwrap();

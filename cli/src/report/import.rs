@@ -218,13 +218,13 @@ impl ImportReport {
             page.prose(format!("{} from an earlier run", plural(self.carried, "failure")));
         }
         if self.with_siblings > 0 {
-            let keys = plural(self.with_siblings, "key");
-            page.prose(format!("new values became siblings of existing ones on {keys}: --replace overwrites instead"));
+            let records = plural(self.with_siblings, "record");
+            page.prose(format!("{records} added a sibling to an existing value: --replace overwrites instead"));
         }
         if self.kept > 0 {
             page.prose(format!(
-                "{} had another value, and kept it: --replace overwrites instead",
-                plural(self.kept, "key")
+                "{} found another value, and left it alone: --replace overwrites instead",
+                plural(self.kept, "record")
             ));
         }
         if self.has_ttl && self.repeated + self.unchanged > 0 {
@@ -432,7 +432,10 @@ the same command retries the failed records
     fn keys_that_existed_are_mentioned() {
         let again = ImportReport { repeated: 5, with_siblings: 2, failures: Vec::new(), failed: 0, ..report() };
         let text = again.text();
-        assert!(text.contains("siblings of existing ones on 2 keys: --replace overwrites instead\n"), "{text}");
+        assert!(
+            text.contains("2 records added a sibling to an existing value: --replace overwrites instead\n"),
+            "{text}"
+        );
         assert!(text.contains("--replace writes them again"), "{text}");
         let export = ImportReport { is_export: true, ..again.clone() }.text();
         assert!(!export.contains("--replace writes them again"), "{export}");
@@ -446,7 +449,7 @@ the same command retries the failed records
     #[test]
     fn one_record_and_no_time_read_well() {
         let one = ImportReport { with_siblings: 1, per_second: 1, ..report() }.text();
-        assert!(one.contains("existing ones on 1 key:") && one.contains("(1 record/s)"), "{one}");
+        assert!(one.contains("1 record added a sibling") && one.contains("(1 record/s)"), "{one}");
         let none = ImportReport { elapsed_ms: 0, per_second: 2_000, ..report() }.text();
         assert!(none.contains("3.0 MiB in less than 1 ms\n"), "{none}");
     }

@@ -151,7 +151,8 @@ impl TypeProperties {
     /// because releases have accepted it.
     pub fn why_ignored(&self, setting: Setting) -> Option<&'static str> {
         match setting {
-            Setting::Ttl | Setting::MaxObjectSize => None,
+            Setting::Ttl => self.holds_locks().then_some("a lock ends with its lease"),
+            Setting::MaxObjectSize => None,
             Setting::MaxSiblings => (!self.has_siblings()).then_some("keys of this type have no siblings"),
             Setting::R
             | Setting::W
