@@ -10,7 +10,7 @@ PROGRAMS = --workspace --bin starling --bin starling-node
 # The optimised simulator, for thousands of seeds. It takes minutes to build, needs no RocksDB, and is twice as fast as
 # the debug build that CI runs.
 SIMULATOR = --profile simulation --package starling-simulation
-# Optimised binaries report the last commit that has changed their sources, so other commits compile nothing.
+# Optimised binaries report the last commit that changed their sources, so other commits cause no rebuild.
 SOURCES = Cargo.toml Cargo.lock .cargo admin benches/load chaos cli client core gossip node proto security storage \
 	clients/javascript/src/check.js ':!*.md' ':!*/tests/*' ':!*/examples/*'
 STARLING_COMMIT ?= $(shell git log -1 --abbrev=12 --format=%h -- $(SOURCES) 2>/dev/null)

@@ -107,7 +107,7 @@ impl IntoFuture for Add {
 pub struct Added {
     /// The sum.
     pub value: i64,
-    /// The key does not have the TTL that the addition has asked for.
+    /// True if the requested TTL was not applied.
     pub ttl_ignored: bool,
 }
 

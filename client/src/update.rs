@@ -43,7 +43,7 @@ impl Bucket {
     /// The other metadata fields are merged, and the newest value of each field wins.
     ///
     /// # Errors
-    /// As for [`Bucket::update`], except that siblings are no error.
+    /// As for [`Bucket::update`], except that siblings are not an error.
     pub async fn update_siblings<V: Into<Bytes>>(
         &self,
         key: impl Into<Bytes>,

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-/// A pause that doubles after each failure, up to a maximum. Keep the first state in a constant, and assign that constant
-/// again after a success.
+/// A pause that doubles after each failure, up to a maximum. To reset it after a success, assign its initial value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Backoff {
     pause: Duration,

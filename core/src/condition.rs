@@ -50,8 +50,8 @@ pub struct RequestIdentity {
 }
 
 impl RequestIdentity {
-    /// Whether `found` shows an earlier attempt of this write (R7). Such a write must not be judged by `found` again: its
-    /// condition could fail because of its own effect, and a delete would get a context that covers later values.
+    /// Whether `found` shows an earlier attempt of this write (R7). A retry must not be checked against `found`: the
+    /// earlier attempt could make its condition fail, and a delete would get a context that covers later values.
     pub fn is_repeated_in(self, found: &Object, kind: ValueKind) -> bool {
         found.traces_of(self.request).any(|trace| match kind {
             // Entries have hashes of their own, which the coordinator compares.
@@ -78,7 +78,7 @@ impl Condition {
         now: WallTime,
     ) -> Result<Option<Condition>, ConditionNotMet> {
         let kind = kind.into();
-        // A typed key has no conditions, so its coordinator has to see this one, and refuse it.
+        // Typed keys do not support conditions. Keep the condition even on a retry, so that the coordinator refuses it.
         let is_repeated = !matches!(kind, ValueKind::Typed(_)) && asked.is_repeated_in(found, kind);
         if is_repeated { Ok(None) } else { self.check(found, seen, kind, now).map(|()| Some(self)) }
     }

@@ -18,7 +18,7 @@ fn each_row_combines_properties_that_the_nodes_implement() {
     }
 }
 
-/// Releases check these numbers. If this test fails, fix the code and not the test.
+/// Released binaries depend on these numbers. If this test fails, fix the code and not the test.
 #[test]
 fn feature_bits_and_store_formats_are_frozen() {
     let numbers = |name: &str| {

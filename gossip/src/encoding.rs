@@ -15,7 +15,7 @@
 //! | `v1.hints`    | node ids, or `-` for none, or `*` for any node                              |
 //! | `v1.standing` | `starting`, `serving`, `leaving`, or `retired` and the reason               |
 //! | `v1.filling`  | `filling` or `-`                                                            |
-//! | `v1.settings` | checksum of the plain settings, in hexadecimal                              |
+//! | `v1.settings` | checksum of the cluster and bucket settings, in hexadecimal                 |
 //!
 //! Later versions may add keys, which earlier versions ignore. The keys above never change. A node always writes all
 //! these keys, so an announcement that lacks one has not arrived completely.

@@ -78,7 +78,7 @@ async function loadBuckets(signal) {
   const list = (path) => report(url(path, { buckets: "true" }), signal);
   const plain = await list("buckets");
   for (const type of plain.error ? [] : BUCKET_TYPES) {
-    // Nodes refuse the list of a new type during a rolling upgrade, when no such bucket exists yet.
+    // During a rolling upgrade, nodes refuse to list the buckets of a new type. No such bucket exists yet.
     const { value } = await list(`types/${type}/buckets`);
     if (value?.buckets) typedBuckets.set(type, value.buckets);
   }

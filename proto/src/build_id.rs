@@ -5,7 +5,7 @@
 
 use std::sync::OnceLock;
 
-/// The version without a commit. Released programs can name this constant; our own code calls [`build_id`].
+/// The version without a commit. It remains for code that was written against earlier releases. Use [`build_id`].
 #[doc(hidden)]
 pub const BUILD: &str = concat!(env!("CARGO_PKG_VERSION"), " (unknown)");
 

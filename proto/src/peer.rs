@@ -111,8 +111,8 @@ pub type Reply<T, E = PeerError, O = NoOptions> = WithOptions<Result<T, E>, O>;
 /// Makes the calls of this service.
 pub type PeerClient = PeerServiceClient<Caller<PeerServiceRequest, PeerServiceResponse>>;
 
-/// Opens the calling side of a connection. The calls are carried until the future is dropped. The future ends when the
-/// connection does.
+/// Opens the client side of a connection. The future ends when the connection closes. Dropping the future ends all
+/// calls.
 pub fn spawn_client<S: ByteStream>(stream: S, class: Class) -> (PeerClient, impl Future<Output = ()> + Send + use<S>) {
     let (caller, calls) = client::spawn(stream, class);
     (PeerClient::from(caller), calls)

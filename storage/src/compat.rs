@@ -41,7 +41,7 @@ impl StoreFormat {
         of_types.fold(StoreFormat::WITH_TTL_EXTENSIONS, Ord::max)
     }
 
-    /// The format of a store that names this bucket.
+    /// The oldest format that can hold this bucket.
     pub fn for_bucket(bucket: &BucketName) -> StoreFormat {
         StoreFormat(bucket.properties().store_format)
     }

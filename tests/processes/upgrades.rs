@@ -1,6 +1,6 @@
 //! Upgrades from the releases, and rolling restarts. The README.txt of each fixture says how it was made.
 //!
-//! `make old-upgrades` skips the tests with `c5a66c9` in their names. A test in which two builds are peers needs such a name.
+//! A test that runs two builds as peers must have `c5a66c9` in its name, so that `make old-upgrades` skips it.
 
 mod c5a66c9;
 mod data_types;

@@ -67,7 +67,7 @@ pub fn limits(probes: &[NodeProbe]) -> Vec<Problem> {
 }
 
 pub fn versions(probes: &[NodeProbe]) -> Vec<Problem> {
-    // That problem has its own advice: this rolling upgrade must not go on.
+    // `peer_too_old` has its own advice. The advice below would continue an upgrade that must stop.
     if probes.iter().any(|probe| probe.reports("peer_too_old")) {
         return Vec::new();
     }

@@ -16,7 +16,8 @@ pub fn broken_connections(probes: &[NodeProbe], names: &Names) -> Vec<Problem> {
         let from = probe.peer.name.to_string();
         let problem = |reached: &PeerProbe| {
             let reason = reached.outcome.as_ref().err().filter(|_| serves(reached))?;
-            // The check `versions` explains this refusal. Only nodes before c5a66c9 have no list of problems.
+            // The check `versions` already reports a peer that is refused as too old. Such a peer runs a release before
+            // c5a66c9, so its status has no list of problems.
             let is_old = |stats: &NodeStats| stats.status.node == reached.node && stats.status.problems().is_none();
             if probe.reports("peer_too_old") && answers(probes).any(is_old) {
                 return None;

@@ -20,7 +20,7 @@ pub struct Page {
     pub sections: BTreeMap<Scenario, Section>,
 }
 
-/// What a scenario has measured. Its text states conditions and results, but no conclusion that another run could refute.
+/// The results of a scenario. The text draws no conclusions, because the figures change with each run.
 pub struct Section {
     /// Markdown, without a heading.
     pub text: String,

@@ -49,8 +49,7 @@ impl Sample {
         Ok(Sample { condition: condition.to_owned(), run })
     }
 
-    /// Makes a run. The work that puts leave behind, such as a compaction, counts as their CPU time, and has ended
-    /// before the next run.
+    /// Measures one run. After puts, waits for background work such as compactions, and adds its CPU time to the puts.
     pub async fn take_until_idle(
         system: &impl System,
         condition: &str,

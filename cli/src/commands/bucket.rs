@@ -248,7 +248,7 @@ async fn set(
     let registers =
         member.control.change_settings(SettingsChange { bucket: bucket.clone(), changes }, STATUS_LIMIT).await;
     let registers = registers.map_err(|error| member.failure(error, Intent::Write(None)))?;
-    // The change is made. If this call fails, or the node is too old for it, gossip spreads the change within seconds.
+    // The change is already stored. If `sync_bucket` fails or is unsupported, gossip spreads the change within seconds.
     for name in member.control.try_ask(call::sync_bucket(bucket.clone()), 2 * SYNC_TIMEOUT).await.unwrap_or_default() {
         out.note(format!("{name} has not confirmed the change, and uses its old settings until gossip reaches it"));
     }

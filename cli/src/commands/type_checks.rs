@@ -1,4 +1,4 @@
-//! What `get`, `put` and `delete` refuse for the bucket type of `--type`. A type of plain values accepts everything.
+//! Rejects uses of `get`, `put` and `delete` that the bucket type does not support. Plain buckets support all uses.
 
 use starling_client::Context;
 use starling_core::bucket_type::Values;

@@ -31,7 +31,7 @@ pub fn run(args: CompletionsArgs, out: &Out) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// clap's generators also offer hidden commands, and clap cannot remove a command.
+/// Rebuilds `command` without its hidden subcommands. clap would offer them as completions, and cannot remove them.
 fn without_hidden(command: &Command) -> Command {
     if !command.get_subcommands().any(Command::is_hide_set) {
         return command.clone().mut_subcommands(|inner| without_hidden(&inner));

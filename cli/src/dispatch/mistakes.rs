@@ -13,7 +13,7 @@ use crate::output::{Failure, Format, Out, shortened};
 /// Commands that begin with a bucket and a key.
 pub const WITH_KEYS: [&str; 4] = ["get", "put", "delete", "locate"];
 
-/// The bucket type that has this command to itself.
+/// The bucket type of a type-specific command, such as `counters` or `lock`.
 pub fn type_of_command(command: &str) -> Option<BucketType> {
     BucketType::ALL.iter().copied().find(|of| of.properties().command == Some(command))
 }

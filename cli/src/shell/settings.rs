@@ -11,8 +11,8 @@ use crate::dispatch::Cli;
 use crate::dispatch::mistakes::has_key_subcommands;
 use crate::output::Failure;
 
-/// The options that can be set, with their commands besides those of bucket types. Other commands use the same names
-/// for something else.
+/// The options that can be set, each with the commands that it applies to. All options also apply to commands such as
+/// `counters` (see `has_key_subcommands`). Other commands use the same option names for something else.
 const OPTIONS: [(&str, &[&str]); 5] = [
     ("pr", &["get", "export"]),
     ("pw", &["put", "delete", "delete-all", "import"]),

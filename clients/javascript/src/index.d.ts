@@ -150,7 +150,7 @@ export interface StrictBucket extends Omit<Bucket, "ensureOverwriting"> {
 
 export interface Added<N> {
   readonly value: N;
-  /** The key does not have the TTL that the addition has asked for. */
+  /** True if the requested TTL was not applied. */
   readonly ttlIgnored: boolean;
 }
 

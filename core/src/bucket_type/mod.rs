@@ -1,4 +1,4 @@
-//! What each bucket type is. `table.rs` has one row of [`TypeProperties`] for each type.
+//! The properties of bucket types. `table.rs` has one row of [`TypeProperties`] for each type.
 //!
 //! Shared code never compares types. It asks for the property that it needs, so a new type behaves as its row says.
 //! The properties are not part of the client's API: their enums gain variants, and our own code matches them in full.
@@ -16,7 +16,7 @@ use crate::settings::Setting;
 pub struct TypeProperties {
     /// The name in URLs, flags, messages and stored keys. It never changes.
     pub name: &'static str,
-    /// What one key holds, for people.
+    /// What one key holds, as messages name it: "plain value" or "counter".
     pub noun: &'static str,
     /// The CLI command for this type alone, if there is one. Every type also works with `--type`.
     pub command: Option<&'static str>,
@@ -28,10 +28,11 @@ pub struct TypeProperties {
     pub is_linked: bool,
     /// Backups save the keys, and imports may write them.
     pub is_backed_up: bool,
-    /// The mask of the handshake's feature bit that all members need. 0 if every release has the type.
+    /// The feature bit, as a mask, that all members must announce before the type is used. 0 if every release has the
+    /// type.
     pub feature: u64,
-    /// The oldest store format that may name the type. A new type needs a new format, so that older releases refuse the
-    /// store. `storage/src/compat.rs` lists the formats.
+    /// The oldest store format that can hold buckets of this type. A new type needs a new format, so that older
+    /// releases refuse the store. `storage/src/compat.rs` lists the formats.
     pub store_format: u8,
 }
 
@@ -67,7 +68,8 @@ pub enum KeyPlacement {
 /// Where the replica count and the sibling mode of a bucket come from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RulesSource {
-    /// The layout names the bucket. Only the default type can have this, because released clients decode the layout.
+    /// The bucket has its own entry in the layout. Only the default type can use this variant, because released clients
+    /// decode the layout, and some cannot decode the names of typed buckets.
     Own,
     /// The bucket follows the rules of the default type's bucket with the same name.
     PlainBucket,
@@ -83,7 +85,7 @@ impl TypeProperties {
         }
     }
 
-    /// Whether request ids carry a date, by which a key knows that it still has the receipt of a write (R26).
+    /// Whether request ids carry a timestamp. It shows whether the key may have dropped the receipt of a write (R26).
     pub fn dates_requests(&self) -> bool {
         self.uses_paxos()
     }
@@ -108,7 +110,7 @@ impl TypeProperties {
         self.data_type().is_some()
     }
 
-    /// Whether two independent copies of a value can add up when they merge.
+    /// Whether values can contain counters. Merging two independently written copies of a counter adds their totals.
     pub fn has_counters(&self) -> bool {
         match self.data_type() {
             Some(DataType::Counter | DataType::Map) => true,
@@ -130,12 +132,12 @@ impl TypeProperties {
         self.has_versions()
     }
 
-    /// The condition of a write that states no condition.
+    /// The condition that applies to a write without an explicit condition.
     pub fn implied_condition(&self, has_context: bool) -> Option<Condition> {
         (has_context && self.context_is_condition()).then_some(Condition::Unchanged)
     }
 
-    /// Whether applications put any bytes that they like. Other values are changed by operations.
+    /// Whether applications put arbitrary bytes. The values of other types change only through operations.
     pub fn has_opaque_values(&self) -> bool {
         match self.values {
             Values::Siblings | Values::Register => true,
@@ -147,8 +149,8 @@ impl TypeProperties {
         self.values == Values::Lock
     }
 
-    /// Why a setting has no effect on this type. None if the setting applies. Every interface still stores such a setting,
-    /// because releases have accepted it.
+    /// Why a setting has no effect on this type. None if the setting applies. An ignored setting is still accepted and
+    /// stored, for compatibility with earlier releases.
     pub fn why_ignored(&self, setting: Setting) -> Option<&'static str> {
         match setting {
             Setting::Ttl => self.holds_locks().then_some("a lock ends with its lease"),

@@ -32,7 +32,7 @@ impl BucketName {
         self.bucket_type
     }
 
-    /// The type as encodings, URLs and commands state it. None for the default type, which they leave out.
+    /// The bucket's type, or None for the default type, which encodings, URLs and commands omit.
     pub fn explicit_type(&self) -> Option<BucketType> {
         Some(self.bucket_type).filter(|of| *of != BucketType::Default)
     }
@@ -43,7 +43,7 @@ impl BucketName {
         self.bucket_type.properties()
     }
 
-    /// The name under which a layout has the rules of this bucket, if it has any.
+    /// The name under which to look up this bucket's rules in a layout.
     #[doc(hidden)]
     pub fn rules_owner(&self) -> Cow<'_, BucketName> {
         match self.properties().rules {

@@ -80,7 +80,8 @@ impl Cluster {
         self.allow_serving();
     }
 
-    /// Also fetches the peer's bucket settings. Gossip would bring them only after the first writes had got an old TTL.
+    /// Waits for the first connection attempt, then fetches the peer's bucket settings. With gossip alone, this node
+    /// could serve its first writes with an outdated TTL.
     async fn introduce_to(&self, link: &Link) {
         // The sender lives as long as the link.
         drop(link.tried.subscribe().wait_for(|tried| *tried).await);

@@ -24,7 +24,7 @@ use crate::local_store::store_failure;
 use crate::services::ring_change::{check_may_have_rules, current_ring};
 use crate::support::proposer::{LayoutProposer, PROPOSAL_TIMEOUT};
 
-/// A member refuses a call if it has a later epoch, and one change of the layout has three epochs.
+/// A member with a later epoch refuses the call. One layout change has three epochs, so allow three retries.
 const CALLS_PER_MEMBER: usize = 4;
 
 pub struct BucketConfig {
@@ -37,8 +37,8 @@ impl BucketConfig {
         Arc::new(BucketConfig { cluster, proposer })
     }
 
-    /// Commits the rules by themselves, and leaves the staged changes as they are. Returns the new layout's version; none if
-    /// another entry of the layout log came first.
+    /// Commits only these rules, and leaves the staged changes as they are. Returns the new layout's version, or None
+    /// if a competing entry of the layout log was chosen first.
     pub async fn change_rules(
         &self,
         bucket: BucketName,
@@ -61,7 +61,8 @@ impl BucketConfig {
         Ok(chosen.is_ours.then(|| LayoutVersion(ring.newest().version().0 + 1)))
     }
 
-    /// The caller sets the deadline. Looks at the store's ring, because the published ring can be older.
+    /// Waits until the ring satisfies `is_reached`. The caller must set a timeout. Checks the store's ring, because the
+    /// published ring can be older.
     pub async fn wait_for(&self, is_reached: impl Fn(&Ring) -> bool) {
         let mut rings = self.cluster.watch_ring();
         while !self.cluster.store.ring().is_some_and(|ring| is_reached(&ring)) {

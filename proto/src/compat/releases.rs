@@ -41,7 +41,7 @@ impl Features {
     pub const SECURITY: Features = Features(1 << 21);
 }
 
-/// The error for a client that a node of 227e1fb has answered.
+/// Returns [`TOO_OLD`] if the answer comes from a node of 227e1fb.
 pub(crate) fn refusal_of_acceptor(answer: &ServerHello) -> Option<HelloRefused> {
     (answer.protocol == super::PROTOCOL && !answer.features.include(PREVIOUS_FEATURES)).then_some(TOO_OLD)
 }

@@ -129,8 +129,9 @@ calls! {
         needs: Need::Settings(change.bucket.clone()),
         audit: format!("change {} of bucket {}", list(change.changes.keys()), change.bucket.label())
     }
-    /// Waits until the running members have this node's rules and settings of a bucket, and returns the members that have
-    /// not confirmed them. It only does sooner what gossip does anyway, and reveals nothing about the bucket.
+    /// Waits until the running members have this node's rules and settings of a bucket, and returns the members that
+    /// have not confirmed them. Any user may call it: gossip spreads the same data anyway, and the reply reveals
+    /// nothing about the bucket.
     87 => fn sync_bucket(bucket: BucketName) -> Result<Vec<NodeName>, ControlError> { needs: Login }
     /// Makes a bucket last-write-wins, sets its TTL if one is given, and returns whether anything has changed. Safe to repeat.
     /// The handler checks the permissions for what changes, and writes the audit records.

@@ -39,7 +39,7 @@ pub fn add_gc_steps(table: &mut Table) {
     });
 }
 
-/// The first methods in their order, and then two variants.
+/// The methods from `Read` to `GcStep` in wire order, followed by a digest read and a conditional forward.
 fn calls() -> Vec<(Request, Response)> {
     macro_rules! call {
         ($method:ident, $request:expr, $reply:expr) => {
@@ -98,7 +98,7 @@ fn feed_calls() -> Vec<(Request, Response)> {
     let ask = LogEnd { epoch: Epoch(1), settings: settings.clone(), bucket: Some(bucket()) };
     let end = LogEndReply { end: position(9), settings };
     let selection = Selection { bucket: bucket(), prefix: bytes("k"), first: Partition(3), last: Partition(5) };
-    // No log of a new cluster has this position, so a node answers `await_log` at once, as the test of permissions needs.
+    // The permissions test needs `await_log` to return immediately, so use a position that no new cluster's log has.
     let read = ReadLog { epoch: Epoch(1), selection, from: position(6), limit: 7 };
     let items = vec![(position(8), LogItem::Changed { key: key(), clock: clock(), author: None })];
     let page = LogPage { items, next: position(9), is_last: true, age: Duration::from_millis(1_500) };

@@ -106,7 +106,7 @@ fn answer_hellos(address: &str, welcome: ServerHello) {
     });
 }
 
-/// Gossips as the next run of a member that is down.
+/// Gossips as if the stopped member had restarted with 5c3b54d.
 async fn gossip_as_5c3b54d(cluster: &Cluster, index: usize, member: NodeStatus) -> Gossip {
     let announcement = Announcement {
         name: member.name,

@@ -27,7 +27,7 @@ pub async fn measure(args: &LoadArgs, rate: u32) -> anyhow::Result<Section> {
     let trial = Trial { cluster, args, rate: rate.into() };
     let mut samples = trial.run("healthy", args.total_duration()).await?;
     samples.extend(trial.with_fault(Fault::SlowDisk, "slow disk").await?);
-    // A client that still avoided the node would not notice the next fault.
+    // Wait until the clients use the node again. Otherwise the next fault would not affect them.
     sleep(DETECTION).await;
     samples.extend(trial.with_fault(Fault::Pause, "frozen").await?);
     let text = format!(

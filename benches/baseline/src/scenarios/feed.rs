@@ -52,7 +52,7 @@ async fn measure_on(cluster: &StarlingCluster, args: &LoadArgs) -> anyhow::Resul
     cluster.turn_on_feed().await?;
     let (writer, duration) = (Writer::new(cluster, args), args.total_duration());
     let (_, light_deliveries) = writer.with_consumer("light load, one consumer", LIGHT, duration).await?;
-    // The bucket grows, so the run with a consumer lies between two runs without a consumer.
+    // The bucket's growth can change the throughput, so measure without a consumer both before and after.
     let before = writer.run("no consumer", PUTS, duration).await?;
     let (followed, deliveries) = writer.with_consumer("one consumer", PUTS, duration).await?;
     let peaks = [before, followed, writer.run("no consumer", PUTS, duration).await?];

@@ -9,7 +9,7 @@ use crate::systems::{Setup, StarlingCluster};
 
 const CLUSTER_SIZES: [usize; 3] = [3, 9, 15];
 
-/// The clusters do not run in turns, because the idle clusters would use CPU for gossip.
+/// Only one cluster runs at a time, because idle clusters would use CPU for gossip.
 pub async fn measure(args: &LoadArgs) -> anyhow::Result<Section> {
     let (keys, mut samples) = ((args.keys / 10).max(CLIENTS as u64), Vec::new());
     for nodes in CLUSTER_SIZES {

@@ -14,7 +14,7 @@ use crate::report::{grouped, markdown, median, number};
 use crate::samples::Sample;
 use crate::systems::{Setup, StarlingCluster, System as _};
 
-/// The peak is the better rate of these two numbers of clients. The steady load has the larger number.
+/// The peak is the highest throughput at either client count. The steady load uses the larger count.
 const CLIENTS: [usize; 2] = [64, 256];
 const SECOND: Duration = Duration::from_secs(1);
 const QUANTILES: [(&str, f64); 4] = [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999), ("slowest", 1.0)];

@@ -69,7 +69,8 @@ impl SavedBucket {
         })
     }
 
-    /// Waits until the cluster uses the result. Returns a note for each rule or setting that still differs from the backup.
+    /// Waits until the members use the restored rules and settings. Returns a note for each rule or setting that still
+    /// differs from the backup.
     pub async fn restore(
         &self,
         control: &ControlClient,

@@ -34,7 +34,8 @@ pub(super) async fn wait_for_members(
     }
 }
 
-/// The fallback if the node runs c5a66c9, or cannot reach a member that this client may still write to.
+/// Polls the members directly. This is needed if the node runs c5a66c9, which lacks `sync_bucket`, or if a member has
+/// not confirmed the sync. This client may still write to a member that the node cannot reach.
 async fn ask_each_member(
     control: &ControlClient,
     bucket: &BucketName,

@@ -1,7 +1,8 @@
 //! Remembers a hash of the last value that this import has given to each key.
 //!
-//! A deleted key still knows the request ids of its records, and ignores them. Once the first record is restored, the key
-//! looks as if a client had replaced the other records. The hash tells the two cases apart.
+//! A deleted key remembers the request ids of its records, so it ignores a second import of those records. The import
+//! writes them again with new ids, unless a client has written the key since the delete. If a key has several records,
+//! the first restored record looks like a client's write. The hash shows that this import wrote the value.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -12,7 +12,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 const KILL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub struct Descendants {
-    /// Children that are no part of the job. After `sidecar & exec starling`, the sidecar is such a child.
+    /// Children that existed before the job, such as the sidecar in `sidecar & exec starling`.
     inherited: Vec<i32>,
 }
 
@@ -70,7 +70,8 @@ impl Descendants {
         Ok(())
     }
 
-    /// Returns whether all descendants have ended. Prefers the answer of `wait`, because `/proc` can hide other users.
+    /// Reaps exited children, and returns whether all descendants have ended. Relies on `wait` where possible, because
+    /// `/proc` can hide the processes of other users.
     fn reap(&self) -> bool {
         loop {
             match wait(WaitOptions::NOHANG) {

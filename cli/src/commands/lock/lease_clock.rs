@@ -1,11 +1,12 @@
-//! Converts the end of a lease to `CLOCK_BOOTTIME`. That clock counts a suspend of the machine, and `Instant` does not.
+//! Converts the end of a lease to `CLOCK_BOOTTIME`. Unlike `Instant`, that clock advances during a system suspend.
 
 use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 use starling_client::LockGuard;
 
-/// The boot time at which the lease ends. The clocks are read first, so a suspend in between can only shorten the lease.
+/// The end of the lease on `CLOCK_BOOTTIME`. Reads the clocks before the guard, so a suspend between the reads can only
+/// shorten the lease.
 pub fn lease_end(guard: &LockGuard) -> Duration {
     let (boot_time, now) = (boot_time(), Instant::now());
     boot_time + guard.valid_until().saturating_duration_since(now)

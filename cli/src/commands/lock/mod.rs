@@ -126,7 +126,7 @@ struct TokenArgs {
 }
 
 impl LockArgs {
-    /// Whether the command takes over the signals of this process for good.
+    /// Whether the command installs signal handlers that stay until this process exits.
     pub fn takes_signals(&self) -> bool {
         matches!(self.command, LockCommand::Run { .. })
     }

@@ -34,7 +34,7 @@ impl Schedule {
         Schedule { duration, grace, lease_end, ..Schedule::default() }
     }
 
-    /// A late renewal does not save a job that is being stopped.
+    /// Sets the end of the lease. Once the lease counts as lost, a late renewal cannot extend it.
     pub fn lease_ends(&mut self, end: Duration) {
         self.lease_end = if self.is_lost { self.lease_end.min(end) } else { end };
     }
@@ -43,20 +43,21 @@ impl Schedule {
         self.exited_at = Some(now);
     }
 
-    /// The job has got SIGINT, SIGHUP or SIGQUIT. Some children are now cleaning up, so SIGTERM waits for half the grace period.
-    /// Other children still need SIGTERM: a script's background processes ignore SIGINT, and many daemons reload on SIGHUP.
+    /// Records that the job received SIGINT, SIGHUP or SIGQUIT. Some children are now cleaning up, so SIGTERM is
+    /// delayed by half the grace period. Other children still need SIGTERM: a script's background processes ignore
+    /// SIGINT, and many daemons reload on SIGHUP.
     pub fn interrupted(&mut self, now: Duration) {
         if !self.is_terminated {
             self.interrupted_at = Some(self.exited_at.unwrap_or(now));
         }
     }
 
-    /// The job has got SIGTERM.
+    /// Records that the job received SIGTERM.
     pub fn terminated(&mut self) {
         self.is_terminated = true;
     }
 
-    /// Whether the job is being stopped because of the lease.
+    /// Whether the job is being stopped because the lease has ended or is about to end.
     pub fn is_lost(&self) -> bool {
         self.is_lost
     }

@@ -11,10 +11,11 @@ use tokio::signal::unix::{SignalKind, signal};
 pub const FORWARDED: [Signal; 6] = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM, Signal::USR1, Signal::USR2];
 const KEYBOARD: [Signal; 2] = [Signal::INT, Signal::QUIT];
 
-/// Whether the last of the `KEYBOARD` signals came from the terminal, and not from `kill`.
+/// Whether the most recent `KEYBOARD` signal came from the terminal, and not from `kill`.
 static IS_TYPED: AtomicBool = AtomicBool::new(false);
 
-/// Catches signals for good. Leaves out those that this process ignores, as under `nohup`, so the job ignores them too.
+/// Catches signals until the process exits. An ignored signal, such as SIGHUP under `nohup`, gets no handler, so that
+/// the job ignores it too.
 pub fn catch(kinds: &[Signal]) -> io::Result<impl Stream<Item = Signal> + Unpin + use<>> {
     let status = fs::read_to_string("/proc/self/status")?;
     let ignored = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
@@ -34,7 +35,8 @@ pub fn is_typed(caught: Signal) -> bool {
     KEYBOARD.contains(&caught) && IS_TYPED.load(Ordering::SeqCst)
 }
 
-/// Tokio does not report the sender of a signal, but first calls the handler that was installed before its own.
+/// Installs a handler that sets `IS_TYPED`, because Tokio does not report the sender of a signal. Tokio's handler is
+/// installed later, and calls this handler first.
 fn note_senders(kind: Signal) {
     unsafe extern "C" fn note(_: c_int, info: *mut libc::siginfo_t, _: *mut c_void) {
         // SAFETY: a handler with `SA_SIGINFO` gets a valid `info`.

@@ -24,7 +24,7 @@ use super::signals::{self, FORWARDED};
 use super::watchdog::{self, Cause, Outcome, Update};
 use crate::output::{FAILED, Failure, Kind, Out};
 
-/// How often the lease is reported within its duration.
+/// The watchdog is told the end of the lease this many times per lease duration.
 const REPORTS: u32 = 50;
 /// How often the job is checked for paused processes.
 const PAUSE_INTERVAL: Duration = Duration::from_secs(2);
@@ -100,8 +100,8 @@ async fn supervise(job: &Job, guard: &LockGuard, duration: Duration, out: &Out) 
     }))
 }
 
-/// If only the job is paused, the shell reports nothing, and the lock is renewed for ever. Warns once about each pause that two
-/// checks in a row have seen.
+/// Warns once about each pause that lasts for two consecutive checks. If the job is paused and the CLI is not, the
+/// shell reports nothing, and the CLI renews the lock indefinitely.
 async fn warn_of_pauses(job: &Descendants, out: &Out) -> Infallible {
     let mut seen = [None; 3];
     loop {

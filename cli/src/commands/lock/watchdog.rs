@@ -1,8 +1,8 @@
 //! Runs the job of `starling lock run`, and ends it in time even if the CLI is killed or paused.
 //!
-//! The watchdog is this binary under another name. It is the parent of the command, and adopts the command's orphans. Its
-//! arguments are the number of a socket to the CLI, a [`Schedule`], and the command. It reads [`Update`]s from the socket as
-//! lines of JSON, and answers with one [`Outcome`]. It kills the job when the socket closes.
+//! The watchdog is this binary under another name. It is the parent of the command, and adopts the command's orphans.
+//! Its arguments are the file descriptor of a socket to the CLI, a [`Schedule`], and the command. It reads [`Update`]s
+//! from the socket as lines of JSON, and answers with one [`Outcome`]. It kills the job when the socket closes.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -23,9 +23,9 @@ use super::lease_clock::boot_time;
 use super::schedule::{Schedule, Step};
 use super::signals::{self, FORWARDED};
 
-/// The first argument of the watchdog's process.
+/// The `argv[0]` of the watchdog process.
 pub const NAME: &str = "lock-watchdog";
-/// Timeouts stand still during a suspend, so the watchdog reads the clock at least this often.
+/// Timers do not advance during a system suspend, so the watchdog reads the clock at least this often.
 const CLOCK_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Serialize, Deserialize)]
@@ -47,7 +47,7 @@ pub struct Outcome {
 
 #[derive(Serialize, Deserialize)]
 pub enum Cause {
-    /// The command has ended with this wait status. It has left `leftovers` processes behind, which got SIGTERM for that reason.
+    /// The command ended with this wait status. `leftovers` counts the processes that got SIGTERM for outliving it.
     Exited {
         status: i32,
         leftovers: usize,
@@ -127,15 +127,16 @@ fn run(command: &mut Command, job: &Descendants, mut schedule: Schedule, socket:
     Ok(status.filter(|_| !schedule.is_lost()).map_or(Cause::Lost, |status| Cause::Exited { status, leftovers }))
 }
 
-/// Uses handlers, because the command would inherit ignored signals.
+/// Catches the signals instead of ignoring them, because the command would inherit `SIG_IGN`.
 fn survive_signals() -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let _context = runtime.enter();
     signals::catch(&[&FORWARDED[..], &[Signal::TSTP, Signal::TTIN, Signal::TTOU]].concat()).map(drop)
 }
 
-/// The watchdog leaves the CLI's process group, to survive a SIGKILL for that group. With a terminal, the command stays in
-/// that group, so that prompts and job control work. Otherwise it follows the watchdog, so that `kill 0` spares the caller.
+/// The watchdog leaves the CLI's process group, to survive a SIGKILL for that group. With a terminal, the command stays
+/// in the CLI's group, so that prompts and job control work. Without a terminal, the command joins the watchdog's
+/// group, so that a `kill 0` in the job does not reach the CLI or its caller.
 fn start(command: &mut Command) -> io::Result<Pid> {
     if File::open("/dev/tty").is_err() {
         setpgid(None, None)?;

@@ -27,7 +27,7 @@ pub async fn deliver(command: &OsStr, lines: &[FeedLine], format: Format) -> Res
 
 /// Returns how the command has ended, and how many bytes it has not read.
 fn run(command: &OsStr, input: String) -> io::Result<(ExitStatus, u64)> {
-    // A write also succeeds if its bytes stay in the pipe. So keep the reading end, to see what the command leaves there.
+    // A successful write does not prove that the command has read the bytes. Keep the read end to count unread bytes.
     let (mut reader, mut writer) = io::pipe()?;
     let writing = thread::Builder::new().spawn(move || writer.write_all(input.as_bytes()))?;
     let status = Command::new("/bin/sh").arg("-c").arg(command).stdin(reader.try_clone()?).status()?;

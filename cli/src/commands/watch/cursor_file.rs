@@ -10,15 +10,15 @@ use starling_core::feed::MAX_CURSOR_BYTES;
 
 use crate::output::Failure;
 
-/// The longest cursor as text, and the longest file. Base64 makes a cursor only a third longer.
+/// The size limit of an encoded cursor and of the file. Base64 adds only a third, so every cursor fits.
 const MAX_TEXT_BYTES: usize = 2 * MAX_CURSOR_BYTES;
 
 pub struct CursorFile {
     path: PathBuf,
 }
 
-/// Keeps other consumers away from a cursor file. The commands of `--exec` inherit the lock. So a command that outlives a
-/// killed `watch` cannot store its old page after a later consumer has stored a newer one.
+/// An exclusive lock for a cursor file. The command of `--exec` inherits the lock. If the command outlives a killed
+/// `watch`, no new consumer can start, so the command cannot overwrite newer results with its old page.
 pub struct ConsumerLock(File);
 
 impl CursorFile {
@@ -87,7 +87,7 @@ impl CursorFile {
     }
 }
 
-/// Closing the file would not be enough if a command has left a daemon behind.
+/// Unlocks explicitly, because a daemon that the command has started may still have the file open.
 impl Drop for ConsumerLock {
     fn drop(&mut self) {
         drop(self.0.unlock());

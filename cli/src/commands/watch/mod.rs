@@ -94,7 +94,7 @@ pub async fn run(args: WatchArgs, global: &Global, out: &Out) -> Result<ExitCode
     let session = Session::open(global, args.timeout).await?;
     let start = saved.map_or_else(|| args.from.clone(), Start::After);
     let mut watch = args.watch(&session.bucket(&args.bucket.name()), &start);
-    // The first page does not wait for a change, so that the note comes at once.
+    // The first request does not wait for a change, so that the "watching" note appears immediately.
     let mut page = next_page(watch.clone().wait(Duration::ZERO), &args, &session, out).await?;
     out.note(args.beginning(&start));
     if file.is_some() && args.exec.is_none() {

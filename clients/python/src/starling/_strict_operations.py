@@ -34,7 +34,7 @@ class Added:
 
     value: int
     ttl_ignored: bool
-    """The key does not have the TTL that the addition has asked for."""
+    """True if the requested TTL was not applied."""
 
 
 def add(

@@ -175,7 +175,7 @@ async fn change_setting(
     let control = ControlClient::connect_over(network, &node.address().to_string()).await?;
     let bucket = change.bucket.clone();
     let registers = control.change_settings(change, SET_TIMEOUT).await?;
-    // The other nodes leave their changes to gossip, as they do for released clients.
+    // Sync only on even-numbered nodes, to also cover released clients, which rely on gossip.
     if node.0.is_multiple_of(2) {
         drop(control.ask(call::sync_bucket(bucket), SET_TIMEOUT).await);
     }

@@ -91,7 +91,8 @@ impl Pair {
         [self.near.pids(), self.far.pids()].concat()
     }
 
-    /// Returns the sorted times from the scheduled start of some puts until the other region has returned their keys.
+    /// Returns the sorted delays of sampled puts, from the scheduled start until the key is readable in the other
+    /// region.
     async fn write_new_keys(&self, keys: u32, rate: u32, size: usize) -> anyhow::Result<Vec<Duration>> {
         eprintln!("writing {keys} new keys");
         let near = &Client::connect(self.near.addresses.clone()).await?.bucket(NEW_KEYS_BUCKET)?;
