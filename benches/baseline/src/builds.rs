@@ -19,7 +19,7 @@ pub async fn compare(args: &BuildsArgs) -> anyhow::Result<()> {
     for operation in (0..load.rounds).flat_map(|_| args.only.iter().copied()) {
         let case = Case { operation, clients: args.clients.into(), rate: None };
         for (name, cluster) in &builds {
-            samples.push(Sample::take_until_idle(cluster, name, case, load).await?);
+            samples.push(Sample::take_until_idle(cluster, name, case, load.keys, load.duration).await?);
         }
     }
     println!("{}", samples::table(&[CPU, SWITCHES, RATE, P99], &samples));

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use starling_load::Operation;
 
-use crate::args::LoadArgs;
 use crate::chart::{self, Bar, Chart};
 use crate::measure::{Case, QUIET, Run, measure};
 use crate::report::{self, grouped, markdown, median, number};
@@ -54,14 +53,15 @@ impl Sample {
         system: &impl System,
         condition: &str,
         case: Case,
-        args: &LoadArgs,
+        keys: u64,
+        duration: Duration,
     ) -> anyhow::Result<Sample> {
-        let mut sample = Sample::take(system, condition, case, args.keys, args.duration).await?;
+        let mut sample = Sample::take(system, condition, case, keys, duration).await?;
         if case.operation == Operation::Put {
             let pids = system.pids();
             let before = Usage::of(&pids)?;
             wait_until_idle(&pids, QUIET).await?;
-            let puts = sample.run.per_second * args.duration.as_secs_f64();
+            let puts = sample.run.per_second * duration.as_secs_f64();
             sample.run.cpu_micros += Usage::of(&pids)?.cpu_micros_since(&before) as f64 / puts;
         }
         Ok(sample)

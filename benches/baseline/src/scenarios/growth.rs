@@ -16,7 +16,8 @@ pub async fn measure(args: &LoadArgs) -> anyhow::Result<Section> {
         let setup = Setup { nodes, ..Setup::default() };
         let cluster = ready(StarlingCluster::start(setup, keys, args.values()).await?, keys).await?;
         for case in (0..args.rounds).flat_map(|_| [GETS, PUTS]) {
-            samples.push(Sample::take(&cluster, &format!("{nodes} nodes"), case, keys, args.duration).await?);
+            samples
+                .push(Sample::take_until_idle(&cluster, &format!("{nodes} nodes"), case, keys, args.duration).await?);
         }
     }
     let text = format!(

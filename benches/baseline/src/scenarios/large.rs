@@ -20,7 +20,7 @@ pub async fn measure(args: &LoadArgs) -> anyhow::Result<Section> {
     let mut samples = Vec::new();
     for case in (0..args.rounds).flat_map(|_| [GETS, PUTS]) {
         evict_tables(&cluster.folder())?;
-        samples.push(Sample::take(&cluster, "small cache", case, keys, args.duration).await?);
+        samples.push(Sample::take_until_idle(&cluster, "small cache", case, keys, args.duration).await?);
     }
     let text = format!(
         "Each node holds {} MiB of values, with {} MiB of cache. Its files are evicted from the kernel's page cache \

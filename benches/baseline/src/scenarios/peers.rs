@@ -76,5 +76,5 @@ impl Systems {
 
 async fn turn<S: System>(system: &S, case: Case, args: &LoadArgs) -> anyhow::Result<Sample> {
     let clients = if case.clients == CLIENTS { String::new() } else { format!("{} clients, ", case.clients) };
-    Sample::take_until_idle(system, &format!("{clients}{}", S::NAME.text()), case, args).await
+    Sample::take_until_idle(system, &format!("{clients}{}", S::NAME.text()), case, args.keys, args.duration).await
 }

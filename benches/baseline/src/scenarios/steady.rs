@@ -53,7 +53,7 @@ async fn peak_rate(cluster: &StarlingCluster, args: &LoadArgs) -> anyhow::Result
     for clients in CLIENTS {
         let (case, mut rates) = (Case { clients, ..PUTS }, Vec::new());
         for _ in 0..args.rounds {
-            rates.push(Sample::take(cluster, "peak", case, args.keys, args.duration).await?.run.per_second);
+            rates.push(Sample::take_until_idle(cluster, "peak", case, args.keys, args.duration).await?.run.per_second);
         }
         peak = peak.max(median(rates.into_iter()).unwrap_or(0.0));
     }

@@ -55,5 +55,5 @@ async fn measure_rates(args: &LoadArgs, data: &Path) -> anyhow::Result<Vec<Sampl
 
 async fn turn<S: System>(system: &S, request: Request, name: &str, args: &LoadArgs) -> anyhow::Result<Sample> {
     let case = Case { operation: request.operation(), clients: CLIENTS, rate: None };
-    Sample::take_until_idle(system, &format!("{name}, {}", S::NAME.text()), case, args).await
+    Sample::take_until_idle(system, &format!("{name}, {}", S::NAME.text()), case, args.keys, args.duration).await
 }
