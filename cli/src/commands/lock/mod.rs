@@ -75,7 +75,7 @@ enum LockCommand {
     /// Wait for a lock, and print its fencing token; nothing renews the lock
     #[command(after_help = "Examples:\n  token=$(starling lock acquire deploy --duration 10m)")]
     Acquire(AcquireArgs),
-    /// Keep a lock for its duration again
+    /// Extend the lease of a lock by its duration, counted from now
     #[command(after_help = "Examples:\n  starling lock renew deploy $token")]
     Renew(TokenArgs),
     /// Release a lock

@@ -31,7 +31,7 @@ pub fn catch(kinds: &[Signal]) -> io::Result<impl Stream<Item = Signal> + Unpin 
 }
 
 /// Whether the terminal has sent this signal. The whole foreground process group then has the signal already.
-pub fn is_typed(caught: Signal) -> bool {
+pub fn is_from_terminal(caught: Signal) -> bool {
     KEYBOARD.contains(&caught) && IS_TYPED.load(Ordering::SeqCst)
 }
 

@@ -25,7 +25,7 @@ use super::watchdog::{self, Cause, Outcome, Update};
 use crate::output::{FAILED, Failure, Kind, Out};
 
 /// The watchdog is told the end of the lease this many times per lease duration.
-const REPORTS: u32 = 50;
+const REPORTS_PER_LEASE: u32 = 50;
 /// How often the job is checked for paused processes.
 const PAUSE_INTERVAL: Duration = Duration::from_secs(2);
 /// An error names at most this many processes.
@@ -76,14 +76,14 @@ async fn supervise(job: &Job, guard: &LockGuard, duration: Duration, out: &Out) 
     let descendants = Descendants::follow()?;
     let schedule = Schedule::new(duration, job.grace, lease_end(guard));
     let (mut watchdog, socket) = start_watchdog(job, guard.token(), &schedule)?;
-    let (mut loss, mut reports) = (pin!(guard.lost().fuse()), interval(duration / REPORTS));
+    let (mut loss, mut reports) = (pin!(guard.lost().fuse()), interval(duration / REPORTS_PER_LEASE));
     reports.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut pauses = pin!(warn_of_pauses(&descendants, out));
     while let Ok(None) = watchdog.try_wait() {
         // A SIGSTOP for the job's process group stops the watchdog too.
         let _ = kill_process(Pid::from_child(&watchdog), Signal::CONT);
         let update = tokio::select! {
-            Some(caught) = signals.next() => Update::Signal { number: caught.as_raw(), is_typed: signals::is_typed(caught) },
+            Some(caught) = signals.next() => Update::Signal { number: caught.as_raw(), is_from_terminal: signals::is_from_terminal(caught) },
             () = &mut loss => Update::LeaseEnds(Duration::ZERO),
             _ = reports.tick() => Update::LeaseEnds(lease_end(guard)),
             _ = exits.recv() => continue,

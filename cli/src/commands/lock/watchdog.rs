@@ -34,7 +34,7 @@ pub enum Update {
     LeaseEnds(Duration),
     Signal {
         number: i32,
-        is_typed: bool,
+        is_from_terminal: bool,
     },
 }
 
@@ -107,9 +107,9 @@ fn run(command: &mut Command, job: &Descendants, mut schedule: Schedule, socket:
         let Ok(event) = events.recv_timeout(timeout) else { continue };
         match event {
             Event::Update(Update::LeaseEnds(end)) => schedule.lease_ends(end),
-            Event::Update(Update::Signal { number, is_typed }) => {
+            Event::Update(Update::Signal { number, is_from_terminal }) => {
                 let forwarded = Signal::from_named_raw(number).ok_or(io::ErrorKind::InvalidData)?;
-                signal(job, forwarded, cli_group.filter(|_| is_typed));
+                signal(job, forwarded, cli_group.filter(|_| is_from_terminal));
                 if forwarded == Signal::TERM {
                     schedule.terminated();
                 } else if ![Signal::USR1, Signal::USR2].contains(&forwarded) {
