@@ -12,6 +12,7 @@ mod operator;
 mod regions;
 mod restored_copies;
 mod ring_changes;
+mod settings_sync;
 mod strict;
 mod supervision;
 mod timeline;
@@ -105,6 +106,7 @@ struct SharedState {
     setting_changes: VecDeque<(HostId, SettingsChange)>,
     /// Each change with the node that has acknowledged it.
     acknowledged_settings: Vec<(HostId, BucketName, Registers)>,
+    settings_sync: Option<settings_sync::SyncCall>,
     finished_clients: usize,
     /// Whether every read of the latest round succeeded.
     all_keys_read: bool,
@@ -296,6 +298,7 @@ impl Simulation {
         time::advance_to(self.now);
         self.in_all_regions(|region| (0..region.servers.len()).for_each(|index| region.supervise(index)));
         self.in_all_regions(Simulation::update_timeline);
+        self.in_all_regions(Simulation::check_settings_sync);
         self.check_claims();
     }
 

@@ -14,6 +14,7 @@ use starling_core::settings::{Register, Registers, Setting};
 use starling_proto::control::{Committed, SettingsChange, call};
 
 use super::convergence::CONVERGENCE_LIMIT;
+use super::settings_sync::SyncCall;
 use super::{SharedState, Simulation, buckets, lock};
 use crate::excuse::Excuse;
 use crate::kernel::host::Process;
@@ -154,7 +155,7 @@ async fn carry_out_requests(network: &NetworkHandle, shared: &Mutex<SharedState>
         let setting_change = lock(shared).setting_changes.pop_front();
         if let Some((node, change)) = setting_change {
             let bucket = change.bucket.clone();
-            let acknowledged = change_setting(network, node, change).await.ok();
+            let acknowledged = change_setting(network, shared, node, change).await.ok();
             lock(shared).acknowledged_settings.extend(acknowledged.map(|registers| (node, bucket, registers)));
         }
         let Some(changes) = lock(shared).ring_changes.front().cloned() else { continue };
@@ -169,6 +170,7 @@ async fn carry_out_requests(network: &NetworkHandle, shared: &Mutex<SharedState>
 
 async fn change_setting(
     network: &NetworkHandle,
+    shared: &Mutex<SharedState>,
     node: HostId,
     change: SettingsChange,
 ) -> Result<Registers, ClientError> {
@@ -177,7 +179,11 @@ async fn change_setting(
     let registers = control.change_settings(change, SET_TIMEOUT).await?;
     // Sync only on even-numbered nodes, to also cover released clients, which rely on gossip.
     if node.0.is_multiple_of(2) {
-        drop(control.ask(call::sync_bucket(bucket), SET_TIMEOUT).await);
+        let (ask, registers) = (call::sync_bucket(bucket.clone()), registers.clone());
+        lock(shared).settings_sync = Some(SyncCall { node, bucket, registers, available: None, unconfirmed: None });
+        let answer = control.try_ask(ask, SET_TIMEOUT).await.ok();
+        let sync = &mut lock(shared).settings_sync;
+        *sync = sync.take().zip(answer).map(|(call, names)| SyncCall { unconfirmed: Some(names), ..call });
     }
     Ok(registers)
 }
