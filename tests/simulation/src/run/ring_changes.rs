@@ -73,7 +73,11 @@ impl Simulation {
 
     pub(super) fn request_setting(&mut self, node: HostId, setting: Setting, value: Option<&str>) {
         let changes = [(setting.name().to_owned(), value.map(str::to_owned))].into();
-        let change = SettingsChange { bucket: UNUSED_BUCKET.parse().expect("a valid name"), changes };
+        // If the clients use a bucket that should ignore the setting, that bucket gets it. All checks must then still hold.
+        let mut used = self.scenario.keys.iter().map(|key| key.bucket());
+        let ignoring = used.find(|bucket| bucket.properties().why_ignored(setting).is_some()).cloned();
+        let bucket = ignoring.unwrap_or_else(|| UNUSED_BUCKET.parse().expect("a valid name"));
+        let change = SettingsChange { bucket, changes };
         lock(&self.shared).setting_changes.push_back((node, change));
     }
 
