@@ -23,6 +23,10 @@ def test_the_client_copes_with_slow_links_and_bursts_and_renews_its_credentials(
     run("node", "--test", "--test-reporter=spec", "test/transport.test.js", "test/credentials.test.js")
 
 
+def test_the_client_hedges_at_a_silent_node():
+    run("node", "--test", "--test-reporter=spec", "test/hedging.test.js")
+
+
 def test_a_watch_reconnects_and_waits_without_disturbing_other_requests():
     run("node", "--test", "--test-reporter=spec", "test/watch.test.js")
 

@@ -35,6 +35,7 @@ const KINDS_OF_STATUSES = new Map([
  * @typedef {object} Traits
  * @property {boolean} [hasIncrement]
  * @property {boolean} [isProbe] The request fails instead of backing off for a retry.
+ * @property {boolean} [isRetry] An attempt in another region may still be under way.
  * @property {() => void} [onQueued] Called if the request times out while it waits for a slot.
  * @property {string} [feature] What a node lacks if it does not know the path.
  */
@@ -70,6 +71,9 @@ export async function attempt(transport, url, { interpret, hasIncrement, feature
     answer = await transport(url, { ...request, headers: [...headers, [CHECK, check]], noteConnected }, watchdog);
   } catch (error) {
     return { failure: { ...(watchdog.failure ?? failureOfError(error, method)), isUnsent } };
+  } finally {
+    // The time that this process takes to decompress the answer is no silence of the node.
+    watchdog.stop();
   }
   try {
     const kind = answer.headers.get(ERROR_KIND);

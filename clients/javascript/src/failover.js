@@ -4,14 +4,13 @@
 // in which no node serves is lost: requests try it last, until it answers a read in the background.
 
 import { InvalidRequest, StarlingError, Unavailable } from "./errors.js";
+import { PROBE_KEY } from "./hedging.js";
 import { FINAL_ERRORS, IDEMPOTENCY_KEY, errorOf, isMissedQuorum, mayBeApplied } from "./retry.js";
 import { QUEUED } from "./slots.js";
 
 // All times are in milliseconds.
 const PROBE_INTERVAL = 1000;
 const PROBE_TIMEOUT = 2000;
-/** The key that a probe reads. It need not exist. */
-const PROBE_KEY = "starling-probe";
 /** Only these resources fail over. The others have cursors, or change one region. */
 const PATHS = ["/v1/object", "/v1/datatype", "/v1/get-many", "/v1/put-many"];
 const OUTAGES = ["unreachable", "silent", "disconnected", "unavailable", "bucket_filling"];
@@ -71,7 +70,8 @@ export class Failover {
       const [region, earlier] = [regions.find(({ lost }) => !lost) ?? regions[0], failures.length];
       const share = partOf(deadline, deadline.left() / Math.min(regions.length, 2));
       try {
-        const result = await region.router.send({ ...request, onQueued }, share, interpret, record);
+        const isRetry = failures.some(mayBeApplied);
+        const result = await region.router.send({ ...request, onQueued, isRetry }, share, interpret, record);
         noteBack(region);
         return method === "DELETE" ? result || failures.some(mayBeApplied) : result;
       } catch (error) {

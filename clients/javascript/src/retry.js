@@ -3,6 +3,7 @@
 // - A request tries each node once, pauses, and begins another round. The pauses double. All share one deadline.
 // - A paused process keeps its connections open and says nothing, so an attempt ends after the patience without
 //   progress. The patience doubles with each silent node, so that a slow cluster is not flooded with repetitions.
+// - A get or an unconditional write is hedged long before that, and a silent node is tried last. See silence.js.
 // - After a missed quorum another node most likely asks the same replicas. So few are tried, each after a pause.
 // - A refused login or right ends the request, unless the token or password was renewed meanwhile. A refused
 //   certificate may be one node's fault, so each is tried once.
@@ -21,13 +22,17 @@ import { VERDICTS, attempt } from "./attempt.js";
 import { ConditionNotMet, CursorExpired, Denied, InvalidRequest, OutcomeUnknown } from "./errors.js";
 import { IncrementNotReplicated, IncrementUnknown, QuorumNotMet, Unavailable, UnexpectedAnswer } from "./errors.js";
 import { LockHeld, LockLost, OutOfBounds, RegionsNotMet, RequestForgotten } from "./errors.js";
+import { mayHedge, probe, race } from "./hedging.js";
 import { bytesOf } from "./objects.js";
+import { SilenceDetector } from "./silence.js";
 import { QUEUED, Slots, uncountedSlot } from "./slots.js";
 import { Watchdog } from "./watchdog.js";
 
 export const IDEMPOTENCY_KEY = "idempotency-key";
 /** Each strict write has this header. It is true until an attempt can have reached a node. */
 export const FIRST_ATTEMPT = "x-starling-first-attempt";
+/** Tells the node that another attempt with the same idempotency key may still be under way. */
+const RETRY_HEADER = ["x-starling-retry", "true"];
 /** A dated id has this prefix, 12 hexadecimal digits of Unix milliseconds, and 12 random ones. */
 export const DATED = "57a1d0c5";
 const DATED_ID = new RegExp(`^${DATED}[0-9a-f]{24}$`);
@@ -81,6 +86,7 @@ export class Router {
   #options;
   #avoidedUntil = new Map();
   #slots;
+  #detector;
 
   constructor(nodes, security, { timeout = 5000, patience = 1000, traceparent }) {
     this.#security = security;
@@ -90,6 +96,7 @@ export class Router {
     }
     this.#options = { timeout, patience, traceparent };
     this.#slots = new Slots(this.#nodes);
+    this.#detector = new SilenceDetector(this.#nodes, patience);
   }
 
   deadline(timeout = this.#options.timeout) {
@@ -116,6 +123,16 @@ export class Router {
     const isStrict = headers?.[FIRST_ATTEMPT] !== undefined;
     const write = { idempotencyKey: headers?.[IDEMPOTENCY_KEY], hasIncrement: traits.hasIncrement, isStrict };
     let authorization = await this.#security.authorization(deadline);
+    this.#probe(query.bucket, authorization);
+    const isHedged = this.#nodes.length > 1 && mayHedge({ method, path, query, headers, body });
+    const isBulkWrite = path === "/v1/put-many";
+    request.isWrite = isBulkWrite || write.idempotencyKey !== undefined;
+    const record = (node, failure) => {
+      onFailure?.(node, failure);
+      failures.push({ node, ...failure });
+      // The refusal of a bulk request may concern only some of its writes.
+      request.isRetry ||= isBulkWrite ? !UNSENT.includes(failure.kind) : mayBeApplied(failure);
+    };
     for (let { patience } = deadline, mayRenew = true; deadline.left() > 0; ) {
       const wait = poll?.node ? poll.wait : 0;
       const candidates = () => (poll?.node ? [poll.node] : this.#preferred(failures));
@@ -127,9 +144,12 @@ export class Router {
         throw errorOf([...failures, QUEUED], write);
       }
       if (traits.hasIncrement && failures.some(mayBeApplied)) request.query = `${encodeQuery(query)}&confirm=true`;
-      const { result, failure } = await this.#attempt(slot, { ...request, wait }, authorization, patience, deadline);
+      const start = (slot, more) => this.#start(slot, { ...request, wait, ...more }, authorization, patience, deadline);
+      const { result, failure, hedge } = await (isHedged ? this.#race(slot, request, start) : start(slot).outcome);
+      if (hedge?.failure && mayBeApplied(hedge.failure)) record(hedge.node, { ...hedge.failure, isHedge: true });
+      const isRepeated = failures.some(mayBeApplied) || (hedge !== undefined && !hedge.failure);
       if (poll) poll.node = failure ? undefined : slot.node;
-      if (!failure) return method === "DELETE" && !isStrict ? result || failures.some(mayBeApplied) : result;
+      if (!failure) return method === "DELETE" && !isStrict ? result || isRepeated : result;
       if (isStrict && !UNSENT.includes(failure.kind)) {
         request.headers = encoded.map(([name, value]) => [name, name === FIRST_ATTEMPT ? "false" : value]);
       }
@@ -139,19 +159,35 @@ export class Router {
         [authorization, mayRenew] = [await this.#security.authorization(deadline).catch(() => refused), false];
         if (authorization !== refused) continue;
       }
-      onFailure?.(slot.node, failure);
-      failures.push({ node: slot.node, ...failure });
+      record(slot.node, failure);
       if (failure.kind === "silent") patience *= 2;
-      const pause = pauseAfter(failures, this.#nodes.length, pauses);
+      // A hedge uses up no retries.
+      const pause = pauseAfter(failures.filter(({ isHedge }) => !isHedge), this.#nodes.length, pauses);
       if (pause >= deadline.left() || (pause > 0 && traits.isProbe)) break;
       if (pause > 0) await sleep(pause, undefined, { signal: poll?.signal });
     }
     throw errorOf(failures, write);
   }
 
-  /** Frees the slot only after noting a failure, so that no waiting request is sent to the failed node. */
-  async #attempt(slot, { path, query, poll, wait, waitsForRegions, ...request }, authorization, patience, deadline) {
-    const { node, noteConnected, free } = slot;
+  #probe(bucket, authorization) {
+    if (!bucket || this.#nodes.length === 1) return;
+    for (const node of this.#detector.takeDueProbes()) {
+      const headers = authorization ? [["authorization", authorization]] : [];
+      probe(this.#detector, this.#security.transport, { node, bucketQuery: encodeQuery({ bucket }), headers });
+    }
+  }
+
+  #race(slot, { isWrite }, start) {
+    const preferred = () => {
+      const best = this.#preferred([]);
+      return [...best.slice(Math.floor(Math.random() * best.length)), ...best, ...this.#nodes];
+    };
+    const hedges = { preferred, start: (node) => start(uncountedSlot(node), { isRetry: true }) };
+    return race(this.#detector, isWrite ? "writes" : "reads", start(slot), hedges);
+  }
+
+  #start(slot, { path, query, poll, wait, waitsForRegions, ...rest }, authorization, patience, deadline) {
+    const { isWrite, isRetry, ...request } = rest;
     const left = Math.max(deadline.left(), 1);
     // The node of a poll waits for every member of the cluster, even a silent one, so the answer may be late.
     if (poll) patience = Math.max(patience, (left * 2) / 3);
@@ -159,19 +195,26 @@ export class Router {
     if (this.#nodes.length === 1) patience = left;
     const nodeTime = waitsForRegions ? Math.min(patience, left) : left;
     const watchdog = new Watchdog(patience, left, wait);
+    // The node gives up a little earlier, so that its answer can name the replicas that are to blame.
+    const timeLimit = poll ? `wait=${Math.round(wait)}` : `timeout=${Math.ceil(nodeTime * 0.9)}`;
+    const url = `${slot.node}${path}?${query}&${timeLimit}`;
+    if (authorization) request.headers = [...request.headers, ["authorization", authorization]];
+    if (isWrite && isRetry) request.headers = [...request.headers, RETRY_HEADER];
+    return { node: slot.node, watchdog, outcome: this.#attempt(slot, url, request, watchdog, poll) };
+  }
+
+  /** Frees the slot only after noting a failure, so that no waiting request is sent to the failed node. */
+  async #attempt({ node, noteConnected, free }, url, request, watchdog, poll) {
     poll?.signal?.addEventListener("abort", watchdog.cancel);
     let outcome;
     try {
       poll?.signal?.throwIfAborted();
-      // The node gives up a little earlier, so that its answer can name the replicas that are to blame.
-      const timeLimit = poll ? `wait=${Math.round(wait)}` : `timeout=${Math.ceil(nodeTime * 0.9)}`;
-      const url = `${node}${path}?${query}&${timeLimit}`;
-      const headers = authorization ? [...request.headers, ["authorization", authorization]] : request.headers;
       const body = typeof request.body === "function" ? request.body() : request.body;
-      outcome = await attempt(this.#security.transport, url, { ...request, headers, body, noteConnected }, watchdog);
+      outcome = await attempt(this.#security.transport, url, { ...request, body, noteConnected }, watchdog);
       // The node is not to blame for an abort.
       poll?.signal?.throwIfAborted();
-      if (NODE_FAILURES.includes(outcome.failure?.kind)) {
+      if (NODE_FAILURES.includes(outcome.failure?.kind) && !watchdog.isCancelled) {
+        if (outcome.failure.kind === "silent") this.#detector.suspect(node);
         this.#avoidedUntil.set(node, performance.now() + (outcome.failure.retryAfter || PENALTY));
       }
       return outcome;
@@ -186,7 +229,8 @@ export class Router {
   #preferred(failures) {
     const now = performance.now();
     const leastTried = lowest(this.#nodes, (node) => failures.filter((failure) => failure.node === node).length);
-    return lowest(leastTried, (node) => Math.max(this.#avoidedUntil.get(node) ?? 0, now));
+    const answering = lowest(leastTried, (node) => Number(this.#detector.isSilent(node)));
+    return lowest(answering, (node) => Math.max(this.#avoidedUntil.get(node) ?? 0, now));
   }
 }
 

@@ -23,6 +23,7 @@ export const QUEUED = {
 
 /**
  * The slot of a long poll is not counted, or quiet watches would starve other requests. A watch sends one at a time.
+ * Nor is the slot of a hedge, because the slots of the first attempts already bound the hedges.
  * @param {string} node
  * @returns {Slot}
  */

@@ -14,7 +14,7 @@ const MAX_IDLE = 4000;
 /** More than the largest metadata of a value. */
 const MAX_HEADER_BYTES = 256 << 10;
 /** A larger body is announced with `Expect: 100-continue`. */
-const SMALL_BODY_BYTES = 64 << 10;
+export const SMALL_BODY_BYTES = 64 << 10;
 /** The milliseconds after which the body is sent without a confirmation, which some proxies never give. */
 const CONTINUE_WAIT = 250;
 

@@ -11,6 +11,8 @@ export class Watchdog {
    * @type {{ kind: "silent" | "slow", reason: string } | undefined}
    */
   failure;
+  /** @type {(() => void) | undefined} */
+  onProgress;
 
   #abort = new AbortController();
   #patience;
@@ -40,9 +42,18 @@ export class Watchdog {
     return this.#abort.signal;
   }
 
+  get isWaiting() {
+    return !this.#isStopped;
+  }
+
+  get isCancelled() {
+    return this.signal.aborted && !this.failure;
+  }
+
   /** Records progress in connecting. That does not prove that the node runs: a paused node's kernel accepts too. */
   noteConnection = () => {
     this.#silentAt = performance.now() + this.#patience + this.#wait;
+    this.onProgress?.();
   };
 
   /** Gives the node at least half of the remaining time for its answer. */
@@ -68,7 +79,7 @@ export class Watchdog {
     this.#silentAt += Math.min(bytes / MIN_UPLOAD_RATE, isConfirmed ? Infinity : (this.#deadline - this.#silentAt) / 2);
   }
 
-  /** Ends the attempt because the application has asked for that. */
+  /** Ends the attempt because the application has asked for that, or because another attempt has succeeded. */
   cancel = () => this.#abort.abort();
 
   stop() {

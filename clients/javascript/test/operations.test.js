@@ -278,3 +278,17 @@ for (const [fault, cure] of Object.entries({ kill: "start", pause: "resume" })) 
     }
   });
 }
+
+test("one request at a time gets past a stopped process", { timeout: 120_000 }, async (t) => {
+  await starling("local", "pause", "2");
+  t.after(() => starling("local", "resume", "2"));
+  // The client begins at the stopped node. The patience never ends on this clock, so only a hedge can leave that node.
+  t.mock.method(Math, "random", () => 0.5);
+  t.mock.method(performance, "now", () => 0);
+  const bucket = new Client(urls, { timeout }).bucket(t.name);
+  for (const key of "abcdef") {
+    await bucket.put(key, "v");
+    assert.equal((await bucket.get(key)).text, "v");
+    assert.ok(await bucket.delete(key));
+  }
+});

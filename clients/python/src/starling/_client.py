@@ -9,7 +9,7 @@ from typing import TypeVar, cast
 import httpx
 
 from starling._buckets import AsyncBucket, AsyncStrictBucket, Bucket, StrictBucket
-from starling._connections import Pool
+from starling._connections import Pool, Waits
 from starling._errors import InvalidRequest
 from starling._failover import Failover
 from starling._files import File
@@ -88,6 +88,7 @@ class Client:
         self._router = _router_of(self, failover, failover_buckets)
         self._others = {node: other for other in failover for node in other._region.nodes}
         self._pool = Pool(self._region.nodes, security)
+        self._region.pool = None if http else self._pool
         self._own = BlockingHttp(http) if http else None
 
     def bucket(self, name: str, *, resolve: Resolve | None = None) -> Bucket:
@@ -146,7 +147,7 @@ class Client:
                 raise InvalidRequest("`Client` cannot await the `token` function: use a plain one, or `AsyncClient`")
             else:
                 client = self._others.get(step.node, self)
-                answer = client._own.send(step) if client._own else run_blocking(client._pool.exchange(step))
+                answer = client._own.send(step) if client._own else run_blocking(_waits_of(client._pool, step))
 
 
 class AsyncClient:
@@ -189,6 +190,7 @@ class AsyncClient:
         self._router = _router_of(self, failover, failover_buckets)
         self._others = {node: other for other in failover for node in other._region.nodes}
         self._pool = Pool(self._region.nodes, security)
+        self._region.pool = None if http else self._pool
         self._own = AsyncHttp(http) if http else None
         self._slots = SlotsOfNodes(MAX_HTTPX_REQUESTS if http else MAX_REQUESTS)
 
@@ -258,12 +260,18 @@ class AsyncClient:
             answer = await self._exchange(step)
             if isinstance(answer, Failure) and answer.kind in {"silent", "unreachable"}:
                 slots.dismiss_waiting(answer)
+            elif step.hedge and step.hedge.has_won:
+                slots.dismiss_waiting(Failure("silent", "no answer before that of another node"))
             return answer
         finally:
             slots.release()
 
     def _exchange(self, step: Send) -> Awaitable[Response | Failure]:
-        return self._own.send(step) if self._own else run_async(self._pool.exchange(step))
+        return self._own.send(step) if self._own else run_async(_waits_of(self._pool, step))
+
+
+def _waits_of(pool: Pool, step: Send) -> Waits[Response | Failure]:
+    return step.hedge.race(pool, step) if step.hedge else pool.exchange(step)
 
 
 def _router_of(

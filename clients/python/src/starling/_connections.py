@@ -44,14 +44,22 @@ class Wait:
     to_read: bool
     to_write: bool
     seconds: float
+    other: "Wait | None" = None
+    """A second socket that also ends the wait."""
+
+    @property
+    def sockets(self) -> "list[Wait]":
+        return [self, self.other] if self.other else [self]
 
     def block(self, seconds: float) -> bool:
         if not hasattr(select, "poll"):
-            ours = [self.descriptor]
-            return any(select.select(ours if self.to_read else [], ours if self.to_write else [], ours, seconds))
+            readers = [wait.descriptor for wait in self.sockets if wait.to_read]
+            writers = [wait.descriptor for wait in self.sockets if wait.to_write]
+            return any(select.select(readers, writers, readers + writers, seconds))
         # Use `poll`, because `select` cannot handle descriptors above 1023.
         poll = select.poll()
-        poll.register(self.descriptor, select.POLLIN * self.to_read | select.POLLOUT * self.to_write)
+        for wait in self.sockets:
+            poll.register(wait.descriptor, select.POLLIN * wait.to_read | select.POLLOUT * wait.to_write)
         return bool(poll.poll(seconds * 1000))
 
 
@@ -78,8 +86,12 @@ class Pool:
         # Do not close the pool at exit, because `atexit` handlers may still use the client.
         self._closer.atexit = False
 
+    @property
+    def is_open(self) -> bool:
+        return self._closer.alive
+
     def exchange(self, step: Send) -> Waits[Response | Failure]:
-        if not self._closer.alive:
+        if not self.is_open:
             raise RuntimeError("the client has been closed")
         origin, idle = _origin_of(step.node), self._idle[step.node]
         tls = self._security.tls() if origin.is_secure else None
@@ -111,7 +123,7 @@ class Pool:
         idle.append(connection)
         # Another thread may empty the queue at any moment.
         with suppress(IndexError):
-            while not self._closer.alive or len(idle) > MAX_IDLE_CONNECTIONS or idle[0].has_expired():
+            while not self.is_open or len(idle) > MAX_IDLE_CONNECTIONS or idle[0].has_expired():
                 idle.popleft().close()
 
 

@@ -1,8 +1,8 @@
 """Sends a request to another region if the preferred region is lost.
 
 Each region has its own `Router`, and gets half of a request's remaining time. The last region gets the rest. A region
-in which no node serves is lost: requests try it last, until it answers a read. The client has no thread of its own,
-so now and then one request sends that read first.
+in which no node serves is lost: requests try it last, until it answers a read. Now and then, one request sends
+that read first.
 """
 
 import re
@@ -18,6 +18,7 @@ from starling._retry import (
     IDEMPOTENCY_KEY,
     MISSED_QUORUMS,
     OBJECT_PATH,
+    PROBE_KEY,
     Deadline,
     Request,
     Router,
@@ -29,8 +30,6 @@ from starling._steps import Failure, Response, Steps
 
 # In seconds.
 PROBE_INTERVAL = 5.0
-# The key that a probe reads. It need not exist.
-PROBE_KEY = "starling-probe"
 # Only these resources fail over. The others have cursors, or change one region.
 PATHS = {OBJECT_PATH, "/v1/datatype", "/v1/get-many", "/v1/put-many"}
 OUTAGES = {"unreachable", "silent", "disconnected", "unavailable", "bucket_filling"}

@@ -3,6 +3,7 @@
 - A request tries each node once, pauses, and begins another round. The pauses double. All share one deadline.
 - A paused process keeps its connections open and says nothing, so an attempt ends when no byte has moved for the
   patience. The patience doubles with each silent node, so that a slow cluster is not flooded with repetitions.
+- A get or an unconditional write is hedged long before that, and a silent node is tried last. See `_silence`.
 - After a missed quorum another node most likely asks the same replicas. So few are tried, each after a pause.
 - Denied credentials or permissions end the request. After a refused certificate, each other node is tried once.
 - An answer that a proxy has changed ends the request. That proxy may also drop the idempotency key of a repetition.
@@ -23,9 +24,11 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TypeVar
 from urllib.parse import quote_from_bytes, urlsplit
 
+from starling._connections import Pool
 from starling._errors import (
     ConditionNotMet,
     CursorExpired,
@@ -44,8 +47,11 @@ from starling._errors import (
     Unavailable,
     UnexpectedAnswer,
 )
+from starling._hedging import RETRY_HEADER, Hedge, probe_in_background
 from starling._integrity import ACCEPTED_ENCODINGS, CHECK, Unexpected, check_of, new_id, verified, without_encoding
+from starling._objects import CONTEXT
 from starling._security import Security
+from starling._silence import SilenceDetector
 from starling._steps import Failure, Response, Send, Sleep, Steps
 
 # All times are in seconds.
@@ -59,7 +65,13 @@ CONFLICT_ROUNDS = 32
 MIN_ROUND = 0.005
 # The assumed upload rate in bytes per second. Network buffers hide when an upload has really arrived.
 UPLOAD_RATE = 128 << 10
+# A larger value is not hedged, because its upload would look like silence.
+MAX_HEDGED_BYTES = 64 << 10
+PROBE_TIMEOUT = 2.0
+# The key that a probe reads. It need not exist.
+PROBE_KEY = "starling-probe"
 OBJECT_PATH = "/v1/object"
+CONDITIONS = {"if-match", "if-none-match", "x-riak-if-not-modified"}
 IDEMPOTENCY_KEY = "idempotency-key"
 # Each strict write has this header. It is true until an attempt can have reached a node.
 FIRST_ATTEMPT = "x-starling-first-attempt"
@@ -134,10 +146,34 @@ class Request:
     """What a node lacks if it does not know the path."""
     is_probe: bool = False
     """The request fails instead of backing off for a retry."""
+    is_retry: bool = False
+    """An earlier attempt of this write may still be under way."""
 
     @property
     def is_strict(self) -> bool:
         return FIRST_ATTEMPT in self.headers
+
+    @property
+    def may_hedge(self) -> bool:
+        """Whether two attempts may run at once, and a late answer says something about the node that was asked."""
+        if "all" in map(self.query.get, ("r", "pr", "w", "pw")):
+            return False
+        if self.method == "GET":
+            return self.path in {OBJECT_PATH, "/v1/datatype"}
+        if self.path != OBJECT_PATH or self.query.get("type") or self.query.get("regions") not in (None, 1):
+            return False
+        if not CONDITIONS.isdisjoint(self.headers):
+            return False
+        return CONTEXT in self.headers if self.method == "DELETE" else len(self.body or b"") <= MAX_HEDGED_BYTES
+
+    def note_failure(self, node: str, failure: Failure) -> None:
+        if self.on_failure:
+            self.on_failure(node, failure)
+        if self.path == "/v1/put-many":
+            # A refusal may concern only some of the writes.
+            self.is_retry |= failure.kind not in UNSENT
+        elif IDEMPOTENCY_KEY in self.headers:
+            self.is_retry |= failure.kind not in NOT_APPLIED
 
 
 class Router:
@@ -158,6 +194,9 @@ class Router:
         self._timeout, self._patience, self._traceparent = timeout, patience, traceparent
         self._avoided_until = dict.fromkeys(self.nodes, 0.0)
         self._turns = itertools.count(random.randrange(len(self.nodes)))
+        self._detector = SilenceDetector(self.nodes, patience)
+        self.pool: Pool | None = None
+        """The connections for hedges and probes. A client with the application's httpx client sends neither."""
 
     def deadline(self, timeout: float | None) -> "Deadline":
         timeout = self._timeout if timeout is None else timeout
@@ -178,6 +217,9 @@ class Router:
         query = {name: _bytes_of(value) for name, value in request.query.items() if value is not None}
         patience, pauses, poll = deadline.patience, back_off(), request.poll
         tried: list[tuple[str, Failure]] = []
+        # The failures of hedges are left out here, so that they use up no retries.
+        failures: list[Failure] = []
+        self._probe(query.get("bucket"), headers)
         while (left := deadline.left()) > 0:
             node, held = (poll.node, poll.wait) if poll and poll.node else (self._choose(tried), 0.0)
             if request.has_increment and may_be_applied(tried):
@@ -192,12 +234,21 @@ class Router:
             time_limit = f"wait={round(held * 1000)}" if poll else f"timeout={max(1, int(node_time * 900))}"
             target = f"{request.path}?{encoded}&{time_limit}"
             checked = [*headers, *own_headers, (CHECK.encode(), check_of(attempt_id, query, request.headers))]
+            if request.is_retry:
+                checked.append(RETRY_HEADER)
             # Stop queueing well before the deadline. A later attempt would wrongly blame the node, and leave a write's
             # outcome unknown.
             waits = (wait, held + answer_patience, left - deadline.patience)
             until = deadline.at + held
-            answer = yield Send(node, request.method, target, checked, request.body, *waits, until, held > 0)
-            if request.method == "DELETE" and not request.is_strict and may_be_applied(tried):
+            hedge = self._hedge_of(request, attempt_id, parse)
+            answer = yield Send(node, request.method, target, checked, request.body, *waits, until, held > 0, hedge)
+            if hedge and hedge.node and hedge.failure:
+                self._blame(hedge.node, hedge.failure)
+                if hedge.failure.kind not in NOT_APPLIED:
+                    request.note_failure(hedge.node, hedge.failure)
+                    tried.append((hedge.node, hedge.failure))
+            is_repeated = request.is_retry or (hedge and hedge.node and not hedge.failure)
+            if request.method == "DELETE" and not request.is_strict and is_repeated:
                 parse = as_deleted(parse)
             failure = answer if isinstance(answer, Failure) else _outcome_of(answer, request, attempt_id, parse)
             if poll:
@@ -206,19 +257,18 @@ class Router:
                 return failure
             if held:
                 deadline = self.deadline(None)
-            if request.on_failure:
-                request.on_failure(node, failure)
+            request.note_failure(node, failure)
+            failures.append(failure)
             tried.append((node, failure))
             if request.is_strict and failure.kind not in UNSENT:
                 request.headers = {**request.headers, FIRST_ATTEMPT: "false"}
                 own_headers = _encode_headers(request.headers)
-            if failure.kind in NODE_FAILURES:
-                self._avoided_until[node] = time.monotonic() + (failure.retry_after or PENALTY)
+            self._blame(node, failure)
             if failure.kind == "silent":
                 patience *= 2
             if failure.kind == "busy" and deadline.left() <= deadline.patience:
                 break
-            pause = _pause_after([failure for _, failure in tried], len(self.nodes), pauses)
+            pause = _pause_after(failures, len(self.nodes), pauses)
             if pause is None or pause >= deadline.left() or (pause and request.is_probe):
                 break
             if pause:
@@ -230,10 +280,38 @@ class Router:
         if len(self.nodes) == 1:
             return self.nodes[0]
         now, asked = time.monotonic(), [node for node, _ in tried]
-        ranks = {node: (asked.count(node), max(self._avoided_until[node], now)) for node in self.nodes}
+        ranks = {node: (asked.count(node), self._rank(node, now)) for node in self.nodes}
         lowest = min(ranks.values())
         best = [node for node, rank in ranks.items() if rank == lowest]
         return best[next(self._turns) % len(best)]
+
+    def _rank(self, node: str, now: float) -> tuple[bool, float]:
+        return self._detector.is_silent(node), max(self._avoided_until[node], now)
+
+    def _ranked(self) -> list[str]:
+        now = time.monotonic()
+        return sorted(self.nodes, key=lambda node: (self._rank(node, now), random.random()))
+
+    def _blame(self, node: str, failure: Failure) -> None:
+        if failure.kind in NODE_FAILURES:
+            self._avoided_until[node] = time.monotonic() + (failure.retry_after or PENALTY)
+        if failure.kind in {"silent", "unreachable"} and len(self.nodes) > 1:
+            self._detector.suspect(node)
+
+    def _hedge_of(self, request: Request, attempt_id: str, parse: Callable[[Response], object]) -> Hedge | None:
+        if self.pool and len(self.nodes) > 1 and request.may_hedge:
+            return Hedge(self._detector, self._ranked, partial(_failure_in, request, attempt_id, parse))
+        return None
+
+    def _probe(self, bucket: bytes | None, headers: list[tuple[bytes, bytes]]) -> None:
+        """Starts the probes that are due. The read fails if the node is cut off, and the ping if its disk hangs."""
+        if not (self.pool and bucket):
+            return
+        for node in self._detector.take_due_probes():
+            read = f"{OBJECT_PATH}?bucket={quote_from_bytes(bucket, safe='')}&key={PROBE_KEY}&r=quorum"
+            times = (PROBE_TIMEOUT, PROBE_TIMEOUT, 0.0, time.monotonic() + PROBE_TIMEOUT)
+            steps = [Send(node, "GET", target, headers, None, *times) for target in (read, "/ping?writes")]
+            probe_in_background(self._detector, self.pool, steps)
 
 
 @dataclass(slots=True)
@@ -311,6 +389,13 @@ def may_be_applied(tried: list[tuple[str, Failure]]) -> bool:
 def as_deleted(parse: Callable[[Response], T]) -> Callable[[Response], T]:
     """Treats a delete that finds no value as a success, if an earlier attempt may have been applied."""
     return lambda response: parse(Response(204, {}, b"") if response.status == 404 else response)
+
+
+def _failure_in(
+    request: Request, attempt_id: str, parse: Callable[[Response], object], answer: Response | Failure
+) -> Failure | None:
+    outcome = answer if isinstance(answer, Failure) else _outcome_of(answer, request, attempt_id, parse)
+    return outcome if isinstance(outcome, Failure) else None
 
 
 def _outcome_of(response: Response, request: Request, attempt_id: str, parse: Callable[[Response], T]) -> T | Failure:

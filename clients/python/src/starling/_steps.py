@@ -5,7 +5,10 @@ The classes that every request creates are not frozen, because a frozen dataclas
 
 from collections.abc import Awaitable, Generator, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
+
+if TYPE_CHECKING:
+    from starling._hedging import Hedge
 
 
 @dataclass(slots=True)
@@ -28,6 +31,7 @@ class Send:
     """The deadline, on the clock of `time.monotonic`."""
     is_long_poll: bool = False
     """The node may hold the answer back. `answer_patience` and `until` include that time."""
+    hedge: "Hedge | None" = None
 
 
 @dataclass(frozen=True)

@@ -112,10 +112,11 @@ async def _is_ready(step: Wait) -> bool:
     loop = asyncio.get_running_loop()
     ready: asyncio.Future[bool] = loop.create_future()
     try:
-        if step.to_read:
-            loop.add_reader(step.descriptor, _settle, ready, True)
-        if step.to_write:
-            loop.add_writer(step.descriptor, _settle, ready, True)
+        for wait in step.sockets:
+            if wait.to_read:
+                loop.add_reader(wait.descriptor, _settle, ready, True)
+            if wait.to_write:
+                loop.add_writer(wait.descriptor, _settle, ready, True)
     except NotImplementedError:
         # The default event loop on Windows cannot watch a socket, so wait in a thread.
         return await asyncio.to_thread(step.block, step.seconds)
@@ -126,10 +127,11 @@ async def _is_ready(step: Wait) -> bool:
         return await ready or step.block(0)
     finally:
         timer.cancel()
-        if step.to_read:
-            loop.remove_reader(step.descriptor)
-        if step.to_write:
-            loop.remove_writer(step.descriptor)
+        for wait in step.sockets:
+            if wait.to_read:
+                loop.remove_reader(wait.descriptor)
+            if wait.to_write:
+                loop.remove_writer(wait.descriptor)
 
 
 def _settle(future: asyncio.Future[T], result: T) -> bool:

@@ -1,0 +1,137 @@
+"""Sends a request to a second node while the first attempt keeps running, and probes silent nodes.
+
+`_silence` decides when. Both attempts run in the caller's thread or task. A probe has a short-lived thread of its own.
+"""
+
+import threading
+import time
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
+from dataclasses import dataclass, replace
+
+from starling._connections import Lookup, Pool, Wait, Waits
+from starling._errors import StarlingError
+from starling._silence import TICK, Attempt, SilenceDetector
+from starling._steps import Failure, Response, Send
+from starling._waiting import run_blocking
+
+# Tells the node that another attempt with the same idempotency key may still be under way.
+RETRY_HEADER = (b"x-starling-retry", b"true")
+
+
+@dataclass(slots=True)
+class Hedge:
+    """The second attempt that one `Send` may get."""
+
+    detector: SilenceDetector
+    preferred: Callable[[], list[str]]
+    failure_of: Callable[[Response | Failure], Failure | None]
+    node: str | None = None
+    """Where the hedge was sent, if it was."""
+    failure: Failure | None = None
+    has_won: bool = False
+
+    def race(self, pool: Pool, step: Send) -> Waits[Response | Failure]:
+        """Returns the answer to the hedge if that succeeds first, and otherwise the result of the first attempt."""
+        with closing(_Exchange(self.detector, pool, step)) as first:
+            yield from first.resume(None)
+            while first.answer is None and self.node is None:
+                yield from _advance(first)
+                if first.is_late and pool.is_open:
+                    self.node = self.detector.hedge(first.attempt, self.preferred())
+            if self.node:
+                headers = [*step.headers, RETRY_HEADER] if first.attempt.is_write else step.headers
+                with closing(_Exchange(self.detector, pool, replace(step, node=self.node, headers=headers))) as second:
+                    yield from second.resume(None)
+                    return (yield from self._winner(first, second))
+            return (yield from first.finish())
+
+    def _winner(self, first: "_Exchange", second: "_Exchange") -> Waits[Response | Failure]:
+        while first.answer is None and second.answer is None:
+            yield from _advance(first, second)
+        if first.answer is None or self.failure_of(first.answer):
+            answer = yield from second.finish()
+            self.failure = self.failure_of(answer)
+            if self.failure is None:
+                self.has_won = True
+                return answer
+        answer = yield from first.finish()
+        if self.failure_of(answer) is None:
+            self.detector.clear(first.attempt.node)
+            if first.attempt.is_write:
+                # Wait, so that the caller's next write cannot overtake the hedge.
+                self.failure = self.failure_of((yield from second.finish()))
+        return answer
+
+
+def probe_in_background(detector: SilenceDetector, pool: Pool, steps: Sequence[Send]) -> None:
+    def probe() -> None:
+        began = time.monotonic()
+        # The client may have been closed, or its certificate files may be unreadable.
+        with suppress(RuntimeError, StarlingError):
+            is_back = all(_passes_probe(run_blocking(pool.exchange(step))) for step in steps)
+            detector.note_probe(steps[0].node, len(steps), time.monotonic() - began if is_back else None)
+
+    # No thread can start while the interpreter exits.
+    with suppress(RuntimeError):
+        threading.Thread(target=probe, name="starling-probe", daemon=True).start()
+
+
+class _Exchange:
+    """Runs an exchange one wait at a time, and reports its progress to the detector."""
+
+    wait: Wait
+    wait_ends: float
+
+    def __init__(self, detector: SilenceDetector, pool: Pool, step: Send) -> None:
+        self._detector, self._waits, self._began = detector, pool.exchange(step), time.monotonic()
+        self.attempt, self.is_late = Attempt(step.node, step.method != "GET"), False
+        self.answer: Response | Failure | None = None
+
+    def resume(self, is_ready: bool | None) -> Waits[None]:
+        self.attempt.ticks, self.is_late = 0, False
+        try:
+            step = self._waits.send(is_ready)
+            while isinstance(step, Lookup):
+                step = self._waits.send((yield step))
+            self.wait, self.wait_ends = step, time.monotonic() + step.seconds
+        except StopIteration as end:
+            self.answer = end.value
+            self._detector.end(self.attempt, time.monotonic() - self._began if _is_served(end.value) else None)
+
+    def tick(self) -> None:
+        self.is_late = self._detector.tick(self.attempt)
+
+    def finish(self) -> Waits[Response | Failure]:
+        while self.answer is None:
+            yield from _advance(self)
+        return self.answer
+
+    def close(self) -> None:
+        if self.answer is None:
+            self._waits.close()
+            self._detector.end(self.attempt, None)
+
+
+def _advance(first: _Exchange, second: _Exchange | None = None) -> Waits[None]:
+    """Waits for at most a tick, and resumes each exchange whose socket is ready or whose wait has ended."""
+    wait, seconds = first.wait, min(TICK, max(first.wait_ends - time.monotonic(), 0))
+    is_any_ready = yield Wait(wait.descriptor, wait.to_read, wait.to_write, seconds, second.wait if second else None)
+    for exchange in [first, second] if second else [first]:
+        has_ended = time.monotonic() >= exchange.wait_ends
+        # Check the socket again after a timeout, because the answer may have arrived while this thread had no GIL.
+        is_ready = (is_any_ready and not second) or exchange.wait.block(0)
+        if is_ready or has_ended:
+            yield from exchange.resume(is_ready)
+        elif not is_any_ready:
+            exchange.tick()
+
+
+def _passes_probe(answer: Response | Failure) -> bool:
+    """Overload is not silence. Nor is a denial, which a user who may only write gets."""
+    is_overloaded = isinstance(answer, Response) and answer.headers.get("x-starling-error") == "overloaded"
+    return is_overloaded or _is_served(answer)
+
+
+def _is_served(answer: Response | Failure) -> bool:
+    return isinstance(answer, Response) and answer.status < 500
