@@ -77,6 +77,7 @@ pub fn write(n: u64, value: Bytes) -> Mutation {
         wall: Hlc::from_millis(1_700_000_000_000 + n),
         typed: None,
         exceeds_limits: false,
+        is_retry: false,
         fresh_birth: Birth(0x1234_5678_9abc_def0 ^ n),
     }
 }

@@ -7,7 +7,8 @@ use clap::{Args, Parser, Subcommand};
 use starling_load::{Operation, Values};
 use tempfile::TempDir;
 
-use crate::scenarios::Scenario;
+use crate::scenarios::{Protocol, Scenario};
+use crate::systems::Fault;
 
 /// Measure Starling on this machine
 #[derive(Debug, Parser)]
@@ -32,15 +33,32 @@ pub struct RunArgs {
     pub scenarios: Vec<Scenario>,
     #[command(flatten)]
     pub load: LoadArgs,
-    /// The number of records of the scenarios bulk, backup and regions, each of --value-size
-    #[arg(long, value_name = "N", default_value_t = 2_000_000, value_parser = clap::value_parser!(u64).range(256..=20_000_000))]
+    /// The number of records of the scenarios bulk, rebuild, backup and regions, each of --value-size
+    #[arg(long, value_name = "N", default_value_t = 500_000, value_parser = clap::value_parser!(u64).range(256..=20_000_000))]
     pub records: u64,
-    /// Operations per second in the scenarios faults and regions, and during the rebuild under load
+    /// Operations per second in the scenarios faults, hedging, rebuild and regions. The scenario clients has a fifth
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
     pub rate: u32,
     /// The length of the scenario steady, from 2s to 24h
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = steady)]
     pub steady: Duration,
+    /// The length of the scenario steady for each peer, but no more than --steady
+    #[arg(long, value_name = "DURATION", default_value = "3m", value_parser = steady)]
+    pub steady_peers: Duration,
+    /// The cluster sizes of the scenarios faults and clients
+    #[arg(long, value_name = "N", value_delimiter = ',', default_value = "3,5", value_parser = clap::value_parser!(u8).range(3..=15))]
+    pub nodes: Vec<u8>,
+    /// The faults of the scenario faults
+    #[arg(
+        long,
+        value_name = "FAULT",
+        value_delimiter = ',',
+        default_value = "none,frozen,cut-off,hanging-disk,slow-disk"
+    )]
+    pub faults: Vec<Fault>,
+    /// The protocols of the scenario faults
+    #[arg(long, value_name = "PROTOCOL", value_delimiter = ',', default_value = "native,http")]
+    pub protocols: Vec<Protocol>,
     /// Replace this whole Markdown page, and the charts beside it
     #[arg(long, value_name = "PAGE")]
     pub write: Option<PathBuf>,
@@ -63,7 +81,7 @@ pub struct BuildsArgs {
 #[derive(Debug, Args)]
 pub struct LoadArgs {
     /// How often each short run is repeated. The tables show medians
-    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     pub rounds: u32,
     /// Length of one run, such as 0.5, after a warm-up of half its length, at most a second
     #[arg(long = "seconds", value_name = "S", default_value = "5", value_parser = seconds)]

@@ -1,12 +1,12 @@
 //! One run: clients work on one system for a fixed time.
 
+use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
-use starling_load::{Distribution, Load, Operation, Pace, Store, Workload};
-use tokio::task::JoinSet;
+use anyhow::Context as _;
+use starling_load::{Distribution, Load, Measured, Operation, Pace, Values, Workload};
 
-use crate::systems::{Name, System};
+use crate::systems::{Name, Peer, System};
 use crate::usage::{Usage, wait_until_idle};
 
 pub const WARM_UP: Duration = Duration::from_secs(1);
@@ -16,12 +16,8 @@ pub const QUIET: Duration = Duration::from_millis(250);
 pub const CLIENTS: usize = 64;
 pub const GETS: Case = Case { operation: Operation::Get, clients: CLIENTS, rate: None };
 pub const PUTS: Case = Case { operation: Operation::Put, ..GETS };
-/// The number of clients that preload the keys before the first run.
-const PRELOAD_CLIENTS: usize = 256;
-/// How often a preloading write is attempted. During a long preload, a store refuses writes while its compactions catch
-/// up.
-const PRELOAD_ATTEMPTS: u32 = 30;
-const PRELOAD_PAUSE: Duration = Duration::from_secs(1);
+/// At a fixed rate, a request fails if it has not started this long after the end of the run.
+pub const DRAIN: Duration = Duration::from_secs(10);
 
 /// What the clients do in a run. Runs of the same case are compared.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -42,6 +38,7 @@ pub struct Run {
     pub p50_micros: f64,
     pub p99_micros: f64,
     pub p999_micros: f64,
+    pub max_micros: f64,
     /// The CPU time of all processes of the system.
     pub cpu_micros: f64,
     pub context_switches: f64,
@@ -53,27 +50,25 @@ pub struct Run {
 /// Preloads the system with all keys, and waits until it is idle.
 pub async fn ready<S: System>(system: S, keys: u64) -> anyhow::Result<S> {
     eprintln!("writing {keys} keys to {}", S::NAME.text());
-    let mut preloading = JoinSet::new();
-    for (first, client) in system.clients(PRELOAD_CLIENTS).await?.into_iter().enumerate() {
-        preloading.spawn(write_each(client, (0..keys).skip(first).step_by(PRELOAD_CLIENTS)));
-    }
-    while let Some(filled) = preloading.join_next().await {
-        filled?.with_context(|| format!("cannot fill {}", S::NAME.text()))?;
-    }
+    system.preload(keys).await.with_context(|| format!("cannot fill {}", S::NAME.text()))?;
     wait_until_idle(&system.pids(), QUIET).await?;
     Ok(system)
 }
 
-async fn write_each<C: Store<ErrorKind = ()>>(mut client: C, keys: impl Iterator<Item = u64>) -> anyhow::Result<()> {
-    for key in keys {
-        let mut attempts = 1;
-        while let Err(error) = client.put(key).await {
-            ensure!(attempts < PRELOAD_ATTEMPTS, error.message);
-            attempts += 1;
-            tokio::time::sleep(PRELOAD_PAUSE).await;
-        }
+/// Starts a peer below `data`, and preloads it. None if the peer is not installed.
+pub async fn ready_peer<P: Peer>(data: &Path, keys: u64, values: Values) -> anyhow::Result<Option<P>> {
+    if P::version().is_none() {
+        return Ok(None);
     }
-    Ok(())
+    ready(P::start(&data.join(P::PROGRAM), values).await?, keys).await.map(Some)
+}
+
+/// Counts the failed requests of a run, and prints the reason of one of them.
+pub fn failures(measured: &Measured<()>) -> u64 {
+    for error in measured.errors.values() {
+        eprintln!("{} errors, such as: {}", error.count, error.example);
+    }
+    measured.operations.values().map(|operation| operation.errors).sum()
 }
 
 pub async fn measure<S: System>(system: &S, case: Case, keys: u64, duration: Duration) -> anyhow::Result<Run> {
@@ -82,7 +77,7 @@ pub async fn measure<S: System>(system: &S, case: Case, keys: u64, duration: Dur
     let pace = case.rate.map_or(Pace::Closed, |per_second| Pace::Open { per_second });
     let warm_up = WARM_UP.min(duration / 2);
     let load = Load { workload, distribution: Distribution::Uniform, keys, pace, warm_up, duration };
-    let running = load.start(system.clients(case.clients).await?);
+    let running = load.start_with_drain(system.clients(case.clients).await?, DRAIN);
     running.warmed_up().await;
     let before = Usage::of(&pids)?;
     let measured = running.finish().await?;
@@ -100,9 +95,10 @@ pub async fn measure<S: System>(system: &S, case: Case, keys: u64, duration: Dur
         p50_micros: of_case.micros.value_at_quantile(0.5) as f64,
         p99_micros: of_case.micros.value_at_quantile(0.99) as f64,
         p999_micros: of_case.micros.value_at_quantile(0.999) as f64,
+        max_micros: of_case.micros.max() as f64,
         cpu_micros: each(after.cpu_micros_since(&before)),
         context_switches: each(after.context_switches_since(&before)),
         resident_bytes: after.resident_bytes / pids.len() as u64,
-        errors: of_case.errors,
+        errors: failures(&measured),
     })
 }

@@ -8,9 +8,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use rustix::process::{Signal, set_parent_process_death_signal};
+use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 
-const START_LIMIT: Duration = Duration::from_secs(10);
+const START_LIMIT: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(5);
 
 /// A process that is killed when the value is dropped.
@@ -80,6 +80,10 @@ impl Drop for Process {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+pub fn send_signal(pid: u32, signal: Signal) -> anyhow::Result<()> {
+    Ok(kill_process(Pid::from_raw(pid.try_into()?).context("a process has no id")?, signal)?)
 }
 
 /// The first line that a program prints for `--version`. None if the program cannot be started.

@@ -36,6 +36,15 @@ pub fn number(value: f64) -> String {
     }
 }
 
+/// Formats a ratio. The text is empty if there was nothing to compare with.
+pub fn ratio(value: impl Into<Option<f64>>) -> String {
+    match value.into().filter(|value| value.is_finite()) {
+        Some(value) if value < 1.0 => format!("{value:.3}"),
+        Some(value) => number(value),
+        None => String::new(),
+    }
+}
+
 /// Formats a whole number with commas between the thousands.
 pub fn grouped(number: u64) -> String {
     if number < 1000 { number.to_string() } else { format!("{},{:03}", grouped(number / 1000), number % 1000) }

@@ -22,7 +22,6 @@ pub type Column = (&'static str, fn(&Run) -> f64);
 pub const RATE: Column = ("ops/s", |run| run.per_second);
 pub const P50: Column = ("p50, ms", |run| run.p50_micros / 1e3);
 pub const P99: Column = ("p99, ms", |run| run.p99_micros / 1e3);
-pub const P999: Column = ("p99.9, ms", |run| run.p999_micros / 1e3);
 pub const CPU: Column = ("CPU, µs", |run| run.cpu_micros);
 pub const SWITCHES: Column = ("context switches", |run| run.context_switches);
 pub const MEMORY: Column = ("MiB per node", |run| (run.resident_bytes >> 20) as f64);
@@ -82,6 +81,12 @@ pub fn table(columns: &[Column], samples: &[Sample]) -> String {
     markdown(&lines)
 }
 
+/// The median ops/s of one row of the table. None if there is no such row.
+pub fn median_rate(samples: &[Sample], operation: Operation, condition: &str) -> Option<f64> {
+    let row = samples.iter().filter(|sample| sample.run.case.operation == operation && sample.condition == condition);
+    median(row.map(|sample| sample.run.per_second))
+}
+
 /// One column of the table, as a chart.
 pub fn bars(title: &'static str, column: Column, samples: &[Sample]) -> Chart {
     let bar = |row: Row<'_>| Bar { value: row.median(column), operation: row.operation, label: row.label };
@@ -123,6 +128,7 @@ mod tests {
             p50_micros: 900.0,
             p99_micros: 2500.0,
             p999_micros: 9000.0,
+            max_micros: 9500.0,
             cpu_micros: 80.0,
             context_switches: 3.0,
             resident_bytes: 64 << 20,

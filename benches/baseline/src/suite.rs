@@ -35,6 +35,7 @@ async fn run_each<F: Future<Output = anyhow::Result<Section>>>(
     let mut failed = Vec::new();
     for &scenario in scenarios {
         let (name, began) = (scenario.name(), Instant::now());
+        eprintln!("starting the scenario {name}");
         let measured = AssertUnwindSafe(measure(scenario)).catch_unwind().await;
         eprintln!("the scenario {name} took {} s", began.elapsed().as_secs());
         let section = match measured.unwrap_or_else(|_| Err(anyhow!("it has panicked"))) {

@@ -20,6 +20,7 @@ pub struct Measured<K> {
     pub elapsed: Duration,
     /// One entry for each operation that the workload uses.
     pub operations: BTreeMap<Operation, Measurement>,
+    /// The errors of the store.
     pub errors: BTreeMap<K, ErrorCount>,
 }
 
@@ -27,6 +28,7 @@ pub struct Measured<K> {
 pub struct Measurement {
     /// The latencies of successful operations.
     pub micros: Histogram<u64>,
+    /// The errors of the store, and the operations that had not started at the end of a drain.
     pub errors: u64,
 }
 
@@ -82,6 +84,11 @@ pub struct Recorder<K>(Mutex<Measured<K>>);
 impl<K: Ord + Clone> Recorder<K> {
     pub fn new() -> Recorder<K> {
         Recorder(Mutex::new(Measured::nothing()))
+    }
+
+    pub fn record_unstarted(&self, operation: Operation) {
+        let mut measured = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        measured.operations.entry(operation).or_insert_with(Measurement::nothing).errors += 1;
     }
 
     pub fn record(&self, operation: Operation, took: Duration, result: Result<(), StoreError<K>>) {

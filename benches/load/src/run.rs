@@ -61,10 +61,20 @@ impl Load {
     /// If there is no store, or fewer keys than stores, if the shares of the workload do not add up to 100, or if the rate of
     /// an open loop is not positive.
     pub fn start<S: Store>(self, stores: Vec<S>) -> Running<S::ErrorKind> {
+        self.spawn_clients(stores, None)
+    }
+
+    /// Like [`Load::start`], but an open loop counts every operation that was due before the end, so a stall near the end
+    /// is measured in full. Waiting operations may start up to `drain` after the end. The rest count as failed.
+    pub fn start_with_drain<S: Store>(self, stores: Vec<S>, drain: Duration) -> Running<S::ErrorKind> {
+        self.spawn_clients(stores, Some(drain))
+    }
+
+    fn spawn_clients<S: Store>(self, stores: Vec<S>, drain: Option<Duration>) -> Running<S::ErrorKind> {
         self.check(stores.len());
         let keys = Arc::new(KeySpace::new(self.distribution, self.keys, stores.len() as u64));
         let recorders: Vec<_> = stores.iter().take(MOST_RECORDERS).map(|_| Arc::new(Recorder::new())).collect();
-        let schedule = Arc::new(Schedule::new(self.pace, self.warm_up, self.duration));
+        let schedule = Arc::new(Schedule::new(self.pace, self.warm_up, self.duration, drain));
         let mut clients = JoinSet::new();
         for ((number, store), recorder) in (0..).zip(stores).zip(recorders.iter().cycle()) {
             let client = Client {
@@ -190,6 +200,25 @@ mod tests {
         // The second operation was due after 100 ms and ended after 251 ms, the third was due after 200 ms.
         assert_eq!([250_000, 151_000, 52_000, 1_000].map(|latency| micros.count_at(latency)), [1, 1, 1, 7]);
         assert_eq!(micros.len(), 10);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_drain_measures_waiting_operations_and_counts_the_rest_as_failed() {
+        let load = Load { pace: Pace::Open { per_second: 10.0 }, ..LOAD };
+        let running = load.start_with_drain(vec![MockStore::new(|_, _| (300, Ok(())))], Duration::from_secs(1));
+        let gets = &running.finish().await.unwrap().operations[&Operation::Get];
+        // The seventh operation was due after 600 ms, and ended after 2,100 ms.
+        assert_eq!((gets.micros.len(), gets.micros.count_at(1_500_000), gets.errors), (7, 1, 3));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stopped_run_drains_only_the_operations_that_were_due() {
+        let load = Load { pace: Pace::Open { per_second: 10.0 }, ..LOAD };
+        let running = load.start_with_drain(vec![MockStore::new(|_, _| (300, Ok(())))], Duration::from_secs(10));
+        sleep(Duration::from_millis(450)).await;
+        running.stop();
+        let gets = &running.finish().await.unwrap().operations[&Operation::Get];
+        assert_eq!((gets.micros.len(), gets.errors), (5, 0));
     }
 
     #[tokio::test(start_paused = true)]

@@ -25,6 +25,7 @@ pub enum Pace {
     ///
     /// If the store is slower than this rate, operations that are still waiting at the end of the run are neither started nor
     /// counted. Then the measured rate is lower than this one.
+    /// [`Load::start_with_drain`](crate::Load::start_with_drain) counts them.
     Open { per_second: f64 },
 }
 
@@ -43,6 +44,8 @@ pub struct Schedule {
     end: watch::Sender<Instant>,
     /// In an open loop, the number of operations that clients have taken from the schedule.
     taken: AtomicU64,
+    /// How long after the end an operation that is still waiting may start. With `None`, it is not counted at all.
+    drain: Option<Duration>,
 }
 
 /// The start of an operation.
@@ -50,14 +53,23 @@ pub struct Start {
     pub latency_from: Instant,
     /// Operations of the warm-up are not measured.
     pub is_measured: bool,
+    /// The drain is over, so the operation fails without an attempt.
+    pub is_too_late: bool,
 }
 
 impl Schedule {
     /// The schedule starts now.
-    pub fn new(pace: Pace, warm_up: Duration, duration: Duration) -> Schedule {
+    pub fn new(pace: Pace, warm_up: Duration, duration: Duration, drain: Option<Duration>) -> Schedule {
         let start = Instant::now();
         let warmed_up = start + warm_up;
-        Schedule { pace, start, warmed_up, end: watch::Sender::new(warmed_up + duration), taken: AtomicU64::new(0) }
+        Schedule {
+            pace,
+            start,
+            warmed_up,
+            end: watch::Sender::new(warmed_up + duration),
+            taken: AtomicU64::new(0),
+            drain,
+        }
     }
 
     /// Waits until a free client has to start its next operation. Returns `None` at the end of the run.
@@ -68,18 +80,19 @@ impl Schedule {
             Pace::Closed => Instant::now(),
             Pace::Open { per_second } => self.wait_for_next_due(per_second).await,
         };
-        let now = Instant::now();
-        let has_ended = due.max(now) >= self.end();
-        if has_ended {
+        let (now, end) = (Instant::now(), self.end());
+        let is_too_late = now >= end + self.drain.unwrap_or_default();
+        if due >= end || (is_too_late && self.drain.is_none()) {
             return None;
         }
-        Some(Start { latency_from: due.min(now), is_measured: due >= self.warmed_up })
+        Some(Start { latency_from: due.min(now), is_measured: due >= self.warmed_up, is_too_late })
     }
 
+    /// Returns the end of the run if no operation is due before it.
     async fn wait_for_next_due(&self, per_second: f64) -> Instant {
         let number = self.taken.fetch_add(1, Ordering::Relaxed);
         let run = self.end() - self.start;
-        let after = Duration::from_secs_f64((number as f64 / per_second).min(run.as_secs_f64()));
+        let after = Duration::try_from_secs_f64(number as f64 / per_second).map_or(run, |after| after.min(run));
         self.wait_until(self.start + after.saturating_sub(TIMER_DELAY)).await;
         self.start + after
     }

@@ -4,6 +4,7 @@ mod bulk;
 mod faults;
 mod feed;
 mod growth;
+mod hedging;
 mod large;
 mod peers;
 mod steady;
@@ -13,26 +14,33 @@ use std::path::Path;
 
 use clap::ValueEnum;
 
+pub use self::faults::Protocol;
 use crate::args::RunArgs;
 use crate::page::Section;
 
 /// The page has its sections in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Scenario {
-    /// Gets and synced puts, beside etcd and Valkey
+    /// Gets and synced puts, beside etcd, Valkey and MongoDB
     Peers,
-    /// Puts at half of the peak rate, for the time of --steady
+    /// Puts at half of the peak rate, for the time of --steady, and the peers at the same rate
     Steady,
-    /// One of three nodes is frozen, or has a slow disk
+    /// One node is frozen, is cut off, or has a hanging or slow disk, beside etcd with a frozen leader
     Faults,
-    /// Ten times the keys, with a small cache
+    /// The Python and JavaScript clients while one node is frozen
+    Clients,
+    /// Extra requests from hedging, and the throughput under overload
+    Hedging,
+    /// Four times more data than cache, beside MongoDB
     Large,
     /// Clusters of 3, 9 and 15 nodes
     Growth,
     /// Requests to a strict bucket, and the pause after a node fails, beside etcd
     Strict,
-    /// Import, export, listing and rebuild of --records
+    /// Import, export and listing of --records
     Bulk,
+    /// A rebuild and a join with --records, idle and under load
+    Rebuild,
     /// The delay and the traffic of a link, and catching up with --records after a cut
     Regions,
     /// The delay of the change feed, and the cost of a consumer
@@ -53,10 +61,13 @@ impl Scenario {
             Scenario::Peers => "Single requests",
             Scenario::Steady => "Sustained writes",
             Scenario::Faults => "A faulty node",
+            Scenario::Clients => "Python and JavaScript with a frozen node",
+            Scenario::Hedging => "Hedging and overload",
             Scenario::Large => "Reading from disk",
             Scenario::Growth => "More nodes",
             Scenario::Strict => "Strict buckets",
             Scenario::Bulk => "Bulk operations",
+            Scenario::Rebuild => "Rebuild and join",
             Scenario::Regions => "Regions",
             Scenario::Feed => "The change feed",
             Scenario::Backup => "Backup and restore",
@@ -71,12 +82,15 @@ impl Scenario {
         let (load, data) = (&args.load, directory.path());
         match self {
             Scenario::Peers => peers::measure(load, data).await,
-            Scenario::Steady => steady::measure(load, args.steady).await,
-            Scenario::Faults => faults::measure(load, args.rate).await,
-            Scenario::Large => large::measure(load).await,
+            Scenario::Steady => steady::measure(args, data).await,
+            Scenario::Faults => faults::measure(args, data).await,
+            Scenario::Clients => faults::clients::measure(args, data).await,
+            Scenario::Hedging => hedging::measure(load, args.rate).await,
+            Scenario::Large => large::measure(load, data).await,
             Scenario::Growth => growth::measure(load).await,
             Scenario::Strict => strict::measure(load, data).await,
             Scenario::Bulk => bulk::measure(args, data).await,
+            Scenario::Rebuild => bulk::rebuild::measure(args, data).await,
             Scenario::Regions => bulk::regions::measure(args, data).await,
             Scenario::Feed => feed::measure(load).await,
             Scenario::Backup => bulk::backup::measure(args, data).await,

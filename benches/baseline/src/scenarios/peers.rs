@@ -1,14 +1,14 @@
-//! Starling beside etcd and Valkey. Each has three processes, and syncs every write on two of them.
+//! Starling beside etcd, Valkey and MongoDB. Each has three processes, and syncs every write on two of them.
 
 use std::path::Path;
 
 use starling_core::quorum::Level;
 
 use crate::args::LoadArgs;
-use crate::measure::{CLIENTS, Case, GETS, PUTS, ready};
+use crate::measure::{CLIENTS, Case, GETS, PUTS, ready, ready_peer};
 use crate::page::Section;
 use crate::samples::{self, CPU, P50, P99, RATE, Sample};
-use crate::systems::{Etcd, Name, Setup, StarlingCluster, System, Valkey};
+use crate::systems::{Etcd, MongoDb, Peer as _, Setup, StarlingCluster, System, Valkey};
 
 const CASES: [Case; 3] = [GETS, PUTS, Case { clients: 256, ..PUTS }];
 
@@ -16,20 +16,19 @@ struct Systems {
     starling: StarlingCluster,
     etcd: Option<Etcd>,
     valkey: Option<Valkey>,
+    mongodb: Option<MongoDb>,
 }
 
 pub async fn measure(args: &LoadArgs, data: &Path) -> anyhow::Result<Section> {
-    let (etcd, valkey) = (Etcd::version(), Valkey::version());
-    let versions = format!("{} {}", note(Name::Etcd, etcd.as_deref()), note(Name::Valkey, valkey.as_deref()));
+    let versions = notes();
     eprintln!("{versions}");
     let starling = ready(StarlingCluster::start(Setup::default(), args.keys, args.values()).await?, args.keys).await?;
-    let mut systems = Systems { starling, etcd: None, valkey: None };
-    if etcd.is_some() {
-        systems.etcd = Some(ready(Etcd::start(&data.join("etcd"), args.values()).await?, args.keys).await?);
-    }
-    if valkey.is_some() {
-        systems.valkey = Some(ready(Valkey::start(&data.join("valkey"), args.values()).await?, args.keys).await?);
-    }
+    let mut systems = Systems {
+        starling,
+        etcd: ready_peer(data, args.keys, args.values()).await?,
+        valkey: ready_peer(data, args.keys, args.values()).await?,
+        mongodb: ready_peer(data, args.keys, args.values()).await?,
+    };
 
     let mut samples = Vec::new();
     for _ in 0..args.rounds {
@@ -40,18 +39,15 @@ pub async fn measure(args: &LoadArgs, data: &Path) -> anyhow::Result<Section> {
     }
     let text = format!(
         "{CLIENTS} clients send requests as fast as they can. Each system answers a put when two of its three servers \
-         have synced it. A get reads two replicas in Starling, and is linearizable in etcd. Valkey reads one copy, as \
-         Starling does at `r=one`. {versions}\n\n{}",
+         have synced it. A get reads two replicas in Starling, and is linearizable in etcd. Valkey and MongoDB read \
+         one copy, as Starling does at `r=one`. {versions}\n\n{}",
         samples::table(&[RATE, P50, P99, CPU], &samples)
     );
     Ok(Section { text, chart: Some(samples::bars("Throughput in ops/s (higher is better)", RATE, &samples)) })
 }
 
-pub fn note(peer: Name, version: Option<&str>) -> String {
-    match version {
-        Some(version) => format!("{} is version {version}.", peer.text()),
-        None => format!("{} was not found on the PATH, so this comparison is missing.", peer.text()),
-    }
+pub fn notes() -> String {
+    [Etcd::note(), Valkey::note(), MongoDb::note()].join(" ")
 }
 
 impl Systems {
@@ -62,6 +58,9 @@ impl Systems {
         }
         if let Some(valkey) = &self.valkey {
             samples.push(turn(valkey, case, args).await?);
+        }
+        if let Some(mongodb) = &self.mongodb {
+            samples.push(turn(mongodb, case, args).await?);
         }
         Ok(samples)
     }

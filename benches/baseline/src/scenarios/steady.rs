@@ -1,66 +1,104 @@
-//! Puts at half of the peak rate, for a long time. A write stall shows as a second in which few puts succeed.
+//! Puts at half of Starling's peak rate, for a long time, and each peer at the same rate. A write stall shows as a second
+//! in which few puts succeed.
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use starling_load::{Distribution, Load, Operation, Pace, Running, Workload};
+use starling_load::{Distribution, Load, Measurement, Operation, Pace, Progress, Running, Workload};
 use tokio::time::sleep;
 
-use crate::args::LoadArgs;
+use crate::args::{LoadArgs, RunArgs};
 use crate::chart;
-use crate::measure::{Case, PUTS, WARM_UP, ready};
+use crate::measure::{Case, DRAIN, PUTS, WARM_UP, failures, ready, ready_peer};
 use crate::page::Section;
-use crate::report::{grouped, markdown, median, number};
+use crate::report::{grouped, markdown, median, number, ratio};
 use crate::samples::Sample;
-use crate::systems::{Setup, StarlingCluster, System as _};
+use crate::systems::{Etcd, MongoDb, Name, Peer, Setup, StarlingCluster, System, Valkey};
 
+/// With the default `--keys`, the data is four times as large as a memtable, so compactions have to merge levels.
+const KEY_FACTOR: u64 = 5;
 /// The peak is the highest throughput at either client count. The steady load uses the larger count.
 const CLIENTS: [usize; 2] = [64, 256];
 const SECOND: Duration = Duration::from_secs(1);
-const QUANTILES: [(&str, f64); 4] = [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999), ("slowest", 1.0)];
+const SECONDS_PER_LOG_LINE: usize = 15;
+const QUANTILES: [f64; 4] = [0.5, 0.99, 0.999, 1.0];
+const TITLES: [&str; 9] =
+    ["system", "puts/s", "p50, ms", "p99, ms", "p99.9, ms", "max, ms", "failed", "p99 ÷ p50", "p99.9 ÷ Starling's"];
 
-pub async fn measure(args: &LoadArgs, duration: Duration) -> anyhow::Result<Section> {
-    let cluster = ready(StarlingCluster::start(Setup::default(), args.keys, args.values()).await?, args.keys).await?;
-    let peak = peak_rate(&cluster, args).await?;
-    let (per_second, time) = (peak / 2.0, humantime::format_duration(duration));
-    eprintln!("{} puts/s for {time}", number(per_second));
-    let (workload, pace) = (Workload::PUT, Pace::Open { per_second });
-    let load =
-        Load { workload, distribution: Distribution::Uniform, keys: args.keys, pace, warm_up: WARM_UP, duration };
-    let running = load.start(cluster.clients(CLIENTS[1]).await?);
-    let rates = rate_of_each_second(&running, duration).await;
-    let puts = running.finish().await?.operations.remove(&Operation::Put).context("the load has no puts")?;
-
-    let slowest = rates.iter().copied().reduce(f64::min).context("the load has ended within a second")?;
-    let titles = QUANTILES.map(|(name, _)| format!("{name}, ms"));
-    let latencies = QUANTILES.map(|(_, quantile)| number(puts.micros.value_at_quantile(quantile) as f64 / 1e3));
-    let text = format!(
-        "A short run can end before flushes and compactions begin. Here clients start {} puts/s for {} s, which is \
-         half of the peak rate in short runs. Latencies count from the scheduled start of each put.\n\n{}\n\
-         On average, {} puts/s succeeded, and {} in the slowest second. {} puts failed.",
-        number(per_second),
-        duration.as_secs(),
-        markdown(&[titles.to_vec(), latencies.to_vec()]),
-        number(puts.micros.len() as f64 / duration.as_secs_f64()),
-        number(slowest),
-        grouped(puts.errors),
-    );
-    Ok(Section { text, chart: Some(chart::timeline("Successful puts in each second", &rates)) })
+struct Sustained {
+    system: Name,
+    puts: Measurement,
+    /// The rate of successful puts in each whole second of the run.
+    rates: Vec<f64>,
 }
 
-async fn peak_rate(cluster: &StarlingCluster, args: &LoadArgs) -> anyhow::Result<f64> {
+/// Only one system runs at a time, so that no system pays for the background work of another.
+pub async fn measure(args: &RunArgs, data: &Path) -> anyhow::Result<Section> {
+    let keys = args.load.keys * KEY_FACTOR;
+    let cluster = ready(StarlingCluster::start(Setup::default(), keys, args.load.values()).await?, keys).await?;
+    let per_second = peak_rate(&cluster, keys, &args.load).await? / 2.0;
+    let (workload, pace, duration) = (Workload::PUT, Pace::Open { per_second }, args.steady);
+    let load = Load { workload, distribution: Distribution::Uniform, keys, pace, warm_up: WARM_UP, duration };
+    eprintln!("{} puts/s for {}", number(per_second), humantime::format_duration(duration));
+    let starling = sustain(cluster, load).await?;
+
+    let load = Load { duration: args.steady_peers.min(duration), ..load };
+    let peers = [
+        sustain_peer::<Etcd>(load, &args.load, data).await?,
+        sustain_peer::<Valkey>(load, &args.load, data).await?,
+        sustain_peer::<MongoDb>(load, &args.load, data).await?,
+    ];
+    let mut rows = vec![TITLES.map(str::to_owned).to_vec(), starling.row(&starling)];
+    rows.extend(peers.iter().flatten().map(|peer| peer.row(&starling)));
+    let text = format!(
+        "A short run can end before flushes and compactions begin. Here clients overwrite {} MiB of values at {} \
+         puts/s, which is half of Starling's peak rate in short runs. Starling runs for {} s, and each peer for {} s. \
+         Latencies count from the scheduled start of each put, so they keep growing in a system that cannot sustain \
+         the rate. {}\n\n{}\nIn Starling's slowest second, {} puts succeeded.",
+        grouped((keys * u64::from(args.load.value_size)) >> 20),
+        number(per_second),
+        duration.as_secs(),
+        load.duration.as_secs(),
+        super::peers::notes(),
+        markdown(&rows),
+        number(starling.rates.iter().copied().reduce(f64::min).context("the load has ended within a second")?),
+    );
+    Ok(Section { text, chart: Some(chart::timeline("Starling's successful puts in each second", &starling.rates)) })
+}
+
+async fn peak_rate(cluster: &StarlingCluster, keys: u64, args: &LoadArgs) -> anyhow::Result<f64> {
     let mut peak = 0.0_f64;
     for clients in CLIENTS {
         let (case, mut rates) = (Case { clients, ..PUTS }, Vec::new());
         for _ in 0..args.rounds {
-            rates.push(Sample::take_until_idle(cluster, "peak", case, args.keys, args.duration).await?.run.per_second);
+            rates.push(Sample::take_until_idle(cluster, "peak", case, keys, args.duration).await?.run.per_second);
         }
         peak = peak.max(median(rates.into_iter()).unwrap_or(0.0));
     }
     Ok(peak)
 }
 
-/// The rate of successful puts in each whole second of the run.
+async fn sustain_peer<P: Peer>(load: Load, args: &LoadArgs, data: &Path) -> anyhow::Result<Option<Sustained>> {
+    let dir = tempfile::tempdir_in(data)?;
+    let Some(peer) = ready_peer::<P>(dir.path(), load.keys, args.values()).await? else { return Ok(None) };
+    sustain(peer, load).await.map(Some)
+}
+
+async fn sustain<S: System>(system: S, load: Load) -> anyhow::Result<Sustained> {
+    // The disk must not still be busy with the preload, or with the removed files of the previous system.
+    rustix::fs::sync();
+    let running = load.start_with_drain(system.clients(CLIENTS[1]).await?, DRAIN);
+    let rates = rate_of_each_second(&running, load.duration).await;
+    let mut measured = running.finish().await?;
+    let failed = failures(&measured);
+    let puts = measured.operations.remove(&Operation::Put).context("the load has no puts")?;
+    let sustained = Sustained { system: S::NAME, puts, rates };
+    let [p50, p99, p999, max] = sustained.millis().map(number);
+    eprintln!("{}: p50 {p50} ms, p99 {p99} ms, p99.9 {p999} ms, max {max} ms, {failed} failed", S::NAME.text());
+    Ok(sustained)
+}
+
 async fn rate_of_each_second(running: &Running<()>, duration: Duration) -> Vec<f64> {
     running.warmed_up().await;
     let (mut rates, mut last) = (Vec::new(), running.progress());
@@ -68,7 +106,26 @@ async fn rate_of_each_second(running: &Running<()>, duration: Duration) -> Vec<f
         sleep(SECOND).await;
         let now = running.progress();
         rates.push((now.operations - last.operations) as f64 / (now.elapsed - last.elapsed).as_secs_f64());
+        if rates.len() % SECONDS_PER_LOG_LINE == 0 {
+            let Progress { elapsed, operations, errors, p50, p99, .. } = now;
+            eprintln!("after {elapsed:.0?}: {operations} puts, {errors} failed, p50 {p50:.1?}, p99 {p99:.1?}");
+        }
         last = now;
     }
     rates
+}
+
+impl Sustained {
+    fn millis(&self) -> [f64; 4] {
+        QUANTILES.map(|quantile| self.puts.micros.value_at_quantile(quantile) as f64 / 1e3)
+    }
+
+    fn row(&self, starling: &Sustained) -> Vec<String> {
+        let ([p50, p99, p999, max], [_, _, starling_p999, _]) = (self.millis(), starling.millis());
+        let rate = self.rates.iter().sum::<f64>() / self.rates.len() as f64;
+        let mut cells = vec![self.system.text().to_owned()];
+        cells.extend([rate, p50, p99, p999, max].map(number));
+        cells.extend([grouped(self.puts.errors), ratio(p99 / p50), ratio(p999 / starling_p999)]);
+        cells
+    }
 }

@@ -4,15 +4,15 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use starling_load::{Store, StoreError, Values};
 
 use crate::process::{Process, free_addresses};
 use crate::systems::grpc::{Channel, Field, field, put_bytes, put_number};
-use crate::systems::{NODES, Name, System, failed, found, key_name, version_of};
+use crate::systems::{NODES, Name, Peer, System, failed, found, key_name};
 
-const PROGRAM: &str = "etcd";
 /// etcd keeps every revision, and refuses writes above this size. It is the largest size that etcd recommends.
 const QUOTA_BYTES: u64 = 8 << 30;
 
@@ -47,14 +47,10 @@ pub struct Client {
     values: Values,
 }
 
-impl Etcd {
-    /// The version that is installed, if any.
-    pub fn version() -> Option<String> {
-        version_of(PROGRAM)
-    }
+impl Peer for Etcd {
+    const PROGRAM: &str = "etcd";
 
-    /// Starts the members. The caller removes `dir`.
-    pub async fn start(dir: &Path, values: Values) -> anyhow::Result<Etcd> {
+    async fn start(dir: &Path, values: Values) -> anyhow::Result<Etcd> {
         let addresses = free_addresses(2 * NODES)?;
         let (for_clients, for_peers) = addresses.split_at(NODES);
         let start = |member: usize| Process::start(&mut command(dir, member, for_clients[member], for_peers));
@@ -66,6 +62,11 @@ impl Etcd {
         let (channel, leader) = leader.context("etcd has no stable leader")?;
         Ok(Etcd { processes, addresses: for_clients.to_vec(), leader, client: Client { channel, values } })
     }
+}
+
+impl Etcd {
+    /// etcd never answers a write that a follower has forwarded to a failed leader, so clients retry after this time.
+    pub const PATIENCE: Duration = Duration::from_millis(100);
 
     pub fn leader_pid(&self) -> u32 {
         self.processes[self.leader].pid()
@@ -109,7 +110,7 @@ impl Client {
 fn command(dir: &Path, member: usize, for_clients: SocketAddr, for_peers: &[SocketAddr]) -> Command {
     let (client_url, peer_url) = (format!("http://{for_clients}"), format!("http://{}", for_peers[member]));
     let members: Vec<String> = (0..NODES).map(|member| format!("n{member}=http://{}", for_peers[member])).collect();
-    let mut command = Command::new(PROGRAM);
+    let mut command = Command::new(Etcd::PROGRAM);
     command.args(["--name", &format!("n{member}"), "--initial-cluster", &members.join(",")]);
     command.args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url]);
     command.args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url]);

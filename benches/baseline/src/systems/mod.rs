@@ -1,18 +1,24 @@
 //! The systems that are measured. Each has its own processes, which are killed when the system is dropped.
 
+mod bson;
 mod etcd;
 mod grpc;
+mod mongodb;
+mod op_msg;
+mod preload;
 mod resp;
 mod starling;
 mod valkey;
 
 use std::fmt::Display;
+use std::path::Path;
 
 use bytes::Bytes;
-use starling_load::{Store, StoreError};
+use starling_load::{Store, StoreError, Values};
 
 pub use etcd::{Client as EtcdClient, Etcd};
-pub use starling::{BUCKET, CACHE_BYTES, Client as StarlingClient, Fault, SLOW_SYNC, Setup, StarlingCluster};
+pub use mongodb::MongoDb;
+pub use starling::{BUCKET, CACHE_BYTES, Client as StarlingClient, Fault, OverHttp, SLOW_SYNC, Setup, StarlingCluster};
 pub use valkey::Valkey;
 
 use crate::process::version_line;
@@ -25,6 +31,7 @@ pub enum Name {
     Starling,
     Etcd,
     Valkey,
+    MongoDb,
 }
 
 impl Name {
@@ -33,11 +40,12 @@ impl Name {
             Name::Starling => "Starling",
             Name::Etcd => "etcd",
             Name::Valkey => "Valkey",
+            Name::MongoDb => "MongoDB",
         }
     }
 }
 
-pub trait System {
+pub trait System: Sized {
     const NAME: Name;
     type Client: Store<ErrorKind = ()>;
 
@@ -45,17 +53,38 @@ pub trait System {
     fn pids(&self) -> Vec<u32>;
 
     async fn clients(&self, count: usize) -> anyhow::Result<Vec<Self::Client>>;
+
+    /// Writes the keys from 0 up to this number.
+    async fn preload(&self, keys: u64) -> anyhow::Result<()> {
+        preload::with_puts(self, keys).await
+    }
+}
+
+/// A system with which Starling is compared, if its binary is on the PATH.
+pub trait Peer: System {
+    const PROGRAM: &str;
+
+    /// Starts the servers. The caller removes `dir`.
+    async fn start(dir: &Path, values: Values) -> anyhow::Result<Self>;
+
+    /// The version that is installed, if any.
+    fn version() -> Option<String> {
+        let line = version_line(Self::PROGRAM.as_ref())?;
+        let number = line.split([' ', '=', 'v']).find(|word| word.starts_with(|first: char| first.is_ascii_digit()));
+        Some(number.unwrap_or(&line).to_owned())
+    }
+
+    /// A sentence for the page.
+    fn note() -> String {
+        match Self::version() {
+            Some(version) => format!("{} is version {version}.", Self::NAME.text()),
+            None => format!("{} was not found on the PATH, so this comparison is missing.", Self::NAME.text()),
+        }
+    }
 }
 
 pub fn key_name(key: u64) -> Bytes {
     format!("user{key:012}").into()
-}
-
-/// The version number of a program on the PATH. None if the program is missing.
-fn version_of(program: &str) -> Option<String> {
-    let line = version_line(program.as_ref())?;
-    let number = line.split([' ', '=']).find(|word| word.starts_with(|first: char| first.is_ascii_digit()));
-    Some(number.unwrap_or(&line).to_owned())
 }
 
 pub fn failed(error: impl Display) -> StoreError<()> {

@@ -12,9 +12,8 @@ use starling_load::{Store, StoreError, Values};
 
 use crate::process::{Process, free_addresses};
 use crate::systems::resp::Connection;
-use crate::systems::{NODES, Name, System, failed, found, key_name, version_of};
+use crate::systems::{NODES, Name, Peer, System, failed, found, key_name};
 
-const PROGRAM: &str = "valkey-server";
 /// How long `WAITAOF` waits, in milliseconds.
 const SYNC_LIMIT: &[u8] = b"9000";
 
@@ -30,14 +29,10 @@ pub struct Client {
     values: Values,
 }
 
-impl Valkey {
-    /// The version that is installed, if any.
-    pub fn version() -> Option<String> {
-        version_of(PROGRAM)
-    }
+impl Peer for Valkey {
+    const PROGRAM: &str = "valkey-server";
 
-    /// Starts the servers. The caller creates and removes `dir`.
-    pub async fn start(dir: &Path, values: Values) -> anyhow::Result<Valkey> {
+    async fn start(dir: &Path, values: Values) -> anyhow::Result<Valkey> {
         let addresses = free_addresses(NODES)?;
         let leader = addresses[0];
         let mut processes = Vec::new();
@@ -60,7 +55,7 @@ impl Valkey {
 }
 
 fn command(dir: &Path, address: SocketAddr) -> Command {
-    let mut command = Command::new(PROGRAM);
+    let mut command = Command::new(Valkey::PROGRAM);
     command.args(["--bind", &address.ip().to_string(), "--port", &address.port().to_string()]);
     command.args(["--appendonly", "yes", "--appendfsync", "always", "--save", "", "--dir"]).arg(dir);
     // By default the leader waits 5 s for more replicas before it sends its data.

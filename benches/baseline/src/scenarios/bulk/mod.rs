@@ -1,14 +1,15 @@
-//! Operations on a whole data set: import, export, listing, and the rebuild of a wiped node.
+//! Operations on a whole data set: import, export and listing.
 //!
-//! `records.rs` writes the data set and checks what comes back. `commands.rs` runs the CLI, and `rebuild.rs` wipes a
-//! node. `backup.rs` and `regions.rs` are scenarios of their own on the same data set.
+//! `records.rs` writes the data set and checks what comes back. `commands.rs` runs the CLI, and `transfer.rs` wipes or
+//! adds a node. `rebuild.rs`, `backup.rs` and `regions.rs` are scenarios of their own on the same data set.
 
 pub mod backup;
 mod commands;
-mod rebuild;
+pub mod rebuild;
 mod records;
 pub mod regions;
 mod step;
+mod transfer;
 
 use std::fs;
 use std::path::Path;
@@ -18,7 +19,7 @@ use self::commands::Commands;
 use self::records::Records;
 use crate::args::RunArgs;
 use crate::page::Section;
-use crate::report::{grouped, markdown, number};
+use crate::report::{grouped, number};
 use crate::systems::{NODES, Setup, StarlingCluster};
 
 /// Processes that write nothing for this long have finished their compactions.
@@ -30,11 +31,11 @@ pub async fn measure(args: &RunArgs, data: &Path) -> anyhow::Result<Section> {
     let records = Records::write(data, args.records, args.load.value_size as usize)?;
     let cluster = StarlingCluster::start(default_settings(), records.count, args.load.values()).await?;
     let commands = Commands { cluster: &cluster, records: &records, data };
-    measure_steps(&commands, args).await.map_err(|error| cluster.with_logs(error))
+    measure_steps(&commands).await.map_err(|error| cluster.with_logs(error))
 }
 
-async fn measure_steps(commands: &Commands<'_>, args: &RunArgs) -> anyhow::Result<Section> {
-    let (cluster, records) = (commands.cluster, commands.records);
+async fn measure_steps(commands: &Commands<'_>) -> anyhow::Result<Section> {
+    let records = commands.records;
     let import = commands.import().await?;
     let compaction = commands.until_idle().await?;
     let amplification =
@@ -42,23 +43,12 @@ async fn measure_steps(commands: &Commands<'_>, args: &RunArgs) -> anyhow::Resul
     // The export needs this disk space.
     fs::remove_file(&records.path)?;
     let (export, keys) = (commands.export().await?, commands.keys().await?);
-    let idle = rebuild::idle(cluster, records.count).await?;
-    let busy = rebuild::under_load(cluster, records.count, args.rate.into(), args.load.total_duration()).await?;
-
-    let mut latencies = vec![["p99, ms", "before", "during"].map(str::to_owned).to_vec()];
-    for (operation, before, during) in busy.p99_micros {
-        latencies.push(vec![operation.name().to_owned(), number(before / 1e3), number(during / 1e3)]);
-    }
     let text = format!(
-        "Each step runs once on {} records, with default settings. A rebuild refills a wiped node. The import had a \
-         write amplification of {}, which depends on the size of the data.\n\n{}\n\
-         The load has {} ops/s. During the rebuild, {} of its requests failed.\n\n{}",
+        "Each step runs once on {} records, with default settings. The import had a write amplification of {}, which \
+         depends on the size of the data.\n\n{}",
         grouped(records.count),
         number(amplification),
-        step::table(&[import, export, keys, idle, busy.rebuild]),
-        grouped(args.rate.into()),
-        grouped(busy.errors),
-        markdown(&latencies),
+        step::table(&[import, export, keys]),
     );
     Ok(Section { text, chart: None })
 }

@@ -1,93 +1,125 @@
-//! Wipes a node, and measures its rebuild.
-//!
-//! The time runs from when the empty node serves until it counts in all read quorums. Before that, the other nodes
-//! notice the loss and register the new disk, which takes some seconds whatever the size of the data.
+//! A rebuild and a join, each in an idle cluster and under load.
 
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
-use starling_client::ControlClient;
+use anyhow::Context as _;
 use starling_load::{Distribution, Load, Measured, Operation, Pace, Workload};
 
-use super::step::{Meter, Step};
-use super::{QUIET, STEP_LIMIT};
-use crate::measure::{CLIENTS, WARM_UP};
-use crate::systems::{NODES, StarlingCluster, System as _};
+use super::commands::Commands;
+use super::records::Records;
+use super::step::{self, Step};
+use super::transfer::Kind;
+use super::{QUIET, STEP_LIMIT, default_settings};
+use crate::args::RunArgs;
+use crate::measure::{CLIENTS, DRAIN, WARM_UP, failures};
+use crate::page::Section;
+use crate::report::{grouped, markdown, number, ratio};
+use crate::systems::{Setup, StarlingCluster, System as _};
 use crate::usage::wait_until_idle;
 
-const WIPED: usize = NODES;
-const POLL: Duration = Duration::from_millis(25);
-const CALL_LIMIT: Duration = Duration::from_secs(30);
+const LATENCY_TITLES: [&str; 5] = ["request", "p99 before, ms", "p99 during, ms", "during ÷ before", "failed"];
 
-pub struct UnderLoad {
-    pub rebuild: Step,
-    /// For each operation, the p99 before and during the rebuild.
-    pub p99_micros: Vec<(Operation, f64, f64)>,
-    /// The requests that failed during the rebuild.
-    pub errors: u64,
+struct UnderLoad {
+    step: Step,
+    /// The rows of gets and puts in the table of latencies.
+    latencies: Vec<Vec<String>>,
 }
 
-pub async fn idle(cluster: &StarlingCluster, records: u64) -> anyhow::Result<Step> {
-    cluster.wipe(WIPED).await?;
-    let step = wait_until_rebuilt(cluster, "rebuild", records).await?;
-    check(cluster, records).await?;
+pub async fn measure(args: &RunArgs, data: &Path) -> anyhow::Result<Section> {
+    let records = Records::write(data, args.records, args.load.value_size as usize)?;
+    let idle = in_new_cluster(args, &records, data, idle).await?;
+    let busy = in_new_cluster(args, &records, data, under_load).await?;
+
+    let mut rates = vec![step::TITLES.into_iter().chain(["rate ÷ idle rate"]).map(str::to_owned).collect()];
+    let mut latencies = vec![LATENCY_TITLES.map(str::to_owned).to_vec()];
+    for (idle, busy) in idle.iter().zip(busy) {
+        for (step, condition) in [(idle, ", idle"), (&busy.step, ", under load")] {
+            let mut row = step.row();
+            row[0] += condition;
+            row.push(ratio(step.per_second() / idle.per_second()));
+            rates.push(row);
+        }
+        latencies.extend(busy.latencies);
+    }
+    let text = format!(
+        "A rebuild refills a wiped node with {} records. In a join, a fourth node receives its share of them. Each \
+         step runs once, with default settings. The load has {} ops/s, half gets and half puts.\n\n{}\n{}",
+        grouped(records.count),
+        grouped(args.rate.into()),
+        markdown(&rates),
+        markdown(&latencies),
+    );
+    Ok(Section { text, chart: None })
+}
+
+/// Measures a rebuild, and then a join. A join changes the cluster, so each condition needs a cluster of its own.
+async fn in_new_cluster<T>(
+    args: &RunArgs,
+    records: &Records,
+    data: &Path,
+    measure: impl AsyncFn(&StarlingCluster, Kind, &RunArgs) -> anyhow::Result<T>,
+) -> anyhow::Result<[T; 2]> {
+    let setup = Setup { spares: 1, ..default_settings() };
+    let cluster = StarlingCluster::start(setup, records.count, args.load.values()).await?;
+    let steps = async {
+        let commands = Commands { cluster: &cluster, records, data };
+        commands.import().await?;
+        commands.until_idle().await?;
+        let rebuild = measure(&cluster, Kind::Rebuild, args).await?;
+        wait_until_idle(&cluster.pids(), QUIET).await?;
+        Ok([rebuild, measure(&cluster, Kind::Join, args).await?])
+    };
+    steps.await.map_err(|error| cluster.with_logs(error))
+}
+
+async fn idle(cluster: &StarlingCluster, kind: Kind, args: &RunArgs) -> anyhow::Result<Step> {
+    let transfer = kind.begin(cluster, args.records).await?;
+    let step = transfer.finish().await?;
+    transfer.check().await?;
     Ok(step)
 }
 
-/// Measures gets and puts of all records at a fixed rate: first for the time `before`, then during a rebuild.
-pub async fn under_load(
-    cluster: &StarlingCluster,
-    records: u64,
-    per_second: f64,
-    before: Duration,
-) -> anyhow::Result<UnderLoad> {
-    wait_until_idle(&cluster.pids(), QUIET).await?;
+/// Measures gets and puts of all records at a fixed rate: first for a long run, then during the transfer.
+async fn under_load(cluster: &StarlingCluster, kind: Kind, args: &RunArgs) -> anyhow::Result<UnderLoad> {
+    eprintln!("starting a load of {} ops/s", args.rate);
     cluster.forget_contexts();
     let start = async |warm_up: Duration, duration: Duration| {
-        let (workload, pace) = (Workload::MIXED, Pace::Open { per_second });
-        let load = Load { workload, distribution: Distribution::Uniform, keys: records, pace, warm_up, duration };
-        anyhow::Ok(load.start(cluster.clients(CLIENTS).await?))
+        let (workload, pace) = (Workload::MIXED, Pace::Open { per_second: args.rate.into() });
+        let load = Load { workload, distribution: Distribution::Uniform, keys: args.records, pace, warm_up, duration };
+        anyhow::Ok(load.start_with_drain(cluster.clients(CLIENTS).await?, DRAIN))
     };
-    let before = start(WARM_UP, before).await?.finish().await?;
+    let before = start(WARM_UP, args.load.total_duration()).await?.finish().await?;
 
-    // The requests continue while the node is away, so that the rebuild does not begin in an idle cluster.
+    // The requests continue while the node starts, so that the transfer does not begin in an idle cluster.
     let meanwhile = start(Duration::ZERO, STEP_LIMIT).await?;
-    cluster.wipe(WIPED).await?;
+    let transfer = kind.begin(cluster, args.records).await?;
     drop(meanwhile);
     let running = start(Duration::ZERO, STEP_LIMIT).await?;
-    let rebuild = wait_until_rebuilt(cluster, "rebuild under load", records).await?;
+    let step = transfer.finish().await?;
     running.stop();
     let during = running.finish().await?;
-    check(cluster, records).await?;
+    eprintln!("{} requests failed during the {}", failures(&during), kind.name());
+    transfer.check().await?;
 
-    let mut p99_micros = Vec::new();
-    for operation in [Operation::Get, Operation::Put] {
-        p99_micros.push((operation, p99(&before, operation)?, p99(&during, operation)?));
-    }
-    Ok(UnderLoad { rebuild, p99_micros, errors: during.errors.values().map(|error| error.count).sum() })
+    let row = |operation| latency_row(kind, operation, &before, &during);
+    Ok(UnderLoad { step, latencies: vec![row(Operation::Get)?, row(Operation::Put)?] })
 }
 
-async fn wait_until_rebuilt(cluster: &StarlingCluster, name: &'static str, records: u64) -> anyhow::Result<Step> {
-    let (meter, deadline) = (Meter::of_nodes(cluster.pids())?, Instant::now() + STEP_LIMIT);
-    let control = ControlClient::connect(&cluster.addresses[WIPED - 1]).await?;
-    loop {
-        let left = control.rebuild_progress(CALL_LIMIT).await?.partitions;
-        if left == 0 {
-            return meter.stop(name, records);
-        }
-        ensure!(Instant::now() < deadline, "the rebuild has not ended: {left} partitions are left");
-        tokio::time::sleep(POLL).await;
-    }
+fn latency_row(
+    kind: Kind,
+    operation: Operation,
+    before: &Measured<()>,
+    during: &Measured<()>,
+) -> anyhow::Result<Vec<String>> {
+    let (label, failed) = (format!("{}, {}", operation.name(), kind.name()), during.operations[&operation].errors);
+    let (before, during) = (p99_millis(before, operation)?, p99_millis(during, operation)?);
+    eprintln!("{label}: p99 {} ms before, {} ms during", number(before), number(during));
+    Ok(vec![label, number(before), number(during), ratio(during / before), grouped(failed)])
 }
 
-async fn check(cluster: &StarlingCluster, records: u64) -> anyhow::Result<()> {
-    let stored = cluster.count_records(WIPED).await?;
-    ensure!(stored == records, "the rebuilt node holds {stored} of {records} records");
-    Ok(())
-}
-
-fn p99(measured: &Measured<()>, operation: Operation) -> anyhow::Result<f64> {
+fn p99_millis(measured: &Measured<()>, operation: Operation) -> anyhow::Result<f64> {
     let succeeded = measured.operations.get(&operation).filter(|measurement| !measurement.micros.is_empty());
     let succeeded = succeeded.with_context(|| format!("no {} of the load has succeeded", operation.name()))?;
-    Ok(succeeded.micros.value_at_quantile(0.99) as f64)
+    Ok(succeeded.micros.value_at_quantile(0.99) as f64 / 1e3)
 }

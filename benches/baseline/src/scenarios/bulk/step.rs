@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::report::{markdown, number};
 use crate::usage::{Usage, written_bytes};
 
-const TITLES: [&str; 3] = ["step", "records/s", "CPU, µs"];
+pub const TITLES: [&str; 3] = ["step", "records/s", "CPU, µs"];
 
 pub struct Step {
     name: &'static str,
@@ -46,7 +46,7 @@ impl Step {
         self.records as f64 / self.elapsed.as_secs_f64()
     }
 
-    fn row(&self) -> Vec<String> {
+    pub fn row(&self) -> Vec<String> {
         vec![self.name.to_owned(), number(self.per_second()), number(self.cpu_micros as f64 / self.records as f64)]
     }
 }

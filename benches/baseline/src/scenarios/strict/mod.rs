@@ -8,19 +8,18 @@ use std::path::Path;
 use anyhow::ensure;
 
 use self::requests::{HOT_KEY, Request, Requests};
-use super::peers::note;
 use crate::args::LoadArgs;
 use crate::measure::{CLIENTS, Case, ready};
 use crate::page::Section;
 use crate::samples::{self, CPU, P99, RATE, Sample};
-use crate::systems::{Etcd, Name, StarlingCluster, System};
+use crate::systems::{Etcd, Peer as _, StarlingCluster, System};
 
 const REQUESTS: [(Request, &str); 3] =
     [(Request::Read, "linearizable"), (Request::Replace, "compare-and-set"), (Request::Hot, "hot key")];
 
 pub async fn measure(args: &LoadArgs, data: &Path) -> anyhow::Result<Section> {
     if Etcd::version().is_none() {
-        return Ok(Section { text: note(Name::Etcd, None), chart: None });
+        return Ok(Section { text: Etcd::note(), chart: None });
     }
     let rates = samples::table(&[RATE, P99, CPU], &measure_rates(args, data).await?);
     let pauses = pause::measure(args, data).await?;

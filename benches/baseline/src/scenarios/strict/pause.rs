@@ -3,16 +3,17 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use futures::future::try_join_all;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use starling_load::Store;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::args::LoadArgs;
 use crate::measure::CLIENTS;
+use crate::process::send_signal;
 use crate::report::{markdown, number};
-use crate::systems::{Etcd, NODES, StarlingCluster, System as _};
+use crate::systems::{Etcd, NODES, Peer as _, StarlingCluster, System as _};
 
 const FAULTS: [(&str, Signal); 2] = [("`kill -9`", Signal::KILL), ("SIGSTOP", Signal::STOP)];
 const BEFORE_FAULT: Duration = Duration::from_secs(1);
@@ -20,8 +21,6 @@ const AFTER_FAULT: Duration = Duration::from_secs(5);
 /// The time between two writes of a client. The load is light, so that a pause is not a wait for the CPU.
 const INTERVAL: Duration = Duration::from_millis(50);
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
-/// etcd never answers a write that a follower has forwarded to the failed leader, so its clients retry after this time.
-const ETCD_PATIENCE: Duration = Duration::from_millis(100);
 /// A longer pause ends the benchmark with an error.
 const PAUSE_LIMIT: Duration = Duration::from_secs(30);
 
@@ -55,16 +54,15 @@ async fn starling_trial(node: usize, signal: Signal, args: &LoadArgs) -> anyhow:
 async fn etcd_trial(signal: Signal, args: &LoadArgs, dir: &Path) -> anyhow::Result<f64> {
     let etcd = Etcd::start(dir, args.values()).await?;
     let clients = etcd.followers().await?.into_iter().cycle().take(CLIENTS).collect();
-    longest_pause(clients, ETCD_PATIENCE, etcd.leader_pid(), signal).await
+    longest_pause(clients, Etcd::PATIENCE, etcd.leader_pid(), signal).await
 }
 
 /// Returns milliseconds. Each client has its own key, so the keys of healthy nodes cannot hide a pause.
 async fn longest_pause(clients: Vec<impl Store>, patience: Duration, pid: u32, signal: Signal) -> anyhow::Result<f64> {
-    let pid = Pid::from_raw(pid.try_into()?).context("a process has no id")?;
     let fault_at = Instant::now() + BEFORE_FAULT;
     let fault = async {
         sleep_until(fault_at).await;
-        anyhow::Ok(kill_process(pid, signal)?)
+        send_signal(pid, signal)
     };
     let writers = try_join_all((0..).zip(clients).map(|(key, client)| slowest_write(client, key, patience, fault_at)));
     let (pauses, ()) = tokio::try_join!(writers, fault)?;

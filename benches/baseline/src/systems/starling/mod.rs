@@ -1,21 +1,30 @@
 //! Nodes of `starling-node`, with default quorums: two of three replicas.
 
+mod contexts;
+mod faults;
+mod http;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, ensure};
-use starling_client::{Bucket, Context, ControlClient};
+use starling_client::{Bucket, ControlClient};
 use starling_core::name::BucketName;
 use starling_core::quorum::{Level, ReplicaCount};
 use starling_core::settings::AnySetting;
 use starling_core::token::{Partition, PartitionCount};
 use starling_load::{Store, StoreError, Values};
-use starling_local::{EphemeralCluster, Launch, NodeState, Ports, Shape};
-use starling_proto::control::{Init, InjectedFaults, NodeStanding, SettingsChange};
+use starling_local::{EphemeralCluster, Launch, Ports, Shape};
+use starling_proto::control::{Init, NodeStanding, SettingsChange};
 use starling_recorder::retry_until;
 
+use self::contexts::{Contexts, LastWrite};
+use self::faults::ClientNetwork;
+pub use self::faults::{Fault, SLOW_SYNC};
+pub use self::http::OverHttp;
 use crate::systems::{NODES, Name, System, failed, found, key_name};
 
 /// The bucket of all keys.
@@ -30,45 +39,38 @@ const VERIFY_LIMIT: Duration = Duration::from_secs(120);
 /// The number of lines of each node's log that an error shows.
 const LOG_LINES: usize = 10;
 
-/// The sync time of a slow disk: about a hundred times that of an SSD.
-pub const SLOW_SYNC: Duration = Duration::from_millis(25);
-
 /// How the cluster is set up. All other node settings keep their defaults.
 #[derive(Clone, Copy)]
 pub struct Setup<'a> {
     /// The node binary. `None` means the `starling-node` beside this binary.
     pub program: Option<&'a Path>,
     pub nodes: usize,
-    /// `None` keeps the default of a node, here and in the next field.
+    /// Further nodes, which have ports but are not started.
+    pub spares: usize,
+    /// `None` keeps the default of a node.
     pub cache_bytes: Option<usize>,
-    pub memory_limit: Option<u64>,
     pub takes_faults: bool,
 }
 
 impl Default for Setup<'_> {
     fn default() -> Self {
-        Setup { program: None, nodes: NODES, cache_bytes: Some(CACHE_BYTES), memory_limit: None, takes_faults: false }
+        Setup { program: None, nodes: NODES, spares: 0, cache_bytes: Some(CACHE_BYTES), takes_faults: false }
     }
-}
-
-/// What happens to the first node.
-#[derive(Clone, Copy)]
-pub enum Fault {
-    Pause,
-    /// A slow disk. The fault expires after ten seconds unless it is injected again.
-    SlowDisk,
 }
 
 pub struct StarlingCluster {
     /// Kills the nodes and removes their data on drop.
     nodes: Mutex<EphemeralCluster>,
+    /// The addresses of the nodes, without the spares.
     pub addresses: Vec<String>,
     /// A node that has died keeps its entry, so that its measurement fails.
     pids: Mutex<Vec<u32>>,
     /// The read quorum of the gets of new clients.
     pub r: Level,
     pub bucket: Bucket,
+    network: Arc<ClientNetwork>,
     contexts: Arc<Contexts>,
+    issued: Arc<AtomicU64>,
     values: Values,
 }
 
@@ -76,42 +78,33 @@ pub struct Client {
     r: Level,
     pub bucket: Bucket,
     contexts: Arc<Contexts>,
+    issued: Arc<AtomicU64>,
     values: Values,
-}
-
-/// The context of the last write of each key. All clients share the contexts, because a different client may write the
-/// key in the next run.
-struct Contexts(Vec<Mutex<LastWrite>>);
-
-#[derive(Default)]
-enum LastWrite {
-    #[default]
-    None,
-    Known(Context),
-    /// The last write is still running, has failed, has left siblings, or was not made by these clients.
-    Unknown,
 }
 
 impl StarlingCluster {
     pub async fn start(setup: Setup<'_>, keys: u64, values: Values) -> anyhow::Result<StarlingCluster> {
         let mut args = vec![format!("--chaos={}", setup.takes_faults)];
         args.extend(setup.cache_bytes.map(|bytes| format!("--block-cache={bytes}B")));
-        args.extend(setup.memory_limit.map(|bytes| format!("--memory-limit={bytes}B")));
         let shape = Shape {
-            nodes: setup.nodes,
+            nodes: setup.nodes + setup.spares,
             zones: setup.nodes,
             ports: Ports::Free,
             launch: Launch { binary: setup.program.map(Path::to_owned), args, ..Launch::default() },
         };
         let mut nodes = EphemeralCluster::create(shape)?;
-        nodes.start_all()?;
-        let addresses: Vec<String> = nodes.view().addresses().iter().map(ToString::to_string).collect();
+        let pids = Mutex::new((1..=setup.nodes).map(|node| nodes.start(node)).collect::<Result<_, _>>()?);
+        let addresses: Vec<String> = nodes.view().addresses()[..setup.nodes].iter().map(ToString::to_string).collect();
         let formed = form_cluster(&addresses).await;
         formed.with_context(|| format!("the logs of the nodes are kept in {}", nodes.keep().display()))?;
-        let pids = Mutex::new(nodes.status()?.into_iter().filter_map(|node| pid_of(node.state)).collect());
-        let bucket = starling_client::Client::connect(addresses.clone()).await?.bucket(BUCKET)?;
-        let contexts = Arc::new(Contexts((0..keys).map(|_| Mutex::default()).collect()));
-        Ok(StarlingCluster { nodes: Mutex::new(nodes), addresses, pids, r: Level::Default, bucket, contexts, values })
+        let network = Arc::new(ClientNetwork::new(addresses[0].clone()));
+        let mut client = starling_client::Client::builder(addresses.clone());
+        if setup.takes_faults {
+            client = client.network(network.clone());
+        }
+        let bucket = client.connect().await?.bucket(BUCKET)?;
+        let (nodes, contexts, issued) = (Mutex::new(nodes), Arc::new(Contexts::new(keys)), Arc::default());
+        Ok(StarlingCluster { nodes, addresses, pids, r: Level::Default, bucket, network, contexts, issued, values })
     }
 
     /// Starts three nodes whose clients use a strict bucket.
@@ -128,7 +121,24 @@ impl StarlingCluster {
 
     /// Makes the next put of each key read the key first. Call this after another program has written the keys.
     pub fn forget_contexts(&self) {
-        (0..self.contexts.0.len() as u64).for_each(|key| *self.contexts.of(key) = LastWrite::Unknown);
+        self.contexts.forget_all();
+    }
+
+    /// The gets and puts that all clients have passed to the client library.
+    pub fn issued_requests(&self) -> u64 {
+        self.issued.load(Ordering::Relaxed)
+    }
+
+    /// The address of a node or of a spare. Nodes are numbered from 1.
+    pub fn address(&self, node: usize) -> String {
+        self.nodes().view().addresses()[node - 1].to_string()
+    }
+
+    /// Starts the next spare. Returns when all nodes see it.
+    pub async fn start_spare(&self, node: usize) -> anyhow::Result<()> {
+        let pid = self.nodes().start(node)?;
+        self.pids.lock().unwrap_or_else(PoisonError::into_inner).push(pid);
+        wait_for_gossip(&(1..=node).map(|node| self.address(node)).collect::<Vec<_>>()).await
     }
 
     /// Turns on the feed of the bucket. Returns when all nodes have the setting.
@@ -156,7 +166,7 @@ impl StarlingCluster {
 
     /// Reads all records on the disk of one node, as `starling node verify` does. Fails if any record has a flaw.
     pub async fn count_records(&self, node: usize) -> anyhow::Result<u64> {
-        let control = ControlClient::connect(&self.addresses[node - 1]).await?;
+        let control = ControlClient::connect(&self.address(node)).await?;
         let (mut records, mut next) = (0, Some(Partition(0)));
         while let Some(from) = next {
             let page = control.verify(from, VERIFY_LIMIT).await?;
@@ -170,41 +180,11 @@ impl StarlingCluster {
     pub fn with_logs(&self, error: anyhow::Error) -> anyhow::Error {
         let tail =
             |node| format!("--- n{node}\n{}", self.nodes().log_tail(node, LOG_LINES).unwrap_or_default().join("\n"));
-        anyhow!("{error:#}\n{}", (1..=self.addresses.len()).map(tail).collect::<Vec<_>>().join("\n"))
-    }
-
-    pub async fn inject(&self, fault: Fault) -> anyhow::Result<()> {
-        match fault {
-            Fault::Pause => Ok(self.nodes().pause(1)?),
-            Fault::SlowDisk => self.delay_syncs(SLOW_SYNC).await,
-        }
-    }
-
-    /// Returns when all nodes are connected again.
-    pub async fn heal(&self, fault: Fault) -> anyhow::Result<()> {
-        match fault {
-            Fault::Pause => self.nodes().resume(1)?,
-            Fault::SlowDisk => self.delay_syncs(Duration::ZERO).await?,
-        }
-        wait_for_gossip(&self.addresses).await?;
-        wait_until_serving(&self.addresses).await
-    }
-
-    async fn delay_syncs(&self, slow_disk: Duration) -> anyhow::Result<()> {
-        let faults = InjectedFaults { slow_disk, ..InjectedFaults::default() };
-        ControlClient::connect(&self.addresses[0]).await?.inject_faults(Some(faults), CALL_LIMIT).await?;
-        Ok(())
+        anyhow!("{error:#}\n{}", (1..=self.pids().len()).map(tail).collect::<Vec<_>>().join("\n"))
     }
 
     fn nodes(&self) -> MutexGuard<'_, EphemeralCluster> {
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-fn pid_of(state: NodeState) -> Option<u32> {
-    match state {
-        NodeState::Running { pid } | NodeState::Paused { pid } => Some(pid),
-        NodeState::Stopped | NodeState::Died { .. } => None,
     }
 }
 
@@ -273,15 +253,18 @@ impl System for StarlingCluster {
             r: self.r,
             bucket: self.bucket.clone(),
             contexts: Arc::clone(&self.contexts),
+            issued: Arc::clone(&self.issued),
             values: self.values.clone(),
         };
         Ok((0..count).map(|_| client()).collect())
     }
 }
 
-impl Contexts {
-    fn of(&self, key: u64) -> MutexGuard<'_, LastWrite> {
-        self.0[key as usize].lock().unwrap_or_else(PoisonError::into_inner)
+impl Client {
+    /// Counts a request, and returns the bucket for it.
+    fn issue(&self) -> &Bucket {
+        self.issued.fetch_add(1, Ordering::Relaxed);
+        &self.bucket
     }
 }
 
@@ -289,19 +272,18 @@ impl Store for Client {
     type ErrorKind = ();
 
     async fn get(&mut self, key: u64) -> Result<(), StoreError<()>> {
-        let read = self.bucket.get(key_name(key)).r(self.r).await.map_err(failed)?;
+        let read = self.issue().get(key_name(key)).r(self.r).await.map_err(failed)?;
         found(key, read.values().next())
     }
 
     async fn put(&mut self, key: u64) -> Result<(), StoreError<()>> {
-        let last = std::mem::replace(&mut *self.contexts.of(key), LastWrite::Unknown);
-        let context = match last {
+        let context = match self.contexts.begin_write(key) {
             LastWrite::None => None,
             LastWrite::Known(context) => Some(context),
-            LastWrite::Unknown => self.bucket.get(key_name(key)).await.map_err(failed)?.context(),
+            LastWrite::Unknown => self.issue().get(key_name(key)).await.map_err(failed)?.context(),
         };
-        let stored = self.bucket.put(key_name(key), self.values.random()).context(context).await.map_err(failed)?;
-        *self.contexts.of(key) = stored.context().map_or(LastWrite::Unknown, LastWrite::Known);
+        let stored = self.issue().put(key_name(key), self.values.random()).context(context).await.map_err(failed)?;
+        self.contexts.end_write(key, stored.context());
         Ok(())
     }
 }

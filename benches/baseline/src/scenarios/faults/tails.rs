@@ -1,0 +1,87 @@
+//! The tail latencies of trials, as a table and as a chart.
+
+use std::fmt;
+
+use starling_load::Operation;
+
+use crate::chart::{self, Bar, Chart};
+use crate::measure::Run;
+use crate::report::{grouped, number, ratio};
+
+pub const LEGEND: &str = "Latencies are in ms. The *ratio* divides the p99.9 by etcd's at the same rate, for gets or \
+                          for puts, whichever gives more.";
+const TITLES: [&str; 9] =
+    ["trial", "get p99", "get p99.9", "get max", "put p99", "put p99.9", "put max", "failed", "ratio"];
+
+pub struct Trial {
+    pub label: String,
+    pub gets: Tail,
+    pub puts: Tail,
+}
+
+/// The latencies of the successful requests, in milliseconds.
+pub struct Tail {
+    pub p99: f64,
+    pub p999: f64,
+    pub max: f64,
+    pub failed: u64,
+}
+
+impl Tail {
+    pub fn of_run(run: &Run) -> Tail {
+        Tail { p99: run.p99_micros / 1e3, p999: run.p999_micros / 1e3, max: run.max_micros / 1e3, failed: run.errors }
+    }
+
+    /// None if no request has succeeded.
+    pub fn of_latencies(mut millis: Vec<f64>, failed: u64) -> Option<Tail> {
+        millis.sort_unstable_by(f64::total_cmp);
+        let max = *millis.last()?;
+        let at = |thousandths: usize| millis[(millis.len() * thousandths).div_ceil(1000) - 1];
+        Some(Tail { p99: at(990), p999: at(999), max, failed })
+    }
+
+    fn cells(&self) -> [String; 3] {
+        [self.p99, self.p999, self.max].map(number)
+    }
+}
+
+/// The titles, a row for each trial, and etcd's row.
+pub fn rows(trials: &[Trial], etcd: Option<&Trial>) -> Vec<Vec<String>> {
+    let row = |Trial { label, gets, puts }: &Trial| {
+        let of_etcd = etcd.map(|etcd| f64::max(gets.p999 / etcd.gets.p999, puts.p999 / etcd.puts.p999));
+        let last = [grouped(gets.failed + puts.failed), ratio(of_etcd)];
+        [label.clone()].into_iter().chain(gets.cells()).chain(puts.cells()).chain(last).collect()
+    };
+    [TITLES.map(str::to_owned).to_vec()].into_iter().chain(trials.iter().chain(etcd).map(row)).collect()
+}
+
+pub fn chart<'a>(trials: impl Iterator<Item = &'a Trial>) -> Chart {
+    let bar = |trial: &Trial| Bar { label: trial.label.clone(), operation: Operation::Put, value: trial.puts.p999 };
+    chart::bars("p99.9 latency of puts in ms (lower is better)", &trials.map(bar).collect::<Vec<_>>())
+}
+
+impl fmt::Display for Trial {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:  get {};  put {}", self.label, self.gets, self.puts)
+    }
+}
+
+impl fmt::Display for Tail {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [p99, p999, max] = self.cells();
+        write!(f, "p99 {p99} ms, p99.9 {p999} ms, max {max} ms, {} failed", self.failed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_ratio_is_that_of_the_operation_that_compares_worse() {
+        let tail = |step: f64| Tail::of_latencies((1..=1000).map(|n| f64::from(n) * step).collect(), 1).unwrap();
+        let trial = |gets, puts| Trial { label: "a".to_owned(), gets: tail(gets), puts: tail(puts) };
+        let rows = rows(&[trial(1.0, 2.0)], Some(&trial(10.0, 100.0)));
+        assert_eq!(rows[1], ["a", "990", "999", "1,000", "1,980", "1,998", "2,000", "2", "0.100"]);
+    }
+}

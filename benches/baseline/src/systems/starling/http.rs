@@ -1,0 +1,156 @@
+//! Plain HTTP/1.1 requests to the nodes, without retries or failover.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper::header::HOST;
+use hyper::http::request::Builder;
+use hyper::{Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use starling_client::{Context, ControlClient};
+use starling_load::{Store, StoreError, Values};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::contexts::{Contexts, LastWrite};
+use super::{BUCKET, CALL_LIMIT, StarlingCluster};
+use crate::systems::{Name, System, failed, key_name};
+
+const CONTEXT: &str = "x-riak-vclock";
+const MAX_REPLY_BYTES: usize = 64 << 20;
+/// This is longer than a node's own timeout, so that the node reports why a request has failed.
+const REQUEST_LIMIT: Duration = Duration::from_secs(10);
+
+/// The cluster, through all nodes except the first, which takes the faults. Each client stays with one node.
+pub struct OverHttp<'a>(pub &'a StarlingCluster);
+
+pub struct Client {
+    connection: Connection,
+    contexts: Arc<Contexts>,
+    values: Values,
+}
+
+struct Connection {
+    address: SocketAddr,
+    /// A connection is reused only after a complete exchange.
+    sender: Option<SendRequest<Full<Bytes>>>,
+}
+
+impl StarlingCluster {
+    pub async fn http_addresses(&self) -> anyhow::Result<Vec<SocketAddr>> {
+        let mut addresses = Vec::new();
+        for node in &self.addresses {
+            let address = ControlClient::connect(node).await?.http_address(CALL_LIMIT).await?;
+            addresses.push(address.with_context(|| format!("{node} does not serve HTTP"))?);
+        }
+        Ok(addresses)
+    }
+
+    /// The Prometheus metrics of all nodes, one node after another.
+    pub async fn metrics(&self) -> anyhow::Result<String> {
+        let mut text = String::new();
+        for address in self.http_addresses().await? {
+            let reply = Connection { address, sender: None }.call(Request::get("/metrics"), Bytes::new()).await?;
+            text += std::str::from_utf8(reply.body())?;
+        }
+        Ok(text)
+    }
+}
+
+impl System for OverHttp<'_> {
+    const NAME: Name = Name::Starling;
+    type Client = Client;
+
+    fn pids(&self) -> Vec<u32> {
+        self.0.pids()
+    }
+
+    async fn clients(&self, count: usize) -> anyhow::Result<Vec<Client>> {
+        let client = |address| Client {
+            connection: Connection { address, sender: None },
+            contexts: Arc::clone(&self.0.contexts),
+            values: self.0.values.clone(),
+        };
+        Ok(self.0.http_addresses().await?.into_iter().skip(1).cycle().take(count).map(client).collect())
+    }
+}
+
+impl Store for Client {
+    type ErrorKind = ();
+
+    async fn get(&mut self, key: u64) -> Result<(), StoreError<()>> {
+        self.read(key).await.map(drop).map_err(failed)
+    }
+
+    async fn put(&mut self, key: u64) -> Result<(), StoreError<()>> {
+        self.write(key).await.map_err(failed)
+    }
+}
+
+impl Client {
+    async fn read(&mut self, key: u64) -> anyhow::Result<Option<Context>> {
+        context_of(&self.connection.call(Request::get(path_of(key)), Bytes::new()).await?)
+    }
+
+    async fn write(&mut self, key: u64) -> anyhow::Result<()> {
+        let context = match self.contexts.begin_write(key) {
+            LastWrite::None => None,
+            LastWrite::Known(context) => Some(context),
+            LastWrite::Unknown => self.read(key).await?,
+        };
+        let mut request = Request::put(path_of(key));
+        if let Some(context) = context {
+            request = request.header(CONTEXT, STANDARD.encode(context.as_bytes()));
+        }
+        let reply = self.connection.call(request, self.values.random()).await?;
+        self.contexts.end_write(key, context_of(&reply)?);
+        Ok(())
+    }
+}
+
+fn path_of(key: u64) -> String {
+    format!("/buckets/{BUCKET}/keys/{}", String::from_utf8_lossy(&key_name(key)))
+}
+
+fn context_of(reply: &Response<Bytes>) -> anyhow::Result<Option<Context>> {
+    reply.headers().get(CONTEXT).map(|header| Ok(Context::from_bytes(STANDARD.decode(header)?))).transpose()
+}
+
+impl Connection {
+    async fn call(&mut self, request: Builder, body: Bytes) -> anyhow::Result<Response<Bytes>> {
+        let request = request.header(HOST, self.address.to_string()).body(Full::new(body))?;
+        let reply = timeout(REQUEST_LIMIT, self.exchange(request)).await??;
+        let status = reply.status();
+        let has_siblings = status == StatusCode::MULTIPLE_CHOICES;
+        ensure!(status.is_success() || has_siblings, "{status}: {}", String::from_utf8_lossy(reply.body()).trim_end());
+        Ok(reply)
+    }
+
+    async fn exchange(&mut self, request: Request<Full<Bytes>>) -> anyhow::Result<Response<Bytes>> {
+        let mut sender = match self.sender.take() {
+            Some(sender) => sender,
+            None => connect(self.address).await?,
+        };
+        sender.ready().await?;
+        let (head, body) = sender.send_request(request).await?.into_parts();
+        let body = Limited::new(body, MAX_REPLY_BYTES).collect().await.map_err(std::io::Error::other)?;
+        self.sender = Some(sender);
+        Ok(Response::from_parts(head, body.to_bytes()))
+    }
+}
+
+async fn connect(address: SocketAddr) -> anyhow::Result<SendRequest<Full<Bytes>>> {
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    // The task ends when the sender is dropped.
+    tokio::spawn(connection);
+    Ok(sender)
+}
