@@ -57,7 +57,9 @@ impl ClientBuilder {
     /// of a request, and does not count the time in which a large value is being transferred. With a short patience, more writes
     /// end with an unknown outcome.
     ///
-    /// A single request for a strict key also goes to a second node after 2/15 of the patience, or later if answers are slow.
+    /// A single get, or an unconditional write of a plain key, also goes to a second node when the first node has answered
+    /// nothing for 1/25 of the patience. A single request for a strict key does so after 2/15 of the patience. Both delays
+    /// grow if answers are slow.
     pub fn patience(self, patience: Duration) -> ClientBuilder {
         ClientBuilder { patience, ..self }
     }

@@ -190,6 +190,7 @@ impl Client {
             deadline: deadline_in(timeout),
             patience: self.patience,
             waits_for_regions: false,
+            movable_bytes: None,
             trace: self.trace.unwrap_or_else(Trace::random),
         }
     }

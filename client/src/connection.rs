@@ -48,6 +48,10 @@ impl OpenConnection {
         self.liveness.heard_since(then)
     }
 
+    pub fn has_transferred_within(&self, time: Duration) -> bool {
+        self.liveness.has_transferred_within(time)
+    }
+
     /// Waits for an answer until `until`. Time that the connection spends transferring long messages extends the wait,
     /// up to `deadline`, so that a slow link is not mistaken for a silent node.
     ///

@@ -168,7 +168,8 @@ impl Get {
     async fn send_alone(self) -> Result<Fetched, Error> {
         let timeout = self.timeout;
         let (client, get) = self.into_request()?;
-        let context = client.request(Target::Key(get.key.clone()), Access::Read, timeout);
+        let mut context = client.request(Target::Key(get.key.clone()), Access::Read, timeout);
+        context.movable_bytes = Some(0);
         let is_strict = get.key.bucket().properties().uses_paxos();
         let call = move |node: Connection, context| {
             let get = get.clone();

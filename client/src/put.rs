@@ -161,12 +161,14 @@ impl PendingWrite {
         if put.key.bucket().properties().dates_requests() && put.request_id.date().is_some() {
             return Box::pin(send_strict(client, put, timeout)).await;
         }
-        let (context, request) = (client.write_request(target_of(&put), &put, timeout), put.request_id);
-        let call = move |node: Connection, context| {
-            let put = put.clone();
+        let (mut context, request) = (client.write_request(target_of(&put), &put, timeout), put.request_id);
+        context.movable_bytes = put.is_movable().then(|| put.value.size());
+        let call = move |node: Connection, context, uncertain: u32| {
+            let mut put = put.clone();
+            put.options.is_retry = uncertain > 0;
             async move { node.put(context, put).await }
         };
-        Ok(Stored::new(client.router.call(&context, call).await?, request))
+        Ok(Stored::new(client.router.call_with_uncertain(&context, call).await?, request))
     }
 
     async fn send_through(self, batcher: Batcher) -> Result<Stored, Error> {

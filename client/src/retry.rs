@@ -232,6 +232,11 @@ impl Retry {
         self.uncertain
     }
 
+    /// The nodes that this round has not tried yet, the best one first.
+    pub fn untried(&self) -> impl Iterator<Item = &String> {
+        self.round.waiting.iter().filter(|_| !fault::is_on(Fault::NeverRetry))
+    }
+
     /// Takes the next node of this round, for an attempt beside the current one.
     pub fn take_next_node(&mut self) -> Option<String> {
         self.round.waiting.pop_front().filter(|_| !fault::is_on(Fault::NeverRetry))

@@ -3,6 +3,7 @@
 //! A request for a key goes to the primaries of the key in the order of its preference list, then to its fallbacks.
 //! Other requests go to any member. Nodes that failed are tried last until they answer again (`avoided.rs`,
 //! `recovery.rs`), and writes pass over a node that is much slower than the others (`slow_nodes.rs`).
+//! Requests that are safe to repeat leave a silent node early (`silent_nodes.rs`).
 //! `retry.rs` decides when another node is tried and when the request fails; `refresh.rs` keeps the map
 //! of the cluster up to date. `bulk/` does the same for many requests in one call, and `hedge.rs` for strict keys.
 //! While the members cannot be reached, requests go to the seeds (`seeds.rs`).
@@ -20,6 +21,7 @@ mod hedge;
 mod recovery;
 mod refresh;
 mod seeds;
+mod silent_nodes;
 mod slow_nodes;
 
 use std::pin::pin;
@@ -48,6 +50,7 @@ use crate::first_answer::first_answer;
 use crate::retry::{Access, Retry, RetryBudget, Step};
 use crate::router::avoided::AvoidedNodes;
 use crate::router::hedge::Latency;
+use crate::router::silent_nodes::SilentNodes;
 use crate::router::slow_nodes::SlowNodes;
 
 /// The nodes that can serve a request.
@@ -71,6 +74,8 @@ pub(crate) struct RequestContext {
     /// The node holds its answer back while other regions lack the write. Each call then ends with its attempt, so that the
     /// node reports the missing regions before it counts as silent.
     pub waits_for_regions: bool,
+    /// The size of the request's value, if the request may move away from a silent node before its patience ends.
+    pub movable_bytes: Option<usize>,
     /// All nodes log the request under this id.
     pub trace: Trace,
 }
@@ -99,6 +104,7 @@ pub(crate) struct Router {
     pool: ConnectionPool,
     avoided: Mutex<AvoidedNodes>,
     slow_coordinators: Mutex<SlowNodes>,
+    silent: Mutex<SilentNodes>,
     strict_latency: Mutex<Latency>,
     budget: Mutex<RetryBudget>,
     /// When a node was last asked for a newer layout.
@@ -147,6 +153,7 @@ impl Router {
             pool,
             avoided: Mutex::default(),
             slow_coordinators: Mutex::default(),
+            silent: Mutex::default(),
             strict_latency: Mutex::default(),
             budget: Mutex::new(RetryBudget::new()),
             layout_checked: Mutex::new(Instant::now()),
@@ -215,15 +222,26 @@ impl Router {
     {
         lock(&self.budget).deposit();
         let mut retry = Retry::new(request.access, request.deadline, request.patience);
-        retry.begin_round(self.candidates(&request.target));
+        let mut candidates = self.candidates(&request.target);
+        if request.movable_bytes.is_some() {
+            lock(&self.silent).move_last(&mut candidates, request.access, Instant::now());
+        }
+        retry.begin_round(candidates);
         loop {
             let step = retry.next(Instant::now(), rand::random_range(0.5..1.5), &mut lock(&self.budget));
             match step {
                 Step::Try { address, live_since, until } => {
                     let uncertain = retry.uncertain();
-                    let call = |node, context| call(node, context, uncertain);
-                    match self.attempt(request, &address, live_since, until, &call).await {
-                        Ok(answer) => return Ok(Reply { answer, via: address, uncertain }),
+                    let (address, result) = match request.movable_bytes.filter(|_| uncertain == 0) {
+                        Some(bytes) => self.attempt_or_move(request, bytes, address, until, &mut retry, &call).await,
+                        None => {
+                            let call = |node, context| call(node, context, uncertain);
+                            let result = self.attempt(request, &address, live_since, until, &call).await;
+                            (address, result)
+                        }
+                    };
+                    match result {
+                        Ok(answer) => return Ok(Reply { answer, via: address, uncertain: retry.uncertain() }),
                         Err(error) => self.note_failure(&mut retry, &request.target, address, error),
                     }
                 }

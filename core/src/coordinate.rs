@@ -40,6 +40,8 @@ pub struct Mutation {
     pub typed: Option<Box<TypedWrite>>,
     /// The highest limits that a bucket can have apply, instead of the bucket's own limits.
     pub exceeds_limits: bool,
+    /// Another attempt of the write may still be under way, so a plain key keeps a receipt (R38).
+    pub is_retry: bool,
     /// The time of the write, according to [`crate::expiry::ExpiryTime`].
     pub wall: Hlc,
     /// A random id for the new history, if one has to begin.
@@ -111,8 +113,11 @@ pub fn coordinate(
     let (dot, next_counter) = minter.mint(*own_counter, write.fresh_birth);
     let (stamp, value_hash) = (next_stamp(object, &write), write.value.hash());
     let sibling = Sibling { dot, stamp, request: write.request, value_hash, value: write.value };
-    let mut after = object.clone();
+    let (mut after, trace) = (object.clone(), sibling.trace());
     after.supersede(&write.kind.superseded(object, write.seen), sibling);
+    if write.is_retry {
+        after.add_receipt(trace);
+    }
     check_limits(object, &after, limits)?;
     if fault::is_on(Fault::ExpireByWriting) {
         after.forget_expired(write.wall.wall());

@@ -233,6 +233,8 @@ faults! {
     DrainBeforeShipped = "drain-before-shipped",
     /// R33: a first offer withholds a due tombstone from a region that holds nothing.
     WithholdDueTombstone = "withhold-due-tombstone",
+    /// R38: a key forgets a retried write as soon as any other write.
+    ForgetRetries = "forget-retries",
 }
 
 impl fmt::Display for Fault {

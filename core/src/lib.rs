@@ -73,6 +73,7 @@ pub mod ring;
 pub mod rollback;
 pub mod secret;
 pub mod settings;
+pub mod silence;
 pub mod strict;
 pub mod token;
 pub mod tombstone_gc;

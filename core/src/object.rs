@@ -68,7 +68,7 @@ impl Sibling {
         self.is_tombstone() || self.value.until() == Some(Value::NEVER_LIVE)
     }
 
-    fn trace(&self) -> RequestTrace {
+    pub(crate) fn trace(&self) -> RequestTrace {
         RequestTrace { stamp: self.stamp, request: self.request, value_hash: self.value_hash }
     }
 }
@@ -297,6 +297,25 @@ impl Object {
     /// their merge.
     pub fn may_be_present(&self, now: WallTime) -> bool {
         self.siblings().iter().any(|sibling| sibling.is_live(now))
+    }
+
+    /// Whether the object has [receipts of retries](crate::request), which `c5a66c9` cannot decode.
+    pub fn has_receipts(&self) -> bool {
+        self.0.requests.has_receipts()
+    }
+
+    pub fn has_receipt_of(&self, sibling: &Sibling) -> bool {
+        self.0.requests.has_receipt_of(sibling.trace())
+    }
+
+    pub fn drop_receipts(&mut self) {
+        if self.has_receipts() {
+            self.parts_mut().requests.drop_receipts();
+        }
+    }
+
+    pub(crate) fn add_receipt(&mut self, retry: RequestTrace) {
+        self.parts_mut().requests.add_receipt(retry);
     }
 
     /// The most recent requests whose siblings were superseded.

@@ -6,17 +6,24 @@
 //! 3. Two replicas that coordinated the same request create two siblings with the same id. Readers see one of them.
 //! 4. A retry that comes after [`RING_SIZE`] later writes were superseded is not recognised. It creates an additional
 //!    sibling, and loses nothing.
+//! 5. A write that is marked as a retry is remembered for longer (`request/receipts.rs`), because its first attempt may
+//!    wait in a frozen node.
 //!
 //! A write can supersede siblings that its coordinator never had, because its context comes from another replica. So
 //! contexts carry traces too ([`crate::object::CausalContext`]). The ring buffer therefore depends on the clock alone:
 //! it contains the newest traces of the superseded dots that the clock covers. This keeps objects with equal clocks
 //! equal.
 
+mod encoding;
+mod receipts;
+
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
 
+use self::receipts::Receipts;
+pub use self::receipts::{MAX_RECEIPTS, RECEIPT_AGE};
 use crate::codec;
 use crate::hlc::Hlc;
 use crate::ids::RequestId;
@@ -67,12 +74,12 @@ pub struct RequestTrace {
 
 /// The newest superseded requests of an object. A merge keeps the newest traces of both rings, so it is commutative,
 /// associative and idempotent.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(try_from = "Vec<RequestTrace>")]
-pub struct RequestRing(
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct RequestRing {
     /// The oldest first.
-    Vec<RequestTrace>,
-);
+    traces: Vec<RequestTrace>,
+    receipts: Receipts,
+}
 
 /// A ring with more than [`RING_SIZE`] traces.
 #[derive(Debug, thiserror::Error)]
@@ -93,34 +100,67 @@ impl TryFrom<Vec<RequestTrace>> for RequestRing {
     fn try_from(mut traces: Vec<RequestTrace>) -> Result<Self, InvalidRing> {
         traces.sort_unstable();
         traces.dedup();
-        if traces.len() <= RING_SIZE { Ok(RequestRing(traces)) } else { Err(InvalidRing(traces.len())) }
+        if traces.len() <= RING_SIZE {
+            Ok(RequestRing { traces, receipts: Receipts::default() })
+        } else {
+            Err(InvalidRing(traces.len()))
+        }
     }
 }
 
 impl RequestRing {
+    /// Records that a write was superseded.
     pub fn add(&mut self, trace: RequestTrace) {
-        let Err(at) = self.0.binary_search(&trace) else { return };
-        if self.0.len() < RING_SIZE {
-            self.0.insert(at, trace);
-        } else if at > 0 {
-            // The new trace replaces the oldest trace in place, so that a full ring needs no larger allocation.
-            self.0[0] = trace;
-            self.0[..at].rotate_left(1);
-        }
+        self.insert(trace);
+        self.receipts.supersede(&trace);
+        self.expire_receipts();
     }
 
     pub fn merge(&mut self, other: &RequestRing) {
-        for trace in &other.0 {
-            self.add(*trace);
-        }
+        other.traces.iter().for_each(|trace| self.insert(*trace));
+        self.receipts.merge(&other.receipts);
+        self.expire_receipts();
     }
 
+    /// The traces of a superseded request. A trace may occur twice.
     pub fn traces_of(&self, request: RequestId) -> impl Iterator<Item = &RequestTrace> {
-        self.0.iter().filter(move |trace| trace.request == request)
+        self.traces.iter().chain(self.receipts.superseded()).filter(move |trace| trace.request == request)
     }
 
     pub fn greatest_stamp(&self) -> Option<Hlc> {
-        self.0.last().map(|trace| trace.stamp)
+        self.traces.last().map(|trace| trace.stamp)
+    }
+
+    /// Records that a new sibling comes from a retry.
+    pub(crate) fn add_receipt(&mut self, trace: RequestTrace) {
+        self.receipts.add(trace);
+    }
+
+    pub(crate) fn has_receipt_of(&self, trace: RequestTrace) -> bool {
+        self.receipts.contains(trace)
+    }
+
+    pub fn has_receipts(&self) -> bool {
+        !self.receipts.is_empty()
+    }
+
+    pub fn drop_receipts(&mut self) {
+        self.receipts = Receipts::default();
+    }
+
+    fn insert(&mut self, trace: RequestTrace) {
+        let Err(at) = self.traces.binary_search(&trace) else { return };
+        if self.traces.len() < RING_SIZE {
+            self.traces.insert(at, trace);
+        } else if at > 0 {
+            // The new trace replaces the oldest trace in place, so that a full ring needs no larger allocation.
+            self.traces[0] = trace;
+            self.traces[..at].rotate_left(1);
+        }
+    }
+
+    fn expire_receipts(&mut self) {
+        self.receipts.expire(self.greatest_stamp().unwrap_or_default());
     }
 }
 
@@ -148,7 +188,7 @@ mod tests {
     fn a_trace_between_others_replaces_the_oldest_of_a_full_ring() {
         let mut ring = RequestRing::try_from([1, 3, 5, 7, 9, 11, 13, 15].map(trace).to_vec()).unwrap();
         [8, 4, 8, 2].into_iter().for_each(|stamp| ring.add(trace(stamp)));
-        assert_eq!(ring.0, [4, 5, 7, 8, 9, 11, 13, 15].map(trace));
+        assert_eq!(ring.traces, [4, 5, 7, 8, 9, 11, 13, 15].map(trace));
     }
 
     #[test]
@@ -158,6 +198,47 @@ mod tests {
         assert!(RequestRing::try_from(traces(RING_SIZE as u64 + 1)).is_err());
     }
 
+    fn remembered(ring: &RequestRing) -> Vec<u128> {
+        (0..100).filter(|id| ring.traces_of(RequestId(*id)).next().is_some()).collect()
+    }
+
+    #[test]
+    fn a_receipt_counts_once_its_write_is_superseded_and_lasts_for_a_day() {
+        let mut ring = RequestRing::default();
+        ring.add_receipt(trace(1));
+        assert!(remembered(&ring).is_empty());
+        [1, 2].into_iter().chain(100..200).for_each(|stamp| ring.add(trace(stamp)));
+        let day = RECEIPT_AGE.as_millis() as u64;
+        ring.add(trace(Hlc::from_millis(day).0));
+        assert_eq!(remembered(&ring), [1]);
+        ring.add(trace(Hlc::from_millis(day + 1).0));
+        assert!(!ring.has_receipts());
+    }
+
+    #[test]
+    fn a_merge_keeps_the_newest_receipts() {
+        let mut rings = [RequestRing::default(), RequestRing::default()];
+        for stamp in 0..50 {
+            rings[stamp as usize % 2].add_receipt(trace(stamp));
+            rings[stamp as usize % 2].add(trace(stamp));
+        }
+        let [mut even, odd] = rings;
+        even.merge(&odd);
+        assert_eq!(remembered(&even), (18..50).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn the_encoding_of_receipts_is_frozen_and_is_no_list_of_traces() {
+        let (mut ring, short) =
+            (RequestRing::default(), |stamp| RequestTrace { value_hash: ValueHash(9), ..trace(stamp) });
+        [5, 6].into_iter().for_each(|stamp| ring.add_receipt(short(stamp)));
+        ring.add(short(5));
+        let bytes = [0xfc, 0xff, 0xff, 0xff, 0xff, 1, 5, 5, 9, 2, 5, 5, 9, 1, 6, 6, 9, 0];
+        assert_eq!(codec::encode(&ring), bytes);
+        assert_eq!(codec::decode::<RequestRing>(&bytes, 100, "a ring").unwrap(), ring);
+        assert!(codec::decode::<Vec<RequestTrace>>(&bytes, 100, "a list").is_err());
+    }
+
     #[test]
     fn a_tombstone_is_not_an_empty_value() {
         assert_ne!(ValueHash::of_tombstone(), ValueHash::of_live(b""));
@@ -165,6 +246,6 @@ mod tests {
 
     #[test]
     fn a_decoded_ring_has_each_trace_once_and_in_order() {
-        assert_eq!(RequestRing::try_from([2, 1, 2].map(trace).to_vec()).unwrap().0, [1, 2].map(trace));
+        assert_eq!(RequestRing::try_from([2, 1, 2].map(trace).to_vec()).unwrap().traces, [1, 2].map(trace));
     }
 }

@@ -157,6 +157,12 @@ impl WriteRouting {
         }
     }
 
+    /// The primary to which the write may move before the patience of the present attempt ends. A write moves early
+    /// only once, because the cause may be a replica for which every coordinator waits.
+    pub fn substitute(&self) -> Option<NodeId> {
+        self.to_ask.front().filter(|primary| primary.is_available && !self.may_be_done).map(|primary| primary.node)
+    }
+
     /// Whether an earlier coordinator may have carried out the write.
     pub fn may_be_done(&self) -> bool {
         self.may_be_done

@@ -66,6 +66,7 @@ fn put(object: &mut Object, own: &mut Option<OwnCounter>, number: u64, now: Wall
         wall: Hlc::from_millis(now.0),
         typed: None,
         exceeds_limits: false,
+        is_retry: false,
         fresh_birth: Birth(number),
     };
     coordinate(object, own, write, &minter(1), &UNLIMITED).expect("without limits no write is refused");

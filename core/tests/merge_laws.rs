@@ -51,6 +51,7 @@ fn write(request: u64, value: &[u8], seen: &CausalContext, kind: ValueKind) -> M
         wall: Hlc::from_millis(0),
         typed: None,
         exceeds_limits: false,
+        is_retry: false,
         fresh_birth: Birth(NEW + request),
     }
 }

@@ -504,6 +504,7 @@ fn write(number: u64) -> Mutation {
         wall: Hlc::from_millis(number),
         typed: None,
         exceeds_limits: false,
+        is_retry: false,
         fresh_birth: Birth(number),
     }
 }

@@ -197,10 +197,17 @@ starling_core::options! {
         optional 7 => pub exceeds_limits: bool,
         /// The TTL of an update also applies to a key that would expire earlier.
         required 8 => pub extends_ttl: bool,
+        /// Another attempt with this request id may still be under way. A plain key then remembers the id for longer (R38).
+        optional 9 => pub is_retry: bool,
     }
 }
 
 impl PutRequest {
+    /// Whether the write may go to a second coordinator as soon as the first is [silent](starling_core::silence).
+    pub fn is_movable(&self) -> bool {
+        self.key.bucket().properties().has_siblings() && self.condition.is_none() && self.options.regions.is_none()
+    }
+
     /// A write without a context or a condition, with the bucket's default quorums and TTL.
     pub fn new(key: ObjectKey, value: Value, request_id: RequestId) -> PutRequest {
         PutRequest {

@@ -82,6 +82,8 @@ impl Features {
     pub const WATERMARKS: Features = Features(1 << 27);
     /// The node reads the [extensions](starling_core::object::TtlExtension) of TTLs.
     pub const EXTENDED_TTL: Features = Features(1 << 28);
+    /// The node reads the [receipts of retries](starling_core::request).
+    pub const RETRY_RECEIPTS: Features = Features(1 << 29);
     /// All features of this build.
     pub const ALL: Features = Features(Features::OTHER_THAN_TYPES.0 | BucketType::FEATURES);
     const OTHER_THAN_TYPES: Features = Features(
@@ -91,6 +93,7 @@ impl Features {
             | Features::UPLOADS_AND_DRAINS.0
             | Features::REGIONS.0
             | Features::EXTENDED_TTL.0
+            | Features::RETRY_RECEIPTS.0
             | Features::WATERMARKS.0,
     );
 

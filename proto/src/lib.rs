@@ -49,6 +49,7 @@ pub mod problems;
 pub mod region;
 pub mod rollback;
 pub mod scan;
+pub mod silence;
 pub mod strict;
 pub mod trace;
 mod transfer_clock;

@@ -128,6 +128,11 @@ impl Liveness {
         self.transfers().total()
     }
 
+    /// Whether a long message is under way, and has made progress within this time.
+    pub fn has_transferred_within(&self, time: Duration) -> bool {
+        self.transfers().last_progress().is_some_and(|moved| moved.elapsed() < time)
+    }
+
     /// Whether the peer has not answered for [`SILENCE`] after a message was sent.
     pub fn is_silent(&self) -> bool {
         self.signs().check(Instant::now()) == Check::Silent

@@ -27,6 +27,11 @@ impl TransferClock {
         self.total
     }
 
+    /// When bytes of an unfinished message last moved.
+    pub fn last_progress(&self) -> Option<Instant> {
+        self.running_since
+    }
+
     pub fn received(&mut self, mut bytes: &[u8], now: Instant) {
         while let Some((first, rest)) = bytes.split_first() {
             if self.missing > 0 {

@@ -134,6 +134,7 @@ mod tests {
             wall: Hlc::from_millis(1_000),
             typed: None,
             exceeds_limits: false,
+            is_retry: false,
             fresh_birth: Birth(3),
         };
         let mut record = Record { hints_for: [NodeId(4)].into(), ..Record::default() };

@@ -171,6 +171,7 @@ fn write(store: &Store, name: &str, number: u64, seen: &CausalContext) -> Causal
         wall: Hlc::from_millis(number),
         typed: None,
         exceeds_limits: false,
+        is_retry: false,
         fresh_birth: Birth(rand::random()),
     };
     let minted = block_on(store.coordinate(EPOCH, key("b", name), write, None)).unwrap();

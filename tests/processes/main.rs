@@ -57,6 +57,7 @@ mod scans;
 mod security;
 mod shutdown;
 mod siblings;
+mod silent_nodes;
 mod size_limits;
 mod slow_links;
 mod smoke;

@@ -41,7 +41,11 @@ async fn a_rolling_upgrade_from_c5a66c9_fails_no_request() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolling_downgrade_to_c5a66c9_fails_no_request() {
     let Some(previous_release) = previous_release() else { return };
-    replace_builds(Cluster::start(5).await, Some(previous_release)).await;
+    let mut cluster = Cluster::start_with_flags(5, &["--retry-receipts", "off"]).await;
+    let retry = [("Idempotency-Key", "order-17"), ("X-Starling-Retry", "true")];
+    cluster.http(1).send("PUT", "/buckets/orders/keys/17", &retry, "figs").await.expect(204);
+    cluster.set_flags(&[]);
+    replace_builds(cluster, Some(previous_release)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::{Either, select};
+use starling_core::silence::time_to_replicate;
 use starling_proto::data::RequestError;
 use starling_proto::{CallContext, RpcError};
 
@@ -21,8 +22,6 @@ use crate::retry::{Retry, RetryBudget, Step};
 
 /// An answer is late if it takes this many times as long as usual.
 const LATENCY_FACTOR: u32 = 3;
-/// A node gets the time to replicate a value at 10 MB/s.
-const NANOS_PER_BYTE: u64 = 100;
 
 /// A moving average of the latency of strict requests.
 #[derive(Debug, Default)]
@@ -35,7 +34,7 @@ impl Latency {
 
     /// With the default patience, the delay is at least 100 ms.
     fn hedge_delay(&self, patience: Duration, bytes: usize) -> Duration {
-        (patience / 15 * 2).max(self.0 * LATENCY_FACTOR) + Duration::from_nanos(bytes as u64 * NANOS_PER_BYTE)
+        (patience / 15 * 2).max(self.0 * LATENCY_FACTOR) + time_to_replicate(bytes)
     }
 }
 

@@ -126,6 +126,7 @@ impl Router {
         self.map.rcu(|map| newer(map).map_or_else(|| Arc::clone(map), Arc::new));
         let addresses = [self.map.load().addresses(), self.non_member_seeds()].concat();
         lock(&self.avoided).keep_only(&addresses);
+        lock(&self.silent).keep_only(&addresses);
         lock(&self.slow_coordinators).keep_only(&addresses);
     }
 }

@@ -55,6 +55,7 @@ impl Node {
             kind: ValueKind::Typed(self.data_type),
             wall: Hlc::from_millis(self.now.0),
             exceeds_limits: false,
+            is_retry: false,
             fresh_birth: Birth(self.requests),
         }
     }

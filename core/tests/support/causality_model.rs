@@ -316,6 +316,7 @@ impl CausalityModel {
             wall: Hlc::from_millis(wall),
             typed: None,
             exceeds_limits: false,
+            is_retry: wall % 3 == 1,
             fresh_birth,
         };
         let directory = disk.run.directory;

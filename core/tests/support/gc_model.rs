@@ -345,6 +345,7 @@ impl Run {
             wall: Hlc::from_millis(self.clock(at).0),
             typed: None,
             exceeds_limits: false,
+            is_retry: false,
             fresh_birth: Birth(self.births),
         };
         let (expires, seen) = (write.value.bytes().map(|_| write.value.until()), write.seen.clock.clone());

@@ -67,6 +67,7 @@ pub fn states(steps: &[Step], kind: ValueKind) -> Vec<Object> {
                     wall,
                     typed: None,
                     exceeds_limits: false,
+                    is_retry: false,
                     fresh_birth,
                 };
                 let (object, own_counter) = &mut replicas[at];

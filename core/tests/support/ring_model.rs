@@ -124,6 +124,7 @@ fn object_of(write: WriteNumber) -> Object {
         wall: Hlc::from_millis(number),
         typed: None,
         exceeds_limits: false,
+        is_retry: false,
         fresh_birth: Birth(number),
     };
     coordinate(&mut object, &mut None, write, &minter(COORDINATOR), &UNLIMITED)

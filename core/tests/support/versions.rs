@@ -66,6 +66,7 @@ fn write(value: &str, request: u64, seen: CausalContext) -> Mutation {
         wall: Hlc::from_millis(request),
         typed: None,
         exceeds_limits: false,
+        is_retry: false,
         fresh_birth: Birth(1),
     }
 }

@@ -4,6 +4,7 @@
 //! a dead node. `dialler.rs` replaces a connection that has ended or fallen silent.
 
 mod bulk_calls;
+mod call_times;
 mod feed_calls;
 mod strict_calls;
 
@@ -32,6 +33,7 @@ use starling_proto::{CallContext, RpcError};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
+pub use self::call_times::CallTimes;
 use crate::cluster::capacity::Capacity;
 use crate::cluster::circuit_breaker::CircuitBreaker;
 use crate::cluster::recent_calls::{LEAST_PATIENCE, RecentCalls};
@@ -55,8 +57,8 @@ pub struct Link {
     in_flight: Semaphore,
     breaker: CircuitBreaker,
     recent: RecentCalls,
-    pub reads: Latency,
-    pub writes: Latency,
+    pub reads: CallTimes,
+    pub writes: CallTimes,
     /// See [`Link::clock_at_start`]; [`UNKNOWN_CLOCK`] before the first measurement.
     clock_at_start: AtomicI64,
     /// Ends the dialler's back-off.
@@ -85,8 +87,8 @@ impl Link {
             in_flight: Semaphore::new(calls_at_once(class)),
             breaker: CircuitBreaker::default(),
             recent: RecentCalls::default(),
-            reads: Latency::default(),
-            writes: Latency::default(),
+            reads: CallTimes::of_reads(),
+            writes: CallTimes::of_writes(),
             clock_at_start: AtomicI64::new(UNKNOWN_CLOCK),
             redial: Notify::new(),
             tried: watch::Sender::new(false),
@@ -188,6 +190,17 @@ impl Link {
         Features(self.features.load(Ordering::Relaxed))
     }
 
+    /// Like [`Link::features`]; none before the first connection.
+    pub fn known_features(&self) -> Option<Features> {
+        self.liveness.load().is_some().then(|| self.features())
+    }
+
+    /// Whether the peer has answered no call of this kind for `limit`, and no long message explains that.
+    pub fn has_fallen_silent(&self, times: &CallTimes, limit: Duration, now: Instant) -> bool {
+        let is_busy = self.liveness.load().as_ref().is_some_and(|liveness| liveness.has_transferred_within(limit));
+        !is_busy && times.silence().has_lasted(limit, now)
+    }
+
     /// Sends an object for the peer to merge. Success means that it is durable. The timeout grows by a second for each MiB.
     pub async fn store(&self, request: Store, trace: Trace, timeout: Duration) -> Result<(), Failure> {
         let link = self.carrier_of(&request.key, &request.object).ok_or(Failure::Refused(Refusal::TooLarge))?;
@@ -198,7 +211,7 @@ impl Link {
 
     /// After this long, an answer of any kind is late.
     pub fn slow_after(&self) -> Duration {
-        let measured = [self.reads.measured(), self.writes.measured()];
+        let measured = [self.reads.latency.measured(), self.writes.latency.measured()];
         measured.into_iter().flatten().max().unwrap_or(Latency::LEAST)
     }
 
@@ -274,7 +287,7 @@ impl Link {
 
     async fn timed<T, F>(
         &self,
-        latency: &Latency,
+        times: &CallTimes,
         trace: Trace,
         timeout: Duration,
         call: impl FnOnce(Arc<PeerClient>, CallContext) -> F,
@@ -283,8 +296,12 @@ impl Link {
         F: Future<Output = Result<Reply<T>, RpcError>>,
     {
         let begun = Instant::now();
+        let call = |client, context| {
+            times.silence().note_call(begun);
+            call(client, context)
+        };
         let reply = self.counted_call(trace, timeout, call, is_served).await?;
-        latency.note(begun.elapsed());
+        times.note_answer(begun);
         Ok(reply)
     }
 }

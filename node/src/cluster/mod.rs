@@ -39,7 +39,7 @@ use starling_proto::network::Network;
 use tokio::sync::{Mutex as AsyncMutex, watch};
 
 use crate::cluster::down_since::DownSince;
-use crate::cluster::link::wall_at_start;
+use crate::cluster::link::{Link, wall_at_start};
 use crate::cluster::links::Links;
 use crate::cluster::watermarks::LivingWitness;
 use crate::config::{Config, TlsMode};
@@ -178,6 +178,22 @@ impl Cluster {
             |peer: &&Peer| self.store.ring().is_some_and(|ring| ring.is_member(peer.node) && !ring.is_dead(peer.node));
         let gossiped = lacking.find(is_member).map(|peer| peer.announcement.name.clone());
         gossiped.or_else(|| self.links.connected_without(features))
+    }
+
+    /// Stricter than [`Cluster::member_without`]: a member that is down counts with its last known features, and an unknown
+    /// member lacks them. Use this for data that nobody has asked for.
+    pub fn all_members_have(&self, features: Features) -> bool {
+        let view = self.view();
+        let gossiped = |node| view.peer(node).map(|peer| Features(peer.announcement.features));
+        let has_them = |link: &Arc<Link>| {
+            link.known_features().or_else(|| gossiped(link.node)).is_some_and(|known| known.include(features))
+        };
+        self.links.all(Class::Peer).iter().all(has_them) && self.member_without(features).is_none()
+    }
+
+    /// Whether this node keeps the receipts of retries (R38) that other regions send.
+    pub fn takes_receipts(&self) -> bool {
+        self.config.retry_receipts && self.member_without(Features::RETRY_RECEIPTS).is_none()
     }
 
     /// The reason to refuse a bucket whose type some member lacks.

@@ -149,6 +149,11 @@ pub const KEYS: &[Key] = &[
     key("request_timeout", "5s", "The longest time for a request, even if its client allows more"),
     key("replica_timeout", "2s", "How long to wait for a silent replica in the background"),
     key(
+        "retry_receipts",
+        "on",
+        "Whether plain keys remember retried writes for a day: `on` or `off`. `c5a66c9` cannot read these receipts, so use `off` as long as you may downgrade",
+    ),
+    key(
         "max_clock_drift",
         "10s",
         "The largest clock skew to its peers at which the node still coordinates writes that depend on time",

@@ -70,6 +70,7 @@ pub struct Config {
     pub tracing: Tracing,
     pub request_timeout: Duration,
     pub replica_timeout: Duration,
+    pub retry_receipts: bool,
     pub max_clock_drift: Duration,
     /// The rate limit of background transfers, in bytes per second; `u64::MAX` for `auto`.
     pub handoff_rate: u64,
@@ -183,6 +184,7 @@ impl Config {
             tracing: read.tracing(),
             request_timeout: read.duration("request_timeout"),
             replica_timeout: read.duration("replica_timeout"),
+            retry_receipts: read.one_of("retry_receipts", &["on", "off"]) == Some(0),
             max_clock_drift: read.duration("max_clock_drift"),
             handoff_rate: read.rate("handoff_rate"),
             anti_entropy_interval: read.duration("anti_entropy_interval"),

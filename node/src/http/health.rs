@@ -2,6 +2,7 @@
 //! the disk.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
@@ -20,6 +21,9 @@ use crate::services::health::kinds::{Area, Problem};
 /// Riak's clients choose their requests by this version.
 const RIAK_VERSION: &str = "2.2.3";
 
+/// A commit that has waited this long fails `/ping?writes`.
+const SLOW_COMMIT: Duration = Duration::from_millis(50);
+
 /// The lines of `/readyz`. Only problems of these areas make a node unready.
 const CHECKS: [(&str, Area); 5] = [
     ("store", Area::Store),
@@ -32,7 +36,13 @@ const CHECKS: [(&str, Area); 5] = [
 /// The name of a readiness check, and why it fails if it does.
 type Check = (&'static str, Option<String>);
 
-pub async fn ping() -> Response {
+/// With `?writes`, a client learns whether the disk hangs, without writing anything.
+pub async fn ping(State(api): State<Arc<Api>>, head: Parts) -> Response {
+    let asks_for_writes =
+        head.uri.query().unwrap_or_default().split('&').any(|pair| pair.split('=').next() == Some("writes"));
+    if asks_for_writes && api.node.cluster.store.stalled_for() >= SLOW_COMMIT {
+        return HttpError::unavailable("this node is waiting for its disk").into_response();
+    }
     text("OK")
 }
 

@@ -243,6 +243,7 @@ mod tests {
             wall: Hlc::from_millis(1_000),
             typed: None,
             exceeds_limits: false,
+            is_retry: false,
             fresh_birth: Birth(number),
         }
     }

@@ -297,6 +297,7 @@ pub fn overwritten(before: &Object, value: Value) -> Object {
         wall: Hlc::from_millis(NOON.0 - 1000),
         typed: None,
         exceeds_limits: false,
+        is_retry: false,
         fresh_birth: Birth(rand::random()),
     };
     let minter = DotGenerator { directory: DirectoryId(102), run: 1, trusted: TrustedCounters::OfThisRun };

@@ -94,6 +94,7 @@ pub fn object() -> Object {
             wall: Hlc::from_millis(1_700_000_000_000),
             typed: None,
             exceeds_limits: false,
+            is_retry: false,
             fresh_birth: Birth(3),
         };
         coordinate(&mut object, &mut mark, write, &minter, &limits).unwrap();

@@ -168,6 +168,7 @@ pub fn put(n: u64, value: &str) -> Mutation {
         wall: Hlc::from_millis(1_000 + n),
         typed: None,
         exceeds_limits: false,
+        is_retry: false,
         fresh_birth: Birth(n),
     }
 }

@@ -23,6 +23,7 @@ mod messages;
 mod old_copies;
 mod placement;
 mod quorum_size;
+mod receipts;
 mod records;
 mod regions;
 mod ring_changes;

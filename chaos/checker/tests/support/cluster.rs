@@ -244,6 +244,7 @@ impl<I: Iterator<Item = u8>> Cluster<I> {
             wall,
             typed: None,
             exceeds_limits: false,
+            is_retry: false,
             fresh_birth,
         };
         let minter = DotGenerator { directory: DirectoryId(at as u64), run: 1, trusted: TrustedCounters::OfThisRun };

@@ -39,6 +39,8 @@ pub(super) trait BulkRequest: Clone + Send + Sync + 'static {
     }
     /// Records that a node may get another copy of this request.
     fn mark_repeated(&mut self) {}
+    /// Records that an earlier attempt may still be under way.
+    fn mark_retry(&mut self) {}
     /// The bytes of the key, the value and the context.
     fn bytes(&self) -> usize;
     /// Whether both requests need the same permissions, and wait for the same number of replicas and regions.
@@ -71,6 +73,10 @@ impl BulkRequest for PutRequest {
 
     fn mark_repeated(&mut self) {
         self.options.first_attempt = false;
+    }
+
+    fn mark_retry(&mut self) {
+        self.options.is_retry = true;
     }
 
     fn bytes(&self) -> usize {
@@ -146,8 +152,15 @@ impl<Q: BulkRequest> Batch<Q> {
         // With the target `Coordinator`, the time of this call would be compared with the times of single writes.
         let target = Target::AnyNode;
         let waits_for_regions = first.request.waits_for_regions();
-        let request =
-            RequestContext { target, access: Q::ACCESS, deadline, patience: first.patience, waits_for_regions, trace };
+        let request = RequestContext {
+            target,
+            access: Q::ACCESS,
+            deadline,
+            patience: first.patience,
+            waits_for_regions,
+            movable_bytes: None,
+            trace,
+        };
         let live_since = self.entries.iter().filter_map(|entry| entry.live_since).max();
         let until = self.began + patience(first.patience, self.time_left(), self.entries.len());
         let call = |node: Connection, context: CallContext| {

@@ -78,6 +78,9 @@ impl<Q: BulkRequest> Entry<Q> {
         if !matches!(error, AttemptError::Unreachable(_)) {
             self.request.mark_repeated();
         }
+        if error.may_have_written() {
+            self.request.mark_retry();
+        }
         let mut retry = match self.retrying.take() {
             Some(retrying) => retrying.retry,
             None => {

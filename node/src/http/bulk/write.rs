@@ -180,7 +180,7 @@ impl BulkWrite<'_> {
             return Err(HttpError::empty_strict_context());
         }
         let id = write.idempotency_key.as_deref().map(headers::request_id_of).transpose()?;
-        let attempt = id.map_or(self.attempt, Attempt::with_id);
+        let attempt = id.map_or(self.attempt, |id| self.attempt.with_id(id));
         let condition = write.condition.map(|condition| match condition {
             If::Absent => Condition::Absent,
             If::Unchanged => Condition::Unchanged,

@@ -11,13 +11,14 @@ use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, NodeId, RequestId};
 use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
-use starling_core::object::Object;
+use starling_core::object::{Object, Sibling};
 use starling_core::put::{Answer, Candidate, PutPlan, Verdict};
 use starling_core::quorum::{Level, Quorum};
 use starling_core::replica::Minted;
 use starling_core::report::Refusal;
 use starling_core::ring::Ring;
 use starling_proto::data::{Expiry, PutReply, PutReplyOptions, PutRequest, RequestError};
+use starling_proto::hello::Features;
 use tokio::sync::oneshot;
 
 use crate::cluster::Cluster;
@@ -92,9 +93,15 @@ impl Coordinator {
         self.check_clock(kind)?;
         let updates = put.options.update.and(put.key.bucket().properties().data_type());
         let returns_clock = put.options.regions.is_some_and(|regions| regions > 1);
+        let mut seen = seen_by_writer(&request.ring, &put)?;
+        // The context may come from a region that is further in its upgrade.
+        if seen.requests.has_receipts() && !self.cluster.takes_receipts() {
+            seen.requests.drop_receipts();
+        }
         let write = Mutation {
             typed: typed_write(&put, time)?,
-            seen: seen_by_writer(&request.ring, &put)?,
+            seen,
+            is_retry: put.options.is_retry && self.issues_receipts(&put.key),
             value: put.value,
             request: put.request_id,
             condition: put.condition,
@@ -153,6 +160,13 @@ impl Coordinator {
         }
     }
 
+    /// Whether the nodes that get this key and its contexts can decode a receipt.
+    fn issues_receipts(&self, key: &ObjectKey) -> bool {
+        self.cluster.config.retry_receipts
+            && self.cluster.all_members_have(Features::RETRY_RECEIPTS)
+            && self.region_lacking_feature(key.bucket(), Features::RETRY_RECEIPTS).is_none()
+    }
+
     /// The bucket's defaults are applied again for each ring, because the number of replicas may have changed.
     fn write_levels(&self, request: &Request, put: &PutRequest) -> (Level, Level) {
         let copies = request.ring.read().replicas_of(put.key.bucket());
@@ -177,9 +191,11 @@ impl Coordinator {
     }
 }
 
-/// Whether the write is the only sibling, so that its writer has seen the whole object.
+/// Whether all siblings are attempts of this write, so that its writer has seen the whole object.
 fn stands_alone(object: &Object, request: RequestId) -> bool {
-    matches!(object.siblings(), [only] if only.request == request) || fault::is_on(Fault::ContextOfTheUnseen)
+    let siblings = object.siblings();
+    let is_attempt = |sibling: &Sibling| sibling.request == request && sibling.value_hash == siblings[0].value_hash;
+    (!siblings.is_empty() && siblings.iter().all(is_attempt)) || fault::is_on(Fault::ContextOfTheUnseen)
 }
 
 impl Task {

@@ -15,6 +15,7 @@ use starling_core::report::Failure;
 use starling_core::ring::Phase;
 use starling_proto::data::{GetRequest, RequestError};
 use starling_proto::hello::Class;
+use starling_proto::silence::confirmed;
 
 use self::Abandoned::NoReply;
 use crate::cluster::link::Link;
@@ -90,15 +91,19 @@ impl Coordinator {
         let others = others.filter(|node| self.cluster.is_available(**node));
         let links = others.filter_map(|node| self.cluster.links.get(*node, Class::Peer));
         let links = links.filter(|link| link.is_connected() && !link.is_silent());
-        let mut links: Vec<(Arc<Link>, Duration)> = links.map(|link| (Arc::clone(&link), link.reads.mean())).collect();
+        let mut links: Vec<(Arc<Link>, Duration)> =
+            links.map(|link| (Arc::clone(&link), link.reads.latency.mean())).collect();
         move_slow_ones_last(&mut links);
+        // The full reads find out when a silent peer is back.
+        let now = Instant::now();
+        links.sort_by_key(|(link, _)| link.reads.silence().is_silent(now));
         (links.len() >= needed).then(|| links.into_iter().take(needed).map(|(link, _)| link).collect())
     }
 
     /// How long the fast path waits before a full read begins. If the hedge budget allows, it waits only until a reply
     /// is unusually late. Otherwise it waits for the whole `replica_timeout`.
     fn patience_with(&self, peers: &[Arc<Link>]) -> Duration {
-        let usual = peers.iter().map(|link| link.reads.slow_after()).max();
+        let usual = peers.iter().map(|link| link.reads.latency.slow_after()).max();
         usual.filter(|_| self.hedges.earn()).unwrap_or(self.cluster.config.replica_timeout)
     }
 
@@ -128,13 +133,21 @@ impl Coordinator {
     ) -> Result<PrimaryReply, Abandoned> {
         let began = Instant::now();
         let leg = self.telemetry.leg(request.trace, LegCall::Read, link.node);
-        let digest = link.read_digest(request.ring.epoch(), get.key.clone(), leg.trace(), patience).await;
+        let limit = self.silence_limit(&link.reads);
+        let digest = tokio::select! {
+            biased;
+            digest = link.read_digest(request.ring.epoch(), get.key.clone(), leg.trace(), patience) => digest,
+            () = confirmed(limit, |now| link.has_fallen_silent(&link.reads, limit, now).then_some(())) => {
+                Err(Failure::NoAnswer)
+            }
+        };
         leg.end(digest.as_ref().err().copied());
         match digest {
             Ok((state, clock)) => Ok(PrimaryReply { node: link.node, state, clock, took: began.elapsed() }),
             Err(Failure::NoAnswer) => {
                 // This sample makes the next reads ask another peer, long before the silent peer counts as dead.
-                link.reads.note(began.elapsed());
+                link.reads.latency.note(began.elapsed());
+                self.count_move();
                 Err(NoReply)
             }
             Err(Failure::Unreachable | Failure::Disconnected | Failure::Refused(_) | Failure::SyncFailed) => {

@@ -15,6 +15,7 @@ mod completeness;
 mod coordinate;
 mod drain;
 mod fast_read;
+mod forward;
 mod full_read;
 pub mod get;
 mod hedge_budget;
@@ -34,8 +35,8 @@ mod typed;
 mod validate;
 
 use std::fmt::Display;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use starling_core::get::Candidate;
@@ -43,6 +44,7 @@ use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::report::{Failure, Outcome, Refusal, Repair, ReplicaReport};
 use starling_core::ring::{Epoch, Ring};
+use starling_core::silence::HedgeDebt;
 use starling_core::tombstone_gc::{GcFence, GcFences};
 use starling_proto::data::RequestError;
 use starling_proto::hello::Class;
@@ -50,10 +52,10 @@ use starling_proto::trace::Trace;
 
 pub(crate) use self::listing::covers;
 use crate::cluster::Cluster;
-use crate::cluster::link::Link;
+use crate::cluster::link::{CallTimes, Link};
 use crate::cluster::standing::NotServing;
 use crate::runtime::counters::Counters;
-use crate::runtime::latency::Latency;
+use crate::runtime::lock;
 use crate::services::coordinator::hedge_budget::HedgeBudget;
 use crate::services::coordinator::read_sampler::ReadSampler;
 use crate::services::coordinator::refused_writes::RecentRefusals;
@@ -75,6 +77,8 @@ pub struct Coordinator {
     pub proposer: strict::Proposer,
     pub(crate) remotes: Remotes,
     hedges: HedgeBudget,
+    /// Counts the fast reads and the forwarded writes that have left a silent peer.
+    hedge_debt: Mutex<HedgeDebt>,
     full_reads: ReadSampler,
     /// The read latencies that this node's clients saw.
     pub reads: ResponseTimes,
@@ -118,6 +122,7 @@ impl Coordinator {
             signer,
             remotes: Remotes::default(),
             hedges: HedgeBudget::default(),
+            hedge_debt: Mutex::default(),
             full_reads: ReadSampler::default(),
             reads: ResponseTimes::default(),
             writes: ResponseTimes::default(),
@@ -174,6 +179,17 @@ impl Coordinator {
         Some(Request { fences: self.cluster.store.fences(), ..request.clone() })
     }
 
+    /// How long a request that begins now waits for a peer that answers nothing.
+    fn silence_limit(&self, times: &CallTimes) -> Duration {
+        let limit = times.silence().limit();
+        lock(&self.hedge_debt).begin_request(limit)
+    }
+
+    fn count_move(&self) {
+        lock(&self.hedge_debt).note_hedge();
+        self.counters.hedges.add(1);
+    }
+
     fn count_hedges(&self, replicas: &[ReplicaReport]) {
         let hedges = replicas.iter().filter(|replica| replica.hedge).count();
         self.hedges.spend(hedges);
@@ -186,8 +202,10 @@ struct Task {
     request: Request,
     key: ObjectKey,
     begun: Instant,
-    /// The latencies that say when a replica is slow. None if the request may not hedge.
-    latency: Option<fn(&Link) -> &Latency>,
+    /// The times that say when a replica is slow. None if the request never hedges.
+    times: Option<fn(&Link) -> &CallTimes>,
+    /// Without a share of the hedge budget, the request hedges only against silent replicas.
+    has_budget: bool,
 }
 
 impl Task {
@@ -197,13 +215,13 @@ impl Task {
         coordinator: &Coordinator,
         request: Request,
         key: ObjectKey,
-        latency: fn(&Link) -> &Latency,
+        times: fn(&Link) -> &CallTimes,
     ) -> Result<Task, RequestError> {
         let begun = Instant::now();
         if begun >= request.deadline {
             return Err(RequestError::Refused(Refusal::DeadlinePassed));
         }
-        Ok(Task { request, key, begun, latency: coordinator.hedges.earn().then_some(latency) })
+        Ok(Task { request, key, begun, times: Some(times), has_budget: coordinator.hedges.earn() })
     }
 
     fn candidates(&self, cluster: &Cluster, nodes: &[NodeId]) -> Vec<Candidate> {
@@ -214,7 +232,9 @@ impl Task {
     fn candidate(&self, cluster: &Cluster, node: NodeId) -> Candidate {
         let link = cluster.links.get(node, Class::Peer);
         let believed_down = !cluster.is_available(node) || link.as_ref().is_some_and(|link| link.is_silent());
-        let usual = link.zip(self.latency).map(|(link, latency)| latency(&link).slow_after());
+        let times = link.as_ref().zip(self.times).map(|(link, times)| times(link));
+        let times = times.filter(|times| self.has_budget || times.silence().is_silent(self.begun));
+        let usual = times.map(|times| times.latency.slow_after());
         Candidate { node, believed_down, slow_after: usual.unwrap_or(cluster.config.replica_timeout) }
     }
 

@@ -65,12 +65,13 @@ impl Coordinator {
         loop {
             if routing.may_be_done() {
                 put.options.update = put.options.update.and(Some(UpdateAttempt::Confirm));
+                put.options.is_retry = true;
             }
             let mut attempt = match (first.take(), *target) {
                 (Some(attempt), _) => attempt,
                 (None, Target::ThisNode) => attempt_of(self.coordinate(request.clone(), put.clone()).await),
                 (None, Target::Primary { node, patience }) => {
-                    Box::pin(self.forward(node, patience, request, put)).await
+                    Box::pin(self.forward(node, patience, routing.substitute(), request, put)).await
                 }
             };
             if *target == Target::ThisNode && attempt.1.is_err() {
@@ -112,7 +113,14 @@ impl Coordinator {
             is_conditional: put.condition.is_some() || put.options.update.is_some(),
             replica_timeout: self.cluster.config.replica_timeout,
         };
-        if plan.may_forward() { RoutingPlan { primaries: self.other_primaries(&primaries), ..plan } } else { plan }
+        if !plan.may_forward() {
+            return plan;
+        }
+        let mut primaries = self.other_primaries(&primaries);
+        for primary in primaries.iter_mut().filter(|_| put.is_movable()) {
+            primary.is_available &= !self.passes_over(primary.node);
+        }
+        RoutingPlan { primaries, ..plan }
     }
 
     pub(super) fn other_primaries(&self, primaries: &[NodeId]) -> Vec<Primary> {
@@ -123,7 +131,7 @@ impl Coordinator {
                 node,
                 is_available: self.cluster.is_available(node),
                 slow_after: link.as_ref().map(|link| link.slow_after()).unwrap_or_default(),
-                slow_write_after: link.map(|link| link.writes.slow_after()).unwrap_or_default(),
+                slow_write_after: link.map(|link| link.writes.latency.slow_after()).unwrap_or_default(),
             }
         };
         others.map(seen).collect()
@@ -133,18 +141,6 @@ impl Coordinator {
     fn own_place(&self, request: &Request, key: &ObjectKey, primaries: &[NodeId]) -> Option<usize> {
         let place = primaries.iter().position(|node| *node == self.cluster.id());
         place.filter(|_| !self.cluster.store.may_lack_writes(&request.ring, key))
-    }
-
-    /// Sends the write to a primary.
-    async fn forward(&self, to: NodeId, patience: Duration, request: &Request, put: &PutRequest) -> Attempt {
-        // The value stays in this node's memory until the answer.
-        let _admitted = match self.admission.admit(put.value.size()) {
-            Ok(admitted) => admitted,
-            Err(overloaded) => return (Event::NothingDone, Err(overloaded)),
-        };
-        let put = put.clone();
-        let call = |client: Arc<PeerClient>, context| async move { client.forward(context, put.into()).await };
-        attempt_of_primary(to, self.call_primary(to, patience, request, Forwarded::One, call).await)
     }
 
     pub(super) async fn call_primary<T, F>(

@@ -157,7 +157,10 @@ impl Gateway {
     }
 
     /// Returns when each object has its majority, or cannot get one. The slower primaries still get their copies.
-    async fn replicate(&self, copies: Vec<Store>, admitted: Arc<AdmittedBulk>) -> Vec<Outcome> {
+    async fn replicate(&self, mut copies: Vec<Store>, admitted: Arc<AdmittedBulk>) -> Vec<Outcome> {
+        if !self.cluster.takes_receipts() {
+            copies.iter_mut().for_each(|copy| copy.object.drop_receipts());
+        }
         let primaries: Vec<_> = copies.iter().map(|copy| self.ring.primaries(&copy.key)).collect();
         let has_older_member = self.cluster.member_without(Features::EXTENDED_TTL).is_some();
         let targets = copies.iter().zip(&primaries).map(|(copy, of)| {

@@ -100,8 +100,11 @@ impl Remote {
         let (mut outcomes, mut positions, mut objects) = (Vec::new(), Vec::new(), Vec::new());
         for (found, (version, theirs)) in self.read_batch(&ring, wanted).await?.into_iter().zip(wanted) {
             let is_readable = session.has(Features::EXTENDED_TTL) || !found.as_ref().is_ok_and(Object::has_extension);
-            let found =
+            let mut found =
                 if is_readable && agrees_on(&session, &ring, version) { found } else { Err(Undelivered::Mismatch) };
+            if !session.has(Features::RETRY_RECEIPTS) {
+                found.iter_mut().for_each(Object::drop_receipts);
+            }
             if let Ok(object) = &found
                 && is_wanted(*theirs, is_due(object, now, self.cluster.config.reap_after))
             {

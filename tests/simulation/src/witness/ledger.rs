@@ -17,6 +17,7 @@ use starling_core::wall::WallTime;
 use starling_proto::data::SiblingView;
 
 use super::Invariant;
+use super::receipts::Retries;
 use crate::kernel::network::HostId;
 use crate::kernel::time::{self, SimTime};
 use crate::names::{self, Names};
@@ -57,6 +58,7 @@ pub struct Ledger {
     pub undetected_copies: BTreeMap<ObjectKey, Clock>,
     /// The clocks that an operator has sent as a tail. Their deleted values are allowed to return too.
     pub in_tails: BTreeMap<ObjectKey, Clock>,
+    pub retries: Retries,
     pub item_expiries: BTreeMap<(ObjectKey, ValueId), BTreeSet<WallTime>>,
     /// The extensions of the typed key with a TTL, each with its start and its end.
     pub extensions: BTreeSet<(WallTime, WallTime)>,
@@ -125,6 +127,7 @@ impl Ledger {
             blindly_deleted: BTreeSet::new(),
             undetected_copies: BTreeMap::new(),
             in_tails: BTreeMap::new(),
+            retries: Retries::default(),
             item_expiries: BTreeMap::new(),
             extensions: BTreeSet::new(),
             origins: BTreeSet::new(),

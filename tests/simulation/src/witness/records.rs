@@ -120,7 +120,11 @@ impl Witness {
         self.count_check(Invariant::OneValuePerDot);
         self.count_check(Invariant::NoSiblingLost);
         self.count_check(Invariant::ClocksWithinHistory);
-        let violations = self.ledger().violations(key, object);
+        let mut violations = self.ledger().violations(key, object);
+        if let Some(dot) = self.ledger().retries.forgotten_by(key, object) {
+            let what = format!("the retry {} is forgotten, so its first attempt can return", self.names.dot(&dot));
+            violations.push((Invariant::NoResurrection, what));
+        }
         for (invariant, what) in violations {
             self.report_violation(invariant, format!("{} on {at}: {what}", names::key(key)));
         }

@@ -160,7 +160,7 @@ impl Coordinator {
                 Err(_elapsed) => Err(Failure::NoAnswer),
             }
         } else if let Some(link) = self.cluster.links.get(node, Class::Peer) {
-            let patience = (link.reads.slow_after() + extra_time_for(keys.len())).min(longest);
+            let patience = (link.reads.latency.slow_after() + extra_time_for(keys.len())).min(longest);
             let reads = keys.into_iter().map(|key| Read { epoch, key, digest_only }).collect();
             link.read_many(reads, leg.trace(), patience).await
         } else {

@@ -109,7 +109,7 @@ impl BulkWrite {
     }
 
     fn add(&mut self, cluster: &Cluster, key: ObjectKey, terms: &WriteTerms) -> Result<(), RequestError> {
-        let task = Task { request: self.request.clone(), key, begun: self.begun, latency: None };
+        let task = Task { request: self.request.clone(), key, begun: self.begun, times: None, has_budget: false };
         let plan = task.write_plan(cluster, terms, |node| self.nodes.candidate(cluster, &task, node))?;
         // The first action is always to coordinate. `replicate` does that for all keys at once.
         let (replication, _coordinate) =

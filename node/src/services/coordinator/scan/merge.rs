@@ -141,6 +141,7 @@ pub(super) mod tests {
             wall: Hlc::from_millis(1_000),
             typed: None,
             exceeds_limits: false,
+            is_retry: false,
             fresh_birth: Birth(number),
         };
         let mut object = before.clone();

@@ -115,7 +115,7 @@ impl<'a> Acceptors<'a> {
         // system calls, while all nodes still get the same load.
         unasked.sort_by_key(|acceptor| (!node.is_responsive(*acceptor), acceptor.0.wrapping_sub(node.cluster.id().0)));
         let links = unasked.iter().filter_map(|acceptor| node.cluster.links.get(*acceptor, Class::Peer));
-        let patience = links.map(|link| link.reads.slow_after()).min().unwrap_or(Latency::LEAST);
+        let patience = links.map(|link| link.reads.latency.slow_after()).min().unwrap_or(Latency::LEAST);
         let (mut calls, mut pending, mut is_late) = (FuturesUnordered::new(), Vec::new(), false);
         while result(&survey, &self.known).is_none() && !survey.is_lost() {
             while !unasked.is_empty() && (is_late || pending.is_empty() || !survey.would_be_won_with(&pending)) {

@@ -77,7 +77,7 @@ impl Coordinator {
             Err(overloaded) => return (Event::NothingDone, Err(overloaded)),
         };
         let link = self.cluster.links.get(to, Class::Peer);
-        let usual = link.map_or(Duration::ZERO, |link| link.slow_after() + ROUND_TRIPS * link.writes.mean());
+        let usual = link.map_or(Duration::ZERO, |link| link.slow_after() + ROUND_TRIPS * link.writes.latency.mean());
         let patience = (usual.max(MIN_PATIENCE) + time_to_send(bytes)).min(longest);
         let call =
             |client: Arc<PeerClient>, context| async move { client.strict_propose(context, propose.into()).await };

@@ -1,0 +1,140 @@
+//! Moves gets and unconditional writes of plain keys away from a [silent](starling_core::silence) node.
+//!
+//! New requests try a silent node last. A request that already waits for it sends one hedge to a responsive node,
+//! outside the retry budget. The first attempt keeps running, so a hedge never makes a request fail.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::{Either, select};
+use starling_core::silence::{HedgeDebt, Silence, time_to_replicate};
+use starling_proto::data::RequestError;
+use starling_proto::silence::confirmed;
+use starling_proto::{CallContext, RpcError};
+
+use super::{RequestContext, Router};
+use crate::attempt::AttemptError;
+use crate::connection::{Connection, lock};
+use crate::retry::{Access, Retry};
+
+/// The shortest silence is the patience divided by this number: 30 ms by default. A coordinator needs less time to get
+/// past a silent replica, so it is not mistaken for the silent node.
+const PATIENCE_DIVISOR: u32 = 25;
+
+/// The address of a node, and the result of the attempt there.
+type Ended<T> = (String, Result<T, AttemptError>);
+
+#[derive(Debug, Default)]
+pub(super) struct SilentNodes {
+    /// The reads and the writes of each address.
+    nodes: BTreeMap<String, [Silence; 2]>,
+    debt: HedgeDebt,
+}
+
+impl SilentNodes {
+    pub fn move_last(&self, addresses: &mut [String], access: Access, now: Instant) {
+        addresses.sort_by_key(|address| self.get(address, access).is_some_and(|node| node.is_passed_over(now)));
+    }
+
+    /// Forgets all nodes but those at these addresses.
+    pub fn keep_only(&mut self, addresses: &[String]) {
+        self.nodes.retain(|address, _| addresses.contains(address));
+    }
+
+    fn get(&self, address: &str, access: Access) -> Option<&Silence> {
+        Some(&self.nodes.get(address)?[usize::from(access != Access::Read)])
+    }
+
+    fn entry(&mut self, address: &str, request: &RequestContext) -> &mut Silence {
+        if !self.nodes.contains_key(address) {
+            self.nodes.insert(address.to_owned(), [request.patience / PATIENCE_DIVISOR; 2].map(Silence::new));
+        }
+        &mut self.nodes.get_mut(address).expect("just inserted")[usize::from(request.access != Access::Read)]
+    }
+}
+
+impl Router {
+    /// Makes an attempt with a value of this many bytes, and hedges it if the node is silent. Returns the attempt that
+    /// counts, and records the other attempt in `retry`. `call` gets the number of other attempts that may be carried out.
+    pub(super) async fn attempt_or_move<T, F>(
+        self: &Arc<Self>,
+        request: &RequestContext,
+        bytes: usize,
+        address: String,
+        until: Instant,
+        retry: &mut Retry,
+        call: &impl Fn(Connection, CallContext, u32) -> F,
+    ) -> Ended<T>
+    where
+        F: Future<Output = Result<Result<T, RequestError>, RpcError>>,
+    {
+        let attempt = |address: String, until: Instant, others: u32| async move {
+            let sent = Instant::now();
+            lock(&self.silent).entry(&address, request).note_call(sent);
+            let result =
+                self.attempt(request, &address, None, until, &|node, context| call(node, context, others)).await;
+            if !matches!(result, Err(AttemptError::Unknown(_))) {
+                lock(&self.silent).entry(&address, request).note_answer(sent, Instant::now());
+            }
+            (address, result)
+        };
+        let limit = {
+            let mut silent = lock(&self.silent);
+            let limit = silent.entry(&address, request).limit();
+            silent.debt.begin_request(limit) + time_to_replicate(bytes)
+        };
+        let mut first = pin!(attempt(address.clone(), until, 0));
+        let other = tokio::select! {
+            biased;
+            ended = &mut first => return ended,
+            other = confirmed(limit, |now| self.substitute_for(&address, request.access, limit, retry, now)) => other,
+        };
+        lock(&self.silent).debt.note_hedge();
+        let hedge = Box::pin(attempt(other, request.deadline.min(Instant::now() + request.patience), 1));
+        let (first, hedge) = match select(first, hedge).await {
+            Either::Right((hedge @ (_, Ok(_)), _)) => {
+                self.note_overtaken(&address, request);
+                retry.abandon_attempt();
+                return hedge;
+            }
+            Either::Left((first @ (_, Ok(_)), _)) if request.access == Access::Read => return first,
+            // A write waits for its hedge. The first attempt leaves no receipt, so later writes must not overtake the hedge.
+            Either::Left((first, hedge)) => (first, hedge.await),
+            Either::Right((hedge, first)) => (first.await, hedge),
+        };
+        let (counted, (_, ignored)) = if hedge.1.is_ok() && first.1.is_err() { (hedge, first) } else { (first, hedge) };
+        if ignored.err().is_none_or(|error| error.may_have_written()) {
+            retry.abandon_attempt();
+        }
+        counted
+    }
+
+    /// The node for a hedge, if the node at `address` has been silent for `limit`.
+    fn substitute_for(
+        &self,
+        address: &str,
+        access: Access,
+        limit: Duration,
+        retry: &Retry,
+        now: Instant,
+    ) -> Option<String> {
+        if self.pool.established(address).is_some_and(|open| open.has_transferred_within(limit)) {
+            return None;
+        }
+        let (avoided, silent) = (lock(&self.avoided), lock(&self.silent));
+        silent.get(address, access).filter(|node| node.has_lasted(limit, now))?;
+        let is_responsive = |other: &str| silent.get(other, access).is_none_or(|node| node.is_responsive(limit, now));
+        retry.untried().find(|other| !avoided.contains(other, now) && is_responsive(other)).cloned()
+    }
+
+    /// A node that has been silent for the whole patience has failed, although no request has waited that long. All
+    /// requests then avoid the node, and probes look for its new address.
+    fn note_overtaken(&self, address: &str, request: &RequestContext) {
+        let now = Instant::now();
+        if lock(&self.silent).entry(address, request).waited(now) >= request.patience {
+            lock(&self.avoided).failed(address, now);
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Forwards one write to a primary, and stops waiting early if that primary is [silent](starling_core::silence).
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use starling_core::ids::NodeId;
+use starling_core::report::Failure;
+use starling_core::silence::time_to_replicate;
+use starling_core::write_routing::Event;
+use starling_proto::data::PutRequest;
+use starling_proto::hello::Class;
+use starling_proto::peer::PeerClient;
+use starling_proto::silence::confirmed;
+
+use crate::services::coordinator::route::{Attempt, Forwarded, attempt_of_primary};
+use crate::services::coordinator::{Coordinator, Request};
+
+impl Coordinator {
+    /// `next` is the primary that would get the write after `to`.
+    pub(super) async fn forward(
+        &self,
+        to: NodeId,
+        patience: Duration,
+        next: Option<NodeId>,
+        request: &Request,
+        put: &PutRequest,
+    ) -> Attempt {
+        // The value stays in this node's memory until the answer.
+        let _admitted = match self.admission.admit(put.value.size()) {
+            Ok(admitted) => admitted,
+            Err(overloaded) => return (Event::NothingDone, Err(overloaded)),
+        };
+        let call = |client: Arc<PeerClient>, context| async move { client.forward(context, put.clone().into()).await };
+        let answer = self.call_primary(to, patience, request, Forwarded::One, call);
+        let Some(link) = self.cluster.links.get(to, Class::Peer).filter(|link| put.is_movable() && link.is_connected())
+        else {
+            return attempt_of_primary(to, answer.await);
+        };
+        let (sent, limit) = (Instant::now(), self.silence_limit(&link.writes) + time_to_replicate(put.value.size()));
+        link.writes.silence().note_call(sent);
+        let may_move = |now| {
+            let next = self.cluster.links.get(next?, Class::Peer)?;
+            let is_responsive = next.writes.silence().is_responsive(limit, now);
+            (is_responsive && link.has_fallen_silent(&link.writes, limit, now)).then_some(())
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = answer => answer,
+            () = confirmed(limit, may_move) => Err(Failure::NoAnswer),
+        };
+        match answer {
+            Ok(_) => link.writes.silence().note_answer(sent, Instant::now()),
+            Err(Failure::NoAnswer) => self.count_move(),
+            Err(_) => {}
+        }
+        attempt_of_primary(to, answer)
+    }
+
+    /// Whether a movable write should try this primary last.
+    pub(super) fn passes_over(&self, primary: NodeId) -> bool {
+        let link = self.cluster.links.get(primary, Class::Peer);
+        link.is_some_and(|link| link.writes.silence().is_passed_over(Instant::now()))
+    }
+}

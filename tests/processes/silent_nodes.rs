@@ -1,0 +1,77 @@
+//! Requests leave a silent node early, and the attempts that stay behind do no harm when the node wakes.
+
+use std::time::Duration;
+
+use starling_client::{Bucket, Client};
+use starling_core::ids::RequestId;
+use starling_core::object::Value;
+use starling_core::request::RING_SIZE;
+use starling_proto::data::PutRequest;
+use starling_tests::{Cluster, level, put_request, texts};
+
+const ALICE: &str = "/buckets/carts/keys/alice";
+
+/// The patience is longer than the timeout, so only a hedge can reach a second node.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_leaves_a_frozen_node_before_its_patience_ends() {
+    let mut cluster = Cluster::start(3).await;
+    let client = Client::builder(cluster.addresses().to_vec());
+    let client = client.patience(Duration::from_secs(25)).timeout(Duration::from_secs(20)).connect().await.unwrap();
+    let bucket = client.bucket("carts").unwrap();
+    overwrite(&bucket, 60).await;
+    let frozen = cluster.primaries(&client, "carts", "alice")[0];
+    cluster.pause(frozen);
+    let read = bucket.get("alice").await.unwrap();
+    bucket.put("alice", "hedged").context(read.context()).await.unwrap();
+    let last = overwrite(&bucket, 3 * RING_SIZE).await;
+    cluster.resume(frozen);
+    assert_eq!(texts(&bucket.get("alice").r(level("all")).await.unwrap()), [last]);
+}
+
+/// The late request stands for a first attempt that has waited, unparsed, in the socket of a frozen node.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_first_attempt_neither_returns_nor_deletes_later_values() {
+    let mut cluster = Cluster::start(3).await;
+    let bucket = cluster.client().await.bucket("carts").unwrap();
+    let put = put_request("carts", "alice", "figs", RequestId(1));
+    let delete = PutRequest { value: Value::Tombstone, request_id: RequestId(2), ..put.clone() };
+    for first in [put, delete] {
+        cluster.pause(1);
+        let mut retry = first.clone();
+        retry.options.is_retry = true;
+        cluster.direct(2).await.put(retry).await.unwrap();
+        let last = overwrite(&bucket, 3 * RING_SIZE).await;
+        cluster.resume(1);
+        cluster.wait_noticed_alive(1).await;
+        cluster.direct(1).await.put(first).await.unwrap();
+        assert_eq!(texts(&bucket.get("alice").r(level("all")).await.unwrap()), [last]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_attempt_that_only_its_coordinator_has_synced_returns_only_without_a_receipt() {
+    for (is_marked, siblings) in [("true", 1), ("false", 2)] {
+        let mut cluster = Cluster::start_with_relay(3).await;
+        let (id, mark) = (("Idempotency-Key", "order-17"), ("X-Starling-Retry", is_marked));
+        cluster.cut(&[1]);
+        cluster.http(1).send("PUT", &format!("{ALICE}?w=1"), &[id], "figs").await.expect(204);
+        cluster.kill(1);
+        cluster.http(2).send("PUT", ALICE, &[id, mark], "figs").await.expect(204);
+        let last = overwrite(&cluster.client_reaching(&[2, 3]).await.bucket("carts").unwrap(), 3 * RING_SIZE).await;
+        cluster.kill_all();
+        cluster.heal();
+        cluster.restart_all().await;
+        let read = cluster.client().await.bucket("carts").unwrap().get("alice").r(level("all")).await.unwrap();
+        assert!(texts(&read).contains(&last));
+        assert_eq!(texts(&read).len(), siblings);
+    }
+}
+
+/// Replaces the value again and again, and returns the last value.
+async fn overwrite(bucket: &Bucket, times: usize) -> String {
+    for number in 1..=times {
+        let read = bucket.get("alice").await.unwrap();
+        bucket.put("alice", number.to_string()).context(read.context()).await.unwrap();
+    }
+    times.to_string()
+}
