@@ -7,7 +7,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { Client, OutcomeUnknown } from "../src/index.js";
 import { Attempt, SilenceDetector, TICK } from "../src/silence.js";
-import { serve } from "./servers.js";
+import { VALUE_HEADERS, serve, threeNodes } from "./servers.js";
 
 /** Two nodes that hold each request until the test answers it. */
 async function heldNodes(t) {
@@ -69,6 +69,23 @@ test("a silent node is avoided until it can read and write", async (t) => {
     await ping.answer(status);
   }
   assert.ok([await nextNode(), await nextNode(), await nextNode()].includes(first.node));
+});
+
+test("neither a pause of the client nor a slow download is hedged", async (t) => {
+  t.mock.method(performance, "now", () => 0);
+  let requests = 0;
+  const { url } = await serve(t, async (_, response) => {
+    requests++;
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10 * TICK);
+    response.writeHead(200, VALUE_HEADERS);
+    for (let count = 0; count < 20; count++) {
+      response.write("x");
+      await sleep(TICK / 2);
+    }
+    response.end();
+  });
+  await new Client(threeNodes(url)).bucket("b").get("k");
+  assert.equal(requests, 1);
 });
 
 test("a write waits for its hedge", async (t) => {

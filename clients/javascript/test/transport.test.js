@@ -30,7 +30,8 @@ describe("transfers", { concurrency: true }, () => {
       let answers = 0;
       const { url } = await serve(t, (_, response) => trickle(response.on("close", () => answers++), 150));
       const bucket = bucketOf(url);
-      assert.equal((await bucket.get("k")).value.length, 150);
+      // This quorum rules out a hedge before the first byte, which the concurrent tests can delay.
+      assert.equal((await bucket.get("k", { r: "all" })).value.length, 150);
       assert.ok(answers <= 1);
     });
 
