@@ -40,9 +40,9 @@ pub async fn measure(args: &LoadArgs, rate: u32) -> anyhow::Result<Section> {
     }
     let text = format!(
         "No node is faulty here, and each load of gets and puts lasts {} s. The first load has a fixed rate. In the \
-         others, clients send as fast as they can, up to overload. *Client* counts the extra requests of the Rust \
-         client, apart from retries of *refused* requests. *Nodes* counts the extra replicas that coordinators asked, \
-         and *extra* is the sum. All are percentages of the load's requests.\n\n{}",
+         others, clients send as fast as they can, up to overload. *Client* counts the requests that nodes admitted \
+         beyond one for each success: hedges, and attempts that timed out. *Nodes* counts the extra replicas that \
+         coordinators asked, and *extra* is the sum. All are percentages of the load's requests.\n\n{}",
         number(args.total_duration().as_secs_f64()),
         markdown(&rows),
     );
@@ -96,10 +96,10 @@ impl Counts {
         }
     }
 
-    /// Each refusal leads to a retry, which is no hedge, or to the failure of its request.
+    /// The requests that nodes have admitted, beyond one for each success. Failed requests are not subtracted, because
+    /// those that never reached a node would hide as many hedges. So this is an upper bound if requests time out.
     fn hedges_of_client(&self, failed: f64) -> f64 {
-        let retries = (self.refused - failed).max(0.0);
-        (self.received - self.issued - retries).max(0.0)
+        (self.received - self.refused - (self.issued - failed)).max(0.0)
     }
 }
 

@@ -8,8 +8,8 @@ use crate::chart::{self, Bar, Chart};
 use crate::measure::Run;
 use crate::report::{grouped, number, ratio};
 
-pub const LEGEND: &str = "Latencies are in ms. The *ratio* divides the p99.9 by etcd's at the same rate, for gets or \
-                          for puts, whichever gives more.";
+pub const LEGEND: &str = "Latencies are in ms. The *ratio* is the higher p99.9 of a row, divided by the lower \
+                          p99.9 of etcd at the same rate.";
 const TITLES: [&str; 9] =
     ["trial", "get p99", "get p99.9", "get max", "put p99", "put p99.9", "put max", "failed", "ratio"];
 
@@ -47,12 +47,14 @@ impl Tail {
 
 /// The titles, a row for each trial, and etcd's row.
 pub fn rows(trials: &[Trial], etcd: Option<&Trial>) -> Vec<Vec<String>> {
-    let row = |Trial { label, gets, puts }: &Trial| {
-        let of_etcd = etcd.map(|etcd| f64::max(gets.p999 / etcd.gets.p999, puts.p999 / etcd.puts.p999));
+    let row = |Trial { label, gets, puts }: &Trial, etcd: Option<&Trial>| {
+        // etcd's gets can stall far longer than its election, and would flatter the ratio.
+        let of_etcd = etcd.map(|etcd| gets.p999.max(puts.p999) / etcd.gets.p999.min(etcd.puts.p999));
         let last = [grouped(gets.failed + puts.failed), ratio(of_etcd)];
         [label.clone()].into_iter().chain(gets.cells()).chain(puts.cells()).chain(last).collect()
     };
-    [TITLES.map(str::to_owned).to_vec()].into_iter().chain(trials.iter().chain(etcd).map(row)).collect()
+    let rows = trials.iter().map(|trial| row(trial, etcd)).chain(etcd.map(|etcd| row(etcd, None)));
+    [TITLES.map(str::to_owned).to_vec()].into_iter().chain(rows).collect()
 }
 
 pub fn chart<'a>(trials: impl Iterator<Item = &'a Trial>) -> Chart {
@@ -78,10 +80,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_ratio_is_that_of_the_operation_that_compares_worse() {
+    fn the_ratio_compares_the_slower_operation_with_etcds_faster_one() {
         let tail = |step: f64| Tail::of_latencies((1..=1000).map(|n| f64::from(n) * step).collect(), 1).unwrap();
         let trial = |gets, puts| Trial { label: "a".to_owned(), gets: tail(gets), puts: tail(puts) };
         let rows = rows(&[trial(1.0, 2.0)], Some(&trial(10.0, 100.0)));
-        assert_eq!(rows[1], ["a", "990", "999", "1,000", "1,980", "1,998", "2,000", "2", "0.100"]);
+        assert_eq!(rows[1], ["a", "990", "999", "1,000", "1,980", "1,998", "2,000", "2", "0.200"]);
     }
 }
