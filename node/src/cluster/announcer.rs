@@ -26,7 +26,7 @@ impl Cluster {
             gossip.set_seeds(self.gossip_seeds());
             tokio::select! {
                 () = self.tasks.stopping.cancelled() => break,
-                Ok(()) = view.changed() => self.links.redial(),
+                Ok(()) = view.changed() => self.redial_after_news(),
                 () = tokio::time::sleep(INTERVAL) => {}
             }
         }
@@ -34,6 +34,12 @@ impl Cluster {
         if let Err(error) = gossip.shutdown().await {
             tracing::warn!(%error, "gossip did not stop cleanly");
         }
+    }
+
+    /// A large cluster has news in every round of gossip, so its dead members keep their back-off.
+    fn redial_after_news(&self) {
+        let (view, is_large) = (self.view(), self.is_large());
+        self.links.redial_only(|node| !is_large || view.is_alive(node));
     }
 
     fn update_announcement(&self, gossip: &Gossip, standing: Standing) {

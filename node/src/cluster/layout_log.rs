@@ -30,6 +30,8 @@ const GC_CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Entries in one message. Even the largest layouts fit.
 const LOG_PAGE: usize = 6;
+/// Up to this number of members, a call to each member costs little.
+const SMALL_CLUSTER: usize = 8;
 
 impl Cluster {
     /// Adopts the entries of the layout log that other members have and this node lacks.
@@ -60,6 +62,17 @@ impl Cluster {
                 () = tokio::time::sleep(INTERVAL) => {}
             }
         }
+    }
+
+    /// The size of the cluster in multiples of a small cluster, rounded up. Work that involves all members is batched by
+    /// this factor.
+    pub fn size_factor(&self) -> u32 {
+        let members = self.store.ring().map_or(1, |ring| ring.newest().members().len());
+        members.div_ceil(SMALL_CLUSTER) as u32
+    }
+
+    pub fn is_large(&self) -> bool {
+        self.size_factor() > 1
     }
 
     pub fn has_ring_after(&self, epoch: Epoch) -> bool {
@@ -227,7 +240,10 @@ impl Cluster {
             view.live().filter(|peer| peer.announcement.cluster == Some(ring.cluster()) || is_member(peer.node));
         let epochs =
             peers.filter(|peer| !is_too_old(peer)).filter_map(|peer| Some((peer.announcement.log?.0, peer.node)));
-        epochs.filter(|(epoch, _)| *epoch > ring.epoch()).max().map(|(_, node)| node)
+        // In a large cluster, each node prefers another peer, so that no peer has to send the layout to all members.
+        let salt = if self.is_large() { self.id().0 } else { 0 };
+        let longer = epochs.filter(|(epoch, _)| *epoch > ring.epoch());
+        longer.max_by_key(|(epoch, node)| (*epoch, node.0 ^ salt)).map(|(_, node)| node)
     }
 
     /// Learns from a peer which rounds of tombstone GC have ended (R11).

@@ -61,7 +61,11 @@ impl Links {
 
     /// Dials disconnected peers at once, without the rest of their back-off.
     pub fn redial(&self) {
-        for link in self.read().values().filter(|link| !link.is_connected()) {
+        self.redial_only(|_| true);
+    }
+
+    pub fn redial_only(&self, is_wanted: impl Fn(NodeId) -> bool) {
+        for link in self.read().values().filter(|link| !link.is_connected() && is_wanted(link.node)) {
             link.redial.notify_one();
         }
     }

@@ -24,8 +24,10 @@ use crate::cluster::link::peer_failure;
 use crate::local_store::store_failure;
 use crate::runtime::lock;
 
-/// The shortest time between two exchanges with a peer, and between two saves of the peers' watermarks.
+/// The time between two exchanges with a peer, and between two saves of the peers' watermarks.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// In a large cluster, most connections are idle. An exchange that comes just before their ping makes that ping unnecessary.
+const BEFORE_PING: Duration = Duration::from_millis(950);
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What only a living process knows. It is never stored, because a disk may have been rolled back with the peer's disk.
@@ -109,7 +111,7 @@ impl Cluster {
         loop {
             commits.mark_unchanged();
             let (own, reply) = (self.store.watermark(), self.exchange(client, peer, false).await);
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(if self.is_large() { BEFORE_PING } else { INTERVAL }).await;
             if reply.is_some_and(|reply| own.is_none() || reply.watermarks.of_receiver == own) {
                 // An error would mean that the sender is gone, but the store owns it.
                 drop(commits.changed().await);

@@ -95,6 +95,10 @@ impl SettingsSync {
         loop {
             gossip.mark_unchanged();
             for (peer, checksum, address) in self.peers_with_new_settings(&mut known) {
+                // Many peers announce the same change, and the first fetch has brought it.
+                if self.cluster.is_large() && checksum == self.cluster.store.settings_checksum() {
+                    continue;
+                }
                 match self.merge_from_peer(&address).await {
                     Ok(()) => drop(known.merged.insert(peer, checksum)),
                     Err(error) => tracing::debug!(%peer, %error, "cannot fetch a peer's settings"),

@@ -48,6 +48,9 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_m
 const RETRY_ROUNDS_FOR: Duration = Duration::from_secs(1);
 /// A wait ends this long before the caller's deadline, to leave time for the last round.
 const LAST_ROUND: Duration = Duration::from_secs(1);
+/// A round calls every member. So a consumer that has caught up pauses this long for each step of [`Cluster::size_factor`],
+/// and its next round finds several changes. That bounds its calls per second in a cluster of any size.
+const BATCHING_PAUSE: Duration = Duration::from_millis(8);
 
 pub struct Feed {
     cluster: Arc<Cluster>,
@@ -215,6 +218,10 @@ impl Feed {
                 return self.rescan(&request, &query.selection).await;
             };
             let Progress { changes, has_more, is_caught_up, read_to_end, failure, completeness } = progress;
+            if self.cluster.is_large() && !has_more && failure.is_none() {
+                let pause = BATCHING_PAUSE * (self.cluster.size_factor() - 1);
+                tokio::time::sleep_until(query.wait_until.min(Instant::now() + pause).into()).await;
+            }
             let time_left = query.wait_until.saturating_duration_since(Instant::now());
             match failure.filter(|_| changes.is_empty() && !has_more) {
                 Some(failure) if time_left.is_zero() || last_success.elapsed() > RETRY_ROUNDS_FOR => {

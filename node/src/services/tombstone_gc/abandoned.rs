@@ -15,10 +15,17 @@ use crate::cluster::link::peer_failure;
 use crate::local_store::store_failure;
 
 impl TombstoneGc {
-    /// Most rounds end quickly, so this asks only about promises that have lasted for a whole interval.
+    /// Most rounds end quickly, so this asks only about promises that have lasted for a whole interval. While a member
+    /// is down, the rounds of all leaders last. So a large cluster repeats a question less often.
     pub async fn release_abandoned(self: Arc<Self>) {
-        loop {
-            let promises = self.cluster.store.gc_promises();
+        let mut asked: Vec<RoundId> = Vec::new();
+        for pass in 0_u64.. {
+            if pass.is_multiple_of(u64::from(self.cluster.size_factor())) {
+                asked.clear();
+            }
+            let mut promises = self.cluster.store.gc_promises();
+            promises.retain(|promise| !asked.contains(&promise.round.id));
+            asked.extend(promises.iter().map(|promise| promise.round.id));
             tokio::time::sleep(self.interval()).await;
             let check = async |promise: &Arc<GcPromise>| {
                 if let Err(failure) = self.release_if_abandoned(promise).await {

@@ -55,6 +55,21 @@ pub struct Place {
     /// None at the beginning.
     cursor: Option<Cursor>,
     first_seen: FirstSeen,
+    /// The uptime before which no round begins.
+    rests_until: Duration,
+}
+
+impl Place {
+    /// A partition with a backlog does not rest.
+    pub fn rest_if_drained(&mut self, until: Duration) {
+        if self.cursor.is_none() {
+            self.rests_until = until;
+        }
+    }
+
+    pub fn is_resting(&self, uptime: Duration) -> bool {
+        uptime < self.rests_until
+    }
 }
 
 /// The entry of the index after which a search continues; none before the first one. Tombstones are searched first, then
@@ -124,7 +139,7 @@ pub fn collect_due(
 ) -> Result<BTreeMap<ObjectKey, Object>, StoreError> {
     let (mut tombstones, mut bytes) = (BTreeMap::new(), 0);
     let mut value_budget = if store.disk_is_full() { FULL_DISK_VALUE_BYTES } else { usize::MAX };
-    let Place { cursor, first_seen } = place;
+    let Place { cursor, first_seen, .. } = place;
     for _ in 0..MAX_PAGES {
         let page = cursor.get_or_insert(Cursor::Deleted(None)).page(store, partition, due)?;
         match cursor {

@@ -45,6 +45,8 @@ use crate::support::proposer::{LayoutProposer, PROPOSAL_TIMEOUT};
 
 /// Rounds that a node leads at once.
 const MAX_ROUNDS: usize = 8;
+/// Rounds of all leaders together. A store makes no more promises, so further rounds would cancel each other.
+const MAX_CLUSTER_ROUNDS: usize = 256;
 /// Keys that are checked, marked or deleted at once, so that they share syncs.
 const PARALLEL_KEYS: usize = 64;
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -145,14 +147,14 @@ impl TombstoneGc {
             self.release_outdated(&ring).await;
             self.rounds.lock().retain(|_, round| round.leader.id().epoch == ring.epoch());
             // Start about one round for each partition, so that a round that removed nothing is not repeated at once.
-            let turns =
-                if ring.allows_tombstone_gc() { self.led_partitions(&ring).len().div_ceil(MAX_ROUNDS) } else { 0 };
+            let most = self.max_rounds(&ring);
+            let turns = if ring.allows_tombstone_gc() { self.led_partitions(&ring).len().div_ceil(most) } else { 0 };
             for _ in 0..turns {
                 let is_full = self.begin_rounds(&ring, &mut search).await;
                 let rounds = self.rounds.ids().into_iter().map(|id| self.lead(&ring, id));
                 stream::iter(rounds.collect::<Vec<_>>()).buffer_unordered(MAX_ROUNDS).collect::<()>().await;
                 // Continue only if there may be more tombstones, and room for another round.
-                if !is_full || self.rounds.lock().len() >= MAX_ROUNDS {
+                if !is_full || self.rounds.lock().len() >= most {
                     break;
                 }
             }
@@ -222,6 +224,16 @@ impl TombstoneGc {
         (self.cluster.config.reap_after / 4).clamp(MIN_INTERVAL, MAX_INTERVAL)
     }
 
+    /// Every member takes part in every round. So in a large cluster, a partition gathers tombstones for this long after
+    /// a round, and its next round removes them together.
+    fn rest(&self) -> Duration {
+        self.interval() * (self.cluster.size_factor() - 1)
+    }
+
+    fn max_rounds(&self, ring: &Ring) -> usize {
+        (MAX_CLUSTER_ROUNDS / ring.read().members().len()).clamp(1, MAX_ROUNDS)
+    }
+
     fn led_partitions(&self, ring: &Ring) -> Vec<Partition> {
         ring.read().partitions().all().filter(|partition| ring.gc_leader(*partition) == self.cluster.id()).collect()
     }
@@ -265,7 +277,7 @@ impl TombstoneGc {
         let (promises, began) = (self.cluster.store.gc_promises(), Instant::now());
         for partition in search.order(self.led_partitions(ring)) {
             let has_slow_surveys = !ring.mesh().links.is_empty() && began.elapsed() > SURVEY_TIME;
-            if self.rounds.lock().len() >= MAX_ROUNDS || has_slow_surveys {
+            if self.rounds.lock().len() >= self.max_rounds(ring) || has_slow_surveys {
                 return true;
             }
             let is_led = self.rounds.lock().contains_key(&partition);
@@ -304,6 +316,10 @@ impl TombstoneGc {
         partition: Partition,
         places: &mut BTreeMap<Partition, Place>,
     ) -> Result<Option<Round>, Failure> {
+        let is_resting = places.get(&partition).is_some_and(|place| place.is_resting(self.started.elapsed()));
+        if is_resting && !self.cluster.store.disk_is_full() {
+            return Ok(None);
+        }
         let (mut place, due) = (places.remove(&partition).unwrap_or_default(), self.due());
         let collect = move |store: &Store| Ok((collect_due(store, partition, &mut place, due)?, place));
         let (tombstones, place) = self.cluster.store.read(collect).await.map_err(store_failure)?;
@@ -313,6 +329,7 @@ impl TombstoneGc {
         if tombstones.is_empty() {
             return Ok(None);
         }
+        places.entry(partition).or_default().rest_if_drained(due.uptime + self.rest());
         let round = Round { id: self.cluster.store.next_round(ring.epoch(), partition), tombstones };
         let promised = round.clone();
         self.cluster.store.change(move |store| store.promise_gc(&promised)).await.map_err(store_failure)?;
