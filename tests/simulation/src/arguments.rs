@@ -2,8 +2,11 @@
 
 use std::path::PathBuf;
 
+use clap::builder::RangedU64ValueParser;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use starling_core::fault::Fault;
+
+use crate::scenario::{MAX_LARGE, MIN_LARGE};
 
 #[derive(Parser)]
 #[command(name = "starling-simulate", about = "Simulate whole Starling clusters in one process, from one seed")]
@@ -22,6 +25,8 @@ pub enum Command {
     Twice(Twice),
     /// Check that the simulator finds every deliberate fault, and after how many seeds
     Trial(Trial),
+    /// Run large clusters, count what each node sends, and check how that grows
+    Scale(Scale),
 }
 
 #[derive(Args, Clone)]
@@ -141,6 +146,22 @@ pub struct Trial {
     /// Number of parallel runs [default: number of cores]
     #[arg(long)]
     pub jobs: Option<usize>,
+}
+
+#[derive(Args, Clone)]
+pub struct Scale {
+    /// The sizes of the cluster, before a tenth more nodes join
+    #[arg(long, value_delimiter = ',', default_value = "10,30,100")]
+    #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(MIN_LARGE as u64..=MAX_LARGE as u64))]
+    pub nodes: Vec<usize>,
+    #[arg(long, default_value_t = 1)]
+    pub seed: u64,
+    /// Print a transcript of the run
+    #[arg(long)]
+    pub trace: bool,
+    /// Print the counts as one line of JSON, without checking them
+    #[arg(long, hide = true)]
+    pub json: bool,
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@
 //! Where to read next: [`scenario`] (which faults happen, and when), [`run`] (the steps of a run), [`workload`] (the clients),
 //! [`availability`] (which requests must succeed), [`witness`] (the invariants), `kernel` (simulated time, network and
 //! processes). [`campaign`] runs many seeds, [`shrink`] reduces a failing run, and [`trial`] checks that the simulator finds
-//! deliberate faults in the product.
+//! deliberate faults in the product. [`scale`] counts the traffic of large clusters.
 
 mod arguments;
 mod availability;
@@ -23,6 +23,7 @@ mod names;
 mod observer;
 mod panics;
 mod run;
+mod scale;
 mod scenario;
 mod server;
 mod shrink;
@@ -48,6 +49,7 @@ fn main() -> ExitCode {
         Command::Campaign(arguments) => campaign::run(&arguments),
         Command::Twice(arguments) => campaign::run_twice(&arguments),
         Command::Trial(arguments) => trial::run(&arguments),
+        Command::Scale(arguments) => scale::run(&arguments),
     };
     match passed {
         Ok(true) => ExitCode::SUCCESS,

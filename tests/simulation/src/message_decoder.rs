@@ -117,8 +117,8 @@ impl MessageDecoder {
         class == Some(Class::Control) && !from_dialer
     }
 
-    /// Returns the messages that these bytes complete.
-    pub fn decode(&mut self, connection: u64, from_dialer: bool, bytes: &[u8]) -> Vec<Message> {
+    /// Returns the messages that these bytes complete, each with its size in bytes.
+    pub fn decode(&mut self, connection: u64, from_dialer: bool, bytes: &[u8]) -> Vec<(Message, usize)> {
         let Some(connection) = self.0.get_mut(&connection) else { return Vec::new() };
         connection.buffer(from_dialer).bytes.extend_from_slice(bytes);
         std::iter::from_fn(|| connection.next_message(from_dialer)).collect()
@@ -130,14 +130,16 @@ impl Connection {
         if from_dialer { &mut self.from_dialer } else { &mut self.from_acceptor }
     }
 
-    fn next_message(&mut self, from_dialer: bool) -> Option<Message> {
+    fn next_message(&mut self, from_dialer: bool) -> Option<(Message, usize)> {
         let buffer = self.buffer(from_dialer);
         let body = buffer.next()?;
         let is_handshake = !std::mem::replace(&mut buffer.handshake_done, true);
+        let size = body.len() + if is_handshake { HELLO_HEADER } else { FRAME_HEADER };
         let (number, body) =
             if is_handshake { (None, self.handshake(from_dialer, &body)) } else { self.call(from_dialer, &body) };
         let (from, to) = if from_dialer { (self.dialer, self.acceptor) } else { (self.acceptor, self.dialer) };
-        Some(Message { from, to, call: number.map(|number| CallId { connection: self.id, number, item: None }), body })
+        let call = number.map(|number| CallId { connection: self.id, number, item: None });
+        Some((Message { from, to, call, body }, size))
     }
 
     fn handshake(&mut self, from_dialer: bool, body: &[u8]) -> Body {

@@ -13,6 +13,7 @@ use crate::kernel::network::{HostId, Link, LinkIncident, NetworkObserver};
 use crate::kernel::time::{self, SimTime};
 use crate::message_decoder::{Body, CallId, Message, MessageDecoder};
 use crate::names::{self, Names};
+use crate::scale::{CONNECT, GOSSIP, TrafficCounter};
 use crate::transcript::Transcript;
 use crate::witness::Witness;
 
@@ -25,16 +26,22 @@ pub struct MessageObserver {
     names: Arc<Names>,
     witness: Arc<Mutex<Witness>>,
     transcript: Transcript,
+    traffic: Option<TrafficCounter>,
     /// The keys of each unanswered call, because responses do not repeat them.
     keys: BTreeMap<CallId, Vec<String>>,
     incidents: BTreeMap<(Link, LinkIncident), SimTime>,
 }
 
 impl MessageObserver {
-    pub fn new(names: Arc<Names>, witness: Arc<Mutex<Witness>>, transcript: Transcript) -> MessageObserver {
+    pub fn new(
+        names: Arc<Names>,
+        witness: Arc<Mutex<Witness>>,
+        transcript: Transcript,
+        traffic: Option<TrafficCounter>,
+    ) -> MessageObserver {
         let (keys, incidents) = (BTreeMap::new(), BTreeMap::new());
         let (decoder, splitter) = (MessageDecoder::default(), BulkSplitter::default());
-        MessageObserver { decoder, splitter, names, witness, transcript, keys, incidents }
+        MessageObserver { decoder, splitter, names, witness, transcript, traffic, keys, incidents }
     }
 
     fn print(&mut self, message: &Message) {
@@ -99,13 +106,19 @@ fn requested_keys(body: &Body) -> Option<Vec<String>> {
 impl NetworkObserver for MessageObserver {
     fn connection_opened(&mut self, connection: u64, from: HostId, to: HostId) {
         self.decoder.connection_opened(connection, from, to);
+        if let Some(traffic) = &self.traffic {
+            traffic.count(from, CONNECT, 0);
+        }
     }
 
     fn bytes_sent(&mut self, connection: u64, from_dialer: bool, bytes: &[u8]) {
         if !self.decoder.is_nondeterministic(connection, from_dialer) {
             self.transcript.add_to_fingerprint(bytes);
         }
-        for message in self.decoder.decode(connection, from_dialer, bytes) {
+        for (message, size) in self.decoder.decode(connection, from_dialer, bytes) {
+            if let Some(traffic) = &self.traffic {
+                traffic.count_message(&message, size);
+            }
             for single in self.splitter.split(message) {
                 self.print(&single);
                 self.witness.lock().unwrap_or_else(PoisonError::into_inner).message_sent(&single);
@@ -116,6 +129,16 @@ impl NetworkObserver for MessageObserver {
     fn datagram_sent(&mut self, datagram: &[u8], is_lost: bool) {
         self.transcript.add_to_fingerprint(&[u8::from(is_lost)]);
         self.transcript.add_to_fingerprint(datagram);
+    }
+
+    fn measures_gossip(&self) -> bool {
+        self.traffic.is_some()
+    }
+
+    fn gossip_sent(&mut self, from: HostId, bytes: usize) {
+        if let Some(traffic) = &self.traffic {
+            traffic.count(from, GOSSIP, bytes);
+        }
     }
 
     fn link_incident(&mut self, link: Link, incident: LinkIncident) {

@@ -12,6 +12,7 @@ mod operator;
 mod regions;
 mod restored_copies;
 mod ring_changes;
+mod scale;
 mod settings_sync;
 mod strict;
 mod supervision;
@@ -36,6 +37,7 @@ use crate::name_service::NameService;
 use crate::names::{DirectoryNames, Names};
 use crate::observer::{MessageObserver, RegionObservers};
 use crate::panics;
+use crate::scale::TrafficCounter;
 use crate::scenario::Scenario;
 use crate::server::Server;
 use crate::transcript::Transcript;
@@ -73,6 +75,7 @@ pub struct Simulation {
     strict_log: StrictLog,
     witness: Arc<Mutex<Witness>>,
     transcript: Transcript,
+    traffic: Option<TrafficCounter>,
     /// The next event is the last element.
     schedule: Vec<FaultEvent>,
     /// Indexes in `scenario.faults`.
@@ -94,6 +97,8 @@ struct Watchers {
     names: Arc<Names>,
     witness: Arc<Mutex<Witness>>,
     transcript: Transcript,
+    /// Only the traffic of a large cluster is counted.
+    traffic: Option<TrafficCounter>,
 }
 
 /// Shared with the tasks of the clients and the operator.
@@ -142,13 +147,19 @@ impl Watchers {
         let each = scenarios.iter().zip(names).map(|(scenario, names)| {
             let transcript = transcript.of_region(scenario.region_number());
             let witness = Witness::new(Arc::clone(&names), Arc::clone(&ledger), scenario, transcript.clone());
-            Watchers { names, witness: Arc::new(Mutex::new(witness)), transcript }
+            let traffic = scenario.is_large().then(|| TrafficCounter::new(scenario.nodes));
+            Watchers { names, witness: Arc::new(Mutex::new(witness)), transcript, traffic }
         });
         each.collect()
     }
 
     fn observer(&self) -> MessageObserver {
-        MessageObserver::new(Arc::clone(&self.names), Arc::clone(&self.witness), self.transcript.clone())
+        MessageObserver::new(
+            Arc::clone(&self.names),
+            Arc::clone(&self.witness),
+            self.transcript.clone(),
+            self.traffic.clone(),
+        )
     }
 }
 
@@ -182,7 +193,7 @@ impl Simulation {
         network: Network,
         typed_contexts: TypedContexts,
     ) -> Simulation {
-        let Watchers { names, witness, transcript } = watchers;
+        let Watchers { names, witness, transcript, traffic } = watchers;
         network.set_default_quality(scenario.link_quality);
         let name_service = NameService::default();
         let server =
@@ -214,6 +225,7 @@ impl Simulation {
             name_service,
             witness,
             transcript,
+            traffic,
         };
         for index in 0..simulation.servers.len() {
             simulation.observe_disk(index);

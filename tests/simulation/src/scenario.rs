@@ -8,6 +8,7 @@ mod describe;
 mod draw;
 mod operator;
 mod region;
+mod scale;
 mod strict;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +29,7 @@ use crate::workload;
 
 pub use operator::OperatorAction;
 pub use region::{Region, SHORT_LIVED_KEYS, ShortLife, WanCut};
+pub use scale::{MAX_LARGE, MIN_LARGE, ScalePhase};
 pub use strict::StrictRun;
 
 /// One day in milliseconds.
@@ -362,12 +364,13 @@ impl Scenario {
     /// in handoff and anti-entropy.
     pub fn has_consumers(&self) -> bool {
         let share = if self.strict.is_some() { 0.3 } else { 0.7 };
-        self.region.is_none() && (rng_for(self.seed, "consumers").random_bool(share) || has_turnover(self.seed))
+        let is_drawn = rng_for(self.seed, "consumers").random_bool(share) || has_turnover(self.seed);
+        self.region.is_none() && (is_drawn || self.is_large())
     }
 
     /// Whether the change logs are trimmed within seconds, so that cursors expire.
     pub fn has_short_logs(&self) -> bool {
-        rng_for(self.seed, "short logs").random_bool(if self.region.is_some() { 0.4 } else { 0.15 })
+        !self.is_large() && rng_for(self.seed, "short logs").random_bool(if self.region.is_some() { 0.4 } else { 0.15 })
     }
 
     pub fn changes_ring(&self) -> bool {

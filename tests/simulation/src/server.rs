@@ -36,7 +36,7 @@ pub const REAP_AFTER: Duration = Duration::from_secs(1);
 const FREE_BYTES: u64 = 1 << 40;
 /// Free space of a full disk that still accepts deletes.
 const BYTES_FOR_DELETES: u64 = 1 << 20;
-const ZONES: usize = 3;
+pub const ZONES: usize = 3;
 /// A fixed gossip key. Real nodes exchange their key over TLS, which simulated nodes do not use.
 const GOSSIP_KEY: SecretKey = SecretKey([0x5e; 32]);
 
@@ -225,7 +225,7 @@ impl Server {
             max_siblings: scenario.max_siblings,
             // A low rate keeps a ring change running long enough for faults to hit it, although there are only a few
             // small keys. Strict keys are larger, because of their receipts.
-            handoff_rate: match (scenario.changes_ring(), scenario.strict) {
+            handoff_rate: match (scenario.changes_ring() && !scenario.is_large(), scenario.strict) {
                 (true, None) => "1KiB",
                 (true, Some(_)) => "4KiB",
                 (false, _) => "32MiB",

@@ -13,7 +13,7 @@ mod typed;
 mod write;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -51,8 +51,15 @@ pub const STRICT: &str = "strict";
 /// How many [`neighbours`] a run has.
 pub const NEIGHBOURS: usize = 3;
 
+/// A process has only one run.
+static PARTITIONS: OnceLock<PartitionCount> = OnceLock::new();
+
 pub fn partitions() -> PartitionCount {
-    PartitionCount::try_from(16).expect("a power of two")
+    *PARTITIONS.get_or_init(|| PartitionCount::try_from(16).expect("a power of two"))
+}
+
+pub fn set_partitions(count: PartitionCount) {
+    PARTITIONS.set(count).expect("no key has been placed yet");
 }
 
 pub fn partition_of(key: &ObjectKey) -> Partition {
@@ -140,7 +147,8 @@ impl WorkloadClient {
             let mut of_bulk = rng_for(self.scenario.seed, &format!("client {} bulk {number}", self.number));
             match of_bulk.random_range(0..100) {
                 0..8 => self.run_bulk_operation(number, &mut of_bulk).await,
-                8..11 => self.scan(&mut of_bulk).await,
+                // The work of a scan grows with the cluster, and would hide the growth of everything else.
+                8..11 if !self.scenario.is_large() => self.scan(&mut of_bulk).await,
                 11..31 if self.scenario.is_linked_at(time::now()) => self.write_across_regions(number, &mut rng).await,
                 _ => self.run_operation(number, &mut rng).await,
             }

@@ -17,7 +17,7 @@ use starling_core::name::ObjectKey;
 use starling_core::settings::AnySetting;
 use starling_core::wall::WallTime;
 use starling_proto::control::SettingsChange;
-use starling_proto::feed::FEED_OFF;
+use starling_proto::feed::{FEED_OFF, MAX_FEED_KEYS};
 
 use crate::kernel::network::{HostId, NetworkHandle};
 use crate::kernel::rng::{SimRng, rng_for};
@@ -93,7 +93,8 @@ impl Consumer {
         let habit = *[Habit::Eager, Habit::Lazy, Habit::Absent].choose(&mut self.rng).expect("not empty");
         // Only a consumer that misses the whole turnover depends on the logs of the nodes that have left.
         let habit = if has_turnover(self.scenario.seed) && self.rng.random_bool(0.7) { Habit::Absent } else { habit };
-        if self.rng.random_bool(0.4) {
+        let habit = if self.scenario.is_large() { Habit::Eager } else { habit };
+        if self.rng.random_bool(0.4) && !self.scenario.is_large() {
             tokio::time::sleep(self.scenario.load.mul_f64(self.rng.random_range(0.0..1.0))).await;
         }
         let bucket = self.connect().await;
@@ -147,7 +148,8 @@ impl Consumer {
 
     /// Each watch prefers another node.
     fn watch(&mut self, bucket: &Bucket) -> Watch {
-        bucket.watch().limit(*[1, 2, 100, 100].choose(&mut self.rng).expect("not empty")).wait(Duration::from_secs(2))
+        let limit = *[1, 2, 100, 100].choose(&mut self.rng).expect("not empty");
+        bucket.watch().limit(if self.scenario.is_large() { MAX_FEED_KEYS } else { limit }).wait(Duration::from_secs(2))
     }
 
     async fn turn_feed_on(&mut self, bucket: &Bucket) {

@@ -1,6 +1,6 @@
 //! The simulated UDP transport for sealed gossip.
 //!
-//! Only chitchat's real UDP socket can serialise an envelope. So the envelope stays in the network's [`Envelopes`], and
+//! Only chitchat's own sockets can serialise an envelope. So the envelope stays in the network's [`Envelopes`], and
 //! a ticket for it is sealed and sent instead. A node gets the envelope only if the seal lets the ticket through.
 
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 
 use async_trait::async_trait;
 use chitchat::ChitchatEnvelope;
-use chitchat::transport::{Socket, Transport};
+use chitchat::transport::{ChannelTransport, Socket, Transport};
 use starling_gossip::seal::{Seal, Wire};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -45,8 +45,7 @@ pub struct Envelopes {
 impl Envelopes {
     /// Stores an envelope and returns its ticket. The ticket includes a hash of the envelope, so that the run's
     /// fingerprint covers the content of gossip.
-    fn deposit(&mut self, envelope: ChitchatEnvelope) -> Vec<u8> {
-        let hash = xxh3_64(format!("{envelope:?}").as_bytes());
+    fn deposit(&mut self, envelope: ChitchatEnvelope, hash: u64) -> Vec<u8> {
         self.deposited += 1;
         self.waiting.insert(self.deposited, envelope);
         if self.waiting.len() > MAX_ENVELOPES {
@@ -63,6 +62,16 @@ impl Envelopes {
 struct DatagramSocket(NetworkHandle);
 
 impl DatagramSocket {
+    /// Reports and returns the size of an envelope. Chitchat's in-memory socket tells the size of what it carries.
+    async fn measure(&self, envelope: ChitchatEnvelope) -> anyhow::Result<(u64, ChitchatEnvelope)> {
+        let mut socket = ChannelTransport::default().open(self.0.address()).await?;
+        let bytes = socket.send(self.0.address(), envelope).await?.num_bytes_sent;
+        if let Some(mut state) = self.0.lock() {
+            state.observer.gossip_sent(self.0.host, bytes);
+        }
+        Ok((bytes as u64, socket.recv().await?.envelope))
+    }
+
     fn poll_receive(&self, context: &Context<'_>) -> Poll<(SocketAddr, Vec<u8>)> {
         let Some(mut state) = self.0.lock() else { return Poll::Pending };
         let host = state.host(self.0.host);
@@ -96,7 +105,14 @@ impl Wire for DatagramSocket {
     }
 
     async fn encode(&mut self, envelope: ChitchatEnvelope) -> anyhow::Result<Vec<u8>> {
-        Ok(self.0.lock().map(|mut state| state.envelopes.deposit(envelope)).unwrap_or_default())
+        let is_measured = self.0.lock().is_some_and(|state| state.observer.measures_gossip());
+        // Formatting the envelopes of a large cluster is slow, so their size serves as their hash.
+        let (hash, envelope) = if is_measured {
+            self.measure(envelope).await?
+        } else {
+            (xxh3_64(format!("{envelope:?}").as_bytes()), envelope)
+        };
+        Ok(self.0.lock().map(|mut state| state.envelopes.deposit(envelope, hash)).unwrap_or_default())
     }
 
     async fn decode(&mut self, ticket: &[u8]) -> anyhow::Result<Option<ChitchatEnvelope>> {

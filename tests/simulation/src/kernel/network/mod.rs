@@ -34,7 +34,7 @@ use super::time::SimTime;
 mod tests;
 
 /// The most hosts of a region.
-const REGION_HOSTS: usize = 32;
+const REGION_HOSTS: usize = 250;
 
 /// A *local* id is the number of a host within its region. A [*public*](HostId::in_region) id also names the region.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -117,6 +117,12 @@ pub trait NetworkObserver: Send {
     fn connection_opened(&mut self, _connection: u64, _from: HostId, _to: HostId) {}
     fn bytes_sent(&mut self, _connection: u64, _from_dialer: bool, _bytes: &[u8]) {}
     fn datagram_sent(&mut self, _datagram: &[u8], _is_lost: bool) {}
+    /// Whether to call [`NetworkObserver::gossip_sent`], which needs each message to be serialised.
+    fn measures_gossip(&self) -> bool {
+        false
+    }
+    /// `bytes` is the size on a real network, without the seal.
+    fn gossip_sent(&mut self, _from: HostId, _bytes: usize) {}
     fn link_incident(&mut self, _link: Link, _incident: LinkIncident) {}
 }
 

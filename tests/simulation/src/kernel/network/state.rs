@@ -98,7 +98,7 @@ pub struct State {
     /// Tasks to wake once the lock on this state is released, because a waker may need the lock.
     pub to_wake: Vec<Waker>,
     hosts: Vec<Host>,
-    observer: Box<dyn NetworkObserver>,
+    pub observer: Box<dyn NetworkObserver>,
     rng: SimRng,
     deliveries: BinaryHeap<Reverse<Delivery>>,
     /// Packets that wait at cut links, in the order in which they got there.

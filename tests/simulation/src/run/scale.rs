@@ -1,0 +1,44 @@
+//! The steps of a run with a large cluster. Each simulated second is expensive, so the run waits for nothing that its two
+//! faults cannot cause.
+
+use starling_core::ring::Phase;
+
+use super::{Simulation, lock};
+use crate::scale::Traffic;
+use crate::scenario::ScalePhase;
+use crate::verdict::Verdict;
+
+impl Simulation {
+    pub fn run_large(mut self) -> (Verdict, Traffic) {
+        self.start_creating_cluster();
+        let failure = self
+            .wait_for_cluster()
+            .err()
+            .or_else(|| self.run_phases())
+            .or_else(|| self.wait_for_clients())
+            .or_else(|| self.wait_for_convergence())
+            .or_else(|| self.missing_gc())
+            .or_else(|| self.read_until_converged())
+            .or_else(|| self.run_final_checks())
+            .or_else(|| self.check_consumers());
+        let traffic = self.traffic.as_ref().expect("a large cluster has a counter").take();
+        (self.finish(failure), traffic)
+    }
+
+    fn run_phases(&mut self) -> Option<String> {
+        self.start_operator();
+        self.start_clients();
+        self.run_until(ScalePhase::Join.end());
+        let has_joined = lock(&self.witness)
+            .ring()
+            .is_some_and(|ring| ring.phase() == Phase::Settled && ring.members().len() == self.scenario.nodes);
+        self.run_until(self.scenario.load_end());
+        self.heal();
+        (!has_joined).then(|| "the new nodes have not joined within their phase".to_owned())
+    }
+
+    fn missing_gc(&self) -> Option<String> {
+        let mut nodes = self.servers.iter().filter_map(|server| server.node());
+        nodes.all(|node| node.counters.tombstones_reaped.get() == 0).then(|| "no tombstone was removed".to_owned())
+    }
+}
