@@ -146,6 +146,7 @@ soak: setup-test test-binaries ## The long variants of the simulation and of the
 	target/debug/starling-simulate twice --seeds 20
 	target/debug/starling-simulate campaign --seeds 200
 	target/debug/starling-simulate campaign --regions --seeds 20
+	target/debug/starling-simulate scale --nodes 10,30,100
 	STARLING_SOAK=1 cargo nextest run --workspace --profile soak -E 'package(starling-tests)' --no-capture
 
 fuzz:            ## Random bytes for what reads bytes: SECONDS=60 each (a nightly compiler, and cargo-fuzz)
