@@ -111,13 +111,13 @@ impl Bucket {
         self.name.properties().is_linked && failover.buckets.iter().any(|pattern| pattern.matches(&self.name))
     }
 
-    /// Calls `send` with this bucket in one region after another, and with the time limit for that region. Also returns the
-    /// number of earlier regions that may have applied the write.
+    /// Calls `send` with this bucket in one region after another, with the time limit for that region, and with whether an
+    /// earlier region may have applied the write. Also returns the number of such regions.
     pub(crate) async fn fail_over<T, F>(
         self,
         kind: RequestKind,
         timeout: Duration,
-        send: impl Fn(Bucket, Duration) -> F,
+        send: impl Fn(Bucket, Duration, bool) -> F,
     ) -> Result<(T, u32), Error>
     where
         F: Future<Output = Result<T, Error>>,
@@ -131,7 +131,7 @@ impl Bucket {
             // regions raise this patience to half of the share.
             let patience = self.client.patience.min(share / 3);
             let client = Client { router: Arc::clone(&region.router), failover: None, patience, ..self.client.clone() };
-            let answer = send(Bucket { client, name: self.name.clone() }, share);
+            let answer = send(Bucket { client, name: self.name.clone() }, share, !uncertain.is_empty());
             let error = match answer.await {
                 Ok(answer) => {
                     *lock(&region.lost) = None;

@@ -169,7 +169,7 @@ impl Get {
         let timeout = self.timeout;
         let (client, get) = self.into_request()?;
         let mut context = client.request(Target::Key(get.key.clone()), Access::Read, timeout);
-        context.movable_bytes = Some(0);
+        context.movable_bytes = (![get.r, get.pr].contains(&Level::All)).then_some(0);
         let is_strict = get.key.bucket().properties().uses_paxos();
         let call = move |node: Connection, context| {
             let get = get.clone();
@@ -191,7 +191,7 @@ impl Get {
 
     fn send_with_failover(self, batcher: Option<Batcher>) -> BoxFuture<'static, Result<Fetched, Error>> {
         let Get { bucket, key, r, pr, wait_for_repair, timeout, .. } = self;
-        let send = move |bucket: Bucket, timeout: Duration| {
+        let send = move |bucket: Bucket, timeout: Duration, _is_retry| {
             let get = Get { bucket, key: key.clone(), r, pr, wait_for_repair, timeout, batcher: None };
             match batcher.clone() {
                 Some(batcher) => get.send_through(batcher).boxed(),

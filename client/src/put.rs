@@ -165,7 +165,7 @@ impl PendingWrite {
         context.movable_bytes = put.is_movable().then(|| put.value.size());
         let call = move |node: Connection, context, uncertain: u32| {
             let mut put = put.clone();
-            put.options.is_retry = uncertain > 0;
+            put.options.is_retry |= uncertain > 0;
             async move { node.put(context, put).await }
         };
         Ok(Stored::new(client.router.call_with_uncertain(&context, call).await?, request))
@@ -182,8 +182,9 @@ impl PendingWrite {
         let may_add = self.bucket.name.properties().has_entries() && self.value != Value::Tombstone;
         let kind = if may_add { RequestKind::Increment } else { RequestKind::Write };
         let (bucket, timeout) = (self.bucket.clone(), self.timeout);
-        let send = move |bucket: Bucket, timeout: Duration| {
-            let write = PendingWrite { bucket, timeout, ..self.clone() };
+        let send = move |bucket: Bucket, timeout: Duration, is_retry: bool| {
+            let mut write = PendingWrite { bucket, timeout, ..self.clone() };
+            write.options.is_retry = is_retry;
             match batcher.clone() {
                 Some(batcher) => write.send_through(batcher).boxed(),
                 None => write.send().boxed(),

@@ -233,8 +233,10 @@ faults! {
     DrainBeforeShipped = "drain-before-shipped",
     /// R33: a first offer withholds a due tombstone from a region that holds nothing.
     WithholdDueTombstone = "withhold-due-tombstone",
-    /// R38: a key forgets a retried write as soon as any other write.
+    /// R38: a key forgets a retried write as quickly as an ordinary write.
     ForgetRetries = "forget-retries",
+    /// A fast read assumes that every fingerprint matches the coordinator's copy.
+    TrustAnyFingerprint = "trust-any-fingerprint",
 }
 
 impl fmt::Display for Fault {

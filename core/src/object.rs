@@ -299,6 +299,11 @@ impl Object {
         self.siblings().iter().any(|sibling| sibling.is_live(now))
     }
 
+    /// Whether a later writer has already replaced another attempt of the sibling's write (R7).
+    pub fn has_replaced(&self, sibling: &Sibling) -> bool {
+        self.0.requests.traces_of(sibling.request).any(|trace| trace.value_hash == sibling.value_hash)
+    }
+
     /// Whether the object has [receipts of retries](crate::request), which `c5a66c9` cannot decode.
     pub fn has_receipts(&self) -> bool {
         self.0.requests.has_receipts()

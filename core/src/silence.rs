@@ -94,7 +94,7 @@ pub struct HedgeDebt {
 
 impl HedgeDebt {
     const PER_HEDGE: u32 = 100;
-    /// Each such debt adds the limit once more.
+    /// Each multiple of this debt lengthens the wait by one silence limit.
     const STEP: u32 = 50 * HedgeDebt::PER_HEDGE;
     const MAX: u32 = 10 * HedgeDebt::STEP;
 

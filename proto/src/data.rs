@@ -203,9 +203,15 @@ starling_core::options! {
 }
 
 impl PutRequest {
-    /// Whether the write may go to a second coordinator as soon as the first is [silent](starling_core::silence).
+    /// Whether the write may go to a second coordinator as soon as the first is [silent](starling_core::silence). A delete
+    /// without a context may not, because a late copy would read the key again. With the quorum `all`, a healthy coordinator
+    /// would look silent while it waits for a silent replica.
     pub fn is_movable(&self) -> bool {
-        self.key.bucket().properties().has_siblings() && self.condition.is_none() && self.options.regions.is_none()
+        self.key.bucket().properties().has_siblings()
+            && self.condition.is_none()
+            && self.options.regions.is_none()
+            && (self.context.is_some() || !self.is_delete())
+            && ![self.w, self.pw].contains(&Level::All)
     }
 
     /// A write without a context or a condition, with the bucket's default quorums and TTL.

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use starling_core::clock::Clock;
+use starling_core::fault::{self, Fault};
 use starling_core::feed::{LogGap, LogPage};
 use starling_core::get::ReplicaState;
 use starling_core::name::{BucketName, ObjectKey};
@@ -23,7 +24,7 @@ use starling_core::strict::{Declined, Held};
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{GcFence, GcRole, Round, RoundId};
 use starling_core::transition::Progress;
-use starling_core::tree::{Answer, Branch, ReplicationClass, Sum};
+use starling_core::tree::{Answer, Branch, Fingerprint, ReplicationClass, Sum};
 
 use crate::bulk::{Bulk, Results};
 use crate::calls::client::{self, Caller};
@@ -38,7 +39,7 @@ use crate::strict::{Decided, Propose, StrictAccept, StrictRead};
 #[tarpc::service]
 pub trait PeerService {
     /// Reads the node's own copy, or only its clock.
-    async fn read(request: WithOptions<Read>) -> Reply<ReadReply>;
+    async fn read(request: WithOptions<Read, ReadOptions>) -> Reply<ReadReply>;
     /// Merges the object into the node's own copy. The node answers after the sync.
     async fn store(request: WithOptions<Store>) -> Reply<()>;
     /// Coordinates a client's write in place of the node that received it.
@@ -129,6 +130,13 @@ pub struct Read {
     pub digest_only: bool,
 }
 
+starling_core::options! {
+    pub struct ReadOptions {
+        /// [`Content::Fingerprint`] may take the place of a digest. The peer then need not read its record.
+        optional 1 => pub takes_fingerprint: bool,
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadReply {
     pub state: ReplicaState,
@@ -142,6 +150,8 @@ pub enum Content {
     Object(Object),
     /// The clock alone, which is enough to compare two copies.
     Digest(Clock),
+    /// A hash of the clock. Sent only if the caller has set [`ReadOptions::takes_fingerprint`].
+    Fingerprint(Fingerprint),
 }
 
 impl Content {
@@ -152,14 +162,25 @@ impl Content {
     pub fn into_object(self) -> Option<Object> {
         match self {
             Content::Object(object) => Some(object),
-            Content::Digest(_) => None,
+            Content::Digest(_) | Content::Fingerprint(_) => None,
         }
     }
 
-    pub fn into_clock(self) -> Clock {
+    pub fn into_clock(self) -> Option<Clock> {
         match self {
-            Content::Object(object) => object.clock().clone(),
-            Content::Digest(clock) => clock,
+            Content::Object(object) => Some(object.clock().clone()),
+            Content::Digest(clock) => Some(clock),
+            Content::Fingerprint(_) => None,
+        }
+    }
+
+    /// Like [`Content::into_clock`], but also recognises the fingerprint of the clock `known`.
+    pub fn into_clock_or(self, known: Option<&Clock>) -> Option<Clock> {
+        match self {
+            Content::Fingerprint(theirs) => known
+                .filter(|known| Fingerprint::of(known) == theirs || fault::is_on(Fault::TrustAnyFingerprint))
+                .cloned(),
+            Content::Object(_) | Content::Digest(_) => self.into_clock(),
         }
     }
 }

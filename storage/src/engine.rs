@@ -167,6 +167,11 @@ pub trait Engine: Send + Sync + 'static {
         Ok(InMemory::Unknown)
     }
 
+    /// The value, if a cache has it ready without any search.
+    fn get_cached(&self, _space: Space, _key: &[u8]) -> Option<Bytes> {
+        None
+    }
+
     /// The values of `keys`, in the same order.
     fn get_many(&self, space: Space, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError>;
 

@@ -50,7 +50,7 @@ use self::garbage::Garbage;
 use self::log_padding::LogPadding;
 use self::miss_streak::MissStreak;
 pub use self::options::RocksOptions;
-use self::options::{database, families};
+use self::options::{database, families, start_background_threads};
 use self::parallel_reads::ParallelReads;
 pub(crate) use self::reclaimer::Reclaimer;
 use self::record_cache::RecordCache;
@@ -76,6 +76,7 @@ mod reclaimer;
 mod record_cache;
 mod scan;
 mod shape;
+mod slow_deletes;
 mod synced_mark;
 mod working_space;
 mod write_stall;
@@ -109,7 +110,7 @@ pub struct RocksEngine {
     synced: WriteOptions,
     /// For reads that must not wait for the disk.
     in_memory: ReadOptions,
-    misses: MissStreak,
+    misses: [MissStreak; Space::ALL.len()],
     parallel_reads: ParallelReads,
     scans: Scans,
     shape: Shape,
@@ -147,6 +148,7 @@ impl RocksEngine {
     ) -> Result<RocksEngine, EngineError> {
         let cpus = thread::available_parallelism().map_or(1, usize::from);
         let shape = Shape::of(options, DiskSpace::size_of_disk(path).unwrap_or(0), cpus);
+        start_background_threads(&shape);
         RocksEngine::open_with(path, expect, options, shape, &database(expect, &shape, open_files))
     }
 
@@ -186,7 +188,7 @@ impl RocksEngine {
             directory,
             synced,
             in_memory,
-            misses: MissStreak::default(),
+            misses: Default::default(),
             parallel_reads: ParallelReads::default(),
             scans: Scans::new(options),
             shape,
@@ -403,12 +405,19 @@ impl Engine for RocksEngine {
             .map_err(failed)
     }
 
+    fn get_cached(&self, space: Space, key: &[u8]) -> Option<Bytes> {
+        self.cache.get(space, key)
+    }
+
     fn get_in_memory(&self, space: Space, key: &[u8]) -> Result<InMemory, EngineError> {
         let search = || match self.db.get_pinned_cf_opt(self.family(space), key, &self.in_memory) {
             Err(error) if error.kind() == ErrorKind::Incomplete => None,
             found => Some(found.map(copied).map_err(NotInMemory::Failed)),
         };
-        match self.cache.get_or_read(space, key, || self.misses.attempt(search).ok_or(NotInMemory::Unknown)?) {
+        match self
+            .cache
+            .get_or_read(space, key, || self.misses[space as usize].attempt(search).ok_or(NotInMemory::Unknown)?)
+        {
             Ok(found) => Ok(found.map_or(InMemory::Absent, InMemory::Present)),
             Err(NotInMemory::Unknown) => Ok(InMemory::Unknown),
             Err(NotInMemory::Failed(error)) => Err(failed(error)),

@@ -46,6 +46,7 @@ use crate::writer::JobSender;
 mod addresses;
 mod change_log;
 mod close;
+mod fingerprints;
 mod hints;
 mod layout_log;
 mod multi_get;

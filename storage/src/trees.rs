@@ -256,7 +256,7 @@ fn leaves(
     entries.map(|entry| entry.and_then(|(key, value)| decode_leaf(&key, &value)))
 }
 
-fn leaf_key(record: &RecordKey, position: Position) -> Vec<u8> {
+pub(crate) fn leaf_key(record: &RecordKey, position: Position) -> Vec<u8> {
     leaf_prefix(record.partition(), position, record.without_partition())
 }
 
@@ -272,14 +272,18 @@ fn decode_leaf(key: &[u8], value: &[u8]) -> Result<Leaf, EngineError> {
     let damaged = || unreadable("a leaf");
     let name = object_of_leaf(key).ok_or_else(damaged)?;
     let position = key.get(3..11).and_then(|bytes| bytes.try_into().ok()).ok_or_else(damaged)?;
-    let &[FORMAT, class, ref fingerprint @ ..] = value else { return Err(damaged()) };
-    let fingerprint = u64::from_be_bytes(fingerprint.try_into().map_err(|_| damaged())?);
+    let &[_, class, ..] = value else { return Err(damaged()) };
     Ok(Leaf {
         key: name,
         position: Position(u64::from_be_bytes(position)),
         class: ReplicationClass(class),
-        fingerprint: Fingerprint(fingerprint),
+        fingerprint: decode_fingerprint(value)?,
     })
+}
+
+pub(crate) fn decode_fingerprint(leaf: &[u8]) -> Result<Fingerprint, EngineError> {
+    let [FORMAT, _class, fingerprint @ ..] = leaf else { return Err(unreadable("a leaf")) };
+    Ok(Fingerprint(u64::from_be_bytes(fingerprint.try_into().map_err(|_| unreadable("a leaf"))?)))
 }
 
 /// The number of the branch of [`CACHED_LEVEL`] that contains a position.

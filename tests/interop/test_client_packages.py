@@ -132,4 +132,5 @@ def test_the_manifest_at_the_root_describes_the_javascript_client():
 def test_the_types_of_the_python_client_are_strict_and_reach_an_application(tmp_path):
     (tmp_path / "application.py").write_text(TYPED_USE)
     mypy = [sys.executable, "-m", "mypy", "--strict", "--python-version", "3.10", "application.py"]
-    run(tmp_path, *mypy, *ROOT.glob("examples/*.py"), MYPYPATH=str(ROOT / "clients" / "python" / "src"))
+    programs = [*ROOT.glob("examples/*.py"), *ROOT.glob("benches/clients/*.py")]
+    run(tmp_path, *mypy, *programs, MYPYPATH=str(ROOT / "clients" / "python" / "src"))

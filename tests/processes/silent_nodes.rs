@@ -7,7 +7,7 @@ use starling_core::ids::RequestId;
 use starling_core::object::Value;
 use starling_core::request::RING_SIZE;
 use starling_proto::data::PutRequest;
-use starling_tests::{Cluster, level, put_request, texts};
+use starling_tests::{Cluster, eventually, level, put_request, texts};
 
 const ALICE: &str = "/buckets/carts/keys/alice";
 
@@ -65,6 +65,23 @@ async fn a_first_attempt_that_only_its_coordinator_has_synced_returns_only_witho
         assert!(texts(&read).contains(&last));
         assert_eq!(texts(&read).len(), siblings);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_writer_keeps_its_context_after_two_coordinators_have_applied_its_write() {
+    let cluster = Cluster::start_with_relay(3).await;
+    cluster.cut(&[1]);
+    let first = cluster.client_reaching(&[1]).await.bucket("carts").unwrap();
+    let stored = first.put("alice", "figs").request(RequestId(1)).w(level("1")).await.unwrap();
+    let second = cluster.client_reaching(&[2, 3]).await.bucket("carts").unwrap();
+    second.put("alice", "figs").request(RequestId(1)).await.unwrap();
+    cluster.heal();
+    let bucket = cluster.patient_client().await.bucket("carts").unwrap();
+    eventually("all replicas have both attempts", || async {
+        bucket.get("alice").r(level("all")).wait_for_repair(true).await.map_err(|error| error.to_string())
+    })
+    .await;
+    assert!(bucket.put("alice", "milk").context(stored.context()).await.unwrap().context().is_some());
 }
 
 /// Replaces the value again and again, and returns the last value.

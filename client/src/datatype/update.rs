@@ -198,8 +198,9 @@ fn send_with_failover(
     timeout: Duration,
 ) -> BoxFuture<'static, Result<Stored, Error>> {
     let kind = if has_increments { RequestKind::Increment } else { RequestKind::Write };
-    let send =
-        move |bucket: Bucket, timeout: Duration| send_in_region(bucket.client, put.clone(), has_increments, timeout);
+    let send = move |bucket: Bucket, timeout: Duration, _is_retry| {
+        send_in_region(bucket.client, put.clone(), has_increments, timeout)
+    };
     bucket.fail_over(kind, timeout, send).map_ok(|(stored, uncertain)| stored.after_uncertain(uncertain)).boxed()
 }
 

@@ -29,7 +29,7 @@ impl Behaviour for Siblings {
         if fault::is_on(Fault::ForgetRequests) {
             return live.collect();
         }
-        let mut visible: Vec<&Sibling> = live.filter(|sibling| !is_replaced(object, sibling)).collect();
+        let mut visible: Vec<&Sibling> = live.filter(|sibling| !object.has_replaced(sibling)).collect();
         // Of several attempts of one write, readers see the one that expires last (R7).
         let lifetime = |sibling: &Sibling| (sibling.value.until().is_none(), sibling.value.until(), sibling.dot);
         visible.sort_unstable_by_key(|sibling| (write_of(sibling), Reverse(lifetime(sibling))));
@@ -37,11 +37,6 @@ impl Behaviour for Siblings {
         visible.sort_unstable_by_key(|sibling| sibling.dot);
         visible
     }
-}
-
-/// Whether a later writer has already replaced another attempt of the sibling's write (R7).
-fn is_replaced(object: &Object, sibling: &Sibling) -> bool {
-    object.superseded_requests().traces_of(sibling.request).any(|trace| trace.value_hash == sibling.value_hash)
 }
 
 /// Two attempts belong to the same write only if their values are equal too. Otherwise a client that reuses a request id

@@ -13,7 +13,6 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
-use starling_core::clock::Clock;
 use starling_core::get::ReplicaState;
 use starling_core::ids::NodeId;
 use starling_core::name::{NodeName, ObjectKey};
@@ -27,7 +26,7 @@ use starling_proto::control::RecentRequests;
 use starling_proto::data::WithOptions;
 use starling_proto::hello::{Class, Features};
 use starling_proto::liveness::Liveness;
-use starling_proto::peer::{Content, PeerClient, PeerError, Read, ReadReply, Reply, Store};
+use starling_proto::peer::{PeerClient, PeerError, Read, ReadOptions, ReadReply, Reply, Store};
 use starling_proto::trace::Trace;
 use starling_proto::{CallContext, RpcError};
 use tokio::sync::{Notify, Semaphore, watch};
@@ -158,20 +157,20 @@ impl Link {
         Ok((reply.state, object.transpose()?))
     }
 
-    /// The clock of the peer's copy of a key.
+    /// The clock of the peer's copy of a key, or the fingerprint of that clock.
     pub async fn read_digest(
         &self,
         epoch: Epoch,
         key: ObjectKey,
         trace: Trace,
         timeout: Duration,
-    ) -> Result<(ReplicaState, Option<Clock>), Failure> {
-        let reply = self.send_read(Read { epoch, key, digest_only: true }, trace, timeout).await?;
-        Ok((reply.state, reply.content.map(Content::into_clock)))
+    ) -> Result<ReadReply, Failure> {
+        self.send_read(Read { epoch, key, digest_only: true }, trace, timeout).await
     }
 
     async fn send_read(&self, request: Read, trace: Trace, timeout: Duration) -> Result<ReadReply, Failure> {
-        let call = |client: Arc<PeerClient>, context| async move { client.read(context, request.into()).await };
+        let request = WithOptions { options: ReadOptions { takes_fingerprint: request.digest_only }, body: request };
+        let call = |client: Arc<PeerClient>, context| async move { client.read(context, request).await };
         self.timed(&self.reads, trace, timeout, call).await?.map_err(peer_failure)
     }
 

@@ -181,7 +181,7 @@ impl Cluster {
     }
 
     /// Stricter than [`Cluster::member_without`]: a member that is down counts with its last known features, and an unknown
-    /// member lacks them. Use this for data that nobody has asked for.
+    /// member lacks them. Use this before writing a new format that the user has not asked for, such as receipts.
     pub fn all_members_have(&self, features: Features) -> bool {
         let view = self.view();
         let gossiped = |node| view.peer(node).map(|peer| Features(peer.announcement.features));

@@ -2,6 +2,7 @@
 
 mod acceptor;
 mod change_log;
+mod digests;
 pub(crate) mod listing;
 mod read_batches;
 pub(crate) mod transfer_pace;
@@ -20,6 +21,7 @@ use starling_core::report::{Failure, Refusal};
 use starling_core::ring::{Epoch, Ring};
 use starling_core::settings::BucketSettings;
 use starling_core::tombstone_gc::{GcFence, GcRole};
+use starling_core::tree::Fingerprint;
 use starling_core::wall::WallTime;
 use starling_proto::bulk::MAX_BULK_BYTES;
 use starling_storage::{Store, StoreError};
@@ -46,7 +48,8 @@ pub struct LocalStore {
     /// Limits the disk reads that load whole objects by their keys.
     object_reads: Arc<Semaphore>,
     background_sends: ByteBudget,
-    batches: Arc<ReadBatches>,
+    batches: Arc<ReadBatches<Record>>,
+    leaf_batches: Arc<ReadBatches<Fingerprint>>,
     pub pace: Arc<TransferPace>,
 }
 
@@ -66,8 +69,17 @@ impl LocalStore {
         let disk_reads = Arc::new(Semaphore::new(MAX_DISK_READS));
         let object_reads = Arc::new(Semaphore::new(memory.object_reads));
         let background_sends = ByteBudget::new(memory.background_sends);
-        let (batches, pace) = (Arc::new(ReadBatches::new()), Arc::new(TransferPace::new(bytes_a_second)));
-        LocalStore { store, environment, disk_reads, object_reads, background_sends, batches, pace }
+        let (batches, pace) = (Arc::new(ReadBatches::new(Store::record)), Arc::new(TransferPace::new(bytes_a_second)));
+        LocalStore {
+            store,
+            environment,
+            disk_reads,
+            object_reads,
+            background_sends,
+            batches,
+            leaf_batches: Arc::new(ReadBatches::new(Store::fingerprint)),
+            pace,
+        }
     }
 
     /// This node's id.

@@ -1,4 +1,4 @@
-//! Batches reads of uncached records, so that they share one trip to a blocking thread.
+//! Batches reads of uncached records or leaves, so that they share one trip to a blocking thread.
 //!
 //! A round trip to a thread costs several times more than a read from the kernel's page cache, and answers that are
 //! ready together share one message. On a slow disk, reads must run in parallel instead, so the batch size adapts to
@@ -13,7 +13,6 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use starling_core::name::ObjectKey;
-use starling_core::replica::Record;
 use starling_storage::{Store, StoreError};
 use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
@@ -27,37 +26,40 @@ const BATCH_TIME: Duration = Duration::from_micros(500);
 const MAX_BATCH_TIME: Duration = Duration::from_millis(2);
 const MAX_BATCH_KEYS: usize = 32;
 
-type Found = Result<Option<Record>, StoreError>;
+type Found<T> = Result<Option<T>, StoreError>;
 /// The reads of a batch. `None` once they have started.
-type Batch = Mutex<Option<Vec<Read>>>;
+type Batch<T> = Mutex<Option<Vec<Read<T>>>>;
 
-pub(super) struct ReadBatches {
-    latest: Mutex<Weak<Batch>>,
+pub(super) struct ReadBatches<T> {
+    read: fn(&Store, &ObjectKey) -> Found<T>,
+    latest: Mutex<Weak<Batch<T>>>,
     max_keys: AtomicUsize,
 }
 
-struct Read {
+struct Read<T> {
     key: ObjectKey,
-    reply: oneshot::Sender<Found>,
+    reply: oneshot::Sender<Found<T>>,
 }
 
-impl ReadBatches {
-    pub fn new() -> ReadBatches {
-        ReadBatches { latest: Mutex::default(), max_keys: AtomicUsize::new(1) }
+impl<T: Send + 'static> ReadBatches<T> {
+    pub fn new(read: fn(&Store, &ObjectKey) -> Found<T>) -> ReadBatches<T> {
+        ReadBatches { read, latest: Mutex::default(), max_keys: AtomicUsize::new(1) }
     }
 
-    pub async fn get(&self, store: &LocalStore, key: ObjectKey) -> Found {
+    pub async fn get(self: &Arc<Self>, store: &LocalStore, key: ObjectKey) -> Found<T> {
         let (reply, found) = oneshot::channel();
         let begun = self.join_or_begin(Read { key: key.clone(), reply });
-        let _task = begun.map(|batch| AbortOnDropHandle::new(tokio::spawn(answer(store.clone(), batch))));
+        let _task =
+            begun.map(|batch| AbortOnDropHandle::new(tokio::spawn(answer(store.clone(), Arc::clone(self), batch))));
+        let read = self.read;
         match found.await {
             Ok(found) => found,
-            Err(_left_out) => store.read_objects(move |store| store.record(&key)).await,
+            Err(_left_out) => store.read_objects(move |store| read(store, &key)).await,
         }
     }
 
     /// Adds the read to the open batch, or starts a new batch and returns it.
-    fn join_or_begin(&self, read: Read) -> Option<Arc<Batch>> {
+    fn join_or_begin(&self, read: Read<T>) -> Option<Arc<Batch<T>>> {
         let (mut latest, max_keys) = (lock(&self.latest), self.max_keys.load(Ordering::Relaxed));
         if let Some(batch) = latest.upgrade()
             && let Some(reads) = lock(&batch).as_mut().filter(|reads| reads.len() < max_keys)
@@ -72,7 +74,11 @@ impl ReadBatches {
 
     /// Performs the reads, and blocks on the disk. Skips reads whose caller has given up, and stops at
     /// `MAX_BATCH_TIME`.
-    fn read_some(&self, reads: Vec<Read>, get: impl Fn(&ObjectKey) -> Found) -> Vec<(oneshot::Sender<Found>, Found)> {
+    fn read_some(
+        &self,
+        reads: Vec<Read<T>>,
+        get: impl Fn(&ObjectKey) -> Found<T>,
+    ) -> Vec<(oneshot::Sender<Found<T>>, Found<T>)> {
         let (mut done, began) = (Vec::with_capacity(reads.len()), Instant::now());
         for Read { key, reply } in reads.into_iter().filter(|read| !read.reply.is_closed()) {
             done.push((reply, get(&key)));
@@ -93,13 +99,12 @@ impl ReadBatches {
     }
 }
 
-async fn answer(store: LocalStore, batch: Arc<Batch>) {
+async fn answer<T: Send + 'static>(store: LocalStore, batches: Arc<ReadBatches<T>>, batch: Arc<Batch<T>>) {
     // Yield, so that requests that arrived together with the first request can join the batch.
     tokio::task::yield_now().await;
-    let batches = Arc::clone(&store.batches);
     let read = move |store: &Store| {
         let reads = lock(&batch).take().unwrap_or_default();
-        Ok(batches.read_some(reads, |key| store.record(key)))
+        Ok(batches.read_some(reads, |key| (batches.read)(store, key)))
     };
     for (reply, found) in store.read_objects(read).await.unwrap_or_default() {
         // The caller may have gone.
@@ -111,14 +116,18 @@ async fn answer(store: LocalStore, batch: Arc<Batch>) {
 mod tests {
     use super::*;
 
-    fn reads(count: usize) -> (Vec<Read>, Vec<oneshot::Receiver<Found>>) {
+    fn batches() -> ReadBatches<()> {
+        ReadBatches::new(|_, _| Ok(None))
+    }
+
+    fn reads(count: usize) -> (Vec<Read<()>>, Vec<oneshot::Receiver<Found<()>>>) {
         let key = ObjectKey::new("carts".parse().unwrap(), "alice").unwrap();
         (0..count).map(|_| oneshot::channel()).map(|(reply, found)| (Read { key: key.clone(), reply }, found)).unzip()
     }
 
     #[test]
     fn batches_grow_while_reads_are_fast_and_shrink_at_once_when_they_are_slow() {
-        let batches = ReadBatches::new();
+        let batches = batches();
         let sizes = [10, 10, 10, 10, 10, 10, 100, 5_000, 10].map(|micros| {
             batches.resize(2, 2 * Duration::from_micros(micros));
             batches.max_keys.load(Ordering::Relaxed)
@@ -128,7 +137,7 @@ mod tests {
 
     #[test]
     fn a_batch_ends_after_a_slow_read() {
-        let (batches, (reads, _callers)) = (ReadBatches::new(), reads(3));
+        let (batches, (reads, _callers)) = (batches(), reads(3));
         let done = batches.read_some(reads, |_| {
             std::thread::sleep(MAX_BATCH_TIME);
             Ok(None)
@@ -140,6 +149,6 @@ mod tests {
     fn nothing_is_read_for_callers_that_have_gone() {
         let (reads, callers) = reads(3);
         drop(callers);
-        assert!(ReadBatches::new().read_some(reads, |_| Ok(None)).is_empty());
+        assert!(batches().read_some(reads, |_| Ok(None)).is_empty());
     }
 }

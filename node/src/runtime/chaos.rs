@@ -183,6 +183,10 @@ impl Engine for FaultyEngine {
         self.engine.get(space, key)
     }
 
+    fn get_cached(&self, space: Space, key: &[u8]) -> Option<Bytes> {
+        self.engine.get_cached(space, key)
+    }
+
     fn get_in_memory(&self, space: Space, key: &[u8]) -> Result<InMemory, EngineError> {
         self.engine.get_in_memory(space, key)
     }

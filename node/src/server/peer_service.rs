@@ -33,8 +33,8 @@ use starling_proto::hello::Class;
 use starling_proto::network::BoxedStream;
 use starling_proto::peer::{
     Accept, Compare, Content, Fetch, Fetched, GcStep, List, ListReply, Offer, OfferReply, PeerError,
-    PeerServiceRequest as Request, PeerServiceResponse as Response, Prepare, PullPage, PulledPage, Read, ReadReply,
-    Store, VoteRefused,
+    PeerServiceRequest as Request, PeerServiceResponse as Response, Prepare, PullPage, PulledPage, Read, ReadOptions,
+    ReadReply, Store, VoteRefused,
 };
 use starling_proto::region::Inspect;
 use starling_proto::strict::{Decided, Propose, StrictAccept, StrictRead};
@@ -90,7 +90,7 @@ impl Peer {
     /// Each method is boxed separately. One future for all methods would be as large as the largest method.
     fn answer(self, context: CallContext, request: Request) -> BoxFuture<'static, Result<Response, ServerError>> {
         match request {
-            Request::Read { request } => respond(Response::Read, self.read(context, request.body)),
+            Request::Read { request } => respond(Response::Read, self.read(context, request.body, request.options)),
             Request::Store { request } => respond(Response::Store, self.store(context, request.body)),
             Request::Forward { request } => respond(Response::Forward, self.forward(context, request.body)),
             Request::Offer { request } => respond(Response::Offer, self.offer(context, request.body)),
@@ -135,12 +135,22 @@ impl Peer {
         }
     }
 
-    async fn read(self, context: CallContext, Read { epoch, key, digest_only }: Read) -> Result<ReadReply, PeerError> {
+    async fn read(
+        self,
+        context: CallContext,
+        Read { epoch, key, digest_only }: Read,
+        options: ReadOptions,
+    ) -> Result<ReadReply, PeerError> {
         let span = self.span("read", &context);
         async move {
             self.ring(epoch).await?;
             tracing::debug!(?key, "reading a copy");
             let (step, key_bytes) = (self.step("read", &context), key.key().len());
+            if digest_only && options.takes_fingerprint {
+                let reply = self.node.cluster.store.read_digest(epoch, key).await.map_err(peer_error);
+                step.end_with(&reply);
+                return reply;
+            }
             let copy = self.node.cluster.store.read_copy(epoch, key).await.map_err(peer_error);
             step.end_with(&copy);
             let (state, object) = copy?;

@@ -38,7 +38,9 @@ async fn a_primary_reads_its_copies_at_once_and_asks_each_peer_once_for_clocks()
     assert_eq!(read(&node, &keys).await, objects);
     assert_eq!((node.calls(Call::Read), node.calls(Call::Digest), node.blocking_calls() - before), (40, 40, 1));
     assert!(
-        node.peers.iter().all(|peer| peer.count(Call::ReadMany) <= 1 && node.link(peer).reads.measured().is_none())
+        node.peers
+            .iter()
+            .all(|peer| peer.count(Call::ReadMany) <= 1 && node.link(peer).reads.latency.measured().is_none())
     );
     assert_eq!((node.counter("reads_coordinated"), node.node.admission.in_flight()), (40, 0));
 }

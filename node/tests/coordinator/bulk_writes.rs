@@ -41,7 +41,10 @@ async fn a_bulk_write_takes_one_sync_and_one_message_for_each_replica_and_stays_
     }
     assert_eq!((node.calls(Call::StoreMany), node.calls(Call::Store), node.node.admission.in_flight()), (2, 100, 0));
     assert_eq!(node.counter("writes_coordinated"), 50);
-    assert!(node.peers.iter().all(|peer| node.link(peer).writes.measured().is_none()), "single writes hedge by it");
+    assert!(
+        node.peers.iter().all(|peer| node.link(peer).writes.latency.measured().is_none()),
+        "single writes hedge by it"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,6 +4,8 @@ use futures::future::join_all;
 use futures::poll;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
+use starling_core::tree::Fingerprint;
+use starling_proto::peer::Content;
 use tokio::time::timeout;
 
 use crate::clock::{ms, settle};
@@ -36,6 +38,17 @@ async fn concurrent_reads_share_a_thread_and_each_gets_its_own_record() {
     let found = join_all(keys.iter().map(|key| read(&node, key))).await;
     assert_eq!(found, Vec::from_iter(keys.iter().map(|key| node.own_copy(key))));
     assert_eq!(node.blocking_calls() - before, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_digest_of_an_uncached_record_is_the_fingerprint_of_its_latest_clock() {
+    let (node, key, old) = (TestNode::of_three().await, uncached(1), object("old"));
+    let digest = async || node.node.cluster.store.read_digest(node.ring().epoch(), key.clone()).await.unwrap().content;
+    assert_eq!(digest().await, None);
+    for held in [old.clone(), overwritten(&old, live("new"))] {
+        node.hold(&key, &held).await;
+        assert_eq!(digest().await, Some(Content::Fingerprint(Fingerprint::of(held.clock()))));
+    }
 }
 
 #[tokio::test(start_paused = true)]

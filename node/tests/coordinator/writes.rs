@@ -72,7 +72,7 @@ async fn requests_wait_for_slow_replicas_once_the_budget_for_hedges_is_spent() {
     let write = || timed(node.write(PutRequest { w: Level::All, ..put(&key, "apples") }));
     assert!(join_all((0..120).map(|_| write())).await.iter().all(|(_, took)| *took == 250));
     assert_eq!(write().await.1, 1000);
-    assert_eq!(timed(node.read(get(&key))).await.1, 1000);
+    assert_eq!(timed(node.read(get(&key))).await.1, 377, "a peer that answers no read at all is silent");
 }
 
 #[tokio::test(start_paused = true)]

@@ -148,6 +148,9 @@ fn the_peer_service_has_not_changed() {
     strict::add_commands(&mut table);
     strict::add_answers(&mut table);
     region::add_peer_parts(&mut table);
+    table.heading("fingerprints in reads");
+    table.row("ReadOptions", &starling_proto::peer::ReadOptions { takes_fingerprint: true });
+    table.row("Content", &Content::Fingerprint(starling_core::tree::Fingerprint(7)));
     table.compare("peer.golden");
     let beyond = codec::decode::<Request>(&[u8::try_from(methods.len()).unwrap()], 1, "a request").unwrap_err();
     assert!(beyond.reason().to_string().contains("variant index"), "a method has no example: {beyond:?}");

@@ -1,14 +1,16 @@
 //! How RocksDB is tuned. `rocks.rs` explains the options that durability and a full disk depend on, and `shape.rs`
 //! chooses the sizes.
 
+use std::thread;
+
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode,
-    DEFAULT_COLUMN_FAMILY_NAME, LruCacheOptions, Options,
+    DEFAULT_COLUMN_FAMILY_NAME, Env, LruCacheOptions, Options,
 };
 
-use super::OpenMode;
 use super::blobs::MIN_BLOB_BYTES;
 use super::shape::Shape;
+use super::{OpenMode, slow_deletes};
 use crate::engine::Space;
 
 /// Sizes in bytes.
@@ -57,6 +59,10 @@ const RECORD_BLOCK_BYTES: usize = 8 << 10;
 const READ_AHEAD: &str = "block_based_table_factory={initial_auto_readahead_size=131072}";
 /// Files are written back in steps of this size. One large sync at the end of a file would delay the syncs of commits.
 const BYTES_PER_SYNC: u64 = 1 << 20;
+/// A flush or a compaction gets a tenth of a CPU that requests use too. So requests go first, and the work still ends.
+const NICENESS: i32 = 10;
+/// The flush of a smaller memtable is too short to matter.
+const MIN_STAGGERED_BYTES: u64 = 64 << 20;
 
 pub(super) fn database(expect: OpenMode, shape: &Shape, open_files: usize) -> Options {
     let mut options = Options::default();
@@ -65,7 +71,9 @@ pub(super) fn database(expect: OpenMode, shape: &Shape, open_files: usize) -> Op
     options.set_error_if_exists(expect == OpenMode::New);
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options.set_track_and_verify_wals_in_manifest(true);
-    options.set_max_open_files(i32::try_from(open_files).unwrap_or(i32::MAX));
+    options.set_max_open_files(
+        i32::try_from(open_files.max(RocksOptions::MIN_OPEN_FILES) - slow_deletes::MAX_FILES).unwrap_or(i32::MAX),
+    );
     options.set_max_total_wal_size(shape.max_wal());
     // One job flushes.
     options.set_max_background_jobs(shape.compactions as i32 + 1);
@@ -74,6 +82,22 @@ pub(super) fn database(expect: OpenMode, shape: &Shape, open_files: usize) -> Op
     options.set_keep_log_file_num(4);
     options.set_max_log_file_size(4 << 20);
     options
+}
+
+/// Starts the threads for flushes and compactions, which all stores of the process share. They inherit their low
+/// priority. If this fails, RocksDB starts them itself.
+pub(super) fn start_background_threads(shape: &Shape) {
+    let start = || {
+        // Linux keeps a priority for each thread.
+        if let Err(error) = rustix::process::nice(NICENESS) {
+            tracing::debug!(%error, "cannot lower the priority of flushes and compactions");
+        }
+        if let Ok(mut threads) = Env::new() {
+            threads.set_high_priority_background_threads(1);
+            threads.set_low_priority_background_threads(shape.compactions as i32);
+        }
+    };
+    thread::scope(|scope| drop(thread::Builder::new().spawn_scoped(scope, start)));
 }
 
 pub(super) fn families(sizes: RocksOptions, shape: &Shape) -> Vec<ColumnFamilyDescriptor> {
@@ -110,9 +134,7 @@ fn family(space: Space, cache: &Cache, shape: &Shape) -> Options {
             options.set_memtable_prefix_bloom_ratio(0.02);
             set_blobs(&mut options, cache, shape);
         }
-        // Only `verify` looks up single leaves, and it finds them. So the last level needs no Bloom filters.
-        Space::Trees => options.set_optimize_filters_for_hits(true),
-        Space::Meta | Space::Hints => {}
+        Space::Trees | Space::Meta | Space::Hints => {}
     }
     options.set_block_based_table_factory(&table);
     set_levels(&mut options, shape, if space == Space::Objects { 1 } else { INDEX_DIVISOR });
@@ -135,7 +157,7 @@ fn set_blobs(options: &mut Options, cache: &Cache, shape: &Shape) {
 }
 
 fn set_levels(options: &mut Options, shape: &Shape, divisor: u64) {
-    options.set_write_buffer_size((shape.buffer / divisor) as usize);
+    options.set_write_buffer_size(staggered(shape.buffer / divisor) as usize);
     options.set_level_compaction_dynamic_level_bytes(true);
     options.set_max_bytes_for_level_base(shape.base_level / divisor);
     options.set_target_file_size_base(shape.base_file);
@@ -148,4 +170,9 @@ fn set_levels(options: &mut Options, shape: &Shape, divisor: u64) {
     options.set_hard_pending_compaction_bytes_limit(0);
     options.set_level_zero_slowdown_writes_trigger(shape.level_0_limit as i32);
     options.set_level_zero_stop_writes_trigger(shape.level_0_limit as i32);
+}
+
+/// Replicas get the same writes. With equal memtables they would flush at the same moment, which no quorum can hide.
+fn staggered(memtable: u64) -> u64 {
+    if memtable < MIN_STAGGERED_BYTES { memtable } else { rand::random_range(memtable / 3 * 2..=memtable) }
 }

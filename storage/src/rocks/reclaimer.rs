@@ -16,9 +16,9 @@ use rocksdb::properties::LIVE_SST_FILES_SIZE;
 use rocksdb::{CompactOptions, Range};
 use starling_core::replica::DiskRoom;
 
-use super::RocksEngine;
 use super::blobs::{BlobOptions, RecordFiles};
 use super::garbage::{Extent, Garbage, Span, spans, worth_compacting};
+use super::{RocksEngine, slow_deletes};
 use crate::disk_space::DiskSpace;
 use crate::engine::{Engine as _, Space};
 use crate::shared::lock;
@@ -35,13 +35,15 @@ const RECOVERY: Duration = Duration::from_secs(6);
 const FLUSH_DIVISOR: u64 = 4;
 /// The WAL has escaped its limit when it is larger by the limit divided by this number.
 const WAL_EXCESS_DIVISOR: u64 = 2;
+/// Deleted files are freed slowly only while this many times the reserve of the disk is free.
+const ROOM_FOR_SLOW_DELETES: u64 = 4;
 /// Most data is in the last of RocksDB's seven levels.
 const COMPRESSION_RATIO: &str = "rocksdb.compression-ratio-at-level6";
 
-/// Dropping the reclaimer ends its thread, and cancels all flushes and compactions of the engine.
+/// Dropping the reclaimer ends its threads, and cancels all flushes and compactions of the engine.
 pub(crate) struct Reclaimer {
     engine: Arc<RocksEngine>,
-    running: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
+    running: Vec<(mpsc::Sender<()>, JoinHandle<()>)>,
 }
 
 impl Reclaimer {
@@ -63,17 +65,23 @@ impl Reclaimer {
             not_before: now,
         };
         let thread = thread::Builder::new().name("reclaimer".to_owned()).spawn(move || worker.run())?;
-        Ok(Some(Reclaimer { engine, running: Some((stop, thread)) }))
+        let mut reclaimer = Reclaimer { engine: Arc::clone(&engine), running: vec![(stop, thread)] };
+        let ((stop, stopped), store) = (mpsc::channel(), engine.path.clone());
+        let has_room = move || {
+            engine.free_bytes() > Some(ROOM_FOR_SLOW_DELETES.saturating_mul(disk_reserve.max(engine.working_space())))
+        };
+        reclaimer.running.push((stop, slow_deletes::start(store, stopped, has_room)?));
+        Ok(Some(reclaimer))
     }
 }
 
 impl Drop for Reclaimer {
     fn drop(&mut self) {
-        let Some((stop, thread)) = self.running.take() else { return };
-        drop(stop);
+        let (stops, threads): (Vec<_>, Vec<_>) = self.running.drain(..).unzip();
+        drop(stops);
         self.engine.db.cancel_all_background_work(false);
         // A panic has been logged already.
-        drop(thread.join());
+        threads.into_iter().for_each(|thread| drop(thread.join()));
     }
 }
 

@@ -140,6 +140,7 @@ impl MessageDescriber<'_> {
         Some(match response {
             PeerServiceResponse::Read(reply) => match reply.body.as_ref().map(|reply| &reply.content) {
                 Ok(Some(Content::Object(object))) => format!("has {keys} = {}", self.names.object(object)),
+                Ok(Some(Content::Fingerprint(print))) => format!("has {keys} with the fingerprint {:016x}", print.0),
                 Ok(Some(Content::Digest(clock))) => format!("has {keys} at {}", self.names.clock(clock)),
                 Ok(None) => format!("has no {keys}"),
                 Err(error) => format!("cannot read {keys}: {error}"),

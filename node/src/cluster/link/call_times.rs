@@ -8,7 +8,8 @@ use starling_core::silence::Silence;
 use crate::runtime::latency::Latency;
 use crate::runtime::lock;
 
-/// The shortest silences. A second read costs little, and has to end before the client takes the coordinator for silent.
+/// The minimum waits before a peer counts as silent. Reads wait less, because a second read is cheap, and must finish
+/// before the client hedges.
 const READ_SILENCE: Duration = Duration::from_millis(15);
 const WRITE_SILENCE: Duration = Duration::from_millis(25);
 

@@ -191,11 +191,14 @@ impl Coordinator {
     }
 }
 
-/// Whether all siblings are attempts of this write, so that its writer has seen the whole object.
+/// Whether the writer has seen the whole object: each sibling is an attempt of this write, or of a replaced write.
 fn stands_alone(object: &Object, request: RequestId) -> bool {
-    let siblings = object.siblings();
-    let is_attempt = |sibling: &Sibling| sibling.request == request && sibling.value_hash == siblings[0].value_hash;
-    (!siblings.is_empty() && siblings.iter().all(is_attempt)) || fault::is_on(Fault::ContextOfTheUnseen)
+    let own = object.siblings().iter().find(|sibling| sibling.request == request);
+    let is_attempt = |sibling: &Sibling| {
+        own.is_some_and(|own| (own.request, own.value_hash) == (sibling.request, sibling.value_hash))
+    };
+    let is_known = |sibling| is_attempt(sibling) || object.has_replaced(sibling);
+    (own.is_some() && object.siblings().iter().all(is_known)) || fault::is_on(Fault::ContextOfTheUnseen)
 }
 
 impl Task {

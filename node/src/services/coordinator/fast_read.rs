@@ -15,6 +15,7 @@ use starling_core::report::Failure;
 use starling_core::ring::Phase;
 use starling_proto::data::{GetRequest, RequestError};
 use starling_proto::hello::Class;
+use starling_proto::peer::{Content, ReadReply};
 use starling_proto::silence::confirmed;
 
 use self::Abandoned::NoReply;
@@ -59,11 +60,16 @@ impl Coordinator {
         let replies = try_join_all(peers.iter().map(|link| self.read_from(link, request, get, patience)));
         let own = tokio::time::timeout(patience, self.read_own_copy(request, get, admitted));
         let own = async { own.await.unwrap_or(Err(NoReply)) };
-        let (mut replies, (own, object)) = match try_join(replies, own).await {
+        let (replies, (own, object)) = match try_join(replies, own).await {
             Ok(all) => all,
             Err(NoReply) => return Ok(None),
             Err(Abandoned::Overloaded(error)) => return Err(error),
         };
+        let replies = replies.into_iter().map(|(reply, content)| match content {
+            Some(content) => Some(PrimaryReply { clock: Some(content.into_clock_or(own.clock.as_ref())?), ..reply }),
+            None => Some(reply),
+        });
+        let Some(mut replies) = replies.collect::<Option<Vec<_>>>() else { return Ok(None) };
         replies.push(own);
         let answer = agreed(object, replies, quorum, self.cluster.expiry_time().now);
         Ok(answer.filter(|answer| !self.may_be_elsewhere(answer, &primaries)))
@@ -124,13 +130,14 @@ impl Coordinator {
         Ok((PrimaryReply { node: self.cluster.id(), state, clock, took: began.elapsed() }, object))
     }
 
+    /// The reply has no clock yet, because a fingerprint has to be compared with this node's copy first.
     async fn read_from(
         &self,
         link: &Link,
         request: &Request,
         get: &GetRequest,
         patience: Duration,
-    ) -> Result<PrimaryReply, Abandoned> {
+    ) -> Result<(PrimaryReply, Option<Content>), Abandoned> {
         let began = Instant::now();
         let leg = self.telemetry.leg(request.trace, LegCall::Read, link.node);
         let limit = self.silence_limit(&link.reads);
@@ -143,7 +150,9 @@ impl Coordinator {
         };
         leg.end(digest.as_ref().err().copied());
         match digest {
-            Ok((state, clock)) => Ok(PrimaryReply { node: link.node, state, clock, took: began.elapsed() }),
+            Ok(ReadReply { state, content }) => {
+                Ok((PrimaryReply { node: link.node, state, clock: None, took: began.elapsed() }, content))
+            }
             Err(Failure::NoAnswer) => {
                 // This sample makes the next reads ask another peer, long before the silent peer counts as dead.
                 link.reads.latency.note(began.elapsed());

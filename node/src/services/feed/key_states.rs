@@ -80,7 +80,7 @@ impl Feed {
         for (directory, keys, replies) in join_all(round.missed().into_iter().map(ask)).await.into_iter().flatten() {
             for (key, reply) in keys.into_iter().zip(replies) {
                 let Ok(reply) = reply else { continue };
-                let clock = reply.content.map(Content::into_clock).unwrap_or_default();
+                let clock = reply.content.and_then(Content::into_clock).unwrap_or_default();
                 let is_ahead = round.note_held(directory, key.clone(), clock);
                 *missed.entry(key).or_insert(false) |= is_ahead;
             }

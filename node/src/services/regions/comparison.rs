@@ -183,7 +183,7 @@ impl Sender {
         let mut versions = Vec::with_capacity(keys.len());
         for (key, copy) in keys.into_iter().zip(copies) {
             match copy {
-                Ok(copy) => versions.extend(copy.content.map(|content| (key, content.into_clock()))),
+                Ok(copy) => versions.extend(copy.content.and_then(|content| Some((key, content.into_clock()?)))),
                 Err(_) => drop(failed.given_up.insert(ring.read().partition_of(&key))),
             }
         }

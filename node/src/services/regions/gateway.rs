@@ -107,7 +107,7 @@ impl Gateway {
         for (at, copy) in join_all(by_node(&primaries).into_iter().map(read)).await.into_iter().flatten() {
             let copy = copy.ok().filter(|copy| copy.content.is_some() || copy.state == ReplicaState::Complete);
             copies[at].extend(
-                copy.map(|copy| Holding::of_copy(copy.content.map(Content::into_clock).as_ref(), &versions[at].1)),
+                copy.map(|copy| Holding::of_copy(copy.content.and_then(Content::into_clock).as_ref(), &versions[at].1)),
             );
         }
         Ok(copies.iter().zip(&primaries).map(|(copies, nodes)| Holding::of_majority(copies, nodes.len())).collect())

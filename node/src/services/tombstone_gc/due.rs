@@ -60,7 +60,7 @@ pub struct Place {
 }
 
 impl Place {
-    /// A partition with a backlog does not rest.
+    /// Delays the next round until the uptime `until`, unless the partition has a backlog.
     pub fn rest_if_drained(&mut self, until: Duration) {
         if self.cursor.is_none() {
             self.rests_until = until;

@@ -45,7 +45,7 @@ use crate::support::proposer::{LayoutProposer, PROPOSAL_TIMEOUT};
 
 /// Rounds that a node leads at once.
 const MAX_ROUNDS: usize = 8;
-/// Rounds of all leaders together. A store makes no more promises, so further rounds would cancel each other.
+/// The most concurrent rounds in the cluster. A store holds only this many promises, so further rounds would cancel each other.
 const MAX_CLUSTER_ROUNDS: usize = 256;
 /// Keys that are checked, marked or deleted at once, so that they share syncs.
 const PARALLEL_KEYS: usize = 64;

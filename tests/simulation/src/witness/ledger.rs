@@ -367,10 +367,12 @@ impl Ledger {
     }
 
     /// Finds a sibling that a write's returned context wrongly covers: it belongs to another write, and no write has
-    /// superseded it.
+    /// superseded any attempt of that write.
     pub fn unseen_sibling(&self, key: &ObjectKey, request: RequestId, context: &Clock) -> Option<String> {
         let key = self.keys.get(key)?;
-        let is_unseen = |dot: &&Dot| context.covers(dot) && key.dots[dot].request != request;
+        let is_unseen = |dot: &&Dot| {
+            context.covers(dot) && key.dots[dot].request != request && !key.has_other_dot(dot, &BTreeSet::new())
+        };
         let unseen = key.current.iter().find(is_unseen)?;
         let dot = self.names.dot(unseen);
         Some(format!("the context that a write returns covers {dot}, which its writer has not seen"))

@@ -130,7 +130,7 @@ impl Witness {
                 match &reply.content {
                     Some(Content::Object(object)) => self.check_object(&key, object, link),
                     Some(Content::Digest(clock)) => self.check_clock(&key, clock, link),
-                    None => {}
+                    Some(Content::Fingerprint(_)) | None => {}
                 }
             }
             _ => {}

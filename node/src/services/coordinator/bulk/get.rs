@@ -201,7 +201,8 @@ impl BulkRead<'_> {
             for (index, ReadReply { state, content }) in succeeded(asked, replies) {
                 let key = &mut self.keys[index];
                 let is_trusting = fault::is_on(Fault::BulkReadOwnCopy);
-                let clock = if is_trusting { key.replies[0].clock.clone() } else { content.map(Content::into_clock) };
+                let clock =
+                    if is_trusting { key.replies[0].clock.clone() } else { content.and_then(Content::into_clock) };
                 key.replies.push(PrimaryReply { node, state, clock, took });
             }
         }
