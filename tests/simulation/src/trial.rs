@@ -43,11 +43,12 @@ const SLOW_TO_FIND: [Fault; 11] = [
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 40] = [
-    (Fault::ReadBeforeSync, 38),
+const KNOWN_SEEDS: [(Fault, u64); 46] = [
+    (Fault::ReadBeforeSync, 45),
     (Fault::MintAfterRestore, 35),
     (Fault::BatchFromOneBase, 80),
-    (Fault::DropMarkerUnseen, 89),
+    (Fault::DropMarkerUnseen, 93),
+    (Fault::DropCopyForDeparted, 2),
     (Fault::NeverRetry, 16),
     (Fault::WallStampOnly, 5),
     (Fault::NeverWaitForRepair, 28),
@@ -56,6 +57,7 @@ const KNOWN_SEEDS: [(Fault, u64); 40] = [
     (Fault::WriteToOneLayout, 5),
     (Fault::LosePage, 17),
     (Fault::NeverCompare, 38),
+    (Fault::ConfirmByOldRing, 2),
     (Fault::GcByAge, 4),
     (Fault::ReviveDeparted, 15),
     (Fault::ExpireByWriting, 5),
@@ -66,8 +68,9 @@ const KNOWN_SEEDS: [(Fault, u64); 40] = [
     (Fault::ScanOwnCopy, 30),
     (Fault::FeedSkipsTrimmed, 23),
     (Fault::FeedSkipsUnread, 127),
-    (Fault::FeedSkipsReaped, 26),
+    (Fault::FeedSkipsReaped, 39),
     (Fault::FeedForgetsDeparted, 22),
+    (Fault::RepeatIncrement, 2),
     (Fault::RemoveWithoutRead, 21),
     (Fault::DropExpiredAtOnce, 5),
     (Fault::MajorityInOneLayout, 5),
@@ -75,15 +78,18 @@ const KNOWN_SEEDS: [(Fault, u64); 40] = [
     (Fault::CountCopyAsVote, 2),
     (Fault::CollectUnchosen, 4),
     (Fault::VoteWhileRebuilding, 2),
-    (Fault::DamagedIsAbsent, 7),
-    (Fault::NeverClose, 2),
+    (Fault::DamagedIsAbsent, 17),
+    (Fault::NeverClose, 46),
     (Fault::TakeLockEarly, 2),
-    (Fault::ShipAnyCopy, 30),
+    (Fault::ShipAnyCopy, 44),
     (Fault::ShipAfterRemoval, 3),
     (Fault::SurveyOfQuorum, 11),
     (Fault::IgnoreCommitCount, 3),
     (Fault::IgnoreRunOfPosition, 10),
     (Fault::EmptySeveralOldCopies, 10),
+    (Fault::FeedIgnoresMode, 3),
+    (Fault::ForgetRetries, 4),
+    (Fault::TrustAnyFingerprint, 14),
 ];
 
 /// The distance between the first seeds of two searches.
