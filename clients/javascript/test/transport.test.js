@@ -11,29 +11,49 @@ import { Client } from "../src/index.js";
 import { VALUE_HEADERS, serve, threeNodes } from "./servers.js";
 
 const timeout = 60_000;
+const TRANSPORTS = Object.entries({ "node:http": {}, "the application's fetch": { fetch } });
 const closed = (sockets) => Promise.all([...sockets].map((socket) => new Promise((done) => socket.on("close", done))));
 
-async function trickle(response, bytes) {
+async function trickle(response, bytes, onByte) {
   response.writeHead(200, VALUE_HEADERS);
   for (let sent = 0; sent < bytes && !response.destroyed; sent++) {
     response.write("x");
+    onByte?.();
     await sleep(10);
   }
   response.end();
 }
 
-describe("transfers", { concurrency: true }, () => {
-  for (const [name, options] of Object.entries({ "node:http": {}, "the application's fetch": { fetch } })) {
-    const bucketOf = (url) => new Client(threeNodes(url), { timeout, patience: 500, ...options }).bucket("b");
-
-    test(`a download that outlasts the patience is not repeated, with ${name}`, async (t) => {
-      let answers = 0;
-      const { url } = await serve(t, (_, response) => trickle(response.on("close", () => answers++), 150));
-      const bucket = bucketOf(url);
-      // This quorum rules out a hedge before the first byte, which the concurrent tests can delay.
-      assert.equal((await bucket.get("k", { r: "all" })).value.length, 150);
-      assert.ok(answers <= 1);
+for (const [name, options] of TRANSPORTS) {
+  test(`a download that outlasts the patience is not repeated, with ${name}`, async (t) => {
+    // The client's time passes only while bytes move, however busy the machine is.
+    let [now, requests] = [0, 0];
+    t.mock.method(performance, "now", () => now);
+    const { url } = await serve(t, (_, response) => {
+      requests++;
+      return trickle(response, 150, () => (now += 10));
     });
+    const bucket = new Client(threeNodes(url), { timeout, patience: 500, ...options }).bucket("b");
+    // This quorum rules out a hedge before the first byte.
+    assert.equal((await bucket.get("k", { r: "all" })).value.length, 150);
+    assert.equal(requests, 1);
+  });
+}
+
+test("a refusal before the body is no unknown outcome, and its connection is closed", async (t) => {
+  const { server, sockets, url } = await serve(t);
+  server.on("checkContinue", (_, response) => response.writeHead(413).end("<html>"));
+  // Otherwise a pause of this process would end the wait for `100 Continue`.
+  t.mock.timers.enable({ apis: ["setTimeout"] });
+  const put = new Client(url, { timeout }).bucket("b").put("k", new Uint8Array(8 << 20));
+  await assert.rejects(put, { name: "InvalidRequest", message: /too large for a proxy/ });
+  t.mock.timers.reset();
+  await closed(sockets);
+});
+
+describe("transfers", { concurrency: true }, () => {
+  for (const [name, options] of TRANSPORTS) {
+    const bucketOf = (url) => new Client(threeNodes(url), { timeout, patience: 500, ...options }).bucket("b");
 
     test(`an upload that outlasts the patience is not repeated, with ${name}`, async (t) => {
       const lengths = [];
@@ -72,14 +92,6 @@ describe("transfers", { concurrency: true }, () => {
     server.on("checkContinue", (_, response) => attempts++ && response.writeHead(204).end());
     await new Client(threeNodes(url), { timeout, patience: 100 }).bucket("b").put("k", new Uint8Array(8 << 20));
     assert.ok(attempts >= 2);
-  });
-
-  test("a refusal before the body is no unknown outcome, and its connection is closed", async (t) => {
-    const { server, sockets, url } = await serve(t);
-    server.on("checkContinue", (_, response) => response.writeHead(413).end("<html>"));
-    const put = new Client(url, { timeout }).bucket("b").put("k", new Uint8Array(8 << 20));
-    await assert.rejects(put, { name: "InvalidRequest", message: /too large for a proxy/ });
-    await closed(sockets);
   });
 
   test("idle connections are closed", async (t) => {
