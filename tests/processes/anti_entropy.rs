@@ -62,7 +62,7 @@ async fn a_node_that_missed_writes_without_hints_is_repaired() {
 async fn the_repair_command_finds_and_repairs_all_differences() {
     let mut cluster = Cluster::start_without_anti_entropy(3).await;
     let starling = Starling::of(&cluster);
-    let client = cluster.client().await;
+    let client = cluster.patient_client().await;
     let (carts, drafts) = (client.bucket(BUCKET).unwrap(), client.bucket("drafts").unwrap());
     cluster.kill(3);
     for n in 0..30 {

@@ -139,8 +139,15 @@ async fn status_ring_info_and_locate_describe_the_cluster() {
     assert_eq!(shown, ("n2", "serving", 1));
     assert_eq!(text(&info["nodes"][0]["address"]), cluster.address(2));
 
-    starling.json(0, &["put", "carts", "alice", "apples", "--w", "all"]);
-    let located = starling.json(0, &["locate", "carts", "alice"]);
+    starling.json(0, &["put", "carts", "alice", "apples", "--pw", "all"]);
+    // A fallback may have stood in for a slow primary. Its copy may still be on the way, so no count of hints would show it.
+    let located = eventually("only the primaries hold the key", || async {
+        let located = starling.json(0, &["locate", "carts", "alice"]);
+        let copies = list(&located["replicas"]).iter().filter(|replica| replica["holds"] == "copy");
+        let is_settled = copies.map(|copy| &copy["behind"]).eq(&[false; 3]);
+        if is_settled { Ok(located) } else { Err(located.to_string()) }
+    })
+    .await;
     let (primaries, fallbacks) = list(&located["replicas"]).split_at(3);
     for primary in primaries {
         assert_eq!((text(&primary["role"]), text(&primary["holds"])), ("primary", "copy"), "{primary}");
@@ -153,7 +160,8 @@ async fn status_ring_info_and_locate_describe_the_cluster() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missed_quorum_exits_with_4_and_names_the_missing_replica() {
-    let mut cluster = Cluster::start(5).await;
+    // With a second fallback, the write could meet its quorum before the dead primary has a hint.
+    let mut cluster = Cluster::start(4).await;
     let starling = Starling::of(&cluster);
     let client = cluster.client().await;
     let victim = cluster.primaries(&client, "carts", "alice")[1];

@@ -131,7 +131,7 @@ async fn conditional_writes_work_while_the_first_primary_is_down() {
     let recorder = Recorder::default();
     let request = RequestId(7);
     let before = recorder.session(&client).bucket("names");
-    before.put("alice", "1").request(request).w(level("all")).if_absent().await.unwrap();
+    before.put("alice", "1").request(request).pw(level("all")).if_absent().await.unwrap();
     let first = cluster.primaries(&client, "names", "alice")[0];
     cluster.kill(first);
     // A new client has no connection to the dead node, so none of its attempts can have reached that node.

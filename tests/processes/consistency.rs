@@ -7,10 +7,11 @@ use starling_checker::Assertion::{
     AcknowledgedWriteLost, ContextWentBackwards, ReplicasDiffer, Resurrected, SeveralWinners, StaleRead,
 };
 use starling_client::{Client, ClientError};
+use starling_core::ids::RequestId;
 use starling_core::layout::BucketRules;
 use starling_core::object::SiblingMode;
 use starling_core::quorum::ReplicaCount;
-use starling_tests::{Bucket, Cluster, Recorder, eventually, level, short_or_soak, texts};
+use starling_tests::{Bucket, Cluster, Recorder, eventually, level, miss_write_quorum, short_or_soak, texts};
 
 const KEY: &str = "alice";
 
@@ -76,17 +77,20 @@ async fn w_all_is_unknown_without_a_third_node() {
     let mut cluster = Cluster::start(3).await;
     let bucket = cluster.client().await.bucket("carts").unwrap();
     cluster.kill(2);
-    match bucket.put(KEY, "apples").w(level("all")).await.unwrap_err() {
-        ClientError::WriteQuorumNotMet { acknowledged, .. } => assert_eq!(acknowledged.primaries, 2),
-        other => panic!("expected a missed write quorum, got {other}"),
-    }
+    miss_write_quorum(2, || bucket.put(KEY, "apples").request(RequestId(1)).w(level("all"))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn levels_one_and_all_apply_to_replicas_and_to_primaries() {
     let mut test = TableTest::start().await;
     let bucket = test.client.bucket("carts").unwrap();
+    // The fallbacks are down, so that none of them stands in for a slow primary.
+    let fallbacks = test.cluster.fallbacks(&test.client, "carts", KEY);
+    fallbacks.iter().for_each(|fallback| test.cluster.kill(*fallback));
     bucket.put(KEY, "apples").w(level("all")).pw(level("all")).await.unwrap();
+    for fallback in fallbacks {
+        test.cluster.restart(fallback).await;
+    }
     for (r, pr) in [("all", "all"), ("one", "one")] {
         assert_eq!(texts(&bucket.get(KEY).r(level(r)).pr(level(pr)).await.unwrap()), ["apples"]);
     }
@@ -143,10 +147,11 @@ impl TableTest {
         }
     }
 
-    /// The running nodes that hold this value.
+    /// The running nodes that hold this value. Asks the fallbacks first, so that handoff cannot hide a copy.
     async fn holders(&self, value: &str) -> Vec<usize> {
         let mut holders = Vec::new();
-        for index in (1..=self.cluster.size()).filter(|index| !self.down.contains(index)) {
+        let fallbacks = self.cluster.fallbacks(&self.client, "carts", KEY);
+        for index in fallbacks.iter().chain(&self.primaries).copied().filter(|index| !self.down.contains(index)) {
             let own = self.cluster.own_copy(&self.client, index, "carts", KEY).await.unwrap();
             if texts(&own).iter().any(|held| held == value) {
                 holders.push(index);
@@ -196,8 +201,9 @@ async fn wait_for_three_copies(test: &TableTest, value: &str) {
 async fn r_quorum_sees_the_latest_write_of_w_quorum_in_a_healthy_cluster() {
     let mut cluster = Cluster::start(5).await;
     let recorder = Recorder::default();
-    let [writer, reader] =
-        [cluster.client().await, cluster.client().await].map(|client| recorder.session(&client).bucket("carts"));
+    // A hedged read can miss a write that only its slow coordinator and a fallback have.
+    let [writer, reader] = [cluster.patient_client().await, cluster.patient_client().await]
+        .map(|client| recorder.session(&client).bucket("carts"));
     let mut context = None;
     for number in 0..short_or_soak(200, 10_000) {
         let value = number.to_string();
@@ -332,7 +338,7 @@ async fn check_two_replicas(cluster: &mut Cluster) {
     let client = cluster.client().await;
     let recorder = Recorder::default();
     let drafts = recorder.session(&client).bucket("drafts");
-    let written = drafts.put(KEY, "a draft").w(level("all")).await.unwrap();
+    let written = drafts.put(KEY, "a draft").w(level("all")).pw(level("all")).await.unwrap();
     assert_eq!(written.acknowledged().primaries, 2, "`all` means two replicas");
     assert_eq!(cluster.primaries(&client, "drafts", KEY).len(), 2);
     let refused = drafts.put(KEY, "another").w(level("3")).await.unwrap_err();

@@ -51,7 +51,8 @@ async fn drain_lists_undelivered_hints_and_they_are_delivered_after_a_restart() 
         carts.put(format!("k{key}"), "v").w(level("all")).await.unwrap();
     }
     let hints = starling.json(0, &["node", "hints"]);
-    let holder = list(&hints["hints"])[0]["node"].as_str().unwrap().to_owned();
+    let for_n5 = list(&hints["hints"]).iter().find(|hints| hints["target"] == "n5").unwrap();
+    let holder = for_n5["node"].as_str().unwrap().to_owned();
     let drained = starling.json(0, &["node", "drain", &holder]);
     assert_eq!((&drained["safe_to_stop"], list(&drained["keeps"]).len()), (&true.into(), 1), "{drained}");
     let hint = &drained["keeps"][0];

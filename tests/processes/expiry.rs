@@ -35,7 +35,8 @@ fn now() -> WallTime {
 #[tokio::test(flavor = "multi_thread")]
 async fn values_are_readable_until_they_expire_and_then_deleted_everywhere_despite_crashes() {
     let mut cluster = start(4).await;
-    let client = cluster.client().await;
+    // Each attempt of a hedged put would have its own expiry time.
+    let client = cluster.patient_client().await;
     let (starling, keys) = (Starling::of(&cluster), short_or_soak(40, 500));
     let mut expiry_times = BTreeMap::new();
     for name in [CARTS, SESSIONS] {
@@ -43,7 +44,7 @@ async fn values_are_readable_until_they_expire_and_then_deleted_everywhere_despi
         bucket.put("permanent", "for good").w(level("all")).await.unwrap();
         for n in 0..keys {
             let before = now();
-            bucket.put(format!("k{n}"), format!("{n}")).ttl(TTL).await.unwrap();
+            bucket.put(format!("k{n}"), format!("{n}")).ttl(TTL).pw(level("quorum")).await.unwrap();
             let got = bucket.get(format!("k{n}")).r(level("quorum")).await.unwrap();
             let until = got.expires(0).expect("it has an expiry time");
             assert!(until >= before.after(TTL) && until <= now().after(TTL), "{until:?}");
@@ -52,7 +53,7 @@ async fn values_are_readable_until_they_expire_and_then_deleted_everywhere_despi
         }
     }
     // Wait for handoff before killing a node, because a listing is refused while a node that holds hints is down.
-    eventually("all hints are delivered", || cluster.hints_are_delivered()).await;
+    cluster.wait_hints_drained().await;
     // This value expires before n4, which is down, has received it.
     cluster.kill(4);
     let carts = client.bucket(CARTS).unwrap();

@@ -35,6 +35,7 @@ async fn an_export_with_a_node_down_restores_siblings_expiry_times_and_binary_va
     carts.put("carol", "corn").ttl(Duration::from_secs(3_600)).await.unwrap();
     carts.put("gone", "figs").await.unwrap();
     carts.delete("gone").await.unwrap();
+    cluster.wait_hints_drained().await;
     cluster.kill(2);
 
     let file = starling.file("carts.jsonl", "");
@@ -240,6 +241,7 @@ async fn delete_all_deletes_exactly_the_keys_with_the_prefix() {
     let (client, starling) = (cluster.patient_client().await, Starling::of(&cluster));
     let many = client.bucket("many").unwrap();
     fill(&many, 2_500).await;
+    cluster.wait_hints_drained().await;
     cluster.kill(3);
     let dry = starling.json(0, &["delete-all", "many", "--prefix", "k00", "--dry-run"]);
     assert_eq!((&dry["found"], &dry["deleted"], list(&dry["keys"]).len()), (&1_000.into(), &0.into(), 1_000));
@@ -259,6 +261,7 @@ async fn delete_all_counts_the_deletes_that_were_in_flight_when_it_gave_up() {
     let mut cluster = Cluster::start_with_flags(5, &PATIENT_NODES).await;
     let (client, starling) = (cluster.patient_client().await, Starling::of(&cluster));
     fill(&client.bucket("many").unwrap(), 500).await;
+    cluster.wait_hints_drained().await;
     cluster.kill(3);
     let report = starling.json(4, &["delete-all", "many", "-y", "--pw", "all"]);
     let left = starling.run(&["keys", "many"]).text();

@@ -48,6 +48,8 @@ async fn after_a_forced_removal_the_survivors_serve_all_data_that_any_of_them_ha
     for key in &keys {
         carts.put(key.clone(), "apples").w(level("all")).pw(level("all")).await.unwrap();
     }
+    // A hint on a survivor would save a key whose primaries are all lost.
+    cluster.wait_hints_drained().await;
     let read_before = carts.get(keys[0].clone()).await.unwrap();
     let surviving_keys: BTreeSet<&String> = keys.iter().filter(|key| survives(&cluster, &client, key)).collect();
     let before = cluster_id(&cluster, 1).await;

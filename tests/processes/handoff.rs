@@ -1,13 +1,15 @@
 //! Hinted handoff: writes succeed while a primary is down, and reach it when it is back (promise 2).
 
 use starling_checker::Assertion::{AcknowledgedWriteLost, HintsLeft, NotSuperseded, ReplicasDiffer, Resurrected};
-use starling_client::{Client, ClientError};
+use starling_client::Client;
+use starling_core::ids::RequestId;
 use starling_core::report::{Outcome, Role};
-use starling_tests::{Cluster, Recorder, level, short_or_soak, texts};
+use starling_tests::{Cluster, Recorder, level, miss_write_quorum, short_or_soak, texts};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_during_the_outage_of_a_primary_leaves_a_hint_that_is_delivered_later() {
-    let mut cluster = Cluster::start(5).await;
+    // With a second fallback, the write could meet its quorum before the dead primary has a hint.
+    let mut cluster = Cluster::start(4).await;
     let client = cluster.client().await;
     let recorder = Recorder::default();
     let bucket = recorder.session(&client).bucket("carts");
@@ -29,13 +31,10 @@ async fn a_write_during_the_outage_of_a_primary_leaves_a_hint_that_is_delivered_
     assert_eq!(texts(&cluster.own_copy(&client, fallback, "carts", "alice").await.unwrap()), ["apples"]);
 
     // A write that needs all primaries fails, and the error names the dead one.
-    let refused = bucket.put("alice", "pears").context(written.context()).pw(level("all")).await.unwrap_err();
-    let ClientError::WriteQuorumNotMet { replicas, acknowledged, .. } = refused else {
-        panic!("expected a missed quorum, got {refused}");
-    };
+    let put = || bucket.put("alice", "pears").context(written.context()).request(RequestId(1)).pw(level("all"));
+    let replicas = miss_write_quorum(2, put).await;
     let missing = replicas.iter().find(|replica| replica.node == victim_id).expect("the dead primary is reported");
     assert!(matches!(missing.outcome, Outcome::Failed(_)), "{missing:?}");
-    assert_eq!(acknowledged.primaries, 2, "both living primaries have stored it: {replicas:?}");
 
     cluster.restart(victim).await;
     recorder.judge_without_read_repair(&mut cluster, &[AcknowledgedWriteLost, ReplicasDiffer, HintsLeft]).await;

@@ -52,9 +52,10 @@ async fn check_all_listings(cluster: &Cluster, may_be_incomplete: bool) {
 #[tokio::test(flavor = "multi_thread")]
 async fn all_listings_work_while_a_zone_of_two_nodes_is_down_and_say_that_they_may_be_incomplete() {
     let mut cluster = Cluster::builder(4).partitions(8).start().await;
-    cluster.patient_client().await.bucket("carts").unwrap().put("alice", "figs").w(level("all")).await.unwrap();
+    cluster.patient_client().await.bucket("carts").unwrap().put("alice", "figs").pw(level("all")).await.unwrap();
     let starling = Starling::of_node(&cluster, 2);
     starling.json(0, &["bucket", "set", "views", "--type", "counters", "--w", "one"]);
+    cluster.wait_hints_drained().await;
 
     cluster.stop(ZONE[0]);
     cluster.wait_noticed_dead(ZONE[0]).await;

@@ -75,7 +75,13 @@ async fn measure_latency(cluster: &mut Cluster, recorder: &Recorder, key: &str, 
     // The checker needs a different value in each write.
     let writes_seen: u64 = before.clock().entries().map(|(_, counter)| counter).sum();
     let [old, new] = ["before", "after"].map(|word| format!("{word} the pause, after {writes_seen} writes"));
-    bucket.put(key.to_owned(), old.clone()).context(before.context()).w(level("all")).await.unwrap();
+    bucket
+        .put(key.to_owned(), old.clone())
+        .context(before.context())
+        .w(level("all"))
+        .pw(level("quorum"))
+        .await
+        .unwrap();
     let before = bucket.get(key.to_owned()).await.unwrap();
 
     cluster.pause(PAUSED);

@@ -9,17 +9,24 @@ use starling_tests::{Cluster, Recorder, eventually, level, put_request, short_or
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_repeated_at_any_node_adds_no_sibling() {
     let mut cluster = Cluster::start(5).await;
-    let client = cluster.client().await;
+    let client = cluster.patient_client().await;
     let recorder = Recorder::default();
     let session = recorder.session(&client);
     let bucket = session.bucket("carts");
     let primaries = cluster.primaries(&client, "carts", "alice");
     let request = RequestId(0x51);
-    bucket.put("alice", "apples").request(request).w(level("all")).await.unwrap();
+    bucket.put("alice", "apples").request(request).pw(level("all")).await.unwrap();
     for index in 1..=5 {
         let forwarded = forwarded_by(&cluster, index).await;
-        let again = put_request("carts", "alice", "apples", request);
-        let again = session.put_at(cluster.address(index), again).await.unwrap();
+        // A node that has left a slow primary takes the repetition for its own retry, and does not report it.
+        let again = eventually("the write is forwarded at most once", || async {
+            let before = forwarded_by(&cluster, index).await;
+            let again =
+                session.put_at(cluster.address(index), put_request("carts", "alice", "apples", request)).await.unwrap();
+            let times = forwarded_by(&cluster, index).await - before;
+            if times <= 1 { Ok(again) } else { Err(format!("{times} times")) }
+        })
+        .await;
         assert!(again.repeated, "through n{index}");
         let coordinator = cluster.index_of(&client, again.replicas[0].node);
         if primaries.contains(&index) {

@@ -195,7 +195,7 @@ async fn directories_of_the_first_release_open_with_all_their_data() {
     assert_eq!((over_http.text(), over_http.header("Content-Type")), ("2 apples".into(), "application/octet-stream"));
     let settings = Starling::of(&cluster).json(0, &["bucket", "show", "telemetry"]).to_string();
     assert!(settings.contains("3110400000000"), "the bucket keeps its time to live: {settings}");
-    eventually("all hints are delivered", || cluster.hints_are_delivered()).await;
+    cluster.wait_hints_drained().await;
     for index in 1..=4 {
         cluster.verify(index).await;
     }
@@ -215,7 +215,8 @@ async fn during_a_rolling_restart_one_retry_is_enough() {
                 let (key, request) = (format!("{number}/{round}"), RequestId((number * 1_000_000 + round) as u128));
                 let put = put_request("carts", &key, &key, request);
                 let get = GetRequest { r: level("quorum"), ..GetRequest::new(put.key.clone()) };
-                let put = PutRequest { w: level("quorum"), ..put };
+                // Without `pw`, one primary and a fallback can acknowledge the write, and the read may ask the other two.
+                let put = PutRequest { w: level("quorum"), pw: level("quorum"), ..put };
                 let nodes = [number + round, number + round + 1].map(|turn| addresses[turn % addresses.len()].as_str());
                 with_one_retry(nodes, |node| put_at(node, put.clone())).await;
                 let got = with_one_retry(nodes, |node| get_at(node, get.clone())).await;

@@ -4,6 +4,12 @@
 //! never for a fixed time: see [`eventually`]. A [`Recorder`] records the operations of clients, and checks the
 //! promises at the end. A [`DirectClient`] sends requests to one node, and never retries on another. [`Starling`] runs
 //! the CLI, and [`Http`] sends HTTP requests. On a [secure](Builder::secure) cluster, all of them act as root.
+//!
+//! On a busy machine, even a healthy node is sometimes slow:
+//!
+//! - A fallback stands in for a primary after as little as 50 ms, also with [`PATIENT_NODES`]. Only `pw` guarantees that
+//!   primaries have a write. Call [`Cluster::wait_hints_drained`] if the test needs fallbacks without copies.
+//! - A client hedges after as little as 30 ms. Use [`Cluster::patient_client`] if a request must have one coordinator.
 
 mod cleanup;
 mod cluster;
@@ -38,7 +44,7 @@ use starling_core::quorum::Level;
 use starling_proto::data::PutRequest;
 pub use starling_recorder::{Bucket, DirectClient, Get, Session, Write};
 pub use user_connection::{Admission, UserConnection};
-pub use wait::{eventually, short_or_soak};
+pub use wait::{eventually, miss_write_quorum, short_or_soak};
 pub use web_server::{PROXIED_HOST, Received, WebAuthority, WebServer, response};
 pub use wrong_clock::WrongClock;
 

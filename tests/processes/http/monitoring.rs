@@ -34,8 +34,9 @@ impl Collector {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_collector_gets_one_trace_from_the_client_to_every_replica() {
+/// Starts a cluster, sends a traced put to a fallback, and returns that fallback's number too. Fails if a slow node has
+/// caused further calls, because they add spans.
+async fn trace_forwarded_put() -> Result<(Collector, Cluster, usize), String> {
     let collector = Collector::start().await;
     let flags =
         ["--otlp-endpoint", &collector.url, "--trace-sample", "0", "--slow-request", "1ns", "--log-format", "json"];
@@ -49,6 +50,18 @@ async fn a_collector_gets_one_trace_from_the_client_to_every_replica() {
         .send("PUT", &format!("{ALICE}?w=all"), &[("traceparent", &traceparent)], "secret")
         .await
         .expect(204);
+    for index in 1..=4 {
+        let counters = cluster.status(index).await?.counters;
+        if counters["hedges"] > 0 || counters["writes_forwarded"] > 1 {
+            return Err(format!("n{index}: {counters:?}"));
+        }
+    }
+    Ok((collector, cluster, fallback))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_collector_gets_one_trace_from_the_client_to_every_replica() {
+    let (collector, cluster, fallback) = eventually("a put meets no slow node", trace_forwarded_put).await;
 
     // Expect eight spans: the put, its forwarding, the coordinator, its three replica calls, and the two other
     // replicas.

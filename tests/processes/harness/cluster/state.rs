@@ -171,15 +171,4 @@ impl Cluster {
         }
         sum
     }
-
-    /// Whether no running member holds hints any more.
-    pub async fn hints_are_delivered(&self) -> Result<(), String> {
-        for index in self.up.iter().copied() {
-            let hints = self.status(index).await?.hints;
-            if hints.iter().any(|hints| hints.count > 0) {
-                return Err(format!("n{index} holds {hints:?}"));
-            }
-        }
-        Ok(())
-    }
 }
