@@ -7,6 +7,7 @@ use clap::{Args, Parser, Subcommand};
 use starling_load::{Operation, Values};
 use tempfile::TempDir;
 
+use crate::measure::CLIENTS;
 use crate::scenarios::{Protocol, Scenario};
 use crate::systems::Fault;
 
@@ -34,21 +35,24 @@ pub struct RunArgs {
     #[command(flatten)]
     pub load: LoadArgs,
     /// The number of records of the scenarios bulk, rebuild, backup and regions, each of --value-size
-    #[arg(long, value_name = "N", default_value_t = 500_000, value_parser = clap::value_parser!(u64).range(256..=20_000_000))]
+    #[arg(long, value_name = "N", default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(256..=20_000_000))]
     pub records: u64,
     /// Operations per second in the scenarios faults, hedging, rebuild and regions. The scenario clients has a fifth
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
     pub rate: u32,
     /// The length of the scenario steady, from 2s to 24h
-    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = steady)]
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = long_time)]
     pub steady: Duration,
     /// The length of the scenario steady for each peer, but no more than --steady
-    #[arg(long, value_name = "DURATION", default_value = "3m", value_parser = steady)]
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = long_time)]
     pub steady_peers: Duration,
+    /// A scenario fails after this time. The scenario steady also gets the length of its loads
+    #[arg(long, value_name = "DURATION", default_value = "20m", value_parser = long_time)]
+    pub time_limit: Duration,
     /// The cluster sizes of the scenarios faults and clients
     #[arg(long, value_name = "N", value_delimiter = ',', default_value = "3,5", value_parser = clap::value_parser!(u8).range(3..=15))]
     pub nodes: Vec<u8>,
-    /// The faults of the scenario faults
+    /// The faults of the scenario faults. The trials none and slow-disk use only the first cluster size
     #[arg(
         long,
         value_name = "FAULT",
@@ -71,7 +75,7 @@ pub struct BuildsArgs {
     #[command(flatten)]
     pub load: LoadArgs,
     /// The number of clients, each with one operation at a time
-    #[arg(long, value_name = "C", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=256))]
+    #[arg(long, value_name = "C", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=4096))]
     pub clients: u16,
     /// Operations to measure
     #[arg(long, value_name = "OPERATION", value_delimiter = ',', default_value = "get,put", value_parser = operation)]
@@ -84,7 +88,7 @@ pub struct LoadArgs {
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     pub rounds: u32,
     /// Length of one run, such as 0.5, after a warm-up of half its length, at most a second
-    #[arg(long = "seconds", value_name = "S", default_value = "5", value_parser = seconds)]
+    #[arg(long = "seconds", value_name = "S", default_value = "3", value_parser = seconds)]
     pub duration: Duration,
     /// The number of keys
     #[arg(long, value_name = "K", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(256..=10_000_000))]
@@ -100,6 +104,11 @@ pub struct LoadArgs {
 impl LoadArgs {
     pub fn values(&self) -> Values {
         Values::new(self.value_size as usize)
+    }
+
+    /// A tenth of the keys, for scenarios in which the size of the data matters little. Each client still has a key.
+    pub fn few_keys(&self) -> u64 {
+        (self.keys / 10).max(CLIENTS as u64)
     }
 
     /// The length of a measurement that is not split into rounds.
@@ -127,7 +136,7 @@ fn seconds(text: &str) -> Result<Duration, String> {
     seconds.map(Duration::from_secs_f64).ok_or_else(|| "expected a number from 0.1 to 3600".to_owned())
 }
 
-fn steady(text: &str) -> Result<Duration, String> {
+fn long_time(text: &str) -> Result<Duration, String> {
     let duration = humantime::parse_duration(text).ok().filter(|duration| (2..=86_400).contains(&duration.as_secs()));
     duration.ok_or_else(|| "expected a time from 2s to 24h, such as 10m".to_owned())
 }

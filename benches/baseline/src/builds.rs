@@ -1,6 +1,8 @@
 //! Compares builds of `starling-node`, such as those before and after a change. The builds run in turns, because a
 //! machine's speed drifts by more than most changes gain.
 
+use anyhow::ensure;
+
 use crate::args::BuildsArgs;
 use crate::measure::{Case, ready};
 use crate::samples::{self, CPU, P99, RATE, SWITCHES, Sample};
@@ -8,6 +10,7 @@ use crate::systems::{Setup, StarlingCluster};
 
 pub async fn compare(args: &BuildsArgs) -> anyhow::Result<()> {
     let load = &args.load;
+    ensure!(u64::from(args.clients) <= load.keys, "each client needs a key: use --keys {} or more", args.clients);
     let _data = load.data_folder()?;
     let mut builds = Vec::new();
     for (number, binary) in (1..).zip(&args.binaries) {

@@ -29,11 +29,11 @@ pub struct Bar {
     pub value: f64,
 }
 
-/// Horizontal bars on a linear scale from zero, each with its value.
+/// Horizontal bars on a linear scale from zero, each with its value. An infinite bar has the full length.
 pub fn bars(title: &'static str, bars: &[Bar]) -> Chart {
-    let longest = bars.iter().map(|bar| bar.value).fold(f64::MIN_POSITIVE, f64::max);
+    let longest = bars.iter().map(|bar| bar.value).filter(|value| value.is_finite()).fold(f64::MIN_POSITIVE, f64::max);
     let top = |row: usize| TOP + row as f64 * ROW_HEIGHT;
-    let length = |bar: &Bar| (bar.value / longest * (RIGHT - BARS_LEFT)).ceil();
+    let length = |bar: &Bar| (bar.value.min(longest) / longest * (RIGHT - BARS_LEFT)).ceil();
     let plot = html! {
         @for (row, bar) in bars.iter().enumerate() {
             text x=(BARS_LEFT - 8.0) y=(top(row) + 14.0) text-anchor="end" { (bar.label) }
@@ -92,8 +92,8 @@ mod tests {
     #[test]
     fn the_length_of_a_bar_is_proportional_to_its_value() {
         let bar = |value: f64| Bar { label: "a < b".to_owned(), operation: Operation::Get, value };
-        let svg = bars("", &[2000.0, 1000.0].map(bar)).svg;
-        for part in [r#"width="450""#, r#"width="225""#, ">2,000<", "a &lt; b"] {
+        let svg = bars("", &[2000.0, 1000.0, f64::INFINITY].map(bar)).svg;
+        for part in [r#"width="450""#, r#"width="225""#, ">2,000<", ">∞<", "a &lt; b"] {
             assert!(svg.contains(part), "{part} is not in {svg}");
         }
     }

@@ -9,6 +9,7 @@
 mod args;
 mod builds;
 mod chart;
+mod failed_parts;
 mod machine;
 mod measure;
 mod page;

@@ -1,4 +1,4 @@
-//! `starling-baseline`: measures Starling beside etcd and Valkey.
+//! `starling-baseline`: measures Starling beside etcd, Valkey and MongoDB.
 
 /// The same allocator as in `starling-node`.
 #[global_allocator]

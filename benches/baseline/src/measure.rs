@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
+pub use starling_load::DRAIN;
 use starling_load::{Distribution, Load, Measured, Operation, Pace, Values, Workload};
 
 use crate::systems::{Name, Peer, System};
@@ -16,8 +17,6 @@ pub const QUIET: Duration = Duration::from_millis(250);
 pub const CLIENTS: usize = 64;
 pub const GETS: Case = Case { operation: Operation::Get, clients: CLIENTS, rate: None };
 pub const PUTS: Case = Case { operation: Operation::Put, ..GETS };
-/// At a fixed rate, a request fails if it has not started this long after the end of the run.
-pub const DRAIN: Duration = Duration::from_secs(10);
 
 /// What the clients do in a run. Runs of the same case are compared.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -29,7 +28,8 @@ pub struct Case {
     pub rate: Option<f64>,
 }
 
-/// The result of a run. CPU time and context switches are per operation.
+/// The result of a run. CPU time and context switches are per operation. A latency is infinite if it falls on a
+/// failed request.
 #[derive(Debug, Clone)]
 pub struct Run {
     pub system: Name,
@@ -63,12 +63,12 @@ pub async fn ready_peer<P: Peer>(data: &Path, keys: u64, values: Values) -> anyh
     ready(P::start(&data.join(P::PROGRAM), values).await?, keys).await.map(Some)
 }
 
-/// Counts the failed requests of a run, and prints the reason of one of them.
+/// Counts the failed and unstarted requests of a run, and prints the reason of one of them.
 pub fn failures(measured: &Measured<()>) -> u64 {
     for error in measured.errors.values() {
         eprintln!("{} errors, such as: {}", error.count, error.example);
     }
-    measured.operations.values().map(|operation| operation.errors).sum()
+    measured.operations.values().map(|operation| operation.errors).sum::<u64>() + measured.unstarted
 }
 
 pub async fn measure<S: System>(system: &S, case: Case, keys: u64, duration: Duration) -> anyhow::Result<Run> {
@@ -77,7 +77,7 @@ pub async fn measure<S: System>(system: &S, case: Case, keys: u64, duration: Dur
     let pace = case.rate.map_or(Pace::Closed, |per_second| Pace::Open { per_second });
     let warm_up = WARM_UP.min(duration / 2);
     let load = Load { workload, distribution: Distribution::Uniform, keys, pace, warm_up, duration };
-    let running = load.start_with_drain(system.clients(case.clients).await?, DRAIN);
+    let running = load.start(system.clients(case.clients).await?);
     running.warmed_up().await;
     let before = Usage::of(&pids)?;
     let measured = running.finish().await?;
@@ -92,10 +92,10 @@ pub async fn measure<S: System>(system: &S, case: Case, keys: u64, duration: Dur
         system: S::NAME,
         case,
         per_second: operations / measured.elapsed.as_secs_f64(),
-        p50_micros: of_case.micros.value_at_quantile(0.5) as f64,
-        p99_micros: of_case.micros.value_at_quantile(0.99) as f64,
-        p999_micros: of_case.micros.value_at_quantile(0.999) as f64,
-        max_micros: of_case.micros.max() as f64,
+        p50_micros: measured.micros_at(case.operation, 0.5),
+        p99_micros: measured.micros_at(case.operation, 0.99),
+        p999_micros: measured.micros_at(case.operation, 0.999),
+        max_micros: measured.micros_at(case.operation, 1.0),
         cpu_micros: each(after.cpu_micros_since(&before)),
         context_switches: each(after.context_switches_since(&before)),
         resident_bytes: after.resident_bytes / pids.len() as u64,

@@ -27,7 +27,9 @@ pub fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
 
 /// Formats a number with at least three significant digits.
 pub fn number(value: f64) -> String {
-    if value < 10.0 {
+    if value.is_infinite() {
+        "∞".to_owned()
+    } else if value < 10.0 {
         format!("{value:.2}")
     } else if value < 100.0 {
         format!("{value:.1}")
@@ -38,7 +40,7 @@ pub fn number(value: f64) -> String {
 
 /// Formats a ratio. The text is empty if there was nothing to compare with.
 pub fn ratio(value: impl Into<Option<f64>>) -> String {
-    match value.into().filter(|value| value.is_finite()) {
+    match value.into().filter(|value| !value.is_nan()) {
         Some(value) if value < 1.0 => format!("{value:.3}"),
         Some(value) => number(value),
         None => String::new(),

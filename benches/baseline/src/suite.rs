@@ -3,15 +3,17 @@
 use std::fs::File;
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, ensure};
 use clap::ValueEnum as _;
 use futures::FutureExt as _;
+use tokio::time::timeout;
 
 use crate::args::RunArgs;
+use crate::failed_parts::FailedParts;
 use crate::page::{Page, Section};
-use crate::scenarios::Scenario;
+use crate::scenarios::{self, Scenario};
 
 pub async fn run(args: &RunArgs) -> anyhow::Result<()> {
     let (page, data) = (Page::new(&args.load)?, args.load.data_folder()?);
@@ -21,25 +23,40 @@ pub async fn run(args: &RunArgs) -> anyhow::Result<()> {
         opened.with_context(|| format!("cannot write {}", path.display()))?;
     }
     println!("{}", page.introduction());
+    scenarios::print_prerequisites().await;
     let scenarios = if args.scenarios.is_empty() { Scenario::value_variants() } else { args.scenarios.as_slice() };
-    run_each(scenarios, page, args.write.as_deref(), |scenario| scenario.measure(args, data.path())).await
+    let measure = async |scenario: Scenario, parts: &FailedParts| {
+        within(scenario.time_limit(args), Box::pin(scenario.measure(args, data.path(), parts))).await
+    };
+    run_each(scenarios, page, args.write.as_deref(), measure).await
+}
+
+/// A scenario that hangs must not keep the later scenarios from running.
+async fn within(limit: Duration, scenario: impl Future<Output = anyhow::Result<Section>>) -> anyhow::Result<Section> {
+    timeout(limit, scenario).await.with_context(|| format!("it has not ended within {limit:?}: raise --time-limit"))?
 }
 
 /// Prints the section and writes the page after each scenario.
-async fn run_each<F: Future<Output = anyhow::Result<Section>>>(
+async fn run_each(
     scenarios: &[Scenario],
     mut page: Page,
     path: Option<&Path>,
-    measure: impl Fn(Scenario) -> F,
+    measure: impl AsyncFn(Scenario, &FailedParts) -> anyhow::Result<Section>,
 ) -> anyhow::Result<()> {
     let mut failed = Vec::new();
     for &scenario in scenarios {
-        let (name, began) = (scenario.name(), Instant::now());
+        let (name, began, parts) = (scenario.name(), Instant::now(), FailedParts::default());
         eprintln!("starting the scenario {name}");
-        let measured = AssertUnwindSafe(measure(scenario)).catch_unwind().await;
+        let measured = AssertUnwindSafe(measure(scenario, &parts)).catch_unwind().await;
         eprintln!("the scenario {name} took {} s", began.elapsed().as_secs());
         let section = match measured.unwrap_or_else(|_| Err(anyhow!("it has panicked"))) {
-            Ok(section) => section,
+            Ok(mut section) => {
+                if let Some(note) = parts.note() {
+                    failed.push(name);
+                    section.text = format!("{}\n\n{note}", section.text.trim_end());
+                }
+                section
+            }
             Err(error) => {
                 eprintln!("the scenario {name} has failed: {error:#}");
                 failed.push(name);
@@ -62,11 +79,16 @@ mod tests {
 
     use super::*;
 
-    async fn measure(scenario: Scenario) -> anyhow::Result<Section> {
+    async fn measure(scenario: Scenario, parts: &FailedParts) -> anyhow::Result<Section> {
         match scenario {
             Scenario::Steady => Err(anyhow!("a node has died")),
             Scenario::Faults => panic!("the scenario has a bug"),
             Scenario::Feed => future::pending().await,
+            Scenario::Rebuild => within(Duration::ZERO, future::pending()).await,
+            Scenario::Clients => {
+                let trials = [parts.check("Python", Err(anyhow!("it has crashed"))), parts.check("Node", Ok("80 ms"))];
+                Ok(Section { text: trials.into_iter().flatten().collect(), chart: None })
+            }
             _ => Ok(Section { text: format!("results of {}", scenario.name()), chart: None }),
         }
     }
@@ -81,6 +103,16 @@ mod tests {
         let text = fs::read_to_string(&path).unwrap();
         assert!(text.contains("results of peers") && text.contains("results of large"), "{text}");
         assert_eq!(text.matches("This scenario failed").count(), 2);
+    }
+
+    #[tokio::test]
+    async fn a_hanging_scenario_and_a_failed_trial_fail_the_run_and_keep_the_other_trials() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("page.md");
+        let scenarios = [Scenario::Rebuild, Scenario::Clients];
+        let error = run_each(&scenarios, Page::default(), Some(path.as_path()), measure).await.unwrap_err();
+        assert_eq!(error.to_string(), "these scenarios have failed: rebuild, clients");
+        assert!(fs::read_to_string(&path).unwrap().contains("80 ms\n\nThese parts failed in this run: Python."));
     }
 
     #[test]

@@ -24,13 +24,9 @@ impl<S: Store> Client<S> {
     pub async fn run(mut self) {
         while let Some(start) = self.schedule.next().await {
             let operation = self.workload.choose(&mut self.rng);
-            if !start.is_too_late {
-                let result = self.execute(operation).await;
-                if start.is_measured {
-                    self.recorder.record(operation, start.latency_from.elapsed(), result);
-                }
-            } else if start.is_measured {
-                self.recorder.record_unstarted(operation);
+            let result = self.execute(operation).await;
+            if start.is_measured {
+                self.recorder.record(operation, start.latency_from.elapsed(), result);
             }
         }
     }

@@ -25,7 +25,7 @@ pub use chart::latency_chart;
 pub use histogram_log::write_histogram_log;
 pub use keys::Distribution;
 pub use measurements::{ErrorCount, Measured, Measurement};
-pub use run::{ClientPanicked, Load, Progress, Running};
+pub use run::{ClientPanicked, DRAIN, Load, Progress, Running};
 pub use schedule::{Pace, Phase};
 pub use store::{Store, StoreError};
 pub use values::Values;

@@ -22,13 +22,15 @@ pub struct Measured<K> {
     pub operations: BTreeMap<Operation, Measurement>,
     /// The errors of the store.
     pub errors: BTreeMap<K, ErrorCount>,
+    /// The operations of an open loop that were due, but were still queued at the end of the drain.
+    pub unstarted: u64,
 }
 
 #[derive(Debug, Clone)]
 pub struct Measurement {
     /// The latencies of successful operations.
     pub micros: Histogram<u64>,
-    /// The errors of the store, and the operations that had not started at the end of a drain.
+    /// The errors of the store.
     pub errors: u64,
 }
 
@@ -40,15 +42,23 @@ pub struct ErrorCount {
 }
 
 impl<K: Ord + Clone> Measured<K> {
+    /// A quantile in which failed and unstarted operations are slower than any success, so it can be infinite. An
+    /// unstarted operation has no kind yet, and counts against every kind.
+    pub fn micros_at(&self, operation: Operation, quantile: f64) -> f64 {
+        let Some(Measurement { micros, errors }) = self.operations.get(&operation) else { return f64::INFINITY };
+        let among_successes = quantile * ((micros.len() + errors + self.unstarted) as f64 / micros.len() as f64);
+        if among_successes <= 1.0 { micros.value_at_quantile(among_successes) as f64 } else { f64::INFINITY }
+    }
+
     fn nothing() -> Measured<K> {
-        Measured { elapsed: Duration::ZERO, operations: BTreeMap::new(), errors: BTreeMap::new() }
+        Measured { elapsed: Duration::ZERO, operations: BTreeMap::new(), errors: BTreeMap::new(), unstarted: 0 }
     }
 
     /// What all clients have recorded.
     pub(crate) fn collect(workload: Workload, elapsed: Duration, recorders: &[Arc<Recorder<K>>]) -> Measured<K> {
         let used = workload.shares().into_iter().filter(|(_, share)| *share > 0);
         let operations = used.map(|(operation, _)| (operation, Measurement::nothing())).collect();
-        let mut all = Measured { elapsed, operations, errors: BTreeMap::new() };
+        let mut all = Measured { elapsed, operations, ..Measured::nothing() };
         for recorder in recorders {
             all.add(&recorder.0.lock().unwrap_or_else(PoisonError::into_inner));
         }
@@ -86,9 +96,9 @@ impl<K: Ord + Clone> Recorder<K> {
         Recorder(Mutex::new(Measured::nothing()))
     }
 
-    pub fn record_unstarted(&self, operation: Operation) {
-        let mut measured = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        measured.operations.entry(operation).or_insert_with(Measurement::nothing).errors += 1;
+    pub fn succeeded(&self) -> u64 {
+        let measured = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        measured.operations.values().map(|measurement| measurement.micros.len()).sum()
     }
 
     pub fn record(&self, operation: Operation, took: Duration, result: Result<(), StoreError<K>>) {
@@ -117,6 +127,14 @@ pub mod tests {
             recorder.record(*operation, Duration::from_micros(*micros), Ok(()));
         }
         Measured::collect(Workload::MIXED, Duration::from_secs(60), &[recorder])
+    }
+
+    #[test]
+    fn failed_and_unstarted_operations_are_slower_than_any_success() {
+        let mut all = Measured { unstarted: 1, ..measured(&[(Operation::Get, 100), (Operation::Get, 200)]) };
+        all.operations.get_mut(&Operation::Get).unwrap().errors = 1;
+        let micros = [0.25, 0.5, 0.51].map(|quantile| all.micros_at(Operation::Get, quantile));
+        assert_eq!(micros, [100.0, 200.0, f64::INFINITY]);
     }
 
     #[test]

@@ -12,6 +12,8 @@ use crate::schedule::{Pace, Phase, Schedule};
 use crate::store::Store;
 use crate::workload::Workload;
 
+/// How long after the end of an open loop its queued operations may still start.
+pub const DRAIN: Duration = Duration::from_secs(10);
 /// Up to this number of clients, each has its own recorder, so that clients do not wait for each other. Beyond it they
 /// share recorders, because histograms are large.
 const MOST_RECORDERS: usize = 64;
@@ -61,16 +63,11 @@ impl Load {
     /// If there is no store, or fewer keys than stores, if the shares of the workload do not add up to 100, or if the rate of
     /// an open loop is not positive.
     pub fn start<S: Store>(self, stores: Vec<S>) -> Running<S::ErrorKind> {
-        self.spawn_clients(stores, None)
+        self.start_with_drain(stores, DRAIN)
     }
 
-    /// Like [`Load::start`], but an open loop counts every operation that was due before the end, so a stall near the end
-    /// is measured in full. Waiting operations may start up to `drain` after the end. The rest count as failed.
+    /// Like [`Load::start`], with another time in place of [`DRAIN`].
     pub fn start_with_drain<S: Store>(self, stores: Vec<S>, drain: Duration) -> Running<S::ErrorKind> {
-        self.spawn_clients(stores, Some(drain))
-    }
-
-    fn spawn_clients<S: Store>(self, stores: Vec<S>, drain: Option<Duration>) -> Running<S::ErrorKind> {
         self.check(stores.len());
         let keys = Arc::new(KeySpace::new(self.distribution, self.keys, stores.len() as u64));
         let recorders: Vec<_> = stores.iter().take(MOST_RECORDERS).map(|_| Arc::new(Recorder::new())).collect();
@@ -114,9 +111,20 @@ impl<K: Ord + Clone> Running<K> {
         Progress { phase, elapsed, operations: all.micros.len(), errors: all.errors, p50: at(0.5), p99: at(0.99) }
     }
 
-    /// Ends the run early. Operations in flight are finished.
+    /// The successful operations since the warm-up. This is far cheaper than [`Running::progress`], which adds up
+    /// histograms.
+    pub fn succeeded(&self) -> u64 {
+        self.recorders.iter().map(|recorder| recorder.succeeded()).sum()
+    }
+
+    /// Ends the run early. Operations in flight are finished, and the queue is drained.
     pub fn stop(&self) {
         self.schedule.stop();
+    }
+
+    /// Like [`Running::stop`], but queued operations count as unstarted.
+    pub fn cancel(&self) {
+        self.schedule.cancel();
     }
 
     /// Waits until the warm-up is over, or the run is stopped. Cancel-safe.
@@ -124,15 +132,24 @@ impl<K: Ord + Clone> Running<K> {
         self.schedule.warmed_up().await;
     }
 
-    /// Waits for the end of the run, and for the operations in flight.
+    /// Waits for the end of the run, for the drain, and for the operations in flight. Cancel-safe.
+    ///
+    /// # Errors
+    /// [`ClientPanicked`] if a store panicked.
+    pub async fn wait(&mut self) -> Result<(), ClientPanicked> {
+        while let Some(ended) = self.clients.join_next().await {
+            ended?;
+        }
+        Ok(())
+    }
+
+    /// Waits like [`Running::wait`], and returns the result.
     ///
     /// # Errors
     /// [`ClientPanicked`] if a store panicked.
     pub async fn finish(mut self) -> Result<Measured<K>, ClientPanicked> {
-        while let Some(ended) = self.clients.join_next().await {
-            ended?;
-        }
-        Ok(self.measured())
+        self.wait().await?;
+        Ok(Measured { unstarted: self.schedule.unstarted(), ..self.measured() })
     }
 
     fn measured(&self) -> Measured<K> {
@@ -203,12 +220,34 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_drain_measures_waiting_operations_and_counts_the_rest_as_failed() {
+    async fn operations_that_are_queued_at_the_end_are_measured_and_lengthen_the_run() {
+        let load = Load { pace: Pace::Open { per_second: 10.0 }, ..LOAD };
+        let measured = load.start(vec![MockStore::new(|_, _| (300, Ok(())))]).finish().await.unwrap();
+        let micros = &measured.operations[&Operation::Get].micros;
+        // The last operation was due after 900 ms, and ran from 2,700 to 3,000 ms.
+        assert_eq!((micros.len(), micros.count_at(2_100_000), measured.unstarted), (10, 1, 0));
+        assert_eq!(measured.elapsed, Duration::from_millis(2_700));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_cancelled_run_counts_its_queue_without_the_warm_up_and_does_not_drain_it() {
+        let load = Load { pace: Pace::Open { per_second: 1e9 }, warm_up: Duration::from_secs(1), ..LOAD };
+        let stores: Vec<_> = (0..3).map(|_| MockStore::new(|_, _| (400, Ok(())))).collect();
+        let (started, running) = (Instant::now(), load.start(stores));
+        sleep(Duration::from_millis(1_500)).await;
+        running.cancel();
+        assert_eq!(running.finish().await.unwrap().unstarted, 500_000_000);
+        assert_eq!(started.elapsed(), Duration::from_millis(1_600));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_drain_measures_waiting_operations_and_counts_the_rest_as_unstarted() {
         let load = Load { pace: Pace::Open { per_second: 10.0 }, ..LOAD };
         let running = load.start_with_drain(vec![MockStore::new(|_, _| (300, Ok(())))], Duration::from_secs(1));
-        let gets = &running.finish().await.unwrap().operations[&Operation::Get];
+        let measured = running.finish().await.unwrap();
+        let gets = &measured.operations[&Operation::Get];
         // The seventh operation was due after 600 ms, and ended after 2,100 ms.
-        assert_eq!((gets.micros.len(), gets.micros.count_at(1_500_000), gets.errors), (7, 1, 3));
+        assert_eq!((gets.micros.len(), gets.micros.count_at(1_500_000), measured.unstarted), (7, 1, 3));
     }
 
     #[tokio::test(start_paused = true)]
@@ -217,8 +256,9 @@ mod tests {
         let running = load.start_with_drain(vec![MockStore::new(|_, _| (300, Ok(())))], Duration::from_secs(10));
         sleep(Duration::from_millis(450)).await;
         running.stop();
-        let gets = &running.finish().await.unwrap().operations[&Operation::Get];
-        assert_eq!((gets.micros.len(), gets.errors), (5, 0));
+        let measured = running.finish().await.unwrap();
+        let gets = &measured.operations[&Operation::Get];
+        assert_eq!((gets.micros.len(), gets.errors, measured.unstarted), (5, 0, 0));
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,8 +4,10 @@
 //! client takes the next operation and waits until it is due. If all clients are busy at that time, the operation
 //! starts late, and its latency includes the delay. Otherwise a store that stalls would receive fewer operations
 //! meanwhile, and most of its stall would not be measured ("coordinated omission").
+//!
+//! For the same reason, the clients *drain* the queue after the end of the run.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -23,9 +25,8 @@ pub enum Pace {
     /// Operations start at this rate, whether or not earlier ones have ended. Each client has at most one in flight. Latencies
     /// count from the intended start, so waiting for a free client is part of them.
     ///
-    /// If the store is slower than this rate, operations that are still waiting at the end of the run are neither started nor
-    /// counted. Then the measured rate is lower than this one.
-    /// [`Load::start_with_drain`](crate::Load::start_with_drain) counts them.
+    /// Operations that are still queued at the end of the run may start during the [drain](crate::DRAIN). The rest count
+    /// as [unstarted](crate::Measured::unstarted).
     Open { per_second: f64 },
 }
 
@@ -44,8 +45,13 @@ pub struct Schedule {
     end: watch::Sender<Instant>,
     /// In an open loop, the number of operations that clients have taken from the schedule.
     taken: AtomicU64,
-    /// How long after the end an operation that is still waiting may start. With `None`, it is not counted at all.
-    drain: Option<Duration>,
+    /// How long after the end a queued operation may start.
+    drain: Duration,
+    /// No further operation starts.
+    is_cancelled: AtomicBool,
+    /// How long after the end the last operation has started.
+    overrun_micros: AtomicU64,
+    unstarted: AtomicU64,
 }
 
 /// The start of an operation.
@@ -53,13 +59,11 @@ pub struct Start {
     pub latency_from: Instant,
     /// Operations of the warm-up are not measured.
     pub is_measured: bool,
-    /// The drain is over, so the operation fails without an attempt.
-    pub is_too_late: bool,
 }
 
 impl Schedule {
     /// The schedule starts now.
-    pub fn new(pace: Pace, warm_up: Duration, duration: Duration, drain: Option<Duration>) -> Schedule {
+    pub fn new(pace: Pace, warm_up: Duration, duration: Duration, drain: Duration) -> Schedule {
         let start = Instant::now();
         let warmed_up = start + warm_up;
         Schedule {
@@ -69,6 +73,9 @@ impl Schedule {
             end: watch::Sender::new(warmed_up + duration),
             taken: AtomicU64::new(0),
             drain,
+            is_cancelled: AtomicBool::new(false),
+            overrun_micros: AtomicU64::new(0),
+            unstarted: AtomicU64::new(0),
         }
     }
 
@@ -81,11 +88,25 @@ impl Schedule {
             Pace::Open { per_second } => self.wait_for_next_due(per_second).await,
         };
         let (now, end) = (Instant::now(), self.end());
-        let is_too_late = now >= end + self.drain.unwrap_or_default();
-        if due >= end || (is_too_late && self.drain.is_none()) {
+        if due >= end {
             return None;
         }
-        Some(Start { latency_from: due.min(now), is_measured: due >= self.warmed_up, is_too_late })
+        let is_measured = due >= self.warmed_up;
+        if let (Pace::Open { per_second }, Some(overrun)) = (self.pace, now.checked_duration_since(end)) {
+            if overrun >= self.drain || self.is_cancelled.load(Ordering::Relaxed) {
+                self.unstarted.fetch_add(u64::from(is_measured) + self.empty_queue(per_second), Ordering::Relaxed);
+                return None;
+            }
+            self.overrun_micros.fetch_max(overrun.as_micros() as u64, Ordering::Relaxed);
+        }
+        Some(Start { latency_from: due.min(now), is_measured })
+    }
+
+    /// Takes all queued operations in one step, because there may be billions. Returns how many follow the warm-up.
+    fn empty_queue(&self, per_second: f64) -> u64 {
+        let due_before = |time: Instant| ((time - self.start).as_secs_f64() * per_second).ceil() as u64;
+        let all = due_before(self.end());
+        all.saturating_sub(self.taken.fetch_max(all, Ordering::Relaxed).max(due_before(self.warmed_up)))
     }
 
     /// Returns the end of the run if no operation is due before it.
@@ -123,15 +144,25 @@ impl Schedule {
         });
     }
 
+    pub fn cancel(&self) {
+        self.is_cancelled.store(true, Ordering::Relaxed);
+        self.stop();
+    }
+
+    pub fn unstarted(&self) -> u64 {
+        self.unstarted.load(Ordering::Relaxed)
+    }
+
     /// The current phase, and how long it has lasted.
     pub fn phase(&self) -> (Phase, Duration) {
         let now = Instant::now().min(self.end());
         if now < self.warmed_up { (Phase::WarmUp, now - self.start) } else { (Phase::Measuring, now - self.warmed_up) }
     }
 
-    /// The length of the measurement, up to the end of the run.
+    /// The length of the measurement. It includes the drain, or a slow store would seem to have kept the rate.
     pub fn measured_time(&self) -> Duration {
-        self.end().saturating_duration_since(self.warmed_up)
+        let overrun = Duration::from_micros(self.overrun_micros.load(Ordering::Relaxed));
+        (self.end() + overrun).saturating_duration_since(self.warmed_up)
     }
 
     fn end(&self) -> Instant {

@@ -39,9 +39,11 @@ pub struct BenchReport {
     pub pw: String,
     /// The ops/s that were asked for; `null` if each client started an operation as soon as its last one had ended.
     pub rate: Option<u32>,
+    /// With a `rate`, the operations that were still queued at an interruption, or 10 s after the end. They have no latency.
+    pub unstarted: u64,
     /// The duration of the warm-up.
     pub warm_up_ms: u64,
-    /// The duration of the measurement.
+    /// The duration of the measurement. With a `rate`, it lasts until the last queued operation has started.
     pub elapsed_ms: u64,
     /// The measurement was interrupted.
     pub interrupted: bool,
@@ -225,13 +227,16 @@ impl BenchReport {
         });
         let not_found = (self.not_found > 0)
             .then(|| format!("{} found no value under a key that had been written", plural(self.not_found, "read")));
+        let unstarted = (self.unstarted > 0).then(|| {
+            format!("{} never started, so the real latencies are higher", plural(self.unstarted, "operation"))
+        });
         let others = [
             (self.interrupted, "the run was interrupted"),
             (self.has_missed_rate(), "the rate was not reached: latencies include the wait for a free client"),
             (!self.errors.is_empty(), "latencies leave out errors, and each error can hold a client until --timeout"),
         ];
         let others = others.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned());
-        left_out.into_iter().chain(not_found).chain(others)
+        left_out.into_iter().chain(not_found).chain(unstarted).chain(others)
     }
 
     fn has_missed_rate(&self) -> bool {
@@ -314,6 +319,7 @@ pub mod tests {
             w: "quorum".to_owned(),
             pw: "1".to_owned(),
             rate: None,
+            unstarted: 0,
             warm_up_ms: 2_000,
             elapsed_ms: 2_000,
             interrupted: false,
@@ -361,9 +367,10 @@ load generator: 34 µs of CPU per operation
     fn a_missed_rate_missing_values_and_an_interruption_are_reported() {
         let healthy = BenchReport { rate: Some(500), errors: Vec::new(), ..report() };
         assert_eq!(healthy.warnings().count(), 0);
-        let flawed = BenchReport { rate: Some(600), not_found: 3, interrupted: true, ..healthy };
+        let flawed = BenchReport { rate: Some(600), not_found: 3, unstarted: 2, interrupted: true, ..healthy };
         let expected = [
             "3 reads found no value under a key that had been written",
+            "2 operations never started, so the real latencies are higher",
             "the run was interrupted",
             "the rate was not reached: latencies include the wait for a free client",
         ];

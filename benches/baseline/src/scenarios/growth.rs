@@ -11,18 +11,18 @@ const CLUSTER_SIZES: [usize; 3] = [3, 9, 15];
 
 /// Only one cluster runs at a time, because idle clusters would use CPU for gossip.
 pub async fn measure(args: &LoadArgs) -> anyhow::Result<Section> {
-    let (keys, mut samples) = ((args.keys / 10).max(CLIENTS as u64), Vec::new());
+    let (keys, mut samples) = (args.few_keys(), Vec::new());
     for nodes in CLUSTER_SIZES {
         let setup = Setup { nodes, ..Setup::default() };
         let cluster = ready(StarlingCluster::start(setup, keys, args.values()).await?, keys).await?;
-        for case in (0..args.rounds).flat_map(|_| [GETS, PUTS]) {
+        for case in [GETS, PUTS] {
             samples
                 .push(Sample::take_until_idle(&cluster, &format!("{nodes} nodes"), case, keys, args.duration).await?);
         }
     }
     let text = format!(
-        "{CLIENTS} clients use {} keys. More nodes bring no more cores here, so the table shows the cost of a request, \
-         and not how throughput grows on separate machines.\n\n{}",
+        "{CLIENTS} clients use {} keys, in one run for each row. More nodes bring no more cores here, so the table \
+         shows the cost of a request, and not how throughput grows on separate machines.\n\n{}",
         grouped(keys),
         samples::table(&[RATE, CPU], &samples),
     );

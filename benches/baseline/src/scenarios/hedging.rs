@@ -8,7 +8,8 @@ use anyhow::ensure;
 use starling_load::{Distribution, Load, Pace, Workload};
 
 use crate::args::LoadArgs;
-use crate::measure::{CLIENTS, DRAIN, QUIET, failures, ready};
+use crate::failed_parts::FailedParts;
+use crate::measure::{CLIENTS, QUIET, failures, ready};
 use crate::page::Section;
 use crate::report::{grouped, markdown, number};
 use crate::systems::{Setup, StarlingCluster, System as _};
@@ -30,13 +31,14 @@ struct Counts {
     hedges: f64,
 }
 
-pub async fn measure(args: &LoadArgs, rate: u32) -> anyhow::Result<Section> {
+pub async fn measure(args: &LoadArgs, rate: u32, parts: &FailedParts) -> anyhow::Result<Section> {
     let cluster = ready(StarlingCluster::start(Setup::default(), args.keys, args.values()).await?, args.keys).await?;
     let (label, pace) = (format!("{} ops/s", grouped(rate.into())), Pace::Open { per_second: rate.into() });
-    let mut rows = vec![TITLES.map(str::to_owned).to_vec(), row(&cluster, args, label, pace, CLIENTS).await?];
+    let mut rows = vec![TITLES.map(str::to_owned).to_vec(), row(&cluster, args, &label, pace, CLIENTS).await?];
     // Each client needs a key of its own.
     for clients in CLOSED_LOOPS.into_iter().filter(|clients| *clients <= args.keys) {
-        rows.push(row(&cluster, args, format!("{} clients", grouped(clients)), Pace::Closed, clients as usize).await?);
+        let label = format!("{} clients", grouped(clients));
+        rows.extend(parts.check(&label, row(&cluster, args, &label, Pace::Closed, clients as usize).await));
     }
     let text = format!(
         "No node is faulty here, and each load of gets and puts lasts {} s. The first load has a fixed rate. In the \
@@ -53,23 +55,23 @@ pub async fn measure(args: &LoadArgs, rate: u32) -> anyhow::Result<Section> {
 async fn row(
     cluster: &StarlingCluster,
     args: &LoadArgs,
-    label: String,
+    label: &str,
     pace: Pace,
     clients: usize,
 ) -> anyhow::Result<Vec<String>> {
     let (workload, warm_up, duration) = (Workload::MIXED, Duration::ZERO, args.total_duration());
     let load = Load { workload, distribution: Distribution::Uniform, keys: args.keys, pace, warm_up, duration };
     let (before, began) = (Counts::of(cluster).await?, Instant::now());
-    let measured = load.start_with_drain(cluster.clients(clients).await?, DRAIN).finish().await?;
+    let measured = load.start(cluster.clients(clients).await?).finish().await?;
     let elapsed = began.elapsed();
     wait_until_idle(&cluster.pids(), QUIET).await?;
     let counts = Counts::of(cluster).await?.since(&before);
 
     let succeeded: u64 = measured.operations.values().map(|operation| operation.micros.len()).sum();
     let failed = failures(&measured) as f64;
-    let by_client = counts.hedges_of_client(failed);
+    let by_client = counts.hedges_of_client(failed - measured.unstarted as f64);
     let shares = [failed, counts.refused, by_client, counts.hedges, by_client + counts.hedges];
-    let mut cells = vec![label, number(succeeded as f64 / elapsed.as_secs_f64())];
+    let mut cells = vec![label.to_owned(), number(succeeded as f64 / elapsed.as_secs_f64())];
     cells.extend(shares.map(|count| number(count / counts.issued * 100.0)));
     let named: Vec<String> = TITLES.iter().zip(&cells).map(|(title, cell)| format!("{title}: {cell}")).collect();
     eprintln!("{}  ({} issued, {} received)", named.join(";  "), counts.issued, counts.received);

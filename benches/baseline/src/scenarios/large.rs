@@ -6,6 +6,7 @@ use std::path::Path;
 use starling_load::Operation;
 
 use crate::args::LoadArgs;
+use crate::failed_parts::FailedParts;
 use crate::measure::{CLIENTS, GETS, PUTS, ready};
 use crate::page::Section;
 use crate::page_cache::{EVICTION_INTERVAL, PageCache};
@@ -29,16 +30,17 @@ struct Systems<'a> {
     mongodb_dir: &'a Path,
 }
 
-pub async fn measure(args: &LoadArgs, data: &Path) -> anyhow::Result<Section> {
+pub async fn measure(args: &LoadArgs, data: &Path, parts: &FailedParts) -> anyhow::Result<Section> {
     let keys = (args.keys as f64 * KEY_FACTOR) as u64;
     let data_mib = (keys * u64::from(args.value_size)) >> 20;
     let cache_bytes = ((data_mib / DATA_PER_CACHE).max(1) as usize) << 20;
-    let systems = Systems::start(args, keys, cache_bytes, data).await?;
+    let systems = Systems::start(args, keys, cache_bytes, data, parts).await?;
     systems.fill_caches().await?;
     let mut samples = Vec::new();
     for page_cache in PAGE_CACHES {
+        samples.extend(systems.puts(page_cache).await?);
         for _ in 0..args.rounds {
-            samples.extend(systems.take_turns(page_cache).await?);
+            samples.extend(parts.check("a round of gets", systems.gets(page_cache).await).into_iter().flatten());
         }
     }
     let mut note = MongoDb::note();
@@ -51,10 +53,11 @@ pub async fn measure(args: &LoadArgs, data: &Path) -> anyhow::Result<Section> {
     let text = format!(
         "Each server holds {} MiB of values, with {} MiB of cache, and {CLIENTS} clients send requests. A get reads two \
          replicas in Starling, and only the primary in MongoDB. The data files are either in the kernel's page cache \
-         (*warm*), or are *evicted* from it every {} ms. {note}\n\n{}\n{}",
+         (*warm*), or are *evicted* from it every {} ms. Each run of puts lasts {} s. {note}\n\n{}\n{}",
         grouped(data_mib),
         cache_bytes >> 20,
         EVICTION_INTERVAL.as_millis(),
+        args.total_duration().as_secs_f64(),
         samples::table(&[RATE, P99, CPU, MEMORY], &samples),
         ratios(&samples),
     );
@@ -62,13 +65,20 @@ pub async fn measure(args: &LoadArgs, data: &Path) -> anyhow::Result<Section> {
 }
 
 impl<'a> Systems<'a> {
-    async fn start(args: &'a LoadArgs, keys: u64, cache_bytes: usize, data: &'a Path) -> anyhow::Result<Systems<'a>> {
+    async fn start(
+        args: &'a LoadArgs,
+        keys: u64,
+        cache_bytes: usize,
+        data: &'a Path,
+        parts: &FailedParts,
+    ) -> anyhow::Result<Systems<'a>> {
         let start = async |setup, keys| ready(StarlingCluster::start(setup, keys, args.values()).await?, keys).await;
         let starling = start(Setup { cache_bytes: Some(cache_bytes), ..Setup::default() }, keys).await?;
         let (cached, mut mongodb) = (start(Setup::default(), args.keys).await?, None);
         if MongoDb::version().is_some() {
             let cache_bytes = cache_bytes.max(MongoDb::MIN_CACHE_BYTES);
-            mongodb = Some(ready(MongoDb::with_cache(data, args.values(), cache_bytes).await?, keys).await?);
+            let filled = async { ready(MongoDb::with_cache(data, args.values(), cache_bytes).await?, keys).await };
+            mongodb = parts.check(Name::MongoDb.text(), filled.await);
         }
         Ok(Systems { args, keys, starling, cached, mongodb, mongodb_dir: data })
     }
@@ -82,14 +92,18 @@ impl<'a> Systems<'a> {
         Ok(())
     }
 
-    async fn take_turns(&self, page_cache: PageCache) -> anyhow::Result<Vec<Sample>> {
-        let (duration, mut samples) = (self.args.duration, Vec::new());
-        samples.push(Sample::take_until_idle(&self.cached, CACHED, PUTS, self.args.keys, duration).await?);
-        for case in [PUTS, GETS] {
-            let condition = condition(Name::Starling, page_cache);
-            let run = Sample::take_until_idle(&self.starling, &condition, case, self.keys, duration);
-            samples.push(page_cache.during(&self.starling.folder(), run).await?);
-        }
+    /// Puts get long runs, because a short run would leave most of its compactions to the pause that follows it.
+    async fn puts(&self, page_cache: PageCache) -> anyhow::Result<[Sample; 2]> {
+        let (duration, condition) = (self.args.total_duration(), condition(Name::Starling, page_cache));
+        let cached = Sample::take_until_idle(&self.cached, CACHED, PUTS, self.args.keys, duration).await?;
+        let run = Sample::take_until_idle(&self.starling, &condition, PUTS, self.keys, duration);
+        Ok([cached, page_cache.during(&self.starling.folder(), run).await?])
+    }
+
+    async fn gets(&self, page_cache: PageCache) -> anyhow::Result<Vec<Sample>> {
+        let (duration, label) = (self.args.duration, condition(Name::Starling, page_cache));
+        let run = Sample::take(&self.starling, &label, GETS, self.keys, duration);
+        let mut samples = vec![page_cache.during(&self.starling.folder(), run).await?];
         if let Some(mongodb) = &self.mongodb {
             let condition = condition(Name::MongoDb, page_cache);
             let run = Sample::take(mongodb, &condition, GETS, self.keys, duration);

@@ -11,11 +11,13 @@ mod steady;
 mod strict;
 
 use std::path::Path;
+use std::time::Duration;
 
 use clap::ValueEnum;
 
 pub use self::faults::Protocol;
 use crate::args::RunArgs;
+use crate::failed_parts::FailedParts;
 use crate::page::Section;
 
 /// The page has its sections in this order.
@@ -49,6 +51,11 @@ pub enum Scenario {
     Backup,
 }
 
+/// Says which peers and clients are missing, so that nobody learns it at the end of a long run.
+pub async fn print_prerequisites() {
+    eprintln!("{}{}", peers::notes(), faults::clients::usable_drivers().await.1);
+}
+
 impl Scenario {
     /// The name on the command line.
     pub fn name(self) -> String {
@@ -74,19 +81,24 @@ impl Scenario {
         }
     }
 
+    pub fn time_limit(self, args: &RunArgs) -> Duration {
+        let steady_loads = args.steady + args.steady_peers * steady::PEERS as u32;
+        args.time_limit + if self == Scenario::Steady { steady_loads } else { Duration::ZERO }
+    }
+
     /// The scenario's files are created below `data`, and removed at its end.
-    pub async fn measure(self, args: &RunArgs, data: &Path) -> anyhow::Result<Section> {
+    pub async fn measure(self, args: &RunArgs, data: &Path, parts: &FailedParts) -> anyhow::Result<Section> {
         // Removing the files of the previous scenario can stall syncs, while the disk discards the freed blocks.
         rustix::fs::sync();
         let directory = tempfile::tempdir_in(data)?;
         let (load, data) = (&args.load, directory.path());
         match self {
-            Scenario::Peers => peers::measure(load, data).await,
-            Scenario::Steady => steady::measure(args, data).await,
-            Scenario::Faults => faults::measure(args, data).await,
-            Scenario::Clients => faults::clients::measure(args, data).await,
-            Scenario::Hedging => hedging::measure(load, args.rate).await,
-            Scenario::Large => large::measure(load, data).await,
+            Scenario::Peers => peers::measure(load, data, parts).await,
+            Scenario::Steady => steady::measure(args, data, parts).await,
+            Scenario::Faults => faults::measure(args, data, parts).await,
+            Scenario::Clients => faults::clients::measure(args, data, parts).await,
+            Scenario::Hedging => hedging::measure(load, args.rate, parts).await,
+            Scenario::Large => large::measure(load, data, parts).await,
             Scenario::Growth => growth::measure(load).await,
             Scenario::Strict => strict::measure(load, data).await,
             Scenario::Bulk => bulk::measure(args, data).await,

@@ -11,10 +11,12 @@ use starling_load::{Store, StoreError, Values};
 
 use crate::process::{Process, free_addresses};
 use crate::systems::grpc::{Channel, Field, field, put_bytes, put_number};
-use crate::systems::{NODES, Name, Peer, System, failed, found, key_name};
+use crate::systems::{NODES, Name, Peer, System, failed, found, key_name, preload};
 
 /// etcd keeps every revision, and refuses writes above this size. It is the largest size that etcd recommends.
 const QUOTA_BYTES: u64 = 8 << 30;
+/// The default of etcd's `--max-txn-ops`.
+const MAX_BATCH_KEYS: usize = 128;
 
 /// Numbers of fields in etcd's `rpc.proto`. A `PutRequest` starts with key and value, and a `RangeRequest` with the key.
 const RESPONSE_HEADER: u64 = 1;
@@ -28,6 +30,7 @@ const COMPARE_TARGET: u64 = 2;
 const COMPARE_KEY: u64 = 3;
 const COMPARE_MOD_REVISION: u64 = 6;
 const REQUEST_PUT: u64 = 2;
+const TXN_ON_SUCCESS: u64 = 2;
 const TXN_SUCCEEDED: u64 = 2;
 /// The value of `CompareTarget` that selects the revision of a key's last write.
 const TARGET_MOD: u64 = 2;
@@ -89,13 +92,10 @@ impl Client {
 
     /// Writes a random value if the key's last write has this revision, which is 0 for an absent key. Returns the new revision.
     pub async fn compare_and_set(&mut self, key: &[u8], revision: u64) -> Result<u64, StoreError<()>> {
-        let (mut compare, mut put, mut success) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut compare, success) = (Vec::new(), self.put_operation(key));
         put_number(&mut compare, COMPARE_TARGET, TARGET_MOD);
         put_bytes(&mut compare, COMPARE_KEY, key);
         put_number(&mut compare, COMPARE_MOD_REVISION, revision);
-        put_bytes(&mut put, PUT_KEY, key);
-        put_bytes(&mut put, PUT_VALUE, &self.values.random());
-        put_bytes(&mut success, REQUEST_PUT, &put);
         let reply = self.channel.call("etcdserverpb.KV/Txn", &[&compare, &success]).await.map_err(failed)?;
         if field(reply.clone(), TXN_SUCCEEDED) == Some(Field::Number(1))
             && let Some(Field::Bytes(header)) = field(reply, RESPONSE_HEADER)
@@ -104,6 +104,15 @@ impl Client {
             return Ok(revision);
         }
         Err(failed("the key has another revision"))
+    }
+
+    /// The part of a transaction that writes a random value.
+    fn put_operation(&self, key: &[u8]) -> Vec<u8> {
+        let (mut put, mut operation) = (Vec::new(), Vec::new());
+        put_bytes(&mut put, PUT_KEY, key);
+        put_bytes(&mut put, PUT_VALUE, &self.values.random());
+        put_bytes(&mut operation, REQUEST_PUT, &put);
+        operation
     }
 }
 
@@ -141,6 +150,17 @@ impl System for Etcd {
 
     async fn clients(&self, count: usize) -> anyhow::Result<Vec<Client>> {
         Ok(vec![self.client.clone(); count])
+    }
+
+    async fn preload(&self, keys: u64) -> anyhow::Result<()> {
+        let mut client = self.client.clone();
+        for batch in preload::batches(keys, &self.client.values, MAX_BATCH_KEYS) {
+            let puts = batch.clone().map(|key| client.put_operation(&key_name(key))).collect();
+            if client.channel.call_repeated("etcdserverpb.KV/Txn", TXN_ON_SUCCESS, puts).await.is_err() {
+                preload::write_each(client.clone(), batch).await?;
+            }
+        }
+        Ok(())
     }
 }
 

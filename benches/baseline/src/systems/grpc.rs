@@ -48,10 +48,19 @@ impl Channel {
 
     /// Sends a message whose fields, numbered from 1, are strings of bytes. Returns the message of the reply.
     pub async fn call(&mut self, method: &str, fields: &[&[u8]]) -> io::Result<Bytes> {
+        self.send(method, encode((1..).zip(fields))).await
+    }
+
+    /// Like [`Channel::call`], for a message that repeats one field.
+    pub async fn call_repeated(&mut self, method: &str, number: u64, items: Vec<Vec<u8>>) -> io::Result<Bytes> {
+        self.send(method, encode(std::iter::repeat(number).zip(items))).await
+    }
+
+    async fn send(&mut self, method: &str, frame: Bytes) -> io::Result<Bytes> {
         let request = Request::post(format!("http://{}/{method}", self.address))
             .header("content-type", "application/grpc")
             .header("te", "trailers")
-            .body(Full::new(encode(fields)))
+            .body(Full::new(frame))
             .map_err(io::Error::other)?;
         let reply = async {
             let (head, body) = self.sender.send_request(request).await.map_err(io::Error::other)?.into_parts();
@@ -96,10 +105,10 @@ pub fn put_number(message: &mut Vec<u8>, number: u64, value: u64) {
     put_varint(message, value);
 }
 
-fn encode(fields: &[&[u8]]) -> Bytes {
+fn encode(fields: impl Iterator<Item = (u64, impl AsRef<[u8]>)>) -> Bytes {
     let mut frame = vec![0; PREFIX_BYTES];
-    for (number, field) in (1..).zip(fields) {
-        put_bytes(&mut frame, number, field);
+    for (number, field) in fields {
+        put_bytes(&mut frame, number, field.as_ref());
     }
     let length = (frame.len() - PREFIX_BYTES) as u32;
     frame[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
@@ -140,7 +149,7 @@ mod tests {
 
     #[test]
     fn a_message_has_its_length_and_its_numbered_fields() {
-        let frame = encode(&[b"k", &[7; 300]]);
+        let frame = encode((1..).zip([&b"k"[..], &[7; 300]]));
         assert_eq!(frame[..11], [0, 0, 0, 1, 50, 0x0a, 1, b'k', 0x12, 0xac, 0x02]);
         assert_eq!(field(frame.slice(PREFIX_BYTES..), 2), Some(Field::Bytes(vec![7; 300].into())));
         assert_eq!(field(frame.slice(PREFIX_BYTES..), 3), None);

@@ -11,12 +11,11 @@ use starling_load::{Store, StoreError, Values};
 use crate::process::{Process, free_addresses};
 use crate::systems::bson::{Document, is_set, value_at};
 use crate::systems::op_msg::Connection;
-use crate::systems::{BUCKET, CACHE_BYTES, NODES, Name, Peer, System, failed, found, key_name};
+use crate::systems::{BUCKET, CACHE_BYTES, NODES, Name, Peer, System, failed, found, key_name, preload};
 
 /// The name of the replica set and of the database.
 const BENCHMARK: &str = "benchmark";
-/// The approximate size of the documents in one insert of the preload.
-const BATCH_BYTES: usize = 1 << 20;
+const MAX_BATCH_KEYS: usize = 1000;
 
 pub struct MongoDb {
     processes: Vec<Process>,
@@ -112,13 +111,11 @@ impl System for MongoDb {
         Ok(clients)
     }
 
-    /// Inserts batches, because single puts would take many minutes. Ends with a checkpoint, which would otherwise
-    /// run during a measurement.
+    /// Ends with a checkpoint, which would otherwise run during a measurement.
     async fn preload(&self, keys: u64) -> anyhow::Result<()> {
         let mut primary = Connection::open(self.addresses[0]).await?;
-        let batch = BATCH_BYTES.div_ceil(record(0, &self.values).encode().len());
-        for first in (0..keys).step_by(batch) {
-            let records = (first..keys).take(batch).map(|key| record(key, &self.values));
+        for batch in preload::batches(keys, &self.values, MAX_BATCH_KEYS) {
+            let records = batch.map(|key| record(key, &self.values));
             let insert = Document::new().text("insert", BUCKET).array("documents", records);
             primary.call(BENCHMARK, insert.document("writeConcern", Document::new().number("w", NODES as i32))).await?;
         }

@@ -17,9 +17,10 @@ const MAX_ELEMENTS: usize = 16;
 const CALL_LIMIT: Duration = Duration::from_secs(10);
 
 pub struct Connection {
+    address: SocketAddr,
     stream: BufReader<TcpStream>,
     request: Vec<u8>,
-    /// A call that has failed may leave answers behind, which a later call would take for its own.
+    /// A call that has failed may leave answers behind, so the next call connects again.
     has_failed: bool,
 }
 
@@ -27,15 +28,16 @@ impl Connection {
     pub async fn open(address: SocketAddr) -> io::Result<Connection> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        Ok(Connection { stream: BufReader::new(stream), request: Vec::new(), has_failed: false })
+        Ok(Connection { address, stream: BufReader::new(stream), request: Vec::new(), has_failed: false })
     }
 
     /// Sends a command, and returns its answer: a value, the text of a status or number, or `None` for a missing value.
     /// An array gives one answer for each of its elements.
     pub async fn call(&mut self, words: &[&[u8]]) -> io::Result<Vec<Option<Vec<u8>>>> {
-        if std::mem::replace(&mut self.has_failed, true) {
-            return Err(io::Error::other("an earlier command on this connection has failed"));
+        if self.has_failed {
+            *self = timeout(CALL_LIMIT, Connection::open(self.address)).await??;
         }
+        self.has_failed = true;
         encode(words, &mut self.request);
         let answers = async {
             self.stream.write_all(&self.request).await?;
@@ -100,7 +102,12 @@ mod tests {
         assert_eq!(connection.call(&[b"GET", b"k"]).await.unwrap(), [text("v\n")]);
         assert_eq!(connection.call(&[b"GET", b"other"]).await.unwrap(), [None]);
         assert_eq!(connection.call(&[b"NO"]).await.unwrap_err().to_string(), "ERR no");
-        assert!(connection.call(&[b"PING"]).await.is_err());
+        let answer_anew = async {
+            let (mut server, _) = listener.accept().await?;
+            server.write_all(b"+PONG\r\n").await.map(|()| server)
+        };
+        let (answers, _) = tokio::try_join!(connection.call(&[b"PING"]), answer_anew).unwrap();
+        assert_eq!(answers, [text("PONG")], "the call after a failure has a new connection");
         let expected = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$2\r\nv\n\r\n*1\r\n$7\r\nWAITAOF\r\n";
         let mut sent = vec![0; expected.len()];
         server.read_exact(&mut sent).await.unwrap();

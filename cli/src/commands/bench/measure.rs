@@ -32,8 +32,9 @@ pub async fn measure(
     line: &ProgressBar,
 ) -> Result<Measurement, Failure> {
     let started = SystemTime::now() + load.warm_up;
-    let running = load.start(clients);
-    let Watched { warmed_up, interrupted } = watch(&running, &load, admin, line).await?;
+    let mut running = load.start(clients);
+    let Watched { warmed_up, mut interrupted } = watch(&running, &load, admin, line).await?;
+    interrupted |= drain(&mut running).await?;
     let measured = running.finish().await.map_err(|error| Failure::failed(error.to_string()))?;
     let end = Usage::now(admin).await;
     let operations: u64 = measured.operations.values().map(|each| each.micros.len() + each.errors).sum();
@@ -71,11 +72,23 @@ async fn watch(
             usage = &mut usage_after_warm_up, if warmed_up.is_none() => warmed_up = Some(usage),
             () = &mut end => return Ok(Watched { warmed_up, interrupted: false }),
             _ = interrupts.recv() => {
-                running.stop();
+                running.cancel();
                 return Ok(Watched { warmed_up, interrupted: true });
             }
             // Adding up the latencies of many clients takes time, so a hidden line is not updated.
             _ = redraw.tick(), if !line.is_hidden() => line.set_message(progress_text(running.progress(), load)),
+        }
+    }
+}
+
+/// Waits for the operations that are still queued. Returns whether ctrl-C has cancelled them.
+async fn drain(running: &mut Running<Kind>) -> Result<bool, Failure> {
+    let mut interrupts = listen_for_ctrl_c()?;
+    tokio::select! {
+        ended = running.wait() => ended.map(|()| false).map_err(|error| Failure::failed(error.to_string())),
+        _ = interrupts.recv() => {
+            running.cancel();
+            Ok(true)
         }
     }
 }

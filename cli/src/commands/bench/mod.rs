@@ -270,6 +270,7 @@ fn report(args: &BenchArgs, measurement: &Measurement, left_out: usize, not_foun
         w: args.write.w.to_string(),
         pw: args.write.pw.to_string(),
         rate: args.rate,
+        unstarted: measured.unstarted,
         warm_up_ms: millis(args.warm_up),
         elapsed_ms: millis(measured.elapsed),
         interrupted: measurement.interrupted,

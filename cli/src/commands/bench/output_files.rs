@@ -92,7 +92,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let chart = folder.path().join("chart.svg");
         std::fs::write(&chart, "earlier").unwrap();
-        let nothing = Measured { elapsed: Duration::ZERO, operations: BTreeMap::new(), errors: BTreeMap::new() };
+        let nothing =
+            Measured { elapsed: Duration::ZERO, operations: BTreeMap::new(), errors: BTreeMap::new(), unstarted: 0 };
         OutputFiles::create(None, Some(&chart)).unwrap().write(&nothing, SystemTime::now(), "put").unwrap();
         assert_eq!(std::fs::read_to_string(&chart).unwrap(), "earlier");
     }

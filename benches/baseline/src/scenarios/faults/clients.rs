@@ -16,6 +16,7 @@ use tokio::time::sleep;
 use super::tails::{self, Tail, Trial};
 use super::{BEFORE_FAULT, WINDOW, etcd};
 use crate::args::RunArgs;
+use crate::failed_parts::FailedParts;
 use crate::measure::WARM_UP;
 use crate::page::Section;
 use crate::process::Process;
@@ -28,7 +29,7 @@ const CHECKOUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const RATE_DIVISOR: u32 = 5;
 const FREEZE: Duration = Duration::from_secs(16);
 /// A client has noticed the freeze after this time, so a later delay is a recurrence.
-const DETECTION: Duration = Duration::from_secs(3);
+const DETECTION: Duration = Duration::from_secs(1);
 const SCRIPT_LIMIT: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_millis(10);
 
@@ -44,7 +45,7 @@ const DRIVERS: [Driver; 3] = [
     Driver { name: "JavaScript", program: "node", check: &["--version"], script: &["benches/clients/fixed-rate.mjs"] },
 ];
 
-struct Driver {
+pub struct Driver {
     name: &'static str,
     program: &'static str,
     /// Arguments with which the program succeeds if it can run the client.
@@ -55,42 +56,52 @@ struct Driver {
 struct Request<'a> {
     operation: &'a str,
     due: Duration,
+    /// Infinite if the request has failed.
     millis: f64,
-    is_ok: bool,
 }
 
-pub async fn measure(args: &RunArgs, data: &Path) -> anyhow::Result<Section> {
+pub async fn measure(args: &RunArgs, data: &Path, parts: &FailedParts) -> anyhow::Result<Section> {
     let rate = args.rate / RATE_DIVISOR;
-    let (mut trials, mut later_column, mut notes) = (Vec::new(), vec!["later max".to_owned()], Etcd::note());
-    for driver in DRIVERS {
-        if let Err(error) = Process::run(driver.command().args(driver.check), Stdio::null(), SCRIPT_LIMIT).await {
-            eprintln!("skipping {}: {error:#}", driver.name);
-            notes += &format!(" The {} client could not be started, so its rows are missing.", driver.name);
-            continue;
-        }
+    let (mut trials, mut later_column) = (Vec::new(), vec!["later max".to_owned()]);
+    let (drivers, missing) = usable_drivers().await;
+    for driver in drivers {
         for &nodes in &args.nodes {
-            let output = driver.run(args, nodes.into(), rate).await?;
-            let (trial, later) = evaluate(format!("{nodes} nodes, {}", driver.name), &output)?;
+            let label = format!("{nodes} nodes, {}", driver.name);
+            let result = driver.run(args, nodes.into(), rate).await.and_then(|output| evaluate(label.clone(), &output));
+            let Some((trial, later)) = parts.check(&label, result) else { continue };
             eprintln!("{trial};  later max {} ms", number(later));
             trials.push(trial);
             later_column.push(number(later));
         }
     }
-    let mut rows = tails::rows(&trials, etcd::median_trial(args, rate, data).await?.as_ref());
+    let mut rows = tails::rows(&trials, etcd::median_trial(args, rate, data, parts).await.as_ref());
     later_column.resize(rows.len(), String::new());
     rows.iter_mut().zip(later_column).for_each(|(row, cell)| row.push(cell));
     let text = format!(
         "Each client has the addresses of all nodes, and starts {} requests per second. The first node is frozen for \
          {} s, and the percentiles cover the {} s around its SIGSTOP. *Later max* is the slowest request after the \
-         first {} s of the freeze, which shows whether the delay recurs. {} {notes}\n\n{}",
+         first {} s of the freeze, which shows whether the delay recurs. {} {}{missing}\n\n{}",
         grouped(rate.into()),
         FREEZE.as_secs(),
         WINDOW.as_secs(),
         DETECTION.as_secs(),
         tails::LEGEND,
+        Etcd::note(),
         markdown(&rows),
     );
     Ok(Section { text, chart: None })
+}
+
+/// Also returns a sentence for each driver that cannot run on this machine.
+pub async fn usable_drivers() -> (Vec<Driver>, String) {
+    let (mut usable, mut missing) = (Vec::new(), String::new());
+    for driver in DRIVERS {
+        match Process::run(driver.command().args(driver.check), Stdio::null(), SCRIPT_LIMIT).await {
+            Ok(()) => usable.push(driver),
+            Err(error) => missing += &format!(" The rows of {} are missing: {error}.", driver.name),
+        }
+    }
+    (usable, missing)
 }
 
 impl Driver {
@@ -128,10 +139,10 @@ fn evaluate(label: String, output: &str) -> anyhow::Result<(Trial, f64)> {
     requests.retain(|request| request.due >= WARM_UP);
     let tail = |operation: &str| {
         let all = requests.iter().filter(|request| request.operation == operation);
-        let failed = all.clone().filter(|request| !request.is_ok).count();
-        let in_window = all.filter(|request| request.is_ok && request.due < WARM_UP + WINDOW);
+        let failed = all.clone().filter(|request| request.millis.is_infinite()).count();
+        let in_window = all.filter(|request| request.due < WARM_UP + WINDOW);
         Tail::of_latencies(in_window.map(|request| request.millis).collect(), failed as u64)
-            .with_context(|| format!("no {operation} of the script has succeeded"))
+            .with_context(|| format!("the script has sent no {operation}"))
     };
     let later = requests.iter().filter(|request| request.due >= WARM_UP + BEFORE_FAULT + DETECTION);
     let slowest = later.map(|request| request.millis).fold(0.0, f64::max);
@@ -143,7 +154,7 @@ fn parse(line: &str) -> anyhow::Result<Request<'_>> {
         bail!("the script has printed {line:?}");
     };
     let due = Duration::try_from_secs_f64(due.parse()?)?;
-    Ok(Request { operation, due, millis: millis.parse()?, is_ok: outcome == "ok" })
+    Ok(Request { operation, due, millis: if outcome == "ok" { millis.parse()? } else { f64::INFINITY } })
 }
 
 #[cfg(test)]
@@ -152,8 +163,15 @@ mod tests {
 
     #[test]
     fn a_delay_that_recurs_is_shown_apart_from_the_first_delay() {
-        let output = "started\nget 0.5 999 ok\nget 3.1 900 ok\nput 4 2 ok\nput 15 700 ok\nput 16 1 failed\n";
+        let output = "started\nget 0.5 999 ok\nget 3.1 900 ok\nput 4 2 ok\nput 15 700 ok\n";
         let (trial, later) = evaluate(String::new(), output).unwrap();
-        assert_eq!((trial.gets.max, trial.puts.max, trial.puts.failed, later), (900.0, 2.0, 1, 700.0));
+        assert_eq!((trial.gets.max, trial.puts.max, trial.puts.failed, later), (900.0, 2.0, 0, 700.0));
+    }
+
+    #[test]
+    fn a_request_that_fails_quickly_does_not_shorten_the_tail() {
+        let output = "started\nget 2 1 ok\nget 3.1 1 failed\nput 4 2 ok\nput 16 1 failed\n";
+        let (trial, later) = evaluate(String::new(), output).unwrap();
+        assert_eq!((trial.gets.p999, trial.puts.max, trial.puts.failed, later), (f64::INFINITY, 2.0, 1, f64::INFINITY));
     }
 }

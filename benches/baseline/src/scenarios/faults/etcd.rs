@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::tails::Trial;
 use super::{around_fault, keys};
 use crate::args::RunArgs;
+use crate::failed_parts::FailedParts;
 use crate::measure::ready_peer;
 use crate::process::send_signal;
 use crate::systems::{Etcd, EtcdClient, Name, System, failed};
@@ -23,17 +24,22 @@ struct Followers<'a>(&'a Etcd);
 
 struct RetryingClient(EtcdClient);
 
-/// The trial with the median p99.9 of puts, because the election timeout is random. None if etcd is not installed.
-pub async fn median_trial(args: &RunArgs, rate: u32, data: &Path) -> anyhow::Result<Option<Trial>> {
-    let (keys, mut trials) = (keys(args), Vec::new());
+/// The trial with the median p99.9 of puts, because the election timeout is random. None if no trial has a result.
+pub async fn median_trial(args: &RunArgs, rate: u32, data: &Path, parts: &FailedParts) -> Option<Trial> {
+    let mut trials = Vec::new();
     for _ in 0..args.load.rounds {
-        let dir = tempfile::tempdir_in(data)?;
-        let Some(etcd) = ready_peer::<Etcd>(dir.path(), keys, args.load.values()).await? else { return Ok(None) };
-        let freeze = async { send_signal(etcd.leader_pid(), Signal::STOP) };
-        trials.push(around_fault(&Followers(&etcd), "etcd, leader frozen".to_owned(), keys, rate, freeze).await?);
+        trials.extend(parts.check("a trial of etcd", trial(args, rate, data).await).flatten());
     }
     trials.sort_by(|a, b| a.puts.p999.total_cmp(&b.puts.p999));
-    Ok(Some(trials.swap_remove((trials.len() - 1) / 2)))
+    Some(trials.swap_remove(trials.len().checked_sub(1)? / 2))
+}
+
+/// None if etcd is not installed.
+async fn trial(args: &RunArgs, rate: u32, data: &Path) -> anyhow::Result<Option<Trial>> {
+    let (keys, dir) = (keys(args), tempfile::tempdir_in(data)?);
+    let Some(etcd) = ready_peer::<Etcd>(dir.path(), keys, args.load.values()).await? else { return Ok(None) };
+    let freeze = async { send_signal(etcd.leader_pid(), Signal::STOP) };
+    around_fault(&Followers(&etcd), "etcd, leader frozen".to_owned(), keys, rate, freeze).await.map(Some)
 }
 
 impl System for Followers<'_> {

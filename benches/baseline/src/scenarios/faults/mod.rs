@@ -15,6 +15,7 @@ use tokio::time::sleep;
 
 use self::tails::{Tail, Trial};
 use crate::args::RunArgs;
+use crate::failed_parts::FailedParts;
 use crate::measure::{self, CLIENTS, Case, GETS, PUTS, WARM_UP, ready};
 use crate::page::Section;
 use crate::report::{grouped, markdown};
@@ -30,16 +31,18 @@ pub enum Protocol {
     Http,
 }
 
-pub async fn measure(args: &RunArgs, data: &Path) -> anyhow::Result<Section> {
+pub async fn measure(args: &RunArgs, data: &Path, parts: &FailedParts) -> anyhow::Result<Section> {
     let mut trials = Vec::new();
     for &nodes in &args.nodes {
         for &protocol in &args.protocols {
-            for &fault in &args.faults {
-                trials.push(starling_trial(args, nodes.into(), protocol, fault).await?);
+            let is_wanted = |fault: &&Fault| nodes == args.nodes[0] || !matches!(fault, Fault::None | Fault::SlowDisk);
+            for &fault in args.faults.iter().filter(is_wanted) {
+                let trial = starling_trial(args, nodes.into(), protocol, fault).await;
+                trials.extend(parts.check(&label(nodes.into(), protocol, fault), trial));
             }
         }
     }
-    let etcd = etcd::median_trial(args, args.rate, data).await?;
+    let etcd = etcd::median_trial(args, args.rate, data, parts).await;
     let text = format!(
         "Clients start {} requests per second for {} s, half gets and half puts. After {} s, one node is frozen with \
          SIGSTOP, is cut off from its peers and clients, or gets a disk whose syncs hang or take {} ms. The Rust \
@@ -59,13 +62,21 @@ pub async fn measure(args: &RunArgs, data: &Path) -> anyhow::Result<Section> {
 async fn starling_trial(args: &RunArgs, nodes: usize, protocol: Protocol, fault: Fault) -> anyhow::Result<Trial> {
     let (setup, keys) = (Setup { nodes, takes_faults: true, ..Setup::default() }, keys(args));
     let cluster = ready(StarlingCluster::start(setup, keys, args.load.values()).await?, keys).await?;
-    let label = |client: &str| format!("{nodes} nodes, {client}, {}", fault.text());
+    let label = label(nodes, protocol, fault);
     let inject = cluster.keep_faulty(fault);
     let trial = match protocol {
-        Protocol::Native => around_fault(&cluster, label("Rust"), keys, args.rate, inject).await,
-        Protocol::Http => around_fault(&OverHttp(&cluster), label("HTTP"), keys, args.rate, inject).await,
+        Protocol::Native => around_fault(&cluster, label, keys, args.rate, inject).await,
+        Protocol::Http => around_fault(&OverHttp(&cluster), label, keys, args.rate, inject).await,
     };
     trial.map_err(|error| cluster.with_logs(error))
+}
+
+fn label(nodes: usize, protocol: Protocol, fault: Fault) -> String {
+    let client = match protocol {
+        Protocol::Native => "Rust",
+        Protocol::Http => "HTTP",
+    };
+    format!("{nodes} nodes, {client}, {}", fault.text())
 }
 
 /// There are few keys, because each trial has to write them.

@@ -19,7 +19,7 @@ pub struct Trial {
     pub puts: Tail,
 }
 
-/// The latencies of the successful requests, in milliseconds.
+/// Latencies in milliseconds. A failed request counts as infinitely slow.
 pub struct Tail {
     pub p99: f64,
     pub p999: f64,
@@ -32,7 +32,7 @@ impl Tail {
         Tail { p99: run.p99_micros / 1e3, p999: run.p999_micros / 1e3, max: run.max_micros / 1e3, failed: run.errors }
     }
 
-    /// None if no request has succeeded.
+    /// None if there was no request.
     pub fn of_latencies(mut millis: Vec<f64>, failed: u64) -> Option<Tail> {
         millis.sort_unstable_by(f64::total_cmp);
         let max = *millis.last()?;
@@ -49,7 +49,8 @@ impl Tail {
 pub fn rows(trials: &[Trial], etcd: Option<&Trial>) -> Vec<Vec<String>> {
     let row = |Trial { label, gets, puts }: &Trial, etcd: Option<&Trial>| {
         // etcd's gets can stall far longer than its election, and would flatter the ratio.
-        let of_etcd = etcd.map(|etcd| gets.p999.max(puts.p999) / etcd.gets.p999.min(etcd.puts.p999));
+        let reference = etcd.map(|etcd| etcd.gets.p999.min(etcd.puts.p999)).filter(|millis| millis.is_finite());
+        let of_etcd = reference.map(|reference| gets.p999.max(puts.p999) / reference);
         let last = [grouped(gets.failed + puts.failed), ratio(of_etcd)];
         [label.clone()].into_iter().chain(gets.cells()).chain(puts.cells()).chain(last).collect()
     };

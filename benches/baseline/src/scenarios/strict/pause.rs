@@ -13,9 +13,10 @@ use crate::args::LoadArgs;
 use crate::measure::CLIENTS;
 use crate::process::send_signal;
 use crate::report::{markdown, number};
-use crate::systems::{Etcd, NODES, Peer as _, StarlingCluster, System as _};
+use crate::systems::{Etcd, Peer as _, StarlingCluster, System as _};
 
 const FAULTS: [(&str, Signal); 2] = [("`kill -9`", Signal::KILL), ("SIGSTOP", Signal::STOP)];
+const TRIALS: usize = 2;
 const BEFORE_FAULT: Duration = Duration::from_secs(1);
 const AFTER_FAULT: Duration = Duration::from_secs(5);
 /// The time between two writes of a client. The load is light, so that a pause is not a wait for the CPU.
@@ -29,7 +30,7 @@ pub async fn measure(args: &LoadArgs, data: &Path) -> anyhow::Result<String> {
     let mut rows = vec![["fault", "Starling, ms", "etcd, ms"].map(str::to_owned).to_vec()];
     for (fault, signal) in FAULTS {
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
-        for node in 0..NODES {
+        for node in 0..TRIALS {
             ours.push(starling_trial(node, signal, args).await?);
             theirs.push(etcd_trial(signal, args, tempfile::tempdir_in(data)?.path()).await?);
             eprintln!("pause after {fault}: Starling {:.0} ms, etcd {:.0} ms", ours[node], theirs[node]);
@@ -38,8 +39,8 @@ pub async fn measure(args: &LoadArgs, data: &Path) -> anyhow::Result<String> {
         rows.push(vec![fault.to_owned(), list(ours), list(theirs)]);
     }
     Ok(format!(
-        "The next table has the longest wait of any write after one server fails, in {NODES} trials. The fault hits \
-         each of Starling's nodes in turn, and always etcd's leader. etcd has its default election timeout.\n\n{}",
+        "The next table has the longest wait of any write after one server fails, in {TRIALS} trials. The fault hits \
+         another Starling node in each trial, and always etcd's leader. etcd has its default election timeout.\n\n{}",
         markdown(&rows)
     ))
 }

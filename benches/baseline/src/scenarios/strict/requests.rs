@@ -45,7 +45,7 @@ impl Request {
 
 impl<S> Requests<S> {
     pub fn new(system: S, args: &LoadArgs) -> Requests<S> {
-        let revisions = (0..args.keys).map(|_| AtomicU64::new(0)).collect();
+        let revisions = (0..args.few_keys()).map(|_| AtomicU64::new(0)).collect();
         let shared = Shared { revisions, sent_adds: 0.into(), acknowledged_adds: 0.into() };
         Requests { system, request: Request::Replace, shared: Arc::new(shared) }
     }

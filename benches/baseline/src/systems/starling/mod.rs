@@ -6,12 +6,14 @@ mod http;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, ensure};
-use starling_client::{Bucket, ControlClient};
+use futures::{StreamExt as _, stream};
+use starling_client::{Bucket, ControlClient, Many};
 use starling_core::name::BucketName;
 use starling_core::quorum::{Level, ReplicaCount};
 use starling_core::settings::AnySetting;
@@ -25,7 +27,7 @@ use self::contexts::{Contexts, LastWrite};
 use self::faults::ClientNetwork;
 pub use self::faults::{Fault, SLOW_SYNC};
 pub use self::http::OverHttp;
-use crate::systems::{NODES, Name, System, failed, found, key_name};
+use crate::systems::{NODES, Name, System, failed, found, key_name, preload};
 
 /// The bucket of all keys.
 pub const BUCKET: &str = "compare";
@@ -257,6 +259,16 @@ impl System for StarlingCluster {
             values: self.values.clone(),
         };
         Ok((0..count).map(|_| client()).collect())
+    }
+
+    async fn preload(&self, keys: u64) -> anyhow::Result<()> {
+        let puts = stream::iter(0..keys).map(|key| self.bucket.put(key_name(key), self.values.random()));
+        let (mut outcomes, mut missing) = (pin!(stream::iter(0..keys).zip(Many::of(puts).outcomes())), Vec::new());
+        while let Some((key, stored)) = outcomes.next().await {
+            missing.extend(stored.is_err().then_some(key));
+            self.contexts.end_write(key, stored.ok().and_then(|stored| stored.context()));
+        }
+        preload::write_each(self.clients(1).await?.remove(0), missing.into_iter()).await
     }
 }
 
