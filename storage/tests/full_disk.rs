@@ -20,7 +20,8 @@ use support::{EPOCH, adopt_alone, block_on, delete_after, key, put, set, stored}
 const MIB: u64 = 1 << 20;
 const RESERVE: u64 = 32 * MIB;
 /// Long enough that only a hang exceeds it.
-const TIMEOUT: Duration = Duration::from_secs(60);
+/// Compactions have a low priority, so they take many times longer on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 fn open(disk: &Path) -> Store {
     open_with_reserve(disk, RESERVE)
