@@ -36,7 +36,7 @@ pub struct RoutingPlan {
     pub primaries: Vec<Primary>,
     /// This node's position among the primaries, if it is a primary and has all data of the partition.
     pub own_place: Option<usize>,
-    /// Also true for an update of a typed key, which is routed like a conditional write.
+    /// Also true for an update or a forwarded delete of a typed key, which are routed like a conditional write.
     pub is_conditional: bool,
     /// Longest wait for the answer to a conditional write.
     pub replica_timeout: Duration,

@@ -1,5 +1,6 @@
 //! Which node coordinates a write.
 
+use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::options::NoOptions;
 use starling_core::report::Refusal;
 use starling_proto::compat::data::downgrade_error;
@@ -8,7 +9,7 @@ use starling_proto::data::{Effect, OtherError, RequestError};
 use crate::clock::{ms, timed};
 use crate::conditions::if_absent;
 use crate::mock_peer::{Call, SILENT};
-use crate::test_node::{Placed, TestNode, put};
+use crate::test_node::{Placed, TestNode, delete, put};
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_is_no_primary_forwards_a_write_to_the_first_primary_that_takes_it() {
@@ -29,6 +30,17 @@ async fn a_primary_may_work_on_a_forwarded_write_until_the_deadline_of_the_clien
     let (written, took) = timed(node.coordinator().put(request.clone(), put(&key, "apples"), None)).await;
     assert!(written.is_ok());
     assert_eq!((took, primaries[0].script().deadline), (500, Some(request.deadline)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_delete_of_a_typed_key_waits_for_a_slow_primary() {
+    let node = TestNode::start().await;
+    let sets = "carts".parse::<BucketName>().unwrap().with_type(BucketType::Sets);
+    let mut keys = (0..100).map(|number| node.placed(ObjectKey::new(sets.clone(), number.to_string()).unwrap()));
+    let Placed { key, primaries, .. } = keys.find(|placed| placed.primaries.len() == 3).unwrap();
+    primaries[0].script().delay = ms(900);
+    node.coordinator().put(node.request_within(ms(5000)), delete(&key), None).await.unwrap();
+    assert_eq!((primaries[0].count(Call::Forward), node.calls(Call::Forward)), (1, 1));
 }
 
 #[tokio::test(start_paused = true)]

@@ -107,10 +107,14 @@ impl Coordinator {
             return RoutingPlan::forwarded_here();
         }
         let primaries = request.ring.read().primaries_of(&put.key);
+        let own_place = self.own_place(request, &put.key, &primaries);
+        // A forwarded delete of a typed key waits for its primary like an update, because other nodes may lack what its
+        // context covers (R21).
+        let forwards_typed = own_place.is_none() && put.key.bucket().properties().has_entries();
         let plan = RoutingPlan {
             primaries: Vec::new(),
-            own_place: self.own_place(request, &put.key, &primaries),
-            is_conditional: put.condition.is_some() || put.options.update.is_some(),
+            own_place,
+            is_conditional: put.condition.is_some() || put.options.update.is_some() || forwards_typed,
             replica_timeout: self.cluster.config.replica_timeout,
         };
         if !plan.may_forward() {
