@@ -96,7 +96,8 @@ impl Condition {
     ) -> Result<(), ConditionNotMet> {
         let met = match self {
             Condition::Absent => copy.present(kind, now).is_empty(),
-            Condition::Unchanged => seen.clock.covers_all(copy.clock()),
+            // The clocks are not compared, because a receipt advances the clock without a write (R38).
+            Condition::Unchanged => copy.siblings().iter().all(|sibling| seen.clock.covers(&sibling.dot)),
         };
         if met { Ok(()) } else { Err(ConditionNotMet { condition: self }) }
     }

@@ -3,7 +3,7 @@
 //!
 //! [`coordinate`] works as follows:
 //!
-//! 1. A request that the object remembers is a retry, and changes nothing (R7).
+//! 1. A request that the object remembers is a retry, and changes no sibling (R7). It may add a receipt (R38).
 //! 2. If a clock has dots that this replica cannot have minted, the data directory was copied, and the write is refused (R3).
 //! 3. The condition of a conditional write has to hold on this copy.
 //! 4. The write gets the next dot of this replica (R2), and a timestamp greater than all that it supersedes (R6).
@@ -68,7 +68,7 @@ const HIGHEST_LIMITS: ObjectLimits = ObjectLimits { siblings: MAX_SIBLINGS, byte
 pub enum Coordinated {
     /// The object has a new sibling.
     Minted,
-    /// Nothing has changed, because an earlier attempt of the write was carried out.
+    /// No sibling has changed, because an earlier attempt of the write was carried out.
     Repeated,
 }
 
@@ -90,7 +90,7 @@ pub enum WriteRefused {
 }
 
 /// Applies `write` to the object and to this replica's own counter. Both change only if the result is
-/// [`Coordinated::Minted`].
+/// [`Coordinated::Minted`], or if a retry adds a receipt.
 ///
 /// # Errors
 /// [`WriteRefused`], with nothing changed.
@@ -106,6 +106,13 @@ pub fn coordinate(
         return datatype::apply(object, own_counter, (&write, typed), minter, limits);
     }
     if is_repeated(object, &write)? {
+        if write.is_retry {
+            minter.check(own_counter.as_ref(), object.clock())?;
+            let (dot, next_counter) = minter.mint(*own_counter, write.fresh_birth);
+            if let Some(after) = object.with_late_receipt(write.request, write.value.hash(), dot) {
+                (*object, *own_counter) = (after, Some(next_counter));
+            }
+        }
         return Ok(Coordinated::Repeated);
     }
     check_write(object, own_counter.as_ref(), &write, minter)?;

@@ -2,8 +2,8 @@
 //!
 //! Objects are dotted version vector sets (Preguiça et al., "Dotted Version Vectors", 2010; Almeida et al., "Scalable
 //! and Accurate Causality Tracking for Eventually Consistent Stores", 2014). The clock covers the dots of all writes
-//! that the object has seen. A dot that is covered and belongs to no sibling was superseded. The merge follows from
-//! this:
+//! that the object has seen. A dot that is covered and belongs to no sibling was superseded, or has only added a
+//! [receipt](crate::request). The merge follows from this:
 //!
 //! 1. If both objects have a sibling, it stays.
 //! 2. If only one object has a sibling, the other object's clock decides. If that clock covers the sibling's dot, the
@@ -219,8 +219,13 @@ impl Object {
 
     fn seen_up_to(&self, clock: Clock) -> CausalContext {
         let mut requests = self.0.requests.clone();
-        for sibling in self.siblings().iter().filter(|sibling| clock.covers(&sibling.dot)) {
-            requests.add(sibling.trace());
+        for sibling in self.siblings() {
+            if clock.covers(&sibling.dot) {
+                requests.add(sibling.trace());
+            } else {
+                // A replica that got the receipt without its sibling would take the sibling for superseded.
+                requests.remove_unmarked_receipt(sibling.trace());
+            }
         }
         CausalContext { clock, requests, totals: Vec::new() }
     }
@@ -250,8 +255,18 @@ impl Object {
     /// What the object remembers of a request. There are several traces if several replicas coordinated it.
     pub fn traces_of(&self, request: RequestId) -> impl Iterator<Item = RequestTrace> {
         let live = self.siblings().iter().filter(move |sibling| sibling.request == request).map(Sibling::trace);
-        let all = live.chain(self.0.requests.traces_of(request).copied());
+        let all = live.chain(self.superseded_traces_of(request));
         all.filter(|_| !fault::is_on(Fault::ForgetRequests))
+    }
+
+    /// The traces of the request's superseded attempts. A trace may occur more than once.
+    fn superseded_traces_of(&self, request: RequestId) -> impl Iterator<Item = RequestTrace> {
+        let without_sibling = self.receipts().filter(move |receipt| {
+            receipt.request == request
+                && self.siblings().iter().all(|sibling| sibling.trace() != *receipt)
+                && !fault::is_on(Fault::ForgetRetries)
+        });
+        self.0.requests.traces_of(request).copied().chain(without_sibling)
     }
 
     /// The siblings that a reader sees at time `now`, by dot. Empty if the key was never written, was deleted, or has
@@ -273,15 +288,34 @@ impl Object {
 
     /// Why the object can be deleted for good; none if it has a value that does not expire, or was never written.
     pub fn gc_reason(&self) -> Option<GcReason> {
-        if self.siblings().iter().any(|sibling| sibling.value.is_permanent()) {
-            return None;
+        let (mut expires, mut has_hidden_retry) = (None, false);
+        for sibling in self.siblings() {
+            if self.is_hidden_retry(sibling) {
+                has_hidden_retry = true;
+            } else if sibling.value.is_permanent() {
+                return None;
+            } else {
+                expires = expires.max(sibling.value.until());
+            }
         }
-        match self.siblings().iter().filter_map(|sibling| sibling.value.until()).max() {
-            // A round of GC carries no values, so resets are removed like values that expired with the last write.
-            Some(Value::NEVER_LIVE) => self.greatest_stamp().map(|last| GcReason::Expires { at: last.wall() }),
-            Some(at) => Some(GcReason::Expires { at }),
-            None => self.greatest_stamp().map(|since| GcReason::Deleted { since }),
+        let last = self.greatest_stamp()?;
+        // A round of GC carries no values, so resets and hidden retries are removed like values that expired with the
+        // last write.
+        if has_hidden_retry || expires == Some(Value::NEVER_LIVE) {
+            expires = expires.max(Some(last.wall()));
         }
+        Some(expires.map_or(GcReason::Deleted { since: last }, |at| GcReason::Expires { at }))
+    }
+
+    /// Whether the sibling is a value of a retried and replaced write, which readers see in neither sibling mode.
+    ///
+    /// Only writes with a receipt count, because earlier releases have stored the [`GcReason`] of all other objects in
+    /// an index.
+    pub fn is_hidden_retry(&self, sibling: &Sibling) -> bool {
+        self.has_receipt_of(sibling.request, sibling.value_hash)
+            && !sibling.is_tombstone()
+            && self.has_replaced(sibling)
+            && self.present(ValueKind::LastWriteWins, WallTime(0)).iter().all(|winner| winner.dot != sibling.dot)
     }
 
     /// The object without its values: enough to compare replicas and to list keys.
@@ -301,7 +335,7 @@ impl Object {
 
     /// Whether a later writer has already replaced another attempt of the sibling's write (R7).
     pub fn has_replaced(&self, sibling: &Sibling) -> bool {
-        self.0.requests.traces_of(sibling.request).any(|trace| trace.value_hash == sibling.value_hash)
+        self.superseded_traces_of(sibling.request).any(|trace| trace.value_hash == sibling.value_hash)
     }
 
     /// Whether the object has [receipts of retries](crate::request), which `c5a66c9` cannot decode.
@@ -309,8 +343,12 @@ impl Object {
         self.0.requests.has_receipts()
     }
 
-    pub fn has_receipt_of(&self, sibling: &Sibling) -> bool {
-        self.0.requests.has_receipt_of(sibling.trace())
+    pub fn receipts(&self) -> impl Iterator<Item = RequestTrace> {
+        self.0.requests.receipts().copied()
+    }
+
+    fn has_receipt_of(&self, request: RequestId, value_hash: ValueHash) -> bool {
+        self.receipts().any(|receipt| (receipt.request, receipt.value_hash) == (request, value_hash))
     }
 
     pub fn drop_receipts(&mut self) {
@@ -321,6 +359,23 @@ impl Object {
 
     pub(crate) fn add_receipt(&mut self, retry: RequestTrace) {
         self.parts_mut().requests.add_receipt(retry);
+    }
+
+    /// The object with a receipt for an earlier attempt of this write. The receipt takes `dot`, because replicas
+    /// compare only clocks. None if the write already has a receipt, or is too old for one.
+    pub(crate) fn with_late_receipt(&self, request: RequestId, value_hash: ValueHash, dot: Dot) -> Option<Object> {
+        if self.has_receipt_of(request, value_hash) {
+            return None;
+        }
+        let is_same = |trace: &RequestTrace| trace.value_hash == value_hash;
+        let mut after = self.clone();
+        let ObjectParts { clock, requests, .. } = after.parts_mut();
+        // Last-write-wins orders a write by its earliest attempt.
+        requests.add_receipt(self.traces_of(request).filter(is_same).min()?);
+        // Mark the receipt if the write is already superseded.
+        self.superseded_traces_of(request).filter(is_same).for_each(|trace| requests.add(trace));
+        clock.advance(dot.history, dot.counter);
+        after.has_receipt_of(request, value_hash).then_some(after)
     }
 
     /// The most recent requests whose siblings were superseded.

@@ -314,14 +314,17 @@ impl Replica {
     pub fn coordinate(
         &mut self,
         batch: &mut BatchContext,
-        write: Mutation,
+        mut write: Mutation,
         limits: &ObjectLimits,
     ) -> Result<Minted, Rejected> {
         if self.is_guard && !can_write(&self.record.object, &write) {
             return Err(Refusal::BeingReaped.into());
         }
         let is_repeated = self.record.object.traces_of(write.request).next().is_some();
-        if !is_repeated {
+        if is_repeated {
+            // A repeated write succeeds even if this node has no room for its receipt.
+            write.is_retry &= self.check_intake(batch, &self.owners.confirmers, || false).is_ok();
+        } else {
             let adds_values =
                 || write.typed.as_ref().map_or(write.value != Value::Tombstone, |typed| typed.has_additions());
             self.check_intake(batch, &self.owners.confirmers, adds_values)?;
@@ -330,9 +333,11 @@ impl Replica {
         if fault::is_on(Fault::BatchFromOneBase) {
             self.record = self.loaded.clone();
         }
+        let counter_before = self.record.own_counter;
         let how = coordinate(&mut self.record.object, &mut self.record.own_counter, write, &batch.minter, limits)?;
         let object = self.record.object.clone();
-        if how == Coordinated::Minted || self.is_guard || self.was_only_copied() {
+        let has_new_dot = how == Coordinated::Minted || self.record.own_counter != counter_before;
+        if has_new_dot || self.is_guard || self.was_only_copied() {
             self.renew_hints(batch);
         }
         Ok(Minted { object, how })

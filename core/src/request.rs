@@ -131,13 +131,18 @@ impl RequestRing {
         self.traces.last().map(|trace| trace.stamp)
     }
 
-    /// Records that a new sibling comes from a retry.
+    /// Records that the write with this trace was retried.
     pub(crate) fn add_receipt(&mut self, trace: RequestTrace) {
         self.receipts.add(trace);
+        self.expire_receipts();
     }
 
-    pub(crate) fn has_receipt_of(&self, trace: RequestTrace) -> bool {
-        self.receipts.contains(trace)
+    pub(crate) fn remove_unmarked_receipt(&mut self, trace: RequestTrace) {
+        self.receipts.remove_unmarked(trace);
+    }
+
+    pub(crate) fn receipts(&self) -> impl Iterator<Item = &RequestTrace> {
+        self.receipts.traces()
     }
 
     pub fn has_receipts(&self) -> bool {

@@ -400,6 +400,52 @@ fn a_write_whose_context_has_only_a_clock_leaves_the_requests_that_it_supersedes
     assert_eq!(at(0, &mut object, blind_write(1, b"x")), Ok(Coordinated::Repeated));
 }
 
+/// A marked retry of the request 1.
+fn retry(kind: ValueKind, wall: u64) -> Mutation {
+    Mutation { kind, is_retry: true, fresh_birth: Birth(wall), ..lww(1, b"old", wall) }
+}
+
+#[test]
+fn a_repeated_retry_leaves_a_receipt_that_hides_a_late_hedge() {
+    for kind in [ValueKind::Siblings, ValueKind::LastWriteWins] {
+        // The retry comes after `retried_at` later writes, and their coordinator gets its receipt after `merged_at`.
+        for (retried_at, merged_at) in [(0, 0), (0, 1), (0, 20), (1, 1), (RING_SIZE as u64, 20)] {
+            let (mut busy, mut winner) =
+                (concurrent([Mutation { is_retry: false, ..retry(kind, 1) }]), Object::default());
+            for later in 0..=20 {
+                if later == retried_at {
+                    winner = busy.clone();
+                    assert_eq!(at(1, &mut winner, retry(kind, 2)), Ok(Coordinated::Repeated));
+                    assert!(winner.siblings() == busy.siblings() && !includes(&busy, &winner));
+                    assert_eq!(Condition::Unchanged.check(&winner, &busy.seen(), kind, NOW), Ok(()));
+                }
+                let next = write(later + 2, b"new", &busy.seen(), kind);
+                if later == merged_at {
+                    busy.merge(&winner);
+                }
+                at(0, &mut busy, next).unwrap();
+            }
+            let with_hedge = merged(&busy, &concurrent([retry(kind, 3)]));
+            assert_eq!(with_hedge.present(kind, NOW), busy.present(kind, NOW));
+            let before = busy.clone();
+            assert_eq!((at(2, &mut busy, retry(kind, 4)), busy), (Ok(Coordinated::Repeated), before));
+        }
+    }
+}
+
+#[test]
+fn a_hidden_retry_beside_a_tombstone_expires_with_the_last_write() {
+    let [mut object, hedge] = [1, 9].map(|wall| concurrent([retry(ValueKind::Siblings, wall)]));
+    assert_eq!(merged(&object, &hedge).gc_reason(), None);
+    at(0, &mut object, Mutation { value: Value::Tombstone, ..lww(2, b"", 5) }).unwrap();
+    object.merge(&hedge);
+    assert_eq!(object.siblings().len(), 2);
+    assert_eq!([object.gc_reason(), object.outline().gc_reason()], [Some(GcReason::Expires { at: WallTime(9) }); 2]);
+
+    let earlier_delete = concurrent([Mutation { value: Value::Tombstone, fresh_birth: Birth(0), ..lww(2, b"", 0) }]);
+    assert_eq!(merged(&object, &earlier_delete).gc_reason(), None, "last-write-wins shows the retry");
+}
+
 #[test]
 fn a_retry_that_the_ring_has_forgotten_adds_one_sibling() {
     let mut object = Object::default();

@@ -48,6 +48,29 @@ async fn a_late_first_attempt_neither_returns_nor_deletes_later_values() {
     }
 }
 
+/// The first delete finds no value, so only its retry writes a tombstone.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hedge_in_a_frozen_node_does_no_harm_after_the_write_was_repeated_at_the_winner() {
+    let mut cluster = Cluster::start(3).await;
+    let bucket = cluster.client().await.bucket("carts").unwrap();
+    for (method, body, status) in [("DELETE", "", 404), ("PUT", "figs", 204)] {
+        let marked = [("Idempotency-Key", method), ("X-Starling-Retry", "true")];
+        let mut frozen = cluster.http(2).connect().await.unwrap();
+        cluster.pause(2);
+        let hedge = tokio::spawn(async move { frozen.send(method, ALICE, &marked, body).await });
+        cluster.http(1).send(method, ALICE, &marked[..1], body).await.expect(status);
+        cluster.http(1).send(method, ALICE, &marked, body).await.expect(204);
+        let last = overwrite(&bucket, 3 * RING_SIZE).await;
+        cluster.resume(2);
+        drop(hedge.await.unwrap());
+        cluster.wait_noticed_alive(2).await;
+        assert_eq!(texts(&bucket.get("alice").r(level("all")).await.unwrap()), [last.as_str()]);
+        // The woken node may have read the hedge before the later writes. This copy certainly comes after them.
+        cluster.http(1).send(method, ALICE, &marked, body).await.expect(204);
+        assert_eq!(texts(&bucket.get("alice").r(level("all")).await.unwrap()), [last]);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_first_attempt_that_only_its_coordinator_has_synced_returns_only_without_a_receipt() {
     for (is_marked, siblings) in [("true", 1), ("false", 2)] {
@@ -82,6 +105,30 @@ async fn a_writer_keeps_its_context_after_two_coordinators_have_applied_its_writ
     })
     .await;
     assert!(bucket.put("alice", "milk").context(stored.context()).await.unwrap().context().is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tombstone_gc_removes_a_deleted_key_with_a_hidden_hedge() {
+    let flags = ["--expiry-margin", "2s", "--reap-after", "3s", "--anti-entropy-interval", "1s"];
+    let mut cluster = Cluster::start_with_flags(3, &flags).await;
+    let marked = [("Idempotency-Key", "order-17"), ("X-Starling-Retry", "true")];
+    cluster.http(1).put("/buckets/carts/keys/bob?w=all", "n1 has met its peers").await.expect(204);
+    cluster.kill(2);
+    cluster.kill(3);
+    cluster.http(1).send("PUT", &format!("{ALICE}?w=1"), &marked, "figs").await.expect(204);
+    cluster.kill(1);
+    cluster.restart(2).await;
+    cluster.http(2).send("PUT", &format!("{ALICE}?w=1"), &marked[..1], "figs").await.expect(204);
+    cluster.http(2).delete(&format!("{ALICE}?r=1&w=1")).await.expect(204);
+    cluster.restart(1).await;
+    cluster.restart(3).await;
+    let bucket = cluster.client().await.bucket("carts").unwrap();
+    eventually("the key is removed", || async {
+        let read = bucket.get("alice").r(level("all")).await.map_err(|error| error.to_string())?;
+        assert!(!read.is_found());
+        read.context().map_or(Ok(()), |_| Err("the key still has a context".to_owned()))
+    })
+    .await;
 }
 
 /// Replaces the value again and again, and returns the last value.

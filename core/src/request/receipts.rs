@@ -4,8 +4,13 @@
 //! attempt. A busy key has dropped the trace of the write by then, so the old value would return.
 //!
 //! The coordinator of a retry therefore adds a receipt. The write that supersedes the retry marks the receipt, which
-//! from then on counts like a trace. Only writes add or mark receipts, and contexts carry them, so equal clocks still
-//! mean equal objects.
+//! from then on counts like a trace.
+//!
+//! A retry that finds an earlier attempt adds a receipt for that attempt, because a hedge may wait in a frozen node too.
+//! A concurrent write can supersede the attempt without knowing of the receipt. So an unmarked receipt also counts once
+//! its sibling is gone.
+//!
+//! Each change of the receipts takes a dot, and contexts carry the receipts, so equal clocks still mean equal objects.
 
 use std::time::Duration;
 
@@ -45,8 +50,12 @@ impl Receipts {
         self.0.is_empty()
     }
 
-    pub fn contains(&self, trace: RequestTrace) -> bool {
-        self.0.iter().any(|receipt| receipt.trace == trace)
+    pub fn traces(&self) -> impl Iterator<Item = &RequestTrace> {
+        self.0.iter().map(|receipt| &receipt.trace)
+    }
+
+    pub fn remove_unmarked(&mut self, trace: RequestTrace) {
+        self.0.retain(|receipt| receipt.is_superseded || receipt.trace != trace);
     }
 
     pub fn add(&mut self, trace: RequestTrace) {

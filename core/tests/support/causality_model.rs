@@ -168,6 +168,8 @@ struct Node {
 pub struct CausalityModel {
     replicas: Vec<Node>,
     writes: Vec<ModelWrite>,
+    /// The dots that have only added a receipt.
+    receipt_dots: BTreeSet<Dot>,
     contexts: Vec<Context>,
     messages: Vec<(Object, Known)>,
     /// The messages that carry writes that their senders lost in a crash. They are delivered at the end of the run at
@@ -193,6 +195,7 @@ impl CausalityModel {
         let mut model = CausalityModel {
             replicas: Vec::new(),
             writes: Vec::new(),
+            receipt_dots: BTreeSet::new(),
             contexts: Vec::new(),
             messages: Vec::new(),
             unsynced: Vec::new(),
@@ -319,12 +322,17 @@ impl CausalityModel {
             is_retry: wall % 3 == 1,
             fresh_birth,
         };
-        let directory = disk.run.directory;
+        let (directory, counter_before) = (disk.run.directory, disk.record.own_counter);
         match self.apply(at, |replica, batch| replica.coordinate(batch, write, &UNLIMITED)) {
             Ok(Minted { how: Coordinated::Repeated, .. }) => {
                 let disk = &self.replicas[at].disk;
                 let known = disk.known.iter().any(|write| self.writes[*write].request == request);
                 ensure!(known, "replica {at} treats a new request as a repeated one");
+                if let Some(own) = disk.record.own_counter.filter(|own| Some(*own) != counter_before) {
+                    let dot = Dot { history: History { directory, birth: own.birth }, counter: own.counter };
+                    ensure!(!self.is_minted(dot), "dot {dot} has two values");
+                    self.receipt_dots.insert(dot);
+                }
             }
             Ok(Minted { how: Coordinated::Minted, .. }) => {
                 let own_counter =
@@ -362,8 +370,12 @@ impl CausalityModel {
         }
     }
 
+    fn is_minted(&self, dot: Dot) -> bool {
+        self.receipt_dots.contains(&dot) || self.writes.iter().any(|write| write.dot == dot)
+    }
+
     fn note_write(&mut self, at: usize, write: ModelWrite) -> Result<(), Violation> {
-        ensure!(!self.writes.iter().any(|old| old.dot == write.dot), "dot {} has two values", write.dot);
+        ensure!(!self.is_minted(write.dot), "dot {} has two values", write.dot);
         let known = &mut self.replicas[at].disk.known;
         let duplicate = live(&self.writes, known).into_iter().find(|held| self.writes[*held].request == write.request);
         ensure!(duplicate.is_none(), "replica {at} mints a second dot for a request that it still holds");
@@ -575,7 +587,7 @@ impl CausalityModel {
             ensure!(covers || !knows, "replica {at} does not cover dot {}, which it has received", write.dot);
         }
         for (history, counter) in object.clock().entries() {
-            let minted = self.writes.iter().any(|write| write.dot == Dot { history: *history, counter });
+            let minted = self.is_minted(Dot { history: *history, counter });
             ensure!(minted, "replica {at} has counter {counter} of {history:?}, which was never minted");
         }
         Ok(())

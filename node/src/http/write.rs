@@ -324,7 +324,8 @@ impl<'a> HttpWrite<'a> {
         }
         self.preconditions.check_write(snapshot.validators(&snapshot.values()).as_ref())?;
         // A delete that waits for other regions is always written, because those regions may still have the value.
-        if is_delete && put.options.regions.is_none() && snapshot.is_certainly_absent() {
+        // A retry is always written too, because it has to leave a receipt (R38).
+        if is_delete && put.options.regions.is_none() && !put.options.is_retry && snapshot.is_certainly_absent() {
             // Answer 404 only if the read covers the client's context. Otherwise the read has missed a write that the
             // client has seen.
             let seen = seen_by_writer(&request.ring, put).map_err(|error| api.error(error))?;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use starling_core::coordinate::Mutation;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Value;
@@ -13,7 +14,7 @@ use starling_core::tree::ReplicationClass;
 use starling_core::wall::WallTime;
 use starling_storage::{Batch, Engine, EngineError, MemoryDisk, MemoryEngine, Space, Store, inspect, salvage};
 
-use crate::support::{EPOCH, block_on, open, our_keys, put, record_key, set, stored};
+use crate::support::{EPOCH, block_on, open, our_keys, put, put_after, record_key, set, stored};
 
 pub fn fixture(name: &str) -> Vec<u8> {
     let mut lines = include_str!("../fixtures/records.txt").lines().filter_map(|line| line.split_once(' '));
@@ -66,6 +67,18 @@ fn a_record_of_each_format_is_read() {
     let expiring = decoded("5");
     assert_eq!(expiring.object.siblings()[0].value, live.expiring_at(WallTime(0x1234)));
     assert_eq!(expiring, Record { object: expiring.object.clone(), ..newest });
+}
+
+#[test]
+fn a_record_with_receipts_keeps_its_encoding_and_raises_the_format_of_the_store() {
+    let (engine, [key]) = (engine(), our_keys());
+    let store = open(engine.clone());
+    let retry = |write| block_on(store.coordinate(EPOCH, key.clone(), Mutation { is_retry: true, ..write }, None));
+    let first = retry(put(1, "a")).unwrap().object;
+    let second = retry(put_after(&first.seen(), 2, "a")).unwrap().object;
+    assert_eq!(engine.get(Space::Objects, &record_key(&key)).unwrap().unwrap(), fixture("6-receipts"));
+    assert_eq!(decoded("6-receipts").object, second);
+    assert_eq!(engine.get(Space::Meta, b"identity").unwrap().unwrap()[0], 4);
 }
 
 #[test]

@@ -88,7 +88,7 @@ const KNOWN_SEEDS: [(Fault, u64); 46] = [
     (Fault::IgnoreRunOfPosition, 10),
     (Fault::EmptySeveralOldCopies, 10),
     (Fault::FeedIgnoresMode, 3),
-    (Fault::ForgetRetries, 4),
+    (Fault::ForgetRetries, 5),
     (Fault::TrustAnyFingerprint, 14),
 ];
 

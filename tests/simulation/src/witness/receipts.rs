@@ -2,33 +2,28 @@
 
 use std::collections::BTreeMap;
 
-use starling_core::clock::Dot;
-use starling_core::hlc::Hlc;
+use starling_core::clock::Clock;
 use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
-use starling_core::request::{MAX_RECEIPTS, RECEIPT_AGE};
+use starling_core::request::{MAX_RECEIPTS, RECEIPT_AGE, RequestTrace};
 
-/// The siblings that have got a receipt.
+/// Each receipt, with the clock of the first object that had it.
 #[derive(Default)]
-pub struct Retries(BTreeMap<ObjectKey, BTreeMap<Dot, Option<(RequestId, Hlc)>>>);
+pub struct Retries(BTreeMap<ObjectKey, BTreeMap<RequestTrace, Clock>>);
 
 impl Retries {
-    /// Returns a retry that the object has superseded and forgotten.
-    pub fn forgotten_by(&mut self, key: &ObjectKey, object: &Object) -> Option<Dot> {
-        let dots = self.0.entry(key.clone()).or_default();
-        for sibling in object.siblings() {
-            // The witness first sees a sibling in the object of its coordinator.
-            dots.entry(sibling.dot)
-                .or_insert_with(|| object.has_receipt_of(sibling).then_some((sibling.request, sibling.stamp)));
+    /// Returns a retry that the object has forgotten.
+    pub fn forgotten_by(&mut self, key: &ObjectKey, object: &Object) -> Option<RequestId> {
+        let receipts = self.0.entry(key.clone()).or_default();
+        for receipt in object.receipts() {
+            receipts.entry(receipt).or_insert_with(|| object.clock().clone());
         }
-        let mut retries = dots.iter().filter_map(|(dot, retry)| Some((*dot, (*retry)?)));
-        let newest = object.greatest_stamp().filter(|_| retries.clone().count() <= MAX_RECEIPTS)?;
-        retries.find_map(|(dot, (request, stamp))| {
-            let is_superseded = object.clock().covers(&dot) && !object.has(&dot);
-            let live = object.siblings().iter().filter(|sibling| sibling.request == request).count();
-            let is_forgotten = object.traces_of(request).count() <= live;
-            (is_superseded && is_forgotten && newest.ahead_of(stamp) <= RECEIPT_AGE).then_some(dot)
+        let newest = object.greatest_stamp().filter(|_| receipts.len() <= MAX_RECEIPTS)?;
+        receipts.iter().find_map(|(receipt, since)| {
+            let must_remember = object.clock().covers_all(since) && newest.ahead_of(receipt.stamp) <= RECEIPT_AGE;
+            (must_remember && object.traces_of(receipt.request).all(|trace| trace != *receipt))
+                .then_some(receipt.request)
         })
     }
 }

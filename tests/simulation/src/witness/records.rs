@@ -121,8 +121,8 @@ impl Witness {
         self.count_check(Invariant::NoSiblingLost);
         self.count_check(Invariant::ClocksWithinHistory);
         let mut violations = self.ledger().violations(key, object);
-        if let Some(dot) = self.ledger().retries.forgotten_by(key, object) {
-            let what = format!("the retry {} is forgotten, so its first attempt can return", self.names.dot(&dot));
+        if let Some(request) = self.ledger().retries.forgotten_by(key, object) {
+            let what = format!("the retry {} is forgotten, so a late attempt can return", names::request(request));
             violations.push((Invariant::NoResurrection, what));
         }
         for (invariant, what) in violations {

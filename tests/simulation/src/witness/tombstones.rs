@@ -39,7 +39,7 @@ impl Witness {
     /// because then they rightly agree that it has expired.
     fn removed_too_early(&self, key: &ObjectKey, removed: &Object) -> Option<String> {
         let has_correct_clock = self.primaries(key).iter().any(|primary| !self.clock_errors.ahead.contains(primary));
-        let live = removed.siblings().iter().find(|sibling| sibling.is_live(time::wall()))?;
+        let live = removed.siblings().iter().find(|sibling| self.is_live(key, removed, sibling))?;
         (!CLOCKS_AHEAD.count_if(!has_correct_clock)).then(|| format!("{} is live", self.names.dot(&live.dot)))
     }
 
@@ -92,10 +92,18 @@ impl Witness {
     ) -> Option<&'a Sibling> {
         let is_excused = |dot: &Dot| self.ledger().undetected_copies.get(key).is_some_and(|clock| clock.covers(dot));
         let is_in_tail = |dot: &Dot| self.ledger().in_tails.get(key).is_some_and(|clock| clock.covers(dot));
-        let is_covered = |sibling: &&Sibling| sibling.is_live(time::wall()) && tombstone.covers(&sibling.dot);
+        let is_covered = |sibling: &&Sibling| self.is_live(key, object, sibling) && tombstone.covers(&sibling.dot);
         object.siblings().iter().filter(is_covered).find(|sibling| {
             !ON_OLD_COPY.count_if(is_excused(&sibling.dot)) && !IN_TAIL.count_if(is_in_tail(&sibling.dot))
         })
+    }
+
+    /// Whether the sibling is an unexpired value, and not a hidden duplicate of a repeated write.
+    fn is_live(&self, key: &ObjectKey, object: &Object, sibling: &Sibling) -> bool {
+        let is_duplicate = object.is_hidden_retry(sibling)
+            && self.ledger().was_repeated(sibling.request)
+            && !object.present(self.kind(key), time::wall()).contains(&sibling);
+        sibling.is_live(time::wall()) && !is_duplicate
     }
 
     pub(super) fn has_removed_tombstone(&self, index: usize, key: &ObjectKey) -> bool {
