@@ -2,6 +2,9 @@
 //!
 //! New requests try a silent node last. A request that already waits for it sends one hedge to a responsive node,
 //! outside the retry budget. The first attempt keeps running, so a hedge never makes a request fail.
+//!
+//! The first attempt of a write leaves no receipt (R38). So if that attempt succeeds while the hedge's outcome is unknown,
+//! the write is repeated as a retry. Otherwise the hedge could wake in a frozen node, and bring a replaced value back.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -92,7 +95,8 @@ impl Router {
             other = confirmed(limit, |now| self.substitute_for(&address, request.access, limit, retry, now)) => other,
         };
         lock(&self.silent).debt.note_hedge();
-        let hedge = Box::pin(attempt(other, request.deadline.min(Instant::now() + request.patience), 1));
+        let end_of_patience = || request.deadline.min(Instant::now() + request.patience);
+        let hedge = Box::pin(attempt(other.clone(), end_of_patience(), 1));
         let (first, hedge) = match select(first, hedge).await {
             Either::Right((hedge @ (_, Ok(_)), _)) => {
                 self.note_overtaken(&address, request);
@@ -100,10 +104,22 @@ impl Router {
                 return hedge;
             }
             Either::Left((first @ (_, Ok(_)), _)) if request.access == Access::Read => return first,
-            // A write waits for its hedge. The first attempt leaves no receipt, so later writes must not overtake the hedge.
+            Either::Left((first @ (_, Ok(_)), hedge)) => {
+                let unanswered = |_elapsed| (other, Err(AttemptError::Unknown("is silent".to_owned())));
+                (first, tokio::time::timeout(limit, hedge).await.unwrap_or_else(unanswered))
+            }
             Either::Left((first, hedge)) => (first, hedge.await),
             Either::Right((hedge, first)) => (first.await, hedge),
         };
+        if request.access != Access::Read
+            && first.1.is_ok()
+            && hedge.1.as_ref().is_err_and(AttemptError::may_have_written)
+        {
+            lock(&self.silent).debt.note_hedge();
+            retry.abandon_attempt();
+            // The write is acknowledged, even if this attempt fails.
+            drop(Box::pin(attempt(address.clone(), end_of_patience(), 2)).await);
+        }
         let (counted, (_, ignored)) = if hedge.1.is_ok() && first.1.is_err() { (hedge, first) } else { (first, hedge) };
         if ignored.err().is_none_or(|error| error.may_have_written()) {
             retry.abandon_attempt();

@@ -26,6 +26,7 @@ pub struct Call {
     pub ids: Vec<RequestId>,
     pub bytes: usize,
     pub has_first_attempt: bool,
+    pub has_retry: bool,
 }
 
 /// The results of a call, or `None` if the node does not answer.
@@ -36,7 +37,7 @@ pub struct Cluster {
     pub client: Client,
     bucket: Bucket,
     /// Each call, with the address of its node.
-    calls: Arc<Mutex<Vec<(String, Call)>>>,
+    pub calls: Arc<Mutex<Vec<(String, Call)>>>,
 }
 
 /// The script gets each call with its number, from 0.
@@ -57,9 +58,10 @@ pub async fn cluster(
         let (script, calls) = (Arc::clone(&script), Arc::clone(&calls));
         let logged = move |call: Call| {
             let mut calls = calls.lock().unwrap();
-            let answer = script(calls.len(), &call);
-            calls.push((address.clone(), call));
-            answer
+            let number = calls.len();
+            calls.push((address.clone(), call.clone()));
+            drop(calls);
+            script(number, &call)
         };
         tokio::spawn(MockNode { script: Some(Arc::new(logged)), ..node.clone() }.serve(listener));
     }

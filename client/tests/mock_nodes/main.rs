@@ -5,6 +5,7 @@ mod bulk;
 mod control;
 mod denials;
 mod failover;
+mod hedging;
 mod node;
 mod regions;
 mod ring;

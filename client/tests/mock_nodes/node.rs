@@ -224,7 +224,9 @@ impl DataService for MockNode {
         gets: Bulk<GetRequest>,
     ) -> Result<WithOptions<Results<GetReply>>, RequestError> {
         let keys = gets.body.iter().map(|get| get.key.clone()).collect();
-        let results = self.follow_script(Call { keys, ids: Vec::new(), bytes: 0, has_first_attempt: false }).await?;
+        let results = self
+            .follow_script(Call { keys, ids: Vec::new(), bytes: 0, has_first_attempt: false, has_retry: false })
+            .await?;
         let reply = |get: GetRequest| GetReply { context: Some(get.key.key().clone()), ..GetReply::default() };
         let replies = results.into_iter().zip(gets.body).map(|(result, get)| result.map(|()| reply(get)));
         Ok(replies.collect::<Vec<_>>().into())
@@ -238,7 +240,8 @@ impl DataService for MockNode {
         let (keys, ids) = puts.body.iter().map(|put| (put.key.clone(), put.request_id)).unzip();
         let bytes = puts.body.iter().map(|put| put.value.size()).sum();
         let has_first_attempt = puts.body.iter().any(|put| put.options.first_attempt);
-        let results = self.follow_script(Call { keys, ids, bytes, has_first_attempt }).await?;
+        let has_retry = puts.body.iter().any(|put| put.options.is_retry);
+        let results = self.follow_script(Call { keys, ids, bytes, has_first_attempt, has_retry }).await?;
         let reply = |()| PutReply {
             siblings: 1,
             context: None,

@@ -37,10 +37,11 @@ export function mayHedge({ method, path, query, headers, body }) {
  * @param {SilenceDetector} detector
  * @param {Attempt["kind"]} kind
  * @param {Running} first
- * @param {{ preferred: () => string[], start: (node: string) => Running }} hedges
+ * @param {{ preferred: () => string[], start: (node: string) => Running,
+ *   mayBeApplied: (failure: Failure) => boolean }} hedges
  * @returns {Promise<Outcome & { hedge?: { node: string, failure?: Failure } }>}
  */
-export async function race(detector, kind, first, { preferred, start }) {
+export async function race(detector, kind, first, { preferred, start, mayBeApplied }) {
   /** @type {Running | undefined} */
   const second = await new Promise((resolve, reject) => {
     /** @type {string | undefined} */
@@ -55,16 +56,24 @@ export async function race(detector, kind, first, { preferred, start }) {
   });
   if (!second) return first.outcome;
   try {
-    const hedged = observe(detector, kind, second);
+    let onLate = () => {};
+    const hedged = observe(detector, kind, second, () => onLate());
     const winner = await Promise.race([
       first.outcome.then(async ({ failure }) => (failure && !(await hedged).failure ? second : first)),
       hedged.then(({ failure }) => (failure ? first : second)),
     ]);
     const outcome = await winner.outcome;
     if (winner === first && !outcome.failure) detector.clear(first.node);
-    // A write waits for its hedge, so that the caller's next write cannot overtake the hedge.
-    const failure = kind === "writes" || outcome.failure ? (await hedged).failure : undefined;
-    return { ...outcome, hedge: { node: second.node, failure } };
+    let ended = outcome.failure ? await hedged : undefined;
+    if (kind === "writes" && !outcome.failure) {
+      ended = await Promise.race([hedged, new Promise((resolve) => (onLate = () => resolve(undefined)))]);
+      if (!ended || (ended.failure && mayBeApplied(ended.failure))) {
+        // The hedge may wake in a paused node. Only a retry leaves the receipt that makes it harmless.
+        detector.charge(first.node);
+        await start(first.node).outcome;
+      }
+    }
+    return { ...outcome, hedge: { node: second.node, failure: ended?.failure } };
   } finally {
     for (const { watchdog } of [first, second]) if (watchdog.isWaiting) watchdog.cancel();
   }

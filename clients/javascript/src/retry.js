@@ -182,7 +182,7 @@ export class Router {
       const best = this.#preferred([]);
       return [...best.slice(Math.floor(Math.random() * best.length)), ...best, ...this.#nodes];
     };
-    const hedges = { preferred, start: (node) => start(uncountedSlot(node), { isRetry: true }) };
+    const hedges = { preferred, mayBeApplied, start: (node) => start(uncountedSlot(node), { isRetry: true }) };
     return race(this.#detector, isWrite ? "writes" : "reads", start(slot), hedges);
   }
 

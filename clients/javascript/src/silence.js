@@ -137,6 +137,14 @@ export class SilenceDetector {
   }
 
   /**
+   * Pays for one extra request.
+   * @param {string} name
+   */
+  charge(name) {
+    this.#nodes[name].credit--;
+  }
+
+  /**
    * Lets a probe decide whether the node is silent.
    * @param {string} name
    */

@@ -44,7 +44,9 @@ for (const winner of [0, 1]) {
       const { bucket, take } = await heldNodes(t);
       const [put, ...attempts] = [bucket.put("k", "v"), await take(), await take()];
       await attempts[1 - winner].answer(...failure);
-      await Promise.all([attempts[winner].answer(204), put]);
+      await attempts[winner].answer(204);
+      if (winner === 0 && failure[0] === 304) await (await take()).answer(204);
+      await put;
     });
   }
 }
@@ -88,14 +90,19 @@ test("neither a pause of the client nor a slow download is hedged", async (t) =>
   assert.equal(requests, 1);
 });
 
-test("a write waits for its hedge", async (t) => {
-  const { bucket, take } = await heldNodes(t);
-  const [deleted, first, hedge] = [bucket.delete("k", { context: "AA==" }), await take(), await take()];
-  await first.answer(404, "not_found");
-  assert.equal(await Promise.race([deleted, sleep(TICK, "waiting")]), "waiting");
-  await hedge.answer(204);
-  assert.equal(await deleted, true);
-});
+for (const status of [204, 503]) {
+  test(`a write whose hedge stays silent is repeated for a receipt, and succeeds after ${status}`, async (t) => {
+    const { bucket, take } = await heldNodes(t);
+    const [deleted, first] = [bucket.delete("k", { context: "AA==" }), await take(), await take()];
+    await first.answer(404, "not_found");
+    const again = await take();
+    assert.deepEqual([again.node, again.headers["x-starling-retry"]], [first.node, "true"]);
+    assert.equal(again.headers["idempotency-key"], first.headers["idempotency-key"]);
+    assert.equal(await Promise.race([deleted, "waiting"]), "waiting");
+    await again.answer(status);
+    assert.equal(await deleted, true);
+  });
+}
 
 test("a refusal does not hide a hedge that may have been applied", async (t) => {
   const { bucket, take } = await heldNodes(t);

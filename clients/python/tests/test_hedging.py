@@ -111,16 +111,33 @@ def test_the_failure_of_one_attempt_does_not_end_the_other(nodes, loser, failure
     attempts[loser].answer(*failure)
     eventually("the client has read the failure", lambda: attempts[loser].rfile.closed)
     attempts[1 - loser].answer(204)
+    if (loser, failure) == (1, (304,)):
+        nodes.take().answer(204)
     put.result(WAIT_LIMIT)
 
 
-def test_a_write_waits_for_its_hedge(nodes):
-    delete, (first, hedge) = nodes.call("delete", context="AA=="), nodes.attempts()
+@pytest.mark.parametrize("status", [204, 503])
+def test_a_write_whose_hedge_stays_silent_is_repeated_for_a_receipt(nodes, status):
+    delete, (first, _) = nodes.call("delete", context="AA=="), nodes.attempts()
     first.answer(404, "not_found")
-    eventually("the client has read the answer", lambda: first.rfile.closed)
+    again = nodes.take()
+    assert (again.node, again.headers["x-starling-retry"]) == (first.node, "true")
+    assert again.headers["idempotency-key"] == first.headers["idempotency-key"]
     assert not delete.done()
-    hedge.answer(204)
+    again.answer(status)
     assert delete.result(WAIT_LIMIT) is True
+
+
+def test_the_hedge_of_a_retry_is_marked_once(nodes, monkeypatch):
+    monkeypatch.setattr(SilenceDetector, "hedge", lambda _, late, preferred: min({*preferred} - {late.node}))
+    put = nodes.call("put", "v")
+    for request in nodes.attempts():
+        request.answer(502)
+    attempts = nodes.attempts()
+    for request in attempts:
+        request.answer(403, "denied")
+    assert [request.headers.get_all("x-starling-retry") for request in attempts] == [["true"], ["true"]]
+    assert isinstance(put.exception(WAIT_LIMIT), OutcomeUnknown)
 
 
 def test_a_refusal_does_not_hide_a_hedge_that_may_have_been_applied(nodes):
@@ -189,7 +206,7 @@ def test_one_request_at_a_time_gets_past_a_stopped_process():
         try:
             for kind in [Client, AsyncClient]:
                 client = kind(cluster.urls, **PATIENT)
-                # Begin at the stopped node. A write that was hedged to that node would wait for the patience.
+                # Begin at the stopped node.
                 client._region._turns = iter(range(1, 1000))
                 for key in "abcdef":
                     caller.submit(use, client.bucket(kind.__name__), key).result(WAIT_LIMIT)

@@ -5,7 +5,7 @@
 
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 
@@ -26,6 +26,8 @@ class Hedge:
     detector: SilenceDetector
     preferred: Callable[[], list[str]]
     failure_of: Callable[[Response | Failure], Failure | None]
+    not_applied: Container[str]
+    """The kinds of failures after which nothing was written."""
     node: str | None = None
     """Where the hedge was sent, if it was."""
     failure: Failure | None = None
@@ -40,10 +42,18 @@ class Hedge:
                 if first.is_late and pool.is_open:
                     self.node = self.detector.hedge(first.attempt, self.preferred())
             if self.node:
-                headers = [*step.headers, RETRY_HEADER] if first.attempt.is_write else step.headers
-                with closing(_Exchange(self.detector, pool, replace(step, node=self.node, headers=headers))) as second:
+                if first.attempt.is_write and RETRY_HEADER not in step.headers:
+                    step = replace(step, headers=[*step.headers, RETRY_HEADER])
+                with closing(_Exchange(self.detector, pool, replace(step, node=self.node))) as second:
                     yield from second.resume(None)
-                    return (yield from self._winner(first, second))
+                    answer = yield from self._winner(first, second)
+                    is_written = first.attempt.is_write and self.failure_of(answer) is None
+                    needs_receipt = is_written and (yield from self._stays_unknown(second))
+                if needs_receipt and pool.is_open:
+                    # The hedge may wake in a paused node. Only a retry leaves the receipt that makes it harmless.
+                    self.detector.charge(step.node)
+                    yield from pool.exchange(step)
+                return answer
             return (yield from first.finish())
 
     def _winner(self, first: "_Exchange", second: "_Exchange") -> Waits[Response | Failure]:
@@ -58,10 +68,16 @@ class Hedge:
         answer = yield from first.finish()
         if self.failure_of(answer) is None:
             self.detector.clear(first.attempt.node)
-            if first.attempt.is_write:
-                # Wait, so that the caller's next write cannot overtake the hedge.
-                self.failure = self.failure_of((yield from second.finish()))
         return answer
+
+    def _stays_unknown(self, second: "_Exchange") -> Waits[bool]:
+        """Waits until the hedge ends or is late, and returns whether its outcome is unknown."""
+        while second.answer is None and not second.is_late:
+            yield from _advance(second)
+        if second.answer is None:
+            return True
+        self.failure = self.failure_of(second.answer)
+        return self.failure is not None and self.failure.kind not in self.not_applied
 
 
 def probe_in_background(detector: SilenceDetector, pool: Pool, steps: Sequence[Send]) -> None:

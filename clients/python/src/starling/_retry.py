@@ -300,7 +300,7 @@ class Router:
 
     def _hedge_of(self, request: Request, attempt_id: str, parse: Callable[[Response], object]) -> Hedge | None:
         if self.pool and len(self.nodes) > 1 and request.may_hedge:
-            return Hedge(self._detector, self._ranked, partial(_failure_in, request, attempt_id, parse))
+            return Hedge(self._detector, self._ranked, partial(_failure_in, request, attempt_id, parse), NOT_APPLIED)
         return None
 
     def _probe(self, bucket: bytes | None, headers: list[tuple[bytes, bytes]]) -> None:

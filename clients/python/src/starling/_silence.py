@@ -107,6 +107,10 @@ class SilenceDetector:
                 return name
         return None
 
+    def charge(self, name: str) -> None:
+        """Pays for one extra request."""
+        self._nodes[name].credit -= 1
+
     def end(self, attempt: Attempt, served_in: float | None) -> None:
         node = self._nodes[attempt.node]
         traffic = node.traffic_of(attempt)
