@@ -35,6 +35,12 @@ impl EphemeralCluster {
         Ok(EphemeralCluster { cluster, dir })
     }
 
+    /// Starts nodes in the session of this process. Linux compares nice values only within a session (see autogroup in
+    /// sched(7)), so one node's compactions would otherwise not give way to another node's requests.
+    pub fn share_session(&mut self) {
+        self.cluster.lifetime = Lifetime::InThisSession;
+    }
+
     /// Keeps the directory when the value is dropped. Returns its path.
     pub fn keep(&mut self) -> PathBuf {
         self.dir.disable_cleanup(true);

@@ -8,7 +8,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use rustix::process::{Signal, set_parent_process_death_signal, setsid};
+use rustix::process::{Signal, set_parent_process_death_signal, setpgid, setsid};
 use serde::{Deserialize, Serialize};
 
 use crate::forker::on_forker;
@@ -50,6 +50,8 @@ pub(crate) enum Lifetime {
     Independent,
     /// The kernel kills the nodes when this process ends for any reason, so that interrupted tests leave no processes.
     OfThisProcess,
+    /// As [`Lifetime::OfThisProcess`], but the nodes stay in the session of this process.
+    InThisSession,
 }
 
 /// The part of the command that differs between nodes.
@@ -107,16 +109,16 @@ impl Start<'_> {
     }
 }
 
-/// Detaches the node from this process and puts it into its own session. A process group would also protect it from
+/// Detaches the node from this process and usually puts it into its own session. A process group also protects it from
 /// ctrl-C, but the kernel sends SIGHUP to an orphaned process group that has a paused member.
 pub(crate) fn detach(command: &mut Command, lifetime: Lifetime) {
     let prepare = move || {
         close_inherited_descriptors_on_exec();
-        setsid()?;
         match lifetime {
-            Lifetime::Independent => Ok(()),
-            Lifetime::OfThisProcess => Ok(set_parent_process_death_signal(Some(Signal::KILL))?),
+            Lifetime::Independent | Lifetime::OfThisProcess => setsid().map(drop)?,
+            Lifetime::InThisSession => setpgid(None, None)?,
         }
+        Ok(set_parent_process_death_signal((lifetime != Lifetime::Independent).then_some(Signal::KILL))?)
     };
     // SAFETY: between fork and exec only async-signal-safe calls are allowed; `prepare` makes three system calls and
     // does not allocate.

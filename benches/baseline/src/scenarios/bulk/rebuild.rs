@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use starling_load::{Distribution, Load, Measured, Operation, Pace, Workload};
 
 use super::commands::Commands;
@@ -103,23 +102,13 @@ async fn under_load(cluster: &StarlingCluster, kind: Kind, args: &RunArgs) -> an
     transfer.check().await?;
 
     let row = |operation| latency_row(kind, operation, &before, &during);
-    Ok(UnderLoad { step, latencies: vec![row(Operation::Get)?, row(Operation::Put)?] })
+    Ok(UnderLoad { step, latencies: vec![row(Operation::Get), row(Operation::Put)] })
 }
 
-fn latency_row(
-    kind: Kind,
-    operation: Operation,
-    before: &Measured<()>,
-    during: &Measured<()>,
-) -> anyhow::Result<Vec<String>> {
-    let (label, failed) = (format!("{}, {}", operation.name(), kind.name()), during.operations[&operation].errors);
-    let (before, during) = (p99_millis(before, operation)?, p99_millis(during, operation)?);
+fn latency_row(kind: Kind, operation: Operation, before: &Measured<()>, during: &Measured<()>) -> Vec<String> {
+    let label = format!("{}, {}", operation.name(), kind.name());
+    let failed = during.operations[&operation].errors + during.unstarted;
+    let [before, during] = [before, during].map(|measured| measured.micros_at(operation, 0.99) / 1e3);
     eprintln!("{label}: p99 {} ms before, {} ms during", number(before), number(during));
-    Ok(vec![label, number(before), number(during), ratio(during / before), grouped(failed)])
-}
-
-fn p99_millis(measured: &Measured<()>, operation: Operation) -> anyhow::Result<f64> {
-    let succeeded = measured.operations.get(&operation).filter(|measurement| !measurement.micros.is_empty());
-    let succeeded = succeeded.with_context(|| format!("no {} of the load has succeeded", operation.name()))?;
-    Ok(succeeded.micros.value_at_quantile(0.99) as f64 / 1e3)
+    vec![label, number(before), number(during), ratio(during / before), grouped(failed)]
 }

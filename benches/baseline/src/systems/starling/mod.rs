@@ -95,6 +95,7 @@ impl StarlingCluster {
             launch: Launch { binary: setup.program.map(Path::to_owned), args, ..Launch::default() },
         };
         let mut nodes = EphemeralCluster::create(shape)?;
+        nodes.share_session();
         let pids = Mutex::new((1..=setup.nodes).map(|node| nodes.start(node)).collect::<Result<_, _>>()?);
         let addresses: Vec<String> = nodes.view().addresses()[..setup.nodes].iter().map(ToString::to_string).collect();
         let formed = form_cluster(&addresses).await;
