@@ -78,6 +78,7 @@ pub fn write(n: u64, value: Bytes) -> Mutation {
         typed: None,
         exceeds_limits: false,
         is_retry: false,
+        receipt_only: false,
         fresh_birth: Birth(0x1234_5678_9abc_def0 ^ n),
     }
 }

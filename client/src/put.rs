@@ -28,7 +28,7 @@ use crate::failover::RequestKind;
 use crate::many::KeyedRequest;
 use crate::retry::Access;
 use crate::router::bulk::Batcher;
-use crate::router::{Reply, Target};
+use crate::router::{AttemptKind, Reply, Target};
 
 /// The largest key and value together that fit into a message. Nodes have a lower limit by default.
 pub const MAX_PAYLOAD_BYTES: usize = payload_of(MAX_MESSAGE_BYTES);
@@ -163,12 +163,13 @@ impl PendingWrite {
         }
         let (mut context, request) = (client.write_request(target_of(&put), &put, timeout), put.request_id);
         context.movable_bytes = put.is_movable().then(|| put.value.size());
-        let call = move |node: Connection, context, uncertain: u32| {
+        let call = move |node: Connection, context, kind: AttemptKind| {
             let mut put = put.clone();
-            put.options.is_retry |= uncertain > 0;
+            put.options.is_retry |= kind != AttemptKind::First;
+            put.options.receipt_only = kind == AttemptKind::ReceiptOnly;
             async move { node.put(context, put).await }
         };
-        Ok(Stored::new(client.router.call_with_uncertain(&context, call).await?, request))
+        Ok(Stored::new(client.router.call_with_kind(&context, call).await?, request))
     }
 
     async fn send_through(self, batcher: Batcher) -> Result<Stored, Error> {

@@ -88,6 +88,17 @@ impl RequestContext {
     }
 }
 
+/// How an attempt relates to the other attempts of its request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AttemptKind {
+    /// No earlier attempt can have been carried out.
+    First,
+    /// Another attempt may have been carried out, or may still be under way.
+    Retry,
+    /// Another attempt of this movable write has succeeded, and needs a receipt (R38).
+    ReceiptOnly,
+}
+
 pub(crate) struct Reply<T> {
     pub answer: T,
     /// The address of the node that answered.
@@ -208,14 +219,14 @@ impl Router {
     where
         F: Future<Output = Result<Result<T, RequestError>, RpcError>>,
     {
-        self.call_with_uncertain(request, |node, context, _uncertain| call(node, context)).await
+        self.call_with_kind(request, |node, context, _kind| call(node, context)).await
     }
 
-    /// Like [`Router::call`]. `call` also gets the number of earlier attempts that may have been carried out.
-    pub async fn call_with_uncertain<T, F>(
+    /// Like [`Router::call`]. `call` also gets the kind of the attempt.
+    pub async fn call_with_kind<T, F>(
         self: &Arc<Self>,
         request: &RequestContext,
-        call: impl Fn(Connection, CallContext, u32) -> F,
+        call: impl Fn(Connection, CallContext, AttemptKind) -> F,
     ) -> Result<Reply<T>, Error>
     where
         F: Future<Output = Result<Result<T, RequestError>, RpcError>>,
@@ -231,11 +242,11 @@ impl Router {
             let step = retry.next(Instant::now(), rand::random_range(0.5..1.5), &mut lock(&self.budget));
             match step {
                 Step::Try { address, live_since, until } => {
-                    let uncertain = retry.uncertain();
-                    let (address, result) = match request.movable_bytes.filter(|_| uncertain == 0) {
+                    let kind = if retry.uncertain() == 0 { AttemptKind::First } else { AttemptKind::Retry };
+                    let (address, result) = match request.movable_bytes.filter(|_| kind == AttemptKind::First) {
                         Some(bytes) => self.attempt_or_move(request, bytes, address, until, &mut retry, &call).await,
                         None => {
-                            let call = |node, context| call(node, context, uncertain);
+                            let call = |node, context| call(node, context, kind);
                             let result = self.attempt(request, &address, live_since, until, &call).await;
                             (address, result)
                         }

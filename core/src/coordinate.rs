@@ -4,6 +4,7 @@
 //! [`coordinate`] works as follows:
 //!
 //! 1. A request that the object remembers is a retry, and changes no sibling (R7). It may add a receipt (R38).
+//!    A request that asks only for a receipt always ends here.
 //! 2. If a clock has dots that this replica cannot have minted, the data directory was copied, and the write is refused (R3).
 //! 3. The condition of a conditional write has to hold on this copy.
 //! 4. The write gets the next dot of this replica (R2), and a timestamp greater than all that it supersedes (R6).
@@ -42,6 +43,8 @@ pub struct Mutation {
     pub exceeds_limits: bool,
     /// Another attempt of the write may still be under way, so a plain key keeps a receipt (R38).
     pub is_retry: bool,
+    /// The write of a plain key adds no sibling, and succeeds only if the key then has its receipt.
+    pub receipt_only: bool,
     /// The time of the write, according to [`crate::expiry::ExpiryTime`].
     pub wall: Hlc,
     /// A random id for the new history, if one has to begin.
@@ -77,6 +80,8 @@ pub enum Coordinated {
 pub enum WriteRefused {
     #[error("request {0} was used before, for a different value: give each write an id of its own")]
     RequestReused(RequestId),
+    #[error("no receipt was stored: the key does not remember this write, or the node cannot store receipts now")]
+    NoReceipt,
     #[error("the key would have {siblings} siblings, over the limit of {limit}: read it and write a resolution")]
     TooManySiblings { siblings: usize, limit: usize },
     #[error("the key would hold {bytes} bytes in its siblings, over the limit of {limit}")]
@@ -105,13 +110,17 @@ pub fn coordinate(
     if let Some(typed) = &write.typed {
         return datatype::apply(object, own_counter, (&write, typed), minter, limits);
     }
-    if is_repeated(object, &write)? {
+    if is_repeated(object, &write)? || write.receipt_only {
+        let value_hash = write.value.hash();
         if write.is_retry {
             minter.check(own_counter.as_ref(), object.clock())?;
             let (dot, next_counter) = minter.mint(*own_counter, write.fresh_birth);
-            if let Some(after) = object.with_late_receipt(write.request, write.value.hash(), dot) {
+            if let Some(after) = object.with_late_receipt(write.request, value_hash, dot) {
                 (*object, *own_counter) = (after, Some(next_counter));
             }
+        }
+        if write.receipt_only && !object.has_receipt_of(write.request, value_hash) {
+            return Err(WriteRefused::NoReceipt);
         }
         return Ok(Coordinated::Repeated);
     }

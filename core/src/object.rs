@@ -210,7 +210,8 @@ impl Object {
     }
 
     /// What a reader has seen at this time. The result leaves out values that may be hidden only because this node's
-    /// clock is wrong. It also leaves out later siblings of the same history, because a clock has no gaps.
+    /// clock is wrong. It also leaves out later siblings of the same history, because a clock has no gaps. The result
+    /// is empty if a sibling that is left out has an unmarked receipt.
     pub fn seen_at(&self, time: &ExpiryTime) -> CausalContext {
         let (mut clock, time) = (self.0.clock.clone(), time.for_siblings_of(self));
         self.siblings().iter().filter(|sibling| time.doubts(sibling)).for_each(|hidden| clock.remove_from(&hidden.dot));
@@ -222,9 +223,10 @@ impl Object {
         for sibling in self.siblings() {
             if clock.covers(&sibling.dot) {
                 requests.add(sibling.trace());
-            } else {
-                // A replica that got the receipt without its sibling would take the sibling for superseded.
-                requests.remove_unmarked_receipt(sibling.trace());
+            } else if requests.has_unmarked_receipt(sibling.trace()) {
+                // A replica that got the receipt without its sibling would take the sibling for superseded. Leaving only
+                // the receipt out is wrong too, because the clock may cover the receipt's own dot.
+                return CausalContext::default();
             }
         }
         CausalContext { clock, requests, totals: Vec::new() }
@@ -290,12 +292,12 @@ impl Object {
     pub fn gc_reason(&self) -> Option<GcReason> {
         let (mut expires, mut has_hidden_retry) = (None, false);
         for sibling in self.siblings() {
-            if self.is_hidden_retry(sibling) {
-                has_hidden_retry = true;
-            } else if sibling.value.is_permanent() {
-                return None;
-            } else {
+            if !sibling.value.is_permanent() {
                 expires = expires.max(sibling.value.until());
+            } else if self.is_hidden_retry(sibling) {
+                has_hidden_retry = true;
+            } else {
+                return None;
             }
         }
         let last = self.greatest_stamp()?;
@@ -307,10 +309,10 @@ impl Object {
         Some(expires.map_or(GcReason::Deleted { since: last }, |at| GcReason::Expires { at }))
     }
 
-    /// Whether the sibling is a value of a retried and replaced write, which readers see in neither sibling mode.
+    /// Whether the sibling is a leftover attempt of a replaced write, and is hidden in both sibling modes.
     ///
-    /// Only writes with a receipt count, because earlier releases have stored the [`GcReason`] of all other objects in
-    /// an index.
+    /// The write must have a receipt. Earlier releases have indexed objects without receipts by their [`GcReason`], so
+    /// that reason must not change.
     pub fn is_hidden_retry(&self, sibling: &Sibling) -> bool {
         self.has_receipt_of(sibling.request, sibling.value_hash)
             && !sibling.is_tombstone()
@@ -347,7 +349,7 @@ impl Object {
         self.0.requests.receipts().copied()
     }
 
-    fn has_receipt_of(&self, request: RequestId, value_hash: ValueHash) -> bool {
+    pub(crate) fn has_receipt_of(&self, request: RequestId, value_hash: ValueHash) -> bool {
         self.receipts().any(|receipt| (receipt.request, receipt.value_hash) == (request, value_hash))
     }
 
@@ -362,7 +364,7 @@ impl Object {
     }
 
     /// The object with a receipt for an earlier attempt of this write. The receipt takes `dot`, because replicas
-    /// compare only clocks. None if the write already has a receipt, or is too old for one.
+    /// compare only clocks. None if the write is forgotten, already has a receipt, or is too old for one.
     pub(crate) fn with_late_receipt(&self, request: RequestId, value_hash: ValueHash, dot: Dot) -> Option<Object> {
         if self.has_receipt_of(request, value_hash) {
             return None;

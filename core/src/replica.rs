@@ -321,9 +321,10 @@ impl Replica {
             return Err(Refusal::BeingReaped.into());
         }
         let is_repeated = self.record.object.traces_of(write.request).next().is_some();
-        if is_repeated {
-            // A repeated write succeeds even if this node has no room for its receipt.
-            write.is_retry &= self.check_intake(batch, &self.owners.confirmers, || false).is_ok();
+        if is_repeated || write.receipt_only {
+            // A receipt rewrites the record's values. Without room for them, the write only goes without its receipt.
+            let adds_values = || self.record.object.value_bytes() > 0;
+            write.is_retry &= self.check_intake(batch, &self.owners.confirmers, adds_values).is_ok();
         } else {
             let adds_values =
                 || write.typed.as_ref().map_or(write.value != Value::Tombstone, |typed| typed.has_additions());

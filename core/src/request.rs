@@ -137,8 +137,8 @@ impl RequestRing {
         self.expire_receipts();
     }
 
-    pub(crate) fn remove_unmarked_receipt(&mut self, trace: RequestTrace) {
-        self.receipts.remove_unmarked(trace);
+    pub(crate) fn has_unmarked_receipt(&self, trace: RequestTrace) -> bool {
+        self.receipts.has_unmarked(trace)
     }
 
     pub(crate) fn receipts(&self) -> impl Iterator<Item = &RequestTrace> {

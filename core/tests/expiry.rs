@@ -67,6 +67,7 @@ fn put(object: &mut Object, own: &mut Option<OwnCounter>, number: u64, now: Wall
         typed: None,
         exceeds_limits: false,
         is_retry: false,
+        receipt_only: false,
         fresh_birth: Birth(number),
     };
     coordinate(object, own, write, &minter(1), &UNLIMITED).expect("without limits no write is refused");

@@ -8,6 +8,7 @@ use starling_core::clock::{Clock, Dot, History};
 use starling_core::condition::{Condition, ConditionNotMet, RequestIdentity};
 use starling_core::coordinate::{Coordinated, Mutation, ObjectLimits, WriteRefused, coordinate};
 use starling_core::dot_generator::OwnCounter;
+use starling_core::expiry::KnownClocks;
 use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, DirectoryId, RequestId};
 use starling_core::kind::ValueKind;
@@ -52,6 +53,7 @@ fn write(request: u64, value: &[u8], seen: &CausalContext, kind: ValueKind) -> M
         typed: None,
         exceeds_limits: false,
         is_retry: false,
+        receipt_only: false,
         fresh_birth: Birth(NEW + request),
     }
 }
@@ -431,6 +433,50 @@ fn a_repeated_retry_leaves_a_receipt_that_hides_a_late_hedge() {
             assert_eq!((at(2, &mut busy, retry(kind, 4)), busy), (Ok(Coordinated::Repeated), before));
         }
     }
+}
+
+#[test]
+fn a_request_for_a_receipt_adds_no_sibling_and_is_refused_without_a_receipt() {
+    for kind in [ValueKind::Siblings, ValueKind::LastWriteWins] {
+        let mut busy = concurrent([Mutation { is_retry: false, ..retry(kind, 1) }]);
+        for later in 0..=RING_SIZE + 1 {
+            for is_retry in [true, false] {
+                let mut after = busy.clone();
+                let result = at(1, &mut after, Mutation { is_retry, receipt_only: true, ..retry(kind, 2) });
+                if is_retry && later <= RING_SIZE {
+                    assert_eq!(result, Ok(Coordinated::Repeated));
+                    assert!(after.has_receipts() && after.siblings() == busy.siblings());
+                } else {
+                    assert_eq!((result, &after), (Err(WriteRefused::NoReceipt), &busy));
+                }
+            }
+            let next = write(later as u64 + 2, b"new", &busy.seen(), kind);
+            at(0, &mut busy, next).unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_context_does_not_cover_the_dot_of_a_receipt_that_it_leaves_out() {
+    let value = Value::live("old".into()).expiring_at(WallTime(10));
+    let first = concurrent([Mutation { value: value.clone(), is_retry: false, ..retry(ValueKind::Siblings, 1) }]);
+    let mut with_receipt = first.clone();
+    at(1, &mut with_receipt, Mutation { value, ..retry(ValueKind::Siblings, 2) }).unwrap();
+    let alone =
+        KnownClocks { own: WallTime(1 << 40), offsets: Vec::new(), has_peers: true, uptime: Default::default() };
+    let mut other = first.clone();
+    at(2, &mut other, write_after(2, b"new", &with_receipt.seen_at(&alone.into()))).unwrap();
+    assert!(other.has(&first.siblings()[0].dot) && !other.has_receipts());
+    assert!(!other.clock().covers_all(with_receipt.clock()));
+}
+
+#[test]
+fn a_hidden_retry_with_a_ttl_is_kept_until_it_expires() {
+    let value = Value::live("old".into()).expiring_at(WallTime(50));
+    let attempt = |wall| concurrent([Mutation { value: value.clone(), ..retry(ValueKind::Siblings, wall) }]);
+    let mut object = attempt(1);
+    at(0, &mut object, Mutation { value: Value::Tombstone, ..lww(2, b"", 5) }).unwrap();
+    assert_eq!(merged(&object, &attempt(9)).gc_reason(), Some(GcReason::Expires { at: WallTime(50) }));
 }
 
 #[test]

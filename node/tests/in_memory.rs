@@ -505,6 +505,7 @@ fn write(number: u64) -> Mutation {
         typed: None,
         exceeds_limits: false,
         is_retry: false,
+        receipt_only: false,
         fresh_birth: Birth(number),
     }
 }

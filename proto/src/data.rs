@@ -199,6 +199,8 @@ starling_core::options! {
         required 8 => pub extends_ttl: bool,
         /// Another attempt with this request id may still be under way. A plain key then remembers the id for longer (R38).
         optional 9 => pub is_retry: bool,
+        /// Writes no value, and succeeds only if the plain key has or gets a receipt of an earlier attempt (R38).
+        required 10 => pub receipt_only: bool,
     }
 }
 

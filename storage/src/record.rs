@@ -135,6 +135,7 @@ mod tests {
             typed: None,
             exceeds_limits: false,
             is_retry: false,
+            receipt_only: false,
             fresh_birth: Birth(3),
         };
         let mut record = Record { hints_for: [NodeId(4)].into(), ..Record::default() };

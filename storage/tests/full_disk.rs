@@ -19,8 +19,7 @@ use support::{EPOCH, adopt_alone, block_on, delete_after, key, put, set, stored}
 
 const MIB: u64 = 1 << 20;
 const RESERVE: u64 = 32 * MIB;
-/// Long enough that only a hang exceeds it.
-/// Compactions have a low priority, so they take many times longer on a busy machine.
+/// Only a hang exceeds this timeout. It is long because low-priority compactions are slow on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 fn open(disk: &Path) -> Store {

@@ -18,7 +18,8 @@ async fn a_request_repeated_at_any_node_adds_no_sibling() {
     bucket.put("alice", "apples").request(request).pw(level("all")).await.unwrap();
     for index in 1..=5 {
         let forwarded = forwarded_by(&cluster, index).await;
-        // A node that has left a slow primary takes the repetition for its own retry, and does not report it.
+        // A node that forwards the write to a second primary assumes that it caused the repetition, and does not set
+        // `repeated`.
         let again = eventually("the write is forwarded at most once", || async {
             let before = forwarded_by(&cluster, index).await;
             let again =

@@ -7,7 +7,7 @@ use starling_core::ids::RequestId;
 use starling_core::object::Value;
 use starling_core::request::RING_SIZE;
 use starling_proto::data::PutRequest;
-use starling_tests::{Cluster, eventually, level, put_request, texts};
+use starling_tests::{Cluster, eventually, level, previous_release, put_request, texts};
 
 const ALICE: &str = "/buckets/carts/keys/alice";
 
@@ -45,6 +45,41 @@ async fn a_late_first_attempt_neither_returns_nor_deletes_later_values() {
         cluster.wait_noticed_alive(1).await;
         cluster.direct(1).await.put(first).await.unwrap();
         assert_eq!(texts(&bucket.get("alice").r(level("all")).await.unwrap()), [last]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_for_a_receipt_never_writes_again() {
+    let cluster = Cluster::start(1).await;
+    let (bucket, http) = (cluster.client().await.bucket("carts").unwrap(), cluster.http(1));
+    let for_receipt = format!("{ALICE}?receipt_only=true");
+    let [absent, recent, forgotten] = ["absent", "recent", "forgotten"].map(|id| [("Idempotency-Key", id)]);
+    http.send("DELETE", ALICE, &absent, "").await.expect(404);
+    http.send("DELETE", &for_receipt, &absent, "").await.expect(400);
+    http.send("PUT", ALICE, &recent, "figs").await.expect(204);
+    http.send("PUT", &for_receipt, &recent, "figs").await.expect(204);
+    http.send("PUT", ALICE, &forgotten, "figs").await.expect(204);
+    let last = overwrite(&bucket, RING_SIZE + 1).await;
+    http.send("PUT", &for_receipt, &forgotten, "figs").await.expect(400);
+    http.send("DELETE", &for_receipt, &absent, "").await.expect(400);
+    // This is the late hedge of the write that has a receipt.
+    http.send("PUT", ALICE, &recent, "figs").await.expect(204);
+    assert_eq!(texts(&bucket.get("alice").await.unwrap()), [last]);
+    for bucket_type in ["strict", "sets"] {
+        http.delete(&format!("/types/{bucket_type}{for_receipt}")).await.expect(400);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_receipts_refuses_a_request_for_a_receipt() {
+    let mut clusters = vec![Cluster::start_with_flags(1, &["--retry-receipts", "off"]).await];
+    if let Some(node) = previous_release() {
+        clusters.push(Cluster::builder(1).program(node).start().await);
+    }
+    for cluster in clusters {
+        let id = [("Idempotency-Key", "order-17")];
+        cluster.http(1).send("PUT", ALICE, &id, "figs").await.expect(204);
+        cluster.http(1).send("PUT", &format!("{ALICE}?receipt_only=true"), &id, "figs").await.expect(400);
     }
 }
 

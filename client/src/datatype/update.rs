@@ -15,7 +15,7 @@ use starling_proto::data::PutRequest;
 use super::Mergeable;
 use crate::connection::Connection;
 use crate::failover::RequestKind;
-use crate::router::{Target, long_patience};
+use crate::router::{AttemptKind, Target, long_patience};
 use crate::{Bucket, Client, Context, Error, Put, Stored};
 
 /// An update of a typed key. Set its options, and send it with `.await`.
@@ -215,11 +215,11 @@ async fn send_in_region(
         // Another node can only confirm the increment, so a slow node is worth waiting for.
         request.patience = long_patience(request.patience, timeout);
     }
-    let call = move |node: Connection, context, uncertain: u32| {
+    let call = move |node: Connection, context, kind: AttemptKind| {
         let mut put = put.clone();
-        let may_have_counted = has_increments && uncertain > 0;
+        let may_have_counted = has_increments && kind != AttemptKind::First;
         put.options.update = Some(if may_have_counted { UpdateAttempt::Confirm } else { UpdateAttempt::Apply });
         async move { node.put(context, put).await }
     };
-    Ok(Stored::new(client.router.call_with_uncertain(&request, call).await?, id))
+    Ok(Stored::new(client.router.call_with_kind(&request, call).await?, id))
 }

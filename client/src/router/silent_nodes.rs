@@ -4,20 +4,22 @@
 //! outside the retry budget. The first attempt keeps running, so a hedge never makes a request fail.
 //!
 //! The first attempt of a write leaves no receipt (R38). So if that attempt succeeds while the hedge's outcome is unknown,
-//! the write is repeated as a retry. Otherwise the hedge could wake in a frozen node, and bring a replaced value back.
+//! the client asks the first node for a receipt. Without a receipt, the hedge could wake in a frozen node and bring a
+//! replaced value back. So the write waits for its hedge, up to the patience, unless the node confirms the receipt.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::{Either, select};
+use futures::FutureExt as _;
+use futures::future::{Either, FusedFuture as _, select};
 use starling_core::silence::{HedgeDebt, Silence, time_to_replicate};
 use starling_proto::data::RequestError;
 use starling_proto::silence::confirmed;
 use starling_proto::{CallContext, RpcError};
 
-use super::{RequestContext, Router};
+use super::{AttemptKind, RequestContext, Router};
 use crate::attempt::AttemptError;
 use crate::connection::{Connection, lock};
 use crate::retry::{Access, Retry};
@@ -60,7 +62,7 @@ impl SilentNodes {
 
 impl Router {
     /// Makes an attempt with a value of this many bytes, and hedges it if the node is silent. Returns the attempt that
-    /// counts, and records the other attempt in `retry`. `call` gets the number of other attempts that may be carried out.
+    /// counts, and records the other attempt in `retry`.
     pub(super) async fn attempt_or_move<T, F>(
         self: &Arc<Self>,
         request: &RequestContext,
@@ -68,16 +70,15 @@ impl Router {
         address: String,
         until: Instant,
         retry: &mut Retry,
-        call: &impl Fn(Connection, CallContext, u32) -> F,
+        call: &impl Fn(Connection, CallContext, AttemptKind) -> F,
     ) -> Ended<T>
     where
         F: Future<Output = Result<Result<T, RequestError>, RpcError>>,
     {
-        let attempt = |address: String, until: Instant, others: u32| async move {
+        let attempt = |address: String, until: Instant, kind: AttemptKind| async move {
             let sent = Instant::now();
             lock(&self.silent).entry(&address, request).note_call(sent);
-            let result =
-                self.attempt(request, &address, None, until, &|node, context| call(node, context, others)).await;
+            let result = self.attempt(request, &address, None, until, &|node, context| call(node, context, kind)).await;
             if !matches!(result, Err(AttemptError::Unknown(_))) {
                 lock(&self.silent).entry(&address, request).note_answer(sent, Instant::now());
             }
@@ -88,7 +89,7 @@ impl Router {
             let limit = silent.entry(&address, request).limit();
             silent.debt.begin_request(limit) + time_to_replicate(bytes)
         };
-        let mut first = pin!(attempt(address.clone(), until, 0));
+        let mut first = pin!(attempt(address.clone(), until, AttemptKind::First));
         let other = tokio::select! {
             biased;
             ended = &mut first => return ended,
@@ -96,7 +97,12 @@ impl Router {
         };
         lock(&self.silent).debt.note_hedge();
         let end_of_patience = || request.deadline.min(Instant::now() + request.patience);
-        let hedge = Box::pin(attempt(other.clone(), end_of_patience(), 1));
+        let hedge = Box::pin(attempt(other, end_of_patience(), AttemptKind::Retry));
+        let receipt = async {
+            lock(&self.silent).debt.note_hedge();
+            attempt(address.clone(), end_of_patience(), AttemptKind::ReceiptOnly).await.1.is_ok()
+        };
+        let mut receipt = Box::pin(receipt).fuse();
         let (first, hedge) = match select(first, hedge).await {
             Either::Right((hedge @ (_, Ok(_)), _)) => {
                 self.note_overtaken(&address, request);
@@ -104,21 +110,24 @@ impl Router {
                 return hedge;
             }
             Either::Left((first @ (_, Ok(_)), _)) if request.access == Access::Read => return first,
-            Either::Left((first @ (_, Ok(_)), hedge)) => {
-                let unanswered = |_elapsed| (other, Err(AttemptError::Unknown("is silent".to_owned())));
-                (first, tokio::time::timeout(limit, hedge).await.unwrap_or_else(unanswered))
-            }
+            Either::Left((first @ (_, Ok(_)), hedge)) => tokio::select! {
+                biased;
+                hedge = hedge => (first, hedge),
+                true = tokio::time::sleep(limit).then(|()| &mut receipt) => {
+                    retry.abandon_attempt();
+                    return first;
+                }
+            },
             Either::Left((first, hedge)) => (first, hedge.await),
             Either::Right((hedge, first)) => (first.await, hedge),
         };
         if request.access != Access::Read
             && first.1.is_ok()
             && hedge.1.as_ref().is_err_and(AttemptError::may_have_written)
+            && !receipt.is_terminated()
         {
-            lock(&self.silent).debt.note_hedge();
-            retry.abandon_attempt();
-            // The write is acknowledged, even if this attempt fails.
-            drop(Box::pin(attempt(address.clone(), end_of_patience(), 2)).await);
+            // The write is acknowledged, even if it gets no receipt.
+            receipt.await;
         }
         let (counted, (_, ignored)) = if hedge.1.is_ok() && first.1.is_err() { (hedge, first) } else { (first, hedge) };
         if ignored.err().is_none_or(|error| error.may_have_written()) {

@@ -27,6 +27,7 @@ pub struct Call {
     pub bytes: usize,
     pub has_first_attempt: bool,
     pub has_retry: bool,
+    pub has_receipt_only: bool,
 }
 
 /// The results of a call, or `None` if the node does not answer.

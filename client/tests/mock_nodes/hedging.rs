@@ -1,7 +1,9 @@
 //! How the client hedges plain writes.
 
-use std::sync::Barrier;
+use std::sync::{Arc, Barrier};
 use std::time::Duration;
+
+use starling_proto::data::RequestError;
 
 use crate::bulk::{Call, cluster};
 
@@ -24,7 +26,38 @@ async fn a_write_whose_hedge_stays_silent_is_repeated_for_a_receipt() {
     }
     let calls = cluster.calls.lock().unwrap().split_off(WARM_UP);
     let (winner, first) = &calls[0];
-    let attempts: Vec<_> = calls.iter().map(|(node, call)| (node == winner, call.has_retry)).collect();
-    assert_eq!(attempts, [(true, false), (false, true), (true, true)]);
+    let attempts: Vec<_> =
+        calls.iter().map(|(node, call)| (node == winner, call.has_retry, call.has_receipt_only)).collect();
+    assert_eq!(attempts, [(true, false, false), (false, true, false), (true, true, true)]);
     assert!(calls.iter().all(|(_, call)| call.ids == first.ids));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_waits_for_its_hedge_if_the_receipt_is_refused() {
+    let (both_arrived, refused) = (Barrier::new(2), Arc::new(tokio::sync::Notify::new()));
+    let on_refusal = Arc::clone(&refused);
+    let script = move |number, call: &Call| {
+        if [WARM_UP, WARM_UP + 1].contains(&number) {
+            tokio::task::block_in_place(|| both_arrived.wait());
+        }
+        if call.has_receipt_only {
+            on_refusal.notify_one();
+            return Some(Err(RequestError::Invalid("no receipt".to_owned())));
+        }
+        (number != WARM_UP + 1).then(|| Ok(vec![Ok(())]))
+    };
+    let cluster = cluster(2, Duration::from_secs(40), script).await;
+    let bucket = cluster.client.bucket("b").unwrap();
+    for _ in 0..WARM_UP {
+        bucket.put("k", "v").await.unwrap();
+    }
+    let hedged = tokio::spawn(bucket.put("k", "v").into_future());
+    refused.notified().await;
+    // These round trips give the hedged write time to read its refusal.
+    for _ in 0..WARM_UP {
+        bucket.get("k").await.unwrap();
+    }
+    assert!(!hedged.is_finished());
+    let calls = cluster.calls.lock().unwrap();
+    assert_eq!(calls.last().unwrap().0, calls[WARM_UP].0, "the node that refused is not avoided");
 }

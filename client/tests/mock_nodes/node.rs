@@ -225,7 +225,14 @@ impl DataService for MockNode {
     ) -> Result<WithOptions<Results<GetReply>>, RequestError> {
         let keys = gets.body.iter().map(|get| get.key.clone()).collect();
         let results = self
-            .follow_script(Call { keys, ids: Vec::new(), bytes: 0, has_first_attempt: false, has_retry: false })
+            .follow_script(Call {
+                keys,
+                ids: Vec::new(),
+                bytes: 0,
+                has_first_attempt: false,
+                has_retry: false,
+                has_receipt_only: false,
+            })
             .await?;
         let reply = |get: GetRequest| GetReply { context: Some(get.key.key().clone()), ..GetReply::default() };
         let replies = results.into_iter().zip(gets.body).map(|(result, get)| result.map(|()| reply(get)));
@@ -241,7 +248,9 @@ impl DataService for MockNode {
         let bytes = puts.body.iter().map(|put| put.value.size()).sum();
         let has_first_attempt = puts.body.iter().any(|put| put.options.first_attempt);
         let has_retry = puts.body.iter().any(|put| put.options.is_retry);
-        let results = self.follow_script(Call { keys, ids, bytes, has_first_attempt, has_retry }).await?;
+        let has_receipt_only = puts.body.iter().any(|put| put.options.receipt_only);
+        let results =
+            self.follow_script(Call { keys, ids, bytes, has_first_attempt, has_retry, has_receipt_only }).await?;
         let reply = |()| PutReply {
             siblings: 1,
             context: None,

@@ -38,10 +38,10 @@ export function mayHedge({ method, path, query, headers, body }) {
  * @param {Attempt["kind"]} kind
  * @param {Running} first
  * @param {{ preferred: () => string[], start: (node: string) => Running,
- *   mayBeApplied: (failure: Failure) => boolean }} hedges
+ *   askForReceipt: (node: string) => Running, mayBeApplied: (failure: Failure) => boolean }} hedges
  * @returns {Promise<Outcome & { hedge?: { node: string, failure?: Failure } }>}
  */
-export async function race(detector, kind, first, { preferred, start, mayBeApplied }) {
+export async function race(detector, kind, first, { preferred, start, askForReceipt, mayBeApplied }) {
   /** @type {Running | undefined} */
   const second = await new Promise((resolve, reject) => {
     /** @type {string | undefined} */
@@ -68,9 +68,9 @@ export async function race(detector, kind, first, { preferred, start, mayBeAppli
     if (kind === "writes" && !outcome.failure) {
       ended = await Promise.race([hedged, new Promise((resolve) => (onLate = () => resolve(undefined)))]);
       if (!ended || (ended.failure && mayBeApplied(ended.failure))) {
-        // The hedge may wake in a paused node. Only a retry leaves the receipt that makes it harmless.
+        // The hedge may wake in a paused node. Unless a receipt makes the hedge harmless, wait for the hedge.
         detector.charge(first.node);
-        await start(first.node).outcome;
+        if ((await askForReceipt(first.node).outcome).failure) ended = await hedged;
       }
     }
     return { ...outcome, hedge: { node: second.node, failure: ended?.failure } };

@@ -177,12 +177,17 @@ export class Router {
     }
   }
 
-  #race(slot, { isWrite }, start) {
+  #race(slot, { isWrite, query }, start) {
     const preferred = () => {
       const best = this.#preferred([]);
       return [...best.slice(Math.floor(Math.random() * best.length)), ...best, ...this.#nodes];
     };
-    const hedges = { preferred, mayBeApplied, start: (node) => start(uncountedSlot(node), { isRetry: true }) };
+    const hedges = {
+      preferred,
+      mayBeApplied,
+      start: (node) => start(uncountedSlot(node), { isRetry: true }),
+      askForReceipt: (node) => start(uncountedSlot(node), { query: `${query}&receipt_only=true` }),
+    };
     return race(this.#detector, isWrite ? "writes" : "reads", start(slot), hedges);
   }
 

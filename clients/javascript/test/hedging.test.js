@@ -90,16 +90,18 @@ test("neither a pause of the client nor a slow download is hedged", async (t) =>
   assert.equal(requests, 1);
 });
 
-for (const status of [204, 503]) {
-  test(`a write whose hedge stays silent is repeated for a receipt, and succeeds after ${status}`, async (t) => {
+for (const isRefused of [false, true]) {
+  test(`a write with a silent hedge ${isRefused ? "waits without" : "returns with"} a receipt`, async (t) => {
     const { bucket, take } = await heldNodes(t);
-    const [deleted, first] = [bucket.delete("k", { context: "AA==" }), await take(), await take()];
-    await first.answer(404, "not_found");
+    const [deleted, first, hedge] = [bucket.delete("k", { context: "AA==" }), await take(), await take()];
+    await (isRefused ? first.answer(404, "not_found") : first.answer(204));
     const again = await take();
-    assert.deepEqual([again.node, again.headers["x-starling-retry"]], [first.node, "true"]);
-    assert.equal(again.headers["idempotency-key"], first.headers["idempotency-key"]);
-    assert.equal(await Promise.race([deleted, "waiting"]), "waiting");
-    await again.answer(status);
+    assert.deepEqual([again.node, again.headers["idempotency-key"]], [first.node, first.headers["idempotency-key"]]);
+    assert.match(again.url, /&receipt_only=true/);
+    assert.match(again.headers["x-starling-check"], /\?receipt_only/);
+    if (isRefused) await again.answer(400, "invalid");
+    assert.equal(await Promise.race([deleted, sleep(TICK, "waiting")]), "waiting");
+    await (isRefused ? hedge : again).answer(204);
     assert.equal(await deleted, true);
   });
 }

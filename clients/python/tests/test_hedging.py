@@ -116,15 +116,19 @@ def test_the_failure_of_one_attempt_does_not_end_the_other(nodes, loser, failure
     put.result(WAIT_LIMIT)
 
 
-@pytest.mark.parametrize("status", [204, 503])
-def test_a_write_whose_hedge_stays_silent_is_repeated_for_a_receipt(nodes, status):
-    delete, (first, _) = nodes.call("delete", context="AA=="), nodes.attempts()
-    first.answer(404, "not_found")
+@pytest.mark.parametrize("is_refused", [False, True])
+def test_a_write_waits_for_its_silent_hedge_unless_it_gets_a_receipt(nodes, is_refused):
+    delete, (first, hedge) = nodes.call("delete", context="AA=="), nodes.attempts()
+    first.answer(*((404, "not_found") if is_refused else (204,)))
     again = nodes.take()
-    assert (again.node, again.headers["x-starling-retry"]) == (first.node, "true")
+    assert (again.node, again.path) == (first.node, f"{first.path}&receipt_only=true")
+    assert "?receipt_only" in again.headers["x-starling-check"]
     assert again.headers["idempotency-key"] == first.headers["idempotency-key"]
+    if is_refused:
+        again.answer(400, "invalid")
+        eventually("the client has read the refusal", lambda: again.rfile.closed)
     assert not delete.done()
-    again.answer(status)
+    (hedge if is_refused else again).answer(204)
     assert delete.result(WAIT_LIMIT) is True
 
 

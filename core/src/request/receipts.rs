@@ -7,8 +7,8 @@
 //! from then on counts like a trace.
 //!
 //! A retry that finds an earlier attempt adds a receipt for that attempt, because a hedge may wait in a frozen node too.
-//! A concurrent write can supersede the attempt without knowing of the receipt. So an unmarked receipt also counts once
-//! its sibling is gone.
+//! A concurrent write can supersede the attempt without knowing of the receipt. So an unmarked receipt also counts as the
+//! trace of a superseded write once its sibling is gone.
 //!
 //! Each change of the receipts takes a dot, and contexts carry the receipts, so equal clocks still mean equal objects.
 
@@ -54,8 +54,8 @@ impl Receipts {
         self.0.iter().map(|receipt| &receipt.trace)
     }
 
-    pub fn remove_unmarked(&mut self, trace: RequestTrace) {
-        self.0.retain(|receipt| receipt.is_superseded || receipt.trace != trace);
+    pub fn has_unmarked(&self, trace: RequestTrace) -> bool {
+        self.0.contains(&Receipt { trace, is_superseded: false })
     }
 
     pub fn add(&mut self, trace: RequestTrace) {

@@ -320,6 +320,7 @@ impl CausalityModel {
             typed: None,
             exceeds_limits: false,
             is_retry: wall % 3 == 1,
+            receipt_only: false,
             fresh_birth,
         };
         let (directory, counter_before) = (disk.run.directory, disk.record.own_counter);

@@ -346,6 +346,7 @@ impl Run {
             typed: None,
             exceeds_limits: false,
             is_retry: false,
+            receipt_only: false,
             fresh_birth: Birth(self.births),
         };
         let (expires, seen) = (write.value.bytes().map(|_| write.value.until()), write.seen.clock.clone());

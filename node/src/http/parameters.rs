@@ -12,7 +12,7 @@ use starling_proto::data::Ttl;
 use crate::http::error::HttpError;
 use crate::http::target::Query;
 
-const KNOWN: &str = "r, pr, w, pw, dw, rw, regions, node_confirms, notfound_ok, basic_quorum, timeout, vtag, returnbody, asis and ttl; an update of a counter, a set or a map also takes confirm and extend_ttl";
+const KNOWN: &str = "r, pr, w, pw, dw, rw, regions, node_confirms, notfound_ok, basic_quorum, timeout, vtag, returnbody, asis and ttl; a put or a delete also takes receipt_only; an update of a counter, a set or a map also takes confirm and extend_ttl";
 pub const TTL_SYNTAX: &str =
     "never, keep, default, a number of seconds, or a duration such as 30m, from 1ms to 100years";
 

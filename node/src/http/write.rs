@@ -58,6 +58,7 @@ struct HttpWrite<'a> {
     context: Option<Bytes>,
     /// The context is that of `X-Riak-If-Not-Modified`.
     is_if_not_modified: bool,
+    receipt_only: bool,
     preconditions: Preconditions,
     headers: &'a HeaderMap,
 }
@@ -125,9 +126,11 @@ impl<'a> HttpWrite<'a> {
     fn new(
         key: ObjectKey,
         attempt: Attempt,
-        query: Query<'_>,
+        mut query: Query<'_>,
         headers: &'a HeaderMap,
     ) -> Result<HttpWrite<'a>, HttpError> {
+        // This is a parameter, because older nodes refuse unknown parameters but ignore unknown headers.
+        let receipt_only = query.switch("receipt_only")? == Some(true);
         let (parameters, preconditions) = (Parameters::of(query)?, Preconditions::of(headers)?);
         if key.bucket().properties().has_entries() {
             check_unconditional(headers)?;
@@ -152,7 +155,7 @@ impl<'a> HttpWrite<'a> {
         {
             return Err(HttpError::empty_strict_context());
         }
-        Ok(HttpWrite { key, attempt, parameters, context, is_if_not_modified, preconditions, headers })
+        Ok(HttpWrite { key, attempt, parameters, context, is_if_not_modified, receipt_only, preconditions, headers })
     }
 
     async fn store(&self, api: &Api, who: &Authorized, body: Body) -> Answer {
@@ -300,6 +303,7 @@ impl<'a> HttpWrite<'a> {
         let (context, ttl) = (self.context.clone(), parameters.ttl);
         let mut put = self.attempt.put(self.key.clone(), value);
         put.options.regions = parameters.regions;
+        put.options.receipt_only = self.receipt_only;
         Ok(PutRequest { context, w, pw, r, ttl, condition, ..put })
     }
 
@@ -319,7 +323,7 @@ impl<'a> HttpWrite<'a> {
     ) -> Result<(), HttpError> {
         let is_delete = put.is_delete();
         // Skip the checks if an earlier attempt of this request has met the conditions and changed the key.
-        if snapshot.has_attempt_of(put) {
+        if self.receipt_only || snapshot.has_attempt_of(put) {
             return Ok(());
         }
         self.preconditions.check_write(snapshot.validators(&snapshot.values()).as_ref())?;

@@ -244,6 +244,7 @@ mod tests {
             typed: None,
             exceeds_limits: false,
             is_retry: false,
+            receipt_only: false,
             fresh_birth: Birth(number),
         }
     }

@@ -298,6 +298,7 @@ pub fn overwritten(before: &Object, value: Value) -> Object {
         typed: None,
         exceeds_limits: false,
         is_retry: false,
+        receipt_only: false,
         fresh_birth: Birth(rand::random()),
     };
     let minter = DotGenerator { directory: DirectoryId(102), run: 1, trusted: TrustedCounters::OfThisRun };

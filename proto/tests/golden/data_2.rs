@@ -103,6 +103,7 @@ fn add_responses(table: &mut Table) {
     table.row("Buckets, incomplete", &DataServiceResponse::Buckets(Ok(WithOptions { body: vec![bucket()], options })));
     table.heading("options for restores");
     table.row("is_retry", &PutOptions { is_retry: true, ..PutOptions::default() });
+    table.row("receipt_only", &PutOptions { receipt_only: true, ..PutOptions::default() });
     table.row("exceeds_limits", &PutOptions { exceeds_limits: true, ..PutOptions::default() });
     table.row("adds_up_puts", &GetReplyOptions { adds_up_puts: true });
     table.heading("options for TTLs");

@@ -95,6 +95,7 @@ pub fn object() -> Object {
             typed: None,
             exceeds_limits: false,
             is_retry: false,
+            receipt_only: false,
             fresh_birth: Birth(3),
         };
         coordinate(&mut object, &mut mark, write, &minter, &limits).unwrap();

@@ -1,6 +1,6 @@
 //! Limits: the store refuses new data and never drops what it has (R10, R13, R14).
 
-use starling_core::coordinate::{Coordinated, WriteRefused};
+use starling_core::coordinate::{Coordinated, Mutation, WriteRefused};
 use starling_core::name::ObjectKey;
 use starling_core::replica::Confirmed;
 use starling_core::report::{Refusal, Role};
@@ -144,6 +144,13 @@ fn on_a_full_disk_writes_are_refused_and_confirmations_accepted() {
     assert_eq!(block_on(store.merge(EPOCH, NONE_OVER, ours.clone(), peer.clone(), Role::Primary)), full);
     assert_eq!(block_on(store.merge(EPOCH, NONE_OVER, other.clone(), peer, stand_in_for_the_first(&other))), full);
     assert_eq!(stored(&store, &ours), Some(set(["b"])), "reads still work");
+    let retry = |receipt_only, write| {
+        block_on(store.coordinate(EPOCH, ours.clone(), Mutation { is_retry: true, receipt_only, ..write }, None))
+    };
+    assert!(!retry(false, put(2, "b")).unwrap().object.has_receipts(), "a receipt would rewrite the value");
+    for write in [put(2, "b"), put(3, "c")] {
+        assert_eq!(retry(true, write).map(drop), Err(StoreError::Write(WriteRefused::NoReceipt)));
+    }
 
     let last = primaries(&theirs)
         .into_iter()

@@ -7,6 +7,7 @@ mod draining;
 mod guards;
 mod limits;
 mod outages;
+mod receipts;
 mod replication;
 mod restores;
 mod rollbacks;

@@ -245,6 +245,7 @@ impl<I: Iterator<Item = u8>> Cluster<I> {
             typed: None,
             exceeds_limits: false,
             is_retry: false,
+            receipt_only: false,
             fresh_birth,
         };
         let minter = DotGenerator { directory: DirectoryId(at as u64), run: 1, trusted: TrustedCounters::OfThisRun };

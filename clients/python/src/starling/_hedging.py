@@ -28,6 +28,8 @@ class Hedge:
     failure_of: Callable[[Response | Failure], Failure | None]
     not_applied: Container[str]
     """The kinds of failures after which nothing was written."""
+    as_receipt_only: Callable[[Send], Send]
+    """Turns a write into the request for its receipt."""
     node: str | None = None
     """Where the hedge was sent, if it was."""
     failure: Failure | None = None
@@ -48,11 +50,11 @@ class Hedge:
                     yield from second.resume(None)
                     answer = yield from self._winner(first, second)
                     is_written = first.attempt.is_write and self.failure_of(answer) is None
-                    needs_receipt = is_written and (yield from self._stays_unknown(second))
-                if needs_receipt and pool.is_open:
-                    # The hedge may wake in a paused node. Only a retry leaves the receipt that makes it harmless.
-                    self.detector.charge(step.node)
-                    yield from pool.exchange(step)
+                    if is_written and (yield from self._stays_unknown(second)) and pool.is_open:
+                        # The hedge may wake in a paused node. Unless a receipt makes the hedge harmless, wait for it.
+                        self.detector.charge(step.node)
+                        if self.failure_of((yield from pool.exchange(self.as_receipt_only(step)))):
+                            self.failure = self.failure_of((yield from second.finish()))
                 return answer
             return (yield from first.finish())
 

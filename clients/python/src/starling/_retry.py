@@ -23,7 +23,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TypeVar
 from urllib.parse import quote_from_bytes, urlsplit
@@ -240,7 +240,7 @@ class Router:
             # outcome unknown.
             waits = (wait, held + answer_patience, left - deadline.patience)
             until = deadline.at + held
-            hedge = self._hedge_of(request, attempt_id, parse)
+            hedge = self._hedge_of(request, query, attempt_id, parse)
             answer = yield Send(node, request.method, target, checked, request.body, *waits, until, held > 0, hedge)
             if hedge and hedge.node and hedge.failure:
                 self._blame(hedge.node, hedge.failure)
@@ -298,9 +298,13 @@ class Router:
         if failure.kind in {"silent", "unreachable"} and len(self.nodes) > 1:
             self._detector.suspect(node)
 
-    def _hedge_of(self, request: Request, attempt_id: str, parse: Callable[[Response], object]) -> Hedge | None:
+    def _hedge_of(
+        self, request: Request, query: dict[str, bytes], attempt_id: str, parse: Callable[[Response], object]
+    ) -> Hedge | None:
         if self.pool and len(self.nodes) > 1 and request.may_hedge:
-            return Hedge(self._detector, self._ranked, partial(_failure_in, request, attempt_id, parse), NOT_APPLIED)
+            failure_of = partial(_failure_in, request, attempt_id, parse)
+            as_receipt_only = partial(_as_receipt_only, request, query, attempt_id)
+            return Hedge(self._detector, self._ranked, failure_of, NOT_APPLIED, as_receipt_only)
         return None
 
     def _probe(self, bucket: bytes | None, headers: list[tuple[bytes, bytes]]) -> None:
@@ -389,6 +393,13 @@ def may_be_applied(tried: list[tuple[str, Failure]]) -> bool:
 def as_deleted(parse: Callable[[Response], T]) -> Callable[[Response], T]:
     """Treats a delete that finds no value as a success, if an earlier attempt may have been applied."""
     return lambda response: parse(Response(204, {}, b"") if response.status == 404 else response)
+
+
+def _as_receipt_only(request: Request, query: dict[str, bytes], attempt_id: str, write: Send) -> Send:
+    # The check covers the new parameter. If a proxy dropped that parameter, the node could apply the write again.
+    check = check_of(attempt_id, {**query, "receipt_only": b"true"}, request.headers)
+    headers = [(name, check if name == CHECK.encode() else value) for name, value in write.headers]
+    return replace(write, target=f"{write.target}&receipt_only=true", headers=headers)
 
 
 def _failure_in(

@@ -101,7 +101,8 @@ impl Coordinator {
         let write = Mutation {
             typed: typed_write(&put, time)?,
             seen,
-            is_retry: put.options.is_retry && self.issues_receipts(&put.key),
+            is_retry: (put.options.is_retry || put.options.receipt_only) && self.issues_receipts(&put.key),
+            receipt_only: put.options.receipt_only,
             value: put.value,
             request: put.request_id,
             condition: put.condition,
@@ -161,7 +162,7 @@ impl Coordinator {
     }
 
     /// Whether the nodes that get this key and its contexts can decode a receipt.
-    fn issues_receipts(&self, key: &ObjectKey) -> bool {
+    pub(super) fn issues_receipts(&self, key: &ObjectKey) -> bool {
         self.cluster.config.retry_receipts
             && self.cluster.all_members_have(Features::RETRY_RECEIPTS)
             && self.region_lacking_feature(key.bucket(), Features::RETRY_RECEIPTS).is_none()

@@ -455,6 +455,7 @@ mod tests {
                 typed: None,
                 exceeds_limits: false,
                 is_retry: false,
+                receipt_only: false,
                 fresh_birth: Birth(1),
             };
             let limits = ObjectLimits { siblings: 9, bytes: 99 };

@@ -20,6 +20,7 @@ impl Coordinator {
         self.check_regions(&put)?;
         check_ttl(&put)?;
         check_strict_options(&put)?;
+        self.check_receipt_only(&put)?;
         let mut put = match put.ttl {
             Ttl::BucketDefault => self.expire_by_default(put)?,
             Ttl::For(ttl) => self.expire_after(put, ttl.try_into().map_err(invalid)?)?,
@@ -60,6 +61,16 @@ impl Coordinator {
             return Err(RequestError::Refused(Refusal::ClockDrift));
         }
         Ok(PutRequest { value: put.value.expiring_at(time.now.after(ttl.get())), ..put })
+    }
+
+    fn check_receipt_only(&self, put: &PutRequest) -> Result<(), RequestError> {
+        if put.options.receipt_only && !(put.key.bucket().properties().has_siblings() && self.issues_receipts(&put.key))
+        {
+            return Err(invalid(
+                "receipt_only needs a plain key, retry_receipts = on, and no node of an older release",
+            ));
+        }
+        Ok(())
     }
 
     /// The expiry time that the writer has read must not lie further ahead than the longest TTL.

@@ -101,7 +101,7 @@ impl Witness {
     /// Whether the sibling is an unexpired value, and not a hidden duplicate of a repeated write.
     fn is_live(&self, key: &ObjectKey, object: &Object, sibling: &Sibling) -> bool {
         let is_duplicate = object.is_hidden_retry(sibling)
-            && self.ledger().was_repeated(sibling.request)
+            && self.ledger().times_applied(key, sibling.request) > 1
             && !object.present(self.kind(key), time::wall()).contains(&sibling);
         sibling.is_live(time::wall()) && !is_duplicate
     }

@@ -142,6 +142,7 @@ pub(super) mod tests {
             typed: None,
             exceeds_limits: false,
             is_retry: false,
+            receipt_only: false,
             fresh_birth: Birth(number),
         };
         let mut object = before.clone();
