@@ -42,6 +42,8 @@ BEYOND_SCHEMAS = [
     r"over the limit of 128",
     # These depend on earlier writes.
     r"was used before|siblings",
+    # Only a plain key that remembers the write can store its receipt.
+    r"no receipt was stored|receipt_only needs",
     # What a write may contain depends on the type of its bucket, and a confirmation needs a header.
     r"the update is (wrong|empty)|counters, sets and maps (are changed|have no)|64 bits|confirm=true needs",
     # Strict keys and locks refuse some writes.
