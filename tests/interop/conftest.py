@@ -1,4 +1,4 @@
-"""The browser for the tests of the dashboard."""
+"""The browser for the tests of the dashboard, and a check that every test runs."""
 
 import shutil
 from collections.abc import Iterator
@@ -17,3 +17,8 @@ def browser() -> Iterator[Browser]:
     assert program, "these tests need Chromium: `apt-get install chromium`"
     with sync_playwright() as playwright:
         yield playwright.chromium.launch(executable_path=program)
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """xdist silently runs only one of several tests with the same id."""
+    assert len({item.nodeid for item in items}) == len(items), "several tests have the same id"

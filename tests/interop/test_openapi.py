@@ -36,6 +36,8 @@ BEYOND_SCHEMAS = [
     # Headers with a grammar of their own, or that exclude each other.
     r"If-Unmodified-Since is a date|cannot be combined|is not UTF-8|Content-Type is one media type",
     r"the parameter ttl is",
+    # Only some buckets have a default TTL.
+    r"there is no TTL to extend by",
     # A schema counts characters, and these limits are in bytes.
     r"has 1 to \d+ bytes|is longer than a key",
     # The stricter limit on bucket names applies only to writes.
@@ -103,12 +105,14 @@ def test_a_node_serves_the_document(cluster: Cluster) -> None:
     assert httpx.get(f"{cluster.urls[0]}/v1/openapi.json").json() == DOCUMENT
 
 
+# Without a parameter of pytest's own, the tests of all operations would have the same id.
+@pytest.mark.parametrize("node", [0])
 @GENERATED.parametrize()
-def test_generated_requests_get_documented_answers(case: schemathesis.Case, cluster: Cluster) -> None:
+def test_generated_requests_get_documented_answers(case: schemathesis.Case, cluster: Cluster, node: int) -> None:
     for name, _ in FILLERS.intersection((name, str(value)) for name, value in case.headers.items()):
         del case.headers[name]
     # A request for the feed waits only after a valid cursor, and no generated cursor has the right checksum.
-    check(case, case.call(base_url=cluster.urls[0], timeout=60))
+    check(case, case.call(base_url=cluster.urls[node], timeout=60))
 
 
 def test_answers_about_stored_data_fit_the_document(cluster: Cluster) -> None:
