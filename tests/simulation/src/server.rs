@@ -241,6 +241,11 @@ impl Server {
         self.running.is_some()
     }
 
+    /// Whether the process still runs after [`Server::terminate`].
+    pub fn is_stopping(&self) -> bool {
+        self.running.as_ref().is_some_and(|running| running.stop.is_cancelled())
+    }
+
     /// None until the node has started.
     pub fn node(&self) -> Option<Arc<Node>> {
         self.running.as_ref()?.status.lock().node.clone()

@@ -39,6 +39,7 @@ impl Faults {
     pub fn during(scenario: &Scenario, timeline: &Timeline, request: &Request) -> Faults {
         let mut faults = Faults::planned(scenario, request.session, &request.during);
         faults.hosts.extend(timeline.incomplete_nodes(&request.during));
+        faults.hosts.extend(timeline.stopping_nodes(&request.during));
         faults
     }
 

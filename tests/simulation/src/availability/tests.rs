@@ -80,6 +80,15 @@ fn a_fault_excuses_nothing_before_it_begins_or_after_the_recovery() {
 }
 
 #[test]
+fn a_node_whose_stop_outlasts_its_fault_is_faulty_until_it_has_recovered() {
+    let (scenario, mut timeline) =
+        (scenario([(10, 11, InjectedFault::Restart { node: node(2) })]), Timeline::default());
+    (10..=20).for_each(|at| timeline.node_stopping(node(2), SimTime(at * SECOND)));
+    let excuses = [5, 22, 26].map(|at| excuse_in(&scenario, &timeline, &[&[1, 2]], &read(at)));
+    assert_eq!(excuses, [None, Some(NO_QUORUM), None]);
+}
+
+#[test]
 fn a_healthy_majority_of_the_primaries_must_answer_if_it_has_time() {
     let scenario = scenario([pause(10, 12, 3), pause(10, 12, 4)]);
     assert_eq!([read(11), write(11)].map(|request| excuse(&scenario, &request)), [None, None]);

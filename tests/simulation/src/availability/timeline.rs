@@ -28,6 +28,8 @@ pub struct Timeline {
     unlinked_until: Option<SimTime>,
     /// The first and the last time at which each node held hints.
     hints: BTreeMap<HostId, (SimTime, SimTime)>,
+    /// Each time at which a node was still stopping. A stop waits for running calls, and so can outlast its fault.
+    stopping: Vec<(SimTime, HostId)>,
     closed: BTreeMap<Partition, SimTime>,
     /// When tombstone GC or a lost disk first took a copy of each key.
     dropped: BTreeMap<ObjectKey, SimTime>,
@@ -71,6 +73,10 @@ impl Timeline {
         self.incomplete.entry(node).or_insert((now, now)).1 = now;
     }
 
+    pub fn node_stopping(&mut self, node: HostId, now: SimTime) {
+        self.stopping.push((now, node));
+    }
+
     pub fn hints_held(&mut self, node: HostId, now: SimTime) {
         self.hints.entry(node).or_insert((now, now)).1 = now;
     }
@@ -93,6 +99,11 @@ impl Timeline {
 
     pub(super) fn incomplete_nodes(&self, during: &RangeInclusive<u64>) -> Vec<HostId> {
         nodes_during(&self.incomplete, during)
+    }
+
+    pub(super) fn stopping_nodes(&self, during: &RangeInclusive<u64>) -> impl Iterator<Item = HostId> {
+        let first = self.stopping.partition_point(|(at, _)| (*at + RECOVERY).0 < *during.start());
+        self.stopping[first..].iter().take_while(|(at, _)| at.0 <= *during.end()).map(|(_, node)| *node)
     }
 
     pub(super) fn hint_holders(&self, during: &RangeInclusive<u64>) -> Vec<HostId> {

@@ -1,4 +1,5 @@
-//! Watches the nodes that have lost data or wait for a fill, because only the run can tell how long they stay faulty.
+//! Watches the nodes that stop, have lost data or wait for a fill, because only the run can tell how long they stay
+//! faulty.
 
 use super::{Simulation, lock};
 use crate::kernel::network::HostId;
@@ -10,6 +11,9 @@ impl Simulation {
             let is_rebuilding = || server.store().is_some_and(|store| store.rebuilding_count() > 0);
             if is_damaged || (has_lost_disk && (!self.serves(index) || is_rebuilding())) {
                 lock(&self.witness).timeline.node_incomplete(server.host, self.now);
+            }
+            if server.is_stopping() {
+                lock(&self.witness).timeline.node_stopping(server.host, self.now);
             }
             if lock(&self.witness).disk(server.host).hints().next().is_some() {
                 lock(&self.witness).timeline.hints_held(server.host, self.now);

@@ -33,9 +33,6 @@ impl Witness {
                 self.report_violation(Invariant::ClocksWithinHistory, what);
             }
         }
-        if let Some((_, ttl)) = self.typed_ttl.as_ref().filter(|(expiring, _)| expiring == key) {
-            self.check_typed_expiry(key, &after.object, *ttl);
-        }
         self.record_syncs.push((host, time::now()));
         self.ledger().stored(key, after.object.clock());
         if self.names.region().is_some() {
@@ -116,6 +113,9 @@ impl Witness {
     pub(super) fn check_object(&mut self, key: &ObjectKey, object: &Object, at: &str) {
         if key.bucket().properties().uses_paxos() {
             return self.check_strict_object(key, object);
+        }
+        if let Some((_, ttl)) = self.typed_ttl.as_ref().filter(|(expiring, _)| expiring == key) {
+            self.check_typed_expiry(key, object, *ttl);
         }
         self.count_check(Invariant::OneValuePerDot);
         self.count_check(Invariant::NoSiblingLost);

@@ -14,7 +14,8 @@ use crate::kernel::time::{self, TICK};
 use crate::names;
 
 impl Witness {
-    /// Checks a synced copy of a key whose updates all have this TTL.
+    /// Checks a copy of a key whose updates all have this TTL. Copies in messages count too, because an item can expire
+    /// and be replaced before its first sync.
     pub(super) fn check_typed_expiry(&mut self, key: &ObjectKey, object: &Object, ttl: Duration) {
         let latest = time::wall().after(ttl + self.clock_errors.max_skew + TICK * 2);
         let extensions = object.siblings().iter().filter_map(TtlExtension::of);
