@@ -242,6 +242,11 @@ impl Retry {
         self.round.waiting.pop_front().filter(|_| !fault::is_on(Fault::NeverRetry))
     }
 
+    /// Moves a node to the end of this round, because it has already got a hedge.
+    pub fn try_last(&mut self, address: &str) {
+        self.round.waiting.make_contiguous().sort_by_key(|waiting| waiting == address);
+    }
+
     /// Sends the next attempt to this node, although the round has tried it already.
     pub fn ask_again(&mut self, address: String) {
         self.round.waiting.push_front(address);

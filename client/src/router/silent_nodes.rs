@@ -96,6 +96,7 @@ impl Router {
             other = confirmed(limit, |now| self.substitute_for(&address, request.access, limit, retry, now)) => other,
         };
         lock(&self.silent).debt.note_hedge();
+        retry.try_last(&other);
         let end_of_patience = || request.deadline.min(Instant::now() + request.patience);
         let hedge = Box::pin(attempt(other, end_of_patience(), AttemptKind::Retry));
         let receipt = async {

@@ -1,5 +1,6 @@
 //! How the client hedges plain writes.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
@@ -60,4 +61,24 @@ async fn a_write_waits_for_its_hedge_if_the_receipt_is_refused() {
     assert!(!hedged.is_finished());
     let calls = cluster.calls.lock().unwrap();
     assert_eq!(calls.last().unwrap().0, calls[WARM_UP].0, "the node that refused is not avoided");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_failed_hedge_the_retry_goes_to_a_third_node() {
+    let both_arrived = Barrier::new(2);
+    let script = move |number, _: &Call| {
+        if [WARM_UP, WARM_UP + 1].contains(&number) {
+            tokio::task::block_in_place(|| both_arrived.wait());
+            return Some(Err(RequestError::Overloaded { retry_after: Duration::ZERO }));
+        }
+        Some(Ok(vec![Ok(())]))
+    };
+    let cluster = cluster(3, Duration::from_secs(40), script).await;
+    let bucket = cluster.client.bucket("b").unwrap();
+    for _ in 0..=WARM_UP {
+        bucket.put("k", "v").await.unwrap();
+    }
+    let calls = cluster.calls.lock().unwrap().split_off(WARM_UP);
+    let nodes: BTreeSet<_> = calls.iter().map(|(node, _)| node).collect();
+    assert_eq!((calls.len(), nodes.len()), (3, 3));
 }
