@@ -385,11 +385,23 @@ impl Object {
         &self.0.requests
     }
 
-    /// Among the siblings that are attempts of the same write as `of`, returns the one that expires last.
+    /// Among the siblings that are attempts of the same write as `of`, returns the one that expires last. Leaves out
+    /// [late attempts](Object::restarts_ttl).
     pub(crate) fn longest_lived_attempt<'a>(&'a self, of: &'a Sibling) -> &'a Sibling {
         let is_attempt = |s: &&Sibling| (s.request, s.value_hash) == (of.request, of.value_hash);
         let lifetime = |s: &Sibling| (s.value.until().is_none(), s.value.until());
-        self.siblings().iter().filter(is_attempt).max_by_key(|s| (lifetime(s), s.dot)).unwrap_or(of)
+        let attempts = self.siblings().iter().filter(is_attempt).filter(|s| !self.restarts_ttl(s));
+        attempts.max_by_key(|s| (lifetime(s), s.dot)).unwrap_or(of)
+    }
+
+    /// Whether another attempt of the sibling's write has a receipt, and expires earlier. The sibling may then have
+    /// waited in a frozen node, and must not bring the expired value back (R38).
+    pub(crate) fn restarts_ttl(&self, sibling: &Sibling) -> bool {
+        let Some(until) = sibling.value.until() else { return false };
+        self.receipts()
+            .filter(|receipt| (receipt.request, receipt.value_hash) == (sibling.request, sibling.value_hash))
+            .filter_map(|receipt| self.siblings().iter().find(|attempt| attempt.trace() == receipt)?.value.until())
+            .any(|other| other < until)
     }
 
     /// The object to send to another replica. It is an exact copy, unless a deliberate fault is on.

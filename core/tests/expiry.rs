@@ -57,7 +57,12 @@ fn alone(own: WallTime, uptime: Duration) -> ExpiryTime {
 /// A write by the node that holds this object. `own` is the node's own counter, which is none after a restart without
 /// peers (R3).
 fn put(object: &mut Object, own: &mut Option<OwnCounter>, number: u64, now: WallTime, seen: CausalContext) {
-    let write = Mutation {
+    let write = write(number, now, seen);
+    coordinate(object, own, write, &minter(1), &UNLIMITED).expect("without limits no write is refused");
+}
+
+fn write(number: u64, now: WallTime, seen: CausalContext) -> Mutation {
+    Mutation {
         value: Value::live(format!("v{number}").into()).expiring_at(now.after(DAY)),
         seen,
         request: RequestId(number.into()),
@@ -69,8 +74,7 @@ fn put(object: &mut Object, own: &mut Option<OwnCounter>, number: u64, now: Wall
         is_retry: false,
         receipt_only: false,
         fresh_birth: Birth(number),
-    };
-    coordinate(object, own, write, &minter(1), &UNLIMITED).expect("without limits no write is refused");
+    }
 }
 
 fn values(object: &Object, now: WallTime) -> Vec<&[u8]> {
@@ -116,5 +120,26 @@ fn a_key_that_is_written_after_each_expiry_collects_no_siblings_even_on_an_isola
         put(&mut object, &mut own, number, time.now, seen);
         assert!(object.siblings().len() <= 2, "{} siblings", object.siblings().len());
         uptime += 2 * DAY;
+    }
+}
+
+#[test]
+fn a_late_attempt_does_not_bring_back_an_expired_write_that_has_a_receipt() {
+    let attempt = |node, now: WallTime, is_retry| {
+        let (mut object, write) = (Object::default(), write(1, now, CausalContext::default()));
+        coordinate(&mut object, &mut None, Mutation { is_retry, ..write }, &minter(node), &UNLIMITED).unwrap();
+        object
+    };
+    for kind in [ValueKind::Siblings, ValueKind::LastWriteWins] {
+        let expiry = |is_retry: [bool; 2], now| {
+            let mut object = attempt(1, NOON, is_retry[0]);
+            object.merge(&attempt(2, NOON.after(HOUR), is_retry[1]));
+            object.present(kind, now).iter().flat_map(|sibling| sibling.value.until()).collect::<Vec<_>>()
+        };
+        for late_is_retry in [false, true] {
+            assert_eq!(expiry([true, late_is_retry], NOON.after(HOUR)), [NOON.after(DAY)]);
+            assert_eq!(expiry([true, late_is_retry], NOON.after(DAY)), []);
+        }
+        assert_eq!(expiry([false, true], NOON.after(DAY)), [NOON.after(DAY + HOUR)], "the retry was acknowledged");
     }
 }

@@ -29,7 +29,8 @@ impl Behaviour for Siblings {
         if fault::is_on(Fault::ForgetRequests) {
             return live.collect();
         }
-        let mut visible: Vec<&Sibling> = live.filter(|sibling| !object.has_replaced(sibling)).collect();
+        let mut visible: Vec<&Sibling> =
+            live.filter(|sibling| !object.has_replaced(sibling) && !object.restarts_ttl(sibling)).collect();
         // Of several attempts of one write, readers see the one that expires last (R7).
         let lifetime = |sibling: &Sibling| (sibling.value.until().is_none(), sibling.value.until(), sibling.dot);
         visible.sort_unstable_by_key(|sibling| (write_of(sibling), Reverse(lifetime(sibling))));

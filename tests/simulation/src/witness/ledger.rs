@@ -359,10 +359,16 @@ impl Ledger {
         seen: &Clock,
         now: WallTime,
     ) -> Option<String> {
-        let key = self.keys.get(key)?;
+        let (name, key) = (key, self.keys.get(key)?);
+        // A write with a receipt can expire with an earlier attempt (R38).
+        let has_expired_receipt = |request| {
+            self.retries.contains(name, request)
+                && key.dots.values().any(|attempt| attempt.request == request && !attempt.content.is_live(now))
+        };
         let shown: BTreeSet<Dot> = shown.iter().map(|sibling| sibling.dot).collect();
         let is_hidden = |dot: &&Dot| seen.covers(dot) && !shown.contains(dot) && key.dots[dot].content.is_live(now);
-        let hidden = key.current.iter().filter(is_hidden).find(|dot| !key.has_other_dot(dot, &shown))?;
+        let is_excused = |dot: &Dot| key.has_other_dot(dot, &shown) || has_expired_receipt(key.dots[dot].request);
+        let hidden = key.current.iter().filter(is_hidden).find(|dot| !is_excused(dot))?;
         Some(format!("its context covers {}, which it does not show", self.names.dot(hidden)))
     }
 

@@ -13,6 +13,10 @@ use starling_core::request::{MAX_RECEIPTS, RECEIPT_AGE, RequestTrace};
 pub struct Retries(BTreeMap<ObjectKey, BTreeMap<RequestTrace, Clock>>);
 
 impl Retries {
+    pub fn contains(&self, key: &ObjectKey, request: RequestId) -> bool {
+        self.0.get(key).is_some_and(|receipts| receipts.keys().any(|receipt| receipt.request == request))
+    }
+
     /// Returns a retry that the object has forgotten.
     pub fn forgotten_by(&mut self, key: &ObjectKey, object: &Object) -> Option<RequestId> {
         let receipts = self.0.entry(key.clone()).or_default();
