@@ -236,7 +236,9 @@ mod tests {
         let (started, running) = (Instant::now(), load.start(stores));
         sleep(Duration::from_millis(1_500)).await;
         running.cancel();
-        assert_eq!(running.finish().await.unwrap().unstarted, 500_000_000);
+        let measured = running.finish().await.unwrap();
+        assert_eq!(measured.operations[&Operation::Get].micros.len(), 3, "the queue of the warm-up is dropped");
+        assert_eq!(measured.unstarted, 500_000_000 - 3);
         assert_eq!(started.elapsed(), Duration::from_millis(1_600));
     }
 

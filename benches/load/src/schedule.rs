@@ -104,13 +104,20 @@ impl Schedule {
 
     /// Takes all queued operations in one step, because there may be billions. Returns how many follow the warm-up.
     fn empty_queue(&self, per_second: f64) -> u64 {
-        let due_before = |time: Instant| ((time - self.start).as_secs_f64() * per_second).ceil() as u64;
-        let all = due_before(self.end());
-        all.saturating_sub(self.taken.fetch_max(all, Ordering::Relaxed).max(due_before(self.warmed_up)))
+        let [of_warm_up, all] = [self.warmed_up, self.end()].map(|time| self.due_before(time, per_second));
+        all.saturating_sub(self.taken.fetch_max(all, Ordering::Relaxed).max(of_warm_up))
+    }
+
+    fn due_before(&self, time: Instant, per_second: f64) -> u64 {
+        ((time - self.start).as_secs_f64() * per_second).ceil() as u64
     }
 
     /// Returns the end of the run if no operation is due before it.
     async fn wait_for_next_due(&self, per_second: f64) -> Instant {
+        // Drop the queue of the warm-up, which could otherwise take up the whole measurement.
+        if Instant::now() >= self.warmed_up {
+            self.taken.fetch_max(self.due_before(self.warmed_up, per_second), Ordering::Relaxed);
+        }
         let number = self.taken.fetch_add(1, Ordering::Relaxed);
         let run = self.end() - self.start;
         let after = Duration::try_from_secs_f64(number as f64 / per_second).map_or(run, |after| after.min(run));

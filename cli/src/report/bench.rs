@@ -39,11 +39,11 @@ pub struct BenchReport {
     pub pw: String,
     /// The ops/s that were asked for; `null` if each client started an operation as soon as its last one had ended.
     pub rate: Option<u32>,
-    /// With a `rate`, the operations that were still queued at an interruption, or 10 s after the end. They have no latency.
+    /// With a `rate`, the operations that had not started at an interruption, or 10 s after `--duration`. They have no latency.
     pub unstarted: u64,
     /// The duration of the warm-up.
     pub warm_up_ms: u64,
-    /// The duration of the measurement. With a `rate`, it lasts until the last queued operation has started.
+    /// The duration of the measurement. With a `rate`, it includes up to 10 s in which queued operations can still start.
     pub elapsed_ms: u64,
     /// The measurement was interrupted.
     pub interrupted: bool,
