@@ -18,10 +18,13 @@ use starling_proto::data::SiblingView;
 
 use super::Invariant;
 use super::receipts::Retries;
+use crate::excuse::Excuse;
 use crate::kernel::network::HostId;
 use crate::kernel::time::{self, SimTime};
 use crate::names::{self, Names};
 use crate::{run, workload};
+
+const EXPIRED_ATTEMPT: Excuse = Excuse("hidden value: its write has a receipt, and another attempt has expired");
 
 /// Which siblings a write may supersede.
 #[derive(Debug, Clone)]
@@ -367,7 +370,9 @@ impl Ledger {
         };
         let shown: BTreeSet<Dot> = shown.iter().map(|sibling| sibling.dot).collect();
         let is_hidden = |dot: &&Dot| seen.covers(dot) && !shown.contains(dot) && key.dots[dot].content.is_live(now);
-        let is_excused = |dot: &Dot| key.has_other_dot(dot, &shown) || has_expired_receipt(key.dots[dot].request);
+        let is_excused = |dot: &Dot| {
+            key.has_other_dot(dot, &shown) || EXPIRED_ATTEMPT.count_if(has_expired_receipt(key.dots[dot].request))
+        };
         let hidden = key.current.iter().filter(is_hidden).find(|dot| !is_excused(dot))?;
         Some(format!("its context covers {}, which it does not show", self.names.dot(hidden)))
     }

@@ -14,6 +14,7 @@ use crate::kernel::time;
 use crate::names;
 
 const CLOCKS_AHEAD: Excuse = Excuse("value removed before its expiry: the clocks of all primaries are ahead");
+const HIDDEN_RETRY: Excuse = Excuse("unexpired value left to GC: it is a hidden duplicate of a retried write");
 const IN_TAIL: Excuse = Excuse("deleted value: the operator has sent it with a tail");
 const ON_OLD_COPY: Excuse = Excuse("deleted value has returned: an old copy that peers may have missed held it");
 
@@ -103,7 +104,7 @@ impl Witness {
         let is_duplicate = object.is_hidden_retry(sibling)
             && self.ledger().times_applied(key, sibling.request) > 1
             && !object.present(self.kind(key), time::wall()).contains(&sibling);
-        sibling.is_live(time::wall()) && !is_duplicate
+        sibling.is_live(time::wall()) && !HIDDEN_RETRY.count_if(is_duplicate)
     }
 
     pub(super) fn has_removed_tombstone(&self, index: usize, key: &ObjectKey) -> bool {
