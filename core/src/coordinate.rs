@@ -43,7 +43,7 @@ pub struct Mutation {
     pub exceeds_limits: bool,
     /// Another attempt of the write may still be under way, so a plain key keeps a receipt (R38).
     pub is_retry: bool,
-    /// The write of a plain key adds no sibling, and succeeds only if the key then has its receipt.
+    /// Adds no sibling. Succeeds only if the plain key has or gets a receipt of an earlier attempt.
     pub receipt_only: bool,
     /// The time of the write, according to [`crate::expiry::ExpiryTime`].
     pub wall: Hlc,

@@ -322,7 +322,7 @@ impl Replica {
         }
         let is_repeated = self.record.object.traces_of(write.request).next().is_some();
         if is_repeated || write.receipt_only {
-            // A receipt rewrites the record's values. Without room for them, the write only goes without its receipt.
+            // Storing a receipt rewrites the record's values. If the values do not fit, no receipt is stored.
             let adds_values = || self.record.object.value_bytes() > 0;
             write.is_retry &= self.check_intake(batch, &self.owners.confirmers, adds_values).is_ok();
         } else {

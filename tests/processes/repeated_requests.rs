@@ -18,7 +18,7 @@ async fn a_request_repeated_at_any_node_adds_no_sibling() {
     bucket.put("alice", "apples").request(request).pw(level("all")).await.unwrap();
     for index in 1..=5 {
         let forwarded = forwarded_by(&cluster, index).await;
-        // A node that forwards the write to a second primary assumes that it caused the repetition, and does not set
+        // A node that forwards the write to a second primary takes the duplicate for its own, and does not set
         // `repeated`.
         let again = eventually("the write is forwarded at most once", || async {
             let before = forwarded_by(&cluster, index).await;

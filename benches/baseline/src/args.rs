@@ -46,7 +46,7 @@ pub struct RunArgs {
     /// The length of the scenario steady for each peer, but no more than --steady
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = long_time)]
     pub steady_peers: Duration,
-    /// A scenario fails after this time. The scenario steady also gets the length of its loads
+    /// A scenario fails if it runs longer than this. For steady, the duration of its runs is added to the limit
     #[arg(long, value_name = "DURATION", default_value = "20m", value_parser = long_time)]
     pub time_limit: Duration,
     /// The cluster sizes of the scenarios faults and clients

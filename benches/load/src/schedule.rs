@@ -102,7 +102,8 @@ impl Schedule {
         Some(Start { latency_from: due.min(now), is_measured })
     }
 
-    /// Takes all queued operations in one step, because there may be billions. Returns how many follow the warm-up.
+    /// Takes all queued operations in one step, because there may be billions. Returns how many of these
+    /// operations were due after the warm-up.
     fn empty_queue(&self, per_second: f64) -> u64 {
         let [of_warm_up, all] = [self.warmed_up, self.end()].map(|time| self.due_before(time, per_second));
         all.saturating_sub(self.taken.fetch_max(all, Ordering::Relaxed).max(of_warm_up))

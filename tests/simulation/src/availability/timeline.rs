@@ -28,7 +28,8 @@ pub struct Timeline {
     unlinked_until: Option<SimTime>,
     /// The first and the last time at which each node held hints.
     hints: BTreeMap<HostId, (SimTime, SimTime)>,
-    /// Each time at which a node was still stopping. A stop waits for running calls, and so can outlast its fault.
+    /// The times at which a node was still stopping. A node waits for its running calls, so it can stop after the
+    /// injected fault has ended.
     stopping: Vec<(SimTime, HostId)>,
     closed: BTreeMap<Partition, SimTime>,
     /// When tombstone GC or a lost disk first took a copy of each key.
