@@ -23,6 +23,14 @@ use crate::{codec, placement};
 pub const MAX_LAYOUT_BYTES: usize = 4 * 1024 * 1024;
 /// Maximum number of members.
 pub const MAX_MEMBERS: usize = 1024;
+/// Up to this number of members, a call to each member costs little.
+const SMALL_CLUSTER: usize = 8;
+
+/// The size of a cluster in multiples of a small cluster, rounded up. Work that grows with the members is done less often
+/// by this factor.
+pub fn size_factor(members: usize) -> u32 {
+    members.div_ceil(SMALL_CLUSTER) as u32
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LayoutVersion(pub u64);

@@ -3,11 +3,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use starling_core::layout::size_factor;
+
 use super::{Router, fetch_layout};
 use crate::connection::{DIAL_TIMEOUT, lock};
 
-/// While nodes do not answer, their addresses are looked up this often.
+/// While nodes of a small cluster do not answer, their addresses are looked up this often.
 const ADDRESS_CHECK: Duration = Duration::from_secs(5);
+const MAX_ADDRESS_CHECK: Duration = Duration::from_secs(60);
 
 impl Router {
     /// Probes the nodes in the list that have not answered for some time.
@@ -32,14 +35,30 @@ impl Router {
 
     /// Looks up the current addresses, because a node that does not answer may have moved.
     async fn look_up_addresses(&self) {
-        let now = Instant::now();
+        let (now, interval) = (Instant::now(), address_check_interval(self.layout().members().len()));
         {
             let mut checked = lock(&self.addresses_checked);
-            if checked.is_some_and(|checked| now.saturating_duration_since(checked) < ADDRESS_CHECK) {
+            if checked.is_some_and(|checked| now.saturating_duration_since(checked) < interval) {
                 return;
             }
             *checked = Some(now);
         }
         self.refresh_map(now + DIAL_TIMEOUT).await;
+    }
+}
+
+/// In a larger cluster, a lookup returns more bytes, and a stale address affects a smaller share of the requests.
+fn address_check_interval(members: usize) -> Duration {
+    (ADDRESS_CHECK * size_factor(members)).min(MAX_ADDRESS_CHECK)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_are_looked_up_less_often_in_a_larger_cluster() {
+        let seconds = [1, 8, 9, 30, 100, 1024].map(|members| address_check_interval(members).as_secs());
+        assert_eq!(seconds, [5, 5, 10, 20, 60, 60]);
     }
 }

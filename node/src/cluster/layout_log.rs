@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use starling_core::ids::{DirectoryId, NodeId};
-use starling_core::layout::Layout;
+use starling_core::layout::{Layout, size_factor};
 use starling_core::paxos::Exclusion;
 use starling_core::report::{Failure, Refusal};
 use starling_core::ring::{Epoch, LogEntry, Ring};
@@ -30,8 +30,6 @@ const GC_CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Entries in one message. Even the largest layouts fit.
 const LOG_PAGE: usize = 6;
-/// Up to this number of members, a call to each member costs little.
-const SMALL_CLUSTER: usize = 8;
 
 impl Cluster {
     /// Adopts the entries of the layout log that other members have and this node lacks.
@@ -64,11 +62,9 @@ impl Cluster {
         }
     }
 
-    /// The size of the cluster in multiples of a small cluster, rounded up. Work that involves all members is batched by
-    /// this factor.
+    /// The [`size_factor`] of the newest layout.
     pub fn size_factor(&self) -> u32 {
-        let members = self.store.ring().map_or(1, |ring| ring.newest().members().len());
-        members.div_ceil(SMALL_CLUSTER) as u32
+        size_factor(self.store.ring().map_or(1, |ring| ring.newest().members().len()))
     }
 
     pub fn is_large(&self) -> bool {
