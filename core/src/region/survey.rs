@@ -21,6 +21,7 @@ use crate::clock::Clock;
 use crate::fault::{self, Fault};
 use crate::ids::ClusterId;
 use crate::name::ObjectKey;
+use crate::object::Object;
 use crate::ring::Epoch;
 use crate::token::Partition;
 use crate::tombstone_gc::GcRole;
@@ -100,6 +101,14 @@ impl Holding {
 }
 
 impl Survey {
+    /// Whether a survey can show that a deleted or expired object is safe to remove.
+    ///
+    /// A [hidden retry](Object::is_hidden_retry) without a TTL is a live value in any region that drops its receipt (R38),
+    /// and that region would ship the value back. A survey compares only clocks, so it cannot rule that out.
+    pub fn can_clear(object: &Object) -> bool {
+        !object.siblings().iter().any(|sibling| sibling.value.is_permanent())
+    }
+
     /// `regions` includes the leader's own region.
     pub fn new(partition: Partition, regions: BTreeSet<ClusterId>, tombstones: Vec<(ObjectKey, Clock)>) -> Survey {
         let passes = if fault::is_on(Fault::SurveyOnce) { 1 } else { 2 };
@@ -141,5 +150,40 @@ impl Survey {
 impl Findings {
     fn holding(&self, at: usize) -> Holding {
         self.holdings.get(at).copied().unwrap_or(Holding::Other)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clock::{Dot, History};
+    use crate::hlc::Hlc;
+    use crate::ids::{Birth, DirectoryId, RequestId};
+    use crate::object::{CausalContext, Sibling, Value};
+    use crate::wall::WallTime;
+
+    fn sibling(counter: u64, request: u128, value: Value) -> Sibling {
+        let dot = Dot { history: History { directory: DirectoryId(1), birth: Birth(1) }, counter };
+        Sibling { dot, stamp: Hlc(counter), request: RequestId(request), value_hash: value.hash(), value }
+    }
+
+    #[test]
+    fn a_survey_cannot_clear_a_key_that_only_a_receipt_keeps_deleted() {
+        let figs = Value::live("figs".into());
+        for (value, expires) in [(figs.clone(), false), (figs.expiring_at(WallTime(50)), true)] {
+            let mut object = Object::default();
+            object.add_receipt(sibling(1, 17, value.clone()).trace());
+            object.supersede(&CausalContext::default(), sibling(2, 17, value));
+            object.supersede(&CausalContext::default(), sibling(3, 18, Value::Tombstone));
+            assert!(object.gc_reason().is_some());
+            assert_eq!(Survey::can_clear(&object.outline()), expires);
+
+            let mut shipped = object.clone();
+            shipped.drop_receipts();
+            assert_eq!(shipped.gc_reason().is_some(), expires);
+
+            object.supersede(&object.seen(), sibling(4, 19, Value::Tombstone));
+            assert!(Survey::can_clear(&object), "a second delete replaces the hidden retry");
+        }
     }
 }

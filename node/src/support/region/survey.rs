@@ -13,7 +13,6 @@ use starling_core::ring::Ring;
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{GcFence, GcRole, RoundId};
 use starling_proto::control::call;
-use starling_proto::hello::Features;
 use starling_proto::region::Inspect;
 use starling_storage::{Store, StoreError};
 
@@ -34,13 +33,7 @@ impl Remotes {
         tombstones: &mut BTreeMap<ObjectKey, Object>,
     ) {
         let is_linked = |key: &ObjectKey| ring.mesh().buckets.include(key.bucket());
-        // A region without the receipt would keep a hidden retry as a value, and ship that value back (R38).
-        let has_receipts =
-            |remote: &Remote| remote.contact().is_ok_and(|session| session.has(Features::RETRY_RECEIPTS));
-        let all_have_receipts = self.all().iter().all(|remote| has_receipts(remote));
-        let hides_retry = |object: &Object| object.siblings().iter().any(|sibling| object.is_hidden_retry(sibling));
-        let linked =
-            tombstones.iter().filter(|(key, object)| is_linked(key) && (all_have_receipts || !hides_retry(object)));
+        let linked = tombstones.iter().filter(|(key, tombstone)| is_linked(key) && Survey::can_clear(tombstone));
         let linked = linked.map(|(key, tombstone)| (key.clone(), tombstone.clock().clone())).collect();
         let cleared = self.lead(cluster, ring, Survey::new(partition, ring.linked_clusters(), linked)).await;
         tombstones.retain(|key, _| !is_linked(key) || cleared.contains(key));
@@ -129,8 +122,6 @@ pub async fn inspect(store: &LocalStore, ring: &Ring, request: Inspect) -> Resul
     let linked = ring.mesh().buckets.clone();
     let look = move |store: &Store| {
         let holding = |(key, clock): Version| match store.get(&key) {
-            // This copy has arrived without the receipt that hides its value in the asking region (R38).
-            Ok(Some(held)) if *held.clock() == clock && held.gc_reason().is_none() => Holding::Other,
             Ok(held) if linked.include(key.bucket()) => Holding::of_copy(held.as_ref().map(Object::clock), &clock),
             Ok(_) | Err(_) => Holding::Other,
         };
