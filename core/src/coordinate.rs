@@ -43,7 +43,8 @@ pub struct Mutation {
     pub exceeds_limits: bool,
     /// Another attempt of the write may still be under way, so a plain key keeps a receipt (R38).
     pub is_retry: bool,
-    /// Adds no sibling. Succeeds only if the plain key has or gets a receipt of an earlier attempt.
+    /// Adds no sibling. Succeeds only if the plain key has or gets a receipt of an earlier attempt. If the key has
+    /// forgotten that attempt, `seen` must be the context of the attempt's reply.
     pub receipt_only: bool,
     /// The time of the write, according to [`crate::expiry::ExpiryTime`].
     pub wall: Hlc,
@@ -115,7 +116,7 @@ pub fn coordinate(
         if write.is_retry {
             minter.check(own_counter.as_ref(), object.clock())?;
             let (dot, next_counter) = minter.mint(*own_counter, write.fresh_birth);
-            if let Some(after) = object.with_late_receipt(write.request, value_hash, dot) {
+            if let Some(after) = object.with_late_receipt(write.request, value_hash, &write.seen, dot) {
                 (*object, *own_counter) = (after, Some(next_counter));
             }
         }

@@ -364,20 +364,36 @@ impl Object {
     }
 
     /// The object with a receipt for an earlier attempt of this write. The receipt takes `dot`, because replicas
-    /// compare only clocks. None if the write is forgotten, already has a receipt, or is too old for one.
-    pub(crate) fn with_late_receipt(&self, request: RequestId, value_hash: ValueHash, dot: Dot) -> Option<Object> {
+    /// compare only clocks. None if the write already has a receipt, is too old for one, or is neither remembered nor
+    /// proven superseded by `seen`.
+    pub(crate) fn with_late_receipt(
+        &self,
+        request: RequestId,
+        value_hash: ValueHash,
+        seen: &CausalContext,
+        dot: Dot,
+    ) -> Option<Object> {
         if self.has_receipt_of(request, value_hash) {
             return None;
         }
         let is_same = |trace: &RequestTrace| trace.value_hash == value_hash;
+        let forgotten = self.forgotten_traces_of(request, seen).filter(is_same).min();
         let mut after = self.clone();
         let ObjectParts { clock, requests, .. } = after.parts_mut();
         // Last-write-wins orders a write by its earliest attempt.
-        requests.add_receipt(self.traces_of(request).filter(is_same).min()?);
+        requests.add_receipt(self.traces_of(request).filter(is_same).min().or(forgotten)?);
         // Mark the receipt if the write is already superseded.
-        self.superseded_traces_of(request).filter(is_same).for_each(|trace| requests.add(trace));
+        self.superseded_traces_of(request).filter(is_same).chain(forgotten).for_each(|trace| requests.add(trace));
         clock.advance(dot.history, dot.counter);
         after.has_receipt_of(request, value_hash).then_some(after)
+    }
+
+    /// The traces in `seen` of a request that this object has superseded and forgotten. An object that does not cover
+    /// `seen` may only have missed the write, and a receipt would then hide an acknowledged value.
+    fn forgotten_traces_of(&self, request: RequestId, seen: &CausalContext) -> impl Iterator<Item = RequestTrace> {
+        let is_covered = !seen.clock.is_empty() && self.clock().covers_all(&seen.clock);
+        let is_forgotten = is_covered && self.traces_of(request).next().is_none();
+        seen.requests.traces_of(request).copied().filter(move |_| is_forgotten)
     }
 
     /// The most recent requests whose siblings were superseded.

@@ -457,6 +457,40 @@ fn a_request_for_a_receipt_adds_no_sibling_and_is_refused_without_a_receipt() {
 }
 
 #[test]
+fn the_context_of_its_reply_gets_a_forgotten_write_a_receipt() {
+    for kind in [ValueKind::Siblings, ValueKind::LastWriteWins] {
+        for value in [Value::live("old".into()), Value::Tombstone] {
+            let attempt = |wall| Mutation { value: value.clone(), ..retry(kind, wall) };
+            let mut busy = concurrent([Mutation { is_retry: false, ..attempt(1) }]);
+            let for_receipt = Mutation { receipt_only: true, seen: busy.seen(), ..attempt(100) };
+            for later in 2..20 {
+                let next = write(later, b"new", &busy.seen(), kind);
+                at(0, &mut busy, next).unwrap();
+                let mut after = busy.clone();
+                assert_eq!(at(1, &mut after, for_receipt.clone()), Ok(Coordinated::Repeated));
+                assert!(!includes(&busy, &after));
+                assert_eq!(merged(&busy, &after), after);
+                let with_hedge = merged(&after, &concurrent([attempt(200)]));
+                assert_eq!(with_hedge.present(kind, NOW), busy.present(kind, NOW));
+            }
+            let other_value = Mutation { value: Value::live("other".into()), ..for_receipt };
+            assert_eq!(at(1, &mut busy, other_value), Err(WriteRefused::NoReceipt));
+        }
+    }
+}
+
+#[test]
+fn a_request_for_a_receipt_never_hides_a_write_that_is_not_superseded() {
+    let mut written = concurrent([blind_write(1, b"old")]);
+    let for_receipt = Mutation { receipt_only: true, seen: written.seen(), ..retry(ValueKind::Siblings, 2) };
+    for mut behind in [Object::default(), concurrent([blind_write(2, b"other")])] {
+        assert_eq!(at(1, &mut behind, for_receipt.clone()), Err(WriteRefused::NoReceipt));
+    }
+    assert_eq!(at(1, &mut written, for_receipt), Ok(Coordinated::Repeated));
+    assert_eq!(shown(&written), ["old"]);
+}
+
+#[test]
 fn a_context_does_not_cover_the_dot_of_a_receipt_that_it_leaves_out() {
     let value = Value::live("old".into()).expiring_at(WallTime(10));
     let first = concurrent([Mutation { value: value.clone(), is_retry: false, ..retry(ValueKind::Siblings, 1) }]);

@@ -58,16 +58,20 @@ async fn a_request_for_a_receipt_never_writes_again() {
     http.send("DELETE", &for_receipt, &absent, "").await.expect(400);
     http.send("PUT", ALICE, &recent, "figs").await.expect(204);
     http.send("PUT", &for_receipt, &recent, "figs").await.expect(204);
-    http.send("PUT", ALICE, &forgotten, "figs").await.expect(204);
+    let reply = http.send("PUT", ALICE, &forgotten, "figs").await.expect(204);
     let last = overwrite(&bucket, RING_SIZE + 1).await;
     http.send("PUT", &for_receipt, &forgotten, "figs").await.expect(400);
     http.send("DELETE", &for_receipt, &absent, "").await.expect(400);
-    // This is the late hedge of the write that has a receipt.
+    let with_context = [forgotten[0], ("X-Riak-Vclock", reply.header("X-Riak-Vclock"))];
+    http.send("PUT", &for_receipt, &with_context, "figs").await.expect(204);
+    // These are the late hedges of the writes that have a receipt.
+    http.send("PUT", ALICE, &forgotten, "figs").await.expect(204);
     http.send("PUT", ALICE, &recent, "figs").await.expect(204);
     assert_eq!(texts(&bucket.get("alice").await.unwrap()), [last]);
     for bucket_type in ["strict", "sets"] {
-        http.delete(&format!("/types/{bucket_type}{for_receipt}")).await.expect(400);
+        http.send("DELETE", &format!("/types/{bucket_type}{for_receipt}"), &absent, "").await.expect(400);
     }
+    assert!(http.delete(&for_receipt).await.expect(400).text().contains("needs the Idempotency-Key"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

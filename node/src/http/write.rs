@@ -131,6 +131,9 @@ impl<'a> HttpWrite<'a> {
     ) -> Result<HttpWrite<'a>, HttpError> {
         // This is a parameter, because older nodes refuse unknown parameters but ignore unknown headers.
         let receipt_only = query.switch("receipt_only")? == Some(true);
+        if receipt_only && !headers.contains_key(IDEMPOTENCY_KEY) {
+            return Err(HttpError::invalid("receipt_only needs the Idempotency-Key header of the earlier write"));
+        }
         let (parameters, preconditions) = (Parameters::of(query)?, Preconditions::of(headers)?);
         if key.bucket().properties().has_entries() {
             check_unconditional(headers)?;

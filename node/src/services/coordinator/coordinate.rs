@@ -107,7 +107,9 @@ impl Coordinator {
             request: put.request_id,
             condition: put.condition,
             exceeds_limits: put.options.exceeds_limits,
-            kind,
+            // A last-write-wins write is allowed on a GC guard, because it replaces the values that the guard lacks.
+            // A request for a receipt replaces nothing.
+            kind: if put.options.receipt_only { ValueKind::Siblings } else { kind },
             wall: Hlc::from_millis(time.now.0),
             fresh_birth: Birth(rand::random()),
         };

@@ -8,10 +8,11 @@ use std::time::Duration;
 use starling_checker::ValueId;
 use starling_core::clock::{Clock, Dot, History};
 use starling_core::dot_generator::OwnCounter;
+use starling_core::hlc::Hlc;
 use starling_core::ids::{ClusterId, DirectoryId, RequestId};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::{Object, Sibling, Value};
-use starling_core::request::ValueHash;
+use starling_core::request::{RequestTrace, ValueHash};
 use starling_core::ring::Ring;
 use starling_core::wall::WallTime;
 use starling_proto::data::SiblingView;
@@ -24,7 +25,7 @@ use crate::kernel::time::{self, SimTime};
 use crate::names::{self, Names};
 use crate::{run, workload};
 
-const EXPIRED_ATTEMPT: Excuse = Excuse("hidden value: its write has a receipt, and another attempt has expired");
+const EXPIRED_ATTEMPT: Excuse = Excuse("hidden value: another attempt of its write has a receipt, and has expired");
 
 /// Which siblings a write may supersede.
 #[derive(Debug, Clone)]
@@ -111,6 +112,7 @@ impl Content {
 
 #[derive(Clone)]
 struct WrittenSibling {
+    stamp: Hlc,
     value_hash: ValueHash,
     request: RequestId,
     content: Content,
@@ -250,6 +252,7 @@ impl Ledger {
         key.unstored.insert(sibling.dot, superseded);
         key.current.insert(sibling.dot);
         let written = WrittenSibling {
+            stamp: sibling.stamp,
             value_hash: sibling.value_hash,
             request: sibling.request,
             content: Content::of(&sibling.value),
@@ -363,10 +366,12 @@ impl Ledger {
         now: WallTime,
     ) -> Option<String> {
         let (name, key) = (key, self.keys.get(key)?);
-        // A write with a receipt can expire with an earlier attempt (R38).
-        let has_expired_receipt = |request| {
-            self.retries.contains(name, request)
-                && key.dots.values().any(|attempt| attempt.request == request && !attempt.content.is_live(now))
+        // A write expires with an attempt that has a receipt (R38).
+        let has_expired_receipt = |request: RequestId| {
+            self.siblings_of(name, request).any(|(_, attempt)| {
+                let trace = RequestTrace { stamp: attempt.stamp, request, value_hash: attempt.value_hash };
+                !attempt.content.is_live(now) && self.retries.contains(name, &trace)
+            })
         };
         let shown: BTreeSet<Dot> = shown.iter().map(|sibling| sibling.dot).collect();
         let is_hidden = |dot: &&Dot| seen.covers(dot) && !shown.contains(dot) && key.dots[dot].content.is_live(now);

@@ -13,8 +13,8 @@ use starling_core::request::{MAX_RECEIPTS, RECEIPT_AGE, RequestTrace};
 pub struct Retries(BTreeMap<ObjectKey, BTreeMap<RequestTrace, Clock>>);
 
 impl Retries {
-    pub fn contains(&self, key: &ObjectKey, request: RequestId) -> bool {
-        self.0.get(key).is_some_and(|receipts| receipts.keys().any(|receipt| receipt.request == request))
+    pub fn contains(&self, key: &ObjectKey, attempt: &RequestTrace) -> bool {
+        self.0.get(key).is_some_and(|receipts| receipts.contains_key(attempt))
     }
 
     /// Returns a retry that the object has forgotten.
