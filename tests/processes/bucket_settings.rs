@@ -47,7 +47,7 @@ async fn a_change_on_one_node_reaches_all_others_even_if_that_node_is_killed() {
     assert_eq!(carts.get("alice").await.unwrap().quorum().map(|quorum| quorum.replicas()), Some(1));
     for _ in 0..2 {
         assert_eq!(
-            put("siblings").w(level("2")).await.unwrap().quorum().replicas(),
+            put("siblings").for_good().w(level("2")).await.unwrap().quorum().replicas(),
             2,
             "the request overrides the setting"
         );

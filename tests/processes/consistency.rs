@@ -207,7 +207,12 @@ async fn r_quorum_sees_the_latest_write_of_w_quorum_in_a_healthy_cluster() {
     let mut context = None;
     for number in 0..short_or_soak(200, 10_000) {
         let value = number.to_string();
-        context = writer.put(KEY, value.clone()).context(context).w(level("quorum")).await.unwrap().context();
+        let written = writer.put(KEY, value.clone()).context(context).w(level("quorum")).await.unwrap();
+        context = written.context();
+        if written.acknowledged().primaries < 2 {
+            // Slow primaries count as down, so the cluster is healthy again only after handoff.
+            cluster.wait_hints_drained().await;
+        }
         assert_eq!(texts(&reader.get(KEY).r(level("quorum")).await.unwrap()), [value]);
     }
     recorder.judge(&mut cluster, &[AcknowledgedWriteLost, Resurrected, ReplicasDiffer]).await;

@@ -206,6 +206,8 @@ async fn a_forced_removal_is_possible_during_a_layout_change() {
     for key in &keys {
         carts.put(key.clone(), value.clone()).w(level("all")).pw(level("all")).await.unwrap();
     }
+    // A hint for a lost node could stay on n2 until after n2 has left.
+    cluster.wait_hints_drained().await;
     let surviving_keys: BTreeSet<&String> = keys.iter().filter(|key| survives(&cluster, &client, key)).collect();
     let changes = vec![Change::Join { name: Cluster::name(6), weight: 1 }, Change::Leave(Cluster::name(2))];
     cluster.change(1, changes).await;

@@ -122,7 +122,8 @@ async fn a_joining_node_that_crashes_repeatedly_resumes_its_copy() {
     // The handoff rate is so low that only about 0.5 MiB is copied in the time that a killed node takes to restart.
     let (keys, kills) = short_or_soak((1500, 3), (20_000, 20));
     let mut cluster = Cluster::start_with_spares_and_flags(3, 4, &["--handoff-rate", "512KiB"]).await;
-    let client = cluster.client().await;
+    // A hedged put can store its value twice, and this test counts bytes.
+    let client = cluster.patient_client().await;
     let bucket = client.bucket(BUCKET).unwrap();
     let puts = (0..keys).map(|n| bucket.put(format!("k{n}"), vec![7; BYTES]).into_future());
     let stored: Vec<_> = stream::iter(puts).buffer_unordered(64).collect().await;

@@ -70,13 +70,14 @@ async fn five_nodes_return_every_key_once_in_either_order_and_a_scan_resumes() {
     let client = cluster.patient_client().await;
     let (carts, last) = (client.bucket("carts").unwrap(), client.layout().partitions().all().last().unwrap().0);
     let mut all = fill(&carts, 300, "default").await;
-    // These values are larger than a page of the ordered scan.
+    // These values are larger than a page of the ordered scan. Without `pw`, a scan could miss a write that only one
+    // primary and a fallback have.
     for (key, values) in all.iter_mut().step_by(100) {
         values.push(vec![b'z'; 600_000].into());
-        carts.put(key.clone(), values[1].clone()).await.unwrap();
+        carts.put(key.clone(), values[1].clone()).pw(level("quorum")).await.unwrap();
     }
     let (deleted, _) = all.remove(7);
-    carts.delete(deleted.clone()).await.unwrap();
+    carts.delete(deleted.clone()).pw(level("quorum")).await.unwrap();
     let scan = || carts.scan().values();
 
     assert!(of_entries(&ordered(scan(), None).await) == all);
@@ -98,7 +99,7 @@ async fn five_nodes_return_every_key_once_in_either_order_and_a_scan_resumes() {
     assert_eq!((entries.len(), dead), (10, vec![&deleted]));
     let siblings = &entries[0];
     assert_eq!(siblings.clock(), Some(carts.get("k00000").await.unwrap().clock()));
-    carts.put("k00000", "merged").context(siblings.context()).await.unwrap();
+    carts.put("k00000", "merged").context(siblings.context()).pw(level("all")).await.unwrap();
     assert_eq!(carts.get("k00000").await.unwrap().siblings().len(), 1, "a scanned context replaces all siblings");
 }
 

@@ -11,8 +11,10 @@ use tokio::task::JoinSet;
 
 const BUCKET: &str = "carts";
 /// With these flags, handoff is almost disabled, anti-entropy runs often, and tombstone GC starts early, though not
-/// before clients have stopped retrying their deletes.
-const FLAGS: [&str; 6] = ["--max-hints-per-node", "1", "--reap-after", "6s", "--anti-entropy-interval", "1s"];
+/// before clients have stopped retrying their deletes. A deleted key with the hidden attempt of a hedged put is removed
+/// like an expired key, so it needs a short `expiry_margin` too.
+const FLAGS: [&str; 8] =
+    ["--max-hints-per-node", "1", "--reap-after", "6s", "--expiry-margin", "6s", "--anti-entropy-interval", "1s"];
 
 fn key(n: usize) -> String {
     format!("k{n}")

@@ -296,8 +296,8 @@ async fn check_mixed_builds(cluster: &Cluster, replaced: usize) {
     })
     .await;
     let read = names.get("alice").r(level("all")).await.unwrap();
-    names.put("alice", "all of them").context(read.context()).await.unwrap();
-    assert_eq!(texts(&names.get("alice").await.unwrap()), ["all of them"]);
+    names.put("alice", "all of them").context(read.context()).pw(level("quorum")).await.unwrap();
+    assert_eq!(texts(&names.get("alice").pr(level("quorum")).await.unwrap()), ["all of them"]);
     names.put("k".repeat(1_500), "a long key").await.unwrap();
 }
 
@@ -309,12 +309,12 @@ async fn check_write_options(cluster: &Cluster, replaced: usize) {
         let key = keys.find(|key| cluster.primaries(&client, "options", key)[0] == first_primary).unwrap();
         let (http, path) = (cluster.http(through), format!("/buckets/options/keys/{key}"));
         let if_absent = [("Content-Type", "text/plain"), ("If-None-Match", "*")];
-        let written = http.send("PUT", &format!("{path}?w=all&ttl=1h"), &if_absent, "figs").await.expect(204);
+        let written = http.send("PUT", &format!("{path}?w=all&pw=quorum&ttl=1h"), &if_absent, "figs").await.expect(204);
         http.send("PUT", &path, &if_absent, "dates").await.expect(412);
         let bucket = client.bucket("options").unwrap();
         let expires = bucket.get(key.clone()).r(level("all")).await.unwrap().expires(0);
         let headers = [("Content-Type", "text/csv"), (VCLOCK, written.header(VCLOCK))];
-        http.send("PUT", &format!("{path}?w=all&ttl=keep"), &headers, "figs,milk").await.expect(204);
+        http.send("PUT", &format!("{path}?w=all&pw=quorum&ttl=keep"), &headers, "figs,milk").await.expect(204);
 
         let read = bucket.get(key).r(level("all")).await.unwrap();
         assert_eq!((texts(&read), read.metadata(0).content_type()), (vec!["figs,milk".to_owned()], "text/csv"));

@@ -45,7 +45,7 @@ async fn a_value_comes_back_from_every_node_with_its_metadata_also_after_a_crash
     );
 
     let echoed = [(VCLOCK, read.header(VCLOCK)), ("Link", read.header("Link"))];
-    let again = http.send("POST", &format!("{ALICE}?returnbody=true"), &echoed, "milk").await.expect(200);
+    let again = http.send("POST", &format!("{ALICE}?pw=all&returnbody=true"), &echoed, "milk").await.expect(200);
     assert_eq!((again.text(), again.header("Link")), ("milk".to_owned(), read.header("Link")));
     assert!(!again.headers.contains_key("X-Riak-Meta-Owner"), "a write replaces the metadata too");
 }

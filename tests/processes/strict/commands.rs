@@ -119,6 +119,14 @@ async fn a_strict_bucket_is_listed_watched_and_emptied() {
     assert_eq!(cli.json(0, &format!("import b {file} --type strict"))["stored"], 2);
     assert_eq!(cli.text(0, "keys b --type strict"), "a\nb\n");
     assert_eq!(cli.json(0, "locate b a --type strict")["mode"], "strict");
+    // A replica that stored a key during the scan would add a second event for that key.
+    for (node, key) in ["n1", "n2", "n3"].into_iter().flat_map(|node| [(node, "a"), (node, "b")]) {
+        eventually("each replica has the key", || async {
+            let copy = cli.0.run(&["get", "b", key, "--type", "strict", "--raw", "--replica", node]);
+            if copy.code == Some(0) { Ok(()) } else { Err(copy.stderr) }
+        })
+        .await;
+    }
     let watch = format!("watch b --type strict --until-caught-up --cursor-file {}/cursor", cli.0.home().display());
     assert_eq!(cli.text(0, &format!("{watch} --from start")).matches("changed\t").count(), 2);
     cli.json(0, "strict add b c 7");

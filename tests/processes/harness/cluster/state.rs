@@ -146,12 +146,21 @@ impl Cluster {
         }
     }
 
-    /// Waits until no member that should be up holds hints.
+    /// Waits until no member that should be up holds hints, and gossip says so too. A listing is refused if a node is
+    /// killed while gossip still names it as a holder of hints.
     pub async fn wait_hints_drained(&self) {
         for index in self.up.iter().copied() {
             eventually("all hints are delivered", || async move {
                 let hints: u64 = self.status(index).await?.hints.iter().map(|hints| hints.count).sum();
                 if hints == 0 { Ok(()) } else { Err(format!("n{index} holds {hints} hints")) }
+            })
+            .await;
+        }
+        for index in self.up.iter().copied() {
+            eventually("gossip names no holder of hints", || async move {
+                let peers = self.view(index).await?.peers;
+                let holder = peers.iter().find(|peer| peer.alive && !peer.hints_for.is_empty());
+                holder.map_or(Ok(()), |holder| Err(format!("n{index} sees hints on {}", holder.name)))
             })
             .await;
         }
