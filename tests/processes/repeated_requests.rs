@@ -125,3 +125,21 @@ async fn a_request_id_cannot_be_reused_for_another_value() {
     assert!(matches!(refused, starling_client::ClientError::Invalid(_)), "{refused}");
     recorder.judge(&mut cluster, &[AcknowledgedWriteLost, FailedWriteVisible]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_attempts_of_one_write_count_as_one_sibling_in_the_metrics() {
+    let cluster = Cluster::start_with_relay(2).await;
+    let (path, id) = ("/buckets/carts/keys/alice", [("Idempotency-Key", "order-17")]);
+    cluster.cut(&[1]);
+    for index in [1, 2] {
+        cluster.http(index).send("PUT", &format!("{path}?w=1"), &id, "figs").await.expect(204);
+    }
+    cluster.heal();
+    let http = cluster.http(1);
+    eventually("both attempts are read", || async {
+        let status = http.get(&format!("{path}?r=all")).await.status;
+        if status == 200 { Ok(()) } else { Err(status.to_string()) }
+    })
+    .await;
+    assert_eq!(http.metric("starling_read_siblings_sum").await, 1.0);
+}

@@ -4,6 +4,7 @@
 //! 2. **Fast read** (`fast_read.rs`): compare this node's copy with the clocks of as few peers as the quorum needs.
 //! 3. **Full read** (`full_read.rs`), if the fast read has no result: ask all primaries, merge, and repair.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -12,7 +13,7 @@ use futures::FutureExt as _;
 use starling_core::expiry::ExpiryTime;
 use starling_core::get::Answer;
 use starling_core::name::ObjectKey;
-use starling_core::object::CausalContext;
+use starling_core::object::{CausalContext, Object};
 use starling_core::quorum::{Level, Quorum};
 use starling_core::ring::Ring;
 use starling_proto::data::{GetReply, GetRequest, RequestError};
@@ -65,7 +66,7 @@ impl Coordinator {
             .ok()
             .filter(|found| !found.answer.object.is_unwritten() && key.bucket().properties().has_siblings())
         {
-            self.telemetry.metrics.note_siblings(found.answer.object.siblings().len());
+            self.telemetry.metrics.note_siblings(concurrent_writes(&found.answer.object));
         }
     }
 
@@ -134,4 +135,13 @@ impl Coordinator {
         }
         Ok(Found { ring: Arc::clone(&request.ring), answer, quorum, signer: self.signer.clone() })
     }
+}
+
+/// A hedged write can leave a sibling for each attempt. These siblings are no conflict, and readers do not see them.
+fn concurrent_writes(object: &Object) -> usize {
+    if object.siblings().len() == 1 {
+        return 1;
+    }
+    let current = object.siblings().iter().filter(|sibling| !object.has_replaced(sibling));
+    current.map(|sibling| (sibling.request, sibling.value_hash)).collect::<BTreeSet<_>>().len().max(1)
 }
