@@ -101,6 +101,14 @@ impl ExpiryTime {
     }
 }
 
+/// The two or three middle clocks of the peers. They give the same [`ExpiryTime`] as all clocks, whatever the node's own
+/// clock shows. So the cost of a request does not grow with the cluster.
+pub fn middle_clocks(mut clocks: Vec<i64>) -> Vec<i64> {
+    clocks.sort_unstable();
+    let outer = clocks.len().saturating_sub(2) / 2;
+    clocks[outer..clocks.len() - outer].to_vec()
+}
+
 /// The lower and the upper median of all clocks, relative to this node's clock. The two are equal for an odd number of
 /// clocks.
 fn medians(mut offsets: Vec<i64>) -> (i64, i64) {
@@ -129,6 +137,16 @@ mod tests {
             let time = time_at(own, &[peer]);
             assert_eq!(time.now, NOON);
             assert_eq!(time.own_error, Duration::from_millis(400 * DAY as u64));
+        }
+    }
+
+    #[test]
+    fn the_middle_clocks_give_the_same_time_as_all_clocks() {
+        let clocks = [4, -2, 8, 0, -6, 2, 2, -8].map(|days| days * DAY);
+        for peers in (0..=clocks.len()).map(|count| &clocks[..count]) {
+            let middle = middle_clocks(peers.to_vec());
+            assert!(middle.len() <= 3);
+            (-9..=9).for_each(|days| assert_eq!(time_at(days * DAY, &middle), time_at(days * DAY, peers)));
         }
     }
 

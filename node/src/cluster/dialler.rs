@@ -248,7 +248,7 @@ impl Cluster {
     /// Reads the peer's clock from time to time. Never returns.
     async fn compare_clocks(&self, link: &Link) {
         loop {
-            link.read_clock(|| self.uptime(), DIAL_TIMEOUT).await;
+            self.links.read_clock(link, || self.uptime(), DIAL_TIMEOUT).await;
             // The link counts as tried only now, because a node needs its peers' clocks before it serves (R12).
             link.tried.send_replace(true);
             self.wait_before_reading_clocks().await;

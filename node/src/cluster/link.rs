@@ -214,8 +214,7 @@ impl Link {
         measured.into_iter().flatten().max().unwrap_or(Latency::LEAST)
     }
 
-    /// Reads the peer's clock. `uptime` is the time since the start of this node, by a clock that nobody can set.
-    pub async fn read_clock(&self, uptime: impl Fn() -> Duration, timeout: Duration) {
+    pub(super) async fn read_clock(&self, uptime: impl Fn() -> Duration, timeout: Duration) {
         let before = uptime();
         let call = |client: Arc<PeerClient>, context| async move { client.clock(context, ().into()).await };
         if let Ok(theirs) = self.call(Trace::random(), timeout, call).await {

@@ -27,7 +27,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use starling_core::expiry::{ExpiryTime, KnownClocks};
+use starling_core::expiry::ExpiryTime;
 use starling_core::ids::NodeId;
 use starling_core::name::{BucketName, NodeName};
 use starling_core::ring::Ring;
@@ -147,6 +147,9 @@ impl Cluster {
     /// In the second case, the connection also has to be answering calls. If the run dies before gossip has seen it,
     /// gossip never declares it dead, and TCP keeps the connection for a quarter of an hour.
     pub fn is_available(&self, node: NodeId) -> bool {
+        if node == self.id() {
+            return true;
+        }
         let view = self.view();
         let peer = view.peer(node);
         let is_willing = peer.filter(|peer| !is_too_old(peer)).is_some_and(|peer| {
@@ -155,7 +158,7 @@ impl Cluster {
         let known_run = peer.filter(|peer| peer.was_alive).map(|peer| peer.announcement.run.nonce);
         let has_new_run = || self.connected_run(node).is_some_and(|run| Some(run) != known_run);
         let answers = || self.links.get(node, Class::Peer).is_some_and(|link| link.problem().is_none());
-        node == self.id() || is_willing || (has_new_run() && answers())
+        is_willing || (has_new_run() && answers())
     }
 
     /// Whether the connected run of a node is so new that gossip has not yet announced the targets of its hints.
@@ -233,9 +236,7 @@ impl Cluster {
 
     /// The time by which this node decides what has expired (R12).
     pub fn expiry_time(&self) -> ExpiryTime {
-        let (own, uptime) = (self.store.wall(), self.uptime());
-        let (peers, offsets) = self.links.clock_offsets(wall_at_start(own, uptime));
-        ExpiryTime::from(KnownClocks { own, offsets, has_peers: peers > 0, uptime })
+        self.links.known_clocks(self.store.wall(), self.uptime()).into()
     }
 
     /// The time since the start of this node, by a clock that nobody can set.

@@ -244,7 +244,7 @@ impl TestNode {
     pub async fn be_ahead(&self, by: Duration) {
         for peer in &self.peers {
             peer.script().clock = self.machine.now().before(by).0;
-            self.link(peer).read_clock(|| self.machine.started.elapsed(), ms(500)).await;
+            self.node.cluster.links.read_clock(&self.link(peer), || self.machine.started.elapsed(), ms(500)).await;
         }
     }
 
