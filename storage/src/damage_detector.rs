@@ -44,6 +44,10 @@ impl Engine for DamageDetector {
         self.engine.get_cached(space, key)
     }
 
+    fn caches_all_records(&self) -> bool {
+        self.engine.caches_all_records()
+    }
+
     fn get_in_memory(&self, space: Space, key: &[u8]) -> Result<InMemory, EngineError> {
         self.check(self.engine.get_in_memory(space, key))
     }

@@ -172,6 +172,11 @@ pub trait Engine: Send + Sync + 'static {
         None
     }
 
+    /// Whether the record cache has had room for every record so far.
+    fn caches_all_records(&self) -> bool {
+        false
+    }
+
     /// The values of `keys`, in the same order.
     fn get_many(&self, space: Space, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError>;
 

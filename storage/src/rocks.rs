@@ -409,6 +409,10 @@ impl Engine for RocksEngine {
         self.cache.get(space, key)
     }
 
+    fn caches_all_records(&self) -> bool {
+        !self.cache.is_outgrown()
+    }
+
     fn get_in_memory(&self, space: Space, key: &[u8]) -> Result<InMemory, EngineError> {
         let search = || match self.db.get_pinned_cf_opt(self.family(space), key, &self.in_memory) {
             Err(error) if error.kind() == ErrorKind::Incomplete => None,

@@ -16,7 +16,8 @@ impl LocalStore {
     pub async fn read_digest(&self, epoch: Epoch, key: ObjectKey) -> Result<ReadReply, StoreError> {
         let state = self.state_of_copy(self.store.ring().as_deref(), &key);
         let mut record = self.store.cached_record(&key)?;
-        let fingerprint = if record.is_none() { self.read_fingerprint(&key).await? } else { None };
+        let prefers_leaf = record.is_none() && !self.store.caches_all_records();
+        let fingerprint = if prefers_leaf { self.read_fingerprint(&key).await? } else { None };
         if record.is_none() && fingerprint.is_none() {
             record = self.read_record(&key).await?;
         }

@@ -11,6 +11,7 @@
 //! Two commits that run at once never change the same record, because each partition has one writer. Scans do not
 //! use the cache, so the scrub still reads the disk.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
@@ -31,6 +32,7 @@ const OVERHEAD: usize = 160;
 
 pub(super) struct RecordCache {
     stripes: [Mutex<Stripe>; STRIPES],
+    is_outgrown: AtomicBool,
 }
 
 struct Stripe {
@@ -54,7 +56,13 @@ impl Weighter<Box<[u8]>, Option<Bytes>> for Size {
 
 impl RecordCache {
     pub fn new(bytes: usize) -> RecordCache {
-        RecordCache { stripes: std::array::from_fn(|_| Mutex::new(Stripe::new(bytes / STRIPES))) }
+        let stripes = std::array::from_fn(|_| Mutex::new(Stripe::new(bytes / STRIPES)));
+        RecordCache { stripes, is_outgrown: AtomicBool::new(false) }
+    }
+
+    /// Whether any read has found a record for which the cache had no free room.
+    pub fn is_outgrown(&self) -> bool {
+        self.is_outgrown.load(Ordering::Relaxed)
     }
 
     pub fn get(&self, space: Space, key: &[u8]) -> Option<Bytes> {
@@ -76,6 +84,9 @@ impl RecordCache {
         drop(stripe);
         let found = read()?;
         if let Some(mut stripe) = self.stripe(space, key).filter(|stripe| stripe.changes_begun == ended_before) {
+            if found.as_ref().is_some_and(|value| !stripe.has_room_for(value)) {
+                self.is_outgrown.store(true, Ordering::Relaxed);
+            }
             stripe.set(key, found.as_ref());
         }
         Ok(found)
@@ -146,6 +157,11 @@ impl Stripe {
         let found = self.entries.get(key).cloned().flatten();
         *(if found.is_some() { &mut self.hits } else { &mut self.misses }) += 1;
         found
+    }
+
+    fn has_room_for(&self, value: &Bytes) -> bool {
+        // Evictions keep a full cache slightly below its capacity.
+        value.len() <= MAX_VALUE_BYTES && self.entries.weight() + value.len() as u64 <= self.entries.capacity() / 8 * 7
     }
 
     fn set(&mut self, key: &[u8], value: Option<&Bytes>) {
@@ -232,6 +248,17 @@ mod tests {
         (0..MAX_ADDED_RECORDS).for_each(|n| bulk.put(Space::Objects, format!("l{n:03}"), "loaded"));
         cache.write_through(&bulk, || Ok::<_, ()>(())).unwrap();
         assert_eq!((cached(&cache), cache.get(Space::Objects, b"l000")), (Some("new".into()), None));
+    }
+
+    #[test]
+    fn many_records_or_one_large_record_outgrow_the_cache() {
+        for (records, length, is_outgrown) in [(100, 1000, false), (8000, 1000, true), (1, MAX_VALUE_BYTES + 1, true)] {
+            let cache = RecordCache::new(4 << 20);
+            for key in (0..records).map(u32::to_be_bytes) {
+                cache.get_or_read(Space::Objects, &key, || Ok::<_, ()>(Some(vec![0; length].into()))).unwrap();
+            }
+            assert_eq!(cache.is_outgrown(), is_outgrown, "{records} records");
+        }
     }
 
     #[test]

@@ -22,6 +22,12 @@ impl Store {
         self.shared.engine.get_cached(Space::Objects, at.as_bytes()).map(|bytes| record::read(&bytes)).transpose()
     }
 
+    /// Whether the record cache has had room for every record so far. If so, a record is worth reading, because later
+    /// reads find it in the cache.
+    pub fn caches_all_records(&self) -> bool {
+        self.shared.engine.caches_all_records()
+    }
+
     /// The fingerprint in the key's leaf. A record may have no leaf, for example during tombstone GC. Blocks on the disk.
     ///
     /// # Errors
