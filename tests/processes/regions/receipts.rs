@@ -16,6 +16,12 @@ async fn a_key_with_a_hidden_retry_stays_while_a_region_runs_c5a66c9() {
     assert_hidden_retry_stays(Cluster::builder(1).program(node).start().await).await;
 }
 
+/// The other region could still pass the key on to a region that drops receipts.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_with_a_hidden_retry_stays_although_no_region_objects() {
+    assert_hidden_retry_stays(region(1, &[]).await).await;
+}
+
 async fn assert_hidden_retry_stays(us: Cluster) {
     let eu = region(1, &["--expiry-margin", "2s", "--reap-after", "3s"]).await;
     let marked = [("Idempotency-Key", "order-17"), ("X-Starling-Retry", "true")];

@@ -8,7 +8,7 @@ use std::time::Duration;
 use starling_client::{Client, ClientOptions};
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
-use starling_core::object::GcReason;
+use starling_core::object::{GcReason, Object};
 use starling_core::quorum::Level;
 use starling_proto::control::NodeStanding;
 
@@ -28,6 +28,7 @@ const DISTANT: Duration = Duration::from_secs(3600);
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 const GC_WAITS: Excuse = Excuse("remaining tombstones: GC waits for a node that has lost its disk");
+const LINKED_RETRY: Excuse = Excuse("remaining tombstone: its key is linked, and holds a hidden retry");
 const DAMAGED_LEAVER: Excuse = Excuse("unfinished leave: the node has a lost or damaged disk");
 const DISTANT_EXPIRY: Excuse = Excuse("remaining value: a clock that was days ahead has set its expiry time");
 
@@ -240,10 +241,20 @@ impl Simulation {
 
     fn own_garbage(&self) -> Option<String> {
         let witness = lock(&self.witness);
+        let is_kept = |key: &ObjectKey, object: &Object| {
+            let is_kept = object.gc_reason().is_some()
+                && object.siblings().iter().any(|sibling| sibling.value.is_permanent())
+                && witness.ring().is_some_and(|ring| ring.mesh().buckets.include(key.bucket()));
+            if is_kept {
+                LINKED_RETRY.count_once();
+            }
+            is_kept
+        };
         self.present_nodes().find_map(|index| {
             let key = witness
                 .disk(HostId(index))
                 .records()
+                .filter(|record| !is_kept(&record.place.key, &record.object))
                 .find_map(|record| self.must_be_removed(record.object.gc_reason()?).then_some(&record.place.key))?;
             Some(format!("n{} still holds a tombstone or an expired value of {}", index + 1, names::key(key)))
         })
