@@ -19,7 +19,8 @@ use tokio::task::JoinSet;
 /// The number of clients, each with its own connections, and the concurrent requests per client.
 const CLIENTS: usize = 3;
 const REQUESTS_PER_CLIENT: usize = 3;
-const KEYS: usize = 500;
+/// Shares no factor with ten, so that each key gets both puts and deletes.
+const KEYS: usize = 499;
 /// The deadline of a request, and the longest time without any acknowledged write.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
