@@ -163,22 +163,11 @@ impl PendingWrite {
         }
         let (mut context, request) = (client.write_request(target_of(&put), &put, timeout), put.request_id);
         context.movable_bytes = put.is_movable().then(|| put.value.size());
-        // The context of a successful attempt lets a busy key store the receipt of a write that it has forgotten.
-        let written = &OnceLock::<Bytes>::new();
         let call = move |node: Connection, context, kind: AttemptKind| {
             let mut put = put.clone();
             put.options.is_retry |= kind != AttemptKind::First;
-            if kind == AttemptKind::ReceiptOnly {
-                put.options.receipt_only = true;
-                put.context = written.get().cloned().or(put.context);
-            }
-            async move {
-                let reply = node.put(context, put).await;
-                if let Ok(Ok(PutReply { context: Some(context), .. })) = &reply {
-                    written.get_or_init(|| context.clone());
-                }
-                reply
-            }
+            put.options.receipt_only = kind == AttemptKind::ReceiptOnly;
+            async move { node.put(context, put).await }
         };
         Ok(Stored::new(client.router.call_with_kind(&context, call).await?, request))
     }

@@ -44,7 +44,7 @@ pub struct Mutation {
     /// Another attempt of the write may still be under way, so a plain key keeps a receipt (R38).
     pub is_retry: bool,
     /// Adds no sibling. Succeeds only if the plain key has or gets a receipt of an earlier attempt. If the key has
-    /// forgotten that attempt, `seen` must be the context of the attempt's reply.
+    /// forgotten that attempt, `seen` must cover the attempt's dot and have its trace.
     pub receipt_only: bool,
     /// The time of the write, according to [`crate::expiry::ExpiryTime`].
     pub wall: Hlc,

@@ -68,7 +68,7 @@ impl Sibling {
         self.is_tombstone() || self.value.until() == Some(Value::NEVER_LIVE)
     }
 
-    pub(crate) fn trace(&self) -> RequestTrace {
+    pub fn trace(&self) -> RequestTrace {
         RequestTrace { stamp: self.stamp, request: self.request, value_hash: self.value_hash }
     }
 }

@@ -254,7 +254,7 @@ pub fn takes_in(guard: &Object, coming: &Object) -> Option<Object> {
 /// of the guard's values as siblings, because the node does not have these values.
 pub fn can_write(guard: &Object, write: &Mutation) -> bool {
     let covers = write.kind.superseded(guard, write.seen.clone()).clock.covers_all(guard.clock());
-    let is_repeated = guard.traces_of(write.request).next().is_some();
+    let is_repeated = write.receipt_only || guard.traces_of(write.request).next().is_some();
     guard.is_tombstone() || (covers && !is_repeated) || fault::is_on(Fault::MergeWithoutValues)
 }
 

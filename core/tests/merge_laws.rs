@@ -457,7 +457,7 @@ fn a_request_for_a_receipt_adds_no_sibling_and_is_refused_without_a_receipt() {
 }
 
 #[test]
-fn the_context_of_its_reply_gets_a_forgotten_write_a_receipt() {
+fn a_context_that_covers_a_forgotten_write_gets_it_a_receipt() {
     for kind in [ValueKind::Siblings, ValueKind::LastWriteWins] {
         for value in [Value::live("old".into()), Value::Tombstone] {
             let attempt = |wall| Mutation { value: value.clone(), ..retry(kind, wall) };

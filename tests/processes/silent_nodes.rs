@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use starling_client::{Bucket, Client};
 use starling_core::ids::RequestId;
-use starling_core::object::Value;
+use starling_core::layout::BucketRules;
+use starling_core::object::{SiblingMode, Value};
 use starling_core::request::RING_SIZE;
 use starling_proto::data::PutRequest;
 use starling_tests::{Cluster, eventually, level, previous_release, put_request, texts};
@@ -58,12 +59,11 @@ async fn a_request_for_a_receipt_never_writes_again() {
     http.send("DELETE", &for_receipt, &absent, "").await.expect(400);
     http.send("PUT", ALICE, &recent, "figs").await.expect(204);
     http.send("PUT", &for_receipt, &recent, "figs").await.expect(204);
-    let reply = http.send("PUT", ALICE, &forgotten, "figs").await.expect(204);
+    http.send("PUT", ALICE, &forgotten, "figs").await.expect(204);
     let last = overwrite(&bucket, RING_SIZE + 1).await;
-    http.send("PUT", &for_receipt, &forgotten, "figs").await.expect(400);
+    http.send("PUT", &for_receipt, &forgotten, "milk").await.expect(400);
+    http.send("PUT", &for_receipt, &forgotten, "figs").await.expect(204);
     http.send("DELETE", &for_receipt, &absent, "").await.expect(400);
-    let with_context = [forgotten[0], ("X-Riak-Vclock", reply.header("X-Riak-Vclock"))];
-    http.send("PUT", &for_receipt, &with_context, "figs").await.expect(204);
     // These are the late hedges of the writes that have a receipt.
     http.send("PUT", ALICE, &forgotten, "figs").await.expect(204);
     http.send("PUT", ALICE, &recent, "figs").await.expect(204);
@@ -72,6 +72,26 @@ async fn a_request_for_a_receipt_never_writes_again() {
         http.send("DELETE", &format!("/types/{bucket_type}{for_receipt}"), &absent, "").await.expect(400);
     }
     assert!(http.delete(&for_receipt).await.expect(400).text().contains("needs the Idempotency-Key"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_late_hedge_of_a_delete_that_found_no_value_spares_later_values() {
+    let rules = BucketRules { replicas: None, mode: SiblingMode::LastWriteWins };
+    let cluster = Cluster::start_with_buckets(1, [("carts".parse().unwrap(), rules)].into()).await;
+    let (bucket, http) = (cluster.client().await.bucket("carts").unwrap(), cluster.http(1));
+    let stored = http.send("PUT", ALICE, &[], "figs").await.expect(204);
+    http.delete(ALICE).await.expect(204);
+    let hedge = [
+        ("Idempotency-Key", "order-17"),
+        ("X-Riak-Vclock", stored.header("X-Riak-Vclock")),
+        ("X-Starling-Retry", "true"),
+    ];
+    let missing = http.send("DELETE", ALICE, &hedge[..2], "").await.expect(404);
+    assert_eq!(missing.header("X-Riak-Vclock"), http.get(ALICE).await.expect(404).header("X-Riak-Vclock"));
+    let last = overwrite(&bucket, 3 * RING_SIZE).await;
+    http.send("DELETE", &format!("{ALICE}?receipt_only=true"), &hedge[..2], "").await.expect(204);
+    http.send("DELETE", ALICE, &hedge, "").await.expect(204);
+    assert_eq!(texts(&bucket.get("alice").await.unwrap()), [last]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -28,8 +28,6 @@ pub struct Call {
     pub has_first_attempt: bool,
     pub has_retry: bool,
     pub has_receipt_only: bool,
-    /// The contexts of the writes.
-    pub contexts: Vec<Vec<u8>>,
 }
 
 /// The results of a call, or `None` if the node does not answer.

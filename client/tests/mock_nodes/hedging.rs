@@ -31,7 +31,6 @@ async fn a_write_whose_hedge_stays_silent_is_repeated_for_a_receipt() {
         calls.iter().map(|(node, call)| (node == winner, call.has_retry, call.has_receipt_only)).collect();
     assert_eq!(attempts, [(true, false, false), (false, true, false), (true, true, true)]);
     assert!(calls.iter().all(|(_, call)| call.ids == first.ids));
-    assert_eq!(calls[2].1.contexts, [b"written".to_vec()]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -232,7 +232,6 @@ impl DataService for MockNode {
                 has_first_attempt: false,
                 has_retry: false,
                 has_receipt_only: false,
-                contexts: Vec::new(),
             })
             .await?;
         let reply = |get: GetRequest| GetReply { context: Some(get.key.key().clone()), ..GetReply::default() };
@@ -250,12 +249,11 @@ impl DataService for MockNode {
         let has_first_attempt = puts.body.iter().any(|put| put.options.first_attempt);
         let has_retry = puts.body.iter().any(|put| put.options.is_retry);
         let has_receipt_only = puts.body.iter().any(|put| put.options.receipt_only);
-        let contexts = puts.body.iter().filter_map(|put| put.context.as_deref()).map(<[u8]>::to_vec).collect();
-        let call = Call { keys, ids, bytes, has_first_attempt, has_retry, has_receipt_only, contexts };
-        let results = self.follow_script(call).await?;
+        let results =
+            self.follow_script(Call { keys, ids, bytes, has_first_attempt, has_retry, has_receipt_only }).await?;
         let reply = |()| PutReply {
             siblings: 1,
-            context: Some("written".into()),
+            context: None,
             repeated: false,
             expiry: Expiry::Never,
             quorum: Quorum::of_write(Level::All, Level::All, ReplicaCount::DEFAULT).unwrap(),

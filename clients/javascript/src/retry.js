@@ -23,7 +23,7 @@ import { ConditionNotMet, CursorExpired, Denied, InvalidRequest, OutcomeUnknown 
 import { IncrementNotReplicated, IncrementUnknown, QuorumNotMet, Unavailable, UnexpectedAnswer } from "./errors.js";
 import { LockHeld, LockLost, OutOfBounds, RegionsNotMet, RequestForgotten } from "./errors.js";
 import { mayHedge, probe, race } from "./hedging.js";
-import { CONTEXT, bytesOf } from "./objects.js";
+import { bytesOf } from "./objects.js";
 import { SilenceDetector } from "./silence.js";
 import { QUEUED, Slots, uncountedSlot } from "./slots.js";
 import { Watchdog } from "./watchdog.js";
@@ -177,9 +177,7 @@ export class Router {
     }
   }
 
-  #race(slot, request, start) {
-    let answer;
-    const first = start(slot, { interpret: (response) => request.interpret((answer = response)) });
+  #race(slot, { isWrite, query }, start) {
     const preferred = () => {
       const best = this.#preferred([]);
       return [...best.slice(Math.floor(Math.random() * best.length)), ...best, ...this.#nodes];
@@ -188,22 +186,9 @@ export class Router {
       preferred,
       mayBeApplied,
       start: (node) => start(uncountedSlot(node), { isRetry: true }),
-      askForReceipt: () => this.#askForReceipt(slot.node, request, answer, start),
+      askForReceipt: (node) => start(uncountedSlot(node), { query: `${query}&receipt_only=true` }),
     };
-    return race(this.#detector, request.isWrite ? "writes" : "reads", first, hedges);
-  }
-
-  async #askForReceipt(node, { query, headers }, answer, start) {
-    const followUp = (more) => {
-      this.#detector.charge(node);
-      return start(uncountedSlot(node), more).outcome;
-    };
-    // The delete has written nothing that could get a receipt. Its retry writes a tombstone.
-    if (answer.status === 404) await followUp({ isRetry: true });
-    // The answer's context lets a busy key store the receipt of a write that it has forgotten.
-    const context = answer.headers[CONTEXT];
-    if (context) headers = [...headers.filter(([name]) => name !== CONTEXT), [CONTEXT, context]];
-    return followUp({ query: `${query}&receipt_only=true`, headers });
+    return race(this.#detector, isWrite ? "writes" : "reads", start(slot), hedges);
   }
 
   #start(slot, { path, query, poll, wait, waitsForRegions, ...rest }, authorization, patience, deadline) {

@@ -16,8 +16,7 @@ async function heldNodes(t) {
   const { server, url } = await serve(t, (request, response) => {
     const { url, headers, socket } = request.resume();
     const closed = new Promise((resolve) => socket.on("close", resolve));
-    const answer = (status, kind, context) => {
-      if (context) response.setHeader("x-riak-vclock", context);
+    const answer = (status, kind) => {
       response.writeHead(status, { connection: "close", ...(kind && { "x-starling-error": kind }) }).end();
       return closed;
     };
@@ -95,30 +94,17 @@ for (const isRefused of [false, true]) {
   test(`a write with a silent hedge ${isRefused ? "waits without" : "returns with"} a receipt`, async (t) => {
     const { bucket, take } = await heldNodes(t);
     const [deleted, first, hedge] = [bucket.delete("k", { context: "AA==" }), await take(), await take()];
-    await first.answer(204, undefined, isRefused ? undefined : "AQ==");
+    await (isRefused ? first.answer(404, "not_found") : first.answer(204));
     const again = await take();
     assert.deepEqual([again.node, again.headers["idempotency-key"]], [first.node, first.headers["idempotency-key"]]);
     assert.match(again.url, /&receipt_only=true/);
     assert.match(again.headers["x-starling-check"], /\?receipt_only/);
-    assert.equal(again.headers["x-riak-vclock"], isRefused ? "AA==" : "AQ==");
     if (isRefused) await again.answer(400, "invalid");
     assert.equal(await Promise.race([deleted, sleep(TICK, "waiting")]), "waiting");
     await (isRefused ? hedge : again).answer(204);
     assert.equal(await deleted, true);
   });
 }
-
-test("a delete that finds no value is retried if its hedge is silent", async (t) => {
-  const { bucket, take } = await heldNodes(t);
-  const [deleted, first] = [bucket.delete("k", { context: "AA==" }), await take(), await take()];
-  await first.answer(404, "not_found", "AQ==");
-  const retry = await take();
-  await retry.answer(204);
-  assert.deepEqual([retry.url, retry.headers["x-starling-retry"]], [first.url, "true"]);
-  for (const name of ["idempotency-key", "x-riak-vclock"]) assert.equal(retry.headers[name], first.headers[name]);
-  await (await take()).answer(204);
-  assert.equal(await deleted, true);
-});
 
 test("a refusal does not hide a hedge that may have been applied", async (t) => {
   const { bucket, take } = await heldNodes(t);

@@ -11,7 +11,6 @@ import pytest
 
 from cluster import WAIT_LIMIT, Cluster, eventually
 from starling import AsyncClient, Client, OutcomeUnknown
-from starling._integrity import check_of
 from starling._silence import MIN_TICKS, Attempt, SilenceDetector
 from starling._steps import Failure
 
@@ -34,10 +33,9 @@ class Held(http.server.BaseHTTPRequestHandler):
         with suppress(ConnectionError):
             self.rfile.read()
 
-    def answer(self, status, kind=None, context=None):
-        headers = {"x-starling-error": kind, "x-riak-vclock": context}
-        head = "".join(f"{name}: {value}\r\n" for name, value in headers.items() if value)
-        self.connection.sendall(f"HTTP/1.0 {status} X\r\n{head}content-length: 0\r\n\r\n".encode())
+    def answer(self, status, kind=None):
+        error = f"x-starling-error: {kind}\r\n" if kind else ""
+        self.connection.sendall(f"HTTP/1.0 {status} X\r\n{error}content-length: 0\r\n\r\n".encode())
 
     do_GET = do_PUT = do_DELETE = hold
 
@@ -121,7 +119,7 @@ def test_the_failure_of_one_attempt_does_not_end_the_other(nodes, loser, failure
 @pytest.mark.parametrize("is_refused", [False, True])
 def test_a_write_waits_for_its_silent_hedge_unless_it_gets_a_receipt(nodes, is_refused):
     delete, (first, hedge) = nodes.call("delete", context="AA=="), nodes.attempts()
-    first.answer(204)
+    first.answer(*((404, "not_found") if is_refused else (204,)))
     again = nodes.take()
     assert (again.node, again.path) == (first.node, f"{first.path}&receipt_only=true")
     assert "?receipt_only" in again.headers["x-starling-check"]
@@ -131,32 +129,6 @@ def test_a_write_waits_for_its_silent_hedge_unless_it_gets_a_receipt(nodes, is_r
         eventually("the client has read the refusal", lambda: again.rfile.closed)
     assert not delete.done()
     (hedge if is_refused else again).answer(204)
-    assert delete.result(WAIT_LIMIT) is True
-
-
-@pytest.mark.parametrize("context", [None, "AA=="])
-def test_the_request_for_a_receipt_has_the_context_of_the_answer(nodes, context):
-    put, (first, _) = nodes.call("put", "v", context=context), nodes.attempts()
-    first.answer(204, context="AQ==")
-    again = nodes.take()
-    again.answer(204)
-    put.result(WAIT_LIMIT)
-    assert again.headers.get_all("x-riak-vclock") == ["AQ=="]
-    attempt_id, _, *names = again.headers["x-starling-check"].split()
-    query = {"bucket": b"b", "key": b"k", "receipt_only": b"true"}
-    headers = {name: again.headers[name] for name in names if not name.startswith("?")}
-    assert "x-riak-vclock" in headers
-    assert again.headers["x-starling-check"].encode() == check_of(attempt_id, query, headers)
-
-
-def test_a_delete_that_finds_no_value_is_retried_if_its_hedge_is_silent(nodes):
-    delete, (first, _) = nodes.call("delete", context="AA=="), nodes.attempts()
-    first.answer(404, "not_found", context="AQ==")
-    retry = nodes.take()
-    retry.answer(204)
-    assert (retry.path, retry.headers["x-starling-retry"]) == (first.path, "true")
-    assert all(retry.headers[name] == first.headers[name] for name in ["idempotency-key", "x-riak-vclock"])
-    nodes.take().answer(204)
     assert delete.result(WAIT_LIMIT) is True
 
 

@@ -395,13 +395,10 @@ def as_deleted(parse: Callable[[Response], T]) -> Callable[[Response], T]:
     return lambda response: parse(Response(204, {}, b"") if response.status == 404 else response)
 
 
-def _as_receipt_only(request: Request, query: dict[str, bytes], attempt_id: str, write: Send, answer: Response) -> Send:
-    # The answer's context lets a busy key store the receipt of a write that it has forgotten.
-    context = {CONTEXT: answer.headers[CONTEXT]} if CONTEXT in answer.headers else {}
+def _as_receipt_only(request: Request, query: dict[str, bytes], attempt_id: str, write: Send) -> Send:
     # The check covers the new parameter. If a proxy dropped that parameter, the node could apply the write again.
-    check = check_of(attempt_id, {**query, "receipt_only": b"true"}, {**request.headers, **context})
-    changed = dict([*_encode_headers(context), (CHECK.encode(), check)])
-    headers = [*(header for header in write.headers if header[0] not in changed), *changed.items()]
+    check = check_of(attempt_id, {**query, "receipt_only": b"true"}, request.headers)
+    headers = [(name, check if name == CHECK.encode() else value) for name, value in write.headers]
     return replace(write, target=f"{write.target}&receipt_only=true", headers=headers)
 
 

@@ -78,6 +78,9 @@ impl Coordinator {
         let answer = self.cluster.tasks.run_until_answered(work, answer).await;
         let decided = answer.unwrap_or_else(|| Err(terms.outcome_unknown()))?;
         self.admission.note_answered(began);
+        if let Some(minted) = decided.1.as_ref().filter(|_| !has_entries) {
+            self.recent_writes.note(&terms.key, terms.request_id, &minted.object);
+        }
         self.reply_to_put(&ring, terms, decided)
     }
 
@@ -93,7 +96,11 @@ impl Coordinator {
         self.check_clock(kind)?;
         let updates = put.options.update.and(put.key.bucket().properties().data_type());
         let returns_clock = put.options.regions.is_some_and(|regions| regions > 1);
-        let mut seen = seen_by_writer(&request.ring, &put)?;
+        let mut seen = if put.options.receipt_only {
+            self.recent_writes.context_of(&put.key, put.request_id)
+        } else {
+            seen_by_writer(&request.ring, &put)?
+        };
         // The context may come from a region that is further in its upgrade.
         if seen.requests.has_receipts() && !self.cluster.takes_receipts() {
             seen.requests.drop_receipts();
@@ -107,9 +114,7 @@ impl Coordinator {
             request: put.request_id,
             condition: put.condition,
             exceeds_limits: put.options.exceeds_limits,
-            // A last-write-wins write is allowed on a GC guard, because it replaces the values that the guard lacks.
-            // A request for a receipt replaces nothing.
-            kind: if put.options.receipt_only { ValueKind::Siblings } else { kind },
+            kind,
             wall: Hlc::from_millis(time.now.0),
             fresh_birth: Birth(rand::random()),
         };

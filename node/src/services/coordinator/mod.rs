@@ -23,6 +23,7 @@ mod listing;
 mod locate;
 pub mod put;
 mod read_sampler;
+mod recent_writes;
 mod refused_writes;
 mod regions;
 mod replicate;
@@ -58,6 +59,7 @@ use crate::runtime::counters::Counters;
 use crate::runtime::lock;
 use crate::services::coordinator::hedge_budget::HedgeBudget;
 use crate::services::coordinator::read_sampler::ReadSampler;
+use crate::services::coordinator::recent_writes::RecentWrites;
 use crate::services::coordinator::refused_writes::RecentRefusals;
 use crate::services::coordinator::response_times::ResponseTimes;
 use crate::support::admission::Admission;
@@ -80,6 +82,7 @@ pub struct Coordinator {
     /// Counts the fast reads and the forwarded writes that have left a silent peer.
     hedge_debt: Mutex<HedgeDebt>,
     full_reads: ReadSampler,
+    recent_writes: RecentWrites,
     /// The read latencies that this node's clients saw.
     pub reads: ResponseTimes,
     pub writes: ResponseTimes,
@@ -124,6 +127,7 @@ impl Coordinator {
             hedges: HedgeBudget::default(),
             hedge_debt: Mutex::default(),
             full_reads: ReadSampler::default(),
+            recent_writes: RecentWrites::default(),
             reads: ResponseTimes::default(),
             writes: ResponseTimes::default(),
             refused_writes: RecentRefusals::default(),
