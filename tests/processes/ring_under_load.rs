@@ -56,7 +56,9 @@ impl Load {
             let key = format!("k{}", number % KEYS);
             let read = bucket.get(key.clone()).pr(level("quorum")).timeout(TIMEOUT).await;
             let context = read.ok().and_then(|got| got.context());
-            let write = if number % 10 == 9 { bucket.delete(key) } else { bucket.put(key, format!("v{number}")) };
+            // A retried delete without a context may remove any later value, so it would excuse stale reads.
+            let is_delete = number % 10 == 9 && context.is_some();
+            let write = if is_delete { bucket.delete(key) } else { bucket.put(key, format!("v{number}")) };
             match write.context(context).pw(level("quorum")).timeout(TIMEOUT).await {
                 Ok(_) => {
                     self.note_pause_of_one(std::mem::replace(&mut since, Instant::now()));
