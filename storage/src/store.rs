@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 use starling_core::coordinate::ObjectLimits;
 use starling_core::ids::Run;
 use starling_core::layout::Layout;
-use starling_core::name::NodeName;
+use starling_core::name::{NodeName, ObjectKey};
 use starling_core::replica::DiskRoom;
 use starling_core::report::Refusal;
 use tokio::runtime::Handle;
@@ -38,6 +38,7 @@ use crate::directory::{DataDirectory, DirectoryError, Identity};
 use crate::disk_space::DiskSpace;
 use crate::engine::{Batch, EngineStats};
 use crate::error::StoreError;
+use crate::keys::RecordKey;
 use crate::meta::OwnRun;
 use crate::metrics::StoreMetrics;
 use crate::shared::{Shared, lock};
@@ -171,6 +172,11 @@ impl Store {
         self.shared.health.subscribe()
     }
 
+    /// Like [`Store::health`], without the cost of a subscription.
+    pub fn current_health(&self) -> Health {
+        self.shared.health.borrow().clone()
+    }
+
     /// The first damage of the disk that a read has found since the store was opened. The store continues with what can
     /// be read.
     pub fn damage(&self) -> watch::Receiver<Option<String>> {
@@ -259,6 +265,13 @@ impl Store {
     fn serving_layout(&self) -> Result<Arc<Layout>, StoreError> {
         self.check_health()?;
         self.layout().ok_or(StoreError::Refused(Refusal::NotAMember))
+    }
+
+    /// Where a store that serves keeps the key's record.
+    fn record_key_of(&self, key: &ObjectKey) -> Result<RecordKey, StoreError> {
+        self.check_health()?;
+        let partition = self.shared.ring.load().as_ref().map(|ring| ring.read().partition_of(key));
+        Ok(RecordKey::new(partition.ok_or(StoreError::Refused(Refusal::NotAMember))?, key))
     }
 
     /// Commits changes of the node's own state.

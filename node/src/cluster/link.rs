@@ -255,10 +255,11 @@ impl Link {
     {
         let client = self.client.load_full().ok_or(Failure::Unreachable)?;
         let _permit = self.in_flight.try_acquire().map_err(|_| Failure::Refused(Refusal::Overloaded))?;
-        if !self.breaker.admits(Instant::now()) {
+        let now = Instant::now();
+        if !self.breaker.admits(now) {
             return Err(Failure::Unreachable);
         }
-        let mut in_flight = self.recent.begin_call();
+        let mut in_flight = self.recent.begin_call(now);
         let reply = call(client, trace.call_within(timeout)).await;
         let reply = reply.map(|reply| reply.body).map_err(|error| rpc_failure(&error));
         in_flight.is_served = match &reply {

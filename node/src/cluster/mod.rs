@@ -216,7 +216,7 @@ impl Cluster {
 
     /// The nodes that hold hints for a node.
     pub fn holders_of_hints_for(&self, node: NodeId) -> Vec<NodeId> {
-        let mut holders = self.view().holders_of_hints_for(node);
+        let mut holders = self.gossip.borrow().holders_of_hints_for(node);
         if self.store.holds_hints_for(node) && !holders.contains(&self.id()) {
             holders.push(self.id());
         }

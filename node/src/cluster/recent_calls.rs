@@ -60,8 +60,8 @@ impl RecentCalls {
         }
     }
 
-    pub fn begin_call(&self) -> CallInFlight<'_> {
-        CallInFlight { calls: self, run: lock(&self.counts).run, begun: Instant::now(), is_served: None }
+    pub fn begin_call(&self, begun: Instant) -> CallInFlight<'_> {
+        CallInFlight { calls: self, run: lock(&self.counts).run, begun, is_served: None }
     }
 
     pub fn count(&self, now: Instant) -> RecentRequests {
@@ -126,10 +126,10 @@ mod tests {
     fn calls_to_an_earlier_run_of_the_peer_do_not_count() {
         let calls = RecentCalls::default();
         calls.begin_run(7);
-        let mut call = calls.begin_call();
+        let mut call = calls.begin_call(Instant::now());
         call.is_served = Some(true);
         drop(call);
-        let late = calls.begin_call();
+        let late = calls.begin_call(Instant::now());
         calls.begin_run(7);
         assert_eq!(counted(&calls, Instant::now()), (1, 1), "another connection to the same run");
         calls.begin_run(8);
@@ -140,9 +140,9 @@ mod tests {
     #[test]
     fn a_call_that_is_given_up_counts_only_after_some_patience() {
         let calls = RecentCalls::default();
-        drop(calls.begin_call());
+        drop(calls.begin_call(Instant::now()));
         assert_eq!(counted(&calls, Instant::now()), (0, 0));
-        let mut call = calls.begin_call();
+        let mut call = calls.begin_call(Instant::now());
         call.begun -= LEAST_PATIENCE;
         drop(call);
         assert_eq!(counted(&calls, Instant::now()), (1, 0));

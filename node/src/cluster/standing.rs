@@ -69,10 +69,10 @@ impl Cluster {
         if self.tasks.draining.is_cancelled() {
             return NodeStanding::Stopping;
         }
-        match &*self.store.health().borrow() {
-            Health::Failed { reason } | Health::OutOfSpace { reason } => return NodeStanding::Failed(reason.clone()),
+        match self.store.current_health() {
+            Health::Failed { reason } | Health::OutOfSpace { reason } => return NodeStanding::Failed(reason),
             Health::Retired { reason } => {
-                return NodeStanding::Excluded(old_copy(reason));
+                return NodeStanding::Excluded(old_copy(&reason));
             }
             Health::Serving => {}
         }

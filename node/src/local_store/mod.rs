@@ -144,8 +144,7 @@ impl LocalStore {
     }
 
     fn check_epoch(&self, epoch: Epoch) -> Result<(), StoreError> {
-        let is_same = self.store.ring().is_some_and(|ring| ring.epoch() == epoch);
-        if is_same { Ok(()) } else { Err(StoreError::Refused(Refusal::OtherLayout)) }
+        if self.store.has_epoch(epoch) { Ok(()) } else { Err(StoreError::Refused(Refusal::OtherLayout)) }
     }
 
     /// Reads this node's copy of a key for a request, and says whether the copy counts in a read quorum.

@@ -18,7 +18,7 @@ impl Store {
     /// # Errors
     /// As for [`Store::get`].
     pub fn cached_record(&self, key: &ObjectKey) -> Result<Option<Record>, StoreError> {
-        let at = RecordKey::new(self.serving_layout()?.partition_of(key), key);
+        let at = self.record_key_of(key)?;
         self.shared.engine.get_cached(Space::Objects, at.as_bytes()).map(|bytes| record::read(&bytes)).transpose()
     }
 

@@ -66,9 +66,13 @@ impl Store {
         self.ring().map(|ring| ring.cluster())
     }
 
+    pub fn has_epoch(&self, epoch: Epoch) -> bool {
+        self.shared.ring.load().as_ref().is_some_and(|ring| ring.epoch() == epoch)
+    }
+
     /// The layout that reads use.
     pub fn layout(&self) -> Option<Arc<Layout>> {
-        self.ring().map(|ring| Arc::clone(ring.read()))
+        self.shared.ring.load().as_ref().map(|ring| Arc::clone(ring.read()))
     }
 
     /// Adopts the first layout of a new cluster. Adopting it again changes nothing.

@@ -77,8 +77,7 @@ impl Store {
     /// # Errors
     /// As for [`Store::get`].
     pub fn get_in_memory(&self, key: &ObjectKey) -> Result<Option<Option<Record>>, StoreError> {
-        let layout = self.serving_layout()?;
-        let at = RecordKey::new(layout.partition_of(key), key);
+        let at = self.record_key_of(key)?;
         Ok(match self.shared.engine.get_in_memory(Space::Objects, at.as_bytes())? {
             InMemory::Present(bytes) => Some(Some(record::read(&bytes)?)),
             InMemory::Absent => Some(None),

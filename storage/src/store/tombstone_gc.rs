@@ -132,8 +132,11 @@ impl Store {
     /// Whether a round that this node leads will delete the object that this node holds for the key
     /// ([`GcPromise::will_delete`]).
     pub fn will_delete(&self, epoch: Epoch, key: &ObjectKey, held: &Object) -> bool {
-        let (gc, layout) = (self.shared.gc.load(), self.layout());
-        let promise = layout.and_then(|layout| gc.promises.get(&layout.partition_of(key)));
+        let gc = self.shared.gc.load();
+        if gc.promises.is_empty() {
+            return false;
+        }
+        let promise = self.layout().and_then(|layout| gc.promises.get(&layout.partition_of(key)));
         promise.is_some_and(|promise| promise.will_delete(epoch, key, held))
     }
 

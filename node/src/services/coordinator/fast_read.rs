@@ -38,6 +38,19 @@ fn needs_full_read(request: &Request, get: &GetRequest) -> bool {
     get.wait_for_repair || request.ring.phase() != Phase::Settled
 }
 
+/// The replies of the peers and of this node. `None` if a fingerprint differs from this node's clock.
+fn with_clocks(of_peers: Vec<(PrimaryReply, Option<Content>)>, own: PrimaryReply) -> Option<Vec<PrimaryReply>> {
+    let mut replies = Vec::with_capacity(of_peers.len() + 1);
+    for (mut reply, content) in of_peers {
+        if let Some(content) = content {
+            reply.clock = Some(content.into_clock_or(own.clock.as_ref())?);
+        }
+        replies.push(reply);
+    }
+    replies.push(own);
+    Some(replies)
+}
+
 impl Coordinator {
     /// Returns `None`, without any effect, if a full read is necessary.
     ///
@@ -65,12 +78,7 @@ impl Coordinator {
             Err(NoReply) => return Ok(None),
             Err(Abandoned::Overloaded(error)) => return Err(error),
         };
-        let replies = replies.into_iter().map(|(reply, content)| match content {
-            Some(content) => Some(PrimaryReply { clock: Some(content.into_clock_or(own.clock.as_ref())?), ..reply }),
-            None => Some(reply),
-        });
-        let Some(mut replies) = replies.collect::<Option<Vec<_>>>() else { return Ok(None) };
-        replies.push(own);
+        let Some(replies) = with_clocks(replies, own) else { return Ok(None) };
         let answer = agreed(object, replies, quorum, self.cluster.expiry_time().now);
         Ok(answer.filter(|answer| !self.may_be_elsewhere(answer, &primaries)))
     }
@@ -97,8 +105,11 @@ impl Coordinator {
         let others = others.filter(|node| self.cluster.is_available(**node));
         let links = others.filter_map(|node| self.cluster.links.get(*node, Class::Peer));
         let links = links.filter(|link| link.is_connected() && !link.is_silent());
-        let mut links: Vec<(Arc<Link>, Duration)> =
-            links.map(|link| (Arc::clone(&link), link.reads.latency.mean())).collect();
+        let with_latency = |link: Arc<Link>| {
+            let usual = link.reads.latency.mean();
+            (link, usual)
+        };
+        let mut links: Vec<(Arc<Link>, Duration)> = links.map(with_latency).collect();
         move_slow_ones_last(&mut links);
         // The full reads find out when a silent peer is back.
         let now = Instant::now();
