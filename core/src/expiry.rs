@@ -101,8 +101,8 @@ impl ExpiryTime {
     }
 }
 
-/// The two or three middle clocks of the peers. They give the same [`ExpiryTime`] as all clocks, whatever the node's own
-/// clock shows. So the cost of a request does not grow with the cluster.
+/// The peers' wall clocks around the median, at most three. They give the same [`ExpiryTime`] as all clocks, whatever the
+/// node's own clock shows. So the cost of a request does not grow with the cluster.
 pub fn middle_clocks(mut clocks: Vec<i64>) -> Vec<i64> {
     clocks.sort_unstable();
     let outer = clocks.len().saturating_sub(2) / 2;

@@ -14,6 +14,7 @@ use starling_core::ids::{Birth, DirectoryId, RequestId};
 use starling_core::kind::ValueKind;
 use starling_core::object::{CausalContext, GcReason, Object, Sibling, Value};
 use starling_core::request::RING_SIZE;
+use starling_core::tombstone_gc::can_write;
 use starling_core::wall::WallTime;
 
 use crate::support::reachable::{minter, states, steps};
@@ -669,4 +670,12 @@ fn an_expired_winner_still_hides_older_values() {
     assert!(object.is_deleted(ValueKind::LastWriteWins, NOW));
     assert_eq!(shown(&object), ["older"], "with siblings, the other value is shown");
     assert_eq!(object.gc_reason(), None, "the key still has a value");
+}
+
+#[test]
+fn a_guard_without_its_values_takes_no_receipt() {
+    let guard = concurrent([blind_write(2, b"other")]).outline();
+    let write = retry(ValueKind::LastWriteWins, 3);
+    assert!(can_write(&guard, &write));
+    assert!(!can_write(&guard, &Mutation { receipt_only: true, ..write }));
 }

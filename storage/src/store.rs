@@ -267,7 +267,7 @@ impl Store {
         self.layout().ok_or(StoreError::Refused(Refusal::NotAMember))
     }
 
-    /// Where a store that serves keeps the key's record.
+    /// The storage key of the key's record. Fails if the store is not serving, or has no layout.
     fn record_key_of(&self, key: &ObjectKey) -> Result<RecordKey, StoreError> {
         self.check_health()?;
         let partition = self.shared.ring.load().as_ref().map(|ring| ring.read().partition_of(key));

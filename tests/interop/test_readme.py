@@ -7,7 +7,8 @@ from pathlib import Path
 from cluster import Cluster, transcript
 
 QUORUM_NOT_MET = 4
-# A fallback stands in for a primary that is slow, or has only just started. The count can then include both.
+# A fallback stands in for a primary that is slow, or has only just started. The count of replicas can then include
+# both the primary and its fallback.
 FALLBACKS = r"[3-5] replicas, \d of them fallbacks"
 
 

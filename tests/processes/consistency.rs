@@ -210,7 +210,7 @@ async fn r_quorum_sees_the_latest_write_of_w_quorum_in_a_healthy_cluster() {
         let written = writer.put(KEY, value.clone()).context(context).w(level("quorum")).await.unwrap();
         context = written.context();
         if written.acknowledged().primaries < 2 {
-            // Slow primaries count as down, so the cluster is healthy again only after handoff.
+            // A fallback stood in for a slow primary, so a quorum read could miss the write until handoff.
             cluster.wait_hints_drained().await;
         }
         assert_eq!(texts(&reader.get(KEY).r(level("quorum")).await.unwrap()), [value]);

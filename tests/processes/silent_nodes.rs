@@ -86,8 +86,8 @@ async fn the_late_hedge_of_a_delete_that_found_no_value_spares_later_values() {
         ("X-Riak-Vclock", stored.header("X-Riak-Vclock")),
         ("X-Starling-Retry", "true"),
     ];
-    let missing = http.send("DELETE", ALICE, &hedge[..2], "").await.expect(404);
-    assert_eq!(missing.header("X-Riak-Vclock"), http.get(ALICE).await.expect(404).header("X-Riak-Vclock"));
+    http.send("DELETE", ALICE, &hedge[..2], "").await.expect(404);
+    http.send("DELETE", ALICE, &hedge, "").await.expect(204);
     let last = overwrite(&bucket, 3 * RING_SIZE).await;
     http.send("DELETE", &format!("{ALICE}?receipt_only=true"), &hedge[..2], "").await.expect(204);
     http.send("DELETE", ALICE, &hedge, "").await.expect(204);

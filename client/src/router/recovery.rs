@@ -8,7 +8,7 @@ use starling_core::layout::size_factor;
 use super::{Router, fetch_layout};
 use crate::connection::{DIAL_TIMEOUT, lock};
 
-/// While nodes of a small cluster do not answer, their addresses are looked up this often.
+/// The pause between address lookups while a node does not answer, with up to 8 members.
 const ADDRESS_CHECK: Duration = Duration::from_secs(5);
 const MAX_ADDRESS_CHECK: Duration = Duration::from_secs(60);
 

@@ -38,7 +38,7 @@ export function mayHedge({ method, path, query, headers, body }) {
  * @param {Attempt["kind"]} kind
  * @param {Running} first
  * @param {{ preferred: () => string[], start: (node: string) => Running,
- *   askForReceipt: (node: string) => Running, mayBeApplied: (failure: Failure) => boolean }} hedges
+ *   askForReceipt: () => Promise<Outcome>, mayBeApplied: (failure: Failure) => boolean }} hedges
  * @returns {Promise<Outcome & { hedge?: { node: string, failure?: Failure } }>}
  */
 export async function race(detector, kind, first, { preferred, start, askForReceipt, mayBeApplied }) {
@@ -69,8 +69,7 @@ export async function race(detector, kind, first, { preferred, start, askForRece
       ended = await Promise.race([hedged, new Promise((resolve) => (onLate = () => resolve(undefined)))]);
       if (!ended || (ended.failure && mayBeApplied(ended.failure))) {
         // The hedge may wake in a paused node. Unless a receipt makes the hedge harmless, wait for the hedge.
-        detector.charge(first.node);
-        if ((await askForReceipt(first.node).outcome).failure) ended = await hedged;
+        if ((await askForReceipt()).failure) ended = await hedged;
       }
     }
     return { ...outcome, hedge: { node: second.node, failure: ended?.failure } };

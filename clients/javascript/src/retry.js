@@ -177,7 +177,9 @@ export class Router {
     }
   }
 
-  #race(slot, { isWrite, query }, start) {
+  #race(slot, request, start) {
+    let answer;
+    const first = start(slot, { interpret: (response) => request.interpret((answer = response)) });
     const preferred = () => {
       const best = this.#preferred([]);
       return [...best.slice(Math.floor(Math.random() * best.length)), ...best, ...this.#nodes];
@@ -186,9 +188,19 @@ export class Router {
       preferred,
       mayBeApplied,
       start: (node) => start(uncountedSlot(node), { isRetry: true }),
-      askForReceipt: (node) => start(uncountedSlot(node), { query: `${query}&receipt_only=true` }),
+      askForReceipt: () => this.#askForReceipt(slot.node, request, answer, start),
     };
-    return race(this.#detector, isWrite ? "writes" : "reads", start(slot), hedges);
+    return race(this.#detector, request.isWrite ? "writes" : "reads", first, hedges);
+  }
+
+  async #askForReceipt(node, { query }, answer, start) {
+    const followUp = (more) => {
+      this.#detector.charge(node);
+      return start(uncountedSlot(node), more).outcome;
+    };
+    // The delete has written nothing that could get a receipt. Its retry writes a tombstone.
+    if (answer.status === 404) await followUp({ isRetry: true });
+    return followUp({ query: `${query}&receipt_only=true` });
   }
 
   #start(slot, { path, query, poll, wait, waitsForRegions, ...rest }, authorization, patience, deadline) {

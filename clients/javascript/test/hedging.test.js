@@ -94,7 +94,7 @@ for (const isRefused of [false, true]) {
   test(`a write with a silent hedge ${isRefused ? "waits without" : "returns with"} a receipt`, async (t) => {
     const { bucket, take } = await heldNodes(t);
     const [deleted, first, hedge] = [bucket.delete("k", { context: "AA==" }), await take(), await take()];
-    await (isRefused ? first.answer(404, "not_found") : first.answer(204));
+    await first.answer(204);
     const again = await take();
     assert.deepEqual([again.node, again.headers["idempotency-key"]], [first.node, first.headers["idempotency-key"]]);
     assert.match(again.url, /&receipt_only=true/);
@@ -105,6 +105,18 @@ for (const isRefused of [false, true]) {
     assert.equal(await deleted, true);
   });
 }
+
+test("a delete that finds no value is retried if its hedge is silent", async (t) => {
+  const { bucket, take } = await heldNodes(t);
+  const [deleted, first] = [bucket.delete("k", { context: "AA==" }), await take(), await take()];
+  await first.answer(404, "not_found");
+  const retry = await take();
+  await retry.answer(204);
+  assert.deepEqual([retry.url, retry.headers["x-starling-retry"]], [first.url, "true"]);
+  for (const name of ["idempotency-key", "x-riak-vclock"]) assert.equal(retry.headers[name], first.headers[name]);
+  await (await take()).answer(204);
+  assert.equal(await deleted, true);
+});
 
 test("a refusal does not hide a hedge that may have been applied", async (t) => {
   const { bucket, take } = await heldNodes(t);

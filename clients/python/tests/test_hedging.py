@@ -119,7 +119,7 @@ def test_the_failure_of_one_attempt_does_not_end_the_other(nodes, loser, failure
 @pytest.mark.parametrize("is_refused", [False, True])
 def test_a_write_waits_for_its_silent_hedge_unless_it_gets_a_receipt(nodes, is_refused):
     delete, (first, hedge) = nodes.call("delete", context="AA=="), nodes.attempts()
-    first.answer(*((404, "not_found") if is_refused else (204,)))
+    first.answer(204)
     again = nodes.take()
     assert (again.node, again.path) == (first.node, f"{first.path}&receipt_only=true")
     assert "?receipt_only" in again.headers["x-starling-check"]
@@ -129,6 +129,17 @@ def test_a_write_waits_for_its_silent_hedge_unless_it_gets_a_receipt(nodes, is_r
         eventually("the client has read the refusal", lambda: again.rfile.closed)
     assert not delete.done()
     (hedge if is_refused else again).answer(204)
+    assert delete.result(WAIT_LIMIT) is True
+
+
+def test_a_delete_that_finds_no_value_is_retried_if_its_hedge_is_silent(nodes):
+    delete, (first, _) = nodes.call("delete", context="AA=="), nodes.attempts()
+    first.answer(404, "not_found")
+    retry = nodes.take()
+    retry.answer(204)
+    assert (retry.path, retry.headers["x-starling-retry"]) == (first.path, "true")
+    assert all(retry.headers[name] == first.headers[name] for name in ["idempotency-key", "x-riak-vclock"])
+    nodes.take().answer(204)
     assert delete.result(WAIT_LIMIT) is True
 
 

@@ -114,7 +114,7 @@ impl Links {
     }
 
     fn update_middle_clocks(&self, links: &ByPeer) {
-        // The lock comes first, so that a concurrent update cannot store older clocks.
+        // Lock before reading the clocks, so that a concurrent update cannot overwrite them with older ones.
         let mut middle = lock(&self.middle_clocks);
         let mut peers = links.values().filter(|link| link.class == Class::Peer).peekable();
         *middle =

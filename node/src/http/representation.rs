@@ -36,7 +36,7 @@ use crate::services::coordinator::response::has_context;
 /// The end of the year 9999, which is the latest date that HTTP can express.
 const LAST_SECOND: u64 = 253_402_300_799;
 const RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
-pub const TRUE: HeaderValue = HeaderValue::from_static("true");
+const TRUE: HeaderValue = HeaderValue::from_static("true");
 
 /// The result of a read, at the time of its answer.
 pub struct Snapshot {

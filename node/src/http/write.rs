@@ -22,7 +22,6 @@ use starling_admin::units::moment;
 use starling_core::access::Need;
 use starling_core::condition::Condition;
 use starling_core::ids::RequestId;
-use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
 use starling_core::object::Value;
 use starling_core::quorum::Level;
@@ -39,10 +38,10 @@ use crate::http::conditions::{Preconditions, Tags};
 use crate::http::error::HttpError;
 use crate::http::guard::Authorized;
 use crate::http::headers::{
-    self, DELETED, EXPIRES_AT, IDEMPOTENCY_KEY, IF_NOT_MODIFIED, SIBLINGS, VCLOCK, context_value, value_of,
+    self, EXPIRES_AT, IDEMPOTENCY_KEY, IF_NOT_MODIFIED, SIBLINGS, VCLOCK, context_value, value_of,
 };
 use crate::http::parameters::Parameters;
-use crate::http::representation::{SiblingsAs, Snapshot, TRUE};
+use crate::http::representation::{SiblingsAs, Snapshot};
 use crate::http::target::{Query, bucket_of, key_of, path_of};
 use crate::http::{Answer, Api};
 use crate::runtime::memory::Share;
@@ -236,7 +235,7 @@ impl<'a> HttpWrite<'a> {
         value: Value,
     ) -> Result<Done<Response>, HttpError> {
         let mut put = self.put_request(api, &request, value)?;
-        let (mut present, mut deletes_nothing) = (None, false);
+        let mut present = None;
         if self.key.bucket().properties().has_versions() {
             self.make_exact(&mut put)?;
         } else if self.needs_a_read(&put) {
@@ -244,10 +243,7 @@ impl<'a> HttpWrite<'a> {
             self.check_signature(api)?;
             let snapshot = api.read(&request, &self.key, put.r, self.parameters.pr).await;
             let snapshot = snapshot.map_err(|error| self.error_for(api, who, error))?;
-            deletes_nothing = self.apply_read(api, &request, &snapshot, &mut put)?;
-            if deletes_nothing && !self.hedge_could_delete_more(&request) {
-                return Err(snapshot.not_found());
-            }
+            self.apply_read(api, who, &request, &snapshot, &mut put)?;
             // `ttl=keep` refers to the values on which the conditions were checked, even if they expire meanwhile.
             present = Some(PresentExpiry::of(&snapshot.values()));
         }
@@ -257,23 +253,8 @@ impl<'a> HttpWrite<'a> {
             let error = self.error_for(api, who, error);
             if error.kind() == Outcome::ConditionNotMet.as_str() { self.unmet_condition(error) } else { error }
         })?;
-        if deletes_nothing {
-            let error = HttpError::not_found().with_header(DELETED, TRUE);
-            return Err(written
-                .context
-                .iter()
-                .fold(error, |error, context| error.with_header(VCLOCK, context_value(context))));
-        }
         let body = if self.parameters.returns_body { Box::pin(self.read_back(api, &request, r)).await } else { None };
         Ok((body.unwrap_or_else(|| no_content(&written)), written.replicas))
-    }
-
-    /// With last-write-wins, the late hedge of a delete would remove newer values. So the delete is written even if it finds
-    /// no value, and can then get a receipt (R38).
-    fn hedge_could_delete_more(&self, request: &Request) -> bool {
-        let may_be_hedged =
-            self.context.is_some() && self.headers.contains_key(IDEMPOTENCY_KEY) && !self.is_conditional();
-        may_be_hedged && ValueKind::of(request.ring.read(), &self.key) == ValueKind::LastWriteWins
     }
 
     /// Leaves all conditions of a strict write to the coordinator.
@@ -335,19 +316,19 @@ impl<'a> HttpWrite<'a> {
         put.is_delete() || put.ttl == Ttl::Keep || reads_primaries || self.preconditions.need_a_read()
     }
 
-    /// Checks the conditions against the result of a read, and fills in the context and the condition of `put`. Returns
-    /// whether `put` is a delete that finds no value.
+    /// Checks the conditions against the result of a read, and fills in the context and the condition of `put`.
     fn apply_read(
         &self,
         api: &Api,
+        who: &Authorized,
         request: &Request,
         snapshot: &Snapshot,
         put: &mut PutRequest,
-    ) -> Result<bool, HttpError> {
+    ) -> Result<(), HttpError> {
         let is_delete = put.is_delete();
         // Skip the checks if an earlier attempt of this request has met the conditions and changed the key.
         if self.receipt_only || snapshot.has_attempt_of(put) {
-            return Ok(false);
+            return Ok(());
         }
         self.preconditions.check_write(snapshot.validators(&snapshot.values()).as_ref())?;
         // A delete that waits for other regions is always written, because those regions may still have the value.
@@ -356,8 +337,11 @@ impl<'a> HttpWrite<'a> {
             // Answer 404 only if the read covers the client's context. Otherwise the read has missed a write that the
             // client has seen.
             let seen = seen_by_writer(&request.ring, put).map_err(|error| api.error(error))?;
-            if snapshot.object().clock().covers_all(&seen.clock) {
-                return Ok(true);
+            // A caller who may not read gets 204 in any case, and may then ask for the receipt of a hedged delete.
+            let may_need_receipt =
+                self.context.is_some() && !api.node.security.may_read(&who.caller, self.key.bucket());
+            if snapshot.object().clock().covers_all(&seen.clock) && !may_need_receipt {
+                return Err(snapshot.not_found());
             }
         }
         if matches!(self.preconditions.if_match, Some(Tags::Listed(_))) {
@@ -365,7 +349,7 @@ impl<'a> HttpWrite<'a> {
         } else if is_delete && put.context.is_none() && put.condition.is_none() {
             put.context = Some(snapshot.whole_context());
         }
-        Ok(false)
+        Ok(())
     }
 
     /// The object after the write. None if it cannot be read now: an error would suggest that the write has failed.

@@ -50,10 +50,12 @@ class Hedge:
                     yield from second.resume(None)
                     answer = yield from self._winner(first, second)
                     is_written = first.attempt.is_write and self.failure_of(answer) is None
-                    if is_written and (yield from self._stays_unknown(second)) and pool.is_open:
+                    if is_written and isinstance(answer, Response) and (yield from self._stays_unknown(second)):
+                        if answer.status == 404 and pool.is_open:
+                            # The delete has written nothing that could get a receipt. Its retry writes a tombstone.
+                            yield from self._follow_up(pool, step)
                         # The hedge may wake in a paused node. Unless a receipt makes the hedge harmless, wait for it.
-                        self.detector.charge(step.node)
-                        if self.failure_of((yield from pool.exchange(self.as_receipt_only(step)))):
+                        if pool.is_open and (yield from self._follow_up(pool, self.as_receipt_only(step))):
                             self.failure = self.failure_of((yield from second.finish()))
                 return answer
             return (yield from first.finish())
@@ -80,6 +82,10 @@ class Hedge:
             return True
         self.failure = self.failure_of(second.answer)
         return self.failure is not None and self.failure.kind not in self.not_applied
+
+    def _follow_up(self, pool: Pool, step: Send) -> Waits[Failure | None]:
+        self.detector.charge(step.node)
+        return self.failure_of((yield from pool.exchange(step)))
 
 
 def probe_in_background(detector: SilenceDetector, pool: Pool, steps: Sequence[Send]) -> None:

@@ -137,7 +137,7 @@ impl Coordinator {
     }
 }
 
-/// A hedged write can leave a sibling for each attempt. These siblings are no conflict, and readers do not see them.
+/// A hedged write can leave a sibling for each attempt. Readers see at most one of them, so they count as one write.
 fn concurrent_writes(object: &Object) -> usize {
     if object.siblings().len() == 1 {
         return 1;

@@ -1,7 +1,8 @@
-//! The writes of plain keys that this node has coordinated last. Bulk writes are left out, because no client hedges them.
+//! The writes of plain keys that this node has coordinated most recently. Bulk writes are left out, because no client
+//! hedges them.
 //!
 //! A busy key forgets a write within milliseconds, which can be before its client asks for a receipt (R38). The write's
-//! dot then shows that the key has superseded the write, and has not only missed it.
+//! dot then shows that the key has superseded the write rather than missed it.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -15,7 +16,7 @@ use starling_core::token::Token;
 
 use crate::runtime::lock;
 
-/// The number of writes, in about 1 MiB. The oldest write is forgotten first.
+/// The number of writes to remember. They take about 1 MiB. The oldest write is forgotten first.
 const CAPACITY: usize = 16_384;
 
 #[derive(Default)]

@@ -232,3 +232,15 @@ async fn the_context_of_a_strict_write_needs_the_read_permission() {
     let deleted = content(writer.send("DELETE", &key, &[], "").await.expect(204));
     assert_eq!(content(writer.send("DELETE", &key, &[], "").await), deleted);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delete_that_finds_no_value_can_get_a_receipt_for_a_user_who_may_only_write() {
+    let cluster = Cluster::start_secure(1).await;
+    let mut root = Session::of(&cluster, "root").await;
+    let written = root.put(ALICE, "figs").await.expect(204);
+    root.send("DELETE", ALICE, &[], "").await.expect(204);
+    let mut writer = Session::with_grants(&cluster, "bob", &["write:carts"]).await;
+    let headers = [("Idempotency-Key", "order-17"), ("X-Riak-Vclock", written.header("X-Riak-Vclock"))];
+    writer.send("DELETE", ALICE, &headers, "").await.expect(204);
+    writer.send("DELETE", &format!("{ALICE}?receipt_only=true"), &headers, "").await.expect(204);
+}
