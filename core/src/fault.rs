@@ -237,6 +237,8 @@ faults! {
     ForgetRetries = "forget-retries",
     /// A fast read assumes that every fingerprint matches the coordinator's copy.
     TrustAnyFingerprint = "trust-any-fingerprint",
+    /// R38: a late receipt marks its write as superseded, without proof.
+    ReceiptWithoutProof = "receipt-without-proof",
 }
 
 impl fmt::Display for Fault {

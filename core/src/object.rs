@@ -393,7 +393,10 @@ impl Object {
     fn forgotten_traces_of(&self, request: RequestId, seen: &CausalContext) -> impl Iterator<Item = RequestTrace> {
         let is_covered = !seen.clock.is_empty() && self.clock().covers_all(&seen.clock);
         let is_forgotten = is_covered && self.traces_of(request).next().is_none();
-        seen.requests.traces_of(request).copied().filter(move |_| is_forgotten)
+        seen.requests
+            .traces_of(request)
+            .copied()
+            .filter(move |_| is_forgotten || fault::is_on(Fault::ReceiptWithoutProof))
     }
 
     /// The most recent requests whose siblings were superseded.

@@ -27,7 +27,8 @@ const FOUND_BY_OTHER_TESTS: [(Fault, &str); 13] = [
 ];
 
 /// Faults that often take dozens of seeds to find. `--quick` leaves them out.
-const SLOW_TO_FIND: [Fault; 11] = [
+const SLOW_TO_FIND: [Fault; 12] = [
+    Fault::ReceiptWithoutProof,
     Fault::WithholdDueTombstone,
     Fault::NoOwnCounter,
     Fault::TrustCountersAfterCrash,
@@ -89,7 +90,7 @@ const KNOWN_SEEDS: [(Fault, u64); 46] = [
     (Fault::EmptySeveralOldCopies, 10),
     (Fault::FeedIgnoresMode, 3),
     (Fault::ForgetRetries, 5),
-    (Fault::TrustAnyFingerprint, 14),
+    (Fault::TrustAnyFingerprint, 20),
 ];
 
 /// The distance between the first seeds of two searches.

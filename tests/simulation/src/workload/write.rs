@@ -21,6 +21,8 @@ use crate::kernel::time;
 /// The refusal at the limit of siblings has no code, so only its text tells it from other invalid requests.
 const TOO_MANY_SIBLINGS: &str = "read it and write a resolution";
 const UNLINKED_CONTEXT: &str = "comes from another cluster";
+/// In one of this many runs, direct writes get a late request for a receipt. In the other runs, most keys have no receipt.
+const RUNS_PER_LATE_RECEIPTS: u64 = 9;
 
 #[derive(Clone)]
 pub(super) struct WriteRequest {
@@ -125,8 +127,26 @@ impl WorkloadClient {
                 | WriteResult::NotApplied => {}
             }
         }
+        if let Some(node) = direct.filter(|_| self.scenario.seed.is_multiple_of(RUNS_PER_LATE_RECEIPTS)) {
+            self.ask_for_receipt_later(node, write.clone().into_request(parameters), rng);
+        }
         let time_limit = parameters.timeout.max(DIRECT_TIMEOUT) * attempts + paused;
         self.log_write(parameters, invoked, time_limit, direct, write, result);
+    }
+
+    /// The client library asks for a receipt within milliseconds. After this longer pause, the key may have forgotten the
+    /// write, or the node may have handed its copy off. The request must change no value, so it is not logged.
+    fn ask_for_receipt_later(&self, node: HostId, mut put: PutRequest, rng: &mut SimRng) {
+        let (pause, network) = (Duration::from_millis(rng.random_range(0..8_000)), self.network.clone());
+        if !put.is_movable() || time::now() + pause >= self.scenario.load_end() {
+            return;
+        }
+        put.options.receipt_only = true;
+        tokio::spawn(async move {
+            tokio::time::sleep(pause).await;
+            let call = |service: DataServiceClient, context| async move { service.put(context, put).await };
+            drop(call_directly(&network, node, call).await);
+        });
     }
 
     /// Does nothing if the client has no context of another key yet.
