@@ -29,7 +29,8 @@ pub struct DiskSpace {
 
 impl DiskSpace {
     pub(crate) fn of(engine: &dyn crate::Engine, configured_reserve: u64) -> DiskSpace {
-        DiskSpace { working: engine.working_space(), free: engine.free_bytes().unwrap_or(u64::MAX), configured_reserve }
+        let free = engine.free_bytes().unwrap_or(u64::MAX);
+        DiskSpace { working: engine.working_space(free), free, configured_reserve }
     }
 
     /// The size of the file system that holds the directory, or will hold it once it is created.

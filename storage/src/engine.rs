@@ -209,8 +209,9 @@ pub trait Engine: Send + Sync + 'static {
     /// Approximate bytes used on disk.
     fn used_bytes(&self) -> u64;
 
-    /// Free bytes that the engine needs for its own work, such as its next compaction.
-    fn working_space(&self) -> u64 {
+    /// Free bytes that the engine needs for its own work, such as its next compaction. The caller passes the result of
+    /// [`Engine::free_bytes`], which saves each commit a system call.
+    fn working_space(&self, _free: u64) -> u64 {
         0
     }
 

@@ -210,7 +210,7 @@ impl RocksEngine {
     fn make_durable(&self, batch: &Batch) -> Result<(), EngineError> {
         let began = Instant::now();
         while !self.try_commit(batch)? {
-            let lacks_room = || self.free_bytes().is_some_and(|free| free < self.compaction_room());
+            let lacks_room = || self.free_bytes().is_some_and(|free| free < self.compaction_room(free));
             if self.new_tables() >= self.shape.level_0_limit && lacks_room() {
                 return Err(EngineError::DiskFull);
             }
@@ -477,8 +477,8 @@ impl Engine for RocksEngine {
     }
 
     /// Includes half of `min_free`, which is left for tombstone GC and the node's own state after deletes have stopped.
-    fn working_space(&self) -> u64 {
-        self.compaction_and_blob_room() + self.min_free + self.min_free / 2
+    fn working_space(&self, free: u64) -> u64 {
+        self.compaction_and_blob_room(free) + self.min_free + self.min_free / 2
     }
 
     fn stats(&self) -> EngineStats {

@@ -228,8 +228,8 @@ impl Engine for FaultyEngine {
         self.engine.used_bytes()
     }
 
-    fn working_space(&self) -> u64 {
-        self.engine.working_space()
+    fn working_space(&self, free: u64) -> u64 {
+        self.engine.working_space(free)
     }
 
     fn stats(&self) -> EngineStats {

@@ -86,7 +86,8 @@ impl RocksEngine {
         let files = self.record_files();
         let mut wanted = files.options(&self.shape);
         if files.is_worth_collecting(&self.shape, is_full) {
-            let spare = self.free_bytes().unwrap_or(u64::MAX).saturating_sub(self.compaction_room() + self.min_free);
+            let free = self.free_bytes().unwrap_or(u64::MAX);
+            let spare = free.saturating_sub(self.compaction_room(free) + self.min_free);
             let count = self.property(Space::Objects, "rocksdb.num-blob-files");
             wanted.cutoff = cutoff(&blob_file_sizes(&self.path), count, files.window(&self.shape).min(spare));
         }

@@ -68,7 +68,8 @@ impl Reclaimer {
         let mut reclaimer = Reclaimer { engine: Arc::clone(&engine), running: vec![(stop, thread)] };
         let ((stop, stopped), store) = (mpsc::channel(), engine.path.clone());
         let has_room = move || {
-            engine.free_bytes() > Some(ROOM_FOR_SLOW_DELETES.saturating_mul(disk_reserve.max(engine.working_space())))
+            let needed = |free| ROOM_FOR_SLOW_DELETES.saturating_mul(disk_reserve.max(engine.working_space(free)));
+            engine.free_bytes().is_some_and(|free| free > needed(free))
         };
         reclaimer.running.push((stop, slow_deletes::start(store, stopped, has_room)?));
         Ok(Some(reclaimer))
@@ -187,7 +188,7 @@ impl Worker {
 
     fn may_compact(&mut self) -> bool {
         let (engine, now) = (&self.engine, Instant::now());
-        if engine.free_bytes().is_some_and(|free| free < engine.compaction_room() + engine.min_free / 2) {
+        if engine.free_bytes().is_some_and(|free| free < engine.compaction_room(free) + engine.min_free / 2) {
             self.not_before = now + RECOVERY;
         }
         now >= self.not_before && self.stopped.try_recv() == Err(TryRecvError::Empty)

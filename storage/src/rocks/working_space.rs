@@ -16,7 +16,7 @@ use rocksdb::properties::{
 };
 
 use super::RocksEngine;
-use crate::engine::{Engine as _, Space};
+use crate::engine::Space;
 use crate::shared::lock;
 
 /// A measurement is reused for this long. It is repeated earlier if the committed bytes or the free space have changed
@@ -40,20 +40,20 @@ pub(super) struct Measurement {
 }
 
 impl RocksEngine {
-    /// Bytes that the largest compactions may still write to SST files.
-    pub(super) fn compaction_room(&self) -> u64 {
-        self.measurement().room
+    /// Bytes that the largest compactions may still write to SST files. `free` is the free space of the disk.
+    pub(super) fn compaction_room(&self, free: u64) -> u64 {
+        self.measurement(free).room
     }
 
     /// Like [`RocksEngine::compaction_room`], but with what the garbage collection of blob files may write.
-    pub(super) fn compaction_and_blob_room(&self) -> u64 {
-        let Measurement { room, blob_window, .. } = self.measurement();
+    pub(super) fn compaction_and_blob_room(&self, free: u64) -> u64 {
+        let Measurement { room, blob_window, .. } = self.measurement(free);
         room + blob_window
     }
 
-    fn measurement(&self) -> Measurement {
+    fn measurement(&self, free: u64) -> Measurement {
         let mut last = lock(&self.measurement);
-        let (committed, free) = (self.committed.load(Ordering::Relaxed), self.free_bytes().unwrap_or(u64::MAX));
+        let committed = self.committed.load(Ordering::Relaxed);
         let is_fresh = |last: &Measurement| {
             let change = (committed - last.committed).max(free.abs_diff(last.free));
             last.at.elapsed() < MAX_AGE && change < self.shape.buffer / FRESH_BYTES_DIVISOR
@@ -120,7 +120,7 @@ fn level_bytes(levels: &str, level: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::Batch;
+    use crate::engine::{Batch, Engine as _};
     use crate::rocks::shape::Shape;
     use crate::rocks::{OpenMode, RocksOptions, database};
 
