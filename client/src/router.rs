@@ -37,6 +37,7 @@ use starling_core::options::NoOptions;
 use starling_proto::calls::{not_understood, undecodable_answer};
 use starling_proto::data::RequestError;
 use starling_proto::hello::{HelloError, HelloRefused};
+use starling_proto::lead_timer::LeadTimer;
 use starling_proto::network::Network;
 use starling_proto::trace::Trace;
 use starling_proto::{CallContext, MAX_TIMEOUT, RpcError, call_within, deadline_in};
@@ -116,6 +117,7 @@ pub(crate) struct Router {
     avoided: Mutex<AvoidedNodes>,
     slow_coordinators: Mutex<SlowNodes>,
     silent: Mutex<SilentNodes>,
+    lead_timer: LeadTimer,
     strict_latency: Mutex<Latency>,
     budget: Mutex<RetryBudget>,
     /// When a node was last asked for a newer layout.
@@ -165,6 +167,7 @@ impl Router {
             avoided: Mutex::default(),
             slow_coordinators: Mutex::default(),
             silent: Mutex::default(),
+            lead_timer: LeadTimer::default(),
             strict_latency: Mutex::default(),
             budget: Mutex::new(RetryBudget::new()),
             layout_checked: Mutex::new(Instant::now()),

@@ -77,6 +77,7 @@ impl Router {
     {
         let attempt = |address: String, until: Instant, kind: AttemptKind| async move {
             let sent = Instant::now();
+            self.lead_timer.renew(sent, (request.patience / PATIENCE_DIVISOR).min(until - sent));
             lock(&self.silent).entry(&address, request).note_call(sent);
             let result = self.attempt(request, &address, None, until, &|node, context| call(node, context, kind)).await;
             if !matches!(result, Err(AttemptError::Unknown(_))) {

@@ -32,7 +32,7 @@ use starling_proto::{CallContext, RpcError};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-pub use self::call_times::CallTimes;
+pub use self::call_times::{CallTimes, READ_SILENCE};
 use crate::cluster::capacity::Capacity;
 use crate::cluster::circuit_breaker::CircuitBreaker;
 use crate::cluster::recent_calls::{LEAST_PATIENCE, RecentCalls};

@@ -10,7 +10,7 @@ use crate::runtime::lock;
 
 /// The minimum waits before a peer counts as silent. Reads wait less, because a second read is cheap, and must finish
 /// before the client hedges.
-const READ_SILENCE: Duration = Duration::from_millis(15);
+pub const READ_SILENCE: Duration = Duration::from_millis(15);
 const WRITE_SILENCE: Duration = Duration::from_millis(25);
 
 pub struct CallTimes {

@@ -49,11 +49,12 @@ use starling_core::silence::HedgeDebt;
 use starling_core::tombstone_gc::{GcFence, GcFences};
 use starling_proto::data::RequestError;
 use starling_proto::hello::Class;
+use starling_proto::lead_timer::LeadTimer;
 use starling_proto::trace::Trace;
 
 pub(crate) use self::listing::covers;
 use crate::cluster::Cluster;
-use crate::cluster::link::{CallTimes, Link};
+use crate::cluster::link::{CallTimes, Link, READ_SILENCE};
 use crate::cluster::standing::NotServing;
 use crate::runtime::counters::Counters;
 use crate::runtime::lock;
@@ -81,6 +82,7 @@ pub struct Coordinator {
     hedges: HedgeBudget,
     /// Counts the fast reads and the forwarded writes that have left a silent peer.
     hedge_debt: Mutex<HedgeDebt>,
+    lead_timer: LeadTimer,
     full_reads: ReadSampler,
     recent_writes: RecentWrites,
     /// The read latencies that this node's clients saw.
@@ -126,6 +128,7 @@ impl Coordinator {
             remotes: Remotes::default(),
             hedges: HedgeBudget::default(),
             hedge_debt: Mutex::default(),
+            lead_timer: LeadTimer::default(),
             full_reads: ReadSampler::default(),
             recent_writes: RecentWrites::default(),
             reads: ResponseTimes::default(),
@@ -145,6 +148,7 @@ impl Coordinator {
             return Err(NotServing::new(Refusal::Stopping, "it is being drained"));
         }
         let now = Instant::now();
+        self.lead_timer.renew(now, READ_SILENCE);
         let deadline = answer_by(deadline, now).min(now + self.cluster.config.request_timeout);
         Ok(Request { ring, fences: self.cluster.store.fences(), deadline, trace })
     }
