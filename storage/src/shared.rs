@@ -268,12 +268,12 @@ impl Shared {
     fn stop_serving(&self, why: Health) {
         tracing::error!(?why, "the store has failed; the node stops serving until it is restarted");
         self.health.send_if_modified(|health| {
-            // Keep the state `Retired`, because a restart does not help a retired directory.
-            let was_serving = *health == Health::Serving;
-            if was_serving {
+            // A retired directory needs the restart too, because it has to store the id of its replacement.
+            let is_first_failure = matches!(health, Health::Serving | Health::Retired { .. });
+            if is_first_failure {
                 *health = why;
             }
-            was_serving
+            is_first_failure
         });
     }
 }

@@ -24,7 +24,7 @@ on_every_machine![
     a_context_with_a_dot_of_a_copy_retires_the_directory,
     the_batch_that_reveals_a_copy_is_not_stored,
     a_retired_store_does_not_vote,
-    a_retired_store_stays_retired_after_a_failed_sync,
+    a_failed_sync_stops_a_retired_store_too,
     an_unreadable_record_does_not_affect_others,
     a_panicking_writer_stops_the_store,
 ];
@@ -229,7 +229,7 @@ fn a_retired_store_does_not_vote(machine: &dyn Machine) {
     assert!(matches!(store.adopt(layout()), Err(AdoptError::Store(error)) if error == refused));
 }
 
-fn a_retired_store_stays_retired_after_a_failed_sync(machine: &dyn Machine) {
+fn a_failed_sync_stops_a_retired_store_too(machine: &dyn Machine) {
     let gate = Gate::before(machine.engine());
     let [ours] = our_keys();
     let store = open(gate.clone());
@@ -241,7 +241,7 @@ fn a_retired_store_stays_retired_after_a_failed_sync(machine: &dyn Machine) {
     gate.fail_the_next_sync(Fate::Lost);
     gate.open();
     assert_eq!(written.wait(), Err(StoreError::Unknown));
-    assert!(matches!(health(&store), Health::Retired { .. }), "{:?}", health(&store));
+    assert!(matches!(health(&store), Health::Failed { .. }), "{:?}", health(&store));
 }
 
 /// A record can be unreadable because a newer version has written it, for example.
