@@ -82,7 +82,10 @@ impl Coordinator {
                 Err(NotChosen { error, was_overtaken }) if was_overtaken || self.is_overtaken(&request) => {
                     self.counters.strict_rounds_overtaken.add(1);
                     let (pause, took) = (backoff.mul_f64(rand::random()), began.elapsed());
-                    tokio::time::sleep(pause.min(request.time_left())).await;
+                    // A round that has met a new epoch need not make way for a rival.
+                    if !self.is_overtaken(&request) {
+                        tokio::time::sleep(pause.min(request.time_left())).await;
+                    }
                     (backoff, last_error) =
                         ((2 * backoff + Duration::from_millis(1)).min(MAX_BACKOFF).max(2 * took), error);
                 }
