@@ -35,19 +35,34 @@ fn a_primary_that_is_one_epoch_behind_retries_a_forwarded_write() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
 }
 
-fn passes_with_regions(flags: &[&str]) -> bool {
+fn passes(flags: &[&str]) -> bool {
     let mut run = Command::new(env!("CARGO_BIN_EXE_starling-simulate"));
-    run.args(["run", "--regions"]).args(flags).status().expect("the simulator starts").success()
+    run.arg("run").args(flags).status().expect("the simulator starts").success()
 }
 
 #[test]
 fn requests_that_wait_for_a_new_epoch_share_one_fetch_of_the_layout_log() {
-    assert!(passes_with_regions(&["--seed=70063"]));
+    assert!(passes(&["--regions", "--seed=70063"]));
 }
 
 #[test]
 fn a_drain_waits_for_a_due_tombstone_that_its_stalled_coordinator_has_not_stored() {
-    assert!(passes_with_regions(&["--seed=70081"]));
-    let misses_fault = passes_with_regions(&["--seed=70081", "--fault=withhold-due-tombstone"]);
+    assert!(passes(&["--regions", "--seed=70081"]));
+    let misses_fault = passes(&["--regions", "--seed=70081", "--fault=withhold-due-tombstone"]);
     assert!(!misses_fault, "the seed has another scenario now, so choose a new one");
+}
+
+#[test]
+fn an_old_copy_whose_sync_has_failed_restarts_and_is_replaced() {
+    assert!(passes(&["--strict", "--seed=132940"]));
+}
+
+#[test]
+fn a_write_asks_a_fallback_for_a_slow_replica_before_its_client_gives_up() {
+    assert!(passes(&["--strict", "--seed=132002"]));
+}
+
+#[test]
+fn a_strict_write_repeats_its_round_at_once_in_a_new_epoch() {
+    assert!(passes(&["--strict", "--seed=132023"]));
 }

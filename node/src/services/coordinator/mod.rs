@@ -70,6 +70,8 @@ use crate::support::telemetry::Telemetry;
 
 /// A request that met a newer ring waits this long for this node to adopt it.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(1);
+/// A replica that is always slow must leave time to ask another node within the client's default patience of 750 ms.
+const MAX_HEDGE_DELAY: Duration = Duration::from_millis(500);
 
 pub struct Coordinator {
     cluster: Arc<Cluster>,
@@ -242,7 +244,7 @@ impl Task {
         let believed_down = !cluster.is_available(node) || link.as_ref().is_some_and(|link| link.is_silent());
         let times = link.as_ref().zip(self.times).map(|(link, times)| times(link));
         let times = times.filter(|times| self.has_budget || times.silence().is_silent(self.begun));
-        let usual = times.map(|times| times.latency.slow_after());
+        let usual = times.map(|times| times.latency.slow_after().min(MAX_HEDGE_DELAY));
         Candidate { node, believed_down, slow_after: usual.unwrap_or(cluster.config.replica_timeout) }
     }
 
