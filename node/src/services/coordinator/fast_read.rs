@@ -63,7 +63,7 @@ impl Coordinator {
         quorum: Quorum,
         admitted: &mut Admitted,
     ) -> Result<Option<Answer>, RequestError> {
-        if needs_full_read(request, get) || self.full_reads.chooses_next() {
+        if needs_full_read(request, get) || self.full_reads.chooses_next(|| self.cluster.uptime()) {
             return Ok(None);
         }
         let primaries = request.ring.read().primaries_of(&get.key);
