@@ -11,8 +11,10 @@
 
 use std::collections::BTreeSet;
 
+use bincode::Options as _;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use starling_core::clock::Clock;
 use starling_core::codec::{self, DecodeError};
 use starling_core::dot_generator::OwnCounter;
 use starling_core::ids::NodeId;
@@ -34,6 +36,8 @@ const WITH_OPTIONS: u8 = 7;
 /// The parts of a record between its format and its options.
 pub(crate) type Body<'a> = (Option<ReplicationClass>, Option<RoundId>, Option<Epoch>, Fields<'a>);
 type Fields<'a> = (BorrowedObject<'a>, Option<OwnCounter>, BTreeSet<NodeId>, BTreeSet<NodeId>);
+/// The start of a [`Body`]. An object begins with its clock.
+type Head = (Option<ReplicationClass>, Option<RoundId>, Option<Epoch>, Clock);
 
 /// A record that this build cannot read.
 #[derive(Debug, thiserror::Error)]
@@ -79,6 +83,13 @@ pub(crate) fn read(bytes: &Bytes) -> Result<Record, StoreError> {
 /// Like [`read`], for the object's outline alone.
 pub(crate) fn read_outline(bytes: &[u8]) -> Result<Object, StoreError> {
     Ok(decode_with(bytes, |_value| Bytes::new()).map_err(damaged)?.object)
+}
+
+/// The clock, without decoding the rest. None if the record has another format or a damaged start; [`read`] handles those.
+pub(crate) fn read_clock(bytes: &[u8]) -> Option<Clock> {
+    let [WITHOUT_OPTIONS | WITH_OPTIONS, body @ ..] = bytes else { return None };
+    let (.., clock): Head = codec::options().allow_trailing_bytes().deserialize(body).ok()?;
+    Some(clock)
 }
 
 pub(crate) fn decode(bytes: &[u8]) -> Result<Record, UnreadableRecord> {
@@ -154,6 +165,7 @@ mod tests {
         let record = record_of(Value::live("apples".into()));
         let bytes = encode_with(&record, Some(&NewerOptions { cause: 7 }));
         assert_eq!(bytes, [&[7], &encode(&record)[1..], &[0x01, 0xc8, 0x01, 0x07]].concat());
+        assert_eq!(read_clock(&bytes).as_ref(), Some(record.object.clock()));
         assert_eq!(read(&bytes), Ok(record));
     }
 
@@ -180,6 +192,7 @@ mod tests {
             Record { class, ..record_of(Value::new("apples".into(), Some(WallTime(9_000)), typed)) },
         ];
         for record in records {
+            assert_eq!(read_clock(&encode(&record)).as_ref(), Some(record.object.clock()));
             let bytes = encode(&record);
             assert_eq!(bytes[0], WITHOUT_OPTIONS);
             assert_eq!(read_outline(&bytes), Ok(record.object.outline()));

@@ -15,16 +15,22 @@ impl LocalStore {
     /// As for [`LocalStore::read_in`].
     pub async fn read_digest(&self, epoch: Epoch, key: ObjectKey) -> Result<ReadReply, StoreError> {
         let state = self.state_of_copy(self.store.ring().as_deref(), &key);
-        let mut record = self.store.cached_record(&key)?;
-        let prefers_leaf = record.is_none() && !self.store.caches_all_records();
-        let fingerprint = if prefers_leaf { self.read_fingerprint(&key).await? } else { None };
-        if record.is_none() && fingerprint.is_none() {
-            record = self.read_record(&key).await?;
-        }
-        let record = record.filter(|record| !self.store.will_delete(epoch, &key, &record.object));
+        let content = match self.store.cached_clock(&key)? {
+            Some(clock) => Some(Content::Digest(clock)),
+            None => self.read_uncached_digest(epoch, &key).await?,
+        };
         self.check_epoch(epoch)?;
-        let clock = record.map(|record| Content::of(record.object, true));
-        Ok(ReadReply { state, content: clock.or(fingerprint.map(Content::Fingerprint)) })
+        Ok(ReadReply { state, content })
+    }
+
+    async fn read_uncached_digest(&self, epoch: Epoch, key: &ObjectKey) -> Result<Option<Content>, StoreError> {
+        if !self.store.caches_all_records()
+            && let Some(fingerprint) = self.read_fingerprint(key).await?
+        {
+            return Ok(Some(Content::Fingerprint(fingerprint)));
+        }
+        let record = self.read_record(key).await?.filter(|record| !self.store.will_delete(epoch, key, &record.object));
+        Ok(record.map(|record| Content::of(record.object, true)))
     }
 
     async fn read_fingerprint(&self, key: &ObjectKey) -> Result<Option<Fingerprint>, StoreError> {

@@ -1,8 +1,8 @@
 //! Tells the state of a record without reading it. A leaf is far smaller than its record, so many more leaves fit into
 //! the cache. A record and its leaf change in one batch, so both show the same state.
 
+use starling_core::clock::Clock;
 use starling_core::name::ObjectKey;
-use starling_core::replica::Record;
 use starling_core::tree::{Fingerprint, Position};
 
 use super::Store;
@@ -13,13 +13,16 @@ use crate::record;
 use crate::trees::{decode_fingerprint, leaf_key};
 
 impl Store {
-    /// The record, if the record cache has it. That is cheaper than any search for a leaf.
+    /// The record's clock, if the record cache has the record. That is cheaper than any search for a leaf. None during a
+    /// round of tombstone GC in the key's partition, because [`Store::will_delete`] needs the whole object.
     ///
     /// # Errors
     /// As for [`Store::get`].
-    pub fn cached_record(&self, key: &ObjectKey) -> Result<Option<Record>, StoreError> {
+    pub fn cached_clock(&self, key: &ObjectKey) -> Result<Option<Clock>, StoreError> {
         let at = self.record_key_of(key)?;
-        self.shared.engine.get_cached(Space::Objects, at.as_bytes()).map(|bytes| record::read(&bytes)).transpose()
+        let cached = self.shared.engine.get_cached(Space::Objects, at.as_bytes());
+        let cached = cached.filter(|_| !self.shared.gc.load().promises.contains_key(&at.partition()));
+        Ok(cached.and_then(|bytes| record::read_clock(&bytes)))
     }
 
     /// Whether the record cache has had room for every record so far. If so, a record is worth reading, because later

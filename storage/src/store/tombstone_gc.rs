@@ -43,7 +43,7 @@ const MAX_PROMISES: usize = 256;
 /// promise must also see that the round is over.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct GcState {
-    promises: BTreeMap<Partition, Arc<GcPromise>>,
+    pub(super) promises: BTreeMap<Partition, Arc<GcPromise>>,
     pub fences: Arc<GcFences>,
     /// The last round of each partition whose promise has ended.
     ended: BTreeMap<Partition, RoundId>,
