@@ -258,7 +258,14 @@ impl Shared {
         meta::write_retired(&mut batch, reason);
         // This process stops serving even if the reason cannot be stored.
         drop(self.engine.commit(batch));
-        self.health.send_replace(Health::Retired { reason: reason.to_owned() });
+        self.health.send_if_modified(|health| {
+            // A failed store stays failed, so that the node stops (R13).
+            let was_serving = *health == Health::Serving;
+            if was_serving {
+                *health = Health::Retired { reason: reason.to_owned() };
+            }
+            was_serving
+        });
     }
 
     pub fn fail(&self, reason: &str) {

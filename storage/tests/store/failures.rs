@@ -241,6 +241,7 @@ fn a_failed_sync_stops_a_retired_store_too(machine: &dyn Machine) {
     gate.fail_the_next_sync(Fate::Lost);
     gate.open();
     assert_eq!(written.wait(), Err(StoreError::Unknown));
+    store.retire("a peer repeats its report");
     assert!(matches!(health(&store), Health::Failed { .. }), "{:?}", health(&store));
 }
 

@@ -70,7 +70,8 @@ use crate::support::telemetry::Telemetry;
 
 /// A request that met a newer ring waits this long for this node to adopt it.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(1);
-/// A replica that is always slow must leave time to ask another node within the client's default patience of 750 ms.
+/// The longest wait for a slow replica before a hedge. It leaves another node time to answer within the client's default
+/// patience of 750 ms.
 const MAX_HEDGE_DELAY: Duration = Duration::from_millis(500);
 
 pub struct Coordinator {

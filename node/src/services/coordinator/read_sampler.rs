@@ -9,7 +9,8 @@ use crate::runtime::lock;
 
 /// One read in this number is chosen.
 const INTERVAL: u32 = 16;
-/// A full read costs several fast reads, so a busy node chooses no more than this. Anti-entropy repairs the rest.
+/// The most reads that are chosen per second, because a full read costs as much as several fast reads. Anti-entropy
+/// repairs the other keys.
 const MAX_PER_SECOND: u32 = 100;
 /// 2^32 divided by the golden ratio. Its multiples spread evenly without a period, so a client that reads the same keys
 /// in a cycle sooner or later gets a full read of each key.

@@ -226,8 +226,8 @@ impl DiskReplacement {
             let ring = rings.borrow_and_update().clone();
             let registered = ring.and_then(|ring| ring.directory_of(self.cluster.id()));
             let drawn = self.cluster.store.read(|store| store.drawn_replacement()).await.ok().flatten();
-            let is_retired = matches!(*self.cluster.store.health().borrow(), Health::Retired { .. });
-            if drawn.is_some() && drawn == registered && !is_retired {
+            let is_serving = self.cluster.store.current_health() == Health::Serving;
+            if drawn.is_some() && drawn == registered && is_serving {
                 return;
             }
             if rings.changed().await.is_err() {

@@ -82,7 +82,7 @@ impl Coordinator {
                 Err(NotChosen { error, was_overtaken }) if was_overtaken || self.is_overtaken(&request) => {
                     self.counters.strict_rounds_overtaken.add(1);
                     let (pause, took) = (backoff.mul_f64(rand::random()), began.elapsed());
-                    // A round that has met a new epoch need not make way for a rival.
+                    // The pause lets a competing proposer finish. After a new epoch, the round is repeated at once.
                     if !self.is_overtaken(&request) {
                         tokio::time::sleep(pause.min(request.time_left())).await;
                     }

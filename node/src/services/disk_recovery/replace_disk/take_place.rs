@@ -131,8 +131,8 @@ impl DiskReplacement {
 fn unusable(health: &Health) -> Option<String> {
     match health {
         Health::Retired { reason } => Some(old_copy(reason)),
-        Health::Failed { reason } => Some(reason.clone()),
-        Health::Serving | Health::OutOfSpace { .. } => None,
+        Health::Failed { reason } | Health::OutOfSpace { reason } => Some(reason.clone()),
+        Health::Serving => None,
     }
 }
 
