@@ -149,7 +149,7 @@ export class Router {
       if (hedge?.failure && mayBeApplied(hedge.failure)) record(hedge.node, { ...hedge.failure, isHedge: true });
       const isRepeated = failures.some(mayBeApplied) || (hedge !== undefined && !hedge.failure);
       if (poll) poll.node = failure ? undefined : slot.node;
-      if (!failure) return method === "DELETE" && !isStrict ? result || isRepeated : result;
+      if (!failure) return method === "DELETE" && !isStrict ? result || request.mayHaveDeleted || isRepeated : result;
       if (isStrict && !UNSENT.includes(failure.kind)) {
         request.headers = encoded.map(([name, value]) => [name, name === FIRST_ATTEMPT ? "false" : value]);
       }
@@ -193,14 +193,17 @@ export class Router {
     return race(this.#detector, request.isWrite ? "writes" : "reads", first, hedges);
   }
 
-  async #askForReceipt(node, { query }, answer, start) {
+  async #askForReceipt(node, request, answer, start) {
     const followUp = (more) => {
       this.#detector.charge(node);
       return start(uncountedSlot(node), more).outcome;
     };
     // The delete has written nothing that could get a receipt. Its retry writes a tombstone.
-    if (answer.status === 404) await followUp({ isRetry: true });
-    return followUp({ query: `${query}&receipt_only=true` });
+    if (answer.status === 404) {
+      const { failure } = await followUp({ isRetry: true });
+      request.mayHaveDeleted = !failure || mayBeApplied(failure);
+    }
+    return followUp({ query: `${request.query}&receipt_only=true` });
   }
 
   #start(slot, { path, query, poll, wait, waitsForRegions, ...rest }, authorization, patience, deadline) {

@@ -118,6 +118,19 @@ test("a delete that finds no value is retried if its hedge is silent", async (t)
   assert.equal(await deleted, true);
 });
 
+for (const [retryAnswer, isDeleted] of [[[204], true], [[503, "outcome_unknown"], true], [[403, "denied"], false]]) {
+  test(`a delete with a refused hedge returns ${isDeleted} if its retry has got ${retryAnswer}`, async (t) => {
+    const { bucket, take } = await heldNodes(t);
+    const [deleted, first, hedge] = [bucket.delete("k", { context: "AA==" }), await take(), await take()];
+    await first.answer(404, "not_found");
+    await (await take()).answer(...retryAnswer);
+    const receipt = await take();
+    await receipt.answer(400, "invalid");
+    await hedge.answer(503, "overloaded");
+    assert.equal(await deleted, isDeleted);
+  });
+}
+
 test("a refusal does not hide a hedge that may have been applied", async (t) => {
   const { bucket, take } = await heldNodes(t);
   const [rejected, first, hedge] = [assert.rejects(bucket.put("k", "v"), OutcomeUnknown), await take(), await take()];

@@ -143,6 +143,19 @@ def test_a_delete_that_finds_no_value_is_retried_if_its_hedge_is_silent(nodes):
     assert delete.result(WAIT_LIMIT) is True
 
 
+@pytest.mark.parametrize(
+    ("retry_answer", "is_deleted"), [((204,), True), ((503, "outcome_unknown"), True), ((403, "denied"), False)]
+)
+def test_a_refused_hedge_does_not_hide_the_retry_of_a_delete(nodes, retry_answer, is_deleted):
+    delete, (first, hedge) = nodes.call("delete", context="AA=="), nodes.attempts()
+    first.answer(404, "not_found")
+    nodes.take().answer(*retry_answer)
+    receipt = nodes.take()
+    receipt.answer(400, "invalid")
+    hedge.answer(503, "overloaded")
+    assert delete.result(WAIT_LIMIT) is is_deleted
+
+
 def test_the_hedge_of_a_retry_is_marked_once(nodes, monkeypatch):
     monkeypatch.setattr(SilenceDetector, "hedge", lambda _, late, preferred: min({*preferred} - {late.node}))
     put = nodes.call("put", "v")

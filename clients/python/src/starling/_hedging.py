@@ -34,6 +34,8 @@ class Hedge:
     """Where the hedge was sent, if it was."""
     failure: Failure | None = None
     has_won: bool = False
+    may_have_deleted: bool = False
+    """A delete that got 404 was retried, and the retry may have written a tombstone."""
 
     def race(self, pool: Pool, step: Send) -> Waits[Response | Failure]:
         """Returns the answer to the hedge if that succeeds first, and otherwise the result of the first attempt."""
@@ -53,7 +55,8 @@ class Hedge:
                     if is_written and isinstance(answer, Response) and (yield from self._stays_unknown(second)):
                         if answer.status == 404 and pool.is_open:
                             # The delete has written nothing that could get a receipt. Its retry writes a tombstone.
-                            yield from self._follow_up(pool, step)
+                            failure = yield from self._follow_up(pool, step)
+                            self.may_have_deleted = failure is None or failure.kind not in self.not_applied
                         # The hedge may wake in a paused node. Unless a receipt makes the hedge harmless, wait for it.
                         if pool.is_open and (yield from self._follow_up(pool, self.as_receipt_only(step))):
                             self.failure = self.failure_of((yield from second.finish()))

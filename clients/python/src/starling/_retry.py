@@ -247,7 +247,7 @@ class Router:
                 if hedge.failure.kind not in NOT_APPLIED:
                     request.note_failure(hedge.node, hedge.failure)
                     tried.append((hedge.node, hedge.failure))
-            is_repeated = request.is_retry or (hedge and hedge.node and not hedge.failure)
+            is_repeated = request.is_retry or (hedge and hedge.node and (hedge.may_have_deleted or not hedge.failure))
             if request.method == "DELETE" and not request.is_strict and is_repeated:
                 parse = as_deleted(parse)
             failure = answer if isinstance(answer, Failure) else _outcome_of(answer, request, attempt_id, parse)
