@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::layout::{Layout, size_factor};
 use starling_core::paxos::Exclusion;
@@ -26,6 +27,8 @@ use crate::cluster::{Cluster, is_too_old};
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// This timeout is longer, because the answer has an entry for each partition.
 const GC_CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// A fetch waits this long for a fetch from another peer, which may be silent. The wait grows with the cluster.
+const FETCH_PATIENCE: Duration = Duration::from_millis(250);
 /// How often a node looks for longer logs if gossip has no news.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Entries in one message. Even the largest layouts fit.
@@ -109,8 +112,14 @@ impl Cluster {
         if *self.store.health().borrow() != Health::Serving {
             return Ok(());
         }
-        let _one_at_a_time = self.catching_up.lock().await;
-        let Some(ring) = self.store.ring().filter(|ring| ring.epoch() < epoch) else { return Ok(()) };
+        let older_ring = || self.store.ring().filter(|ring| ring.epoch() < epoch);
+        let link = self.links.get(peer, Class::Peer);
+        let _one_per_peer = OptionFuture::from(link.as_ref().map(|link| link.fetching_log.lock())).await;
+        if older_ring().is_none() {
+            return Ok(());
+        }
+        let _one_at_a_time = tokio::time::timeout(FETCH_PATIENCE * self.size_factor(), self.catching_up.lock()).await;
+        let Some(ring) = older_ring() else { return Ok(()) };
         // The missing entries may have renamed the peer, and every other member too.
         let Some((control, welcome)) = self.control_under_any_name(peer).await else { return Ok(()) };
         let is_impostor_after = |log: &[LogEntry]| {

@@ -29,7 +29,7 @@ use starling_proto::liveness::Liveness;
 use starling_proto::peer::{PeerClient, PeerError, Read, ReadOptions, ReadReply, Reply, Store};
 use starling_proto::trace::Trace;
 use starling_proto::{CallContext, RpcError};
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Mutex as AsyncMutex, Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 pub use self::call_times::{CallTimes, READ_SILENCE};
@@ -60,6 +60,8 @@ pub struct Link {
     pub writes: CallTimes,
     /// See [`Link::clock_at_start`]; [`UNKNOWN_CLOCK`] before the first measurement.
     clock_at_start: AtomicI64,
+    /// Held while this node fetches the layout log from the peer.
+    pub(super) fetching_log: AsyncMutex<()>,
     /// Ends the dialler's back-off.
     pub redial: Notify,
     /// True once the first dial has succeeded or failed.
@@ -89,6 +91,7 @@ impl Link {
             reads: CallTimes::of_reads(),
             writes: CallTimes::of_writes(),
             clock_at_start: AtomicI64::new(UNKNOWN_CLOCK),
+            fetching_log: AsyncMutex::new(()),
             redial: Notify::new(),
             tried: watch::Sender::new(false),
             dropped: CancellationToken::new(),

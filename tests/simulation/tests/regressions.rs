@@ -66,3 +66,8 @@ fn a_write_asks_a_fallback_for_a_slow_replica_before_its_client_gives_up() {
 fn a_strict_write_repeats_its_round_at_once_in_a_new_epoch() {
     assert!(passes(&["--strict", "--seed=132023"]));
 }
+
+#[test]
+fn a_silent_peer_does_not_block_fetching_the_layout_log_from_another_peer() {
+    assert!(passes(&["--strict", "--seed=140181"]));
+}
