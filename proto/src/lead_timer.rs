@@ -2,8 +2,8 @@
 //!
 //! tokio wakes its driver with a system call for each new timer that is due before the driver's next planned wake-up. A
 //! request cancels its timer when it ends, so the driver often plans a long sleep, and each request of the next batch pays
-//! for that system call. A [`LeadTimer`] stays ahead of the requests' timers. It expires when requests stop, so an idle
-//! process is not woken.
+//! for that system call. A [`LeadTimer`] is due before the requests' timers, so they need not wake the driver. It expires
+//! when requests stop, so an idle process is not woken.
 
 use std::pin::Pin;
 use std::sync::{Mutex, PoisonError};
@@ -16,7 +16,7 @@ use tokio::time::{Sleep, sleep_until};
 pub struct LeadTimer(Mutex<Option<Pin<Box<Sleep>>>>);
 
 impl LeadTimer {
-    /// Call this for each request. `shortest` is the least time for which a request sets a timer.
+    /// Call this for each request. `shortest` is the shortest timeout that a request sets.
     ///
     /// # Panics
     /// Outside a tokio runtime.
@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn timers_behind_the_lead_timer_make_no_system_call() {
+    async fn timers_that_are_due_after_the_lead_timer_make_no_system_call() {
         assert_eq!(system_calls_of_ten_timers().await, 10, "tokio has changed: the lead timer may be unnecessary");
         let lead = LeadTimer::default();
         lead.renew(Instant::now(), HOUR);

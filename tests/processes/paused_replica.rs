@@ -8,7 +8,7 @@ use starling_client::ClientError;
 use starling_tests::{Cluster, Recorder, level, short_or_soak, texts};
 
 /// The latency bound in docs/reference/consistency.md. A client fails over from a silent coordinator after 750 ms. The
-/// next coordinator asks fallbacks once a replica is slower than usual, after at most 750 ms. The rest is slack for
+/// next coordinator asks fallbacks once a replica is slower than usual, after at most 500 ms. The rest is slack for
 /// busy machines.
 const MAX_LATENCY: Duration = Duration::from_secs(2);
 /// A client waits half a second longer for a page of a listing.
