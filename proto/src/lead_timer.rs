@@ -29,7 +29,8 @@ impl LeadTimer {
     }
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use futures::FutureExt as _;
 
