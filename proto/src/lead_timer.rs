@@ -2,8 +2,8 @@
 //!
 //! tokio wakes its driver with a system call for each new timer that is due before the driver's next planned wake-up. A
 //! request cancels its timer when it ends, so the driver often plans a long sleep, and each request of the next batch pays
-//! for that system call. A [`LeadTimer`] is due before the requests' timers, so they need not wake the driver. It expires
-//! when requests stop, so an idle process is not woken.
+//! for that system call. A [`LeadTimer`] is due before the requests' timers, so they need not wake the driver. The lead
+//! timer expires when requests stop, so an idle process is not woken.
 
 use std::pin::Pin;
 use std::sync::{Mutex, PoisonError};

@@ -119,7 +119,7 @@ test("a delete that finds no value is retried if its hedge is silent", async (t)
 });
 
 for (const [retryAnswer, isDeleted] of [[[204], true], [[503, "outcome_unknown"], true], [[403, "denied"], false]]) {
-  test(`a delete with a refused hedge returns ${isDeleted} if its retry has got ${retryAnswer}`, async (t) => {
+  test(`a delete with a refused hedge returns ${isDeleted} if its retry gets ${retryAnswer[0]}`, async (t) => {
     const { bucket, take } = await heldNodes(t);
     const [deleted, first, hedge] = [bucket.delete("k", { context: "AA==" }), await take(), await take()];
     await first.answer(404, "not_found");

@@ -146,7 +146,7 @@ def test_a_delete_that_finds_no_value_is_retried_if_its_hedge_is_silent(nodes):
 @pytest.mark.parametrize(
     ("retry_answer", "is_deleted"), [((204,), True), ((503, "outcome_unknown"), True), ((403, "denied"), False)]
 )
-def test_a_refused_hedge_does_not_hide_the_retry_of_a_delete(nodes, retry_answer, is_deleted):
+def test_a_delete_with_a_refused_hedge_returns_the_result_of_its_retry(nodes, retry_answer, is_deleted):
     delete, (first, hedge) = nodes.call("delete", context="AA=="), nodes.attempts()
     first.answer(404, "not_found")
     nodes.take().answer(*retry_answer)

@@ -27,7 +27,8 @@ use crate::cluster::{Cluster, is_too_old};
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// This timeout is longer, because the answer has an entry for each partition.
 const GC_CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// A fetch waits this long for a fetch from another peer, which may be silent. The wait grows with the cluster.
+/// How long a fetch waits for a running fetch before it starts anyway, because the other peer may be silent. Multiplied
+/// by [`size_factor`].
 const FETCH_PATIENCE: Duration = Duration::from_millis(250);
 /// How often a node looks for longer logs if gossip has no news.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -112,14 +113,15 @@ impl Cluster {
         if *self.store.health().borrow() != Health::Serving {
             return Ok(());
         }
-        let older_ring = || self.store.ring().filter(|ring| ring.epoch() < epoch);
+        let ring_if_outdated = || self.store.ring().filter(|ring| ring.epoch() < epoch);
         let link = self.links.get(peer, Class::Peer);
-        let _one_per_peer = OptionFuture::from(link.as_ref().map(|link| link.fetching_log.lock())).await;
-        if older_ring().is_none() {
+        let _one_per_peer = OptionFuture::from(link.as_ref().map(|link| link.layout_fetch_lock.lock())).await;
+        if ring_if_outdated().is_none() {
             return Ok(());
         }
-        let _one_at_a_time = tokio::time::timeout(FETCH_PATIENCE * self.size_factor(), self.catching_up.lock()).await;
-        let Some(ring) = older_ring() else { return Ok(()) };
+        let _guard_unless_timed_out =
+            tokio::time::timeout(FETCH_PATIENCE * self.size_factor(), self.catching_up.lock()).await;
+        let Some(ring) = ring_if_outdated() else { return Ok(()) };
         // The missing entries may have renamed the peer, and every other member too.
         let Some((control, welcome)) = self.control_under_any_name(peer).await else { return Ok(()) };
         let is_impostor_after = |log: &[LogEntry]| {

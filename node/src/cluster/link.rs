@@ -61,7 +61,7 @@ pub struct Link {
     /// See [`Link::clock_at_start`]; [`UNKNOWN_CLOCK`] before the first measurement.
     clock_at_start: AtomicI64,
     /// Held while this node fetches the layout log from the peer.
-    pub(super) fetching_log: AsyncMutex<()>,
+    pub(super) layout_fetch_lock: AsyncMutex<()>,
     /// Ends the dialler's back-off.
     pub redial: Notify,
     /// True once the first dial has succeeded or failed.
@@ -91,7 +91,7 @@ impl Link {
             reads: CallTimes::of_reads(),
             writes: CallTimes::of_writes(),
             clock_at_start: AtomicI64::new(UNKNOWN_CLOCK),
-            fetching_log: AsyncMutex::new(()),
+            layout_fetch_lock: AsyncMutex::new(()),
             redial: Notify::new(),
             tried: watch::Sender::new(false),
             dropped: CancellationToken::new(),

@@ -337,8 +337,8 @@ impl<'a> HttpWrite<'a> {
             // Answer 404 only if the read covers the client's context. Otherwise the read has missed a write that the
             // client has seen.
             let seen = seen_by_writer(&request.ring, put).map_err(|error| api.error(error))?;
-            // A caller without the read permission never sees the 404, so it does not know that it must retry. Write the
-            // tombstone, so that a hedged delete can get a receipt (R38).
+            // A caller without read permission gets 204 instead of 404, so it does not repeat the delete before it asks
+            // for a receipt. Write the tombstone now, because a receipt needs a write (R38).
             let may_need_receipt =
                 self.context.is_some() && !api.node.security.may_read(&who.caller, self.key.bucket());
             if snapshot.object().clock().covers_all(&seen.clock) && !may_need_receipt {

@@ -149,7 +149,8 @@ impl Circumstances<'_> {
             (UNCONFIRMED, faulty > 0 && may_refuse_retry && is_unknown),
             // The healthy primary waits for the other one, so the client takes both for slow.
             (LOSSY_PAIR, is_faulty_pair && is_unknown && has_missed_short_deadline(request) && is_lossy()),
-            // Unless a request of the new epoch arrives, a node fetches the layout log from one peer at a time.
+            // The background task fetches the layout log from one peer at a time, so a silent peer delays it. Only a
+            // request with the new epoch starts a second fetch.
             (SLOW_EPOCH, faulty > 0 && placement.has_switched && has_missed_short_deadline(request)),
         ])
     }
