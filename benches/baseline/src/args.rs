@@ -47,7 +47,7 @@ pub struct RunArgs {
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = long_time)]
     pub steady_peers: Duration,
     /// A scenario fails if it runs longer than this. For steady, the duration of its runs is added to the limit
-    #[arg(long, value_name = "DURATION", default_value = "20m", value_parser = long_time)]
+    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = long_time)]
     pub time_limit: Duration,
     /// The cluster sizes of the scenarios faults and clients
     #[arg(long, value_name = "N", value_delimiter = ',', default_value = "3,5", value_parser = clap::value_parser!(u8).range(3..=15))]

@@ -44,7 +44,8 @@ pub async fn measure(args: &LoadArgs, rate: u32, parts: &FailedParts) -> anyhow:
         "No node is faulty here, and each load of gets and puts lasts {} s. The first load has a fixed rate. In the \
          others, clients send as fast as they can, up to overload. *Client* counts the requests that nodes admitted \
          beyond one for each success: hedges, and attempts that timed out. *Nodes* counts the extra replicas that \
-         coordinators asked, and *extra* is the sum. All are percentages of the load's requests.\n\n{}",
+         coordinators asked, and *extra* is the sum. All are percentages of the load's requests. If requests fail, \
+         *extra* is only an upper bound on hedging.\n\n{}",
         number(args.total_duration().as_secs_f64()),
         markdown(&rows),
     );

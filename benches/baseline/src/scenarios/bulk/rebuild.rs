@@ -43,7 +43,8 @@ pub async fn measure(args: &RunArgs, data: &Path) -> anyhow::Result<Section> {
     }
     let text = format!(
         "A rebuild refills a wiped node with {} records. In a join, a fourth node receives its share of them. Each \
-         step runs once, with default settings. The load has {} ops/s, half gets and half puts.\n\n{}\n{}",
+         step runs once, with default settings. The load has {} ops/s, half gets and half puts, and *CPU* includes \
+         those requests. The time of a join includes the time in which the nodes agree on each phase.\n\n{}\n{}",
         grouped(records.count),
         grouped(args.rate.into()),
         markdown(&rates),

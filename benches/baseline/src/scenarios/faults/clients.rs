@@ -80,7 +80,8 @@ pub async fn measure(args: &RunArgs, data: &Path, parts: &FailedParts) -> anyhow
     let text = format!(
         "Each client has the addresses of all nodes, and starts {} requests per second. The first node is frozen for \
          {} s, and the percentiles cover the {} s around its SIGSTOP. *Later max* is the slowest request after the \
-         first {} s of the freeze, which shows whether the delay recurs. {} {}{missing}\n\n{}",
+         first {} s of the freeze, which shows whether the delay recurs. Each client's row is one trial over HTTP, \
+         with one key for each worker. {} {}{missing}\n\n{}",
         grouped(rate.into()),
         FREEZE.as_secs(),
         WINDOW.as_secs(),

@@ -45,8 +45,9 @@ pub async fn measure(args: &RunArgs, data: &Path, parts: &FailedParts) -> anyhow
     let etcd = etcd::median_trial(args, args.rate, data, parts).await;
     let text = format!(
         "Clients start {} requests per second for {} s, half gets and half puts. After {} s, one node is frozen with \
-         SIGSTOP, is cut off from its peers and clients, or gets a disk whose syncs hang or take {} ms. The Rust \
-         client knows all nodes, and HTTP requests go to the healthy nodes. {} {}\n\n{}",
+         SIGSTOP, is cut off from its peers and clients, or gets a disk whose syncs hang or take {} ms longer. The \
+         Rust client knows all nodes, and HTTP requests go to the healthy nodes. Each of Starling's rows is one trial on \
+         a twentieth of the keys, and etcd's row is a median. {} {}\n\n{}",
         grouped(args.rate.into()),
         WINDOW.as_secs(),
         BEFORE_FAULT.as_secs(),

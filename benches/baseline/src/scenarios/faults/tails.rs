@@ -8,8 +8,8 @@ use crate::chart::{self, Bar, Chart};
 use crate::measure::Run;
 use crate::report::{grouped, number, ratio};
 
-pub const LEGEND: &str = "Latencies are in ms. The *ratio* is the higher p99.9 of a row, divided by the lower \
-                          p99.9 of etcd at the same rate.";
+pub const LEGEND: &str = "Latencies are in ms. The *ratio* divides the p99.9 of a row's slower operation (get or \
+                          put) by the p99.9 of etcd's faster operation at the same rate.";
 const TITLES: [&str; 9] =
     ["trial", "get p99", "get p99.9", "get max", "put p99", "put p99.9", "put max", "failed", "ratio"];
 
