@@ -1,8 +1,8 @@
 //! RocksDB as an engine.
 //!
 //! Every commit is written with a sync, and RocksDB shows it to reads only after that. `record_cache.rs` makes reads
-//! cheaper, and `log_padding.rs` makes syncs cheaper. `shape.rs` and `blobs.rs` keep compactions cheap, and `brake.rs`
-//! slows commits down when compactions are behind.
+//! cheaper, and `log_padding.rs` makes syncs cheaper. `shape.rs` and `blobs.rs` keep compactions cheap,
+//! `compaction_rate.rs` spreads them over time, and `brake.rs` slows commits down when compactions are behind.
 //!
 //! After a crash, a store opens only if nothing but a torn tail of the WAL is missing (R3). Three checks ensure this:
 //!
@@ -50,8 +50,9 @@ use self::garbage::Garbage;
 use self::log_padding::LogPadding;
 use self::miss_streak::MissStreak;
 pub use self::options::RocksOptions;
-use self::options::{database, families, start_background_threads};
+use self::options::{LARGE_MEMTABLE, database, families, start_background_threads};
 use self::parallel_reads::ParallelReads;
+use self::rate_limiter::RateLimiter;
 pub(crate) use self::reclaimer::Reclaimer;
 use self::record_cache::RecordCache;
 use self::scan::Scans;
@@ -67,11 +68,13 @@ use crate::wal_check::{self, WalDamage};
 
 mod blobs;
 mod brake;
+mod compaction_rate;
 mod garbage;
 mod log_padding;
 mod miss_streak;
 mod options;
 mod parallel_reads;
+mod rate_limiter;
 mod reclaimer;
 mod record_cache;
 mod scan;
@@ -116,6 +119,7 @@ pub struct RocksEngine {
     shape: Shape,
     mark: SyncedMark,
     brake: Mutex<Brake>,
+    rate_limiter: Option<RateLimiter>,
     stall: WriteStall,
     cache: RecordCache,
     padding: Mutex<LogPadding>,
@@ -149,7 +153,11 @@ impl RocksEngine {
         let cpus = thread::available_parallelism().map_or(1, usize::from);
         let shape = Shape::of(options, DiskSpace::size_of_disk(path).unwrap_or(0), cpus);
         start_background_threads(&shape);
-        RocksEngine::open_with(path, expect, options, shape, &database(expect, &shape, open_files))
+        let mut database = database(expect, &shape, open_files);
+        let rate_limiter = (shape.buffer >= LARGE_MEMTABLE).then(|| RateLimiter::add_to(&mut database));
+        let mut engine = RocksEngine::open_with(path, expect, options, shape, &database)?;
+        engine.rate_limiter = rate_limiter;
+        Ok(engine)
     }
 
     fn open_with(
@@ -194,6 +202,7 @@ impl RocksEngine {
             shape,
             mark,
             brake: Mutex::new(Brake::new(shape, Instant::now())),
+            rate_limiter: None,
             stall: WriteStall::new(),
             cache: RecordCache::new(options.record_cache()),
             padding,
@@ -241,8 +250,7 @@ impl RocksEngine {
         match self.db.write_opt(writes, &self.synced) {
             Ok(()) => {
                 self.committed.fetch_add(bytes as u64, Ordering::Relaxed);
-                let backlog = || Backlog { level_0: self.new_tables(), debt: self.compaction_debt() };
-                let delay = lock(&self.brake).delay(bytes, Instant::now(), backlog);
+                let delay = lock(&self.brake).delay(bytes, Instant::now(), || self.backlog());
                 thread::sleep(delay);
                 lock(&self.padding).note_commit(bytes);
                 Ok(true)
@@ -254,6 +262,10 @@ impl RocksEngine {
                 Err(if is_no_space(&error) { EngineError::OutOfSpace(reason) } else { EngineError::NotDurable(reason) })
             }
         }
+    }
+
+    fn backlog(&self) -> Backlog {
+        Backlog { level_0: self.new_tables(), debt: self.compaction_debt() }
     }
 
     /// The number of SST files in level 0, in the space that has the most.

@@ -33,6 +33,16 @@ pub(super) struct Backlog {
     pub debt: u64,
 }
 
+impl Backlog {
+    /// 0 if compactions keep up, and 1 or more if any further backlog would engage the brake.
+    pub fn nearness_to_brake(self, shape: &Shape) -> f64 {
+        let brake_files = shape.level_0_limit / 2;
+        let spare_files = brake_files.saturating_sub(shape.level_0_trigger).max(1);
+        let of_level_0 = 1.0 - brake_files.saturating_sub(self.level_0) as f64 / spare_files as f64;
+        of_level_0.max(self.debt as f64 / shape.base_level as f64 / DEBT_BASE_LEVELS.0 as f64)
+    }
+}
+
 pub(super) struct Brake {
     shape: Shape,
     pressure: f64,

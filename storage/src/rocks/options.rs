@@ -61,8 +61,8 @@ const READ_AHEAD: &str = "block_based_table_factory={initial_auto_readahead_size
 const BYTES_PER_SYNC: u64 = 1 << 20;
 /// A flush or a compaction gets a tenth of a CPU that requests use too. So requests go first, and the work still ends.
 const NICENESS: i32 = 10;
-/// The flush of a smaller memtable is too short to matter.
-const MIN_STAGGERED_BYTES: u64 = 64 << 20;
+/// With smaller memtables, flushes and compactions are short, so they are neither staggered nor rate-limited.
+pub(super) const LARGE_MEMTABLE: u64 = 64 << 20;
 
 pub(super) fn database(expect: OpenMode, shape: &Shape, open_files: usize) -> Options {
     let mut options = Options::default();
@@ -174,5 +174,5 @@ fn set_levels(options: &mut Options, shape: &Shape, divisor: u64) {
 
 /// Replicas get the same writes. With equal memtables they would flush at the same moment, which no quorum can hide.
 fn staggered(memtable: u64) -> u64 {
-    if memtable < MIN_STAGGERED_BYTES { memtable } else { rand::random_range(memtable / 3 * 2..=memtable) }
+    if memtable < LARGE_MEMTABLE { memtable } else { rand::random_range(memtable / 3 * 2..=memtable) }
 }

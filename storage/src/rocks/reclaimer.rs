@@ -18,7 +18,7 @@ use starling_core::replica::DiskRoom;
 
 use super::blobs::{BlobOptions, RecordFiles};
 use super::garbage::{Extent, Garbage, Span, spans, worth_compacting};
-use super::{RocksEngine, slow_deletes};
+use super::{RocksEngine, compaction_rate, slow_deletes};
 use crate::disk_space::DiskSpace;
 use crate::engine::{Engine as _, Space};
 use crate::shared::lock;
@@ -35,8 +35,8 @@ const RECOVERY: Duration = Duration::from_secs(6);
 const FLUSH_DIVISOR: u64 = 4;
 /// The WAL has escaped its limit when it is larger by the limit divided by this number.
 const WAL_EXCESS_DIVISOR: u64 = 2;
-/// Deleted files are freed slowly only while this many times the reserve of the disk is free.
-const ROOM_FOR_SLOW_DELETES: u64 = 4;
+/// Compactions and deletes of files are slowed down only while this many times the reserve of the disk is free.
+const ROOM_FOR_SLOW_WORK: u64 = 4;
 /// Most data is in the last of RocksDB's seven levels.
 const COMPRESSION_RATIO: &str = "rocksdb.compression-ratio-at-level6";
 
@@ -68,10 +68,12 @@ impl Reclaimer {
         let mut reclaimer = Reclaimer { engine: Arc::clone(&engine), running: vec![(stop, thread)] };
         let ((stop, stopped), store) = (mpsc::channel(), engine.path.clone());
         let has_room = move || {
-            let needed = |free| ROOM_FOR_SLOW_DELETES.saturating_mul(disk_reserve.max(engine.working_space(free)));
+            let needed = |free| ROOM_FOR_SLOW_WORK.saturating_mul(disk_reserve.max(engine.working_space(free)));
             engine.free_bytes().is_some_and(|free| free > needed(free))
         };
-        reclaimer.running.push((stop, slow_deletes::start(store, stopped, has_room)?));
+        reclaimer.running.push((stop, slow_deletes::start(store, stopped, has_room.clone())?));
+        let (stop, stopped) = mpsc::channel();
+        reclaimer.running.push((stop, compaction_rate::start(Arc::clone(&reclaimer.engine), stopped, has_room)?));
         Ok(Some(reclaimer))
     }
 }
