@@ -84,7 +84,7 @@ pub struct BuildsArgs {
 
 #[derive(Debug, Args)]
 pub struct LoadArgs {
-    /// How often each short run is repeated. The tables show medians
+    /// How often each short run and each trial with a fault is repeated. The tables show medians
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     pub rounds: u32,
     /// Length of one run, such as 0.5, after a warm-up of half its length, at most a second

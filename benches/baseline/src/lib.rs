@@ -18,6 +18,7 @@ mod process;
 mod report;
 mod samples;
 mod scenarios;
+mod steal;
 mod suite;
 mod systems;
 mod usage;

@@ -27,6 +27,12 @@ pub struct Section {
     pub chart: Option<Chart>,
 }
 
+impl Section {
+    pub fn add_paragraph(&mut self, paragraph: &str) {
+        self.text = format!("{}\n\n{paragraph}", self.text.trim_end());
+    }
+}
+
 impl Page {
     /// A page without results, which names the build, the machine and the command of this process.
     pub fn new(load: &LoadArgs) -> anyhow::Result<Page> {

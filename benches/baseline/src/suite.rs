@@ -14,6 +14,7 @@ use crate::args::RunArgs;
 use crate::failed_parts::FailedParts;
 use crate::page::{Page, Section};
 use crate::scenarios::{self, Scenario};
+use crate::steal::CpuTicks;
 
 pub async fn run(args: &RunArgs) -> anyhow::Result<()> {
     let (page, data) = (Page::new(&args.load)?, args.load.data_folder()?);
@@ -26,7 +27,13 @@ pub async fn run(args: &RunArgs) -> anyhow::Result<()> {
     scenarios::print_prerequisites().await;
     let scenarios = if args.scenarios.is_empty() { Scenario::value_variants() } else { args.scenarios.as_slice() };
     let measure = async |scenario: Scenario, parts: &FailedParts| {
-        within(scenario.time_limit(args), Box::pin(scenario.measure(args, data.path(), parts))).await
+        let before = CpuTicks::now();
+        let mut section =
+            within(scenario.time_limit(args), Box::pin(scenario.measure(args, data.path(), parts))).await?;
+        if let Some(note) = before.and_then(|before| CpuTicks::now()?.note_since(before)) {
+            section.add_paragraph(&note);
+        }
+        Ok(section)
     };
     run_each(scenarios, page, args.write.as_deref(), measure).await
 }
@@ -53,7 +60,7 @@ async fn run_each(
             Ok(mut section) => {
                 if let Some(note) = parts.note() {
                     failed.push(name);
-                    section.text = format!("{}\n\n{note}", section.text.trim_end());
+                    section.add_paragraph(&note);
                 }
                 section
             }

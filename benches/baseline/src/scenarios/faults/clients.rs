@@ -20,7 +20,7 @@ use crate::failed_parts::FailedParts;
 use crate::measure::WARM_UP;
 use crate::page::Section;
 use crate::process::Process;
-use crate::report::{grouped, markdown, number};
+use crate::report::{grouped, markdown, median, number};
 use crate::systems::{Etcd, Fault, Peer as _, Setup, StarlingCluster};
 
 /// The scripts and the clients come from the checkout in which this binary was built.
@@ -62,17 +62,23 @@ struct Request<'a> {
 
 pub async fn measure(args: &RunArgs, data: &Path, parts: &FailedParts) -> anyhow::Result<Section> {
     let rate = args.rate / RATE_DIVISOR;
-    let (mut trials, mut later_column) = (Vec::new(), vec!["later max".to_owned()]);
     let (drivers, missing) = usable_drivers().await;
-    for driver in drivers {
-        for &nodes in &args.nodes {
+    let cases = drivers.iter().flat_map(|driver| args.nodes.iter().map(move |&nodes| (driver, nodes)));
+    let mut results: Vec<_> = cases.map(|case| (case, Vec::new())).collect();
+    for _ in 0..args.load.rounds {
+        for &mut ((driver, nodes), ref mut rounds) in &mut results {
             let label = format!("{nodes} nodes, {}", driver.name);
             let result = driver.run(args, nodes.into(), rate).await.and_then(|output| evaluate(label.clone(), &output));
             let Some((trial, later)) = parts.check(&label, result) else { continue };
             eprintln!("{trial};  later max {} ms", number(later));
-            trials.push(trial);
-            later_column.push(number(later));
+            rounds.push((trial, later));
         }
+    }
+    let (mut trials, mut later_column) = (Vec::new(), vec!["later max".to_owned()]);
+    for (_, rounds) in results {
+        let (rounds, later): (Vec<Trial>, Vec<f64>) = rounds.into_iter().unzip();
+        trials.extend(Trial::of_rounds(&rounds));
+        later_column.extend(median(later.into_iter()).map(number));
     }
     let mut rows = tails::rows(&trials, etcd::median_trial(args, rate, data, parts).await.as_ref());
     later_column.resize(rows.len(), String::new());
@@ -80,12 +86,13 @@ pub async fn measure(args: &RunArgs, data: &Path, parts: &FailedParts) -> anyhow
     let text = format!(
         "Each client has the addresses of all nodes, and starts {} requests per second. The first node is frozen for \
          {} s, and the percentiles cover the {} s around its SIGSTOP. *Later max* is the slowest request after the \
-         first {} s of the freeze, which shows whether the delay recurs. Each client's row is one trial over HTTP, \
-         with one key for each worker. {} {}{missing}\n\n{}",
+         first {} s of the freeze, as the median of the trials. It shows whether the delay recurs. Each row has {} \
+         trials, and the clients use HTTP. {} {}{missing}\n\n{}",
         grouped(rate.into()),
         FREEZE.as_secs(),
         WINDOW.as_secs(),
         DETECTION.as_secs(),
+        args.load.rounds,
         tails::LEGEND,
         Etcd::note(),
         markdown(&rows),

@@ -24,14 +24,13 @@ struct Followers<'a>(&'a Etcd);
 
 struct RetryingClient(EtcdClient);
 
-/// The trial with the median p99.9 of puts, because the election timeout is random. None if no trial has a result.
+/// None if no trial has a result.
 pub async fn median_trial(args: &RunArgs, rate: u32, data: &Path, parts: &FailedParts) -> Option<Trial> {
     let mut trials = Vec::new();
     for _ in 0..args.load.rounds {
         trials.extend(parts.check("a trial of etcd", trial(args, rate, data).await).flatten());
     }
-    trials.sort_by(|a, b| a.puts.p999.total_cmp(&b.puts.p999));
-    Some(trials.swap_remove(trials.len().checked_sub(1)? / 2))
+    Trial::of_rounds(&trials)
 }
 
 /// None if etcd is not installed.

@@ -32,26 +32,34 @@ pub enum Protocol {
 }
 
 pub async fn measure(args: &RunArgs, data: &Path, parts: &FailedParts) -> anyhow::Result<Section> {
-    let mut trials = Vec::new();
+    let mut rows = Vec::new();
     for &nodes in &args.nodes {
         for &protocol in &args.protocols {
             let is_wanted = |fault: &&Fault| nodes == args.nodes[0] || !matches!(fault, Fault::None | Fault::SlowDisk);
-            for &fault in args.faults.iter().filter(is_wanted) {
-                let trial = starling_trial(args, nodes.into(), protocol, fault).await;
-                trials.extend(parts.check(&label(nodes.into(), protocol, fault), trial));
-            }
+            let faults = args.faults.iter().filter(is_wanted);
+            rows.extend(faults.map(|&fault| (usize::from(nodes), protocol, fault, Vec::new())));
         }
     }
+    // The rows take turns, so that a slow minute of the machine hits only one round of a row.
+    for _ in 0..args.load.rounds {
+        for &mut (nodes, protocol, fault, ref mut rounds) in &mut rows {
+            let trial = starling_trial(args, nodes, protocol, fault).await;
+            rounds.extend(parts.check(&label(nodes, protocol, fault), trial));
+        }
+    }
+    let trials: Vec<Trial> = rows.iter().filter_map(|(.., rounds)| Trial::of_rounds(rounds)).collect();
     let etcd = etcd::median_trial(args, args.rate, data, parts).await;
     let text = format!(
         "Clients start {} requests per second for {} s, half gets and half puts. After {} s, one node is frozen with \
          SIGSTOP, is cut off from its peers and clients, or gets a disk whose syncs hang or take {} ms longer. The \
-         Rust client knows all nodes, and HTTP requests go to the healthy nodes. Each of Starling's rows is one trial on \
-         a twentieth of the keys, and etcd's row is a median. {} {}\n\n{}",
+         Rust client knows all nodes, and HTTP requests go to the healthy nodes. Each row has {} trials on {} \
+         keys. {} {}\n\n{}",
         grouped(args.rate.into()),
         WINDOW.as_secs(),
         BEFORE_FAULT.as_secs(),
         SLOW_SYNC.as_millis(),
+        args.load.rounds,
+        grouped(keys(args)),
         tails::LEGEND,
         Etcd::note(),
         markdown(&tails::rows(&trials, etcd.as_ref())),

@@ -6,9 +6,10 @@ use starling_load::Operation;
 
 use crate::chart::{self, Bar, Chart};
 use crate::measure::Run;
-use crate::report::{grouped, number, ratio};
+use crate::report::{grouped, median, number, ratio};
 
-pub const LEGEND: &str = "Latencies are in ms. The *ratio* divides the p99.9 of a row's slower operation (get or \
+pub const LEGEND: &str = "Latencies are in ms. Percentiles are medians of a row's trials, and *max* and *failed* \
+                          cover all its trials. The *ratio* divides the p99.9 of a row's slower operation (get or \
                           put) by the p99.9 of etcd's faster operation at the same rate.";
 const TITLES: [&str; 9] =
     ["trial", "get p99", "get p99.9", "get max", "put p99", "put p99.9", "put max", "failed", "ratio"];
@@ -25,6 +26,23 @@ pub struct Tail {
     pub p999: f64,
     pub max: f64,
     pub failed: u64,
+}
+
+impl Trial {
+    /// Combines the trials of one row, one from each round. None if there was no trial.
+    pub fn of_rounds(rounds: &[Trial]) -> Option<Trial> {
+        let combined = |tail_of: fn(&Trial) -> &Tail| {
+            let tails = || rounds.iter().map(tail_of);
+            Some(Tail {
+                p99: median(tails().map(|tail| tail.p99))?,
+                p999: median(tails().map(|tail| tail.p999))?,
+                max: tails().map(|tail| tail.max).reduce(f64::max)?,
+                failed: tails().map(|tail| tail.failed).sum(),
+            })
+        };
+        let label = rounds.first()?.label.clone();
+        Some(Trial { label, gets: combined(|trial| &trial.gets)?, puts: combined(|trial| &trial.puts)? })
+    }
 }
 
 impl Tail {
@@ -80,10 +98,19 @@ impl fmt::Display for Tail {
 mod tests {
     use super::*;
 
+    fn trial(gets: f64, puts: f64) -> Trial {
+        let tail = |step: f64| Tail::of_latencies((1..=1000).map(|n| f64::from(n) * step).collect(), 1).unwrap();
+        Trial { label: "a".to_owned(), gets: tail(gets), puts: tail(puts) }
+    }
+
+    #[test]
+    fn the_median_of_rounds_hides_neither_the_slowest_request_nor_a_failure() {
+        let combined = Trial::of_rounds(&[trial(9.0, 1.0), trial(1.0, 1.0), trial(2.0, 1.0)]).unwrap();
+        assert_eq!(combined.gets.to_string(), "p99 1,980 ms, p99.9 1,998 ms, max 9,000 ms, 3 failed");
+    }
+
     #[test]
     fn the_ratio_compares_the_slower_operation_with_etcds_faster_one() {
-        let tail = |step: f64| Tail::of_latencies((1..=1000).map(|n| f64::from(n) * step).collect(), 1).unwrap();
-        let trial = |gets, puts| Trial { label: "a".to_owned(), gets: tail(gets), puts: tail(puts) };
         let rows = rows(&[trial(1.0, 2.0)], Some(&trial(10.0, 100.0)));
         assert_eq!(rows[1], ["a", "990", "999", "1,000", "1,980", "1,998", "2,000", "2", "0.200"]);
     }
