@@ -50,7 +50,7 @@ use self::garbage::Garbage;
 use self::log_padding::LogPadding;
 use self::miss_streak::MissStreak;
 pub use self::options::RocksOptions;
-use self::options::{LARGE_MEMTABLE, database, families, start_background_threads};
+use self::options::{LARGE_MEMTABLE_BYTES, database, families, start_background_threads};
 use self::parallel_reads::ParallelReads;
 use self::rate_limiter::RateLimiter;
 pub(crate) use self::reclaimer::Reclaimer;
@@ -154,7 +154,7 @@ impl RocksEngine {
         let shape = Shape::of(options, DiskSpace::size_of_disk(path).unwrap_or(0), cpus);
         start_background_threads(&shape);
         let mut database = database(expect, &shape, open_files);
-        let rate_limiter = (shape.buffer >= LARGE_MEMTABLE).then(|| RateLimiter::add_to(&mut database));
+        let rate_limiter = (shape.buffer >= LARGE_MEMTABLE_BYTES).then(|| RateLimiter::add_to(&mut database));
         let mut engine = RocksEngine::open_with(path, expect, options, shape, &database)?;
         engine.rate_limiter = rate_limiter;
         Ok(engine)

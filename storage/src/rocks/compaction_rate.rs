@@ -1,9 +1,9 @@
-//! Spreads flushes and compactions over time, so that they do not take the disk from commits.
+//! Spreads flushes and compactions over time, so that they do not delay WAL syncs.
 //!
 //! At full speed, a compaction keeps the disk and a CPU busy for seconds, and requests queue up. A fixed limit
-//! would be too high for a light load, or too low for an import. So the limit is a multiple of the rate of commits. It
-//! rises with the backlog, and is lifted before `brake.rs` would slow commits down. A store with small memtables has
-//! no limit.
+//! would be too high for a light load, or too low for an import. So the limit is a multiple of the bytes committed
+//! per second. It rises with the backlog, and is lifted before `brake.rs` would slow commits down. A store with small
+//! memtables has no limit.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,6 +21,8 @@ const INTERVAL: Duration = Duration::from_millis(250);
 const AMPLIFICATION: f64 = 5.0;
 /// The lowest limit in bytes per second, for each compaction that may run.
 const MIN_RATE: u64 = 16 << 20;
+/// A store that commits fewer bytes per second is idle.
+const IDLE_RATE: f64 = 1024.0;
 /// The limit doubles this many times while the backlog grows towards the brake.
 const DOUBLINGS: f64 = 4.0;
 
@@ -32,10 +34,12 @@ pub(super) fn start(
 ) -> io::Result<thread::JoinHandle<()>> {
     thread::Builder::new().name("compaction-rate".to_owned()).spawn(move || {
         let Some(limiter) = &engine.rate_limiter else { return };
-        let (mut committed_before, mut measured) = (0, Instant::now());
+        let (mut committed_before, mut measured, mut commit_rate) = (0, Instant::now(), 0.0);
         while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
             let committed = engine.committed.load(Ordering::Relaxed);
-            let commit_rate = (committed - committed_before) as f64 / measured.elapsed().as_secs_f64();
+            let latest_rate = (committed - committed_before) as f64 / measured.elapsed().as_secs_f64();
+            // The rate falls gradually. Otherwise one slow sync would look like an idle store, and lift the limit.
+            commit_rate = latest_rate.max(commit_rate / 2.0);
             (committed_before, measured) = (committed, Instant::now());
             let limit = limit(&engine.shape, commit_rate, engine.backlog()).filter(|_| has_room());
             limiter.set(limit.unwrap_or(RateLimiter::MAX_RATE));
@@ -45,11 +49,11 @@ pub(super) fn start(
     })
 }
 
-/// Both rates are in bytes per second. Without commits there is no limit, because no sync can be delayed.
+/// Both rates are in bytes per second. An idle store has no limit, because it has few syncs to delay.
 fn limit(shape: &Shape, commit_rate: f64, backlog: Backlog) -> Option<u64> {
     let nearness = backlog.nearness_to_brake(shape);
     let without_backlog = (commit_rate * AMPLIFICATION).max((MIN_RATE * shape.compactions) as f64);
-    (commit_rate > 0.0 && nearness < 1.0).then(|| (without_backlog * (nearness * DOUBLINGS).exp2()) as u64)
+    (commit_rate >= IDLE_RATE && nearness < 1.0).then(|| (without_backlog * (nearness * DOUBLINGS).exp2()) as u64)
 }
 
 #[cfg(test)]

@@ -62,7 +62,7 @@ const BYTES_PER_SYNC: u64 = 1 << 20;
 /// A flush or a compaction gets a tenth of a CPU that requests use too. So requests go first, and the work still ends.
 const NICENESS: i32 = 10;
 /// With smaller memtables, flushes and compactions are short, so they are neither staggered nor rate-limited.
-pub(super) const LARGE_MEMTABLE: u64 = 64 << 20;
+pub(super) const LARGE_MEMTABLE_BYTES: u64 = 64 << 20;
 
 pub(super) fn database(expect: OpenMode, shape: &Shape, open_files: usize) -> Options {
     let mut options = Options::default();
@@ -174,5 +174,5 @@ fn set_levels(options: &mut Options, shape: &Shape, divisor: u64) {
 
 /// Replicas get the same writes. With equal memtables they would flush at the same moment, which no quorum can hide.
 fn staggered(memtable: u64) -> u64 {
-    if memtable < LARGE_MEMTABLE { memtable } else { rand::random_range(memtable / 3 * 2..=memtable) }
+    if memtable < LARGE_MEMTABLE_BYTES { memtable } else { rand::random_range(memtable / 3 * 2..=memtable) }
 }

@@ -1,7 +1,7 @@
 //! RocksDB's rate limiter, with a rate that can change while the database is open.
 //!
 //! RocksDB's C API and the Rust binding can set the rate only once. So this module calls the C++ setter directly. If a
-//! new RocksDB changes that method, the link fails. If it changes the layout of the handle, the test below fails.
+//! new RocksDB changes that method, linking fails. If it changes the layout of the handle, the test below fails.
 
 use std::ffi::c_void;
 

@@ -36,7 +36,7 @@ const FLUSH_DIVISOR: u64 = 4;
 /// The WAL has escaped its limit when it is larger by the limit divided by this number.
 const WAL_EXCESS_DIVISOR: u64 = 2;
 /// Compactions and deletes of files are slowed down only while this many times the reserve of the disk is free.
-const ROOM_FOR_SLOW_WORK: u64 = 4;
+const FREE_RESERVES_TO_THROTTLE: u64 = 4;
 /// Most data is in the last of RocksDB's seven levels.
 const COMPRESSION_RATIO: &str = "rocksdb.compression-ratio-at-level6";
 
@@ -68,7 +68,7 @@ impl Reclaimer {
         let mut reclaimer = Reclaimer { engine: Arc::clone(&engine), running: vec![(stop, thread)] };
         let ((stop, stopped), store) = (mpsc::channel(), engine.path.clone());
         let has_room = move || {
-            let needed = |free| ROOM_FOR_SLOW_WORK.saturating_mul(disk_reserve.max(engine.working_space(free)));
+            let needed = |free| FREE_RESERVES_TO_THROTTLE.saturating_mul(disk_reserve.max(engine.working_space(free)));
             engine.free_bytes().is_some_and(|free| free > needed(free))
         };
         reclaimer.running.push((stop, slow_deletes::start(store, stopped, has_room.clone())?));
