@@ -27,7 +27,7 @@ impl CpuTicks {
         })
     }
 
-    /// Steal is the eighth number. The later numbers are parts of the first two.
+    /// Steal is the eighth number. The guest times after it are already counted in user and nice.
     fn parse(stat: &str) -> Option<CpuTicks> {
         let ticks: Vec<u64> = stat.split_whitespace().skip(1).take(8).map_while(|word| word.parse().ok()).collect();
         Some(CpuTicks { all: ticks.iter().sum(), stolen: *ticks.get(7)? })

@@ -80,7 +80,7 @@ pub async fn measure(args: &RunArgs, data: &Path, parts: &FailedParts) -> anyhow
         trials.extend(Trial::of_rounds(&rounds));
         later_column.extend(median(later.into_iter()).map(number));
     }
-    let mut rows = tails::rows(&trials, etcd::median_trial(args, rate, data, parts).await.as_ref());
+    let mut rows = tails::rows(&trials, etcd::combined_trials(args, rate, data, parts).await.as_ref());
     later_column.resize(rows.len(), String::new());
     rows.iter_mut().zip(later_column).for_each(|(row, cell)| row.push(cell));
     let text = format!(

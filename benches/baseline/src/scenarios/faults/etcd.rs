@@ -25,7 +25,7 @@ struct Followers<'a>(&'a Etcd);
 struct RetryingClient(EtcdClient);
 
 /// None if no trial has a result.
-pub async fn median_trial(args: &RunArgs, rate: u32, data: &Path, parts: &FailedParts) -> Option<Trial> {
+pub async fn combined_trials(args: &RunArgs, rate: u32, data: &Path, parts: &FailedParts) -> Option<Trial> {
     let mut trials = Vec::new();
     for _ in 0..args.load.rounds {
         trials.extend(parts.check("a trial of etcd", trial(args, rate, data).await).flatten());

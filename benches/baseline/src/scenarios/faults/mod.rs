@@ -48,7 +48,7 @@ pub async fn measure(args: &RunArgs, data: &Path, parts: &FailedParts) -> anyhow
         }
     }
     let trials: Vec<Trial> = rows.iter().filter_map(|(.., rounds)| Trial::of_rounds(rounds)).collect();
-    let etcd = etcd::median_trial(args, args.rate, data, parts).await;
+    let etcd = etcd::combined_trials(args, args.rate, data, parts).await;
     let text = format!(
         "Clients start {} requests per second for {} s, half gets and half puts. After {} s, one node is frozen with \
          SIGSTOP, is cut off from its peers and clients, or gets a disk whose syncs hang or take {} ms longer. The \
@@ -101,6 +101,8 @@ async fn around_fault(
     rate: u32,
     inject: impl Future<Output = anyhow::Result<()>>,
 ) -> anyhow::Result<Trial> {
+    // The disk must not still be busy with the files of this cluster or of the previous trial.
+    rustix::fs::sync();
     let run = |case: Case| measure::measure(system, Case { rate: Some(f64::from(rate) / 2.0), ..case }, keys, WINDOW);
     let fault = async {
         sleep(WARM_UP + BEFORE_FAULT).await;
