@@ -20,7 +20,7 @@ use crate::failed_parts::FailedParts;
 use crate::measure::WARM_UP;
 use crate::page::Section;
 use crate::process::Process;
-use crate::report::{grouped, markdown, median, number};
+use crate::report::{grouped, markdown, number};
 use crate::systems::{Etcd, Fault, Peer as _, Setup, StarlingCluster};
 
 /// The scripts and the clients come from the checkout in which this binary was built.
@@ -78,7 +78,7 @@ pub async fn measure(args: &RunArgs, data: &Path, parts: &FailedParts) -> anyhow
     for (_, rounds) in results {
         let (rounds, later): (Vec<Trial>, Vec<f64>) = rounds.into_iter().unzip();
         trials.extend(Trial::of_rounds(&rounds));
-        later_column.extend(median(later.into_iter()).map(number));
+        later_column.extend(later.into_iter().reduce(f64::max).map(number));
     }
     let mut rows = tails::rows(&trials, etcd::combined_trials(args, rate, data, parts).await.as_ref());
     later_column.resize(rows.len(), String::new());
@@ -86,8 +86,8 @@ pub async fn measure(args: &RunArgs, data: &Path, parts: &FailedParts) -> anyhow
     let text = format!(
         "Each client has the addresses of all nodes, and starts {} requests per second. The first node is frozen for \
          {} s, and the percentiles cover the {} s around its SIGSTOP. *Later max* is the slowest request after the \
-         first {} s of the freeze, as the median of the trials. It shows whether the delay recurs. Each row has {} \
-         trials, and the clients use HTTP. {} {}{missing}\n\n{}",
+         first {} s of the freeze, in any trial. It shows whether the delay recurs. Each row has {} trials, and \
+         the clients use HTTP. {} {}{missing}\n\n{}",
         grouped(rate.into()),
         FREEZE.as_secs(),
         WINDOW.as_secs(),
@@ -122,6 +122,8 @@ impl Driver {
     /// Runs the script against a new cluster, and returns what it has printed.
     async fn run(&self, args: &RunArgs, nodes: usize, rate: u32) -> anyhow::Result<String> {
         let cluster = StarlingCluster::start(Setup { nodes, ..Setup::default() }, 0, args.load.values()).await?;
+        // The disk must not still be busy with the files of this cluster or of the previous trial.
+        rustix::fs::sync();
         let (mut command, output) = (self.command(), NamedTempFile::new()?);
         let seconds = (WARM_UP + BEFORE_FAULT + FREEZE).as_secs();
         command.args(self.script).args([rate.to_string(), seconds.to_string(), args.load.value_size.to_string()]);
