@@ -7,17 +7,16 @@ use starling_core::ids::RequestId;
 use starling_core::layout::BucketRules;
 use starling_core::object::{SiblingMode, Value};
 use starling_core::request::RING_SIZE;
+use starling_proto::control::InjectedFaults;
 use starling_proto::data::PutRequest;
 use starling_tests::{Cluster, eventually, level, previous_release, put_request, texts};
 
 const ALICE: &str = "/buckets/carts/keys/alice";
 
-/// The patience is longer than the timeout, so only a hedge can reach a second node.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_leaves_a_frozen_node_before_its_patience_ends() {
     let mut cluster = Cluster::start(3).await;
-    let client = Client::builder(cluster.addresses().to_vec());
-    let client = client.patience(Duration::from_secs(25)).timeout(Duration::from_secs(20)).connect().await.unwrap();
+    let client = client_that_only_hedges(&cluster).await;
     let bucket = client.bucket("carts").unwrap();
     overwrite(&bucket, 60).await;
     let frozen = cluster.primaries(&client, "carts", "alice")[0];
@@ -27,6 +26,19 @@ async fn a_client_leaves_a_frozen_node_before_its_patience_ends() {
     let last = overwrite(&bucket, 3 * RING_SIZE).await;
     cluster.resume(frozen);
     assert_eq!(texts(&bucket.get("alice").r(level("all")).await.unwrap()), [last]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn puts_leave_a_hanging_disk_while_its_node_still_answers_gets() {
+    let cluster = Cluster::start_with_flags(5, &["--chaos"]).await;
+    let client = client_that_only_hedges(&cluster).await;
+    let bucket = client.bucket("carts").unwrap();
+    overwrite(&bucket, 60).await;
+    let faulty = cluster.primaries(&client, "carts", "alice")[0];
+    let hangs = InjectedFaults { slow_disk: Duration::from_secs(600), ..InjectedFaults::default() };
+    cluster.control(faulty).await.unwrap().inject_faults(Some(hangs), Duration::from_secs(60)).await.unwrap();
+    let last = overwrite(&bucket, 3).await;
+    assert_eq!(cluster.http(faulty).get(ALICE).await.expect(200).text(), last);
 }
 
 /// The late request stands for a first attempt that has waited, unparsed, in the socket of a frozen node.
@@ -188,6 +200,12 @@ async fn tombstone_gc_removes_a_deleted_key_with_a_hidden_hedge() {
         read.context().map_or(Ok(()), |_| Err("the key still has a context".to_owned()))
     })
     .await;
+}
+
+/// The patience is longer than the timeout, so only a hedge can reach a second node.
+async fn client_that_only_hedges(cluster: &Cluster) -> Client {
+    let client = Client::builder(cluster.addresses().to_vec());
+    client.patience(Duration::from_secs(25)).timeout(Duration::from_secs(20)).connect().await.unwrap()
 }
 
 /// Replaces the value again and again, and returns the last value.
