@@ -29,7 +29,7 @@ async fn a_client_leaves_a_frozen_node_before_its_patience_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn puts_leave_a_hanging_disk_while_its_node_still_answers_gets() {
+async fn puts_are_hedged_when_a_node_answers_gets_but_its_disk_hangs() {
     let cluster = Cluster::start_with_flags(5, &["--chaos"]).await;
     let client = client_that_only_hedges(&cluster).await;
     let bucket = client.bucket("carts").unwrap();

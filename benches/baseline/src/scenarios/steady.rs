@@ -56,7 +56,7 @@ pub async fn measure(args: &RunArgs, data: &Path, parts: &FailedParts) -> anyhow
     rows.extend(peers.iter().flatten().map(|peer| peer.row(&starling)));
     let text = format!(
         "A short run can end before flushes and compactions begin. Here clients overwrite {} MiB of values at {} \
-         puts/s, which is half of Starling's peak rate in short runs. Starling runs for {} s, and each peer for {} s. \
+         puts/s, which is half of Starling's peak rate on that data. Starling runs for {} s, and each peer for {} s. \
          Latencies count from the scheduled start of each put, so they keep growing in a system that cannot sustain \
          the rate. A put that could not start counts as failed. \
          {}\n\n{}\nIn Starling's slowest second, {} puts succeeded.",
