@@ -133,6 +133,11 @@ impl Liveness {
         self.transfers().last_progress().is_some_and(|moved| moved.elapsed() < time)
     }
 
+    /// Whether no sign of life has followed a message that is at least this old.
+    pub fn is_unanswered_for(&self, time: Duration) -> bool {
+        self.signs().asked.is_some_and(|asked| asked.elapsed() >= time)
+    }
+
     /// Whether the peer has not answered for [`SILENCE`] after a message was sent.
     pub fn is_silent(&self) -> bool {
         self.signs().check(Instant::now()) == Check::Silent

@@ -203,6 +203,11 @@ impl Link {
         !is_busy && times.silence().has_lasted(limit, now)
     }
 
+    /// Whether the peer has sent nothing at all for this time after a call or a ping.
+    pub fn is_unanswered_for(&self, time: Duration) -> bool {
+        self.liveness.load().as_ref().is_some_and(|liveness| liveness.is_unanswered_for(time))
+    }
+
     /// Sends an object for the peer to merge. Success means that it is durable. The timeout grows by a second for each MiB.
     pub async fn store(&self, request: Store, trace: Trace, timeout: Duration) -> Result<(), Failure> {
         let link = self.carrier_of(&request.key, &request.object).ok_or(Failure::Refused(Refusal::TooLarge))?;

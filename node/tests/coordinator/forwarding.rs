@@ -8,7 +8,7 @@ use starling_proto::data::{Effect, OtherError, RequestError};
 
 use crate::clock::{ms, timed};
 use crate::conditions::if_absent;
-use crate::mock_peer::{Call, SILENT};
+use crate::mock_peer::{Call, SILENT, freeze};
 use crate::test_node::{Placed, TestNode, delete, put};
 
 #[tokio::test(start_paused = true)]
@@ -30,6 +30,23 @@ async fn a_primary_may_work_on_a_forwarded_write_until_the_deadline_of_the_clien
     let (written, took) = timed(node.coordinator().put(request.clone(), put(&key, "apples"), None)).await;
     assert!(written.is_ok());
     assert_eq!((took, primaries[0].script().deadline), (500, Some(request.deadline)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_frozen_primary_gets_no_trial_write_until_its_connection_works() {
+    let node = TestNode::start().await;
+    let Placed { key, primaries, .. } = node.foreign_key();
+    let link = node.link(&primaries[0]);
+    freeze(&link);
+    node.write(put(&key, "apples")).await.unwrap();
+    // Trial writes follow the real clock, and connections follow the paused clock.
+    std::thread::sleep(ms(1000));
+    tokio::time::sleep(ms(1000)).await;
+    node.write(put(&key, "pears")).await.unwrap();
+    assert_eq!((node.counter("writes_forwarded"), primaries[1].count(Call::Forward)), (3, 2));
+    primaries[0].connect(&link, link.features());
+    node.write(put(&key, "plums")).await.unwrap();
+    assert_eq!(primaries[0].count(Call::Forward), 1);
 }
 
 #[tokio::test(start_paused = true)]

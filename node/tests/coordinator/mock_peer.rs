@@ -20,7 +20,7 @@ use starling_proto::connection::{MAX_LARGE_BYTES, ReceiveBudget};
 use starling_proto::data::{Expiry, PutReply, PutRequest, RequestError};
 use starling_proto::feed::{LogEndReply, ReadLog};
 use starling_proto::hello::Features;
-use starling_proto::liveness::{Liveness, WhenIdle};
+use starling_proto::liveness::{Liveness, Watched, WhenIdle};
 use starling_proto::peer::{
     Content, List, ListReply, PeerError, PeerServiceRequest as Request, PeerServiceResponse as Response, Read,
     ReadReply, Store, spawn_client,
@@ -223,4 +223,13 @@ impl Script {
         self.accept(Call::List, epoch)?;
         Ok(BTreeSet::from_iter(self.objects.keys().map(|key| key.bucket().clone())).into_iter().collect())
     }
+}
+
+/// Connects the link to a peer that answers nothing. Unlike [`SILENT`], this also affects the connection's [`Liveness`].
+pub fn freeze(link: &Link) {
+    let ((near, mut far), liveness) = (tokio::io::duplex(1 << 20), Liveness::new(WhenIdle::Sleep));
+    let (client, calls) = spawn_client(Watched::new(near, &liveness), link.class);
+    tokio::spawn(calls);
+    tokio::spawn(async move { tokio::io::copy(&mut far, &mut tokio::io::sink()).await });
+    link.connect(client, &liveness, RUN, Features::ALL);
 }

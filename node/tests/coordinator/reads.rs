@@ -6,7 +6,7 @@ use starling_core::report::Refusal;
 use starling_proto::data::{GetRequest, RequestError};
 
 use crate::clock::{ms, settle, timed};
-use crate::mock_peer::{Call, SILENT};
+use crate::mock_peer::{Call, SILENT, freeze};
 use crate::test_node::{OWN, Placed, TestNode, get, key, live, object, overwritten, put};
 
 /// All primaries of the key have `apples`, and this node is one of them.
@@ -103,6 +103,16 @@ async fn a_primary_that_lacks_writes_reads_them_from_the_holder_of_its_hints() {
     node.announce_hints(&fallbacks[0], [OWN]);
     node.placed(key.clone()).primaries[1].script().delay = ms(10);
     assert_eq!(node.values(&key).await, ["pears"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_stop_waiting_for_a_frozen_fallback() {
+    let (node, Placed { key, primaries, fallbacks }) = with_apples().await;
+    node.announce_hints(&fallbacks[0], [OWN, primaries[0].id]);
+    freeze(&node.link(&fallbacks[0]));
+    assert!(timed(node.values(&key)).await.1 > 0, "the fallback may only be slow");
+    tokio::time::sleep(ms(1000)).await;
+    assert_eq!(timed(node.values(&key)).await, (vec!["apples".to_owned()], 0));
 }
 
 #[tokio::test(start_paused = true)]

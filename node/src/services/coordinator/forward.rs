@@ -56,9 +56,11 @@ impl Coordinator {
         attempt_of_primary(to, answer)
     }
 
-    /// Whether a movable write should try this primary last.
+    /// Whether a movable write should try this primary last. A trial write would delay its client, so a silent primary
+    /// gets none until it answers something else, such as a ping.
     pub(super) fn passes_over(&self, primary: NodeId) -> bool {
-        let link = self.cluster.links.get(primary, Class::Peer);
-        link.is_some_and(|link| link.writes.silence().is_passed_over(Instant::now()))
+        let Some(link) = self.cluster.links.get(primary, Class::Peer) else { return false };
+        let (writes, now) = (link.writes.silence(), Instant::now());
+        writes.is_passed_over(now) || (writes.is_silent(now) && link.is_unanswered_for(writes.limit()))
     }
 }

@@ -1,6 +1,7 @@
 //! A full read: asks all primaries, merges their answers, and repairs the replicas that are behind.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -12,6 +13,7 @@ use starling_core::quorum::{InvalidQuorum, Quorum};
 use starling_core::report::{Failure, Role};
 use starling_proto::data::{GetRequest, RequestError};
 use starling_proto::hello::Class;
+use starling_proto::liveness::SILENCE;
 use starling_proto::peer::Store;
 use tokio::sync::oneshot;
 
@@ -58,9 +60,17 @@ impl Task {
         let (reads, primaries) = (preference.reads(), preference.primaries());
         let fallbacks: Vec<NodeId> =
             reads.fallbacks().iter().copied().filter(|fallback| !primaries.contains(*fallback)).collect();
+        let mut fallbacks = self.candidates(&coordinator.cluster, &fallbacks);
+        // While primaries lack hinted writes, a read waits for its fallbacks. A frozen fallback is overdue already.
+        for fallback in &mut fallbacks {
+            let link = coordinator.cluster.links.get(fallback.node, Class::Peer);
+            if link.is_some_and(|link| link.is_unanswered_for(SILENCE)) {
+                fallback.slow_after = Duration::ZERO;
+            }
+        }
         Ok(GetPlan {
             primaries: self.candidates(&coordinator.cluster, &primaries.all()),
-            fallbacks: self.candidates(&coordinator.cluster, &fallbacks),
+            fallbacks,
             hinted: coordinator.hinted(reads),
             quorum,
             wait_for_repair: repair_quorums.is_some(),
