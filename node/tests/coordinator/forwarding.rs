@@ -39,8 +39,6 @@ async fn a_frozen_primary_gets_no_trial_write_until_its_connection_works() {
     let link = node.link(&primaries[0]);
     freeze(&link);
     node.write(put(&key, "apples")).await.unwrap();
-    // Trial writes follow the real clock, and connections follow the paused clock.
-    std::thread::sleep(ms(1000));
     tokio::time::sleep(ms(1000)).await;
     node.write(put(&key, "pears")).await.unwrap();
     assert_eq!((node.counter("writes_forwarded"), primaries[1].count(Call::Forward)), (3, 2));

@@ -61,7 +61,8 @@ impl Task {
         let fallbacks: Vec<NodeId> =
             reads.fallbacks().iter().copied().filter(|fallback| !primaries.contains(*fallback)).collect();
         let mut fallbacks = self.candidates(&coordinator.cluster, &fallbacks);
-        // While primaries lack hinted writes, a read waits for its fallbacks. A frozen fallback is overdue already.
+        // While primaries lack hinted writes, a read waits for its fallbacks. A frozen fallback is overdue already,
+        // so the read waits for it only if the quorum needs it.
         for fallback in &mut fallbacks {
             let link = coordinator.cluster.links.get(fallback.node, Class::Peer);
             if link.is_some_and(|link| link.is_unanswered_for(SILENCE)) {
