@@ -20,7 +20,7 @@
 //! time limits, and the [regions to fail over to](ClientBuilder::failover).
 //!
 //! The counters, sets and maps of [`datatype`] need no merge in the application. [`Client::strict`] offers linearizable
-//! keys, and [`Client::locks`] offers locks.
+//! keys, and [`Client::locks`] offers locks. [`tuple`](mod@tuple) makes keys from several parts.
 //!
 //! `examples/shop.rs` is a complete program: a shopping cart that merges concurrent changes, and a stock in a
 //! strict bucket.
@@ -112,6 +112,7 @@ pub mod ring_change;
 mod router;
 pub mod scan;
 mod strict;
+pub mod tuple;
 mod update;
 pub mod watch;
 

@@ -31,6 +31,10 @@ def test_a_watch_reconnects_and_waits_without_disturbing_other_requests():
     run("node", "--test", "--test-reporter=spec", "test/watch.test.js")
 
 
+def test_the_client_makes_keys_from_parts():
+    run("node", "--test", "--test-reporter=spec", "test/tuple-keys.test.js")
+
+
 def test_the_client_reads_zstd_values():
     run("node", "--test", "--test-reporter=spec", "test/compression.test.js")
 

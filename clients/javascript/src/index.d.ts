@@ -46,6 +46,30 @@ export class Client {
  */
 export function newIdempotencyKey(): string;
 
+/** The types of the parts of a key, by the names that {@link splitKey} takes. A number must be a safe integer. */
+export interface KeyPartTypes {
+  string: string;
+  number: number;
+  bigint: bigint;
+  date: Date;
+}
+export type KeyPart = KeyPartTypes[keyof KeyPartTypes];
+
+/** The key for these parts. Keys with the same first part sort as their tuples do. */
+export function makeKey(...parts: KeyPart[]): string;
+/** The prefix for listing the keys that begin with these parts and have at least one more part. */
+export function keyPrefix(...parts: KeyPart[]): string;
+/**
+ * The parts of a key, as in `splitKey(key, "string", "date")`.
+ *
+ * Throws {@link InvalidRequest} unless {@link makeKey} makes this key from parts of these types. A Date holds only
+ * milliseconds, so split a time that may have microseconds as `"string"`.
+ */
+export function splitKey<T extends (keyof KeyPartTypes)[]>(
+  key: Key,
+  ...types: T
+): { [I in keyof T]: KeyPartTypes[T[I] & keyof KeyPartTypes] };
+
 export interface ClientOptions {
   /** The path of the PEM certificate of the nodes' CA, a root or an intermediate. Default: the CAs that Node trusts. */
   authorityFile?: string | undefined;

@@ -21,6 +21,7 @@ import { watch } from "./watch.js";
 
 export { newIdempotencyKey } from "./arguments.js";
 export * from "./errors.js";
+export { keyPrefix, makeKey, splitKey } from "./tuple-keys.js";
 
 const BUCKET_TYPES = ["default", "counters", "sets", "maps", "strict", "locks"];
 

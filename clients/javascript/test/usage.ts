@@ -1,7 +1,7 @@
 // This file is only type-checked, not run. It uses the declarations as an application would.
 
 import { Client, CursorExpired, Denied, OutcomeUnknown, type Key, type Resolve, type Written } from "starling-client";
-import { newIdempotencyKey } from "starling-client";
+import { keyPrefix, makeKey, newIdempotencyKey, splitKey } from "starling-client";
 
 const longest: Resolve = (siblings) => siblings.reduce((a, b) => (a.value.length > b.value.length ? a : b)).text;
 const client = new Client(["127.0.0.1:7480"], { timeout: 1000, traceparent: () => undefined });
@@ -76,3 +76,7 @@ export async function useStrict(): Promise<[number, bigint]> {
   const left = await client.locks().withLock("k", ({ token }) => stock.add("k", token, { min: 0 }), { wait: 0 });
   return [left, await stock.add("k", 1n, { idempotencyKey: newIdempotencyKey() })];
 }
+
+export const parts: [string, Date, number] = splitKey(makeKey("ann", new Date(), 9), "string", "date", "number");
+// @ts-expect-error A boolean is not a part of a key.
+keyPrefix("ann", true);

@@ -35,6 +35,7 @@ from starling._objects import Fetched, Resolve, Sibling, Written
 from starling._operations import new_idempotency_key
 from starling._scan import Scanned
 from starling._strict_operations import Added, LockState
+from starling._tuple_keys import KeyPart, key_prefix, make_key, split_key
 from starling._typed_buckets import AsyncCounters, AsyncMaps, AsyncSets, Counters, Maps, Sets
 from starling._typed_values import Map, TypedChange, TypedFeedPage, TypedFetched, TypedScanned, Updated
 from starling._watch import Change, FeedPage, ScanBoundary
@@ -64,6 +65,7 @@ __all__ = [
     "IncrementNotReplicated",
     "IncrementUnknown",
     "InvalidRequest",
+    "KeyPart",
     "Listing",
     "LockGuard",
     "LockHeld",
@@ -94,5 +96,8 @@ __all__ = [
     "UnresolvedSiblings",
     "Updated",
     "Written",
+    "key_prefix",
+    "make_key",
     "new_idempotency_key",
+    "split_key",
 ]
