@@ -86,10 +86,9 @@ impl<'a> Acceptors<'a> {
         };
         let mut calls: FuturesUnordered<_> = self.primaries.all().into_iter().map(call).collect();
         let mut poll = Poll::of_round(&self.primaries);
-        while !poll.is_won()
-            && !poll.is_lost()
-            && let Some((by, reply)) = calls.next().await
-        {
+        while !poll.is_won() && !poll.is_lost() && !self.is_outdated() {
+            let Ok(next) = timeout(Latency::LEAST, calls.next()).await else { continue };
+            let Some((by, reply)) = next else { break };
             self.report(by, reply.map(|()| Outcome::Stored));
             poll.note(by, reply);
         }
@@ -117,7 +116,7 @@ impl<'a> Acceptors<'a> {
         let links = unasked.iter().filter_map(|acceptor| node.cluster.links.get(*acceptor, Class::Peer));
         let patience = links.map(|link| link.reads.latency.slow_after()).min().unwrap_or(Latency::LEAST);
         let (mut calls, mut pending, mut is_late) = (FuturesUnordered::new(), Vec::new(), false);
-        while result(&survey, &self.known).is_none() && !survey.is_lost() {
+        while result(&survey, &self.known).is_none() && !survey.is_lost() && !self.is_outdated() {
             while !unasked.is_empty() && (is_late || pending.is_empty() || !survey.would_be_won_with(&pending)) {
                 let to = unasked.remove(0);
                 pending.push(to);
@@ -136,6 +135,12 @@ impl<'a> Acceptors<'a> {
             }
         }
         result(&survey, &self.known).cloned()
+    }
+
+    /// Whether an acceptor and this node have both left the epoch. The message could still win, but it might wait for a
+    /// silent acceptor, and block the key's queue meanwhile.
+    fn is_outdated(&self) -> bool {
+        self.declined.contains(&Failure::Refused(Refusal::OtherLayout).into()) && self.node.is_overtaken(self.request)
     }
 
     fn begin_message(&mut self) {

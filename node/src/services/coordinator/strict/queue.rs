@@ -26,6 +26,8 @@ const MAX_BATCH: usize = MAX_RECEIPTS / 4;
 
 /// The longest pause before an overtaken round is repeated, unless that round took even longer.
 const MAX_BACKOFF: Duration = Duration::from_millis(32);
+/// A longer pause is at most this many times as long as the overtaken round.
+const MAX_PAUSE_IN_ROUNDS: u32 = 8;
 
 /// A key has a queue as long as a [`Batch`] serves that key.
 pub(super) type Queues = Arc<Mutex<HashMap<ObjectKey, VecDeque<Waiter>>>>;
@@ -81,7 +83,9 @@ impl Coordinator {
                 }
                 Err(NotChosen { error, was_overtaken }) if was_overtaken || self.is_overtaken(&request) => {
                     self.counters.strict_rounds_overtaken.add(1);
-                    let (pause, took) = (backoff.mul_f64(rand::random()), began.elapsed());
+                    // The previous round may have been long only because it has waited for a silent acceptor.
+                    let took = began.elapsed();
+                    let pause = backoff.min(MAX_BACKOFF.max(MAX_PAUSE_IN_ROUNDS * took)).mul_f64(rand::random());
                     // The pause lets a competing proposer finish. After a new epoch, the round is repeated at once.
                     if !self.is_overtaken(&request) {
                         tokio::time::sleep(pause.min(request.time_left())).await;
