@@ -19,7 +19,8 @@ impl Router {
     /// Records a failed attempt. A seed is tried right after an unreachable member, because a request has no time to wait
     /// for every stale address.
     pub(super) fn note_failure(&self, retry: &mut Retry, target: &Target, address: String, error: AttemptError) {
-        let is_unreachable = lock(&self.avoided).is_unreachable(&address);
+        // Only a failed dial suggests a stale name. After an unanswered call, the seed may lead to the same faulty node.
+        let is_unreachable = !matches!(error, AttemptError::Unknown(_)) && lock(&self.avoided).is_unreachable(&address);
         let seeds =
             if is_unreachable && !matches!(target, Target::Node(_)) { self.fallback_seeds() } else { Vec::new() };
         let is_seed = seeds.contains(&address);

@@ -71,3 +71,14 @@ fn a_strict_write_repeats_its_round_at_once_in_a_new_epoch() {
 fn a_silent_peer_does_not_block_fetching_the_layout_log_from_another_peer() {
     assert!(passes(&["--strict", "--seed=140181"]));
 }
+
+#[test]
+fn after_an_unanswered_call_a_client_tries_the_next_member_before_its_seed() {
+    assert!(passes(&["--strict", "--seed=160928"]));
+    assert!(passes(&["--strict", "--seed=158113", "--only-faults=6,10", "--clients=1", "--operations=33"]));
+}
+
+#[test]
+fn a_round_of_an_old_epoch_does_not_block_its_key_while_an_acceptor_is_silent() {
+    assert!(passes(&["--strict", "--seed=158170"]));
+}
