@@ -3,7 +3,7 @@
 //! Each region has its own [`Router`], and gets half of a request's remaining time for the usual retries. The last region gets
 //! the rest. A region in which no node serves is *lost*: requests try it last, until it answers a read in the background.
 //!
-//! Only gets, puts, deletes and updates come here. Everything else uses the router of the first region.
+//! Only gets, ranges, puts, deletes and updates come here. Everything else uses the router of the first region.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

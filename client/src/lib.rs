@@ -107,6 +107,7 @@ mod locks;
 mod many;
 mod overwriting;
 mod put;
+pub mod range;
 mod retry;
 pub mod ring_change;
 mod router;

@@ -83,7 +83,7 @@ pub struct Page {
     pub may_be_incomplete: bool,
 }
 
-/// A key, with what the scan has asked for.
+/// A key, with what the scan or the range has asked for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry(pub(crate) ScanEntry);
 

@@ -67,6 +67,22 @@ pub fn key_prefix(parts: impl ToParts) -> Result<String, InvalidTuple> {
     checked_length(with_separators(parts.to_parts()?))
 }
 
+/// A key without its first part, for the bounds of a [range](crate::range). Pass only the later parts.
+///
+/// # Errors
+/// As for [`make_key`].
+pub fn sort_key(parts: impl ToParts) -> Result<String, InvalidTuple> {
+    checked_length(parts.to_parts()?.join(&LATER_SEPARATOR.to_string()))
+}
+
+/// The prefix of a range over the keys whose later parts begin with these parts, and that have at least one more part.
+///
+/// # Errors
+/// As for [`make_key`].
+pub fn sort_key_prefix(parts: impl ToParts) -> Result<String, InvalidTuple> {
+    checked_length(parts.to_parts()?.iter().map(|part| format!("{part}{LATER_SEPARATOR}")).collect())
+}
+
 /// The parts of a key. A key does not record the types of its parts, so the caller names them.
 ///
 /// # Errors

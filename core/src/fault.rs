@@ -145,6 +145,10 @@ faults! {
     BulkReadOwnCopy = "bulk-read-own-copy",
     /// A scan returns the coordinator's own copies, although the hash trees of other replicas differ.
     ScanOwnCopy = "scan-own-copy",
+    /// R39: a range ends after a step in which newer tombstones have cancelled a replica's values.
+    ShortRead = "short-read",
+    /// R39: a range returns one replica's copy, although the other replicas differ.
+    RangeFromOneCopy = "range-from-one-copy",
     /// R17: the feed reads only the change log of the node that serves it.
     FeedFromOneLog = "feed-from-one-log",
     /// R17: a cursor continues although a log was trimmed past its position.

@@ -37,7 +37,7 @@ pub use crate::attempt::Candidate;
 
 /// The maximum number of fallbacks that a read asks for each primary. A write uses the first fallbacks that are up, so
 /// later fallbacks rarely have a copy, and asking them only costs time.
-const FALLBACKS_PER_PRIMARY: usize = 2;
+pub const FALLBACKS_PER_PRIMARY: usize = 2;
 
 /// What the coordinator knows at the start of a read. All durations count from that start.
 #[derive(Debug, Clone)]

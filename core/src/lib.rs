@@ -22,6 +22,7 @@
 //! - which values have expired: [`expiry`]; deletion of tombstones and expired values: [`tombstone_gc`], with the clocks
 //!   of [`wall`];
 //! - whether a listing may lack acknowledged writes: [`completeness`];
+//! - ordered buckets: [`range`];
 //! - linearizable keys and locks: [`strict`];
 //! - the change feed: [`feed`]; replication between clusters: [`region`];
 //! - how messages and records gain fields: [`options`](mod@options);
@@ -62,6 +63,7 @@ mod placement;
 pub mod preference;
 pub mod put;
 pub mod quorum;
+pub mod range;
 pub mod rebuild;
 pub mod region;
 pub mod replacement;

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize, Serializer};
 
 pub use self::bucket::BucketName;
 pub use crate::bucket_type::{BucketType, UnknownBucketType};
-use crate::token::Token;
+use crate::range::group_of;
+use crate::token::{RingPosition, Token};
 
 /// Longest name of a node or a zone, in bytes (a DNS label's limit, RFC 1035 section 2.3.4).
 pub const MAX_LABEL_BYTES: usize = 63;
@@ -147,6 +148,7 @@ pub struct ObjectKey(Arc<HashedKey>);
 struct HashedKey {
     parts: KeyParts,
     token: Token,
+    position: RingPosition,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -176,11 +178,17 @@ impl ObjectKey {
     pub(crate) fn token(&self) -> Token {
         self.0.token
     }
+
+    pub(crate) fn position(&self) -> RingPosition {
+        self.0.position
+    }
 }
 
 impl From<KeyParts> for ObjectKey {
     fn from(parts: KeyParts) -> ObjectKey {
-        ObjectKey(Arc::new(HashedKey { token: Token::of_parts(&parts.bucket, &parts.key), parts }))
+        let token = Token::of_parts(&parts.bucket, &parts.key);
+        let of_group = group_of(&parts.bucket, &parts.key).map(|group| Token::of_parts(&parts.bucket, group));
+        ObjectKey(Arc::new(HashedKey { parts, token, position: RingPosition(of_group.unwrap_or(token)) }))
     }
 }
 

@@ -1,18 +1,17 @@
 //! The position of a key on the ring.
 //!
 //! The token is XXH3-64 (seed 0) over bucket type, bucket and key, each preceded by its length as a 32-bit
-//! little-endian number. It determines the partition under which a record is stored, so it is an on-disk format and
-//! never changes.
+//! little-endian number. It identifies the key in contexts and hash trees. The key's [`RingPosition`] determines the
+//! partition under which its record is stored. Both are on-disk formats and never change.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::bucket_type::KeyPlacement;
 use crate::name::{BucketName, ObjectKey};
 
-/// A position on the ring of 64-bit hashes.
+/// The 64-bit hash of a key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Token(pub u64);
 
@@ -41,6 +40,17 @@ impl fmt::Display for Token {
 impl fmt::Debug for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Token({self})")
+    }
+}
+
+/// Where a key lies on the ring: its own token, or the token of its group. Keys can share a position, so a position never
+/// identifies a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct RingPosition(pub Token);
+
+impl RingPosition {
+    pub fn of(key: &ObjectKey) -> RingPosition {
+        key.position()
     }
 }
 
@@ -73,9 +83,7 @@ impl PartitionCount {
 
     /// The partition of a key, by the placement of its bucket type.
     pub fn place(self, key: &ObjectKey) -> Partition {
-        match key.bucket().properties().placement {
-            KeyPlacement::WholeKey => self.partition_of(Token::of(key)),
-        }
+        self.partition_of(RingPosition::of(key).0)
     }
 
     /// The partition of a token: its highest log2(Q) bits.
@@ -117,6 +125,19 @@ mod tests {
     fn tokens_are_frozen() {
         assert_eq!(Token::of(&key("carts", "alice")).to_string(), "78f0c2fdf9d1b2d8");
         assert_eq!(Token::of(&key("b", "k")).to_string(), "458e20e66672eb04");
+    }
+
+    /// Positions are part of the on-disk format too.
+    #[test]
+    fn only_ordered_keys_are_placed_by_the_token_of_their_group() {
+        for &bucket_type in crate::name::BucketType::ALL {
+            let key = |key| ObjectKey::new("b".parse::<BucketName>().unwrap().with_type(bucket_type), key).unwrap();
+            for name in ["g", "g/", "g/1", "g/1/2"] {
+                let placed_like = if bucket_type.as_str().starts_with("ordered") { "g" } else { name };
+                assert_eq!(RingPosition::of(&key(name)).0, Token::of(&key(placed_like)));
+            }
+            assert_ne!(Token::of(&key("g/1")), Token::of(&key("g/2")));
+        }
     }
 
     #[test]

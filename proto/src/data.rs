@@ -31,6 +31,7 @@ use crate::compat::data::DataStub;
 pub use crate::compat::data::aliases::*;
 use crate::feed::{FeedPage, FeedRequest};
 use crate::network::ByteStream;
+use crate::range::{RangePage, RangeRequest};
 use crate::scan::{ScanPage, ScanRequest};
 
 /// Longest page of a listing, in keys or buckets.
@@ -62,6 +63,8 @@ pub trait DataService {
     async fn scan(request: ScanRequest) -> Result<ScanPage, RequestError>;
     /// The next changes of a bucket.
     async fn feed(request: FeedRequest) -> Result<FeedPage, RequestError>;
+    /// A page of one group in an ordered bucket.
+    async fn range(request: RangeRequest) -> Result<RangePage, RequestError>;
 }
 
 /// Makes the calls of this service.

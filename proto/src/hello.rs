@@ -84,6 +84,8 @@ impl Features {
     pub const EXTENDED_TTL: Features = Features(1 << 28);
     /// The node reads the [receipts of retries](starling_core::request).
     pub const RETRY_RECEIPTS: Features = Features(1 << 29);
+    /// The node or the client has the bucket types `ordered` and `ordered-strict`.
+    pub const ORDERED: Features = Features::of_type(BucketType::Ordered);
     /// All features of this build.
     pub const ALL: Features = Features(Features::OTHER_THAN_TYPES.0 | BucketType::FEATURES);
     const OTHER_THAN_TYPES: Features = Features(

@@ -47,6 +47,7 @@ pub mod names;
 pub mod network;
 pub mod peer;
 pub mod problems;
+pub mod range;
 pub mod region;
 pub mod rollback;
 pub mod scan;

@@ -16,6 +16,7 @@ use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
 use starling_core::options::NoOptions;
 use starling_core::paxos::Ballot;
+use starling_core::range::ReplicaPage;
 use starling_core::region::Holding;
 use starling_core::report::{Refusal, Role};
 use starling_core::ring::{Epoch, LogDecree};
@@ -32,6 +33,7 @@ use crate::data::{PutReply, PutRequest, RequestError, WithOptions};
 use crate::feed::{LogEnd, LogEndReply, ReadLog};
 use crate::hello::Class;
 use crate::network::ByteStream;
+use crate::range::ReadRange;
 use crate::region::Inspect;
 use crate::rollback::{Exchange, Exchanged};
 use crate::strict::{Decided, Propose, StrictAccept, StrictRead};
@@ -104,6 +106,8 @@ pub trait PeerService {
     async fn exchange_watermarks(request: WithOptions<Exchange>) -> Reply<Exchanged>;
     /// Whether the node has kept a watermark that a cursor or another region remembers.
     async fn check_watermark(request: WithOptions<Option<Watermark>>) -> Reply<WatermarkCheck>;
+    /// A step of a range read. A node that may lack keys of the group refuses.
+    async fn read_range(request: WithOptions<ReadRange>) -> Reply<ReplicaPage>;
 }
 
 /// The result of a call, followed by the options of the reply.

@@ -83,7 +83,7 @@ impl ScanPosition {
 
 /// The position within a partition that directly follows a key.
 pub fn key_after(key: &[u8]) -> Bytes {
-    [key, &[0]].concat().into()
+    starling_core::range::next_after(key).into()
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

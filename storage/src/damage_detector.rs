@@ -4,9 +4,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use starling_core::range::Span;
 use tokio::sync::watch;
 
-use crate::engine::{Batch, Engine, EngineError, EngineStats, Entry, InMemory, Space};
+use crate::engine::{Batch, Engine, EngineError, EngineStats, Entry, InMemory, Space, Visitor};
 
 /// Passes every call on, and reports the first damage that a read finds.
 pub(crate) struct DamageDetector {
@@ -58,6 +59,10 @@ impl Engine for DamageDetector {
 
     fn scan(&self, space: Space, from: &[u8], until: Option<&[u8]>, limit: usize) -> Result<Vec<Entry>, EngineError> {
         self.check(self.engine.scan(space, from, until, limit))
+    }
+
+    fn visit(&self, space: Space, span: &Span, visitor: Visitor<'_>) -> Result<(), EngineError> {
+        self.check(self.engine.visit(space, span, visitor))
     }
 
     fn commit(&self, batch: Batch) -> Result<(), EngineError> {

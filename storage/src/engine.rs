@@ -11,9 +11,11 @@
 //! There are two implementations: [`crate::RocksEngine`], and [`crate::MemoryEngine`], which models the WAL, the sync
 //! and what a crash loses. `tests/engine_conformance.rs` runs on both.
 
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use starling_core::range::Span;
 
 use crate::compat::StoreFormat;
 
@@ -159,6 +161,9 @@ pub struct EngineStats {
 /// A key and its value.
 pub type Entry = (Bytes, Bytes);
 
+/// Gets a key and its value. It must not call the engine.
+pub type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
+
 pub trait Engine: Send + Sync + 'static {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
 
@@ -185,6 +190,10 @@ pub trait Engine: Send + Sync + 'static {
     ///
     /// Neighbouring entries may share a buffer, so copy what is kept for long.
     fn scan(&self, space: Space, from: &[u8], until: Option<&[u8]>, limit: usize) -> Result<Vec<Entry>, EngineError>;
+
+    /// Shows the entries of a span to `visitor`, until the visitor breaks. This is for short reads that recur: unlike
+    /// [`Engine::scan`], it copies nothing, and it fills the cache.
+    fn visit(&self, space: Space, span: &Span, visitor: Visitor<'_>) -> Result<(), EngineError>;
 
     /// Returns when the batch is synced.
     ///

@@ -2,6 +2,8 @@
 
 use std::iter;
 
+use starling_core::range::{after_prefix, next_after};
+
 use crate::engine::{Engine, EngineError, Entry, Space};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -91,19 +93,6 @@ fn page_size(space: Space) -> usize {
         Space::Objects => 16,
         Space::Meta | Space::Hints | Space::Trees => 512,
     }
-}
-
-/// The smallest key that is greater than `key`.
-pub(crate) fn next_after(key: &[u8]) -> Vec<u8> {
-    [key, &[0]].concat()
-}
-
-/// The smallest key above all keys with this prefix; none if there is no such key.
-pub(crate) fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
-    let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
-    let mut above = prefix[..=last].to_vec();
-    above[last] += 1;
-    Some(above)
 }
 
 #[cfg(test)]

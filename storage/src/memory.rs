@@ -13,8 +13,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use starling_core::fault::{self, Fault};
+use starling_core::range::{Direction, Span};
 
-use crate::engine::{Batch, Change, Engine, EngineError, Entry, InMemory, Space};
+use crate::engine::{Batch, Change, Engine, EngineError, Entry, InMemory, Space, Visitor};
 
 /// The disk below an engine. It outlives the engine, as a disk outlives a process.
 #[derive(Clone, Default)]
@@ -292,6 +293,24 @@ impl Engine for MemoryEngine {
             Ok((Bytes::copy_from_slice(key), value.clone()))
         };
         in_space.take(limit).map(entry).collect()
+    }
+
+    fn visit(&self, space: Space, span: &Span, visitor: Visitor<'_>) -> Result<(), EngineError> {
+        if span.is_empty() {
+            return Ok(());
+        }
+        let state = self.state()?;
+        let mut entries = state.contents.range((space, span.from.to_vec())..(space, span.until.to_vec()));
+        while let Some(((_, key), value)) = match span.direction {
+            Direction::Ascending => entries.next(),
+            Direction::Descending => entries.next_back(),
+        } {
+            state.check(space, key)?;
+            if visitor(key, value).is_break() {
+                break;
+            }
+        }
+        Ok(())
     }
 
     fn commit(&self, batch: Batch) -> Result<(), EngineError> {

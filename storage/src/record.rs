@@ -82,7 +82,11 @@ pub(crate) fn read(bytes: &Bytes) -> Result<Record, StoreError> {
 
 /// Like [`read`], for the object's outline alone.
 pub(crate) fn read_outline(bytes: &[u8]) -> Result<Object, StoreError> {
-    Ok(decode_with(bytes, |_value| Bytes::new()).map_err(damaged)?.object)
+    Ok(read_without_values(bytes)?.object)
+}
+
+pub(crate) fn read_without_values(bytes: &[u8]) -> Result<Record, StoreError> {
+    decode_with(bytes, |_value| Bytes::new()).map_err(damaged)
 }
 
 /// The clock, without decoding the rest. None if the record has another format or a damaged start; [`read`] handles those.

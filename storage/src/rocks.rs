@@ -44,6 +44,7 @@ use rocksdb::{
 };
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
+use starling_core::range::Span;
 
 use self::brake::{Backlog, Brake};
 use self::garbage::Garbage;
@@ -61,7 +62,7 @@ use self::synced_mark::SyncedMark;
 use self::working_space::Measurement;
 use self::write_stall::WriteStall;
 use crate::disk_space::DiskSpace;
-use crate::engine::{Batch, Change, Engine, EngineError, EngineStats, Entry, InMemory, Space};
+use crate::engine::{Batch, Change, Engine, EngineError, EngineStats, Entry, InMemory, Space, Visitor};
 use crate::shared::lock;
 use crate::trees;
 use crate::wal_check::{self, WalDamage};
@@ -465,6 +466,16 @@ impl Engine for RocksEngine {
         }
         let open = || self.db.raw_iterator_cf_opt(self.family(space), options);
         self.scans.page(space, open, from, limit).map_err(failed)
+    }
+
+    fn visit(&self, space: Space, span: &Span, visitor: Visitor<'_>) -> Result<(), EngineError> {
+        if span.is_empty() {
+            return Ok(());
+        }
+        let mut options = ReadOptions::default();
+        options.set_iterate_range(&span.from[..]..&span.until[..]);
+        let open = || self.db.raw_iterator_cf_opt(self.family(space), options);
+        self.scans.visit(open, span.direction, visitor).map_err(failed)
     }
 
     fn commit(&self, batch: Batch) -> Result<(), EngineError> {

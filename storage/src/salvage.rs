@@ -11,6 +11,7 @@
 use std::collections::BTreeSet;
 
 use starling_core::layout::Layout;
+use starling_core::range::{after_prefix, next_after};
 use starling_core::replica::Record;
 use starling_core::ring::{Epoch, LogDecree, Ring};
 use starling_core::tree::ReplicationClass;
@@ -19,7 +20,6 @@ use crate::directory::Identity;
 use crate::engine::{Batch, Engine, EngineError, Entry, Space};
 use crate::gc_index;
 use crate::hint_index::HintEntry;
-use crate::key_range::{after_prefix, next_after};
 use crate::keys::{self, RecordKey};
 use crate::meta;
 use crate::record::{self, UnreadableRecord};

@@ -56,6 +56,7 @@ mod open;
 mod open_directory;
 pub mod pages;
 mod peer_runs;
+mod ranges;
 mod reads;
 mod rebuild;
 mod regions;

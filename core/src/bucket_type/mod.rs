@@ -63,6 +63,8 @@ pub enum Replication {
 pub enum KeyPlacement {
     /// The key's [`Token`](crate::token::Token).
     WholeKey,
+    /// The bytes before the key's first `/`. See [`crate::range`].
+    Group,
 }
 
 /// Where the replica count and the sibling mode of a bucket come from.
@@ -82,6 +84,13 @@ impl TypeProperties {
         match self.replication {
             Replication::Paxos => true,
             Replication::SloppyQuorum => false,
+        }
+    }
+
+    pub fn has_ranges(&self) -> bool {
+        match self.placement {
+            KeyPlacement::Group => true,
+            KeyPlacement::WholeKey => false,
         }
     }
 

@@ -16,6 +16,10 @@ pub enum BucketType {
     Default,
     Locks,
     Maps,
+    /// Like the default type, and the keys of a group can be read as a range.
+    Ordered,
+    /// Like strict keys, and the keys of a group can be read as a range.
+    OrderedStrict,
     Sets,
     /// Linearizable keys.
     Strict,
@@ -30,6 +34,8 @@ impl BucketType {
         BucketType::Maps,
         BucketType::Strict,
         BucketType::Locks,
+        BucketType::Ordered,
+        BucketType::OrderedStrict,
     ];
 
     /// The row of this type. It is not part of the client's API.
@@ -115,6 +121,32 @@ impl BucketType {
                 is_backed_up: false,
                 feature: 1 << 25,
                 store_format: 3,
+            },
+            BucketType::Ordered => &TypeProperties {
+                name: "ordered",
+                noun: "value",
+                command: None,
+                values: Values::Siblings,
+                replication: Replication::SloppyQuorum,
+                placement: KeyPlacement::Group,
+                rules: RulesSource::PlainBucket,
+                is_linked: true,
+                is_backed_up: true,
+                feature: 1 << 31,
+                store_format: 4,
+            },
+            BucketType::OrderedStrict => &TypeProperties {
+                name: "ordered-strict",
+                noun: "strict value",
+                command: None,
+                values: Values::Register,
+                replication: Replication::Paxos,
+                placement: KeyPlacement::Group,
+                rules: RulesSource::Cluster,
+                is_linked: false,
+                is_backed_up: true,
+                feature: 1 << 31,
+                store_format: 4,
             },
         }
     }

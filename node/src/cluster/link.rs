@@ -58,6 +58,7 @@ pub struct Link {
     recent: RecentCalls,
     pub reads: CallTimes,
     pub writes: CallTimes,
+    pub ranges: CallTimes,
     /// See [`Link::clock_at_start`]; [`UNKNOWN_CLOCK`] before the first measurement.
     clock_at_start: AtomicI64,
     /// Held while this node fetches the layout log from the peer.
@@ -90,6 +91,7 @@ impl Link {
             recent: RecentCalls::default(),
             reads: CallTimes::of_reads(),
             writes: CallTimes::of_writes(),
+            ranges: CallTimes::of_reads(),
             clock_at_start: AtomicI64::new(UNKNOWN_CLOCK),
             layout_fetch_lock: AsyncMutex::new(()),
             redial: Notify::new(),

@@ -116,6 +116,8 @@ fn timed_out(verb: Verb, timeout: Duration) -> HttpError {
         Verb::Put | Verb::Delete | Verb::Update | Verb::PutMany => {
             HttpError::new(StatusCode::SERVICE_UNAVAILABLE, Outcome::Unknown, message)
         }
-        Verb::Get | Verb::GetMany | Verb::Scan | Verb::ListKeys | Verb::ListBuckets => HttpError::unavailable(message),
+        Verb::Get | Verb::GetMany | Verb::Scan | Verb::Range | Verb::ListKeys | Verb::ListBuckets => {
+            HttpError::unavailable(message)
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! This node's part of a listing or a scan: keys, records and buckets from its own store.
+//! This node's part of a listing, a scan or a range: keys, records and buckets from its own store.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, VecDeque};
@@ -8,11 +8,13 @@ use bytes::Bytes;
 use starling_core::fault::{self, Fault};
 use starling_core::layout::Layout;
 use starling_core::name::BucketName;
+use starling_core::range::ReplicaPage;
 use starling_core::report::Refusal;
-use starling_core::ring::Epoch;
+use starling_core::ring::{Epoch, Ring};
 use starling_core::token::Partition;
 use starling_core::wall::WallTime;
 use starling_proto::peer::{List, ListReply};
+use starling_proto::range::ReadRange;
 use starling_storage::store::scans::{ScanStep, Scanned};
 use starling_storage::{ListedKey, Store, StoreError};
 
@@ -163,6 +165,20 @@ impl LocalStore {
         let scanned = self.read_objects(move |store| store.scan(&step)).await?;
         self.check_epoch(epoch)?;
         Ok(scanned)
+    }
+
+    /// This node's records for a step of a range. `ring` has the epoch of the request.
+    ///
+    /// # Errors
+    /// As for [`LocalStore::scan_in`].
+    pub async fn range_page(&self, ring: &Ring, read: ReadRange) -> Result<ReplicaPage, StoreError> {
+        let (ReadRange { epoch, group, span, limit, detail }, now) = (read, self.wall());
+        if may_lack_keys(self, group.bucket(), ring.read().partition_of(&group)) {
+            return Err(StoreError::Refused(Refusal::Filling));
+        }
+        let page = self.read_objects(move |store| store.read_range(&group, &span, limit, detail, now)).await?;
+        self.check_epoch(epoch)?;
+        Ok(page)
     }
 }
 

@@ -16,11 +16,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use starling_core::range::Span;
 use starling_core::wall::WallTime;
 use starling_gossip::transport::{ChitchatEnvelope, RecvOutcome, SendOutcome, Socket, Transport};
 use starling_proto::control::{InjectedFaults, LinkFault, SilencedConnections};
 use starling_proto::network::Network;
-use starling_storage::engine::{Batch, Engine, EngineError, EngineStats, Entry, InMemory, Space};
+use starling_storage::engine::{Batch, Engine, EngineError, EngineStats, Entry, InMemory, Space, Visitor};
 use tokio::sync::{Notify, watch};
 
 use crate::runtime::chaos::connections::FaultyNetwork;
@@ -201,6 +202,10 @@ impl Engine for FaultyEngine {
 
     fn scan(&self, space: Space, from: &[u8], until: Option<&[u8]>, limit: usize) -> Result<Vec<Entry>, EngineError> {
         self.engine.scan(space, from, until, limit)
+    }
+
+    fn visit(&self, space: Space, span: &Span, visitor: Visitor<'_>) -> Result<(), EngineError> {
+        self.engine.visit(space, span, visitor)
     }
 
     /// Runs on a writer thread of the store, so sleeping here is allowed.

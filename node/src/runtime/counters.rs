@@ -89,6 +89,10 @@ counters! {
     records_scrubbed,
     /// Read repairs sent to stale replicas.
     read_repairs,
+    /// Keys that ranges have read one by one, mostly because their replicas differed.
+    range_keys_reread,
+    /// Deleted and expired keys that ranges have read and left out.
+    range_keys_skipped,
     /// Paxos rounds that this node has begun for strict keys. A round can carry many writes.
     strict_rounds,
     /// Paxos rounds that were repeated, because another proposer, a GC round or a new epoch came in between.

@@ -23,6 +23,7 @@ use starling_proto::data::{
 use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest};
 use starling_proto::hello::Class;
 use starling_proto::network::ByteStream;
+use starling_proto::range::{RangePage, RangeRequest};
 use starling_proto::scan::{ScanEntry, ScanPage, ScanRequest};
 use starling_proto::trace::Trace;
 use starling_proto::{CallContext, compat};
@@ -60,7 +61,7 @@ impl Data {
         }
     }
 
-    /// Answers a call. `get` and `put` are boxed separately, because tarpc's future is as large as the largest method.
+    /// Answers a call. The frequent methods are boxed separately, because tarpc's future is as large as the largest method.
     pub fn answer(self, context: CallContext, request: Request) -> BoxFuture<'static, Result<Response, ServerError>> {
         if let Err(denied) = authorize_data(&self.node.security, &self.caller, &request) {
             return std::future::ready(Err(denied.into())).boxed();
@@ -68,6 +69,7 @@ impl Data {
         match request {
             Request::Get { request } => self.get(context, request).map(|reply| Ok(Response::Get(reply))).boxed(),
             Request::Put { request } => self.put(context, request).map(|reply| Ok(Response::Put(reply))).boxed(),
+            Request::Range { request } => self.range(context, request).map(|page| Ok(Response::Range(page))).boxed(),
             Request::Feed { request } => self.feed_if_still_allowed(context, request).boxed(),
             other => self.serve().serve(context, other).boxed(),
         }
@@ -342,6 +344,16 @@ impl DataService for Data {
         let bytes = |page: &ScanPage| page.entries.iter().map(entry_bytes).sum();
         let page = page.and_then(|page| self.check_room_for(bytes(&page)).map(|()| page));
         page.map_err(|error| self.with_retry_time(error))
+    }
+
+    async fn range(self, context: CallContext, range: RangeRequest) -> Result<RangePage, RequestError> {
+        let observation = self.observe(&context, Verb::Range, range.r, None);
+        let page = match self.node.coordinator.request(observation.trace(), context.deadline) {
+            Ok(request) => self.node.coordinator.range(request, range).instrument(self.span("range", &context)).await,
+            Err(not_serving) => Err(not_serving.into()),
+        };
+        let page = page.and_then(|page| self.check_room_for(page.entries.iter().map(entry_bytes).sum()).map(|()| page));
+        self.end(observation, page, |_| (Outcome::Ok, &[])).map_err(|error| self.with_retry_time(error))
     }
 
     async fn feed(self, context: CallContext, feed: FeedRequest) -> Result<FeedPage, RequestError> {

@@ -15,6 +15,7 @@ use starling_core::ids::{ClusterId, NodeId};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
 use starling_core::paxos::Ballot;
+use starling_core::range::ReplicaPage;
 use starling_core::region::Holding;
 use starling_core::report::Refusal;
 use starling_core::ring::{Epoch, LogDecree, Ring};
@@ -36,6 +37,7 @@ use starling_proto::peer::{
     PeerServiceRequest as Request, PeerServiceResponse as Response, Prepare, PullPage, PulledPage, Read, ReadOptions,
     ReadReply, Store, VoteRefused,
 };
+use starling_proto::range::ReadRange;
 use starling_proto::region::Inspect;
 use starling_proto::strict::{Decided, Propose, StrictAccept, StrictRead};
 use starling_proto::trace::{SpanKind, Trace};
@@ -95,6 +97,7 @@ impl Peer {
             Request::Forward { request } => respond(Response::Forward, self.forward(context, request.body)),
             Request::Offer { request } => respond(Response::Offer, self.offer(context, request.body)),
             Request::List { request } => respond(Response::List, self.list(context, request.body)),
+            Request::ReadRange { request } => respond(Response::ReadRange, self.read_range(context, request.body)),
             Request::Buckets { request } => respond(Response::Buckets, self.buckets(context, request.body)),
             Request::Clock { .. } => respond(Response::Clock, ready(self.clock())),
             Request::Prepare { request } => respond(Response::Prepare, self.prepare(request.body)),
@@ -268,6 +271,14 @@ impl Peer {
         let scan = ScanLimits::new(context.deadline, self.node.cluster.store.wall(), Instant::now);
         let listed = self.node.cluster.store.read_in(epoch, move |store| list_partitions(store, &request, &scan)).await;
         listed.map_err(|error| span.in_scope(|| peer_error(error)))
+    }
+
+    async fn read_range(self, context: CallContext, read: ReadRange) -> Result<ReplicaPage, PeerError> {
+        let ring = self.ring(read.epoch).await?;
+        let step = self.step("read", &context);
+        let page = self.node.cluster.store.range_page(&ring, read).await.map_err(peer_error);
+        step.end_with(&page);
+        page.and_then(|page| self.check_room(0, page.weight()).map(|()| page))
     }
 
     async fn buckets(self, context: CallContext, epoch: Epoch) -> Result<Vec<BucketName>, PeerError> {

@@ -42,6 +42,8 @@ pub fn authorize_data(security: &Security, caller: &Caller, request: &Data) -> R
         Data::Keys { request } => list(&request.bucket),
         Data::Scan { request } if request.contents == ScanContents::default() => list(&request.bucket),
         Data::Scan { request } => list(&request.bucket).and_then(|()| read(&request.bucket)),
+        Data::Range { request } if !request.contents.reveals_content() => list(&request.bucket),
+        Data::Range { request } => list(&request.bucket).and_then(|()| read(&request.bucket)),
         Data::Feed { request } => authorize_feed(security, caller, &request.bucket),
         // Any user may make these calls, because the answers are filtered by the user's permissions.
         Data::Buckets { .. } => check(Need::Login, "list buckets"),

@@ -7,9 +7,10 @@ use std::sync::Mutex;
 
 use bytes::BytesMut;
 use rocksdb::DBRawIteratorWithThreadMode;
+use starling_core::range::Direction;
 
 use super::{Db, RocksOptions};
-use crate::engine::{Entry, Space};
+use crate::engine::{Entry, Space, Visitor};
 use crate::shared::lock;
 
 /// Entries are copied into shared buffers of up to this size, which saves two allocations for each entry. An entry that
@@ -57,6 +58,28 @@ impl Scans {
             entries.next();
         }
         entries.status().map(|()| page)
+    }
+
+    /// Visits the entries of the iterator that `open` returns. That iterator has both bounds.
+    pub fn visit<'a>(
+        &self,
+        open: impl FnOnce() -> DBRawIteratorWithThreadMode<'a, Db>,
+        direction: Direction,
+        visitor: Visitor<'_>,
+    ) -> Result<(), rocksdb::Error> {
+        let _turn = self.turn.as_ref().map(lock);
+        let mut entries = open();
+        match direction {
+            Direction::Ascending => entries.seek_to_first(),
+            Direction::Descending => entries.seek_to_last(),
+        }
+        while entries.item().is_some_and(|(key, value)| visitor(key, value).is_continue()) {
+            match direction {
+                Direction::Ascending => entries.next(),
+                Direction::Descending => entries.prev(),
+            }
+        }
+        entries.status()
     }
 }
 

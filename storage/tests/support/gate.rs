@@ -8,8 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use starling_core::clock::Clock;
 use starling_core::name::ObjectKey;
+use starling_core::range::Span;
 use starling_core::replica::Confirmed;
-use starling_storage::engine::Entry;
+use starling_storage::engine::{Entry, Visitor};
 use starling_storage::{Batch, Engine, EngineError, Space, Store, StoreError};
 
 use super::{EPOCH, Queued, US, queue};
@@ -168,6 +169,10 @@ impl Engine for Gate {
             return Err(EngineError::Io("too many open files".to_owned()));
         }
         self.inner.scan(space, from, until, limit)
+    }
+
+    fn visit(&self, space: Space, span: &Span, visitor: Visitor<'_>) -> Result<(), EngineError> {
+        self.inner.visit(space, span, visitor)
     }
 
     fn commit(&self, batch: Batch) -> Result<(), EngineError> {

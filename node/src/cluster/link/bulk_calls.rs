@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use starling_core::fault::{self, Fault};
+use starling_core::range::{Detail, ReplicaPage};
 use starling_core::report::{Failure, Refusal};
 use starling_proto::bulk::{MAX_BULK_BYTES, MAX_BULK_KEYS, Results};
 use starling_proto::peer::{PeerClient, Read, ReadReply, Store};
+use starling_proto::range::ReadRange;
 use starling_proto::trace::Trace;
 
 use super::{Link, is_served, peer_failure, time_to_send};
@@ -19,6 +21,8 @@ use super::{Link, is_served, peer_failure, time_to_send};
 const LARGE_BYTES: usize = 64 << 10;
 /// The size that is assumed for an object before it is read.
 const USUAL_OBJECT_BYTES: usize = 1 << 10;
+/// The same for a record without its values.
+const USUAL_OUTLINE_BYTES: usize = 128;
 /// The messages of one [`Link::store_many`] that are in flight at once.
 const MESSAGES_AT_ONCE: usize = 4;
 
@@ -41,6 +45,14 @@ impl Link {
         let call = |client: Arc<PeerClient>, context| async move { client.read_many(context, reads.into()).await };
         let replies = link.counted_call(trace, timeout, call, is_served).await?.map_err(peer_failure)?;
         Ok(replies.into_iter().map(|reply| reply.map_err(peer_failure)).collect())
+    }
+
+    /// The peer's records for a step of a range.
+    pub async fn read_range(&self, read: ReadRange, trace: Trace, timeout: Duration) -> Result<ReplicaPage, Failure> {
+        let each = if read.detail == Detail::Object { USUAL_OBJECT_BYTES } else { USUAL_OUTLINE_BYTES };
+        let link = self.link_for(read.limit.saturating_mul(each));
+        let call = |client: Arc<PeerClient>, context| async move { client.read_range(context, read.into()).await };
+        link.timed(&self.ranges, trace, timeout, call).await?.map_err(peer_failure)
     }
 
     async fn store_message(&self, message: Vec<Store>, trace: Trace, timeout: Duration) -> Results<(), Failure> {

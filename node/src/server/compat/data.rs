@@ -84,7 +84,8 @@ fn downgrade(response: Response, wrap: &Wrap) -> OldResponse {
             | Response::GetMany(_)
             | Response::PutMany(_)
             | Response::Scan(_)
-            | Response::Feed(_),
+            | Response::Feed(_)
+            | Response::Range(_),
             _,
         ) => {
             unreachable!("a response has the method of its request")

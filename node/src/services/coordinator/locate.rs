@@ -5,7 +5,7 @@ use starling_core::ids::NodeId;
 use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
 use starling_core::report::Failure;
-use starling_core::token::Token;
+use starling_core::token::RingPosition;
 use starling_proto::data::{GetReply, Location, ReplicaContent, ReplicaView, RequestError};
 use starling_proto::hello::Class;
 use starling_storage::StoreError;
@@ -39,7 +39,7 @@ impl Coordinator {
             }
         });
         let replicas = futures::future::join_all(replicas).await;
-        Location { token: Token::of(&key), preference, mode, replicas }
+        Location { token: RingPosition::of(&key).0, preference, mode, replicas }
     }
 
     async fn held_by(&self, node: NodeId, request: &Request, key: ObjectKey, kind: ValueKind) -> ReplicaContent {

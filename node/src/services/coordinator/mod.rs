@@ -22,6 +22,7 @@ mod hedge_budget;
 mod listing;
 mod locate;
 pub mod put;
+mod range;
 mod read_sampler;
 mod recent_writes;
 mod refused_writes;

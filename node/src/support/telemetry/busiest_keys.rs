@@ -8,6 +8,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use starling_core::name::ObjectKey;
+use starling_core::range::group_key;
 use starling_core::token::Token;
 use starling_proto::control::{BusiestKeys, BusyKey};
 
@@ -40,9 +41,13 @@ struct Counted {
 
 impl KeyCounts {
     /// Counts a request. Skips it if another thread holds the lock, so that requests never wait here.
+    ///
+    /// A request for an ordered key also counts for its group, because one set of replicas serves the whole group.
     pub fn note(&self, key: &ObjectKey, is_write: bool, now: Instant) {
+        let group = group_key(key).filter(|group| group != key);
         if let Ok(mut windows) = self.0.try_lock() {
-            windows.advance(now).note(key, is_write);
+            let window = windows.advance(now);
+            group.iter().chain([key]).for_each(|key| window.note(key, is_write));
         }
     }
 
@@ -103,6 +108,16 @@ mod tests {
             }
         }
         assert_eq!(counts.busiest(now).keys, [BusyKey { key: key("busy"), reads: 400, writes: 100 }]);
+    }
+
+    #[test]
+    fn a_busy_group_is_found_although_each_of_its_keys_is_rare() {
+        let (counts, now) = (KeyCounts::default(), Instant::now());
+        let bucket = key("k").bucket().clone().with_type(starling_core::name::BucketType::Ordered);
+        let key = |name: String| ObjectKey::new(bucket.clone(), name).unwrap();
+        (0..1_000).for_each(|number| counts.note(&key(format!("g/{number}")), true, now));
+        counts.note(&key("g/".into()), false, now);
+        assert_eq!(counts.busiest(now).keys, [BusyKey { key: key("g/".into()), reads: 1, writes: 1_000 }]);
     }
 
     #[test]

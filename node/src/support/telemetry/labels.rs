@@ -34,6 +34,7 @@ label! {
         GetMany => "get_many",
         PutMany => "put_many",
         Scan => "scan",
+        Range => "range",
         ListKeys => "list_keys",
         ListBuckets => "list_buckets",
     }

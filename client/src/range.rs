@@ -1,0 +1,223 @@
+//! Ranges: neighbouring keys of one group in an ordered bucket.
+//!
+//! The bytes before a key's first `/` are its *group*, and the bytes after that `/` are its *sort key*. Each key of a
+//! range has the guarantees of a get. A range is not a snapshot.
+//!
+//! ```no_run
+//! # async fn example(client: starling_client::Client) -> Result<(), starling_client::Error> {
+//! let readings = client.ordered("readings")?;
+//! readings.put("device-7/2026-12-30T10:00:00Z", "21.5").await?;
+//! for reading in readings.range("device-7").reverse().limit(20).await?.entries {
+//!     println!("{:?}: {:?}", reading.key(), reading.values().next());
+//! }
+//! # Ok(())
+//! # }
+//! ```
+
+mod cursor;
+mod delete;
+
+use std::future::{IntoFuture, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, FutureExt as _};
+use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
+use starling_core::name::BucketType;
+use starling_core::quorum::Level;
+use starling_core::range::{Direction, GroupRange};
+use starling_proto::data::PAGE_TIME;
+use starling_proto::range::{RangeContents, RangePage, RangeRequest};
+
+pub use self::cursor::{Cursor, InvalidCursor};
+pub use self::delete::{DeleteRange, Deleted};
+use crate::connection::Connection;
+use crate::error::invalid;
+use crate::failover::RequestKind;
+use crate::retry::Access;
+use crate::router::Target;
+pub use crate::scan::Entry;
+use crate::{Bucket, Client, ClientError, Error};
+
+/// A range of up to this many keys leaves a silent node as early as a get does.
+const SHORT_RANGE: usize = 100;
+
+impl Client {
+    /// Opens an ordered bucket. It behaves like a plain bucket, and also has [ranges](Bucket::range).
+    ///
+    /// # Errors
+    /// [`ClientError::Invalid`] if the name is not valid for a bucket.
+    pub fn ordered(&self, bucket: &str) -> Result<Bucket, ClientError> {
+        Ok(self.bucket_named(self.bucket(bucket)?.name.with_type(BucketType::Ordered)))
+    }
+
+    /// Opens a bucket that behaves like a [strict bucket](Client::strict), and also has [ranges](Bucket::range).
+    ///
+    /// # Errors
+    /// [`ClientError::Invalid`] if the name is not valid for a bucket.
+    pub fn ordered_strict(&self, bucket: &str) -> Result<Bucket, ClientError> {
+        Ok(self.bucket_named(self.bucket(bucket)?.name.with_type(BucketType::OrderedStrict)))
+    }
+}
+
+impl Bucket {
+    /// The keys of an ordered bucket that begin with `group` and a `/`, in ascending order and with their values.
+    pub fn range(&self, group: impl Into<Bytes>) -> Range {
+        let request = RangeRequest::new(self.name.clone(), GroupRange { group: group.into(), ..GroupRange::default() });
+        Range { bucket: self.clone(), request, timeout: self.client.timeout }
+    }
+}
+
+/// A range. Set its options, and read it with `.await`, which collects all entries up to the [limit](Range::limit). Read a
+/// large range with [`Range::pages`].
+///
+/// Keys and counts need the permission `list`. Values and contexts also need the permission `read`.
+#[derive(Clone)]
+#[must_use = "a range reads nothing until it is awaited"]
+pub struct Range {
+    bucket: Bucket,
+    request: RangeRequest,
+    timeout: Duration,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct Page {
+    pub entries: Vec<Entry>,
+    /// Pass this to [`Range::after`] to continue. None if the range is known to have ended.
+    pub next: Option<Cursor>,
+}
+
+impl Range {
+    /// The lowest sort key, inclusive. It is the lower bound in a reverse range too.
+    pub fn from(mut self, sort_key: impl Into<Bytes>) -> Range {
+        self.request.range.from = sort_key.into();
+        self
+    }
+
+    /// The upper bound of the sort keys, exclusive.
+    pub fn to(mut self, sort_key: impl Into<Bytes>) -> Range {
+        self.request.range.to = Some(sort_key.into());
+        self
+    }
+
+    /// Only the sort keys with this prefix.
+    pub fn prefix(mut self, prefix: impl Into<Bytes>) -> Range {
+        self.request.range.prefix = prefix.into();
+        self
+    }
+
+    /// Begins with the highest key.
+    pub fn reverse(mut self) -> Range {
+        self.request.range.direction = Direction::Descending;
+        self
+    }
+
+    /// The most keys of all pages together. A limit of 0 is refused.
+    pub fn limit(mut self, limit: usize) -> Range {
+        self.request.limit = limit;
+        self
+    }
+
+    /// Continues after an earlier page. None begins at the start.
+    pub fn after(mut self, cursor: impl Into<Option<Cursor>>) -> Range {
+        self.request.range.after = cursor.into().map(Cursor::into_key);
+        self
+    }
+
+    /// Leaves out the values.
+    pub fn keys_only(mut self) -> Range {
+        self.request.contents =
+            RangeContents::Entries { values: false, contexts: self.request.contents.has_contexts() };
+        self
+    }
+
+    /// Also returns the context and the clock of each key.
+    pub fn contexts(mut self) -> Range {
+        self.request.contents = RangeContents::Entries { values: self.request.contents.has_values(), contexts: true };
+        self
+    }
+
+    /// How many replicas have to answer. Only primaries count. In a strict bucket, 1 makes a
+    /// [stale read](crate::Get::stale).
+    pub fn r(mut self, r: Level) -> Range {
+        self.request.r = r;
+        self
+    }
+
+    /// How many primaries have to answer.
+    pub fn pr(mut self, pr: Level) -> Range {
+        self.request.pr = pr;
+        self
+    }
+
+    /// The time limit of each page, including retries.
+    pub fn timeout(self, timeout: Duration) -> Range {
+        Range { timeout, ..self }
+    }
+
+    /// Reads the range page by page. A page can be short, or even empty, and not be the last. The stream ends after an error.
+    pub fn pages(self) -> BoxStream<'static, Result<Page, Error>> {
+        let page = |RangePage { entries, next, .. }| Page {
+            entries: entries.into_iter().map(Entry).collect(),
+            next: next.map(Cursor::after_key),
+        };
+        self.replies().map_ok(page).boxed()
+    }
+
+    /// Counts the keys, up to the limit. The replicas read every record for this.
+    ///
+    /// # Errors
+    /// The errors of a get.
+    pub async fn count(mut self) -> Result<u64, Error> {
+        self.request.contents = RangeContents::Count;
+        self.replies().try_fold(0, |count, page| ready(Ok(count + page.count as u64))).await
+    }
+
+    fn replies(self) -> BoxStream<'static, Result<RangePage, Error>> {
+        let replies = stream::try_unfold(Some(self), |rest| async move {
+            let Some(mut range) = rest else { return Ok(None) };
+            let page = range.send().await?;
+            range.request.limit = range.request.limit.saturating_sub(page.count);
+            range.request.range.after.clone_from(&page.next);
+            let rest = (page.next.is_some() && range.request.limit > 0).then_some(range);
+            Ok(Some((page, rest)))
+        });
+        replies.boxed()
+    }
+
+    async fn send(&self) -> Result<RangePage, Error> {
+        if !self.bucket.fails_over() {
+            return self.send_with(self.bucket.client.clone(), self.timeout).await;
+        }
+        let send = |bucket: Bucket, timeout, _is_retry| self.send_with(bucket.client, timeout).boxed();
+        Ok(self.bucket.clone().fail_over(RequestKind::Read, self.timeout, send).await?.0)
+    }
+
+    async fn send_with(&self, client: Client, timeout: Duration) -> Result<RangePage, Error> {
+        let request = &self.request;
+        if request.limit == 0 {
+            return Err(invalid("the limit of a range is at least 1").into());
+        }
+        let (group, _) = request.range.resolve(&request.bucket).map_err(invalid)?;
+        let mut context = client.request(Target::Key(group), Access::Read, timeout);
+        context.patience = context.patience.max(PAGE_TIME * 3 / 2);
+        let is_movable = request.limit <= SHORT_RANGE && ![request.r, request.pr].contains(&Level::All);
+        context.movable_bytes = is_movable.then_some(0);
+        let call = |node: Connection, context| async move { node.range(context, request.clone()).await };
+        Ok(client.router.call(&context, call).await?.answer)
+    }
+}
+
+impl IntoFuture for Range {
+    type Output = Result<Page, Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        let append = |mut all: Page, page: Page| {
+            all.entries.extend(page.entries);
+            ready(Ok(Page { next: page.next, ..all }))
+        };
+        self.pages().try_fold(Page::default(), append).boxed()
+    }
+}

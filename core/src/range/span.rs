@@ -1,0 +1,130 @@
+//! Which keys a range covers.
+
+use std::cmp::Ordering;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::END_OF_GROUP;
+use crate::name::{BucketName, BucketType, MAX_KEY_BYTES, ObjectKey};
+
+/// A range as a client states it. `prefix`, `from` and `to` are sort keys, and a key must meet all of them.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct GroupRange {
+    pub group: Bytes,
+    pub prefix: Bytes,
+    /// The inclusive lower bound, in either direction.
+    pub from: Bytes,
+    /// The exclusive upper bound, in either direction.
+    pub to: Option<Bytes>,
+    pub direction: Direction,
+    /// The cursor: the range continues after this whole key.
+    pub after: Option<Bytes>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum Direction {
+    #[default]
+    Ascending,
+    Descending,
+}
+
+/// The keys with `from <= key < until`, and the order in which they are read.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Span {
+    pub from: Bytes,
+    pub until: Bytes,
+    pub direction: Direction,
+}
+
+/// The messages leave out the bounds, because keys must stay out of logs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidRange {
+    #[error("a range needs a bucket of the type {}", BucketType::choices(|row| row.has_ranges()))]
+    BucketType,
+    #[error("a group ends before the first `/` of its keys: give the rest as a prefix or a bound")]
+    SlashInGroup,
+    #[error(
+        "the group with a bound, a prefix or a cursor is longer than a key, which has at most {MAX_KEY_BYTES} bytes"
+    )]
+    Length,
+    #[error("the lower bound is above the upper bound: swap them, also in a reverse range")]
+    SwappedBounds,
+    #[error("the cursor belongs to another group")]
+    ForeignCursor,
+}
+
+impl GroupRange {
+    /// The [key that stands for the group](super::group_key), and the keys that are left to read.
+    ///
+    /// # Errors
+    /// [`InvalidRange`].
+    pub fn resolve(&self, bucket: &BucketName) -> Result<(ObjectKey, Span), InvalidRange> {
+        if !bucket.properties().has_ranges() {
+            return Err(InvalidRange::BucketType);
+        }
+        if self.group.contains(&END_OF_GROUP) {
+            return Err(InvalidRange::SlashInGroup);
+        }
+        if self.to.as_ref().is_some_and(|to| *to < self.from) {
+            return Err(InvalidRange::SwappedBounds);
+        }
+        let group = ObjectKey::new(bucket.clone(), self.key_of(&[])?).map_err(|_| InvalidRange::Length)?;
+        let prefix = self.key_of(&self.prefix)?;
+        let mut until = Bytes::from(after_prefix(&prefix).expect("the prefix contains a `/`"));
+        if let Some(to) = &self.to {
+            until = until.min(self.key_of(to)?);
+        }
+        let span = Span { from: prefix.max(self.key_of(&self.from)?), until, direction: self.direction };
+        match &self.after {
+            None => Ok((group, span)),
+            Some(last) if last.len() > MAX_KEY_BYTES => Err(InvalidRange::Length),
+            Some(last) if !last.starts_with(group.key()) => Err(InvalidRange::ForeignCursor),
+            Some(last) => Ok((group, span.after(last))),
+        }
+    }
+
+    fn key_of(&self, sort_key: &[u8]) -> Result<Bytes, InvalidRange> {
+        if self.group.len() + sort_key.len() >= MAX_KEY_BYTES {
+            return Err(InvalidRange::Length);
+        }
+        Ok([&self.group[..], &[END_OF_GROUP], sort_key].concat().into())
+    }
+}
+
+impl Span {
+    pub fn is_empty(&self) -> bool {
+        self.until <= self.from
+    }
+
+    /// The keys that are read after the key `last`.
+    pub fn after(self, last: &Bytes) -> Span {
+        match self.direction {
+            Direction::Ascending => Span { from: self.from.max(next_after(last).into()), ..self },
+            Direction::Descending => Span { until: self.until.min(last.clone()), ..self },
+        }
+    }
+}
+
+impl Direction {
+    /// `Less` if the key `one` is read first.
+    pub fn order(self, one: &[u8], other: &[u8]) -> Ordering {
+        match self {
+            Direction::Ascending => one.cmp(other),
+            Direction::Descending => other.cmp(one),
+        }
+    }
+}
+
+/// The smallest key that is greater than `key`.
+pub fn next_after(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
+}
+
+/// The smallest key above all keys with this prefix; none if there is no such key.
+pub fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
+    let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
+    let mut above = prefix[..=last].to_vec();
+    above[last] += 1;
+    Some(above)
+}

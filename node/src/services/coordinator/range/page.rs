@@ -1,0 +1,76 @@
+//! Collects the entries of a page of a range.
+
+use bytes::Bytes;
+use starling_core::kind::ValueKind;
+use starling_core::name::{BucketName, ObjectKey};
+use starling_core::object::Object;
+use starling_core::range::{Detail, Progress, Span};
+use starling_core::wall::WallTime;
+use starling_proto::range::{MAX_RANGE_BYTES, MAX_RANGE_KEYS, RangeContents, RangePage, RangeRequest};
+use starling_proto::scan::ScanEntry;
+
+use crate::services::coordinator::response::views;
+
+pub(super) struct PageBuilder {
+    bucket: BucketName,
+    contents: RangeContents,
+    page: RangePage,
+    pub progress: Progress,
+    /// Bytes of keys and values in the page.
+    pub bytes: usize,
+    /// The deleted and expired keys that were left out.
+    pub skipped: u64,
+}
+
+impl PageBuilder {
+    pub fn new(request: &RangeRequest, span: Span) -> PageBuilder {
+        let (bucket, contents) = (request.bucket.clone(), request.contents);
+        let limit = match contents {
+            RangeContents::Count => request.limit,
+            RangeContents::Entries { .. } => request.limit.min(MAX_RANGE_KEYS),
+        };
+        let progress = Progress::new(span, limit);
+        PageBuilder { bucket, contents, page: RangePage::default(), progress, bytes: 0, skipped: 0 }
+    }
+
+    /// What one of the replicas has to send.
+    pub fn detail(&self) -> Detail {
+        if self.contents.has_values() { Detail::Object } else { Detail::Outline }
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.progress.is_full() || self.bytes >= MAX_RANGE_BYTES
+    }
+
+    /// Adds the next key, as a reader sees it at the time `now`.
+    pub fn add(
+        &mut self,
+        key: Bytes,
+        object: &Object,
+        kind: ValueKind,
+        now: WallTime,
+        context: impl Fn(&ObjectKey, &Object) -> Bytes,
+    ) {
+        let live = object.present(kind, now);
+        self.progress.pass(key.clone(), !live.is_empty());
+        if live.is_empty() {
+            self.skipped += 1;
+            return;
+        }
+        self.page.count += 1;
+        let RangeContents::Entries { values, contexts } = self.contents else { return };
+        self.bytes += key.len() + if values { object.weight() } else { 0 };
+        let name = contexts.then(|| ObjectKey::new(self.bucket.clone(), key.clone()).ok()).flatten();
+        self.page.entries.push(ScanEntry {
+            key,
+            siblings: if values { views(kind, object, &live, now) } else { Vec::new() },
+            context: name.map(|name| context(&name, object)),
+            clock: contexts.then(|| object.clock().clone()),
+            ..ScanEntry::default()
+        });
+    }
+
+    pub fn finish(self) -> RangePage {
+        RangePage { next: self.progress.into_cursor(), ..self.page }
+    }
+}
