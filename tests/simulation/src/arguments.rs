@@ -53,6 +53,9 @@ pub struct SingleRun {
     /// Run two or three linked regions, without strict keys [default: if the deliberate fault needs regions]
     #[arg(long)]
     pub regions: bool,
+    /// Keep the plain and the strict keys in ordered buckets, and read ranges [default: if the deliberate fault needs ranges]
+    #[arg(long)]
+    pub ordered: bool,
     /// Whether an operator rolls back, links, unlinks and changes sibling modes [default: if the deliberate fault needs that;
     /// without a fault, in one seed of five that has no strict keys]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -102,6 +105,9 @@ pub struct Campaign {
     /// Run two or three linked regions in every seed
     #[arg(long, conflicts_with = "strict")]
     pub regions: bool,
+    /// Use ordered buckets and ranges in every seed
+    #[arg(long)]
+    pub ordered: bool,
     /// Let the operator roll back, link, unlink and change sibling modes in every seed
     #[arg(long, conflicts_with = "strict")]
     pub operator: bool,

@@ -28,6 +28,7 @@ pub fn run(arguments: &Campaign) -> anyhow::Result<bool> {
     let template = SingleRun {
         strict: arguments.strict.then_some(true),
         regions: arguments.regions,
+        ordered: arguments.ordered,
         operator: arguments.operator.then_some(true),
         ..SingleRun::of(0, arguments.fault)
     };
@@ -82,7 +83,7 @@ fn show_failure(failed: &Summary, template: SingleRun) -> anyhow::Result<()> {
     println!("looking for a smaller run that fails …");
     let shrunk = shrink(failed, &SingleRun { seed: failed.seed, ..template })?;
     let Summary { clients, operations, injected_faults, key, .. } = &shrunk.summary;
-    let SingleRun { seed, reduction, fault, strict, regions, operator, .. } = &shrunk.single;
+    let SingleRun { seed, reduction, fault, strict, regions, ordered, operator, .. } = &shrunk.single;
     if *reduction == Reduction::default() {
         println!("no smaller run fails");
     } else {
@@ -96,6 +97,7 @@ fn show_failure(failed: &Summary, template: SingleRun) -> anyhow::Result<()> {
     let kind = strict.map(|_| "--strict").or(regions.then_some("--regions"));
     let smaller = kind
         .into_iter()
+        .chain(ordered.then_some("--ordered"))
         .chain(operator.map(|_| "--operator"))
         .map(str::to_owned)
         .chain(reduction.flags())

@@ -3,11 +3,13 @@
 use starling_core::condition::Condition;
 use starling_core::datatype::UpdateAttempt;
 use starling_core::name::ObjectKey;
+use starling_core::range::{RangeRecord, ReplicaPage};
 use starling_core::report::Role;
 use starling_core::strict::{Ballot, Declined};
 use starling_proto::data::{DataServiceRequest, DataServiceResponse, GetReply, PutReply, PutRequest, SiblingView, Ttl};
 use starling_proto::hello::{Hello, HelloRefused};
 use starling_proto::peer::{Content, GcStep, PeerError, PeerServiceRequest, PeerServiceResponse, Store};
+use starling_proto::range::{RangePage, RangeRequest, ReadRange};
 use starling_proto::scan::{ScanEntry, ScanPage, ScanPosition};
 use starling_proto::strict::{Command, Decision};
 use starling_storage::{engine::Change, inspect};
@@ -102,6 +104,10 @@ impl MessageDescriber<'_> {
                 let fence = if request.body.fence.is_some() { ", with a raised fence" } else { "" };
                 Some(format!("surveys {}{fence}", self.keys()))
             }
+            PeerServiceRequest::ReadRange { request } => {
+                let ReadRange { span, limit, .. } = &request.body;
+                Some(format!("read up to {limit} keys of {} in {span:?}", self.keys()))
+            }
             PeerServiceRequest::List { .. }
             | PeerServiceRequest::AbandonRound { .. }
             | PeerServiceRequest::ExchangeWatermarks { .. }
@@ -178,6 +184,10 @@ impl MessageDescriber<'_> {
                 Ok(holdings) => format!("holds {holdings:?} of {keys}"),
                 Err(error) => format!("refuses the survey of {keys}: {error}"),
             },
+            PeerServiceResponse::ReadRange(reply) => match &reply.body {
+                Ok(page) => self.replica_page(page),
+                Err(error) => format!("cannot read the range of {keys}: {error}"),
+            },
             PeerServiceResponse::List(_)
             | PeerServiceResponse::AbandonRound(_)
             | PeerServiceResponse::ExchangeWatermarks(_)
@@ -203,6 +213,15 @@ impl MessageDescriber<'_> {
         })
     }
 
+    fn replica_page(&self, page: &ReplicaPage) -> String {
+        let bucket = self.keys();
+        let record = |RangeRecord { key, fingerprint, .. }: &RangeRecord| {
+            format!("{bucket}/{} with the fingerprint {:016x}", key.escape_ascii(), fingerprint.0)
+        };
+        let records: Vec<String> = page.records.iter().map(record).collect();
+        format!("has [{}]{}", records.join(", "), if page.has_more { ", and may have more" } else { "" })
+    }
+
     fn vote<T>(&self, reply: &Result<Result<T, Declined>, PeerError>, agreed: impl FnOnce(&T) -> String) -> String {
         let reason = match reply {
             Ok(Ok(reply)) => return agreed(reply),
@@ -226,8 +245,10 @@ impl MessageDescriber<'_> {
             DataServiceResponse::Get(Ok(reply)) => Some(self.get_reply(reply)),
             DataServiceResponse::Put(Ok(reply)) => Some(self.put_reply(reply)),
             DataServiceResponse::Scan(Ok(page)) => Some(self.scan_page(page)),
+            DataServiceResponse::Range(Ok(page)) => Some(self.range_page(page)),
             DataServiceResponse::Get(Err(error))
             | DataServiceResponse::Put(Err(error))
+            | DataServiceResponse::Range(Err(error))
             | DataServiceResponse::Scan(Err(error)) => Some(format!("{}: {error}", self.keys())),
             DataServiceResponse::Keys(_)
             | DataServiceResponse::Buckets(_)
@@ -244,15 +265,23 @@ impl MessageDescriber<'_> {
     }
 
     fn scan_page(&self, page: &ScanPage) -> String {
+        let next =
+            page.next.as_ref().map_or_else(|| "ends".to_owned(), |next| format!("continues at {}", position(next)));
+        format!("{}the scan of {} {next}", self.entries(&page.entries), self.keys())
+    }
+
+    fn range_page(&self, page: &RangePage) -> String {
+        let next = page.next.as_ref().map(|last| format!("continues after {}", last.escape_ascii()));
+        format!("{}the range of {} {}", self.entries(&page.entries), self.keys(), next.as_deref().unwrap_or("ends"))
+    }
+
+    fn entries(&self, entries: &[ScanEntry]) -> String {
         let bucket = self.keys();
         let entry = |entry: &ScanEntry| {
             let clock = entry.clock.as_ref().map(|clock| self.names.clock(clock)).unwrap_or_default();
             format!("{bucket}/{} = {} {clock}; ", entry.key.escape_ascii(), values(&entry.siblings))
         };
-        let entries: String = page.entries.iter().map(entry).collect();
-        let next =
-            page.next.as_ref().map_or_else(|| "ends".to_owned(), |next| format!("continues at {}", position(next)));
-        format!("{entries}the scan of {bucket} {next}")
+        entries.iter().map(entry).collect()
     }
 
     fn put_reply(&self, reply: &PutReply) -> String {
@@ -303,6 +332,9 @@ fn client_request(request: &DataServiceRequest) -> Option<String> {
         DataServiceRequest::Put { request } => Some(format!("{}{}", put(request), ttl(request.ttl))),
         DataServiceRequest::Scan { request } => {
             Some(format!("scan {} from {}, up to {} keys", request.bucket, position(&request.from), request.limit))
+        }
+        DataServiceRequest::Range { request: RangeRequest { bucket, range, limit, r, pr, .. } } => {
+            Some(format!("range of {bucket}, up to {limit} keys, r={r} pr={pr}: {range:?}"))
         }
         DataServiceRequest::Keys { .. }
         | DataServiceRequest::Buckets { .. }

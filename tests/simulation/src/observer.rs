@@ -98,6 +98,8 @@ fn requested_keys(body: &Body) -> Option<Vec<String>> {
         Body::ClientRequest(DataServiceRequest::Get { request }) => vec![names::key(&request.key)],
         Body::ClientRequest(DataServiceRequest::Put { request }) => vec![names::key(&request.key)],
         Body::ClientRequest(DataServiceRequest::Scan { request }) => vec![request.bucket.to_string()],
+        Body::ClientRequest(DataServiceRequest::Range { request }) => vec![request.bucket.to_string()],
+        Body::PeerRequest(PeerServiceRequest::ReadRange { request }) => vec![request.body.group.bucket().to_string()],
         _ => return None,
     };
     Some(keys)

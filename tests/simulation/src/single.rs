@@ -72,6 +72,9 @@ const FAULTS_OF_OPERATOR: [Fault; 7] = [
     Fault::ShipAfterRollback,
 ];
 
+/// The deliberate faults that only ranges can reveal.
+const FAULTS_OF_RANGES: [Fault; 2] = [Fault::ShortRead, Fault::RangeFromOneCopy];
+
 /// Returns whether the run has passed.
 ///
 /// # Errors
@@ -80,6 +83,7 @@ pub fn run(arguments: &SingleRun) -> anyhow::Result<bool> {
     if let Some(fault) = arguments.fault {
         fault::switch_on(fault);
     }
+    workload::set_ordered(arguments.is_ordered());
     let scenarios = scenarios(arguments);
     let transcript = Transcript::new(verbosity(arguments), key_filter(arguments, &scenarios[0])?);
     if !arguments.json {
@@ -173,6 +177,7 @@ impl SingleRun {
             data_types: None,
             strict: None,
             regions: false,
+            ordered: false,
             operator: None,
             reduction: Reduction::default(),
             json: false,
@@ -181,6 +186,10 @@ impl SingleRun {
 
     pub fn has_regions(&self) -> bool {
         self.regions || self.fault.is_some_and(|fault| FAULTS_OF_REGIONS.contains(&fault))
+    }
+
+    pub fn is_ordered(&self) -> bool {
+        self.ordered || self.fault.is_some_and(|fault| FAULTS_OF_RANGES.contains(&fault))
     }
 
     pub fn is_strict(&self) -> bool {
@@ -215,6 +224,7 @@ impl SingleRun {
         ]
         .into_iter()
         .chain(self.regions.then(|| "--regions".to_owned()))
+        .chain(self.ordered.then(|| "--ordered".to_owned()))
         .chain(fault);
         all.chain(self.reduction.flags()).collect()
     }

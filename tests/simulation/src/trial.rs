@@ -209,6 +209,7 @@ impl CleanSeeds {
             data_types: Some(failed.has_data_types()),
             strict: Some(failed.is_strict()),
             regions: failed.has_regions(),
+            ordered: failed.is_ordered(),
             operator: Some(failed.has_operator()),
             ..SingleRun::of(seed, None)
         };

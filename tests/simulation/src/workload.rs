@@ -6,6 +6,8 @@ mod bulk;
 mod consumer;
 mod direct;
 mod operation;
+mod ordered;
+mod range;
 mod regions;
 mod scan;
 mod strict;
@@ -34,6 +36,7 @@ use crate::transcript::Transcript;
 
 pub use consumer::{Consumer, ConsumerCopy, CopyState, Expiry};
 pub use operation::{ClientOperation, Found, Levels, OperationKind, OperationLog, RequestMode, WriteResult};
+pub use range::group_of;
 pub use scan::ScanOrder;
 pub use strict::{LEASE, STRICT_TTL, StrictClient, StrictHistory, StrictLog, strict_keys};
 pub use typed::{TypedClient, TypedContexts, TypedLog, typed_keys};
@@ -50,9 +53,12 @@ pub const STRICT: &str = "strict";
 
 /// How many [`neighbours`] a run has.
 pub const NEIGHBOURS: usize = 3;
+/// How many single keys share the name of a group.
+const KEYS_PER_GROUP: usize = 4;
 
 /// A process has only one run.
 static PARTITIONS: OnceLock<PartitionCount> = OnceLock::new();
+static ORDERED: OnceLock<bool> = OnceLock::new();
 
 pub fn partitions() -> PartitionCount {
     *PARTITIONS.get_or_init(|| PartitionCount::try_from(16).expect("a power of two"))
@@ -62,14 +68,23 @@ pub fn set_partitions(count: PartitionCount) {
     PARTITIONS.set(count).expect("no key has been placed yet");
 }
 
+/// Whether the plain keys and the strict keys are in ordered buckets.
+pub fn is_ordered() -> bool {
+    *ORDERED.get_or_init(|| false)
+}
+
+pub fn set_ordered(is_ordered: bool) {
+    ORDERED.set(is_ordered).expect("no key has been drawn yet");
+}
+
 pub fn partition_of(key: &ObjectKey) -> Partition {
     partitions().place(key)
 }
 
 /// More keys in the bucket and the partition of `key`. With these keys, bulk messages between nodes carry several keys,
-/// and pages of a scan end within a partition.
+/// and pages of a scan end within a partition. In an ordered bucket, `key` must be in the first group.
 pub fn neighbours(key: &ObjectKey) -> Vec<ObjectKey> {
-    let numbered = |number| ObjectKey::new(key.bucket().clone(), format!("m{number:03}")).expect("a valid key");
+    let numbered = |number| key_in_group(key.bucket().clone(), 0, format!("m{number:03}"));
     (0_u32..).map(numbered).filter(|other| partition_of(other) == partition_of(key)).take(NEIGHBOURS).collect()
 }
 
@@ -80,20 +95,30 @@ pub fn key(number: usize, rng: &mut SimRng) -> ObjectKey {
         5..7 => SESSIONS,
         _ => PAIRS,
     };
-    ObjectKey::new(bucket.parse().expect("a valid name"), format!("k{number}")).expect("a valid key")
+    key_in_group(bucket_name(bucket), number / KEYS_PER_GROUP, format!("k{number}"))
+}
+
+/// Only the keys of ordered buckets name their group.
+fn key_in_group(bucket: BucketName, group: usize, name: String) -> ObjectKey {
+    let name = if bucket.properties().has_ranges() { format!("g{group}/{name}") } else { name };
+    ObjectKey::new(bucket, name).expect("a valid key")
 }
 
 pub fn bucket(key: &ObjectKey) -> &'static str {
-    if key.bucket().explicit_type().is_some() {
+    if key.bucket().explicit_type().is_some() && !key.bucket().properties().has_ranges() {
         return key.bucket().bucket_type().as_str();
     }
     let name = key.bucket().as_str();
-    BUCKETS.into_iter().find(|bucket| *bucket == name).expect("the clients use no other bucket")
+    BUCKETS.into_iter().chain([STRICT]).find(|bucket| *bucket == name).expect("the clients use no other bucket")
 }
 
 /// The name of a type stands for the run's bucket of that type.
 pub fn bucket_name(name: &str) -> BucketName {
-    let bucket_type: BucketType = name.parse().unwrap_or_default();
+    let bucket_type: BucketType = match name {
+        CARTS | SESSIONS | PAIRS if is_ordered() => BucketType::Ordered,
+        STRICT if is_ordered() => BucketType::OrderedStrict,
+        _ => name.parse().unwrap_or_default(),
+    };
     let name = if bucket_type == BucketType::Locks { STRICT } else { name };
     name.parse::<BucketName>().expect("a valid name").with_type(bucket_type)
 }
@@ -150,6 +175,8 @@ impl WorkloadClient {
                 // The work of a scan grows with the cluster, and would hide the growth of everything else.
                 8..11 if !self.scenario.is_large() => self.scan(&mut of_bulk).await,
                 11..31 if self.scenario.is_linked_at(time::now()) => self.write_across_regions(number, &mut rng).await,
+                31..51 if is_ordered() => self.read_random_range(&mut rng).await,
+                51..56 if is_ordered() => self.delete_during_ranges(number, &mut rng).await,
                 _ => self.run_operation(number, &mut rng).await,
             }
         }
@@ -215,7 +242,7 @@ impl WorkloadClient {
     }
 
     fn bucket_of(&self, key: &ObjectKey) -> Bucket {
-        self.client.bucket(key.bucket().as_str()).expect("a valid name")
+        self.client.bucket_named(key.bucket().clone())
     }
 
     /// Prints the result of a read, and remembers its context.

@@ -21,6 +21,8 @@ const MAX_OPEN_WRITES: usize = 6;
 pub struct StrictOptions {
     /// The name of the strict bucket, and of the bucket of locks. Both must be empty.
     pub bucket: String,
+    /// Above 0, the bucket has the type `ordered-strict`, and the registers are spread over this many groups.
+    pub groups: u32,
     pub registers: u32,
     pub counters: u32,
     pub locks: u32,
@@ -35,6 +37,7 @@ impl Default for StrictOptions {
         let second = Duration::from_secs(1);
         StrictOptions {
             bucket: "strict".to_owned(),
+            groups: 0,
             registers: 3,
             counters: 2,
             locks: 1,
@@ -88,12 +91,13 @@ impl StrictWorkload {
     }
 
     pub fn register(&self, number: u32) -> ObjectKey {
-        self.key(BucketType::Strict, format!("r{number}"))
+        let group = number.checked_rem(self.0.options.groups).map(|group| format!("g{group}/")).unwrap_or_default();
+        self.key(self.value_type(), format!("{group}r{number}"))
     }
 
     /// The present key of a counter.
     pub fn counter(&self, number: u32) -> ObjectKey {
-        let key = |generation: u32| self.key(BucketType::Strict, format!("c{number}-{generation}"));
+        let key = |generation: u32| self.key(self.value_type(), format!("c{number}-{generation}"));
         let Log { keys, generations, .. } = &mut *self.log();
         let generation = generations.entry(number).or_default();
         *generation += u32::from(keys.get(&key(*generation)).is_some_and(|open| open.unanswered >= MAX_OPEN_WRITES));
@@ -158,6 +162,10 @@ impl StrictWorkload {
             keys.entry(operation.key.clone()).and_modify(|open| open.unanswered -= 1);
         }
         operation.clone()
+    }
+
+    fn value_type(&self) -> BucketType {
+        if self.0.options.groups == 0 { BucketType::Strict } else { BucketType::OrderedStrict }
     }
 
     fn key(&self, bucket_type: BucketType, name: String) -> ObjectKey {

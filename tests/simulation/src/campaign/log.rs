@@ -19,6 +19,7 @@ pub struct Log {
     fault: Option<String>,
     strict: bool,
     regions: bool,
+    ordered: bool,
     operator: bool,
 }
 
@@ -29,6 +30,7 @@ struct Entry {
     fault: Option<String>,
     strict: bool,
     regions: bool,
+    ordered: bool,
     operator: bool,
     summary: Summary,
 }
@@ -44,6 +46,7 @@ impl Log {
             fault,
             strict: arguments.strict,
             regions: arguments.regions,
+            ordered: arguments.ordered,
             operator: arguments.operator,
         };
         let Some(path) = &arguments.log else { return Ok(log) };
@@ -52,6 +55,7 @@ impl Log {
         let entries = entries.filter(|entry| {
             entry.build == log.build
                 && entry.fault == log.fault
+                && entry.ordered == log.ordered
                 && (entry.strict, entry.regions, entry.operator) == (log.strict, log.regions, log.operator)
         });
         let seeds = arguments.first..arguments.first + arguments.seeds;
@@ -72,6 +76,7 @@ impl Log {
                 fault: self.fault.clone(),
                 strict: self.strict,
                 regions: self.regions,
+                ordered: self.ordered,
                 operator: self.operator,
                 summary: summary.clone(),
             };

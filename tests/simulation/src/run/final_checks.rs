@@ -121,6 +121,27 @@ async fn check_listings(client: &Client, expected: &ExpectedListings) -> Result<
             Err(ClientError::Incomplete(_)) if MEMBER_AWAY.count_if(!expected.no_node_away) => {}
             Err(error) => return Err(format!("{name} cannot be listed: {error}")),
         }
+        if bucket.name().properties().has_ranges() && expected.no_node_away {
+            check_groups(&bucket, keys).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Compares the keys and the count of each group with the bucket's sorted `live` keys.
+async fn check_groups(bucket: &Bucket, live: &[Bytes]) -> Result<(), String> {
+    let groups: BTreeSet<Bytes> = live.iter().filter_map(workload::group_of).collect();
+    for group in groups {
+        let name = format!("the range {}/{}", bucket.name(), group.escape_ascii());
+        let range = bucket.range(group.clone()).keys_only();
+        let page = range.clone().await.map_err(|error| format!("{name} cannot be read: {error}"))?;
+        let count = range.count().await.map_err(|error| format!("{name} cannot be counted: {error}"))?;
+        let shown: Vec<Bytes> = page.entries.iter().map(|entry| entry.key().clone()).collect();
+        let mut expected = live.to_vec();
+        expected.retain(|key| workload::group_of(key).is_some_and(|own| own == group));
+        if shown != expected || count != expected.len() as u64 {
+            return Err(format!("{name} shows {shown:?} and counts {count} keys, but it has {expected:?}"));
+        }
     }
     Ok(())
 }

@@ -58,7 +58,7 @@ impl Simulation {
     }
 
     pub(super) fn request_replica_count(&mut self, bucket: &str, replicas: u8) {
-        let bucket = workload::bucket_name(bucket);
+        let bucket = workload::bucket_name(bucket).rules_owner().into_owned();
         let rules = BucketRules {
             replicas: Some(ReplicaCount::try_from(replicas).expect("from 1 to 7")),
             ..buckets().get(&bucket).copied().unwrap_or_default()

@@ -43,7 +43,7 @@ pub fn check(regions: &[Evidence<'_>]) -> Verdict {
 impl Evidence<'_> {
     fn add_operations(&self, history: &mut History) {
         for (bucket, rules) in crate::run::buckets() {
-            history.set_mode(bucket, rules.mode);
+            history.set_mode(workload::bucket_name(bucket.as_str()), rules.mode);
         }
         for identity in self.names.initial_identities() {
             history.name_node(identity.node, names::qualified(self.names.region(), identity.name.to_string()));

@@ -9,6 +9,7 @@ use starling_core::clock::Clock;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
+use starling_proto::range::{RangePage, RangeRequest};
 use starling_proto::scan::{ScanPage, ScanPosition, ScanRequest};
 use starling_storage::MemoryDisk;
 
@@ -45,10 +46,29 @@ impl Witness {
             let is_in_range = scan.from <= position && scan.last.is_none_or(|last| position.partition <= last);
             *key.bucket() == scan.bucket && key.key().starts_with(&scan.prefix) && is_in_range
         };
-        let stored = self.disks.iter().flat_map(|disk| disk.records()).map(|record| &record.place.key);
-        let keys: BTreeSet<&ObjectKey> = stored.filter(is_wanted).collect();
         let majority = Levels { replicas: Level::Quorum, primaries: Level::Quorum };
-        keys.into_iter().map(|key| self.pending_read(key, majority)).collect()
+        self.stored_keys().into_iter().filter(is_wanted).map(|key| self.pending_read(key, majority)).collect()
+    }
+
+    /// A read for each stored key in the bucket of the range.
+    pub(super) fn pending_range(&self, range: &RangeRequest) -> Vec<PendingRead> {
+        let levels = Levels { replicas: range.r, primaries: range.pr };
+        let keys = self.stored_keys().into_iter().filter(|key| *key.bucket() == range.bucket);
+        keys.map(|key| self.pending_read(key, levels)).collect()
+    }
+
+    fn stored_keys(&self) -> BTreeSet<&ObjectKey> {
+        self.disks.iter().flat_map(|disk| disk.records()).map(|record| &record.place.key).collect()
+    }
+
+    /// Checks a page with clocks. A key that the page leaves out has no clock, so only the checker judges that key.
+    pub(super) fn check_fresh_range(&mut self, reads: &[PendingRead], page: &RangePage) {
+        let all: BTreeSet<NodeId> = self.node_indexes.keys().copied().collect();
+        for read in reads {
+            if let Some(entry) = page.entries.iter().find(|entry| entry.key == *read.quorum.key.key()) {
+                self.check_fresh(read, &all, &entry.clock.clone().unwrap_or_default());
+            }
+        }
     }
 
     /// Checks a page with clocks. A key that the page leaves out may be deleted, unless the scan asked for tombstones.
@@ -78,7 +98,7 @@ impl Witness {
         if !missed.is_disjoint(nodes) && !self.is_met(&read.quorum, &(nodes - &missed), QuorumIn::ReadLayout) {
             let missed: Vec<String> = missed.intersection(nodes).map(|node| self.names.node(*node)).collect();
             let what = format!(
-                "{}: a read or scan with {} returned {}, but {} had synced more before it began",
+                "{}: a read, scan or range with {} returned {}, but {} had synced more before it began",
                 names::key(&read.quorum.key),
                 read.quorum.describe('r'),
                 self.names.clock(answer),

@@ -144,7 +144,7 @@ impl Ledger {
         self.origins.insert(ring.origin());
         let initial = run::buckets();
         let has_changed = |bucket: &BucketName| {
-            ring.newest().rules(bucket).mode != initial.get(bucket).copied().unwrap_or_default().mode
+            ring.newest().rules(bucket).mode != initial.get(&*bucket.rules_owner()).copied().unwrap_or_default().mode
         };
         self.changed_modes.extend(workload::BUCKETS.into_iter().map(workload::bucket_name).filter(has_changed));
     }

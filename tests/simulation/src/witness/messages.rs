@@ -16,6 +16,7 @@ use starling_proto::data::{
     DataServiceRequest, DataServiceResponse, GetReply, PutReply, PutRequest, SiblingView, WithOptions,
 };
 use starling_proto::peer::{Content, PeerServiceRequest, PeerServiceResponse, Store};
+use starling_proto::scan::ScanEntry;
 
 use super::freshness::PendingRead;
 use super::ledger::Supersedes;
@@ -52,6 +53,11 @@ pub enum PendingCall {
         bucket: BucketName,
         reads: Vec<PendingRead>,
         has_tombstones: bool,
+    },
+    /// A page of a range with values and clocks.
+    Range {
+        bucket: BucketName,
+        reads: Vec<PendingRead>,
     },
 }
 
@@ -153,6 +159,13 @@ impl Witness {
                 let reads = self.pending_scan(request);
                 self.pending_calls.insert(call, PendingCall::Scan { bucket, reads, has_tombstones });
             }
+            DataServiceRequest::Range { request } if request.bucket.properties().uses_paxos() => {}
+            DataServiceRequest::Range { request }
+                if request.contents.has_values() && request.contents.has_contexts() =>
+            {
+                let (bucket, reads) = (request.bucket.clone(), self.pending_range(request));
+                self.pending_calls.insert(call, PendingCall::Range { bucket, reads });
+            }
             _ => {}
         }
     }
@@ -178,13 +191,21 @@ impl Witness {
             }
             (Some(PendingCall::Scan { bucket, reads, has_tombstones }), DataServiceResponse::Scan(Ok(page))) => {
                 self.check_fresh_page(&reads, page, has_tombstones);
-                for entry in &page.entries {
-                    let key = ObjectKey::new(bucket.clone(), entry.key.clone()).expect("nodes store valid keys");
-                    entry.clock.iter().for_each(|clock| self.check_clock(&key, clock, link));
-                    self.check_shown(&key, &entry.siblings, entry.context.as_deref());
-                }
+                self.check_page_entries(&bucket, &page.entries, link);
+            }
+            (Some(PendingCall::Range { bucket, reads }), DataServiceResponse::Range(Ok(page))) => {
+                self.check_fresh_range(&reads, page);
+                self.check_page_entries(&bucket, &page.entries, link);
             }
             _ => {}
+        }
+    }
+
+    fn check_page_entries(&mut self, bucket: &BucketName, entries: &[ScanEntry], link: &str) {
+        for entry in entries {
+            let key = ObjectKey::new(bucket.clone(), entry.key.clone()).expect("nodes store valid keys");
+            entry.clock.iter().for_each(|clock| self.check_clock(&key, clock, link));
+            self.check_shown(&key, &entry.siblings, entry.context.as_deref());
         }
     }
 
@@ -288,7 +309,7 @@ impl Witness {
         self.check_shown(key, &reply.siblings, reply.context.as_deref());
     }
 
-    /// Checks that a read or a scan shows every live sibling that its context covers.
+    /// Checks that a read, a scan or a range shows every live sibling that its context covers.
     fn check_shown(&mut self, key: &ObjectKey, shown: &[SiblingView], context: Option<&[u8]>) {
         let expired_by = time::wall().after(self.clock_errors.common_time_ahead);
         let seen = context.and_then(|context| self.decode_context(key, context)).unwrap_or_default();

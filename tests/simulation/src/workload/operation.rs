@@ -48,7 +48,7 @@ pub enum RequestMode {
     Direct(HostId),
     /// A write with the context of another key. It must be rejected (R5).
     ForeignContext,
-    /// A read that stands for what a scan has shown of the key.
+    /// A read that stands for what a scan or a range has shown of the key.
     Scan,
     /// A write that is sent to another region, or that waits for other regions.
     AcrossRegions { last_node: HostId, last_failure: Option<Failure>, waits: bool },

@@ -102,7 +102,7 @@ impl WorkloadClient {
     }
 }
 
-fn found(entry: &Entry) -> Found {
+pub(super) fn found(entry: &Entry) -> Found {
     Found {
         values: entry.values().cloned().collect(),
         context: entry.context().map(|context| context.as_bytes().clone()),

@@ -17,7 +17,8 @@ use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
 use starling_recorder::{StrictOptions, StrictStep, StrictWorkload};
 
-use super::{Levels, RequestMode, STRICT, ScanOrder, connect, partition_of};
+use super::range::RangeReader;
+use super::{Levels, RequestMode, STRICT, ScanOrder, connect, is_ordered, partition_of};
 use crate::availability::{Access, Failure, Request};
 use crate::kernel::network::NetworkHandle;
 use crate::kernel::rng::{SimRng, rng_for};
@@ -68,7 +69,9 @@ fn quiet_keys(workload: &StrictWorkload) -> Vec<ObjectKey> {
 impl Default for StrictLog {
     fn default() -> StrictLog {
         let (bucket, ttl) = (STRICT.to_owned(), Some(STRICT_TTL));
-        let options = StrictOptions { bucket, registers: BUSY_REGISTERS, counters: 1, locks: 1, ttl, lease: LEASE };
+        let groups = if is_ordered() { 2 } else { 0 };
+        let options =
+            StrictOptions { bucket, groups, registers: BUSY_REGISTERS, counters: 1, locks: 1, ttl, lease: LEASE };
         StrictLog { workload: StrictWorkload::new(options, || time::now().0), others: Arc::default() }
     }
 }
@@ -119,6 +122,7 @@ impl StrictClient {
             match rng.random_range(0..100) {
                 0..3 => self.scan(client, timeout, rng).await,
                 3..35 => self.use_busy_key_directly(rng).await,
+                35..55 if is_ordered() => self.read_range(client, rng).await,
                 _ => self.note_step(&session.step(client, rng, timeout).await, timeout),
             }
         }
@@ -166,6 +170,23 @@ impl StrictClient {
         }
     }
 
+    /// Each page counts as a read of the registers that it covers.
+    async fn read_range(&self, client: &Client, rng: &mut SimRng) {
+        let mut reader = RangeReader::draw(client, &self.log.registers(), rng);
+        let levels = Levels { replicas: Level::Default, primaries: Level::Default };
+        while !reader.has_ended() && time::now() < self.scenario.load_end() {
+            let (invoked, timeout) = (self.log.workload.now(), reader.timeout);
+            for (key, shown) in reader.next_page(levels).await {
+                let answer = match &shown {
+                    Ok(Some(entry)) => Answer::of_values(entry.values()),
+                    Ok(None) => Answer::Value(None),
+                    Err(_) => Answer::Failed,
+                };
+                self.record(&key, invoked, Call::Get, answer, RequestMode::Scan, timeout);
+            }
+        }
+    }
+
     /// Returns whether the load is still running at that time.
     async fn wait_until(&self, at: SimTime) -> bool {
         let end = self.scenario.load_end();
@@ -181,7 +202,7 @@ impl StrictClient {
     fn record(&self, key: &ObjectKey, invoked: u64, call: Call, answer: Answer, mode: RequestMode, timeout: Duration) {
         let (session, ended) = (self.session(), self.log.workload.now());
         let operation = StrictOperation { session, key: key.clone(), invoked, ended, call, answer };
-        self.note(&operation, mode, timeout, if mode == RequestMode::Scan { " (in a scan)" } else { " (directly)" });
+        self.note(&operation, mode, timeout, if mode == RequestMode::Scan { " (in a page)" } else { " (directly)" });
         self.log.others().operations.push(operation);
     }
 

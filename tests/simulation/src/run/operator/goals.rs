@@ -81,7 +81,7 @@ impl Goals {
 
     fn mode_command(self, ring: &Ring) -> Option<Command> {
         let (bucket, mode) = self.mode?;
-        let bucket = workload::bucket_name(bucket);
+        let bucket = workload::bucket_name(bucket).rules_owner().into_owned();
         let rules = ring.newest().rules(&bucket);
         let change = Change::Bucket { bucket, rules: BucketRules { mode, ..rules } };
         (rules.mode != mode).then_some(Command::ChangeRing(change))

@@ -25,7 +25,7 @@ pub enum StrictCall {
         key: ObjectKey,
         chosen: Ballot,
     },
-    /// A page of a scan or of the feed.
+    /// A page of a scan, a range or the feed.
     Page(BucketName),
 }
 
@@ -50,6 +50,9 @@ impl Witness {
             Body::ClientRequest(Data::Scan { request }) if request.bucket.properties().uses_paxos() => {
                 StrictCall::Page(request.bucket.clone())
             }
+            Body::ClientRequest(Data::Range { request }) if request.bucket.properties().uses_paxos() => {
+                StrictCall::Page(request.bucket.clone())
+            }
             Body::ClientRequest(Data::Feed { request }) if request.bucket.properties().uses_paxos() => {
                 StrictCall::Page(request.bucket.clone())
             }
@@ -66,7 +69,8 @@ impl Witness {
 
     /// An old copy of a disk has forgotten its votes. A peer that works with such a node has not detected the copy.
     fn excuse_undetected_copy(&mut self, Message { from, to, body, .. }: &Message) {
-        let is_vote = matches!(body, Body::PeerResponse(PeerResponse::StrictRead(WithOptions { body: Ok(Ok(_)), .. })));
+        let is_vote = matches!(body, Body::PeerResponse(PeerResponse::StrictRead(WithOptions { body: Ok(Ok(_)), .. })))
+            || matches!(body, Body::PeerResponse(PeerResponse::ReadRange(WithOptions { body: Ok(_), .. })));
         for host in [from, to].into_iter().filter(|host| is_vote && self.rolled_back.contains(&host.0)) {
             self.strict.excuse_forgotten_keys(*host);
         }
@@ -118,6 +122,9 @@ impl Witness {
                 });
             }
             (StrictCall::Page(bucket), Body::ClientResponse(DataResponse::Scan(Ok(page)))) => {
+                page.entries.iter().for_each(|entry| self.check_entry(from, &bucket, entry));
+            }
+            (StrictCall::Page(bucket), Body::ClientResponse(DataResponse::Range(Ok(page)))) => {
                 page.entries.iter().for_each(|entry| self.check_entry(from, &bucket, entry));
             }
             (StrictCall::Page(bucket), Body::ClientResponse(DataResponse::Feed(Ok(page)))) => {
