@@ -43,6 +43,7 @@ use starling_proto::{ServerError, build_id};
 
 use crate::node::Node;
 use crate::runtime::chaos::Chaos;
+use crate::server::compat::bucket_types::KnownTypes;
 use crate::services::coordinator::covers;
 use crate::services::regions::Gateway;
 use crate::services::ring_change::rejoin::start_as_new_node;
@@ -53,11 +54,12 @@ use crate::support::security::Caller;
 pub struct Control {
     node: Arc<Node>,
     caller: Caller,
+    types: KnownTypes,
 }
 
 impl Control {
-    pub fn new(node: &Arc<Node>, caller: Caller) -> Control {
-        Control { node: Arc::clone(node), caller }
+    pub fn new(node: &Arc<Node>, caller: Caller, types: KnownTypes) -> Control {
+        Control { node: Arc::clone(node), caller, types }
     }
 
     /// Answers a call if the caller has the permission, and writes the audit record of a call that changes something.
@@ -84,10 +86,10 @@ impl Control {
         self.node.security.rights(&self.caller)
     }
 
-    /// Reports name only keys that the caller could list.
+    /// Reports name only keys that the caller could list, and can decode.
     fn may_see_key(&self) -> impl Fn(&ObjectKey) -> bool + use<> {
-        let rights = self.rights();
-        move |key| rights.allows(&Need::List(key.bucket().clone()))
+        let (rights, types) = (self.rights(), self.types);
+        move |key| types.include(key.bucket()) && rights.allows(&Need::List(key.bucket().clone()))
     }
 
     fn gateway(&self, from: RegionId) -> Result<Gateway, RegionError> {
@@ -150,7 +152,8 @@ impl ControlService for Control {
 
     async fn log(self, after: Epoch) -> Result<Vec<LogEntry>, ControlError> {
         let entries = self.node.cluster.log_page(after).await;
-        entries.map_err(|error| ControlError::Internal(error.to_string()))
+        let entries = entries.map_err(|error| ControlError::Internal(error.to_string()))?;
+        self.types.adapt_log(entries).map_err(ControlError::Invalid)
     }
 
     async fn stage(self, changes: Vec<Change>) -> Result<Plan, ControlError> {
@@ -212,7 +215,7 @@ impl ControlService for Control {
 
     async fn settings(self) -> Settings {
         let rights = self.rights();
-        self.node.cluster.store.settings().only_of(|bucket| rights.sees(bucket))
+        self.node.cluster.store.settings().only_of(|bucket| rights.sees(bucket) && self.types.include(bucket))
     }
 
     async fn change_settings(self, request: SettingsChange) -> Result<Registers, ControlError> {
@@ -263,6 +266,7 @@ impl ControlService for Control {
     async fn bucket_refusals(self) -> Vec<BucketRefusals> {
         let (refused, may_see) = (self.node.coordinator.refused_writes.recent(Instant::now()), self.may_see_key());
         let mut refusals: Vec<BucketRefusals> = refused.into_iter().map(BucketRefusals::from).collect();
+        refusals.retain(|refused| self.types.include(&refused.bucket));
         refusals.iter_mut().for_each(|bucket| bucket.key = bucket.key.take().filter(&may_see));
         refusals
     }
@@ -294,7 +298,7 @@ impl ControlService for Control {
     }
 
     async fn regions(self) -> RegionsStatus {
-        self.node.regions.fresh_status().await
+        self.types.adapt_regions(self.node.regions.fresh_status().await)
     }
 
     async fn link_region(self, request: LinkRequest) -> Result<(), ControlError> {
@@ -310,7 +314,10 @@ impl ControlService for Control {
     }
 
     async fn region_tail(self, tail: TailRequest) -> Result<TailPage, ControlError> {
-        self.node.regions.tail(tail).await
+        let page = self.node.regions.tail(tail).await?;
+        let buckets = page.keys.iter().map(|unshipped| unshipped.key.bucket());
+        self.types.require(buckets, "this program").map_err(ControlError::Invalid)?;
+        Ok(page)
     }
 
     async fn mark_copied(self, bucket: BucketName) -> Result<bool, ControlError> {
@@ -336,7 +343,10 @@ impl ControlService for Control {
     }
 
     async fn link_inventory(self, buckets: Patterns) -> Result<Inventory, RegionError> {
-        self.node.regions.answer_inventory(&self.caller, &buckets).await
+        let mut inventory = self.node.regions.answer_inventory(&self.caller, &buckets).await?;
+        self.types.require(inventory.used.iter(), "all nodes of all regions").map_err(RegionError::Invalid)?;
+        inventory.restored.retain(|bucket| self.types.include(bucket));
+        Ok(inventory)
     }
 
     async fn link_heartbeat(self, from: RegionId, known: Option<u64>) -> Result<Heartbeat, RegionError> {

@@ -35,6 +35,7 @@ use crate::config::Config;
 use crate::node::Node;
 use crate::runtime::connection_limit::{ConnectionLimit, ConnectionSlot, TrackedStream};
 use crate::runtime::log_throttle::LogThrottle;
+use crate::server::compat::bucket_types::KnownTypes;
 use crate::server::control_service::Control;
 use crate::server::data_service::Data;
 use crate::server::peer_service::Peer;
@@ -76,6 +77,7 @@ struct Accepted {
     caller: Caller,
     class: Class,
     protocol: u16,
+    types: KnownTypes,
     slot: Slot,
     /// The node at the other end, unless it is a client.
     node: Option<NodeId>,
@@ -148,7 +150,7 @@ impl Server {
     }
 
     async fn serve_calls(&self, accepted: Accepted) {
-        let Accepted { stream, caller, class, protocol, slot, node, cluster } = accepted;
+        let Accepted { stream, caller, class, protocol, types, slot, node, cluster } = accepted;
         match (class, slot) {
             (Class::Data, Slot::Client(slot)) => {
                 let evicted = slot.evicted.clone();
@@ -169,15 +171,16 @@ impl Server {
             }
             (Class::Control, Slot::Client(slot)) => {
                 let evicted = slot.evicted.clone();
-                evicted.run_until_cancelled(self.serve_control(TrackedStream { stream, slot }, caller, protocol)).await;
+                let stream = TrackedStream { stream, slot };
+                evicted.run_until_cancelled(self.serve_control(stream, caller, protocol, types)).await;
             }
-            (Class::Control, _slot) => self.serve_control(stream, caller, protocol).await,
+            (Class::Control, _slot) => self.serve_control(stream, caller, protocol, types).await,
             (Class::Data, Slot::Other { .. }) => {}
         }
     }
 
-    async fn serve_control(&self, stream: impl ByteStream, caller: Caller, protocol: u16) {
-        let service = Control::new(&self.node, caller);
+    async fn serve_control(&self, stream: impl ByteStream, caller: Caller, protocol: u16, types: KnownTypes) {
+        let service = Control::new(&self.node, caller, types);
         if protocol == PROTOCOL {
             let answer = tarpc::server::serve(move |_, request| compat::control::answer(service, request));
             drive(channel(stream, Class::Control, &self.client_budget).execute(answer)).await;
@@ -237,8 +240,9 @@ impl Server {
         };
         let welcome = if is_unrecorded { welcome.with_unrecorded_run() } else { welcome };
         hello::answer(&mut stream, &Ok(welcome)).await?;
+        let types = KnownTypes::of(&hello);
         let Hello { class, cluster, from, .. } = hello;
-        Ok(Some(Accepted { stream, caller, class, protocol, slot, node: from.map(|from| from.node), cluster }))
+        Ok(Some(Accepted { stream, caller, class, protocol, types, slot, node: from.map(|from| from.node), cluster }))
     }
 
     fn slot_for(&self, hello: &Hello, caller: &Caller) -> Option<Slot> {

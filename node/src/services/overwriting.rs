@@ -2,6 +2,7 @@
 //!
 //! Applications ask for this at each start, often from many processes at once. So a request changes only what differs, and only
 //! these changes need a permission and get an audit record. The sibling mode is part of the layout (R1). The TTL is a setting.
+//! So an ordered bucket has its own TTL, and shares its mode with the plain bucket of the same name.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -60,7 +61,10 @@ impl Overwriting {
         if !self.security.rights(caller).sees(&bucket) {
             self.authorize(caller, &Need::Settings(bucket.clone()))?;
         }
-        check_may_have_rules(&bucket)?;
+        check_may_have_rules(&bucket.rules_owner())?;
+        if let Some(message) = self.cluster.upgrade_needed_for(&bucket) {
+            return Err(OverwriteError::Invalid(message));
+        }
         let ensured = tokio::time::timeout(OVERWRITE_TIMEOUT, self.change_and_spread(caller, &bucket, ttl).boxed());
         ensured.await.map_err(|_elapsed| unavailable(TIMED_OUT))?
     }
@@ -99,10 +103,11 @@ impl Overwriting {
             self.authorize(caller, &Need::Operate)?;
             self.config.wait_for(|ring| ring.phase() == Phase::Settled || overwrites(ring.newest(), bucket)).await;
             let act = format!("change the sibling mode of `{bucket}` to last-write-wins");
-            has_changed |= self.audited(caller, act, Arc::clone(self).propose_mode(bucket.clone())).await?;
+            let owner = bucket.rules_owner().into_owned();
+            has_changed |= self.audited(caller, act, Arc::clone(self).propose_mode(owner)).await?;
         }
         if let Some(ttl) = ttl {
-            let act = format!("change ttl of bucket {bucket}");
+            let act = format!("change ttl of bucket {}", bucket.label());
             has_changed |= self.audited(caller, act, Arc::clone(self).set_ttl(bucket.clone(), ttl)).await?;
         }
         Ok(has_changed)

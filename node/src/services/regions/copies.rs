@@ -52,10 +52,14 @@ impl Regions {
                 "a call marks at most {MARKS_PER_CALL} buckets, which are linked"
             )));
         }
+        // A bucket type that a member lacks must not hold up the other marks.
+        let mut outcome = Ok(());
         for bucket in buckets {
-            self.mark_copied(bucket).await.map_err(unavailable)?;
+            if let Err(error) = self.mark_copied(bucket).await {
+                outcome = Err(unavailable(error));
+            }
         }
-        Ok(())
+        outcome
     }
 
     /// Tells another region of each mark once.
@@ -68,6 +72,7 @@ impl Regions {
             let Some((session, ring)) = session.zip(self.cluster.store.ring()) else { continue };
             let mut marks = marks_in(&self.cluster.store.settings(), &ring.mesh().buckets);
             marks.retain(|bucket| session.terms.profile.buckets.include(bucket) && !sent.contains(bucket));
+            marks.retain(|bucket| session.has_type_of(bucket));
             marks.truncate(MARKS_PER_CALL);
             if !marks.is_empty() && remote.ask(&session, call::link_copied(session.own, marks.clone())).await.is_ok() {
                 sent.extend(marks);

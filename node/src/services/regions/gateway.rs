@@ -194,9 +194,10 @@ impl Gateway {
         outcomes.into_iter().map(|outcome| outcome.unwrap_or(Err(Undelivered::Receiver(Failure::NoAnswer)))).collect()
     }
 
-    /// No node is asked about a key that the caller may not replicate.
+    /// No node is asked about a key that the caller may not replicate, or whose bucket type a member lacks.
     fn if_shared(&self, key: &ObjectKey, nodes: Vec<NodeId>) -> Vec<NodeId> {
-        if self.buckets.include(key.bucket()) { nodes } else { Vec::new() }
+        let is_shared = self.buckets.include(key.bucket()) && self.cluster.upgrade_needed_for(key.bucket()).is_none();
+        if is_shared { nodes } else { Vec::new() }
     }
 
     fn check_question(&self, items: usize, mut partitions: impl Iterator<Item = Partition>) -> Result<(), RegionError> {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use starling_core::ids::ClusterId;
-use starling_core::name::RegionName;
+use starling_core::name::{BucketName, RegionName};
 use starling_core::region::{LinkStanding, Priority, RegionId, RegionLink};
 use starling_core::wall::WallTime;
 use starling_proto::connection::MAX_MESSAGE_BYTES;
@@ -252,6 +252,11 @@ impl Session {
     /// Whether the gateway has these features.
     pub fn has(&self, features: Features) -> bool {
         self.connection.features.include(features)
+    }
+
+    /// Whether the gateway can decode the name of this bucket.
+    pub fn has_type_of(&self, bucket: &BucketName) -> bool {
+        self.has(Features::of_type(bucket.bucket_type()))
     }
 }
 

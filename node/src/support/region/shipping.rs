@@ -12,6 +12,7 @@ use starling_proto::hello::Features;
 use starling_proto::peer::Content;
 use starling_proto::region::{MAX_PACKED_BYTES, Shipment};
 
+use super::compat::Withheld;
 use super::packing::pack_first;
 use super::remote::Session;
 use super::{LinkFailure, Remote, Version, members};
@@ -61,9 +62,15 @@ impl Remote {
     pub async fn holdings(&self, purpose: Purpose, versions: &[Version]) -> Result<Vec<Holding>, LinkFailure> {
         let mut holdings = Vec::with_capacity(versions.len());
         while holdings.len() < versions.len() {
-            let (session, left) = (self.session(purpose)?, versions[holdings.len()..].to_vec());
-            let (count, packed) = pack_first(&self.cluster.store, left, self.list_size(&session)).await?;
-            holdings.extend(self.ask_each(&session, count, call::link_offer(session.own, packed)).await?);
+            let (session, mut left) = (self.session(purpose)?, versions[holdings.len()..].to_vec());
+            let withheld = Withheld::remove_from(&mut left, |bucket| session.has_type_of(bucket));
+            let answers = if left.is_empty() {
+                Vec::new()
+            } else {
+                let (count, packed) = pack_first(&self.cluster.store, left, self.list_size(&session)).await?;
+                self.ask_each(&session, count, call::link_offer(session.own, packed)).await?
+            };
+            holdings.extend(withheld.complete(answers));
         }
         Ok(holdings)
     }
@@ -181,5 +188,6 @@ impl Remote {
 
 pub(super) fn agrees_on(session: &Session, ring: &Ring, (key, _): &Version) -> bool {
     let theirs = &session.terms.profile;
-    session.purpose == Purpose::Tail || (theirs.buckets.include(key.bucket()) && theirs.has_mode_of(ring, key.bucket()))
+    let is_shared = theirs.buckets.include(key.bucket()) && theirs.has_mode_of(ring, key.bucket());
+    session.has_type_of(key.bucket()) && (is_shared || session.purpose == Purpose::Tail)
 }

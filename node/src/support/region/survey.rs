@@ -16,6 +16,7 @@ use starling_proto::control::call;
 use starling_proto::region::Inspect;
 use starling_storage::{Store, StoreError};
 
+use super::compat::Withheld;
 use super::{LinkFailure, Purpose, Remote, Remotes, Version, members};
 use crate::cluster::Cluster;
 use crate::local_store::{LocalStore, store_failure};
@@ -75,6 +76,7 @@ impl Remote {
     /// Asks in several calls if the question is too large for the link. The answer for each key stands by itself.
     async fn survey(&self, mut question: Question) -> Result<Findings, LinkFailure> {
         let session = self.session(Purpose::Replication)?;
+        let withheld = Withheld::remove_from(&mut question.tombstones, |bucket| session.has_type_of(bucket));
         let calls = codec::encode(&question).len().div_ceil(self.largest_call(&session).max(MIN_SURVEY_BYTES));
         let tombstones = std::mem::take(&mut question.tombstones);
         let mut parts = tombstones.chunks(tombstones.len().div_ceil(calls).max(1));
@@ -89,6 +91,7 @@ impl Remote {
             }
             findings.holdings.extend(further.holdings);
         }
+        findings.holdings = withheld.complete(findings.holdings);
         Ok(findings)
     }
 }
@@ -98,7 +101,8 @@ pub async fn ask_members(cluster: &Cluster, ring: &Ring, question: Question) -> 
     if !ring.allows_tombstone_gc() {
         return Err(Failure::Refused(Refusal::OtherLayout));
     }
-    let Question { partition, tombstones, raises_fence } = question;
+    let Question { partition, mut tombstones, raises_fence } = question;
+    let withheld = Withheld::remove_from(&mut tombstones, |bucket| cluster.upgrade_needed_for(bucket).is_none());
     let fence = if raises_fence { Some(raise_fence(cluster, ring, partition).await?) } else { None };
     let request = Inspect { epoch: ring.epoch(), partition, fence, tombstones };
     let nodes: Vec<NodeId> = ring.members().into_keys().collect();
@@ -107,7 +111,7 @@ pub async fn ask_members(cluster: &Cluster, ring: &Ring, question: Question) -> 
         let members: Option<Vec<_>> = answers.iter().map(|answer| answer.get(at).copied()).collect();
         members.map_or(Holding::Other, |members| Holding::of_region(&members))
     };
-    let holdings = (0..request.tombstones.len()).map(holding).collect();
+    let holdings = withheld.complete((0..request.tombstones.len()).map(holding).collect());
     Ok(Findings { epoch: ring.epoch(), regions: ring.linked_clusters(), holdings })
 }
 

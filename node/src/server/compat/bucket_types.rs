@@ -1,0 +1,65 @@
+//! Keeps bucket types out of control replies if the caller has not announced them, because it could not decode their names.
+//!
+//! Reports leave such buckets out. A call is refused if an incomplete reply would lead to a wrong decision.
+
+use starling_core::name::{BucketName, BucketType};
+use starling_core::region::RegionLink;
+use starling_core::ring::{LogDecree, LogEntry};
+use starling_proto::hello::{Features, Hello};
+use starling_proto::region::RegionsStatus;
+
+/// The bucket types that the other side of a connection can decode.
+#[derive(Clone, Copy)]
+pub struct KnownTypes {
+    features: Features,
+    is_node: bool,
+}
+
+impl KnownTypes {
+    pub fn of(hello: &Hello) -> KnownTypes {
+        KnownTypes { features: hello.features, is_node: hello.from.is_some() }
+    }
+
+    pub fn include(self, bucket: &BucketName) -> bool {
+        self.features.include(Features::of_type(bucket.bucket_type()))
+    }
+
+    /// # Errors
+    /// The caller lacks the type of a bucket. The message tells the user to upgrade `what`.
+    pub fn require<'a>(self, mut buckets: impl Iterator<Item = &'a BucketName>, what: &str) -> Result<(), String> {
+        let Some(bucket) = buckets.find(|bucket| !self.include(bucket)) else { return Ok(()) };
+        Err(format!("the bucket {} needs a newer release: upgrade {what} first", bucket.label()))
+    }
+
+    /// # Errors
+    /// The caller is a node, and lacks a type. A node stores the entries, so it must never get an edited entry.
+    pub fn adapt_log(self, mut entries: Vec<LogEntry>) -> Result<Vec<LogEntry>, String> {
+        for entry in &mut entries {
+            let LogDecree::Regions(mesh) = &mut entry.decree else { continue };
+            if self.is_node {
+                self.require(mesh.links.values().flat_map(|link| &link.filling), "all nodes")?;
+            }
+            mesh.links.values_mut().for_each(|link| self.adapt_link(link));
+        }
+        Ok(entries)
+    }
+
+    pub fn adapt_regions(self, mut status: RegionsStatus) -> RegionsStatus {
+        for part in &mut status.links {
+            self.adapt_link(&mut part.link);
+            if let Some((bucket, _)) = &mut part.set_aside_because {
+                *bucket = self.name_of(bucket);
+            }
+        }
+        status
+    }
+
+    fn adapt_link(self, link: &mut RegionLink) {
+        link.filling = link.filling.iter().map(|bucket| self.name_of(bucket)).collect();
+    }
+
+    /// Drops only an unknown type and keeps the name, so that an unfinished fill does not look finished.
+    fn name_of(self, bucket: &BucketName) -> BucketName {
+        if self.include(bucket) { bucket.clone() } else { bucket.clone().with_type(BucketType::Default) }
+    }
+}

@@ -1,0 +1,111 @@
+//! Clients and nodes of c5a66c9 cannot decode the name of an ordered bucket, so they must never get one.
+
+use std::process::Command;
+use std::time::Duration;
+
+use starling_client::ErrorKind;
+use starling_core::name::BucketType;
+use starling_core::region::{LinkChange, LinkRequest, Patterns};
+use starling_proto::call_within;
+use starling_proto::control::{ControlChannel, call};
+use starling_proto::hello::{Class, Features, Hello};
+use starling_proto::network::{Tcp, dial};
+use starling_tests::{Cluster, blocking, eventually, previous_release, texts};
+
+use crate::regions::{drained, link, wait_for_links};
+
+const WITHIN: Duration = Duration::from_secs(60);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ordered_keys_wait_until_no_node_of_a_linked_region_runs_c5a66c9() {
+    let Some(previous_release) = previous_release() else { return };
+    let builder = |nodes| Cluster::builder(nodes).partitions(8);
+    let (eu, mut us) = tokio::join!(builder(1).start(), builder(2).program(previous_release).start());
+    let listed = us.patient_client().await.buckets_of(BucketType::Ordered).await;
+    assert_eq!(listed.unwrap_err().kind(), ErrorKind::Unsupported, "backups rely on this kind");
+
+    let carts = eu.patient_client().await.ordered("carts").unwrap();
+    link(&us, "eu", &eu).await;
+    carts.put("alice/1", "figs").await.unwrap();
+    link(&eu, "us", &us).await;
+    assert_only_plain_keys_cross(&eu, &us, "through an old gateway").await;
+    let refused = carts.put("alice/2", "milk").await.unwrap_err().to_string();
+    assert!(refused.contains("the region us runs a release without the bucket type"), "{refused}");
+    let (addresses, buckets) = (vec![eu.address(1).to_owned()], Patterns(["more".parse().unwrap()].into()));
+    let request = call::link_region(LinkRequest { name: "eu".parse().unwrap(), addresses, buckets, rate: None });
+    let refused = us.control(1).await.unwrap().try_ask(request, WITHIN).await.unwrap_err().to_string();
+    assert!(refused.contains("carts (ordered) needs a newer release"), "{refused}");
+    let status = released_control(&eu).await.ask(call_within(WITHIN), &call::regions()).await.unwrap();
+    assert_eq!(status.links[0].set_aside_because.as_ref().unwrap().0.label(), "carts");
+
+    change_link(&eu, LinkChange::Pause).await;
+    us.set_build(None);
+    us.stop(1);
+    us.restart(1).await;
+    eventually("the gateway knows of the old member", || async {
+        let status = us.http(1).get("/types/ordered/buckets/carts/keys/alice").await.status;
+        if status == 409 { Ok(()) } else { Err(status.to_string()) }
+    })
+    .await;
+    change_link(&eu, LinkChange::Resume).await;
+    eventually("the gateway is current", || async { carts.put("alice/2", "milk").await.map_err(|it| it.to_string()) })
+        .await;
+    wait_for_links(&eu, "the gateway has refused both keys", |link| link.set_aside >= 2).await;
+    assert_only_plain_keys_cross(&eu, &us, "beside an old member").await;
+    assert!(us.patient_client().await.buckets_of(BucketType::Ordered).await.unwrap().is_empty());
+
+    us.stop(2);
+    us.restart(2).await;
+    tokio::join!(drained(&eu), drained(&us));
+    assert_eq!(us.patient_client().await.ordered("carts").unwrap().range("alice").await.unwrap().entries.len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_of_c5a66c9_works_in_a_region_that_was_filled_with_ordered_keys() {
+    let start = || Cluster::builder(1).partitions(8).start();
+    let (eu, us) = tokio::join!(start(), start());
+    eu.patient_client().await.ordered("carts").unwrap().put("alice/1", "figs").await.unwrap();
+    link(&us, "eu", &eu).await;
+    let released = released_control(&us).await;
+    let status = released.ask(call_within(WITHIN), &call::regions()).await.unwrap();
+    assert_eq!(status.links[0].link.filling.first().unwrap().label(), "carts");
+    link(&eu, "us", &us).await;
+    drained(&us).await;
+
+    let readings = us.patient_client().await.ordered("readings").unwrap();
+    assert!(readings.ensure_overwriting(Some(Duration::from_secs(3600))).await.unwrap());
+    for value in 0..20 {
+        readings.put("device/1", value.to_string()).await.unwrap();
+    }
+    assert_eq!(texts(&readings.get("device/1").await.unwrap()), ["19"]);
+    assert!(us.control(1).await.unwrap().settings(WITHIN).await.unwrap().of(readings.name()).ttl.is_some());
+    assert!(released.ask(call_within(WITHIN), &call::settings()).await.unwrap().registers(readings.name()).is_none());
+    assert!(released.ask(call_within(WITHIN), &call::busiest_keys()).await.unwrap().keys.is_empty());
+
+    // The program decodes the layout and the layout log.
+    let Some(node) = previous_release() else { return };
+    let output = blocking(|| Command::new(node.with_file_name("client")).arg(us.address(1)).output()).unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+async fn assert_only_plain_keys_cross(eu: &Cluster, us: &Cluster, key: &'static str) {
+    eu.patient_client().await.bucket("carts").unwrap().put(key, "tea").await.unwrap();
+    let carts = us.patient_client().await.bucket("carts").unwrap();
+    eventually("the plain key arrives", || async {
+        carts.get(key).await.is_ok_and(|read| read.is_found()).then_some(()).ok_or("it is missing".to_owned())
+    })
+    .await;
+    wait_for_links(eu, "the ordered keys are set aside", |link| link.set_aside > 0 && link.problem.is_none()).await;
+}
+
+async fn change_link(eu: &Cluster, change: LinkChange) {
+    eu.control(1).await.unwrap().try_ask(call::change_link("us".parse().unwrap(), change), WITHIN).await.unwrap();
+}
+
+/// A connection that announces the bucket types of c5a66c9.
+async fn released_control(cluster: &Cluster) -> ControlChannel {
+    let features = Features(Features::ALL.0 & !Features::ORDERED.0);
+    let hello = Hello { features, ..Hello::of_client(Class::Control, None) };
+    let (stream, answer) = dial(&Tcp, cluster.address(1), &hello, WITHIN).await.unwrap();
+    ControlChannel::spawn(stream, &answer)
+}
