@@ -7,4 +7,5 @@ export const TYPES: {
   values: "siblings" | "merged" | "register" | "lock";
   /** The rules of the plain bucket with the same name apply. */
   hasRules: boolean;
+  hasRanges: boolean;
 }[];

@@ -1,4 +1,4 @@
-// The data browser: a bucket, its keys with a prefix, and the selected object.
+// The data browser: a bucket, its keys with a prefix or in a range, and the selected object.
 
 import { report, url } from "./api.js";
 import { TYPES } from "./bucket-types.js";
@@ -9,6 +9,7 @@ import { plural } from "./format.js";
 import { drawFeedNote, followFeed } from "./live.js";
 import { may, mayWriteAny, namedBuckets } from "./login.js";
 import * as objectView from "./object-view.js";
+import { asKeyPage, enteredRange, isRange, rangeUrl, showRangeForm } from "./range.js";
 import { dataLink } from "./route.js";
 import { empty, notice } from "./widgets.js";
 
@@ -25,8 +26,9 @@ let typing;
 /** The numbers of the last listing that was requested, and of the one that is shown. */
 let [requestedListing, shownListing] = [0, 0];
 
-for (const { name, noun, values } of TYPES) {
-  if (values !== "lock") byId("new-key").querySelector("select").add(new Option(noun, name));
+for (const { name, noun, values, hasRanges } of TYPES) {
+  const label = hasRanges ? `ordered ${noun}` : noun;
+  if (values !== "lock") byId("new-key").querySelector("select").add(new Option(label, name));
 }
 byId("bucket").addEventListener("change", ({ target }) => (location.hash = dataLink(bucketOfId(target.value))));
 byId("prefix").addEventListener("input", ({ target }) => {
@@ -36,6 +38,12 @@ byId("prefix").addEventListener("input", ({ target }) => {
     if (!byId("data-view").hidden) location.replace(dataLink({ ...route, prefix: utf8(target.value), after: null }));
   };
   typing = setTimeout(search, TYPING_PAUSE_MS);
+});
+byId("range").addEventListener("submit", (event) => {
+  event.preventDefault();
+  const next = { type: route.type, bucket: route.bucket, key: route.key, ...enteredRange(route) };
+  // In a range, the prefix applies to the sort key and not to the whole key.
+  location.hash = dataLink({ ...next, prefix: isRange(next) === isRange(route) ? route.prefix : null });
 });
 byId("new-key").addEventListener("submit", (event) => {
   event.preventDefault();
@@ -56,6 +64,8 @@ export function show(next) {
   if (listingOf(route) !== listingOf(previous)) keys = {};
   const prefix = route.prefix ? (toText(route.prefix) ?? printable(route.prefix)) : "";
   if (typing === undefined && byId("prefix").value !== prefix) byId("prefix").value = prefix;
+  showRangeForm(route);
+  render(byId("prefix-label"), isRange(route) ? "Sort key prefix" : "Key prefix");
   document.title = `${route.bucket ? bucketLabel(route) : "Data"} · Starling`;
   objectView.show(route.bucket && route.key ? { type: route.type, bucket: route.bucket, key: route.key } : null);
   draw();
@@ -92,11 +102,16 @@ function knownBuckets() {
   return [...listed, ...unlisted.map((bucket) => ({ type: undefined, bucket }))];
 }
 
-const listingOf = ({ type, bucket, prefix, after }) => toQuery({ type, bucket, prefix, after, limit: PAGE_SIZE });
+function listingOf(shown) {
+  if (isRange(shown)) return rangeUrl(shown, PAGE_SIZE);
+  const { type, bucket, prefix, after } = shown;
+  return url("v1/keys", { type, bucket, prefix, after, limit: PAGE_SIZE });
+}
 
 async function loadKeys(signal) {
   const number = ++requestedListing;
-  const answer = await report(`v1/keys?${listingOf(route)}`, signal);
+  const answer = await report(listingOf(route), signal);
+  if (answer.value?.entries) answer.value = asKeyPage(answer.value);
   // The feed and the regular refresh both list the keys, and their answers can overtake each other.
   if (number > shownListing) [keys, shownListing] = [answer, number];
   draw();
@@ -139,10 +154,12 @@ function keyList() {
     // A read needs fewer nodes than a listing.
     const direct =
       route.prefix && html("a", { href: dataLink({ ...route, key: route.prefix }) }, "Open the prefix as a key");
-    return [notice("warn", error), direct];
+    return [notice("warn", error), !isRange(route) && direct];
   }
   if (!keys.value) return empty("Loading…");
   if (keys.value.keys.length === 0) {
+    if (keys.value.next) return empty("This page has only deleted or expired keys.");
+    if (isRange(route) && !route.after) return empty("This range has no keys.");
     return empty(route.after ? "No more keys." : route.prefix ? "No key has this prefix." : "This bucket has no keys.");
   }
   const item = (key) => {

@@ -31,6 +31,8 @@ BEYOND_SCHEMAS = [
     r"is not base64|context|the parameter cursor is|not a cursor of a feed",
     # The number of partitions depends on the cluster, and a schema cannot order two parameters.
     r"cannot (scan|watch) the partitions|comes after the last partition|is above the upper bound",
+    # The group and the cursor of a range are parts of a key.
+    r"a group ends before|the cursor belongs to another group",
     # A bulk request may contain invalid base64, or name a key twice.
     r"the body is wrong at .*\"(keys|writes)\"|the same key",
     # Headers with a grammar of their own, or that exclude each other.
@@ -204,6 +206,19 @@ def test_answers_about_strict_keys_and_locks_fit_the_document(cluster: Cluster) 
         ask(node, f"GET {bucket}/keys/{{key}}", 200, "k", name)
         ask(node, f"GET {bucket}/props", 200, "", name)
         ask(node, "GET /v1/locate", 200, query=named | {"type": name})
+
+
+@pytest.mark.parametrize("name", ["ordered", "ordered-strict"])
+def test_answers_about_ranges_fit_the_document(cluster: Cluster, name: str) -> None:
+    node, bucket, named = cluster.urls[0], "/types/{type}/buckets/{bucket}", {"type": name, "bucket": "filled"}
+    for key in ["g/1", "g/2", "g/3"]:
+        ask(node, "PUT /v1/object", 204, query=named | {"key": key, "ttl": "1h"})
+    ask(node, f"GET {bucket}/props", 200, "", name)
+    ask(node, "GET /v1/locate", 200, query=named | {"key": "g/1"})
+    group = named | {"group": "g"}
+    cursor = ask(node, "GET /v1/range", 200, query=group | {"contexts": "true", "limit": 1}).json()["next"]
+    assert ask(node, "GET /v1/range", 200, query=group | {"count": "true"}).json()["count"] == 3
+    assert ask(node, "DELETE /v1/range", 200, query=group | {"cursor": cursor}).json()["deleted"] == 2
 
 
 def test_answers_about_a_dead_node_and_a_ring_change_fit_the_document() -> None:

@@ -360,6 +360,34 @@ def test_a_strict_key_is_created_edited_and_deleted_but_no_unseen_value_is_lost(
     assert key.read().status_code == 404
 
 
+def test_a_range_of_an_ordered_bucket_is_browsed_page_by_page(page: Page, cluster: Cluster) -> None:
+    # These characters put `-` and `_` into the cursor.
+    group = '<img src=x onerror="window.ran=1">&+???>>>'
+    keys = [f"{group}/{number:02}" for number in range(60)]
+    writes = [{"key": key, "value": f"reading {key[-2:]}"} for key in [*keys, "other/05"]]
+    httpx.post(f"{cluster.urls[0]}/v1/put-many?type=ordered&bucket=log", json={"writes": writes}).raise_for_status()
+    page.goto(f"{cluster.urls[0]}/#/data?bucket=log")
+    expect(page.locator("#keys")).to_contain_text("This bucket has no keys")
+    expect(field(page, "Group")).to_be_hidden()
+    page.get_by_label("Bucket", exact=True).select_option(label="log (ordered)")
+    for name, text in [("Group", group), ("From", "03"), ("To", "55")]:
+        field(page, name).fill(text)
+    page.get_by_role("checkbox", name="Reverse").check()
+    press(page, "Show range")
+    shown = page.get_by_role("list", name="Keys").get_by_role("link")
+    expect(shown).to_have_text(keys[54:4:-1])
+    page.get_by_role("link", name="Next page").click()
+    expect(shown).to_have_text([keys[4], keys[3]])
+    shown.last.click()
+    expect(page.locator("#object")).to_contain_text("reading 03")
+    assert page.evaluate("window.ran") is None
+    page.reload()
+    expect(field(page, "Group")).to_have_value(group)
+    field(page, "From").fill("56")
+    press(page, "Show range")
+    expect(page.locator("#keys")).to_contain_text("swap them")
+
+
 def test_a_lock_shows_its_holder_and_can_be_deleted_once_it_is_free(page: Page, cluster: Cluster) -> None:
     def call(verb: str, **arguments: str) -> httpx.Response:
         query = {"bucket": "jobs", "key": "report", **arguments}

@@ -55,8 +55,7 @@ impl Api {
     {
         let Call { verb, level, key, trace, timeout } = call;
         let observation = self.node.telemetry.observe(RequestLabels::new(Protocol::Http, verb, level), trace, key);
-        let (trace, longest) = (observation.trace(), self.node.cluster.config.request_timeout);
-        let timeout = timeout.map_or(longest, |timeout| timeout.min(longest));
+        let (trace, timeout) = (observation.trace(), self.time_limit(timeout));
         let deadline = Instant::now() + timeout;
         let span = tracing::debug_span!(parent: self.node.cluster.tasks.span(), "http", verb = verb.as_str(), %trace);
         let done = match self.node.coordinator.request(trace, deadline) {
@@ -71,6 +70,12 @@ impl Api {
             Err(error) => observation.end(error.outcome(), error.replicas()),
         }
         done.map(|(result, _)| result)
+    }
+
+    /// How long a request with this [`Call::timeout`] may take.
+    pub fn time_limit(&self, timeout: Option<Duration>) -> Duration {
+        let longest = self.node.cluster.config.request_timeout;
+        timeout.map_or(longest, |timeout| timeout.min(longest))
     }
 
     /// The trace to which a request belongs.

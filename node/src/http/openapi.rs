@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use starling_admin::access::ChangeReport;
 use starling_admin::catalog;
 use starling_admin::declaration::{Declaration, Parameters, Topic};
+use starling_core::bucket_type::Values;
 use starling_core::name::BucketType;
 
 pub static DOCUMENT: LazyLock<String> = LazyLock::new(|| format!("{:#}\n", document()));
@@ -28,6 +29,9 @@ fn document() -> Value {
     let schemas = &mut document["components"]["schemas"];
     schemas["BucketTypeName"] = json!({ "type": "string", "enum": BucketType::ALL });
     schemas["MergedTypeName"] = json!({ "type": "string", "enum": BucketType::names(|row| row.has_entries()) });
+    schemas["OrderedTypeName"] = json!({ "type": "string", "enum": BucketType::names(|row| row.has_ranges()) });
+    schemas["StrictTypeName"] =
+        json!({ "type": "string", "enum": BucketType::names(|row| row.values == Values::Register) });
     add_reports(&mut document);
     let paths = document["paths"].as_object_mut().into_iter().flatten();
     paths.filter(|(path, _)| path.starts_with("/types/{type}")).for_each(|(_, item)| add_bucket_type(item));

@@ -4,17 +4,18 @@
 //! the key holds, so each one needs the read permission too.
 
 use std::ops::RangeInclusive;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use axum::Extension;
 use axum::extract::{Request, State};
 use axum::response::IntoResponse as _;
 use bytes::Bytes;
-use hyper::StatusCode;
 use hyper::http::request::Parts;
+use hyper::{StatusCode, Uri};
 use serde_json::json;
 use starling_core::access::Need;
+use starling_core::bucket_type::Values;
 use starling_core::metadata::Metadata;
 use starling_core::name::{BucketType, ObjectKey};
 use starling_core::object::Value;
@@ -53,7 +54,8 @@ struct HttpOperation {
 }
 
 pub async fn add(State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>, request: Request) -> Answer {
-    let call = HttpOperation::new(api, who, request, BucketType::Strict, &["by", "min", "max", "ttl"]).await?;
+    let bucket_type = strict_type_of(request.uri())?;
+    let call = HttpOperation::new(api, who, request, bucket_type, &["type", "by", "min", "max", "ttl"]).await?;
     let bound = |name| call.query().parsed(name, INTEGER, |text| text.parse().ok());
     let by = call.required("by", INTEGER, |text| text.parse().ok())?;
     let add = Operation::Add { by, min: bound("min")?, max: bound("max")? };
@@ -92,6 +94,13 @@ pub async fn renew(State(api): State<Arc<Api>>, Extension(who): Extension<Author
 
 pub async fn release(State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>, request: Request) -> Answer {
     with_token(api, who, request, |token| Operation::Release { token }).await
+}
+
+fn strict_type_of(uri: &Uri) -> Result<BucketType, HttpError> {
+    static CHOICES: LazyLock<String> = LazyLock::new(|| BucketType::choices(|row| row.values == Values::Register));
+    let is_strict = |named: &BucketType| named.properties().values == Values::Register;
+    let named = Query::of(uri).parsed("type", &CHOICES, |text| text.parse().ok().filter(is_strict))?;
+    Ok(named.unwrap_or(BucketType::Strict))
 }
 
 async fn with_token(api: Arc<Api>, who: Authorized, request: Request, operation: fn(u64) -> Operation) -> Answer {

@@ -46,6 +46,7 @@ const FILES: &[(&str, &str)] = files![
     "objects.js",
     "os-errors.js",
     "outcomes.js",
+    "range.js",
     "regions.js",
     "replicas.js",
     "ring-model.js",
@@ -108,5 +109,11 @@ fn describe_type(bucket_type: &BucketType) -> Value {
         Values::Register => "register",
         Values::Lock => "lock",
     };
-    json!({ "name": row.name, "noun": row.noun, "values": values, "hasRules": row.rules != RulesSource::Cluster })
+    json!({
+        "name": row.name,
+        "noun": row.noun,
+        "values": values,
+        "hasRules": row.rules != RulesSource::Cluster,
+        "hasRanges": row.has_ranges(),
+    })
 }

@@ -173,6 +173,11 @@ pub fn limit(query: &mut Query<'_>, most: usize) -> Result<Option<usize>, HttpEr
     query.parsed("limit", &format!("a number from 1 to {most}"), |text| text.parse().ok().filter(is_possible))
 }
 
+/// A boolean, without the spellings of Riak's clients that [`Query::switch`] accepts.
+pub fn flag(query: &mut Query<'_>, name: &str) -> Result<Option<bool>, HttpError> {
+    query.parsed(name, "true or false", |text| text.parse().ok())
+}
+
 pub fn partition(query: &mut Query<'_>, name: &str) -> Result<Option<Partition>, HttpError> {
     query.parsed(name, "the number of a partition", |text| text.parse().ok().map(Partition))
 }

@@ -46,6 +46,7 @@ fn routes() -> Routes {
         .route("/v1/object", object())
         .route("/v1/keys", get(List, lists::page))
         .route("/v1/scan", get(List, bulk::scan))
+        .route("/v1/range", get(List, bulk::get_range).on(Method::DELETE, Write, bulk::delete_range))
         .route(feed::PATH, get(List, feed::get))
         .route("/v1/get-many", post(Read, bulk::get_many))
         .route("/v1/put-many", post(Write, bulk::put_many))

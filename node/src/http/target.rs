@@ -135,7 +135,7 @@ impl<'a> Query<'a> {
         self.parsed("type", &CHOICES, |text| text.parse().ok()).map(Option::unwrap_or_default)
     }
 
-    fn required(&mut self, name: &str) -> Result<Cow<'a, [u8]>, HttpError> {
+    pub fn required(&mut self, name: &str) -> Result<Cow<'a, [u8]>, HttpError> {
         self.bytes(name)?
             .ok_or_else(|| HttpError::invalid(format!("the parameter {name} is missing: add it to the URL")))
     }

@@ -33,7 +33,7 @@ pub struct KeyResult<T> {
     outcome: Outcome,
 }
 
-/// The state of a key in a scan or in the feed.
+/// The state of a key in a scan, a range or the feed.
 #[derive(Serialize)]
 pub struct Entry {
     key: Blob,
@@ -45,6 +45,14 @@ pub struct Entry {
     #[serde(skip_serializing_if = "Option::is_none")]
     clock: Option<Vec<String>>,
     deleted: bool,
+}
+
+#[derive(Serialize)]
+pub struct EntryWithCursor {
+    #[serde(flatten)]
+    pub entry: Entry,
+    /// Resumes the scan or the range after this entry.
+    pub cursor: String,
 }
 
 #[derive(Serialize)]

@@ -14,11 +14,11 @@ use starling_core::quorum::Level;
 use starling_core::token::Partition;
 use starling_proto::scan::{MAX_SCAN_KEYS, ScanContents, ScanEntry, ScanPosition, ScanRequest};
 
-use crate::http::bulk::output::{Entry, respond};
+use crate::http::bulk::output::{Entry, EntryWithCursor, respond};
 use crate::http::call::Call;
 use crate::http::error::HttpError;
 use crate::http::guard::Authorized;
-use crate::http::parameters::{limit, partition, timeout};
+use crate::http::parameters::{flag, limit, partition, timeout};
 use crate::http::target::Query;
 use crate::http::{Answer, Api};
 use crate::services::coordinator::Request;
@@ -36,14 +36,6 @@ struct Page {
     next: Option<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     may_be_incomplete: bool,
-}
-
-#[derive(Serialize)]
-struct EntryWithCursor {
-    #[serde(flatten)]
-    entry: Entry,
-    /// Resumes the scan after this entry.
-    cursor: String,
 }
 
 pub async fn scan(
@@ -66,8 +58,7 @@ fn request_of(query: &mut Query<'_>) -> Result<ScanRequest, HttpError> {
     let (first, last) = (partition(query, "first_partition")?, partition(query, "last_partition")?);
     let cursor = query.parsed("cursor", "the `next` of a page, or the `cursor` of an entry", position_of)?;
     let limit = limit(query, MAX_SCAN_KEYS)?;
-    let mut switch =
-        |name| query.parsed(name, "true or false", |text| text.parse().ok()).map(Option::unwrap_or_default);
+    let mut switch = |name| flag(query, name).map(Option::unwrap_or_default);
     let contents =
         ScanContents { values: switch("values")?, clocks: switch("clocks")?, tombstones: switch("tombstones")? };
     Ok(ScanRequest {

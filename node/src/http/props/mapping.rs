@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
-use starling_core::bucket_type::TypeProperties;
+use starling_core::bucket_type::{RulesSource, TypeProperties};
 use starling_core::coordinate::ObjectLimits;
 use starling_core::layout::BucketRules;
 use starling_core::name::{BucketName, BucketType};
@@ -105,6 +105,12 @@ impl Properties {
                     Ok(text) => drop(settings.insert(name.clone(), text)),
                     Err(reason) => note(name, reason),
                 },
+                ("n_val" | "allow_mult" | "last_write_wins", _) if of_type.rules == RulesSource::PlainBucket => {
+                    note(
+                        name,
+                        "follows the plain bucket with the same name: set it at /buckets/BUCKET/props".to_owned(),
+                    );
+                }
                 ("n_val" | "allow_mult" | "last_write_wins", _) if of_type.why_no_rules().is_some() => {
                     note(name, fixed())
                 }

@@ -74,6 +74,28 @@ async fn a_user_who_may_only_write_cannot_read_by_writing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_range_needs_read_for_its_contents_and_three_permissions_for_a_delete() {
+    let cluster = Cluster::start_secure(1).await;
+    let range = "/v1/range?type=ordered&bucket=carts&group=shop";
+    let mut alice = Session::with_grants(&cluster, "alice", &["list:carts", "read:carts", "write:carts"]).await;
+    alice.put("/types/ordered/buckets/carts/keys/shop%2F1", "figs").await.expect(204);
+    let mut bob = Session::with_grants(&cluster, "bob", &["list:carts"]).await;
+    for allowed in ["values=false", "count=true"] {
+        let page = bob.get(&format!("{range}&{allowed}")).await.expect(200);
+        assert_eq!(page.json()["count"], 1);
+        assert!(["figs", "context", "clock"].iter().all(|secret| !page.text().contains(secret)), "{page:?}");
+    }
+    for refused in ["", "&values=false&contexts=true"] {
+        bob.get(&format!("{range}{refused}")).await.expect_saying(403, "bob may not read");
+    }
+    for (lacking, grants) in [("list", ["read", "write"]), ("read", ["list", "write"]), ("write", ["list", "read"])] {
+        let mut user = Session::with_grants(&cluster, &format!("no-{lacking}"), &grants).await;
+        user.send("DELETE", range, &[], "").await.expect_saying(403, &format!("may not {lacking}"));
+    }
+    assert_eq!(alice.send("DELETE", range, &[], "").await.expect(200).json()["deleted"], 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn bulk_requests_show_only_keys_to_a_user_who_may_not_read() {
     let cluster = Cluster::start_secure(1).await;
     let mut root = Session::of(&cluster, "root").await;

@@ -67,6 +67,7 @@ fn url_of(path: &str) -> String {
     let query = match path {
         "/v1/object" | "/v1/locate" => "?bucket=carts&key=k",
         _ if is_strict_operation(path) => "?bucket=carts&key=k",
+        "/v1/range" => "?type=ordered&bucket=carts&group=g",
         "/v1/datatype" => "?type=sets&bucket=carts&key=k",
         // A valid request would change the bucket, and so need more than the permission of the route.
         "/v1/buckets/{bucket}/overwriting" => "?timeout=0",
@@ -117,7 +118,8 @@ async fn each_operation_is_403_for_exactly_the_users_without_its_right() {
         for Operation { name: operation, method, url, right } in operations() {
             let reply = user.send(&method, &url, &[], "").await;
             let context = format!("{operation} with {grants:?}: {reply:?}");
-            let lacks_read = (operation == "GET /v1/feed" || is_strict_operation(&url)) && !rights.contains(&"read");
+            let reads = operation == "GET /v1/feed" || url.starts_with("/v1/range") || is_strict_operation(&url);
+            let lacks_read = reads && !rights.contains(&"read");
             if ["public", "login"].iter().chain(rights).any(|held| *held == right) && !lacks_read {
                 assert!(![401, 403].contains(&reply.status) && reply.status < 500, "{context}");
             } else {

@@ -22,6 +22,7 @@ use starling_proto::hello::{Class, Hello, HelloError, HelloRefused, NodeIdentity
 use starling_proto::login::{Denied, DeniedKind};
 use starling_proto::network::{Network, Tcp, dial};
 use starling_proto::peer::{PeerServiceRequest as Peer, PeerServiceResponse};
+use starling_proto::range::RangeContents;
 use starling_proto::region::RegionError;
 use starling_proto::scan::ScanContents;
 use starling_security::{NodeTls, PlainText};
@@ -115,6 +116,10 @@ impl Right {
             Data::PutMany { request } if request.body.iter().any(reads) => Right::ReadAndWrite,
             Data::PutMany { .. } => Right::Write,
             Data::Scan { request } if request.contents == ScanContents::default() => Right::List,
+            Data::Range { request } => match request.contents {
+                RangeContents::Count | RangeContents::Entries { values: false, contexts: false } => Right::List,
+                RangeContents::Entries { .. } => Right::ListAndRead,
+            },
             Data::Scan { .. } | Data::Feed { .. } => Right::ListAndRead,
         }
     }

@@ -1,0 +1,185 @@
+//! `GET` and `DELETE /v1/range`: read or delete one page of a range in an ordered bucket.
+
+use std::num::{IntErrorKind, NonZeroUsize};
+use std::sync::Arc;
+use std::time::Instant;
+
+use axum::Extension;
+use axum::extract::{self, State};
+use bytes::Bytes;
+use futures::FutureExt as _;
+use hyper::HeaderMap;
+use serde::Serialize;
+use starling_client::range::Cursor;
+use starling_core::access::Need;
+use starling_core::name::{BucketName, ObjectKey};
+use starling_core::object::Value;
+use starling_core::range::{Direction, GroupRange};
+use starling_proto::data::{PutRequest, RequestError};
+use starling_proto::range::{RangeContents, RangePage, RangeRequest};
+use starling_proto::scan::ScanEntry;
+use starling_proto::trace::Trace;
+
+use crate::http::attempt::Attempt;
+use crate::http::bulk::any_key_of;
+use crate::http::bulk::output::{Entry, EntryWithCursor, respond};
+use crate::http::call::Call;
+use crate::http::conditions::has_strict_condition;
+use crate::http::error::HttpError;
+use crate::http::guard::Authorized;
+use crate::http::parameters::{Parameters, flag};
+use crate::http::target::Query;
+use crate::http::{Answer, Api, json};
+use crate::services::coordinator::Request;
+use crate::support::telemetry::labels::Verb;
+
+/// The parameters that both methods take.
+const SHARED: &[&str] =
+    &["bucket", "type", "group", "from", "to", "prefix", "reverse", "limit", "cursor", "r", "pr", "timeout"];
+const PARTLY_DELETED: &str = "Other keys of the range may have been deleted: read the range to see what is left.";
+
+#[derive(Serialize)]
+struct Page {
+    entries: Vec<EntryWithCursor>,
+    count: usize,
+    next: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Deleted {
+    deleted: usize,
+    /// The keys that another client has changed between the read and the delete. These changes stay.
+    changed: usize,
+    next: Option<String>,
+}
+
+pub async fn get_range(
+    State(api): State<Arc<Api>>,
+    Extension(who): Extension<Authorized>,
+    request: extract::Request,
+) -> Answer {
+    let (head, _body) = request.into_parts();
+    let mut query = Query::of(&head.uri);
+    query.allow_only(&[SHARED, &["values", "contexts", "count"]].concat())?;
+    let contents = contents_of(&mut query)?;
+    let (range, parameters) = (request_of(&mut query, contents)?, Parameters::of(query)?);
+    if contents.reveals_content() {
+        api.authorize(&who, &Need::Read(range.bucket.clone()))?;
+    }
+    let page = read_page(&api, api.trace(&head.headers), range, &parameters).await?;
+    let entry = |entry: ScanEntry| {
+        let cursor = cursor_after(entry.key.clone());
+        EntryWithCursor { entry: Entry::new(entry, contents.has_values()), cursor }
+    };
+    let entries = page.entries.into_iter().map(entry).collect();
+    respond(&api, &Page { entries, count: page.count, next: page.next.map(cursor_after) })
+}
+
+/// The read and the deletes are two calls within one timeout, because only the deletes can have an unknown outcome.
+pub async fn delete_range(
+    State(api): State<Arc<Api>>,
+    Extension(who): Extension<Authorized>,
+    request: extract::Request,
+) -> Answer {
+    let (head, _body) = request.into_parts();
+    let mut query = Query::of(&head.uri);
+    query.allow_only(&[SHARED, &["w", "pw"]].concat())?;
+    let range = request_of(&mut query, RangeContents::Entries { values: false, contexts: true })?;
+    let (bucket, parameters) = (range.bucket.clone(), Parameters::of(query)?);
+    api.authorize(&who, &Need::List(bucket.clone()))?;
+    api.authorize(&who, &Need::Read(bucket.clone()))?;
+    if has_strict_condition(&head.headers)? {
+        return Err(HttpError::invalid("this resource takes no condition and no context: leave the header out"));
+    }
+    let (began, trace) = (Instant::now(), api.trace(&head.headers));
+    let page = read_page(&api, trace, range, &parameters).await?;
+    let timeout = Some(api.time_limit(parameters.timeout).saturating_sub(began.elapsed()));
+    let call = Call { verb: Verb::PutMany, level: parameters.w, key: None, trace, timeout };
+    let work = async |request| Ok((delete_page(&api, request, &bucket, page, &parameters).await?, Vec::new()));
+    let deleted = api.call(call, work).await?;
+    Ok(json(&deleted))
+}
+
+fn contents_of(query: &mut Query<'_>) -> Result<RangeContents, HttpError> {
+    let (values, contexts) = (flag(query, "values")?, flag(query, "contexts")?.unwrap_or(false));
+    if flag(query, "count")? != Some(true) {
+        return Ok(RangeContents::Entries { values: values.unwrap_or(true), contexts });
+    }
+    if values == Some(true) || contexts {
+        return Err(HttpError::invalid("count=true cannot be combined with values or contexts: leave one out"));
+    }
+    Ok(RangeContents::Count)
+}
+
+fn request_of(query: &mut Query<'_>, contents: RangeContents) -> Result<RangeRequest, HttpError> {
+    let cursor =
+        query.parsed("cursor", "the `next` of a page, or the `cursor` of an entry", |text| text.parse().ok())?;
+    let range = GroupRange {
+        group: query.required("group")?.into_owned().into(),
+        prefix: query.bytes("prefix")?.unwrap_or_default().into_owned().into(),
+        from: query.bytes("from")?.unwrap_or_default().into_owned().into(),
+        to: query.bytes("to")?.map(|to| to.into_owned().into()),
+        direction: if flag(query, "reverse")? == Some(true) { Direction::Descending } else { Direction::Ascending },
+        after: cursor.map(Cursor::into_key),
+    };
+    let limit = query.parsed("limit", "a number from 1", parse_limit)?.unwrap_or(usize::MAX);
+    Ok(RangeRequest { limit, contents, ..RangeRequest::new(query.bucket()?, range) })
+}
+
+fn parse_limit(text: &str) -> Option<usize> {
+    match text.parse::<NonZeroUsize>() {
+        Ok(limit) => Some(limit.get()),
+        Err(error) => (*error.kind() == IntErrorKind::PosOverflow).then_some(usize::MAX),
+    }
+}
+
+async fn read_page(
+    api: &Api,
+    trace: Trace,
+    range: RangeRequest,
+    parameters: &Parameters,
+) -> Result<RangePage, HttpError> {
+    let call = Call { verb: Verb::Range, level: parameters.r, key: None, trace, timeout: parameters.timeout };
+    let work = |request: Request| async move {
+        let bucket = range.bucket.clone();
+        let r = parameters.read_level(api.defaults(&request, &any_key_of(&bucket)))?;
+        let page = api.node.coordinator.range(request, RangeRequest { r, pr: parameters.pr, ..range }).boxed().await;
+        page.map(|page| (page, Vec::new())).map_err(|error| api.error_in(&bucket, error))
+    };
+    api.call(call, work).await
+}
+
+async fn delete_page(
+    api: &Api,
+    request: Request,
+    bucket: &BucketName,
+    page: RangePage,
+    parameters: &Parameters,
+) -> Result<Deleted, HttpError> {
+    let defaults = api.defaults(&request, &any_key_of(bucket));
+    let (r, w) = parameters.clone().of_delete(defaults).levels_of_write(defaults)?;
+    // A repeated request reads new contexts, so its deletes are new writes, and must not reuse an `Idempotency-Key`.
+    let attempt = Attempt::of(api, bucket, &HeaderMap::new())?;
+    let delete = |entry: ScanEntry| -> Result<PutRequest, HttpError> {
+        let key = ObjectKey::new(bucket.clone(), entry.key).map_err(|_| HttpError::internal())?;
+        Ok(PutRequest { context: entry.context, r, w, pw: parameters.pw, ..attempt.put(key, Value::Tombstone) })
+    };
+    let deletes = page.entries.into_iter().map(delete).collect::<Result<Vec<_>, _>>()?;
+    let mut counts = Deleted { deleted: 0, changed: 0, next: page.next.map(cursor_after) };
+    if deletes.is_empty() {
+        return Ok(counts);
+    }
+    let replies = Arc::clone(&api.node.coordinator).put_many(request, deletes).boxed().await;
+    for reply in replies.map_err(|error| api.error(error))? {
+        match reply {
+            Ok(stored) if stored.siblings == 0 => counts.deleted += 1,
+            Ok(_) | Err(RequestError::ConditionNotMet(_)) => counts.changed += 1,
+            Err(error) => return Err(api.error_in(bucket, error).with_advice(PARTLY_DELETED)),
+        }
+    }
+    Ok(counts)
+}
+
+fn cursor_after(key: Bytes) -> String {
+    Cursor::after_key(key).to_string()
+}
