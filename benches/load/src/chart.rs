@@ -50,7 +50,8 @@ pub fn latency_chart<K>(measured: &Measured<K>, title: &str) -> String {
 
 fn class(operation: Operation) -> &'static str {
     match operation {
-        Operation::Get => "get",
+        // No workload has both gets and ranges, so they share a colour.
+        Operation::Get | Operation::Range => "get",
         Operation::Put => "put",
         Operation::Insert => "insert",
         Operation::Modify => "modify",

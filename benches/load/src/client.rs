@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
 
 use crate::keys::KeySpace;
@@ -9,6 +10,9 @@ use crate::measurements::Recorder;
 use crate::schedule::Schedule;
 use crate::store::{Store, StoreError};
 use crate::workload::{Operation, Workload};
+
+/// As in YCSB, the lengths of ranges are uniform from 1 to this number.
+const MAX_RANGE_LENGTH: u64 = 100;
 
 pub struct Client<S: Store> {
     pub number: u64,
@@ -40,6 +44,10 @@ impl<S: Store> Client<S> {
                 self.store.put(key).await?;
                 self.keys.acknowledge(key);
                 Ok(())
+            }
+            Operation::Range => {
+                let length = self.rng.random_range(1..=MAX_RANGE_LENGTH);
+                self.store.range(self.keys.to_read(&mut self.rng), length).await
             }
             Operation::Modify => {
                 let key = self.keys.to_write(self.number, &mut self.rng);

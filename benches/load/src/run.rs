@@ -319,7 +319,7 @@ mod tests {
                     (client + 1, Ok(()))
                 })
             };
-            let workload = Workload { gets: 25, puts: 25, inserts: 25, modifies: 25 };
+            let workload = Workload { gets: 25, puts: 25, inserts: 25, modifies: 25, ranges: 0 };
             let load = Load { workload, distribution, ..LOAD };
             let measured = load.start((0..3).map(store).collect::<Vec<_>>()).finish().await.unwrap();
             let inserts = measured.operations[&Operation::Insert].micros.len();

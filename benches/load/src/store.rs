@@ -9,6 +9,20 @@ pub trait Store: Send + 'static {
 
     /// Writes `key`. No other client writes this key, so a store can remember its version.
     fn put(&mut self, key: u64) -> impl Future<Output = Result<(), StoreError<Self::ErrorKind>>> + Send;
+
+    /// Reads up to `length` neighbouring keys, beginning with `first`. A store without ranges reads them one by one.
+    fn range(
+        &mut self,
+        first: u64,
+        length: u64,
+    ) -> impl Future<Output = Result<(), StoreError<Self::ErrorKind>>> + Send {
+        async move {
+            for key in first..first + length {
+                self.get(key).await?;
+            }
+            Ok(())
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

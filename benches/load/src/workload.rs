@@ -3,13 +3,14 @@
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
 
-/// The share of each operation, in percent. The four add up to 100.
+/// The share of each operation, in percent. The shares add up to 100.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Workload {
     pub gets: u8,
     pub puts: u8,
     pub inserts: u8,
     pub modifies: u8,
+    pub ranges: u8,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,31 +22,34 @@ pub enum Operation {
     Insert,
     /// Reads a key, then writes it.
     Modify,
+    /// Reads a key and the keys that follow it.
+    Range,
 }
 
-/// The workloads with a letter are those of YCSB, the Yahoo! Cloud Serving Benchmark. Its workload E scans ranges of
-/// keys, which a [`Store`](crate::Store) cannot do.
+/// The workloads with a letter are those of YCSB, the Yahoo! Cloud Serving Benchmark.
 impl Workload {
-    pub const GET: Workload = Workload { gets: 100, puts: 0, inserts: 0, modifies: 0 };
-    pub const PUT: Workload = Workload { gets: 0, puts: 100, inserts: 0, modifies: 0 };
-    pub const MIXED: Workload = Workload { gets: 50, puts: 50, inserts: 0, modifies: 0 };
+    pub const GET: Workload = Workload { gets: 100, puts: 0, inserts: 0, modifies: 0, ranges: 0 };
+    pub const PUT: Workload = Workload { gets: 0, puts: 100, inserts: 0, modifies: 0, ranges: 0 };
+    pub const MIXED: Workload = Workload { gets: 50, puts: 50, inserts: 0, modifies: 0, ranges: 0 };
     pub const YCSB_A: Workload = Workload::MIXED;
-    pub const YCSB_B: Workload = Workload { gets: 95, puts: 5, inserts: 0, modifies: 0 };
+    pub const YCSB_B: Workload = Workload { gets: 95, puts: 5, inserts: 0, modifies: 0, ranges: 0 };
     pub const YCSB_C: Workload = Workload::GET;
     /// YCSB combines this workload with [`Distribution::Latest`](crate::Distribution::Latest).
-    pub const YCSB_D: Workload = Workload { gets: 95, puts: 0, inserts: 5, modifies: 0 };
-    pub const YCSB_F: Workload = Workload { gets: 50, puts: 0, inserts: 0, modifies: 50 };
+    pub const YCSB_D: Workload = Workload { gets: 95, puts: 0, inserts: 5, modifies: 0, ranges: 0 };
+    pub const YCSB_E: Workload = Workload { gets: 0, puts: 0, inserts: 5, modifies: 0, ranges: 95 };
+    pub const YCSB_F: Workload = Workload { gets: 50, puts: 0, inserts: 0, modifies: 50, ranges: 0 };
 
     pub fn writes(self) -> bool {
-        self.gets < 100
+        self.gets + self.ranges < 100
     }
 
-    pub(crate) fn shares(self) -> [(Operation, u8); 4] {
+    pub(crate) fn shares(self) -> [(Operation, u8); 5] {
         [
             (Operation::Get, self.gets),
             (Operation::Put, self.puts),
             (Operation::Insert, self.inserts),
             (Operation::Modify, self.modifies),
+            (Operation::Range, self.ranges),
         ]
     }
 
@@ -68,6 +72,7 @@ impl Operation {
             Operation::Put => "put",
             Operation::Insert => "insert",
             Operation::Modify => "read-modify-write",
+            Operation::Range => "range",
         }
     }
 }
@@ -80,7 +85,7 @@ mod tests {
 
     #[test]
     fn operations_have_their_shares() {
-        let workload = Workload { gets: 60, puts: 25, inserts: 10, modifies: 5 };
+        let workload = Workload { gets: 40, puts: 25, inserts: 10, modifies: 5, ranges: 20 };
         let mut rng = SmallRng::seed_from_u64(1);
         let chosen: Vec<Operation> = (0..100_000).map(|_| workload.choose(&mut rng)).collect();
         for (operation, share) in workload.shares() {

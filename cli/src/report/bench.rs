@@ -15,7 +15,7 @@ const KEPT_RATE: f64 = 0.9;
 #[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
 pub struct BenchReport {
     pub bucket: String,
-    /// `put`, `get`, `mixed`, or a workload of YCSB: `a`, `b`, `c`, `d` or `f`.
+    /// `put`, `get`, `mixed`, or a workload of YCSB: `a`, `b`, `c`, `d`, `e` or `f`.
     pub workload: &'static str,
     /// How popular the keys are: `uniform`, `zipfian` or `latest`.
     pub distribution: &'static str,
@@ -75,7 +75,7 @@ pub struct HttpComparison {
 
 #[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
 pub struct OperationStats {
-    /// `get`, `put`, `insert` or `read-modify-write`.
+    /// `get`, `put`, `insert`, `read-modify-write` or `range`.
     pub operation: &'static str,
     /// The number of successful operations.
     pub count: u64,

@@ -87,6 +87,15 @@ impl Store for Client {
         Ok(())
     }
 
+    async fn range(&mut self, first: u64, length: u64) -> Result<(), StoreError<Kind>> {
+        let range = self.requests.range(&self.keys.name(first), length as usize);
+        let page = range.await.map_err(|error| self.error(error.into_details(), Intent::Read))?;
+        if page.entries.is_empty() && first < self.keys.count() {
+            self.requests.not_found.fetch_add(1, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
     /// Replaces the value, so that no siblings arise.
     async fn put(&mut self, key: u64) -> Result<(), StoreError<Kind>> {
         let (name, index) = (self.keys.name(key), (key / self.clients) as usize);

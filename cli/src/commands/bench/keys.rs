@@ -2,6 +2,9 @@
 
 use bytes::Bytes;
 
+/// In an ordered bucket, the last digits of a name are its sort key. So a group has 1,000 keys.
+const SORT_KEY_DIGITS: usize = 3;
+
 /// Keys such as `4f9c02-00000001`. The prefix identifies the run that preloaded them. Operations refer to a key by its
 /// index.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,6 +54,12 @@ impl KeySet {
 
 pub fn name(prefix: &str, number: u64) -> Bytes {
     format!("{prefix}-{number:08}").into()
+}
+
+/// The group and the sort key that a name has in an ordered bucket.
+pub fn split(name: &Bytes) -> (Bytes, Bytes) {
+    let end_of_group = name.len().saturating_sub(SORT_KEY_DIGITS);
+    (name.slice(..end_of_group), name.slice(end_of_group..))
 }
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use starling_admin::units::{count, millis};
 use starling_client::MAX_PAYLOAD_BYTES;
-use starling_core::name::{BucketName, MAX_KEY_BYTES};
+use starling_core::name::{BucketName, BucketType, MAX_KEY_BYTES};
 use starling_load::{Load, Pace};
 use starling_proto::MAX_TIMEOUT;
 
@@ -54,11 +54,11 @@ Examples:
   starling bench -o json | jq '.operations[] | {operation, per_second}'
 
 Workloads: put and get do only that, and mixed does half of each. The others are those of YCSB: a is half gets and half \
-puts, b has 5% puts, c only gets, d 5% puts of new keys, and f is half gets and half read-modify-writes. There is no e, \
-which scans ranges of values.
+puts, b has 5% puts, c only gets, d 5% puts of new keys, and f is half gets and half read-modify-writes. e has 95% \
+ranges of 1 to 100 keys and 5% puts of new keys, in an ordered bucket with groups of 1,000 keys.
 
 A run that writes preloads new keys in the bucket `bench` (or --bucket). They stay there for later runs that only read, \
-which find them by the key `filled`. `starling delete-all bench` deletes them.";
+which find them by the key `filled`. `starling delete-all bench` deletes them; after workload e, add `--type ordered`.";
 
 /// A larger value does not fit a request with its key.
 const MOST_VALUE_BYTES: u64 = (MAX_PAYLOAD_BYTES - MAX_KEY_BYTES) as u64;
@@ -71,7 +71,7 @@ pub struct BenchArgs {
     /// What the clients do; `starling bench --help` describes each workload
     #[arg(long, value_enum, default_value_t, ignore_case = true, value_name = "WORKLOAD")]
     workload: Workload,
-    /// Which keys are popular: none, a few, or the newest (only for d) [default: zipfian for a, b, c and f, latest for d, else uniform]
+    /// Which keys are popular: none, a few, or the newest (only for d and e) [default: zipfian for a, b, c, e and f, latest for d, else uniform]
     #[arg(long, value_enum, value_name = "NAME")]
     distribution: Option<Distribution>,
     /// The number of clients, each with one operation at a time
@@ -118,6 +118,10 @@ impl BenchArgs {
         self.distribution.unwrap_or(self.workload.default_distribution())
     }
 
+    fn reads_ranges(&self) -> bool {
+        self.workload.operations().ranges > 0
+    }
+
     fn load(&self, keys: u64) -> Load {
         Load {
             workload: self.workload.operations(),
@@ -130,8 +134,11 @@ impl BenchArgs {
     }
 }
 
-pub async fn run(args: BenchArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
+pub async fn run(mut args: BenchArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     check(&args)?;
+    if args.reads_ranges() {
+        args.bucket = args.bucket.with_type(BucketType::Ordered);
+    }
     let session = Session::open(global, args.timeout).await?;
     session.check_read(&args.bucket, args.read.r, args.read.pr)?;
     session.check_write(&args.bucket, args.write.w, args.write.pw)?;
@@ -203,6 +210,9 @@ fn check(args: &BenchArgs) -> Result<(), Failure> {
         let message = format!("workload {} has no new keys, which --distribution latest prefers", args.workload.name());
         return Err(Failure::usage(message).hint("use --workload d, or --distribution zipfian"));
     }
+    if args.reads_ranges() && args.http.is_some() {
+        return Err(Failure::usage("ranges are measured only over the native protocol").hint("leave out --http"));
+    }
     if args.histogram.is_some() && args.histogram == args.chart {
         return Err(Failure::usage("--histogram and --chart name the same file").hint("use two files"));
     }
@@ -233,7 +243,9 @@ async fn prepare(
     if let Some(failure) = &preloaded.last_failure {
         line.suspend(|| out.note(format!("keys that cannot be written are left out: {}", failure.message)));
     }
-    marker::leave(requests, &preloaded.keys, value_size).await;
+    if !args.reads_ranges() {
+        marker::leave(requests, &preloaded.keys, value_size).await;
+    }
     Ok(preloaded)
 }
 
@@ -315,6 +327,7 @@ mod tests {
         assert_eq!(hint(&["--clients", "9", "--keys", "3"]), "use --keys 9 or more");
         assert_eq!(hint(&["--distribution", "latest"]), "use --workload d, or --distribution zipfian");
         assert_eq!(hint(&["--histogram", "f", "--chart", "f"]), "use two files");
+        assert_eq!(hint(&["--workload", "e", "--http"]), "leave out --http");
     }
 
     #[test]

@@ -142,7 +142,7 @@ impl FirstPut {
 
 impl KeyedRequest for FirstPut {
     fn place(&self) -> (BucketName, Bytes) {
-        (self.requests.bucket().clone(), self.key.clone())
+        (self.requests.bucket().clone(), self.requests.key_of(self.key.clone()))
     }
 }
 

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use starling_admin::names::Names;
+use starling_client::range::Range;
 use starling_client::{Bucket, ClientError, Get, Put};
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
 use starling_load::Values;
 
 use crate::commands::bench::BenchArgs;
+use crate::commands::bench::keys::split;
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent};
 
@@ -48,11 +50,26 @@ impl Requests {
     }
 
     pub fn get(&self, key: impl Into<Bytes>) -> Get {
-        self.bucket.get(key).r(self.r).pr(self.pr).timeout(self.timeout)
+        self.bucket.get(self.key_of(key.into())).r(self.r).pr(self.pr).timeout(self.timeout)
     }
 
     pub fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Put {
-        self.bucket.put(key, value).w(self.w).pw(self.pw).timeout(self.timeout)
+        self.bucket.put(self.key_of(key.into()), value).w(self.w).pw(self.pw).timeout(self.timeout)
+    }
+
+    /// The range ends early at the end of its group.
+    pub fn range(&self, first: &Bytes, length: usize) -> Range {
+        let (group, from) = split(first);
+        self.bucket.range(group).from(from).limit(length).r(self.r).pr(self.pr).timeout(self.timeout)
+    }
+
+    /// The stored key of a name.
+    pub fn key_of(&self, name: Bytes) -> Bytes {
+        if !self.bucket().properties().has_ranges() {
+            return name;
+        }
+        let (group, sort_key) = split(&name);
+        [&group[..], &sort_key[..]].join(&b'/').into()
     }
 
     /// A value of the size that was asked for.

@@ -9,11 +9,12 @@ pub enum Workload {
     Get,
     #[default]
     Mixed,
-    // The workloads of YCSB (Cooper et al., SoCC 2010). E is missing because Starling has no range scans.
+    // The workloads of YCSB (Cooper et al., SoCC 2010).
     A,
     B,
     C,
     D,
+    E,
     F,
 }
 
@@ -34,6 +35,7 @@ impl Workload {
             Workload::B => "b",
             Workload::C => "c",
             Workload::D => "d",
+            Workload::E => "e",
             Workload::F => "f",
         }
     }
@@ -47,6 +49,7 @@ impl Workload {
             Workload::B => starling_load::Workload::YCSB_B,
             Workload::C => starling_load::Workload::YCSB_C,
             Workload::D => starling_load::Workload::YCSB_D,
+            Workload::E => starling_load::Workload::YCSB_E,
             Workload::F => starling_load::Workload::YCSB_F,
         }
     }
@@ -54,7 +57,7 @@ impl Workload {
     pub fn default_distribution(self) -> Distribution {
         match self {
             Workload::Put | Workload::Get | Workload::Mixed => Distribution::Uniform,
-            Workload::A | Workload::B | Workload::C | Workload::F => Distribution::Zipfian,
+            Workload::A | Workload::B | Workload::C | Workload::E | Workload::F => Distribution::Zipfian,
             Workload::D => Distribution::Latest,
         }
     }
