@@ -177,8 +177,30 @@ fn what_does_not_apply_to_a_bucket_type_is_refused_before_a_request() {
         ("get b k --type locks --explain", "--explain does not apply"),
         ("delete b k --type locks --pw 1", "--pw does not apply"),
         ("delete b k --type strict --context=", "the context is empty"),
+        ("put b g/k v --type ordered-strict --w all", "--w does not apply to --type ordered-strict"),
+        ("range b g --type ordered-strict --r one", "--r does not apply"),
+        ("delete-range b g --type ordered-strict --w all", "--w does not apply"),
+        ("range b g --type default", "ordered, ordered-strict"),
+        ("strict add b k --type ordered", "strict, ordered-strict"),
+        ("bucket set b --type ordered --replicas 2", "leave out --type"),
         ("get b k --type lists", "default, counters"),
         ("counters delete b k --type sets", "'--type'"),
+    ] {
+        let output = starling(&["--node", &address]).args(line.split(' ')).output().unwrap();
+        assert_eq!(output.status.code(), Some(2), "{line}");
+        assert!(stderr(&output).contains(expected), "{line}: {}", stderr(&output));
+    }
+}
+
+#[test]
+fn an_impossible_range_is_refused_before_a_request() {
+    let address = silent_address();
+    for (line, expected) in [
+        ("range b g/1", "a group ends before the first `/`"),
+        ("range b g --reverse --from 2 --to 1", "swap them"),
+        ("range b g --cursor g/1", "URL-safe base64"),
+        ("range b g --keys --count", "cannot be used with"),
+        ("delete-range b g -y --cursor YWIv", "another group"),
     ] {
         let output = starling(&["--node", &address]).args(line.split(' ')).output().unwrap();
         assert_eq!(output.status.code(), Some(2), "{line}");

@@ -17,6 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser};
+use starling_core::bucket_type::TypeProperties;
 use starling_core::ids::RequestId;
 use starling_core::name::{BucketName, BucketType, InvalidName, MAX_KEY_BYTES, ObjectKey};
 use starling_core::quorum::Level;
@@ -162,7 +163,11 @@ pub fn parse_partitions(text: &str) -> Result<RangeInclusive<u16>, String> {
 }
 
 pub fn type_parser() -> impl TypedValueParser<Value = BucketType> {
-    PossibleValuesParser::new(BucketType::ALL.iter().map(|known| known.as_str())).try_map(BucketType::try_from)
+    type_parser_where(|_| true)
+}
+
+pub fn type_parser_where(has_property: fn(&TypeProperties) -> bool) -> impl TypedValueParser<Value = BucketType> {
+    PossibleValuesParser::new(BucketType::names(has_property)).try_map(BucketType::try_from)
 }
 
 pub fn key_parser() -> impl TypedValueParser<Value = Bytes> {

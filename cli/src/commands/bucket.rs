@@ -12,9 +12,10 @@ use starling_admin::probe::STATUS_LIMIT;
 use starling_admin::units::millis;
 use starling_client::ControlClient;
 use starling_core::access::Rights;
+use starling_core::bucket_type::{RulesSource, TypeProperties};
 use starling_core::change::Change;
 use starling_core::layout::{BucketRules, Layout};
-use starling_core::name::BucketName;
+use starling_core::name::{BucketName, BucketType};
 use starling_core::object::SiblingMode;
 use starling_core::quorum::{Level, Quorum, ReplicaCount};
 use starling_core::settings::{AnySetting, Changes, Registers, Setting, Settings};
@@ -22,7 +23,7 @@ use starling_core::wall::Lifetime;
 use starling_proto::access::WhoamiReply;
 use starling_proto::control::{SYNC_TIMEOUT, SettingsChange, call};
 
-use crate::args::{BucketArg, Global, parse_duration};
+use crate::args::{BucketArg, Global, parse_duration, type_parser_where};
 use crate::commands::cluster::{parse_replicas, run_stage};
 use crate::commands::other_types;
 use crate::connect::admin::may_read_metrics;
@@ -44,12 +45,14 @@ Examples:
 
 The rules, --replicas and --siblings, are part of the layout: they are staged, `cluster plan` shows their effect, and `cluster \
 commit` applies them. The other options are settings: they take effect at once on all reachable nodes. \
-A bucket with a --type has settings of its own, but no rules of its own.";
+A bucket with a --type has settings of its own, but no rules of its own. The type `ordered` follows the rules of the \
+plain bucket with the same name.";
 
 const OVERWRITE_EXAMPLES: &str = "\
 Examples:
   starling bucket overwrite sessions --ttl 30m
   starling bucket overwrite cache
+  starling bucket overwrite readings --type ordered --ttl 30d
 
 Each put then replaces the value of its key. Of concurrent writes, and of siblings that a key has already, only the last one \
 is kept. The command needs no commit, and can be repeated. `starling bucket set --siblings keep` stages the way back.";
@@ -81,6 +84,9 @@ enum BucketCommand {
 struct OverwriteArgs {
     /// The bucket's name
     bucket: BucketName,
+    /// The bucket type that gets the TTL; both types become last-write-wins
+    #[arg(long = "type", value_name = "TYPE", default_value_t, value_parser = type_parser_where(TypeProperties::has_siblings))]
+    bucket_type: BucketType,
     /// The default TTL of values that are written from now on, such as 30m [default: as it is]
     #[arg(long, value_name = "DURATION", value_parser = parse_valid_ttl)]
     ttl: Option<Duration>,
@@ -180,8 +186,13 @@ async fn stage_or_set(SetArgs { bucket, rules, settings }: SetArgs, global: &Glo
     if let Some(reason) = bucket.properties().why_no_rules()
         && (rules.replicas.is_some() || rules.siblings.is_some())
     {
-        return Err(Failure::usage(format!("--replicas and --siblings do not apply to {}", bucket.bucket_type()))
-            .hint(format!("leave them out for this bucket: {reason}")));
+        let hint = match bucket.properties().rules {
+            RulesSource::PlainBucket => format!("leave out --type for this bucket: {reason}"),
+            RulesSource::Own | RulesSource::Cluster => format!("leave them out for this bucket: {reason}"),
+        };
+        return Err(
+            Failure::usage(format!("--replicas and --siblings do not apply to {}", bucket.bucket_type())).hint(hint)
+        );
     }
     let (levels, changes) = (settings.levels(), settings.changes());
     if changes.is_empty() {
@@ -202,7 +213,7 @@ async fn stage_or_set(SetArgs { bucket, rules, settings }: SetArgs, global: &Glo
 
 async fn overwrite(args: OverwriteArgs, global: &Global) -> Result<OverwriteReport, Failure> {
     let session = Session::open(global, args.timeout).await?;
-    let changed = session.bucket(&args.bucket).ensure_overwriting(args.ttl).await;
+    let changed = session.bucket(&args.bucket.clone().with_type(args.bucket_type)).ensure_overwriting(args.ttl).await;
     let changed = changed.map_err(|error| Failure::from_error(error, Intent::Write(None), &session.names))?;
     Ok(OverwriteReport { bucket: args.bucket.to_string(), changed, ttl_ms: args.ttl.map(millis) })
 }

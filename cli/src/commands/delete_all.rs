@@ -32,7 +32,7 @@ continues. The exit code is 4 if unreachable members may hold further keys.";
 /// The command ends after this many failures.
 const MOST_FAILED: usize = 20;
 /// Keys that a dry run lists in JSON.
-const MOST_KEYS: usize = 1000;
+pub const MOST_KEYS: usize = 1000;
 /// About this many deletes are collected before they are sent, so that they fill many bulk calls.
 const ROUND: usize = 32_768;
 
@@ -65,10 +65,7 @@ pub async fn run(args: DeleteAllArgs, global: &Global, out: &Out) -> Result<Exit
     let session = Session::open(global, args.timeout).await?;
     session.check_write(&args.bucket.name(), args.write.w, args.write.pw)?;
     if !args.dry_run && !args.yes {
-        if !out.can_ask() {
-            return Err(Failure::usage("there is no terminal to ask for a confirmation")
-                .hint("use -y to delete without a question, or --dry-run to list the keys"));
-        }
+        check_can_ask(out)?;
         let DeleteAllReport { found, may_be_incomplete, .. } = delete_pages(&args, &session, true, out).await?;
         warn_if_incomplete(may_be_incomplete, "the count", out);
         if found > 0 || may_be_incomplete {
@@ -95,6 +92,14 @@ pub async fn run(args: DeleteAllArgs, global: &Global, out: &Out) -> Result<Exit
         false if undecided => UNDECIDED.into(),
         false => FAILED.into(),
     })
+}
+
+pub fn check_can_ask(out: &Out) -> Result<(), Failure> {
+    if out.can_ask() {
+        return Ok(());
+    }
+    Err(Failure::usage("there is no terminal to ask for a confirmation")
+        .hint("use -y to delete without a question, or --dry-run to list the keys"))
 }
 
 /// Reads all keys once, and deletes them unless it is a dry run.
@@ -192,7 +197,7 @@ async fn delete(args: &DeleteAllArgs, session: &Session, round: Vec<(Bytes, Dele
 
 /// If the list is full, the first failure with an unknown outcome replaces the last entry, because that failure decides
 /// the exit code.
-fn note_failure(failures: &mut Vec<NotDeleted>, failure: NotDeleted) {
+pub fn note_failure(failures: &mut Vec<NotDeleted>, failure: NotDeleted) {
     if failures.len() < MOST_FAILED {
         failures.push(failure);
     } else if is_undecided(&failure) && !failures.iter().any(is_undecided) {
@@ -200,7 +205,7 @@ fn note_failure(failures: &mut Vec<NotDeleted>, failure: NotDeleted) {
     }
 }
 
-fn is_undecided(failure: &NotDeleted) -> bool {
+pub fn is_undecided(failure: &NotDeleted) -> bool {
     failure.kind.code() == UNDECIDED
 }
 

@@ -23,6 +23,7 @@ pub mod lock;
 pub mod node;
 mod other_types;
 pub mod put;
+pub mod range;
 mod refresh;
 pub mod region;
 pub mod repair;

@@ -30,6 +30,23 @@ pub async fn note_key(key: &ObjectKey, session: &Session, out: &Out) {
     join_all(namesakes(key.bucket()).map(look)).await.into_iter().flatten().for_each(|note| out.note(note));
 }
 
+/// Names the other types that have keys of this group. `group_key` is the group with its `/`.
+pub async fn note_group(group_key: &ObjectKey, session: &Session, out: &Out) {
+    let Some(client) = client_for_hints(session, out) else { return };
+    let look = async |other: BucketName| {
+        let page = client.bucket_named(other.clone()).keys().prefix(group_key.key().clone()).limit(1).await.ok()?;
+        let advice = if other.properties().has_ranges() {
+            format!("use `--type {}`", other.bucket_type())
+        } else {
+            let ordered = if other.properties().uses_paxos() { BucketType::OrderedStrict } else { BucketType::Ordered };
+            format!("its type has no ranges, so put the keys, or import an export of them, with `--type {ordered}`")
+        };
+        (!page.keys.is_empty()).then(|| format!("bucket {} has keys of this group: {advice}", other.label()))
+    };
+    let others = namesakes(group_key.bucket()).filter(|other| other.properties().has_opaque_values());
+    join_all(others.map(look)).await.into_iter().flatten().for_each(|note| out.note(note));
+}
+
 /// Names the other types in which a bucket of this name has keys.
 pub async fn note_bucket(bucket: &BucketName, session: &Session, out: &Out) {
     note_namesakes(bucket, "has keys: use", session, out).await;

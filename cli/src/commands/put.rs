@@ -32,6 +32,7 @@ Examples:
   starling put names alice 'user 17' --if-absent
   starling put carts alice '5 apples' --if-context AQIDBA
   starling put stock figs 7 --type strict  as `starling strict put`
+  starling put readings device-7/2026-12-30T10:00:00Z 21.5 --type ordered
 
 Without --context or --resolve, the value becomes a sibling of the values that are there. After `starling bucket \
 overwrite`, each put replaces them instead.

@@ -4,12 +4,15 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use starling_client::Context;
+use starling_core::bucket_type::Values;
 use starling_core::ids::RequestId;
 use starling_core::name::BucketType;
 use starling_core::quorum::Level;
 use starling_core::strict::Operation;
 
-use crate::args::{self, Global, KeyArgs, ReadQuorum, RegionQuorum, Ttl, TypeArg, WriteQuorum, parse_ttl};
+use crate::args::{
+    self, Global, KeyArgs, ReadQuorum, RegionQuorum, Ttl, TypeArg, WriteQuorum, parse_ttl, type_parser_where,
+};
 use crate::commands::key_request::KeyRequest;
 use crate::commands::put::{ExpiryArgs, ValueArgs};
 use crate::commands::trace::traced;
@@ -22,8 +25,6 @@ use crate::report::trace::Traced;
 pub const EMPTY_CONTEXT: &str =
     "the context is empty: `starling strict get -o json` prints the context, even of a missing key";
 
-const STRICT: TypeArg = TypeArg { bucket_type: BucketType::Strict };
-
 const EXAMPLES: &str = "\
 Examples:
   starling strict put names alice 'user 17' --if-absent
@@ -31,6 +32,7 @@ Examples:
   starling strict put names alice 'user 18' --if-context AQIDBA
   starling strict delete names alice --if-context AQIDBA
   starling strict add stock figs -3 --min 0
+  starling strict add stock shop-1/figs 5 --type ordered-strict
 
 Each command needs a majority of the key's primaries. After exit code 6, a condition or a bound was not met, and nothing was \
 written. If the outcome is unknown, the error has an id with which --request repeats the write safely.";
@@ -62,9 +64,18 @@ enum StrictCommand {
 }
 
 #[derive(Debug, Args)]
+struct StrictType {
+    /// The bucket type
+    #[arg(long = "type", value_name = "TYPE", default_value_t = BucketType::Strict, value_parser = type_parser_where(|row| row.values == Values::Register))]
+    bucket_type: BucketType,
+}
+
+#[derive(Debug, Args)]
 struct GetArgs {
     #[command(flatten)]
     common: KeyRequest,
+    #[command(flatten)]
+    of: StrictType,
     /// Read only one replica, whose value may be old or undecided
     #[arg(long)]
     stale: bool,
@@ -80,6 +91,8 @@ struct GetArgs {
 struct WriteArgs {
     #[command(flatten)]
     common: KeyRequest,
+    #[command(flatten)]
+    of: StrictType,
     /// Only if the key was not written since the read with this context
     #[arg(long, value_name = "CONTEXT", alias = "context", value_parser = parse_context)]
     if_context: Option<Context>,
@@ -108,6 +121,8 @@ struct PutArgs {
 struct AddArgs {
     #[command(flatten)]
     common: KeyRequest,
+    #[command(flatten)]
+    of: StrictType,
     /// A positive or negative integer of 64 bits
     #[arg(value_name = "NUMBER", default_value_t = 1, allow_negative_numbers = true)]
     by: i64,
@@ -129,35 +144,29 @@ pub async fn run(args: StrictArgs, global: &Global, out: &Out) -> Result<ExitCod
     match args.command {
         StrictCommand::Get(args) => get::run(args.into_get(), global, out).await,
         StrictCommand::Put(args) => put::run(args.into_put(), global, out).await,
-        StrictCommand::Delete(args) => delete::run(args.into_delete(), BucketType::Strict, global, out).await,
+        StrictCommand::Delete(args) => {
+            let bucket_type = args.of.bucket_type;
+            delete::run(args.into_delete(), bucket_type, global, out).await
+        }
         StrictCommand::Add(args) => add(args, global, out).await.map(|()| ExitCode::SUCCESS),
     }
 }
 
 impl GetArgs {
     fn into_get(self) -> get::GetArgs {
-        let GetArgs { common: KeyRequest { place, timeout, trace }, stale, raw, explain } = self;
+        let GetArgs { common: KeyRequest { place, timeout, trace }, of, stale, raw, explain } = self;
+        let of = TypeArg { bucket_type: of.bucket_type };
         let read = ReadQuorum { r: if stale { Level::One } else { Level::Default }, pr: Level::Default };
-        get::GetArgs { place, of: STRICT, read, timeout, wait_repair: false, raw, explain, trace, replica: None }
+        get::GetArgs { place, of, read, timeout, wait_repair: false, raw, explain, trace, replica: None }
     }
 }
 
 impl PutArgs {
     fn into_put(self) -> put::PutArgs {
         let PutArgs { write, value, if_absent, expiry } = self;
+        let of = TypeArg { bucket_type: write.of.bucket_type };
         let ((place, context, write), r) = (write.into_parts(), Level::Default);
-        put::PutArgs {
-            place,
-            of: STRICT,
-            value,
-            context,
-            resolve: false,
-            if_absent,
-            if_context: None,
-            expiry,
-            r,
-            write,
-        }
+        put::PutArgs { place, of, value, context, resolve: false, if_absent, if_context: None, expiry, r, write }
     }
 }
 
@@ -168,15 +177,15 @@ impl WriteArgs {
     }
 
     fn into_parts(self) -> (KeyArgs, Option<Context>, args::WriteArgs) {
-        let WriteArgs { common: KeyRequest { place, timeout, trace }, if_context, explain, request } = self;
+        let WriteArgs { common: KeyRequest { place, timeout, trace }, if_context, explain, request, .. } = self;
         let (quorum, regions) = (WriteQuorum { w: Level::Default, pw: Level::Default }, RegionQuorum { count: 1 });
         (place, if_context, args::WriteArgs { quorum, regions, timeout, explain, trace, request })
     }
 }
 
 async fn add(args: AddArgs, global: &Global, out: &Out) -> Result<(), Failure> {
-    Operation::Add { by: args.by, min: args.min, max: args.max }.check(BucketType::Strict)?;
-    let (key, session) = args.common.open(BucketType::Strict, global).await?;
+    Operation::Add { by: args.by, min: args.min, max: args.max }.check(args.of.bucket_type)?;
+    let (key, session) = args.common.open(args.of.bucket_type, global).await?;
     let send = async |session: &Session| {
         let add = session.bucket(key.bucket()).add(key.key().clone(), args.by);
         let mut add = match args.ttl {

@@ -1,4 +1,4 @@
-//! Rejects uses of `get`, `put` and `delete` that the bucket type does not support. Plain buckets support all uses.
+//! Rejects uses of `get`, `put`, `delete` and ranges that the bucket type does not support. Plain buckets support all uses.
 
 use starling_client::Context;
 use starling_core::bucket_type::Values;
@@ -10,6 +10,8 @@ use crate::args::WriteArgs;
 use crate::commands::delete::{DeleteArgs, TypedDeleteArgs};
 use crate::commands::get::GetArgs;
 use crate::commands::put::PutArgs;
+use crate::commands::range::Selection;
+use crate::commands::range::delete::DeleteRangeArgs;
 use crate::commands::strict::EMPTY_CONTEXT;
 use crate::output::Failure;
 
@@ -62,6 +64,27 @@ impl TypedDeleteArgs {
             return Ok(());
         }
         check_strict_write(self.of.bucket_type, write, *r, context.as_ref())
+    }
+}
+
+impl Selection {
+    pub fn check_type(&self) -> Result<(), Failure> {
+        self.check_quorums(&[("r", is_set(self.read.r)), ("pr", is_set(self.read.pr))])
+    }
+
+    fn check_quorums(&self, flags: &[(&str, bool)]) -> Result<(), Failure> {
+        if self.bucket_type.properties().uses_paxos() {
+            refuse(self.bucket_type, flags, NEEDS_MAJORITY)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+impl DeleteRangeArgs {
+    pub fn check_type(&self) -> Result<(), Failure> {
+        self.selection.check_type()?;
+        self.selection.check_quorums(&[("w", is_set(self.write.w)), ("pw", is_set(self.write.pw))])
     }
 }
 

@@ -16,7 +16,7 @@ use crate::args::Global;
 use crate::commands::datatype::{counters, maps, sets};
 use crate::commands::{
     access, backup, bench, bucket, buckets, certs, chaos, cluster, delete, delete_all, doctor, export, get, import,
-    keys, local, locate, lock, node, put, region, repair, report, strict, tombstones, watch,
+    keys, local, locate, lock, node, put, range, region, repair, report, strict, tombstones, watch,
 };
 use crate::output::{Failure, Out};
 
@@ -76,6 +76,8 @@ pub enum Command {
     Lock(lock::LockArgs),
     DeleteAll(delete_all::DeleteAllArgs),
     Keys(keys::KeysArgs),
+    Range(range::RangeArgs),
+    DeleteRange(range::delete::DeleteRangeArgs),
     Watch(watch::WatchArgs),
     Buckets(buckets::BucketsArgs),
     Bucket(bucket::BucketArgs),
@@ -116,6 +118,8 @@ impl Command {
             Command::Get(args) => args.check_type(),
             Command::Put(args) => args.check_type(),
             Command::Delete(args) => args.check_type(),
+            Command::Range(args) => args.selection.check_type(),
+            Command::DeleteRange(args) => args.check_type(),
             _ => Ok(()),
         }
     }
@@ -151,6 +155,8 @@ pub async fn run(cli: Cli, out: &Out) -> Result<ExitCode, Failure> {
         Command::Lock(args) => lock::run(args, &global, out).await,
         Command::DeleteAll(args) => delete_all::run(args, &global, out).await,
         Command::Keys(args) => keys::run(args, &global, out).await,
+        Command::Range(args) => range::run(args, &global, out).await,
+        Command::DeleteRange(args) => range::delete::run(args, &global, out).await,
         Command::Watch(args) => watch::run(args, &global, out).await,
         Command::Buckets(args) => buckets::run(args, &global, out).await,
         Command::Bucket(args) => bucket::run(args, &global, out).await,

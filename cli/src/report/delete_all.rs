@@ -50,19 +50,27 @@ pub struct NotDeleted {
 impl Report for DeleteAllReport {
     fn show(&self, page: &mut Page) {
         if self.dry_run {
-            page.line(format!("{} would be deleted", plural(self.found, "key")));
-            self.keys.iter().take(SHOWN).for_each(|key| page.line(format!("  {}", key.line())));
-            show_more(self.found, ": `starling keys` lists them", page);
-            return;
+            return show_dry_run(self.found, &self.keys, "keys", page);
         }
         let took = latency(Duration::from_millis(self.elapsed_ms));
         let part = if self.deleted == self.found { String::new() } else { format!("{} of ", count(self.deleted)) };
         page.line(format!("deleted {part}{} in {took}", plural(self.found, "key")));
-        for NotDeleted { key, message, .. } in self.failures.iter().take(SHOWN) {
-            page.line(format!("  {} {message}", page.paint(&format!("{}:", key.line()), Tone::Bad)));
-        }
-        show_more(self.failures.len() as u64, "", page);
+        show_failures(&self.failures, page);
     }
+}
+
+/// `listing` is the command that lists all these keys.
+pub fn show_dry_run(found: u64, keys: &[Blob], listing: &str, page: &mut Page) {
+    page.line(format!("{} would be deleted", plural(found, "key")));
+    keys.iter().take(SHOWN).for_each(|key| page.line(format!("  {}", key.line())));
+    show_more(found, &format!(": `starling {listing}` lists them"), page);
+}
+
+pub fn show_failures(failures: &[NotDeleted], page: &mut Page) {
+    for NotDeleted { key, message, .. } in failures.iter().take(SHOWN) {
+        page.line(format!("  {} {message}", page.paint(&format!("{}:", key.line()), Tone::Bad)));
+    }
+    show_more(failures.len() as u64, "", page);
 }
 
 fn show_more(all: u64, where_to_look: &str, page: &mut Page) {

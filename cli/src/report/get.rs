@@ -9,6 +9,7 @@ use starling_admin::bucket_names::NamedBucket;
 use starling_admin::names::Names;
 use starling_admin::units::{moment, plural, size};
 use starling_client::Fetched;
+use starling_client::scan::Entry;
 use starling_core::name::ObjectKey;
 use starling_import::export::fields_of;
 
@@ -55,6 +56,19 @@ pub struct Sibling {
     /// `--replica`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub metadata: BTreeMap<String, String>,
+}
+
+impl Sibling {
+    pub fn all_of(entry: &Entry) -> Vec<Sibling> {
+        let siblings = entry.siblings().iter().map(|sibling| Sibling {
+            value: Blob(sibling.value.clone()),
+            dot: sibling.dot.to_string(),
+            written_at: moment(sibling.stamp.wall()),
+            expires_at: sibling.expires.map(moment),
+            metadata: fields_of(&sibling.metadata),
+        });
+        siblings.collect()
+    }
 }
 
 impl GetReport {

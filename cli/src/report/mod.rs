@@ -33,6 +33,7 @@ pub mod locate;
 pub mod node;
 pub mod plan;
 pub mod protection;
+pub mod range;
 #[cfg(test)]
 mod reference;
 pub mod region;

@@ -4,11 +4,9 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::blob::Blob;
 use starling_admin::bucket_names::NamedBucket;
-use starling_admin::units::moment;
 use starling_client::scan::Entry;
 use starling_client::watch::{self, Event};
 use starling_core::name::BucketName;
-use starling_import::export::fields_of;
 
 use crate::output::{Page, Report, Tone};
 use crate::report::get::Sibling;
@@ -81,20 +79,13 @@ impl FeedLine {
 
 impl ChangeLine {
     fn new(bucket: &BucketName, entry: &Entry) -> ChangeLine {
-        let siblings = entry.siblings().iter().map(|sibling| Sibling {
-            value: Blob(sibling.value.clone()),
-            dot: sibling.dot.to_string(),
-            written_at: moment(sibling.stamp.wall()),
-            expires_at: sibling.expires.map(moment),
-            metadata: fields_of(&sibling.metadata),
-        });
         ChangeLine {
             kind: "change",
             bucket: NamedBucket::of(bucket),
             key: Blob(entry.key().clone()),
             found: !entry.siblings().is_empty(),
             deleted: entry.is_deleted(),
-            siblings: siblings.collect(),
+            siblings: Sibling::all_of(entry),
             context: entry.context().map(|context| context.to_string()),
         }
     }

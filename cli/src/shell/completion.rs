@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use clap::CommandFactory as _;
 use rustyline::completion::{Completer as Complete, Pair};
 use rustyline::highlight::Highlighter;
@@ -26,6 +27,8 @@ const LIMIT: Duration = Duration::from_secs(1);
 const MOST_KEYS: usize = 50;
 /// Commands that begin with a bucket, and have no key.
 const WITH_BUCKETS: [&str; 7] = ["delete-all", "keys", "watch", "export", "import", "repair", "overwrite"];
+/// Commands that begin with an ordered bucket and a group.
+const WITH_GROUPS: [&str; 2] = ["range", "delete-range"];
 /// The names of arguments that take a node.
 const NODE_ARGUMENTS: [&str; 3] = ["NODE", "OLD", "NEW"];
 /// Commands of the shell itself.
@@ -47,6 +50,7 @@ impl Completer {
             Wanted::Names(names) => names,
             Wanted::Buckets => stored(Handle::current().block_on(self.buckets(bucket_type))),
             Wanted::KeysOf(bucket) => stored(Handle::current().block_on(self.keys(&bucket, bucket_type, word))),
+            Wanted::GroupsOf(bucket) => stored(Handle::current().block_on(self.groups(&bucket, bucket_type, word))),
             Wanted::Nodes => stored(Handle::current().block_on(self.nodes())),
             Wanted::Users => stored(Handle::current().block_on(self.users())),
             Wanted::Roles => stored(Handle::current().block_on(self.roles())),
@@ -89,12 +93,36 @@ impl Completer {
         let failed = |error| session.failure(error, Intent::Read);
         let bucket = session.bucket(&bucket.with_type(bucket_type));
         let page = bucket.keys().prefix(word.to_owned()).limit(MOST_KEYS).await.map_err(failed)?;
-        let typed = |key: &bytes::Bytes| {
-            let text = std::str::from_utf8(key).ok()?;
-            (!text.chars().any(starling_admin::blob::controls_display)).then(|| text.to_owned())
-        };
-        Ok(page.keys.iter().filter_map(typed).collect())
+        Ok(page.keys.iter().filter_map(|key| as_typed(key)).collect())
     }
+
+    /// Each listing skips the rest of the last group, because one group can fill many pages. The session's deadline ends the
+    /// search.
+    async fn groups(&self, bucket: &str, bucket_type: BucketType, word: &str) -> Result<Vec<String>, Failure> {
+        let Ok(bucket) = bucket.parse::<BucketName>() else { return Ok(Vec::new()) };
+        let (session, bucket) = (Session::open(&self.global, LIMIT).await?, bucket.with_type(bucket_type));
+        let listing = || session.bucket(&bucket).keys().prefix(word.to_owned()).limit(MOST_KEYS);
+        let (mut groups, mut request) = (Vec::<String>::new(), listing());
+        while groups.len() < MOST_KEYS {
+            let Ok(page) = request.await else { break };
+            groups.extend(page.keys.iter().filter_map(|key| as_typed(group_of(key)?)));
+            groups.dedup();
+            let Some(last) = page.next else { break };
+            let end_of_group = group_of(&last).map(|group| Bytes::from([group, b"/\xff".as_slice()].concat()));
+            request = listing().after(end_of_group.unwrap_or_default().max(last));
+        }
+        Ok(groups)
+    }
+}
+
+/// None for bytes that cannot be typed.
+fn as_typed(bytes: &[u8]) -> Option<String> {
+    let text = std::str::from_utf8(bytes).ok()?;
+    (!text.chars().any(starling_admin::blob::controls_display)).then(|| text.to_owned())
+}
+
+fn group_of(key: &[u8]) -> Option<&[u8]> {
+    key.iter().position(|byte| *byte == b'/').map(|end| &key[..end])
 }
 
 impl Complete for Completer {
@@ -168,6 +196,7 @@ enum Wanted {
     Names(Vec<String>),
     Buckets,
     KeysOf(String),
+    GroupsOf(String),
     Nodes,
     LocalNodes,
     Users,
@@ -201,8 +230,9 @@ fn wanted(before: &[String], word: &str) -> Wanted {
     let follows_bucket_flag = others.last().is_some_and(|flag| matches!(flag.as_str(), "--bucket" | "--into"));
     match words[..] {
         _ if follows_bucket_flag => Wanted::Buckets,
-        _ if is_type(others.len()) => Wanted::Names(BucketType::ALL.iter().map(ToString::to_string).collect()),
-        [] if has_key || WITH_BUCKETS.contains(&name) => Wanted::Buckets,
+        _ if is_type(others.len()) => Wanted::Names(types_of(command)),
+        [] if has_key || WITH_BUCKETS.contains(&name) || WITH_GROUPS.contains(&name) => Wanted::Buckets,
+        [bucket] if WITH_GROUPS.contains(&name) => Wanted::GroupsOf(bucket.clone()),
         [bucket] if has_key => Wanted::KeysOf(bucket.clone()),
         _ if is_next(command, words.len(), &["USER"]) => Wanted::Users,
         _ if is_next(command, words.len(), &["ROLE"]) => Wanted::Roles,
@@ -217,11 +247,19 @@ fn wanted(before: &[String], word: &str) -> Wanted {
     }
 }
 
+/// The values that the command's `--type` takes.
+fn types_of(command: &clap::Command) -> Vec<String> {
+    let flags = command.get_arguments().filter(|argument| argument.get_long() == Some("type"));
+    flags.flat_map(clap::Arg::get_possible_values).map(|value| value.get_name().to_owned()).collect()
+}
+
 /// The bucket type that `--type` or the command names.
 fn type_among(words: &[String]) -> BucketType {
     let apart = words.iter().skip_while(|word| *word != "--type").nth(1).or(words.first()).map(String::as_str);
     let joined = words.iter().find_map(|word| word.strip_prefix("--type="));
-    joined.or(apart).and_then(|name| type_of_command(name).or_else(|| name.parse().ok())).unwrap_or_default()
+    let has_groups = words.first().is_some_and(|command| WITH_GROUPS.contains(&command.as_str()));
+    let default = if has_groups { BucketType::Ordered } else { BucketType::Default };
+    joined.or(apart).and_then(|name| type_of_command(name).or_else(|| name.parse().ok())).unwrap_or(default)
 }
 
 /// Whether the next argument has one of these names. `others`: the number of arguments before it.
@@ -270,6 +308,8 @@ mod tests {
             ("get views ", views(), BucketType::Default),
             ("get --type strict views ", views(), BucketType::Strict),
             ("locks show job --bucket ", Wanted::Buckets, BucketType::Locks),
+            ("range ", Wanted::Buckets, BucketType::Ordered),
+            ("delete-range --type ordered-strict b ", Wanted::GroupsOf("b".to_owned()), BucketType::OrderedStrict),
             ("sets remove ", Wanted::Buckets, BucketType::Sets),
             ("counters add views ", views(), BucketType::Counters),
             ("keys --type maps ", Wanted::Buckets, BucketType::Maps),

@@ -14,14 +14,28 @@ use crate::output::Failure;
 /// The options that can be set, each with the commands that it applies to. All options also apply to commands such as
 /// `counters` (see `has_key_subcommands`). Other commands use the same option names for something else.
 const OPTIONS: [(&str, &[&str]); 5] = [
-    ("pr", &["get", "export"]),
-    ("pw", &["put", "delete", "delete-all", "import"]),
-    ("r", &["get", "put", "delete", "export"]),
+    ("pr", &["get", "range", "delete-range", "export"]),
+    ("pw", &["put", "delete", "delete-all", "delete-range", "import"]),
+    ("r", &["get", "put", "delete", "range", "delete-range", "export"]),
     (
         "timeout",
-        &["get", "put", "delete", "delete-all", "keys", "watch", "buckets", "locate", "import", "export", "lock"],
+        &[
+            "get",
+            "put",
+            "delete",
+            "delete-all",
+            "delete-range",
+            "keys",
+            "range",
+            "watch",
+            "buckets",
+            "locate",
+            "import",
+            "export",
+            "lock",
+        ],
     ),
-    ("w", &["put", "delete", "delete-all", "import"]),
+    ("w", &["put", "delete", "delete-all", "delete-range", "import"]),
 ];
 
 #[derive(Debug, Default)]
@@ -131,6 +145,7 @@ mod tests {
         assert!(levels(&settings, "-o json put carts alice x").contains("w: All"));
         let add = levels(&settings, "counters add views home -1");
         assert!(add.contains("w: All") && add.contains("by: -1"), "{add}");
+        assert!(levels(&settings, "range readings d7").contains("r: One"));
         assert!(levels(&settings, "get carts alice").contains("r: One"));
         assert!(
             levels(&settings, "bucket set carts --r all").contains("All"),
@@ -142,7 +157,13 @@ mod tests {
     #[test]
     fn a_default_quorum_is_skipped_for_a_strict_key() {
         let settings = set(&["w all", "r one", "timeout 9s"]);
-        for line in ["get b k --type strict", "put b k v --type strict", "delete b k --type locks", "locks show k"] {
+        for line in [
+            "get b k --type strict",
+            "put b k v --type strict",
+            "delete b k --type locks",
+            "locks show k",
+            "delete-range b g --type ordered-strict",
+        ] {
             let parsed = levels(&settings, line);
             assert!(
                 parsed.contains("timeout: 9s") && !parsed.contains("w: All") && !parsed.contains("r: One"),

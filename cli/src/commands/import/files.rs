@@ -130,6 +130,8 @@ fn open(path: &Path, args: &ImportArgs) -> Result<ImportFile, Failure> {
 fn check_type(file: &str, found: BucketType, wanted: BucketType) -> Result<(), Failure> {
     match found {
         _ if found == wanted => Ok(()),
+        // A bucket migrates to an ordered type. The other direction is more likely a forgotten `--type`.
+        _ if wanted.properties().has_ranges() && found.properties().values == wanted.properties().values => Ok(()),
         BucketType::Default => Err(Failure::usage(format!("{file} is not an export of {wanted}"))
             .hint(format!("leave out --type, or import a file from `starling export --type {wanted}`"))),
         _ => Err(Failure::usage(format!("{file} is an export of {found}")).hint(format!("use `--type {found}`"))),

@@ -55,6 +55,7 @@ Examples:
   starling import carts carts.jsonl        from `starling export`
   starling import views views.jsonl --type counters
   starling import readings readings.csv.gz --key device --key at --dry-run
+  starling import readings readings.csv --type ordered --key device --key at
   starling import names users.jsonl --key user.id --value user.name --ttl 30d
   starling import orders data/*.json.gz --key Item.pk --value Item
   xzcat people.csv.xz | starling import people - --key email
@@ -83,6 +84,9 @@ out. --key, --value, --ttl and --replace do not apply.
 
 An export of counters, sets or maps needs its --type. A key that has another value keeps it, so nothing counts twice. \
 --replace gives such a key the exported value. The same holds for --type strict, which also takes JSON and CSV files.
+
+--type ordered takes the same files as a plain bucket, and --type ordered-strict the same as a strict bucket, including \
+their exports. The first --key is the group, and the others make the sort key.
 
 If the key of a record exists, the record becomes a sibling; --replace overwrites the old values instead. Importing the same \
 record again changes nothing, up to 8 later writes that replace values of its key. But a record that was deleted since is \

@@ -23,8 +23,8 @@ use crate::output::{ErrorReport, Failure, Kind};
 use crate::report::get::GetReport;
 use crate::report::{
     access, apply, backup, bench, bucket, certs, chaos, cluster, datatype, delete_all, doctor, export, force, get,
-    history, import, listing, local, locate, node, plan, region, region_tail, repair, restore, strict, tombstones, top,
-    trace, transfers, verify, watch, write,
+    history, import, listing, local, locate, node, plan, range, region, region_tail, repair, restore, strict,
+    tombstones, top, trace, transfers, verify, watch, write,
 };
 
 const GENERATED: &str =
@@ -80,6 +80,8 @@ fn data() -> Vec<Section> {
         Section::of("Replicas", &a_write()[2]),
         Section::of("Traces", &trace::tests::report()),
         Section::of("keys", &listing::tests::keys()),
+        Section::of("range", &range::tests::report()),
+        Section::of("delete-range", &range::tests::deleted()),
         Section::of("watch", &watch::tests::change(&["3 apples"])).and(&watch::tests::change(&[])),
         Section::of("Other lines of watch", &reset).and(&scanned).and(&cursor),
         Section::of("buckets", &listing::tests::buckets()),

@@ -1,0 +1,126 @@
+//! `starling delete-range`. It sends its own deletes, because the client's `Range::delete` has no counts after an error.
+
+use std::process::ExitCode;
+
+use clap::Args;
+use futures::TryStreamExt as _;
+use starling_admin::blob::Blob;
+use starling_admin::bucket_names::NamedBucket;
+use starling_admin::units::plural;
+use starling_client::range::Entry;
+use starling_client::{ClientError, Delete, Many};
+
+use super::selection::{Selected, Selection};
+use crate::args::{Global, WriteQuorum};
+use crate::commands::delete_all::{MOST_KEYS, check_can_ask, is_undecided, note_failure};
+use crate::output::{FAILED, Failure, Intent, Out, UNDECIDED};
+use crate::report::delete_all::NotDeleted;
+use crate::report::range::DeleteRangeReport;
+
+const EXAMPLES: &str = "\
+Examples:
+  starling delete-range readings device-7 --to 2026-12 --dry-run
+  starling delete-range readings device-7 --to 2026-12
+  starling delete-range orders alice --type ordered-strict -y
+
+The options select the same keys as in `starling range`. Each key is deleted as by `starling delete --context`, so the deletion \
+is not atomic. After a failure, the same command continues; with --limit, it deletes up to that many further keys. The exit \
+code is 4 if the outcome of a delete is unknown.";
+
+/// Delete neighbouring keys of an ordered bucket
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct DeleteRangeArgs {
+    #[command(flatten)]
+    pub selection: Selection,
+    #[command(flatten)]
+    pub write: WriteQuorum,
+    /// Show the keys, and delete nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long, conflicts_with = "dry_run")]
+    yes: bool,
+}
+
+pub async fn run(args: DeleteRangeArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
+    let (selected, bucket) = (args.selection.open(global).await?, args.selection.bucket());
+    selected.session.check_write(&bucket, args.write.w, args.write.pw)?;
+    let mut report = DeleteRangeReport::new(NamedBucket::of(&bucket), Blob(args.selection.group.clone()), args.dry_run);
+    let proceeds = args.dry_run || args.yes || confirm(&args.selection, &selected, out).await?;
+    if proceeds && let Err(failure) = delete_pages(&args, &selected, &mut report).await {
+        if args.dry_run || report.found == 0 {
+            return Err(failure);
+        }
+        out.print(&report)?;
+        // The exit code and the hint of a failed read would claim that nothing was done.
+        return Err(Failure::failed(format!("cannot read the remaining keys: {}", failure.message))
+            .hint("`starling cluster status` shows which nodes are down; the same command continues"));
+    }
+    out.print(&report)?;
+    if report.failures.is_empty() {
+        args.selection.note_end(&selected, report.found, report.next.as_deref(), out).await;
+        return Ok(ExitCode::SUCCESS);
+    }
+    out.warn("stopped after these failures, so the range may have further keys. The same command continues");
+    Ok(ExitCode::from(if report.failures.iter().any(is_undecided) { UNDECIDED } else { FAILED }))
+}
+
+/// False for an empty range. The user is not asked then, so keys that arrive later must stay.
+async fn confirm(selection: &Selection, selected: &Selected, out: &Out) -> Result<bool, Failure> {
+    check_can_ask(out)?;
+    let found = selected.count().await?;
+    if found > 0 {
+        out.confirm(&format!("Delete {} in {}?", plural(found, "key"), selection.label()), "nothing was deleted")?;
+    }
+    Ok(found > 0)
+}
+
+/// Stops after the first page with a failed delete. Only a failed read is an error.
+async fn delete_pages(
+    args: &DeleteRangeArgs,
+    selected: &Selected,
+    report: &mut DeleteRangeReport,
+) -> Result<(), Failure> {
+    let keys = selected.range.clone().keys_only();
+    let mut pages = if args.dry_run { keys.pages() } else { keys.contexts().pages() };
+    while let Some(page) = pages.try_next().await.map_err(|error| selected.failure(error, Intent::Read))? {
+        report.found += page.entries.len() as u64;
+        if args.dry_run {
+            let room = MOST_KEYS.saturating_sub(report.keys.len());
+            report.keys.extend(page.entries.into_iter().take(room).map(Entry::into_key).map(Blob));
+        } else {
+            delete_entries(args, selected, &page.entries, report).await;
+        }
+        if !report.failures.is_empty() {
+            // A cursor would skip the keys that have failed.
+            report.next = None;
+            break;
+        }
+        report.next = page.next.map(|cursor| cursor.to_string());
+    }
+    Ok(())
+}
+
+async fn delete_entries(
+    args: &DeleteRangeArgs,
+    selected: &Selected,
+    entries: &[Entry],
+    report: &mut DeleteRangeReport,
+) {
+    let (bucket, timeout) = (selected.session.bucket(&args.selection.bucket()), args.selection.timeout);
+    let delete = |entry: &Entry| {
+        bucket.delete(entry.key().clone()).context(entry.context()).w(args.write.w).pw(args.write.pw).timeout(timeout)
+    };
+    let deletes: Vec<Delete> = entries.iter().map(delete).collect();
+    for (entry, outcome) in entries.iter().zip(Many::from(deletes).await) {
+        match outcome {
+            Ok(stored) if stored.siblings() == 0 => report.deleted += 1,
+            Ok(_) | Err(ClientError::ConditionNotMet(_)) => report.changed += 1,
+            Err(error) => {
+                let Failure { kind, message, .. } = selected.failure(error.into(), Intent::Write(None));
+                note_failure(&mut report.failures, NotDeleted { key: Blob(entry.key().clone()), kind, message });
+            }
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! `starling range`.
+
+pub mod delete;
+mod selection;
+
+use std::process::ExitCode;
+
+use clap::Args;
+use futures::{StreamExt as _, TryStreamExt as _};
+use starling_admin::blob::Blob;
+use starling_admin::bucket_names::NamedBucket;
+use starling_client::range::Page;
+
+pub use self::selection::Selection;
+use crate::args::Global;
+use crate::output::{Failure, Intent, Out, json_line};
+use crate::report::range::{RangeEntry, RangeReport};
+
+const EXAMPLES: &str = "\
+Examples:
+  starling put readings device-7/2026-12-30T10:00:00Z 21.5 --type ordered
+  starling range readings device-7 --from 2026-12-30 --to 2026-12-31
+  starling range readings device-7 --reverse --limit 20
+  starling range readings device-7 --prefix 2026-12 --count
+  starling range orders alice --type ordered-strict --keys
+
+A key is its group, a /, and its sort key. Sort keys are compared as bytes, so 10 comes before 9. A key without / is in no range.
+
+Each line has a key, and then a tab before each of its siblings. Control characters and binary data are escaped; `-o json` has \
+the exact bytes. Each key is read as by `starling get`, but a range is not a snapshot.";
+
+/// Read neighbouring keys of an ordered bucket
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct RangeArgs {
+    #[command(flatten)]
+    pub selection: Selection,
+    /// Print only the keys
+    #[arg(long)]
+    keys: bool,
+    /// Print only the number of keys
+    #[arg(long, conflicts_with = "keys")]
+    count: bool,
+}
+
+pub async fn run(args: RangeArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
+    let selected = args.selection.open(global).await?;
+    let (bucket, group) = (NamedBucket::of(&args.selection.bucket()), Blob(args.selection.group.clone()));
+    let mut report = RangeReport { bucket, group, entries: Vec::new(), count: 0, next: None };
+    if args.count {
+        report.count = selected.count().await?;
+        out.print(&report)?;
+    } else {
+        let range = match (args.keys, out.is_json()) {
+            (true, _) => selected.range.clone().keys_only(),
+            (false, true) => selected.range.clone().contexts(),
+            (false, false) => selected.range.clone(),
+        };
+        let mut pages = range.pages().map_err(|error| selected.failure(error, Intent::Read));
+        while let Some(page) = pages.next().await {
+            match page {
+                Ok(page) => print_page(page, &mut report, out)?,
+                Err(failure) if report.count == 0 => return Err(failure),
+                Err(failure) => {
+                    print_end(&report, out)?;
+                    args.selection.note_end(&selected, report.count, report.next.as_deref(), out).await;
+                    return Err(failure);
+                }
+            }
+        }
+        print_end(&report, out)?;
+    }
+    args.selection.note_end(&selected, report.count, report.next.as_deref(), out).await;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// A group can be larger than memory, so the line of JSON is printed piece by piece too.
+fn print_page(page: Page, report: &mut RangeReport, out: &Out) -> Result<(), Failure> {
+    let entries: Vec<RangeEntry> = page.entries.iter().map(RangeEntry::of).collect();
+    if !out.is_json() {
+        out.print_all(&entries[..])?;
+    } else if !entries.is_empty() {
+        let before = if report.count == 0 { report.json_around_entries().0 } else { ",".to_owned() };
+        let items: Vec<String> = entries.iter().map(json_line).collect();
+        out.raw(format!("{before}{}", items.join(",")).as_bytes())?;
+    }
+    report.count += entries.len() as u64;
+    report.next = page.next.map(|cursor| cursor.to_string());
+    Ok(())
+}
+
+fn print_end(report: &RangeReport, out: &Out) -> Result<(), Failure> {
+    match report.count {
+        _ if !out.is_json() => Ok(()),
+        0 => out.print(report),
+        _ => out.raw(report.json_around_entries().1.as_bytes()),
+    }
+}

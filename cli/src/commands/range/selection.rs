@@ -1,0 +1,127 @@
+//! The arguments that select the keys of `range` and `delete-range`.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::Args;
+use clap::builder::RangedU64ValueParser;
+use starling_admin::blob::Blob;
+use starling_client::Error;
+use starling_client::range::{Cursor, Range};
+use starling_core::bucket_type::TypeProperties;
+use starling_core::name::{BucketName, BucketType, ObjectKey};
+use starling_core::range::GroupRange;
+
+use crate::args::{Global, ReadQuorum, bytes_parser, parse_duration, type_parser_where};
+use crate::commands::other_types;
+use crate::connect::session::Session;
+use crate::output::{Failure, Intent, Out};
+
+#[derive(Debug, Args)]
+pub struct Selection {
+    /// The name of the bucket
+    bucket: BucketName,
+    /// The text before the first / of the keys
+    #[arg(value_parser = bytes_parser())]
+    pub group: Bytes,
+    /// The bucket type
+    #[arg(long = "type", value_name = "TYPE", default_value_t = BucketType::Ordered, value_parser = type_parser_where(TypeProperties::has_ranges))]
+    pub bucket_type: BucketType,
+    /// The lowest sort key, inclusive
+    #[arg(long, value_name = "SORT_KEY", value_parser = bytes_parser())]
+    from: Option<Bytes>,
+    /// The upper bound of the sort keys, exclusive
+    #[arg(long, value_name = "SORT_KEY", value_parser = bytes_parser())]
+    to: Option<Bytes>,
+    /// Only sort keys with this prefix
+    #[arg(long, value_parser = bytes_parser())]
+    prefix: Option<Bytes>,
+    /// Begin with the highest key; --from is still the lower bound
+    #[arg(long)]
+    reverse: bool,
+    /// The maximum number of keys [default: all]
+    #[arg(long, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
+    limit: Option<usize>,
+    /// Continue where an earlier command with the same options has stopped
+    #[arg(long)]
+    cursor: Option<Cursor>,
+    #[command(flatten)]
+    pub read: ReadQuorum,
+    /// The longest time for each request, with retries
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
+    pub timeout: Duration,
+}
+
+/// A valid selection with its connection.
+pub struct Selected {
+    pub session: Session,
+    pub range: Range,
+    /// The group and its `/`.
+    group_key: ObjectKey,
+}
+
+impl Selection {
+    pub fn bucket(&self) -> BucketName {
+        self.bucket.clone().with_type(self.bucket_type)
+    }
+
+    /// Refuses an impossible range before it connects.
+    pub async fn open(&self, global: &Global) -> Result<Selected, Failure> {
+        let (bucket, bounds) = (self.bucket(), self.bounds());
+        let (group_key, _) = bounds.resolve(&bucket).map_err(|error| Failure::usage(error.to_string()))?;
+        let session = Session::open(global, self.timeout).await?;
+        session.check_read(&bucket, self.read.r, self.read.pr)?;
+        let mut range = session.bucket(&bucket).range(bounds.group).prefix(bounds.prefix).from(bounds.from);
+        if let Some(to) = bounds.to {
+            range = range.to(to);
+        }
+        if let Some(limit) = self.limit {
+            range = range.limit(limit);
+        }
+        if self.reverse {
+            range = range.reverse();
+        }
+        let range = range.after(self.cursor.clone()).r(self.read.r).pr(self.read.pr).timeout(self.timeout);
+        Ok(Selected { session, range, group_key })
+    }
+
+    /// Says how to continue, or why the range may be empty.
+    pub async fn note_end(&self, selected: &Selected, found: u64, next: Option<&str>, out: &Out) {
+        if let Some(cursor) = next {
+            // The option has a `=` because a cursor may begin with a dash.
+            out.note(format!("more may follow: --cursor={cursor}"));
+        } else if found == 0 {
+            out.note(format!("{} has no keys in this range", self.label()));
+            let mut sort_keys = [&self.from, &self.to, &self.prefix].into_iter().flatten();
+            if sort_keys.any(|sort_key| sort_key.starts_with(selected.group_key.key())) {
+                out.note("--from, --to and --prefix take sort keys: leave out the group and its `/`");
+            }
+            other_types::note_group(&selected.group_key, &selected.session, out).await;
+        }
+    }
+
+    pub fn label(&self) -> String {
+        format!("group {} of {}", Blob(self.group.clone()).line(), self.bucket().label())
+    }
+
+    fn bounds(&self) -> GroupRange {
+        GroupRange {
+            group: self.group.clone(),
+            prefix: self.prefix.clone().unwrap_or_default(),
+            from: self.from.clone().unwrap_or_default(),
+            to: self.to.clone(),
+            after: self.cursor.clone().map(Cursor::into_key),
+            ..GroupRange::default()
+        }
+    }
+}
+
+impl Selected {
+    pub async fn count(&self) -> Result<u64, Failure> {
+        self.range.clone().count().await.map_err(|error| self.failure(error, Intent::Read))
+    }
+
+    pub fn failure(&self, error: Error, intent: Intent) -> Failure {
+        self.session.key_failure(&self.group_key, error, intent)
+    }
+}
