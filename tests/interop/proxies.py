@@ -1,4 +1,4 @@
-"""Real proxies in front of a cluster."""
+"""Real proxies in front of a cluster, and an MQTT broker."""
 
 import os
 import shutil
@@ -10,9 +10,8 @@ from pathlib import Path
 
 from cluster import eventually
 
-PROGRAMS = {
-    name: shutil.which(name, path=f"{os.environ['PATH']}:/usr/sbin") for name in ["nginx", "haproxy", "traefik"]
-}
+SEARCH_PATH = f"{os.environ['PATH']}:/usr/sbin"
+PROGRAMS = {name: shutil.which(name, path=SEARCH_PATH) for name in ["nginx", "haproxy", "traefik"]}
 
 
 def free_port() -> int:
@@ -22,8 +21,8 @@ def free_port() -> int:
 
 @contextmanager
 def running(directory: Path, port: int, name: str, *arguments: str) -> Iterator[None]:
-    """Runs a proxy, and yields once it listens."""
-    program, log = PROGRAMS[name], directory / "proxy.log"
+    """Runs a proxy or a broker, and yields once it listens."""
+    program, log = shutil.which(name, path=SEARCH_PATH), directory / "proxy.log"
     assert program, f"these tests need {name}: run `scripts/setup --interop`"
 
     def listens() -> bool:
@@ -51,3 +50,12 @@ def nginx(directory: Path, port: int, http_block: str) -> Iterator[None]:
     (directory / "nginx.conf").write_text(f"{main} http {{ access_log off; {paths}\n{http_block}\n}}")
     with running(directory, port, "nginx", "-p", str(directory), "-c", "nginx.conf", "-e", "stderr"):
         yield
+
+
+@contextmanager
+def mosquitto(directory: Path) -> Iterator[int]:
+    """Runs Mosquitto on loopback, and yields its port."""
+    port = free_port()
+    (directory / "mosquitto.conf").write_text(f"listener {port} 127.0.0.1\nallow_anonymous true\n")
+    with running(directory, port, "mosquitto", "-c", "mosquitto.conf"):
+        yield port

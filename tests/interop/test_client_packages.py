@@ -46,6 +46,11 @@ async def use_data_types(client: starling.Client, other: starling.AsyncClient) -
     await other.maps("carts").update("k", set={"coupon": 1})  # type: ignore[dict-item]
     return sum(entry.value for entry in client.counters("views").scan())
 
+async def use_ranges(client: starling.Client, other: starling.AsyncClient) -> list[str]:
+    client.bucket("orders").range("ann")  # type: ignore[attr-defined]
+    client.ordered_strict("orders").add("k", client.ordered("orders").range("ann").delete().changed)
+    return [entry.key async for entry in other.ordered_strict("orders").range("ann", to=starling.sort_key(9))]
+
 async def use_strict(client: starling.Client, other: starling.AsyncClient) -> int:
     with client.locks().lock("job") as lock:
         client.strict("stock").add("k", lock.token, min="0")  # type: ignore[arg-type]

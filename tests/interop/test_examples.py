@@ -1,18 +1,22 @@
 """The examples serve parallel requests while a node is killed."""
 
+import itertools
 import json
 import re
 import signal
 import subprocess
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 
 import httpx
 import pytest
+from paho.mqtt import publish
 
 from cluster import PROGRAMS, ROOT, WAIT_LIMIT, Cluster, eventually
+from proxies import mosquitto
 from starling import Client, Unavailable
 
 WORKERS = 4
@@ -90,7 +94,7 @@ def while_killing(cluster, node, request):
     return results
 
 
-@pytest.mark.parametrize("name", ["sessions.py", "rate-limiter.mjs", "cart.rs", "job.py"])
+@pytest.mark.parametrize("name", ["sessions.py", "rate-limiter.mjs", "cart.rs", "job.py", "telemetry.py"])
 def test_an_example_has_fewer_than_80_lines(name):
     assert len((ROOT / "examples" / name).read_text().splitlines()) < 80
 
@@ -184,3 +188,38 @@ def test_each_step_of_a_job_is_recorded_once_although_its_worker_is_paused(clust
     assert steps - unknown <= len(set(numbers)) == len(numbers) and list(tokens) == sorted(tokens)
     assert json.loads(client.strict("jobs").get("monday").text)["steps"] == steps
     assert "interrupted" in first.read_text()
+
+
+def test_telemetry_from_mosquitto_is_stored_once_and_charted(cluster, client, tmp_path):
+    log, now, numbers = tmp_path / "log", int(time.time()), itertools.count(1)
+
+    def send(number, value, **options):
+        payload = json.dumps({"time": now + number / 1000, "value": value})
+        publish.single("telemetry/device 7", payload, qos=1, hostname="127.0.0.1", port=port, **options)
+
+    def example():
+        return serving(
+            cluster, log, sys.executable, "examples/telemetry.py", MQTT_HOST="127.0.0.1", MQTT_PORT=str(port)
+        )
+
+    def wait_for_chart(latest):
+        eventually("the chart has the reading", lambda: f"latest {latest}<" in http.get("/device 7").text)
+
+    with mosquitto(tmp_path) as port:
+        # The broker delivers a retained message again for each subscription.
+        send(0, 20, retain=True)
+        with example() as http:
+            wait_for_chart(latest=20)
+            while_killing(cluster, 1, lambda _: send(next(numbers), 21))
+        # The broker queues a duplicate, two malformed readings and a new reading while the example is down.
+        last = next(numbers)
+        for number, value in [(0, 20), (last + 1, "warm"), (last + 1, "nan"), (last, 22)]:
+            send(number, value)
+        with example() as http:
+            wait_for_chart(latest=22)
+            line = re.search(r'points="(.*?)"', http.get("/device 7").text)[1].split()
+            assert (len(line), line[0], line[-1]) == (min(last + 1, 200), "10,290", "790,40")
+            assert http.get("/device 8").status_code == 404
+
+    stored = [sibling for entry in client.ordered("readings").scan() for sibling in entry.siblings]
+    assert len(stored) == last + 1 and all(sibling.expires_at for sibling in stored)

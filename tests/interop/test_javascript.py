@@ -16,7 +16,14 @@ def run(*command, env=None):
 
 
 def test_the_client_follows_the_rules_for_retries():
-    run("node", "--test", "--test-reporter=spec", "test/retries.test.js", "test/regions.test.js")
+    run(
+        "node",
+        "--test",
+        "--test-reporter=spec",
+        "test/retries.test.js",
+        "test/regions.test.js",
+        "test/range-pages.test.js",
+    )
 
 
 def test_the_client_copes_with_slow_links_and_bursts_and_renews_its_credentials():
@@ -51,11 +58,12 @@ def test_the_client_works_with_a_cluster_in_which_nodes_fail():
         run("node", "--test", "--test-reporter=spec", "test/operations.test.js", env=env)
 
 
-def test_the_client_watches_scans_and_sends_bulk_requests():
+def test_the_client_watches_scans_reads_ranges_and_sends_bulk_requests():
     with Cluster(3) as cluster:
         env = cluster.env | {"TEST_CLUSTER_URLS": ",".join(cluster.urls), "TEST_CLUSTER_ADDRESS": cluster.addresses[0]}
         run("node", "--test", "--test-reporter=spec", "test/feed.test.js", env=env)
         run("node", "--test", "--test-reporter=spec", "test/bulk.test.js", env=env)
+        run("node", "--test", "--test-reporter=spec", "test/ranges.test.js", env=env)
 
 
 def test_the_client_has_counters_sets_maps_and_overwriting_buckets():

@@ -5,6 +5,7 @@ import { randomUUID } from "node:crypto";
 import { checkStrictContext, nameBytes, optionsOf, partitionParameters, refuse } from "./arguments.js";
 import { secondsOf, valueHeaders } from "./arguments.js";
 import { sendInBatches } from "./batches.js";
+import { isStrictType } from "./bucket-types.js";
 import { Misunderstood } from "./check.js";
 import { InvalidRequest } from "./errors.js";
 import { bytesOf, fetchedOfJson, jsonOf, keyOf } from "./objects.js";
@@ -84,9 +85,38 @@ export function getMany({ router, type, name, resolve, bucket }, keys, options) 
 export function putMany({ router, type, name, bucket }, writes, options) {
   const { w, pw, regions, timeout, ...unknown } = optionsOf(options);
   refuse(unknown);
-  const items = Array.from(writes, (write) => itemOf(bucket, write, { w, pw, regions, timeout }, type === "strict"));
+  const items = Array.from(writes, (write) => itemOf(bucket, write, { w, pw, regions, timeout }, isStrictType(type)));
   const route = { path: "/v1/put-many", listName: "writes", query: { type, bucket: name, w, pw, regions }, timeout };
   return sendInBatches(router, route, items);
+}
+
+/**
+ * Like `putMany`, but each result counts the siblings that have survived the delete.
+ * @param {Target} target
+ * @param {{ key: string | Uint8Array, context: string | undefined }[]} entries
+ * @param {Options} options
+ */
+export function deleteMany({ router, type, name, bucket }, entries, { w, pw, timeout }) {
+  const items = entries.map(({ key, context }) => ({
+    ...itemOf(bucket, { key, context, delete: true }, { w, pw, timeout }, isStrictType(type)),
+    interpret: writtenOf,
+  }));
+  const route = { path: "/v1/put-many", listName: "writes", query: { type, bucket: name, w, pw }, timeout };
+  return /** @type {Promise<(Error | { siblingCount: number })[]>} */ (sendInBatches(router, route, items));
+}
+
+/**
+ * The entries in a page of a scan or a range.
+ * @param {{ entries: any[] }} page
+ * @param {unknown} resolve
+ */
+export async function entriesOf(page, resolve) {
+  const entries = [];
+  for (const entry of page.entries) {
+    const fields = { key: keyOf(entry?.key), deleted: entry.deleted, clock: entry.clock, cursor: entry.cursor };
+    entries.push(Object.assign(await fetchedOfJson(entry.siblings ?? [], entry.context, resolve), fields));
+  }
+  return entries;
 }
 
 /**
@@ -100,11 +130,7 @@ async function pageOf(response, cursor, resolve) {
   if (!Array.isArray(page?.entries) || page.next === undefined || (page.next && page.next === cursor)) {
     throw new Misunderstood("the answer is not the requested page of the scan");
   }
-  const entries = [];
-  for (const entry of page.entries) {
-    const fields = { key: keyOf(entry?.key), deleted: entry.deleted, clock: entry.clock, cursor: entry.cursor };
-    entries.push(Object.assign(await fetchedOfJson(entry.siblings ?? [], entry.context, resolve), fields));
-  }
+  const entries = await entriesOf(page, resolve);
   return { items: entries, next: page.next, mayBeIncomplete: page.may_be_incomplete === true };
 }
 

@@ -3,6 +3,7 @@
 // Each region has its own Router, and gets half of a request's remaining time. The last region gets the rest. A region
 // in which no node serves is lost: requests try it last, until it answers a read in the background.
 
+import { isPlainType, isStrictType } from "./bucket-types.js";
 import { InvalidRequest, StarlingError, Unavailable } from "./errors.js";
 import { PROBE_KEY } from "./hedging.js";
 import { FINAL_ERRORS, IDEMPOTENCY_KEY, errorOf, isMissedQuorum, mayBeApplied } from "./retry.js";
@@ -11,8 +12,8 @@ import { QUEUED } from "./slots.js";
 // All times are in milliseconds.
 const PROBE_INTERVAL = 1000;
 const PROBE_TIMEOUT = 2000;
-/** Only these resources fail over. The others have cursors, or change one region. */
-const PATHS = ["/v1/object", "/v1/datatype", "/v1/get-many", "/v1/put-many"];
+/** Only these resources fail over. The others have cursors that are valid in one region, or change one region. */
+const PATHS = ["/v1/object", "/v1/range", "/v1/datatype", "/v1/get-many", "/v1/put-many"];
 const OUTAGES = ["unreachable", "silent", "disconnected", "unavailable", "bucket_filling"];
 
 /**
@@ -97,7 +98,7 @@ export class Failover {
 
   /** @param {{ path: string, query: { type?: string, bucket: Uint8Array } }} request */
   #covers({ path, query }) {
-    if (!PATHS.includes(path) || query.type === "strict" || query.type === "locks") return false;
+    if (!PATHS.includes(path) || isStrictType(query.type)) return false;
     const name = Buffer.from(query.bucket).toString();
     return this.#patterns.some((text) => (text.endsWith("*") ? name.startsWith(text.slice(0, -1)) : name === text));
   }
@@ -114,7 +115,7 @@ function probeInBackground(region) {
   if (!lost || performance.now() < lost.nextProbe) return;
   lost.nextProbe = performance.now() + PROBE_INTERVAL;
   const query = { type: lost.type, bucket: lost.bucket, key: PROBE_KEY };
-  const path = lost.type ? "/v1/datatype" : "/v1/object";
+  const path = isPlainType(lost.type) ? "/v1/object" : "/v1/datatype";
   const read = { method: "GET", path, query, headers: {}, body: undefined, isProbe: true };
   /** @type {OnFailure} A user who may only write gets 403. */
   const noteFailure = (_, { status }) => {

@@ -1,6 +1,7 @@
 // Sends a request to a second node while the first attempt keeps running, and probes silent nodes. silence.js decides
 // when.
 
+import { isPlainType } from "./bucket-types.js";
 import { CONTEXT } from "./objects.js";
 import { Attempt, TICK } from "./silence.js";
 import { SMALL_BODY_BYTES } from "./transport.js";
@@ -10,6 +11,8 @@ import { Watchdog } from "./watchdog.js";
 export const PROBE_KEY = "starling-probe";
 /** In milliseconds. */
 const PROBE_TIMEOUT = 2000;
+/** A range with a higher limit is not hedged, because reading its keys would look like silence. */
+const MAX_HEDGED_KEYS = 100;
 const CONDITIONS = ["if-match", "if-none-match", "x-riak-if-not-modified"];
 
 /**
@@ -26,8 +29,9 @@ const CONDITIONS = ["if-match", "if-none-match", "x-riak-if-not-modified"];
  */
 export function mayHedge({ method, path, query, headers, body }) {
   if ([query.r, query.pr, query.w, query.pw].includes("all")) return false;
+  if (path === "/v1/range") return query.limit <= MAX_HEDGED_KEYS;
   if (method === "GET") return path === "/v1/object" || path === "/v1/datatype";
-  if (path !== "/v1/object" || query.type || query.regions > 1) return false;
+  if (path !== "/v1/object" || !isPlainType(query.type) || query.regions > 1) return false;
   if (CONDITIONS.some((name) => headers[name] !== undefined)) return false;
   return method === "DELETE" ? Boolean(headers[CONTEXT]) : (body?.length ?? 0) <= SMALL_BODY_BYTES;
 }

@@ -7,7 +7,7 @@ export type Quorum = number | "one" | "quorum" | "all";
 export type Ttl = number | "never" | "keep" | "default";
 /** Merges two or more siblings. The result should not depend on their order. */
 export type Resolve = (siblings: readonly Sibling[]) => Value;
-export type BucketType = "default" | "counters" | "sets" | "maps" | "strict" | "locks";
+export type BucketType = "default" | "counters" | "sets" | "maps" | "strict" | "locks" | "ordered" | "ordered-strict";
 /** One string, or several. */
 export type Strings = string | Iterable<string>;
 
@@ -33,6 +33,10 @@ export class Client {
   maps(name: string, options: { bigint: true }): Maps<bigint>;
   /** Returns a bucket of linearizable keys, which need not be created first. */
   strict(name: string): StrictBucket;
+  /** Returns a bucket that behaves like a plain bucket, and also has ranges. */
+  ordered(name: string, options?: { resolve?: Resolve }): OrderedBucket;
+  /** Returns a bucket that behaves like a strict bucket, and also has ranges. */
+  orderedStrict(name: string): OrderedStrictBucket;
   /** Returns a bucket of locks, which need not be created first. The default name is `locks`. */
   locks(name?: string): Locks;
   /** The names of all buckets of one type that have keys. */
@@ -59,6 +63,10 @@ export type KeyPart = KeyPartTypes[keyof KeyPartTypes];
 export function makeKey(...parts: KeyPart[]): string;
 /** The prefix for listing the keys that begin with these parts and have at least one more part. */
 export function keyPrefix(...parts: KeyPart[]): string;
+/** A key without its group, for the bounds of a range. Pass only the parts after the group. */
+export function sortKey(...parts: KeyPart[]): string;
+/** The prefix of a range over the sort keys that begin with these parts and have at least one more part. */
+export function sortKeyPrefix(...parts: KeyPart[]): string;
 /**
  * The parts of a key, as in `splitKey(key, "string", "date")`.
  *
@@ -126,7 +134,7 @@ export interface Bucket {
    * Makes the bucket last-write-wins, and sets its default TTL in milliseconds. Without `ttl`, the TTL is left alone.
    *
    * An application can call this at each start. If nothing changes, any permission on the bucket is enough. The
-   * default `timeout` is 30 seconds.
+   * default `timeout` is 30 seconds. A plain and an ordered bucket of the same name share their sibling mode.
    */
   ensureOverwriting(options?: { ttl?: number; timeout?: number }): Promise<void>;
   /** The keys in the order of their bytes, as strings if they are UTF-8. Each page has a deadline of its own. */
@@ -170,6 +178,55 @@ export interface StrictBucket extends Omit<Bucket, "ensureOverwriting"> {
   /** Like {@link add}, and also reports a TTL that was not applied. */
   addDetailed(key: Key, by?: number, options?: SumOptions<number>): Promise<Added<number>>;
   addDetailed(key: Key, by: bigint, options?: SumOptions<number | bigint>): Promise<Added<bigint>>;
+}
+
+export interface OrderedBucket extends Bucket {
+  /**
+   * Selects keys of one group, and sends nothing yet. A key consists of its group, a `/` and its sort key.
+   * @param group The bytes before the first `/`. For keys from {@link makeKey}, pass `makeKey(firstPart)`.
+   */
+  range(group: Key, options?: RangeOptions): Range;
+}
+
+/** Each key of a range is linearizable, but the range is not a snapshot. */
+export interface OrderedStrictBucket extends StrictBucket, Pick<OrderedBucket, "range"> {}
+
+/** `timeout` is for each page. */
+export interface RangeOptions extends GetOptions {
+  /** The lowest sort key, inclusive. It is the lower bound in a reverse range too. */
+  from?: Key;
+  /** The upper bound of the sort keys, exclusive. */
+  to?: Key;
+  /** Selects only the sort keys with this prefix. */
+  prefix?: Key;
+  /** Begins with the highest key. */
+  reverse?: boolean;
+  /** The most keys of all pages together. */
+  limit?: number;
+  /** Continues after the entry that has this cursor. */
+  cursor?: string | undefined;
+}
+
+/** Neighbouring keys of one group. Iterating yields the keys with their values. Each use reads the range again. */
+export interface Range extends AsyncIterable<Scanned> {
+  /** `values` is true by default. `contexts` adds the context and the clock of each key. */
+  entries(options?: { values?: boolean; contexts?: boolean }): AsyncGenerator<Scanned, void>;
+  /** The whole keys, including their group. They are strings if they are UTF-8. */
+  keys(): AsyncGenerator<Key, void>;
+  /** Counts the keys, up to the limit. The replicas read every record for this. */
+  count(): Promise<number>;
+  /**
+   * Deletes the values that the range finds, up to its limit. After any error, some keys may be deleted.
+   *
+   * A write that the range has not seen survives, unless it has overwritten a found key in a last-write-wins bucket.
+   */
+  delete(options?: Pick<WriteOptions, "w" | "pw">): Promise<Deleted>;
+}
+
+export interface Deleted {
+  readonly deleted: number;
+  /** The keys that another client has changed between the read and the delete. These changes stay. */
+  readonly changed: number;
 }
 
 export interface Added<N> {
@@ -343,14 +400,14 @@ export interface ScanOptions {
   pageSize?: number;
 }
 
-/** A key that a scan has found. It has `siblings` only with `values`, and a `context` only with `clocks`. */
+/** A key of a scan or a range. `siblings` needs the option `values`, and `context` needs `clocks` or `contexts`. */
 export interface Scanned extends Fetched {
   /** A string if the key is UTF-8. */
   readonly key: Key;
   readonly deleted: boolean;
   /** The latest dot of each history, with `clocks`. */
   readonly clock: readonly string[] | undefined;
-  /** A scan with this cursor and the same options continues after this key. */
+  /** A scan or a range with this cursor and the same options continues after this key. */
   readonly cursor: string;
 }
 

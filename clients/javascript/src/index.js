@@ -6,6 +6,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { nameBytes, optionsOf, refuse, secondsOf, valueHeaders, writeHeaders } from "./arguments.js";
+import { BUCKET_TYPES, isOrderedType, isStrictType } from "./bucket-types.js";
 import { getMany, putMany, scanPages } from "./bulk.js";
 import { ConditionNotMet, InvalidRequest, Unavailable } from "./errors.js";
 import { Failover } from "./failover.js";
@@ -13,6 +14,7 @@ import { listingOf } from "./listing.js";
 import { Locks } from "./locks.js";
 import { bytesOf } from "./objects.js";
 import { bucketsOf, contextOf, expectStatus, fetchedOf, pageOf, wasDeleted, writtenOf } from "./objects.js";
+import { Range } from "./range.js";
 import { Router, conflictPause } from "./retry.js";
 import { Security } from "./security.js";
 import { add } from "./strict.js";
@@ -21,9 +23,7 @@ import { watch } from "./watch.js";
 
 export { newIdempotencyKey } from "./arguments.js";
 export * from "./errors.js";
-export { keyPrefix, makeKey, splitKey } from "./tuple-keys.js";
-
-const BUCKET_TYPES = ["default", "counters", "sets", "maps", "strict", "locks"];
+export { keyPrefix, makeKey, sortKey, sortKeyPrefix, splitKey } from "./tuple-keys.js";
 
 export class Client {
   /** The router of this client's own region. */
@@ -64,7 +64,17 @@ export class Client {
   }
 
   strict(name) {
-    return new StrictBucket(this.#router, name);
+    return new StrictBucket(this.#router, name, { type: "strict" });
+  }
+
+  ordered(name, options = {}) {
+    const { resolve, ...unknown } = optionsOf(options);
+    refuse(unknown);
+    return new Bucket(this.#router, name, { type: "ordered", resolve });
+  }
+
+  orderedStrict(name) {
+    return new StrictBucket(this.#router, name, { type: "ordered-strict" });
   }
 
   locks(name = "locks") {
@@ -95,7 +105,7 @@ class Bucket {
   constructor(router, name, { type, resolve }) {
     this.#router = router;
     this.#type = type;
-    this.#isStrict = type === "strict";
+    this.#isStrict = isStrictType(type);
     this.#name = nameBytes(name);
     this.#resolve = resolve;
   }
@@ -176,7 +186,7 @@ class Bucket {
     const request = {
       method: "PUT",
       path: `/v1/buckets/${encodeURIComponent(Buffer.from(this.#name).toString())}/overwriting`,
-      query: {},
+      query: { type: this.#type },
       headers: { "content-type": "application/json" },
       // Send the TTL as text, because JSON would turn NaN into null.
       body: bytesOf(JSON.stringify({ ttl: secondsOf(ttl)?.toString() })),
@@ -215,6 +225,13 @@ class Bucket {
     return listingOf(scanPages(this.#target(), options));
   }
 
+  range(group, options = {}) {
+    if (!isOrderedType(this.#type)) {
+      throw new InvalidRequest("only ordered buckets have ranges: use client.ordered or client.orderedStrict");
+    }
+    return new Range(this.#target(), group, options);
+  }
+
   watch(options = {}) {
     return watch(this.#target(), options);
   }
@@ -246,9 +263,9 @@ class Bucket {
 class StrictBucket extends Bucket {
   #target;
 
-  constructor(router, name) {
-    super(router, name, { type: "strict" });
-    this.#target = { router, name: nameBytes(name) };
+  constructor(router, name, { type }) {
+    super(router, name, { type });
+    this.#target = { router, type, name: nameBytes(name) };
   }
 
   async add(key, by = 1, options = {}) {

@@ -10,7 +10,7 @@ import { expectStatus } from "./objects.js";
 /**
  * @typedef {import("./index.js").Key} Key
  * @typedef {import("./bulk.js").Options} Options
- * @typedef {Pick<import("./bulk.js").Target, "router" | "name">} Target
+ * @typedef {Pick<import("./bulk.js").Target, "router" | "type" | "name">} Target
  * @typedef {import("./attempt.js").Verified} Verified
  */
 
@@ -42,13 +42,14 @@ export async function add(target, key, by, { min, max, ttl, ...options }) {
  * @param {string} [field] The integer in the answer, if the answer has a body.
  * @returns {Promise<{ digits: string, headers: Verified["headers"] }>}
  */
-export async function operate({ router, name }, path, key, parameters, options, field) {
+export async function operate({ router, type, name }, path, key, parameters, options, field) {
   const { idempotencyKey, timeout, ...unknown } = optionsOf(options);
   refuse(unknown);
   const request = {
     method: "POST",
     path: `/v1/${path}`,
-    query: { bucket: name, key: nameBytes(key), ...parameters },
+    // The path implies the other types, and older nodes refuse the parameter.
+    query: { type: type === "ordered-strict" ? type : undefined, bucket: name, key: nameBytes(key), ...parameters },
     headers: strictIdentity(idempotencyKey),
     body: undefined,
     feature: "strict buckets",

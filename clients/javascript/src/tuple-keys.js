@@ -28,6 +28,16 @@ export function keyPrefix(...parts) {
   return checkedLength(withSeparators(parts));
 }
 
+/** @param {KeyPart[]} parts */
+export function sortKey(...parts) {
+  return checkedLength(laterParts(parts).slice(0, -1));
+}
+
+/** @param {KeyPart[]} parts */
+export function sortKeyPrefix(...parts) {
+  return checkedLength(laterParts(parts));
+}
+
 /**
  * @param {string | Uint8Array} key
  * @param {string[]} types
@@ -47,7 +57,12 @@ export function splitKey(key, ...types) {
 /** @param {KeyPart[]} parts */
 function withSeparators([first, ...others]) {
   // The first `/` ends the first part. Later parts keep `/` unescaped, because `%2F` would sort too early.
-  return `${encode(first).replaceAll("/", "%2F")}/${others.map((part) => `${encode(part)}#`).join("")}`;
+  return `${encode(first).replaceAll("/", "%2F")}/${laterParts(others)}`;
+}
+
+/** @param {KeyPart[]} parts */
+function laterParts(parts) {
+  return parts.map((part) => `${encode(part)}#`).join("");
 }
 
 /** @param {string} key */

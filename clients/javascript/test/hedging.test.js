@@ -5,6 +5,7 @@ import { once } from "node:events";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
+import { mayHedge } from "../src/hedging.js";
 import { Client, OutcomeUnknown } from "../src/index.js";
 import { Attempt, SilenceDetector, TICK } from "../src/silence.js";
 import { VALUE_HEADERS, serve, threeNodes } from "./servers.js";
@@ -50,6 +51,13 @@ for (const winner of [0, 1]) {
     });
   }
 }
+
+test("ordered writes and short ranges are hedged", () => {
+  const put = (type) => mayHedge({ method: "PUT", path: "/v1/object", query: { type }, headers: {} });
+  const range = (limit) => mayHedge({ method: "GET", path: "/v1/range", query: { limit }, headers: {} });
+  assert.deepEqual(["ordered", "ordered-strict"].map(put), [true, false]);
+  assert.deepEqual([100, 101, undefined].map(range), [true, false, false]);
+});
 
 test("a silent node is avoided until it can read and write", async (t) => {
   const { bucket, take, probes, clock } = await heldNodes(t);

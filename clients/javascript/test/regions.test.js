@@ -23,6 +23,8 @@ function region(name, mode, options) {
     }
     const error = (status, kind) => new Response(kind, { status, headers: { "x-starling-error": kind } });
     if (state.mode !== "serves") return error(503, state.mode);
+    if (url.includes("/v1/range")) return Response.json({ entries: [], count: 7, next: null });
+    if (url.includes("/v1/datatype?type=ordered")) return error(400, "invalid");
     if (url.includes("put-many")) return Response.json({ results: [{ sibling_count: 1 }] });
     return method === "GET" ? error(404, "not_found") : new Response(null, { status: 204 });
   }
@@ -58,11 +60,18 @@ describe("regions", { concurrency: true, timeout: 90_000 }, () => {
     assert.equal((await carts.putMany([{ key: "k", value: "v" }]))[0].siblingCount, 1);
     await assert.rejects(client.bucket("local").get("k"), Unavailable);
     await assert.rejects(client.strict("carts").get("k"), Unavailable);
+    await assert.rejects(client.orderedStrict("carts").range("g").count(), Unavailable);
     await assert.rejects(client.locks("carts").tryAcquire("k", "me", 10_000), Unavailable);
     await assert.rejects(carts.scan().next(), Unavailable);
     await assert.rejects(carts.watch({ retryFor: 0 }).next(), Unavailable);
     await assert.rejects(carts.ensureOverwriting(), Unavailable);
     assert.equal(us.requests, 1);
+  });
+
+  it("an ordered bucket fails over, and returns to its region", async () => {
+    const { eu, client } = regions("bucket_filling");
+    assert.equal(await client.ordered("carts").range("g").count(), 7);
+    for (eu.mode = "serves"; eu.writes.length === 0; await sleep(50)) await client.ordered("carts").put("g/k", "v");
   });
 
   it("an unanswered increment stays in its region, and the next one moves", async () => {

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 
-import { InvalidRequest, keyPrefix, makeKey, splitKey } from "../src/index.js";
+import { InvalidRequest, keyPrefix, makeKey, sortKey, sortKeyPrefix, splitKey } from "../src/index.js";
 
 const FIXTURE = JSON.parse(readFileSync(new URL("../../../tests/fixtures/tuple-keys.json", import.meta.url), "utf8"));
 const TYPES = { text: "string", integer: "bigint", time: "date" };
@@ -18,6 +18,16 @@ test("keys have the pinned bytes, and split into their parts", () => {
     assert.deepEqual(splitKey(key, ...types), parts);
     assert.deepEqual(splitKey(Buffer.from(key), ...types), parts);
   }
+});
+
+test("a sort key has the pinned bytes after the group", () => {
+  for (const [key, described] of FIXTURE.keys) {
+    const later = described.slice(1).map(([kind, text]) => PARSERS[kind](text));
+    const expected = key.split("/").slice(1).join("/");
+    if (expected) assert.deepEqual([sortKey(...later), sortKeyPrefix(...later)], [expected, `${expected}#`]);
+  }
+  assert.equal(sortKeyPrefix(""), "#");
+  assert.throws(() => sortKey(""), InvalidRequest);
 });
 
 test("a key with another spelling or other parts is not split", () => {

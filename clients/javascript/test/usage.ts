@@ -1,7 +1,7 @@
 // This file is only type-checked, not run. It uses the declarations as an application would.
 
 import { Client, CursorExpired, Denied, OutcomeUnknown, type Key, type Resolve, type Written } from "starling-client";
-import { keyPrefix, makeKey, newIdempotencyKey, splitKey } from "starling-client";
+import { keyPrefix, makeKey, newIdempotencyKey, sortKey, sortKeyPrefix, splitKey } from "starling-client";
 
 const longest: Resolve = (siblings) => siblings.reduce((a, b) => (a.value.length > b.value.length ? a : b)).text;
 const client = new Client(["127.0.0.1:7480"], { timeout: 1000, traceparent: () => undefined });
@@ -75,6 +75,14 @@ export async function useStrict(): Promise<[number, bigint]> {
   await stock.add("k", 1, { max: 2n ** 60n });
   const left = await client.locks().withLock("k", ({ token }) => stock.add("k", token, { min: 0 }), { wait: 0 });
   return [left, await stock.add("k", 1n, { idempotencyKey: newIdempotencyKey() })];
+}
+
+export async function useRanges(cursor?: string): Promise<number> {
+  const orders = client.orderedStrict("orders");
+  for await (const { key } of orders.range("ann", { from: sortKey(9), reverse: true, cursor })) await orders.add(key);
+  // @ts-expect-error Only an ordered bucket has ranges.
+  bucket.range("ann");
+  return (await client.ordered("orders").range("ann", { prefix: sortKeyPrefix("open") }).delete({ w: "all" })).changed;
 }
 
 export const parts: [string, Date, number] = splitKey(makeKey("ann", new Date(), 9), "string", "date", "number");

@@ -185,6 +185,7 @@ def test_a_refusal_does_not_hide_a_hedge_that_may_have_been_applied(nodes):
         lambda client: client.bucket("b").delete("k", context="AA==", if_unchanged=True),
         lambda client: client.bucket("b").put_many([("k", "v")]),
         lambda client: client.strict("b").put("k", "v"),
+        lambda client: client.ordered_strict("b").put("k", "v"),
         lambda client: client.counters("b").add("k"),
     ],
 )
@@ -198,6 +199,13 @@ def test_other_writes_are_not_hedged_but_mark_their_retries(write, monkeypatch):
     monkeypatch.setattr(Client, "_run", run)
     with pytest.raises(InterruptedError):
         write(Client(["a:1", "b:1", "c:1"], **PATIENT))
+
+
+def test_ordered_writes_and_short_ranges_are_hedged(monkeypatch):
+    monkeypatch.setattr(Client, "_run", lambda _, steps: next(steps).hedge is not None)
+    bucket = Client(["a:1", "b:1"], **PATIENT).ordered("b")
+    assert bucket.put("g/k", "v") and bucket.delete("g/k", context="AA==")
+    assert [bucket.range("g", limit=limit).count() for limit in [100, 101, None]] == [True, False, False]
 
 
 @pytest.mark.parametrize(

@@ -46,6 +46,8 @@ class Region:
             return answer(200, body=json.dumps({"results": [result]}))
         if self.mode != "serves":
             return answer(503, self.mode)
+        if request.url.path == "/v1/range":
+            return answer(200, body=json.dumps({"entries": [], "count": 7, "next": None}))
         return answer(404, "not_found") if request.method == "GET" else answer(204)
 
 
@@ -84,6 +86,7 @@ def test_only_the_keys_of_the_named_plain_buckets_fail_over(regions):
     for call in [
         lambda: client.bucket("local").get("k"),
         lambda: client.strict("carts").get("k"),
+        client.ordered_strict("carts").range("g").count,
         lambda: client.locks("carts").try_acquire("k", "me", 10),
         lambda: next(carts.scan()),
         lambda: next(carts.watch(retry_for=0)),
@@ -92,6 +95,15 @@ def test_only_the_keys_of_the_named_plain_buckets_fail_over(regions):
         with pytest.raises(StarlingError, match="eu0"):
             call()
     assert len(us.requests) == 1
+
+
+def test_an_ordered_bucket_fails_over_and_is_probed_like_a_plain_bucket(regions):
+    eu, us, client = regions
+    eu.mode, carts = "down", client.ordered("carts")
+    assert carts.range("g").count() == 7
+    time.sleep(6)
+    carts.put("g/k", "v")
+    assert (eu.requests[-1].method, eu.requests[-1].url.path, len(us.requests)) == ("GET", "/v1/object", 2)
 
 
 def test_an_unanswered_increment_does_not_fail_over_but_the_next_increment_does(regions):

@@ -7,7 +7,7 @@ from datetime import date, datetime, timedelta, timezone
 import pytest
 
 from cluster import ROOT
-from starling import Client, InvalidRequest, key_prefix, make_key, split_key
+from starling import Client, InvalidRequest, key_prefix, make_key, sort_key, sort_key_prefix, split_key
 
 FIXTURE = json.loads((ROOT / "tests" / "fixtures" / "tuple-keys.json").read_bytes())
 TYPES = {"text": str, "integer": int, "time": datetime}
@@ -24,6 +24,16 @@ def test_keys_have_the_pinned_bytes_and_split_into_their_parts():
         parts = tuple(itertools.starmap(part, described))
         assert make_key(*parts) == key
         assert split_key(key, *map(type, parts)) == split_key(key.encode(), *map(type, parts)) == parts
+
+
+def test_a_sort_key_has_the_pinned_bytes_after_the_group():
+    for key, described in FIXTURE["keys"]:
+        _, *later = itertools.starmap(part, described)
+        if expected := key.partition("/")[2]:
+            assert (sort_key(*later), sort_key_prefix(*later)) == (expected, expected + "#")
+    assert sort_key_prefix("") == "#"
+    with pytest.raises(InvalidRequest):
+        sort_key("")
 
 
 @pytest.mark.parametrize(("key", "second"), [*FIXTURE["mismatches"], (b"g/\xff", "text")])

@@ -4,7 +4,7 @@
 which `Client` and `AsyncClient` carry out. The client does not know the ring, because any node serves any key.
 `_connections` speaks HTTP, and `_integrity` and `_objects` decide whether an answer can be used.
 The `_typed` modules add counters, sets and maps. `_strict_operations`, `_lease` and `_locks` add exact sums and locks.
-`_failover` chooses among regions.
+`_range` and `_ordered_buckets` add ranges. `_failover` chooses among regions.
 """
 
 from starling._buckets import AsyncBucket, AsyncStrictBucket, Bucket, StrictBucket
@@ -33,9 +33,18 @@ from starling._listing import AsyncListing, BucketNames, Listing
 from starling._locks import AsyncLockGuard, AsyncLocks, LockGuard, Locks
 from starling._objects import Fetched, Resolve, Sibling, Written
 from starling._operations import new_idempotency_key
+from starling._ordered_buckets import (
+    AsyncOrderedBucket,
+    AsyncOrderedStrictBucket,
+    AsyncRange,
+    OrderedBucket,
+    OrderedStrictBucket,
+    Range,
+)
+from starling._range import Deleted
 from starling._scan import Scanned
 from starling._strict_operations import Added, LockState
-from starling._tuple_keys import KeyPart, key_prefix, make_key, split_key
+from starling._tuple_keys import KeyPart, key_prefix, make_key, sort_key, sort_key_prefix, split_key
 from starling._typed_buckets import AsyncCounters, AsyncMaps, AsyncSets, Counters, Maps, Sets
 from starling._typed_values import Map, TypedChange, TypedFeedPage, TypedFetched, TypedScanned, Updated
 from starling._watch import Change, FeedPage, ScanBoundary
@@ -49,6 +58,9 @@ __all__ = [
     "AsyncLockGuard",
     "AsyncLocks",
     "AsyncMaps",
+    "AsyncOrderedBucket",
+    "AsyncOrderedStrictBucket",
+    "AsyncRange",
     "AsyncSets",
     "AsyncStrictBucket",
     "Bucket",
@@ -59,6 +71,7 @@ __all__ = [
     "Counters",
     "CursorExpired",
     "Delete",
+    "Deleted",
     "Denied",
     "FeedPage",
     "Fetched",
@@ -74,10 +87,13 @@ __all__ = [
     "Locks",
     "Map",
     "Maps",
+    "OrderedBucket",
+    "OrderedStrictBucket",
     "OutOfBounds",
     "OutcomeUnknown",
     "Put",
     "QuorumNotMet",
+    "Range",
     "RegionsNotMet",
     "RequestForgotten",
     "Resolve",
@@ -99,5 +115,7 @@ __all__ = [
     "key_prefix",
     "make_key",
     "new_idempotency_key",
+    "sort_key",
+    "sort_key_prefix",
     "split_key",
 ]

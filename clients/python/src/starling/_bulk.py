@@ -10,7 +10,7 @@ import json
 import uuid
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import KW_ONLY, dataclass, field
+from dataclasses import KW_ONLY, dataclass, field, replace
 from functools import partial
 from typing import Any, Generic, TypeVar
 
@@ -108,6 +108,19 @@ def put_many(
     return (
         yield from _run(operations, "/v1/put-many", "writes", {"w": w, "pw": pw, "regions": regions}, items, timeout)
     )
+
+
+def delete_many(
+    operations: Operations, deletes: Iterable[Delete], w: Quorum | None, pw: Quorum | None, timeout: float | None
+) -> Steps[list[Written | StarlingError]]:
+    """Like `put_many`, but each result counts the siblings that have survived the delete."""
+
+    def parse(result: Any) -> Written:
+        return Written(None, result["sibling_count"] or 0, None)
+
+    quorums = {"w": w, "pw": pw}
+    items = [replace(_item_of(operations, delete, {**quorums, "timeout": timeout}), parse=parse) for delete in deletes]
+    return _run(operations, "/v1/put-many", "writes", quorums, items, timeout)
 
 
 @dataclass(slots=True)

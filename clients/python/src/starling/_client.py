@@ -8,6 +8,7 @@ from typing import TypeVar, cast
 
 import httpx
 
+from starling._bucket_types import BucketType
 from starling._buckets import AsyncBucket, AsyncStrictBucket, Bucket, StrictBucket
 from starling._connections import Pool, Waits
 from starling._errors import InvalidRequest
@@ -16,7 +17,8 @@ from starling._files import File
 from starling._listing import BucketNames
 from starling._locks import AsyncLocks, Locks
 from starling._objects import Resolve
-from starling._operations import BucketType, Operations, list_buckets
+from starling._operations import Operations, list_buckets
+from starling._ordered_buckets import AsyncOrderedBucket, AsyncOrderedStrictBucket, OrderedBucket, OrderedStrictBucket
 from starling._own_http import AsyncHttp, BlockingHttp
 from starling._retry import Router
 from starling._security import Security
@@ -110,6 +112,14 @@ class Client:
     def strict(self, name: str) -> StrictBucket:
         """Returns a bucket of linearizable keys, which need not be created first."""
         return StrictBucket(self, Operations(self._router, name, type="strict"))
+
+    def ordered(self, name: str, *, resolve: Resolve | None = None) -> OrderedBucket:
+        """Returns a bucket that behaves like a plain bucket, and also has ranges."""
+        return OrderedBucket(self, Operations(self._router, name, resolve, type="ordered"))
+
+    def ordered_strict(self, name: str) -> OrderedStrictBucket:
+        """Returns a bucket that behaves like a strict bucket, and also has ranges."""
+        return OrderedStrictBucket(self, Operations(self._router, name, type="ordered-strict"))
 
     def locks(self, name: str = "locks") -> Locks:
         """Returns a bucket of locks, which need not be created first."""
@@ -213,6 +223,14 @@ class AsyncClient:
     def strict(self, name: str) -> AsyncStrictBucket:
         """Returns a bucket of linearizable keys, which need not be created first."""
         return AsyncStrictBucket(self, Operations(self._router, name, type="strict"))
+
+    def ordered(self, name: str, *, resolve: Resolve | None = None) -> AsyncOrderedBucket:
+        """Returns a bucket that behaves like a plain bucket, and also has ranges."""
+        return AsyncOrderedBucket(self, Operations(self._router, name, resolve, type="ordered"))
+
+    def ordered_strict(self, name: str) -> AsyncOrderedStrictBucket:
+        """Returns a bucket that behaves like a strict bucket, and also has ranges."""
+        return AsyncOrderedStrictBucket(self, Operations(self._router, name, type="ordered-strict"))
 
     def locks(self, name: str = "locks") -> AsyncLocks:
         """Returns a bucket of locks, which need not be created first."""

@@ -12,6 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Literal, TypeVar
 
+from starling._bucket_types import PLAIN_TYPES, STRICT_TYPES
 from starling._errors import InvalidRequest, StarlingError, Unavailable
 from starling._retry import (
     FINAL_ERRORS,
@@ -19,6 +20,7 @@ from starling._retry import (
     MISSED_QUORUMS,
     OBJECT_PATH,
     PROBE_KEY,
+    RANGE_PATH,
     Deadline,
     Request,
     Router,
@@ -30,8 +32,8 @@ from starling._steps import Failure, Response, Steps
 
 # In seconds.
 PROBE_INTERVAL = 5.0
-# Only these resources fail over. The others have cursors, or change one region.
-PATHS = {OBJECT_PATH, "/v1/datatype", "/v1/get-many", "/v1/put-many"}
+# Only these resources fail over. The others have cursors that are valid in one region, or change one region.
+PATHS = {OBJECT_PATH, RANGE_PATH, "/v1/datatype", "/v1/get-many", "/v1/put-many"}
 OUTAGES = {"unreachable", "silent", "disconnected", "unavailable", "bucket_filling"}
 
 T = TypeVar("T")
@@ -66,7 +68,7 @@ class Failover:
     def send(self, request: Request, deadline: Deadline, parse: Callable[[Response], T]) -> Steps[T]:
         bucket = str(request.query.get("bucket"))
         is_linked = bucket in self._names or bucket.startswith(self._prefixes)
-        if is_linked and request.path in PATHS and request.query.get("type") not in {"strict", "locks"}:
+        if is_linked and request.path in PATHS and request.query.get("type") not in STRICT_TYPES:
             return self._fail_over(request, deadline, parse)
         return self._first.send(request, deadline, parse)
 
@@ -116,7 +118,7 @@ class Failover:
 
 
 def _is_back(router: Router, query: dict[str, object], seconds: float) -> Steps[bool]:
-    read = Request("GET", "/v1/datatype" if query["type"] else OBJECT_PATH, query, is_probe=True)
+    read = Request("GET", OBJECT_PATH if query["type"] in PLAIN_TYPES else "/v1/datatype", query, is_probe=True)
     tried = _record_failures(read)
     with suppress(StarlingError):
         return (yield from router.send(read, Deadline(time.monotonic() + seconds, seconds / 2), lambda _: True))

@@ -11,6 +11,7 @@ from datetime import timedelta
 from typing import Literal, get_args
 from urllib.parse import quote
 
+from starling._bucket_types import STRICT_TYPES, BucketType
 from starling._errors import ConditionNotMet, InvalidRequest, Unavailable
 from starling._failover import Failover
 from starling._listing import BucketNames
@@ -45,7 +46,6 @@ from starling._steps import Sleep, Steps
 Key = str | bytes
 Quorum = int | Literal["one", "quorum", "all"]
 Ttl = float | timedelta | Literal["never", "keep", "default"]
-BucketType = Literal["default", "counters", "sets", "maps", "strict", "locks"]
 
 JSON_CONTENT = {"content-type": "application/json"}
 
@@ -64,7 +64,7 @@ class Operations:
 
     @property
     def is_strict(self) -> bool:
-        return self.type in {"strict", "locks"}
+        return self.type in STRICT_TYPES
 
     def get(
         self,
@@ -189,12 +189,13 @@ class Operations:
         """Makes the bucket last-write-wins, and sets its default TTL in seconds. Without `ttl`, the TTL is left alone.
 
         An application can call this at each start. If nothing changes, any permission on the bucket is enough.
+        A plain and an ordered bucket of the same name share their sibling mode, but not their TTL.
         """
         if self.is_strict:
             raise InvalidRequest("a strict bucket has no siblings: set its TTL with `starling bucket set`")
         path = f"/v1/buckets/{quote(self.bucket, safe='')}/overwriting"
         body = json.dumps({} if ttl is None else {"ttl": seconds_of(ttl)}).encode()
-        request = Request("PUT", path, {}, JSON_CONTENT, body, feature="ensure_overwriting")
+        request = Request("PUT", path, {"type": self.type}, JSON_CONTENT, body, feature="ensure_overwriting")
         try:
             yield from self.router.send(request, self.router.deadline(timeout), lambda done: expect_status(done, 204))
         except Unavailable as error:
@@ -227,7 +228,7 @@ class Operations:
 
 def list_buckets(router: Router | Failover, type: BucketType) -> Steps[BucketNames]:
     if type not in get_args(BucketType):
-        raise InvalidRequest("a bucket type is default, counters, sets, maps, strict or locks")
+        raise InvalidRequest(f"a bucket type is one of {', '.join(get_args(BucketType))}")
     path = "/buckets" if type == "default" else f"/types/{type}/buckets"
     return router.send(Request("GET", path, {"buckets": "true"}), router.deadline(None), buckets_of)
 

@@ -28,6 +28,7 @@ from functools import partial
 from typing import TypeVar
 from urllib.parse import quote_from_bytes, urlsplit
 
+from starling._bucket_types import PLAIN_TYPES
 from starling._connections import Pool
 from starling._errors import (
     ConditionNotMet,
@@ -67,10 +68,13 @@ MIN_ROUND = 0.005
 UPLOAD_RATE = 128 << 10
 # A larger value is not hedged, because its upload would look like silence.
 MAX_HEDGED_BYTES = 64 << 10
+# A range with a higher limit is not hedged, because reading its keys would look like silence.
+MAX_HEDGED_KEYS = 100
 PROBE_TIMEOUT = 2.0
 # The key that a probe reads. It need not exist.
 PROBE_KEY = "starling-probe"
 OBJECT_PATH = "/v1/object"
+RANGE_PATH = "/v1/range"
 CONDITIONS = {"if-match", "if-none-match", "x-riak-if-not-modified"}
 IDEMPOTENCY_KEY = "idempotency-key"
 # Each strict write has this header. It is true until an attempt can have reached a node.
@@ -158,11 +162,14 @@ class Request:
         """Whether two attempts may run at once, and a late answer says something about the node that was asked."""
         if "all" in map(self.query.get, ("r", "pr", "w", "pw")):
             return False
+        if self.path == RANGE_PATH:
+            limit = self.query.get("limit")
+            return isinstance(limit, int) and limit <= MAX_HEDGED_KEYS
         if self.method == "GET":
             return self.path in {OBJECT_PATH, "/v1/datatype"}
-        if self.path != OBJECT_PATH or self.query.get("type") or self.query.get("regions") not in (None, 1):
+        if self.path != OBJECT_PATH or self.query.get("type") not in PLAIN_TYPES:
             return False
-        if not CONDITIONS.isdisjoint(self.headers):
+        if self.query.get("regions") not in (None, 1) or not CONDITIONS.isdisjoint(self.headers):
             return False
         return CONTEXT in self.headers if self.method == "DELETE" else len(self.body or b"") <= MAX_HEDGED_BYTES
 

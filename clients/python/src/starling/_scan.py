@@ -3,10 +3,11 @@
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from starling._errors import InvalidRequest
 from starling._integrity import Unexpected
-from starling._objects import Fetched, json_siblings_of, key_bytes, key_of, may_be_incomplete
+from starling._objects import Fetched, Resolve, json_siblings_of, key_bytes, key_of, may_be_incomplete
 from starling._operations import Key, Operations
 from starling._retry import Request
 from starling._steps import Failure, Response, Steps
@@ -14,14 +15,14 @@ from starling._steps import Failure, Response, Steps
 
 @dataclass(frozen=True, kw_only=True)
 class Scanned(Fetched):
-    """A key that a scan has found. It has `siblings` only with `values`, and a `context` only with `clocks`."""
+    """A key of a scan or a range. `siblings` needs the option `values`, and `context` needs `clocks` or `contexts`."""
 
     key: str
     deleted: bool
     clock: Sequence[str] | None
     """The latest dot of each history, with `clocks`."""
     cursor: str
-    """A scan with this cursor and the same options continues after this key."""
+    """A scan or a range with this cursor and the same options continues after this key."""
 
     @property
     def exists(self) -> bool:
@@ -65,19 +66,20 @@ class Scan:
         # Require the next page to differ from this page, or the scan would never end.
         if response.status != 200 or (cursor is not None and page["next"] == cursor):
             raise Unexpected("the answer is not the requested page of the scan")
-        entries = [
-            Scanned(
-                json_siblings_of(entry["siblings"]) if self.values else (),
-                entry["context"] if "context" in entry else None,
-                self.operations.resolve,
-                key=key_of(entry["key"]),
-                deleted=entry["deleted"],
-                clock=entry.get("clock"),
-                cursor=entry["cursor"],
-            )
-            for entry in page["entries"]
-        ]
+        entries = [scanned_of(entry, self.values, self.operations.resolve) for entry in page["entries"]]
         return entries, page["next"], may_be_incomplete(page)
+
+
+def scanned_of(entry: Any, has_values: bool, resolve: Resolve | None) -> Scanned:
+    return Scanned(
+        json_siblings_of(entry["siblings"]) if has_values else (),
+        entry["context"] if "context" in entry else None,
+        resolve,
+        key=key_of(entry["key"]),
+        deleted=entry["deleted"],
+        clock=entry.get("clock"),
+        cursor=entry["cursor"],
+    )
 
 
 def check_partitions(partitions: object) -> None:

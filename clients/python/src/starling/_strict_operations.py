@@ -151,7 +151,9 @@ def _send(
     timeout: float | None,
     parse: Callable[[Response], T],
 ) -> Steps[T]:
-    query = {"bucket": operations.bucket, "key": key_bytes(key), **arguments}
+    # The path implies the other types, and older nodes refuse the parameter.
+    named_type = operations.type if operations.type == "ordered-strict" else None
+    query = {"type": named_type, "bucket": operations.bucket, "key": key_bytes(key), **arguments}
     request = Request("POST", f"/v1/{path}", query, strict_identity(idempotency_key), b"", feature="strict buckets")
     return operations.router.send(request, operations.router.deadline(timeout), parse)
 

@@ -27,6 +27,16 @@ def key_prefix(first: KeyPart, /, *others: KeyPart) -> str:
     return _checked_length(_with_separators(first, others))
 
 
+def sort_key(first: KeyPart, /, *others: KeyPart) -> str:
+    """A key without its group, for the bounds of a range. Pass only the parts after the group."""
+    return _checked_length(_later_parts((first, *others))[:-1])
+
+
+def sort_key_prefix(first: KeyPart, /, *others: KeyPart) -> str:
+    """The prefix of a range over the sort keys that begin with these parts and have at least one more part."""
+    return _checked_length(_later_parts((first, *others)))
+
+
 def split_key(key: str | bytes, /, *types: type[KeyPart]) -> tuple[Any, ...]:
     """The parts of a key, as in `split_key(key, str, datetime)`. Times are in UTC.
 
@@ -46,7 +56,11 @@ def split_key(key: str | bytes, /, *types: type[KeyPart]) -> tuple[Any, ...]:
 
 def _with_separators(first: KeyPart, others: tuple[KeyPart, ...]) -> str:
     # The first `/` ends the first part. Later parts keep `/` unescaped, because `%2F` would sort too early.
-    return _encode(first).replace("/", "%2F") + "/" + "".join(_encode(part) + "#" for part in others)
+    return _encode(first).replace("/", "%2F") + "/" + _later_parts(others)
+
+
+def _later_parts(parts: tuple[KeyPart, ...]) -> str:
+    return "".join(_encode(part) + "#" for part in parts)
 
 
 def _checked_length(key: str) -> str:

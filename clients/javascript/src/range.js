@@ -1,0 +1,125 @@
+// Reads, counts and deletes neighbouring keys of one group.
+
+import { nameBytes, optionsOf, refuse } from "./arguments.js";
+import { deleteMany, entriesOf } from "./bulk.js";
+import { Misunderstood } from "./check.js";
+import { ConditionNotMet, InvalidRequest } from "./errors.js";
+import { jsonOf } from "./objects.js";
+
+/**
+ * @typedef {import("./attempt.js").Verified} Verified
+ * @typedef {import("./bulk.js").Options} Options
+ */
+
+export class Range {
+  #target;
+  #query;
+  #timeout;
+
+  /**
+   * @param {import("./bulk.js").Target} target
+   * @param {string | Uint8Array} group
+   * @param {Options} options
+   */
+  constructor(target, group, options) {
+    const { from, to, prefix, reverse, limit, cursor, r, pr, timeout, ...unknown } = optionsOf(options);
+    refuse(unknown);
+    if (limit !== undefined && !(Number.isSafeInteger(limit) && limit >= 1)) {
+      throw new InvalidRequest("the limit of a range is an integer of at least 1");
+    }
+    const bounds = Object.entries({ from, to, prefix }).filter(([, bound]) => bound !== undefined);
+    const selection = {
+      group: nameBytes(group),
+      ...Object.fromEntries(bounds.map(([name, bound]) => [name, nameBytes(bound)])),
+      reverse: flagOf(reverse),
+    };
+    this.#target = target;
+    this.#query = { type: target.type, bucket: target.name, ...selection, limit, cursor, r, pr };
+    this.#timeout = timeout;
+  }
+
+  [Symbol.asyncIterator]() {
+    return this.entries();
+  }
+
+  /** @param {Options} options */
+  async *entries(options = {}) {
+    const { values = true, contexts, ...unknown } = optionsOf(options);
+    refuse(unknown);
+    for await (const page of this.#pages({ values, contexts })) yield* page.entries;
+  }
+
+  async *keys() {
+    for await (const { key } of this.entries({ values: false })) yield key;
+  }
+
+  async count() {
+    let total = 0;
+    for await (const page of this.#pages({ count: true })) total += page.count;
+    return total;
+  }
+
+  /**
+   * Deletes with contexts, because a delayed attempt of `DELETE /v1/range` could delete later writes.
+   * @param {Options} options
+   */
+  async delete(options = {}) {
+    const { w, pw, ...unknown } = optionsOf(options);
+    refuse(unknown);
+    const counts = { deleted: 0, changed: 0 };
+    for await (const { entries } of this.#pages({ contexts: true })) {
+      for (const result of await deleteMany(this.#target, entries, { w, pw, timeout: this.#timeout })) {
+        if (result instanceof Error && !(result instanceof ConditionNotMet)) throw result;
+        if (result instanceof Error || result.siblingCount > 0) counts.changed++;
+        else counts.deleted++;
+      }
+    }
+    return counts;
+  }
+
+  /**
+   * An empty page need not be the last.
+   * @param {{ values?: boolean, contexts?: boolean, count?: boolean }} contents
+   */
+  async *#pages({ values, contexts, count }) {
+    const flags = { values: flagOf(values), contexts: flagOf(contexts), count: flagOf(count) };
+    let { cursor, limit } = this.#query;
+    do {
+      const page = await this.#page({ ...this.#query, ...flags, cursor, limit });
+      yield page;
+      cursor = page.next;
+      if (limit !== undefined) limit -= page.count;
+    } while (cursor && (limit === undefined || limit > 0));
+  }
+
+  /**
+   * @param {Options} query
+   * @returns {ReturnType<typeof pageOf>}
+   */
+  #page(query) {
+    const { router, resolve } = this.#target;
+    const request = { method: "GET", path: "/v1/range", query, headers: {}, body: undefined, feature: "ranges" };
+    const interpret = (/** @type {Verified} */ response) => pageOf(response, query.cursor, resolve);
+    return router.send(request, router.deadline(this.#timeout), interpret);
+  }
+}
+
+/** @param {unknown} option */
+function flagOf(option) {
+  return option ? "true" : "false";
+}
+
+/**
+ * @param {Verified} response
+ * @param {string | undefined} cursor
+ * @param {unknown} resolve
+ */
+async function pageOf(response, cursor, resolve) {
+  const page = jsonOf(response);
+  // A page that does not advance would make the range endless.
+  const advances = page?.next === null || (typeof page?.next === "string" && page.next !== cursor);
+  if (!advances || !Array.isArray(page.entries) || !Number.isInteger(page.count)) {
+    throw new Misunderstood("the answer is not the requested page of the range");
+  }
+  return { entries: await entriesOf(page, resolve), count: page.count, next: page.next };
+}

@@ -1,0 +1,108 @@
+"""Ordered buckets and ranges, with a real node and with scripted pages."""
+
+import asyncio
+import json
+
+import httpx
+import pytest
+
+from starling import AsyncClient, Client, Deleted, Denied, InvalidRequest, UnexpectedAnswer, make_key, sort_key
+
+KINDS = ["ordered", "ordered_strict"]
+PATIENT = {"timeout": 60, "patience": 60}
+
+
+@pytest.fixture
+def client(node):
+    with Client(node, **PATIENT) as client:
+        yield client
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_range_has_bounds_a_direction_a_limit_and_a_cursor(client, kind):
+    bucket, group = getattr(client, kind)("range-options"), make_key("a/b c")
+    bucket.put_many((make_key(first, number), str(number)) for first in ["a/b c", "a"] for number in range(8, 12))
+
+    def numbers(**options):
+        return [int(entry.text) for entry in bucket.range(group, **options)]
+
+    assert numbers(r="all", pr="quorum") == [8, 9, 10, 11]
+    assert numbers(from_=sort_key(9), to=sort_key(11), reverse=True) == [10, 9]
+    assert numbers(prefix=sort_key(10)[:-1]) == [10, 11]
+    assert numbers(to="") == []
+    (first,) = bucket.range(group, limit=1).entries(values=False, contexts=True)
+    assert first.exists and first.context and not first.siblings
+    assert numbers(cursor=first.cursor, limit=2) == [9, 10]
+    assert (bucket.range(group).count(), bucket.range(group, limit=3).count()) == (4, 3)
+    assert "range-options" in client.buckets(kind.replace("_", "-"))
+    with pytest.raises(InvalidRequest):
+        bucket.range("a/b").count()
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_deleting_a_range_keeps_a_write_that_it_has_not_seen(client, proxy, kind):
+    bucket = getattr(client, kind)("range-deletes")
+    bucket.put_many((key, "old") for key in [b"g/a\xff", "g/b", "g/c"])
+    proxy.change_request = lambda request: "put-many" in request.line and bucket.put("g/b", "new")
+    with Client(proxy.url, **PATIENT) as proxied:
+        assert getattr(proxied, kind)("range-deletes").range("g", to="c").delete(w="all") == Deleted(1, 1)
+    assert [(entry.key, entry.text) for entry in bucket.range("g")] == [("g/b", "new"), ("g/c", "old")]
+
+
+def test_ordered_buckets_resolve_overwrite_and_add(client, name):
+    merged = client.ordered(name, resolve=lambda siblings: "".join(sorted(sibling.text for sibling in siblings)))
+    merged.put_many([("g/k", "a"), ("g/k", "b")])
+    assert [entry.text for entry in merged.range("g")] == ["ab"]
+    overwriting = client.ordered("range-overwriting")
+    overwriting.ensure_overwriting(ttl=3600)
+    assert overwriting.put("g/k", "a").expires_at and overwriting.put("g/k", "b").sibling_count == 1
+    assert client.ordered_strict(name).add("g/k", 5) == 5
+    assert [entry.text for entry in client.ordered_strict(name).range("g")] == ["5"]
+
+
+def scripted(*answers, kind=Client, http=httpx.Client):
+    """A bucket whose node gives these answers, and the queries that the node gets."""
+    queries = []
+
+    def handle(request):
+        queries.append(request.url.params)
+        return httpx.Response(200, stream=httpx.ByteStream(json.dumps(answers[len(queries) - 1]).encode()))
+
+    return kind("node.invalid", http=http(transport=httpx.MockTransport(handle))).ordered("b"), queries
+
+
+def page(keys, cursor):
+    entries = [{"key": {"utf8": key}, "deleted": False, "context": "AA==", "cursor": key} for key in keys]
+    return {"entries": entries, "count": len(keys), "next": cursor}
+
+
+PAGES = [page("a", "1"), page("", "2"), page("bc", "3")]
+
+
+def test_a_range_continues_over_an_empty_page_until_its_limit():
+    bucket, queries = scripted(*PAGES, *PAGES)
+    three = bucket.range("g", limit=3)
+    assert (list(three.keys()), three.count()) == (["a", "b", "c"], 3)
+    assert [(query.get("cursor"), query["limit"]) for query in queries] == [(None, "3"), ("1", "2"), ("2", "2")] * 2
+
+
+def test_an_async_range_reads_counts_and_deletes_all_pages():
+    one, two = ({"results": [{"sibling_count": count} for count in counts]} for counts in [[0], [1, 0]])
+    bucket, _ = scripted(*PAGES, *PAGES, PAGES[0], one, *PAGES[1:], two, kind=AsyncClient, http=httpx.AsyncClient)
+
+    async def use(three):
+        return [key async for key in three.keys()], await three.count(), await three.delete()
+
+    assert asyncio.run(use(bucket.range("g", limit=3))) == (["a", "b", "c"], 3, Deleted(2, 1))
+
+
+def test_a_stuck_cursor_a_failed_delete_and_a_bad_limit_are_errors():
+    denied = {"results": [{"error": {"kind": "denied", "message": "no"}}]}
+    bucket, _ = scripted(page("", "1"), page("", "1"), page("a", None), denied)
+    with pytest.raises(UnexpectedAnswer):
+        bucket.range("g").count()
+    with pytest.raises(Denied):
+        bucket.range("g").delete()
+    for limit in [0, -1, 1.5, "3"]:
+        with pytest.raises(InvalidRequest):
+            bucket.range("g", limit=limit)
