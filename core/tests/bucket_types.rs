@@ -28,6 +28,7 @@ fn feature_bits_and_store_formats_are_frozen() {
     assert_eq!(numbers("default"), (0, 2));
     assert_eq!(["counters", "sets", "maps"].map(numbers), [(1 << 24, 3); 3]);
     assert_eq!(["strict", "locks"].map(numbers), [(1 << 25, 3); 2]);
+    assert_eq!(["ordered", "ordered-strict"].map(numbers), [(1 << 31, 4); 2]);
 }
 
 #[test]

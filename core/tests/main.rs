@@ -18,6 +18,7 @@ mod merge_laws;
 mod paxos;
 mod placement;
 mod put_machine;
+mod range;
 mod rebuild;
 mod region;
 mod replacement;

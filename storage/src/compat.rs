@@ -57,7 +57,9 @@ impl StoreFormat {
     }
 
     pub fn for_decree(decree: &LogDecree) -> StoreFormat {
-        if matches!(decree, LogDecree::Regions(_)) { StoreFormat::WITH_OPTIONS } else { StoreFormat::WITHOUT_OPTIONS }
+        let LogDecree::Regions(mesh) = decree else { return StoreFormat::WITHOUT_OPTIONS };
+        let filling = mesh.links.values().flat_map(|link| &link.filling);
+        filling.map(StoreFormat::for_bucket).fold(StoreFormat::WITH_OPTIONS, Ord::max)
     }
 
     /// The format to write from now on, if `stored` is on disk. None if this build does not know `stored`.

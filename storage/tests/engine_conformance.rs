@@ -4,10 +4,12 @@
 mod support;
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use starling_core::range::{Direction, Span};
 use starling_storage::{Batch, Engine, EngineError, InMemory, MemoryDisk, MemoryEngine, Space};
 use support::cases;
 use support::machine::{Machine, on_every_machine};
@@ -17,6 +19,7 @@ on_every_machine![
     a_read_of_the_memory_never_contradicts_the_disk,
     get_many_returns_values_in_the_order_of_the_keys_with_gaps,
     a_scan_is_ascending_and_respects_bounds_and_limit,
+    a_visit_stays_within_its_span_in_both_directions_until_it_breaks,
     spaces_are_separate,
     a_batch_can_change_several_spaces,
     a_missing_key_can_be_deleted,
@@ -51,6 +54,27 @@ fn get(engine: &dyn Engine, space: Space, key: &[u8]) -> Option<Vec<u8>> {
 
 fn keys(engine: &dyn Engine, space: Space, from: &[u8], until: Option<&[u8]>, limit: usize) -> Vec<Vec<u8>> {
     engine.scan(space, from, until, limit).unwrap().into_iter().map(|(key, _)| key.to_vec()).collect()
+}
+
+fn a_visit_stays_within_its_span_in_both_directions_until_it_breaks(machine: &dyn Machine) {
+    let engine = machine.engine();
+    b"abcdef".iter().for_each(|key| put(&*engine, Space::Objects, &[*key], &[*key]));
+    engine.commit(batch([(Space::Objects, b"c", None), (Space::Meta, b"c", Some(b"c"))])).unwrap();
+    let visited = |from: &'static str, until: &'static str, most| {
+        [Direction::Ascending, Direction::Descending].map(|direction| {
+            let (span, mut found) = (Span { from: from.into(), until: until.into(), direction }, String::new());
+            let mut visitor = |key: &[u8], value: &[u8]| {
+                assert_eq!(key, value);
+                found.push(key[0].into());
+                if found.len() == most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            };
+            engine.visit(Space::Objects, &span, &mut visitor).unwrap();
+            found
+        })
+    };
+    assert_eq!(visited("b", "f", 9), ["bde", "edb"]);
+    assert_eq!(visited("aa", "z", 2), ["bd", "fe"]);
+    assert_eq!([visited("c", "d", 9), visited("d", "d", 9), visited("e", "b", 9)], [["", ""]; 3]);
 }
 
 fn a_read_of_the_memory_never_contradicts_the_disk(machine: &dyn Machine) {

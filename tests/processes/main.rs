@@ -41,6 +41,7 @@ mod overload;
 mod overwriting;
 mod paused_replica;
 mod probe;
+mod ranges;
 mod read_repair;
 mod regions;
 mod renamed_members;

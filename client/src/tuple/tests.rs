@@ -87,6 +87,13 @@ proptest! {
     }
 
     #[test]
+    fn a_key_is_its_group_and_its_sort_key((group, text, number, time) in tuples()) {
+        let start = make_key((&group,))? + "/";
+        prop_assert_eq!(make_key((&group, &text, number, time))?, start.clone() + &sort_key((&text, number, time))?);
+        prop_assert_eq!(key_prefix((&group, &text))?, start + &sort_key_prefix((&text,))?);
+    }
+
+    #[test]
     fn a_prefix_matches_whole_parts_only(one in tuples(), other in tuples()) {
         let key = make_key(&other)?;
         prop_assert_eq!(key.starts_with(&key_prefix((&one.0,))?), one.0 == other.0);

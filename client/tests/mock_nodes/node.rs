@@ -22,6 +22,7 @@ use starling_proto::data::{
 use starling_proto::feed::{FeedPage, FeedRequest};
 use starling_proto::hello::{self, Class, Features, NodeIdentity, ServerHello};
 use starling_proto::login::Denied;
+use starling_proto::range::{RangePage, RangeRequest};
 use starling_proto::scan::{ScanPage, ScanRequest};
 use starling_proto::{CallContext, build_id, compat};
 use tarpc::RequestName;
@@ -265,6 +266,10 @@ impl DataService for MockNode {
     }
 
     async fn scan(self, _: CallContext, _: ScanRequest) -> Result<ScanPage, RequestError> {
+        unreachable!("no test calls this")
+    }
+
+    async fn range(self, _: CallContext, _: RangeRequest) -> Result<RangePage, RequestError> {
         unreachable!("no test calls this")
     }
 

@@ -42,6 +42,13 @@ pub fn deletion() -> Mutation {
     Mutation { value: Value::Tombstone, ..write("", 1, CausalContext::default()) }
 }
 
+/// The tombstone that replaces all siblings of an object.
+pub fn deleted(mut object: Object) -> Object {
+    let delete = Mutation { value: Value::Tombstone, ..write("", 200, object.seen()) };
+    coordinate(&mut object, &mut None, delete, &minter(3), &UNLIMITED).expect("without limits no write is refused");
+    object
+}
+
 /// For instance `v2|x`, or `nothing`.
 pub fn name_of(object: &Object) -> String {
     let shown = object.present(ValueKind::Siblings, NOW);

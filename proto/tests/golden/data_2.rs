@@ -18,6 +18,7 @@ use starling_proto::data::{
     PutRequest, RequestError, SiblingView, Ttl, WithOptions,
 };
 use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest, FeedStart};
+use starling_proto::range::RangePage;
 use starling_proto::scan::{ScanContents, ScanEntry, ScanPage, ScanPosition, ScanRequest};
 
 use crate::data::location;
@@ -33,6 +34,7 @@ fn the_data_service_has_not_changed() {
     add_responses(&mut table);
     add_feed_enums(&mut table);
     add_data_types(&mut table);
+    crate::range::add_enums(&mut table);
     table.compare("data.golden");
 }
 
@@ -53,6 +55,7 @@ fn add_requests(table: &mut Table) {
         PutMany => DataServiceRequest::PutMany { request: vec![put().upgrade(Ttl::Never, None)].into() },
         Scan => DataServiceRequest::Scan { request: ScanRequest::new(bucket()) },
         Feed => DataServiceRequest::Feed { request: FeedRequest::new(bucket()) },
+        Range => DataServiceRequest::Range { request: crate::range::request() },
     });
     table.heading("data: options");
     table.row("own_copy", &DataServiceRequest::Get { request: GetRequest::of_own_copy(key()) });
@@ -94,6 +97,12 @@ fn add_responses(table: &mut Table) {
             cursor: "cursor".to_owned(),
             is_caught_up: true,
             options: ListingOptions::default(),
+        })),
+        Range => DataServiceResponse::Range(Ok(RangePage {
+            entries: vec![entry()],
+            count: 1,
+            next: Some(bytes("g/k")),
+            options: NoOptions {},
         })),
     });
     let other =

@@ -15,6 +15,7 @@ mod errors;
 mod examples;
 mod hello;
 mod peer;
+mod range;
 mod region;
 mod rollback;
 mod strict;

@@ -1,4 +1,4 @@
-//! The bytes on disk for counters, sets and maps. If one of these tests fails, fix the code and not the test.
+//! The bytes on disk for counters, sets, maps and ordered keys. If one of these tests fails, fix the code and not the test.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,6 +96,17 @@ fn each_type_of_a_name_has_its_own_settings_and_typed_settings_raise_the_store_f
     let settings = store.settings();
     drop(store);
     assert_eq!(open(engine).settings(), settings);
+}
+
+#[test]
+fn an_ordered_key_is_stored_in_the_partition_of_its_group_and_raises_the_store_format() {
+    let (engine, key) = (engine(), |name: String| ObjectKey::new(bucket(BucketType::Ordered), name).unwrap());
+    let group = (0..).map(|number| format!("g{number}")).find(|it| primaries(&key(it.clone())).contains(&US)).unwrap();
+    block_on(open(engine.clone()).coordinate(EPOCH, key(format!("{group}/k")), put(1, "v"), None)).unwrap();
+    let partition = layout().partition_of(&key(group.clone())).0.to_be_bytes();
+    let at = [&partition[..], b"ordered\0b\0", group.as_bytes(), b"/k"].concat();
+    assert_eq!(engine.get(Space::Objects, &at).unwrap().map(|record| record[0]), Some(6));
+    assert_eq!(store_format(&*engine), 4);
 }
 
 #[test]

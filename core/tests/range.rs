@@ -1,0 +1,157 @@
+//! Ranges over replicas that differ, compared with a sorted map.
+#![allow(clippy::unwrap_used, reason = "a helper fails as its test does")]
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use proptest::collection::{btree_map, vec};
+use proptest::prelude::*;
+use proptest::sample::select;
+use starling_core::ids::NodeId;
+use starling_core::name::{BucketName, BucketType, MAX_KEY_BYTES, ObjectKey};
+use starling_core::object::Object;
+use starling_core::range::{
+    Direction, GroupRange, InvalidRange, Progress, RangeRecord, ReplicaPage, Reply, Span, compare,
+};
+use starling_core::strict::{Ballot, Held, Register, Survey, Vote};
+use starling_core::tree::Fingerprint;
+
+use crate::support::rings::ring_of;
+use crate::support::strict_model::MOMENT;
+use crate::support::versions::{deleted, merged, rival, version};
+use crate::support::{NOW, cases};
+
+/// The records of a replica, and how many of them it sends at most.
+type Replica = (BTreeMap<Bytes, Object>, usize);
+
+fn bucket(bucket_type: BucketType) -> BucketName {
+    "b".parse::<BucketName>().unwrap().with_type(bucket_type)
+}
+
+fn sort_keys(longest: usize) -> impl Strategy<Value = Bytes> {
+    vec(select(&b"\0/a\xff"[..]), 0..=longest).prop_map(Bytes::from)
+}
+
+/// Besides the group `g`, a replica has the keys that sort just before and after that group.
+fn replicas() -> impl Strategy<Value = Vec<Replica>> {
+    let key = (select(&["g/", "g/", "g/", "g/", "g", "g.", "g0"][..]), sort_keys(2));
+    let key = key.prop_map(|(start, rest)| Bytes::from([start.as_bytes(), &rest].concat()));
+    let object = select(vec![version(1), version(1), version(2), rival(), deleted(version(2))]);
+    vec((btree_map(key, object, 0..20), 1..9_usize), 1..=3)
+}
+
+fn ranges() -> impl Strategy<Value = GroupRange> {
+    let direction = select(&[Direction::Ascending, Direction::Descending][..]);
+    (sort_keys(1), sort_keys(2), prop::option::of(sort_keys(2)), direction).prop_map(|(prefix, from, to, direction)| {
+        let to = to.filter(|to| *to >= from);
+        GroupRange { group: "g".into(), prefix, from, to, direction, after: None }
+    })
+}
+
+fn record(key: &Bytes, object: &Object) -> RangeRecord {
+    let fingerprint = Fingerprint::of(object.clock());
+    RangeRecord { key: key.clone(), fingerprint, object: Some(object.clone()), held: None }
+}
+
+/// The third replica is a fallback.
+fn reply(node: u64, (records, most): &Replica, span: &Span) -> Reply {
+    let mut found: Vec<_> = records.iter().filter(|(key, _)| (&span.from..&span.until).contains(key)).collect();
+    found.sort_by(|one, other| span.direction.order(one.0, other.0));
+    let records = found.iter().take(*most).map(|(key, object)| record(key, object)).collect();
+    Reply { node: NodeId(node), is_primary: node < 2, page: ReplicaPage { records, has_more: found.len() >= *most } }
+}
+
+fn get(replicas: &[Replica], key: &Bytes) -> Object {
+    merged(replicas.iter().filter_map(|(records, _)| records.get(key).cloned()))
+}
+
+fn page(replicas: &[Replica], range: &GroupRange, limit: usize) -> (Vec<(Bytes, Object)>, Option<Bytes>) {
+    let (_, span) = range.resolve(&bucket(BucketType::Ordered)).unwrap();
+    let (mut progress, mut found) = (Progress::new(span, limit), Vec::new());
+    'page: while let Some((span, _)) = progress.next_step() {
+        let replies = (0..).zip(replicas).map(|(node, replica)| reply(node, replica, &span)).collect();
+        let step = compare(replies, span.direction, None);
+        for (key, agreed) in step.keys {
+            if progress.is_full() {
+                break 'page;
+            }
+            let object = agreed.unwrap_or_else(|| get(replicas, &key));
+            progress.pass(key.clone(), object.may_be_present(NOW));
+            found.extend(object.may_be_present(NOW).then_some((key, object)));
+        }
+        progress.end_step(step.has_more);
+    }
+    (found, progress.into_cursor())
+}
+
+proptest! {
+    #![proptest_config(cases(500))]
+
+    #[test]
+    fn the_pages_of_a_range_match_a_sorted_map(replicas in replicas(), mut range in ranges(), limit in 1..6_usize) {
+        let is_in_bounds = |sort_key: &[u8]| {
+            sort_key.starts_with(&range.prefix) && range.from <= sort_key && range.to.as_ref().is_none_or(|to| *to > sort_key)
+        };
+        let keys = replicas.iter().flat_map(|(records, _)| records.keys());
+        let keys = keys.filter(|key| key.strip_prefix(b"g/").is_some_and(is_in_bounds));
+        let map: BTreeMap<_, _> = keys.map(|key| (key.clone(), get(&replicas, key))).collect();
+        let mut expected: Vec<_> = map.into_iter().filter(|(_, object)| object.may_be_present(NOW)).collect();
+        if range.direction == Direction::Descending {
+            expected.reverse();
+        }
+        loop {
+            let (found, next) = page(&replicas, &range, limit);
+            prop_assert_eq!(found, Vec::from_iter(expected.drain(..limit.min(expected.len()))));
+            range.after = next;
+            if range.after.is_none() {
+                break;
+            }
+        }
+        prop_assert_eq!(expected, []);
+    }
+}
+
+#[test]
+fn a_key_is_read_again_if_a_primary_lacks_it_but_not_if_a_fallback_does() {
+    let span = Span { from: "g/".into(), until: "g0".into(), direction: Direction::Ascending };
+    let agreed = |lacking: u64| {
+        let replica = |node| ((node != lacking).then(|| ("g/k".into(), version(1))).into_iter().collect(), 9);
+        compare((0..3).map(|node| reply(node, &replica(node), &span)).collect(), span.direction, None).keys.remove(0).1
+    };
+    assert_eq!([0, 1, 2].map(agreed), [None, None, Some(version(1))]);
+}
+
+#[test]
+fn equal_copies_of_a_strict_key_count_only_with_the_votes_of_a_majority() {
+    let (key, ballot) = (ObjectKey::new(bucket(BucketType::OrderedStrict), "g/k").unwrap(), Ballot::default().plus(1));
+    let object = Register::open(BucketType::OrderedStrict, &Object::default(), MOMENT).unwrap().into_object(ballot);
+    let primaries = ring_of(1..=3).primaries(&key);
+    let is_proven = |voters: u64, prepared| {
+        let reply = |node| {
+            let vote = (node <= voters).then(|| Vote::new(&object, &primaries));
+            let held = Some(Held { ballot, object: None, vote, prepared });
+            let records = [RangeRecord { held, ..record(key.key(), &object) }].into();
+            Reply { node: NodeId(node), is_primary: true, page: ReplicaPage { records, has_more: false } }
+        };
+        compare(vec![reply(1), reply(2)], Direction::Ascending, Some(&Survey::of_read(&primaries))).keys[0].1.is_some()
+    };
+    assert_eq!([is_proven(2, ballot), is_proven(1, ballot), is_proven(2, ballot.plus(1))], [true, false, false]);
+}
+
+#[test]
+fn impossible_ranges_are_refused() {
+    let error = |change: fn(&mut GroupRange)| {
+        let mut range = GroupRange { group: "g".into(), ..GroupRange::default() };
+        change(&mut range);
+        range.resolve(&bucket(BucketType::Ordered)).err()
+    };
+    assert_eq!(error(|range| range.group = "g/".into()), Some(InvalidRange::SlashInGroup));
+    assert_eq!(
+        error(|range| (range.from, range.to) = ("b".into(), Some("a".into()))),
+        Some(InvalidRange::SwappedBounds)
+    );
+    assert_eq!(error(|range| range.after = Some("gg/a".into())), Some(InvalidRange::ForeignCursor));
+    assert_eq!(error(|range| range.from = vec![0; MAX_KEY_BYTES - 2].into()), None);
+    assert_eq!(error(|range| range.from = vec![0; MAX_KEY_BYTES - 1].into()), Some(InvalidRange::Length));
+    assert_eq!(GroupRange::default().resolve(&bucket(BucketType::Default)), Err(InvalidRange::BucketType));
+}
