@@ -25,7 +25,7 @@ impl Store {
     /// disk.
     ///
     /// # Errors
-    /// [`StoreError`] if the store does not serve, or a record is damaged.
+    /// [`StoreError`] if the store does not serve, or the first record is damaged.
     pub fn read_range(
         &self,
         group: &ObjectKey,
@@ -45,7 +45,11 @@ impl Store {
             added = reader.add(&key[start.len()..], encoded);
             if added.is_err() || reader.page.has_more { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
-        added?;
+        if let Err(damaged) = added {
+            // This replica can still vouch for the earlier keys, which may be damaged on another replica.
+            reader.page.records.front().ok_or(damaged)?;
+            reader.page.has_more = true;
+        }
         for RangeRecord { key, held, .. } in &mut reader.page.records {
             let Some(held) = held else { continue };
             let key =

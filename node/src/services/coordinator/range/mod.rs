@@ -114,8 +114,12 @@ impl<'a> RangeRead<'a> {
             self.node.signer.sign(key, context_of(ring, key, kind.context(object, &time)))
         };
         if self.is_strict() {
-            // Only a round decides that a strict value has expired.
-            step.keys.iter_mut().for_each(|(_, agreed)| drop(agreed.take_if(|it| Register::has_expired(it, time.now))));
+            // Only a round decides that a strict value has expired. A stale read just hides the value.
+            for (_, agreed) in &mut step.keys {
+                if agreed.as_ref().is_some_and(|object| Register::has_expired(object, time.now)) {
+                    *agreed = self.survey.is_none().then(Object::default);
+                }
+            }
         }
         let open: Vec<Bytes> =
             step.keys.iter().filter(|(_, agreed)| agreed.is_none()).map(|(key, _)| key.clone()).collect();
