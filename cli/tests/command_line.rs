@@ -200,7 +200,8 @@ fn an_impossible_range_is_refused_before_a_request() {
         ("range b g --reverse --from 2 --to 1", "swap them"),
         ("range b g --cursor g/1", "URL-safe base64"),
         ("range b g --keys --count", "cannot be used with"),
-        ("delete-range b g -y --cursor YWIv", "another group"),
+        ("range b g --cursor YWIv", "another group"),
+        ("delete-range b g -y --limit 1", "'--limit'"),
     ] {
         let output = starling(&["--node", &address]).args(line.split(' ')).output().unwrap();
         assert_eq!(output.status.code(), Some(2), "{line}");

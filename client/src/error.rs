@@ -231,7 +231,7 @@ pub enum ClientError {
     DeadlinePassed { tried: Vec<Attempt> },
     /// A write failed before its deadline, but an earlier attempt may have written the value. Repeating the write with
     /// the same request id is safe.
-    #[error("outcome unknown: {reason}: {}", list(.tried))]
+    #[error("outcome unknown: {reason}{}", list_if_any(.tried))]
     OutcomeUnknown { reason: String, tried: Vec<Attempt> },
     /// Too few nodes are up for a complete listing, or not all members have adopted a layout. Try again when more nodes
     /// are up.
@@ -279,6 +279,10 @@ impl ClientError {
 
 pub(crate) fn invalid(error: impl std::fmt::Display) -> ClientError {
     ClientError::Invalid(error.to_string())
+}
+
+fn list_if_any(tried: &[Attempt]) -> String {
+    if tried.is_empty() { String::new() } else { format!(": {}", list(tried)) }
 }
 
 /// Groups the attempts by reason: `127.0.0.1:1, 127.0.0.1:2: cannot be reached; 127.0.0.1:3: …`.

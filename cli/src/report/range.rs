@@ -57,11 +57,9 @@ pub struct DeleteRangeReport {
     pub changed: u64,
     /// With `--dry-run`: the first 1,000 keys.
     pub keys: Vec<Blob>,
-    /// Up to 20 keys that could not be deleted. The command ends after their page. The exit code is then 4 if the outcome of a
-    /// delete is unknown, otherwise 1.
+    /// Up to 20 keys that could not be deleted. The command ends after their page. The exit code is then 4 if the range may
+    /// be partly deleted, otherwise 1.
     pub failures: Vec<NotDeleted>,
-    /// The text for `--cursor` if more keys may follow and no delete has failed; otherwise `null`.
-    pub next: Option<String>,
 }
 
 impl RangeReport {
@@ -83,7 +81,7 @@ impl RangeEntry {
 impl DeleteRangeReport {
     pub fn new(bucket: NamedBucket, group: Blob, dry_run: bool) -> DeleteRangeReport {
         let (keys, failures) = (Vec::new(), Vec::new());
-        DeleteRangeReport { bucket, group, dry_run, found: 0, deleted: 0, changed: 0, keys, failures, next: None }
+        DeleteRangeReport { bucket, group, dry_run, found: 0, deleted: 0, changed: 0, keys, failures }
     }
 }
 

@@ -7,13 +7,15 @@ use futures::future::{BoxFuture, FutureExt as _};
 use starling_core::quorum::Level;
 
 use super::{Entry, Range};
-use crate::{ClientError, Error, Many};
+use crate::error::invalid;
+use crate::{ClientError, Error, ErrorKind, Many};
 
 impl Range {
-    /// Deletes the values that the range finds, up to its limit. A write that the range has not seen survives, unless it
+    /// Deletes the values that the range finds. A write that the range has not seen survives, unless it
     /// has overwritten a found key in a last-write-wins bucket.
     ///
-    /// This is not atomic: after an error, some keys may be deleted. It needs the permissions `list`, `read` and `write`.
+    /// This is not atomic: after [`ErrorKind::OutcomeUnknown`], some keys may be deleted, and repeating the call continues.
+    /// A range with a [limit](Range::limit) is refused. Deleting needs the permissions `list`, `read` and `write`.
     pub fn delete(self) -> DeleteRange {
         DeleteRange { range: self.keys_only().contexts(), w: Level::Default, pw: Level::Default }
     }
@@ -48,17 +50,25 @@ impl DeleteRange {
 
     async fn send(self) -> Result<Deleted, Error> {
         let DeleteRange { range, w, pw } = self;
+        if range.request.limit != usize::MAX {
+            let message =
+                "a range with a limit cannot be deleted, because a retry would delete further keys: use bounds";
+            return Err(invalid(message).into());
+        }
         let (bucket, timeout) = (range.bucket.clone(), range.timeout);
         let delete =
             |entry: Entry| bucket.delete(entry.key().clone()).context(entry.context()).w(w).pw(pw).timeout(timeout);
         let (mut pages, mut counts) = (range.pages(), Deleted::default());
-        while let Some(page) = pages.try_next().await? {
+        let mut may_have_deleted = false;
+        while let Some(page) = pages.try_next().await.map_err(|error| failure(error, may_have_deleted))? {
             let deletes: Vec<_> = page.entries.into_iter().map(delete).collect();
-            for outcome in Many::from(deletes).await {
+            let outcomes = Many::from(deletes).await;
+            may_have_deleted |= outcomes.iter().any(|outcome| !outcome.as_ref().is_err_and(is_refusal));
+            for outcome in outcomes {
                 match outcome {
                     Ok(stored) if stored.siblings() == 0 => counts.deleted += 1,
                     Ok(_) | Err(ClientError::ConditionNotMet(_)) => counts.changed += 1,
-                    Err(error) => return Err(error.into()),
+                    Err(error) => return Err(failure(error.into(), may_have_deleted)),
                 }
             }
         }
@@ -73,4 +83,18 @@ impl IntoFuture for DeleteRange {
     fn into_future(self) -> Self::IntoFuture {
         self.send().boxed()
     }
+}
+
+fn failure(cause: Error, may_have_deleted: bool) -> Error {
+    if !may_have_deleted {
+        return cause;
+    }
+    let reason = format!("the range may be partly deleted, and repeating the call continues: {cause}");
+    ClientError::OutcomeUnknown { reason, tried: Vec::new() }.into()
+}
+
+/// Whether the delete has certainly had no effect.
+fn is_refusal(error: &ClientError) -> bool {
+    let kind = Error::from(error.clone()).kind();
+    !matches!(kind, ErrorKind::OutcomeUnknown | ErrorKind::DeadlinePassed | ErrorKind::Internal)
 }

@@ -216,7 +216,9 @@ export interface Range extends AsyncIterable<Scanned> {
   /** Counts the keys, up to the limit. The replicas read every record for this. */
   count(): Promise<number>;
   /**
-   * Deletes the values that the range finds, up to its limit. After any error, some keys may be deleted.
+   * Deletes the values that the range finds. A range with a limit is refused.
+   *
+   * After `OutcomeUnknown`, some keys may be deleted, and repeating the call continues.
    *
    * A write that the range has not seen survives, unless it has overwritten a found key in a last-write-wins bucket.
    */

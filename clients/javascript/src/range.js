@@ -3,7 +3,7 @@
 import { nameBytes, optionsOf, refuse } from "./arguments.js";
 import { deleteMany, entriesOf } from "./bulk.js";
 import { Misunderstood } from "./check.js";
-import { ConditionNotMet, InvalidRequest } from "./errors.js";
+import { ConditionNotMet, InvalidRequest, OutcomeUnknown, StarlingError } from "./errors.js";
 import { jsonOf } from "./objects.js";
 
 /**
@@ -66,13 +66,24 @@ export class Range {
   async delete(options = {}) {
     const { w, pw, ...unknown } = optionsOf(options);
     refuse(unknown);
+    if (this.#query.limit !== undefined) {
+      const message = "a range with a limit cannot be deleted, because a retry would delete further keys: use bounds";
+      throw new InvalidRequest(message);
+    }
     const counts = { deleted: 0, changed: 0 };
-    for await (const { entries } of this.#pages({ contexts: true })) {
-      for (const result of await deleteMany(this.#target, entries, { w, pw, timeout: this.#timeout })) {
-        if (result instanceof Error && !(result instanceof ConditionNotMet)) throw result;
-        if (result instanceof Error || result.siblingCount > 0) counts.changed++;
-        else counts.deleted++;
+    let mayHaveDeleted = false;
+    try {
+      for await (const { entries } of this.#pages({ contexts: true })) {
+        const results = await deleteMany(this.#target, entries, { w, pw, timeout: this.#timeout });
+        mayHaveDeleted ||= !results.every(isRefusal);
+        for (const result of results) {
+          if (result instanceof Error && !(result instanceof ConditionNotMet)) throw result;
+          if (result instanceof Error || result.siblingCount > 0) counts.changed++;
+          else counts.deleted++;
+        }
       }
+    } catch (error) {
+      throw mayHaveDeleted && error instanceof StarlingError ? partlyDeleted(error) : error;
     }
     return counts;
   }
@@ -102,6 +113,20 @@ export class Range {
     const interpret = (/** @type {Verified} */ response) => pageOf(response, query.cursor, resolve);
     return router.send(request, router.deadline(this.#timeout), interpret);
   }
+}
+
+/** @param {unknown} result */
+function isRefusal(result) {
+  return result instanceof Error && !(result instanceof OutcomeUnknown);
+}
+
+/**
+ * Drops the cause's claim that nothing was done, which holds only for its own request.
+ * @param {Error} cause
+ */
+function partlyDeleted(cause) {
+  const reason = cause.message.replace(/;? ?Nothing was (done|written).*/g, "");
+  return new OutcomeUnknown(`the range may be partly deleted, and repeating the call continues: ${reason}`, "");
 }
 
 /** @param {unknown} option */

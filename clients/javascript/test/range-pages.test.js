@@ -24,14 +24,23 @@ function scripted(...answers) {
 
 test("a range continues over an empty page until its limit", async () => {
   const results = (...counts) => ({ results: counts.map((count) => ({ sibling_count: count })) });
-  const { bucket, queries } = scripted(...PAGES, ...PAGES, PAGES[0], results(0), ...PAGES.slice(1), results(1, 0));
+  const deletion = [PAGES[0], results(0), PAGES[1], page("bc", null), results(1, 0)];
+  const { bucket, queries } = scripted(...PAGES, ...PAGES, ...deletion);
   const [three, keys] = [bucket.range("g", { limit: 3 }), []];
   for await (const key of three.keys()) keys.push(key);
   assert.deepEqual(keys, ["a", "b", "c"]);
   const asked = queries.map((query) => [query.get("cursor"), query.get("limit")]);
   assert.deepEqual(asked, [[null, "3"], ["1", "2"], ["2", "2"]]);
   assert.equal(await three.count(), 3);
-  assert.deepEqual(await three.delete(), { deleted: 2, changed: 1 });
+  await assert.rejects(three.delete(), /InvalidRequest.*use bounds/);
+  assert.deepEqual(await bucket.range("g").delete(), { deleted: 2, changed: 1 });
+});
+
+test("an error after a delete is an unknown outcome", async () => {
+  const [done, denied] = [{ sibling_count: 0 }, { error: { kind: "denied", message: "no; Nothing was done." } }];
+  const { bucket } = scripted(page("ab", null), { results: [denied, done] }, PAGES[0], { results: [done] }, PAGES[0]);
+  await assert.rejects(bucket.range("g").delete(), /OutcomeUnknown.*repeating the call continues.*no$/);
+  await assert.rejects(bucket.range("g").delete(), /OutcomeUnknown.*requested page/s);
 });
 
 test("a stuck cursor, a failed delete and bad options are errors", async () => {

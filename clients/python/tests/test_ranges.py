@@ -6,7 +6,17 @@ import json
 import httpx
 import pytest
 
-from starling import AsyncClient, Client, Deleted, Denied, InvalidRequest, UnexpectedAnswer, make_key, sort_key
+from starling import (
+    AsyncClient,
+    Client,
+    Deleted,
+    Denied,
+    InvalidRequest,
+    OutcomeUnknown,
+    UnexpectedAnswer,
+    make_key,
+    sort_key,
+)
 
 KINDS = ["ordered", "ordered_strict"]
 PATIENT = {"timeout": 60, "patience": 60}
@@ -88,12 +98,28 @@ def test_a_range_continues_over_an_empty_page_until_its_limit():
 
 def test_an_async_range_reads_counts_and_deletes_all_pages():
     one, two = ({"results": [{"sibling_count": count} for count in counts]} for counts in [[0], [1, 0]])
-    bucket, _ = scripted(*PAGES, *PAGES, PAGES[0], one, *PAGES[1:], two, kind=AsyncClient, http=httpx.AsyncClient)
+    deletion = [PAGES[0], one, PAGES[1], page("bc", None), two]
+    bucket, _ = scripted(*PAGES, *PAGES, *deletion, kind=AsyncClient, http=httpx.AsyncClient)
 
     async def use(three):
-        return [key async for key in three.keys()], await three.count(), await three.delete()
+        return [key async for key in three.keys()], await three.count(), await bucket.range("g").delete()
 
     assert asyncio.run(use(bucket.range("g", limit=3))) == (["a", "b", "c"], 3, Deleted(2, 1))
+
+
+def test_a_range_with_a_limit_is_not_deleted():
+    bucket, queries = scripted()
+    with pytest.raises(InvalidRequest, match="use bounds"):
+        bucket.range("g", limit=1).delete()
+    assert not queries
+
+
+def test_an_error_after_a_delete_is_an_unknown_outcome():
+    done, denied = {"sibling_count": 0}, {"error": {"kind": "denied", "message": "no; Nothing was done."}}
+    bucket, _ = scripted(page("ab", None), {"results": [denied, done]}, PAGES[0], {"results": [done]}, PAGES[0])
+    for cause in ["no$", "requested page"]:
+        with pytest.raises(OutcomeUnknown, match=f"(?s)repeating the call continues.*{cause}"):
+            bucket.range("g").delete()
 
 
 def test_a_stuck_cursor_a_failed_delete_and_a_bad_limit_are_errors():

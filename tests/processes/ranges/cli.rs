@@ -37,9 +37,8 @@ async fn the_cli_reads_and_deletes_ranges() {
     several_pages_are_one_result(&cli);
 
     cluster.kill(3);
-    let failed = cli.run(4, "delete-range many g -y --pw all --limit 2 -o json").json();
+    let failed = cli.run(4, "delete-range many g -y --pw all --to 1007 -o json").json();
     assert_eq!((&failed["deleted"], list(&failed["failures"]).len()), (&json!(0), 2));
-    assert!(failed["next"].is_null(), "a cursor would skip the failed keys");
     assert_eq!(cli.run(4, "range many g --pr all -o json").text(), "");
 }
 
@@ -128,7 +127,7 @@ fn several_pages_are_one_result(cli: &Cli) {
     let all = cli.json("range many g");
     assert_eq!((list(&all["entries"]).len(), &all["count"], &all["next"]), (1_010, &json!(1_010), &Value::Null));
     assert!(cli.run(2, "delete-range many g").stderr.contains("no terminal"));
-    assert_eq!(cli.text("delete-range many g --reverse --limit 1 --dry-run"), "1 key would be deleted\n  g/1009\n");
+    assert_eq!(cli.text("delete-range many g --from 1009 --dry-run"), "1 key would be deleted\n  g/1009\n");
     assert_eq!(cli.text("range many g --count"), "1010\n");
     assert_eq!(cli.json("delete-range many g --to 1005 -y --w all")["deleted"], 1_005);
     assert_eq!(cli.text("range many g --limit 1"), "g/1005\t1005\n");

@@ -50,8 +50,9 @@ async fn pages_end_at_their_limits_and_the_client_continues() {
     let pages: Vec<_> = bucket.range("g").limit(2_500).pages().try_collect().await.unwrap();
     assert!(pages.iter().all(|page| page.entries.len() <= 1_000));
     assert!(pages.iter().flat_map(|page| numbers_of(&page.entries)).eq(0..2_500));
+    assert_eq!(bucket.range("g").limit(1).delete().await.unwrap_err().kind(), ErrorKind::Invalid);
     // These are more tombstones than one step reads.
-    assert_eq!(bucket.range("g").limit(3_998).delete().await.unwrap().deleted, 3_998);
+    assert_eq!(bucket.range("g").to("3998").delete().await.unwrap().deleted, 3_998);
     assert_eq!(numbers(bucket.range("g").limit(1)).await, [3_998]);
 
     let sizes = [700_000, 700_000, 2_000_000, 1];
@@ -71,7 +72,7 @@ async fn ordered_keys_reach_a_linked_region_and_its_feed_and_can_be_overwriting(
     let mut feed = in_us.watch().pages();
     feed.try_next().await.unwrap();
     fill(&in_eu, [0, 1, 2, 2], "all").await;
-    in_eu.range("g").limit(1).delete().await.unwrap();
+    in_eu.range("g").to("0001").delete().await.unwrap();
     drained(&eu).await;
     assert_eq!(numbers(in_us.range("g")).await, [1, 2, 2], "a second put without a context adds a sibling");
 

@@ -26,6 +26,7 @@ async fn http_serves_ranges_and_the_keys_of_ordered_buckets() {
     assert_eq!(read.header("X-Starling-Error"), "quorum_not_met");
     let delete = http.delete(&format!("{range}&w=all&timeout=5000")).await.expect(503);
     assert_eq!(delete.header("X-Starling-Error"), "outcome_unknown");
+    delete.expect_saying(503, "Repeating the request continues");
 }
 
 async fn a_range_selects_keys_and_continues_after_a_cursor(http: Http, bucket_type: &str) {
@@ -52,7 +53,7 @@ async fn a_range_selects_keys_and_continues_after_a_cursor(http: Http, bucket_ty
 async fn a_delete_removes_one_page_and_no_other_key(http: Http, bucket_type: &str) {
     let range = fill(http, bucket_type, "deleted").await;
     let delete = async |query: &str| http.delete(&format!("{range}&{query}")).await.expect(200).json();
-    assert_eq!(delete("from=a2&limit=1").await, json!({ "deleted": 1, "changed": 0, "next": "Zy9hMg" }));
+    assert_eq!(delete("from=a2&to=b").await, json!({ "deleted": 1, "changed": 0, "next": null }));
     assert_eq!(delete("cursor=Zy9hMg").await, json!({ "deleted": 2, "changed": 0, "next": null }));
     assert_eq!(delete("from=a2").await, json!({ "deleted": 0, "changed": 0, "next": null }));
     let left = http.get(&format!("/types/{bucket_type}/buckets/deleted/keys?keys=true")).await.expect(200).json();
@@ -89,7 +90,6 @@ async fn a_wrong_request_is_refused_and_deletes_nothing(http: Http) {
         ("/v1/range?type=ordered&bucket=kept".to_owned(), "group is missing"),
         (format!("{range}/a"), "a group ends before"),
         (format!("{range}&from=b&to=a"), "swap them"),
-        (format!("{range}&limit=0"), "a number from 1"),
         (format!("{range}&cursor=0."), "the `next` of a page"),
         (format!("{range}&cursor=aC9h"), "another group"),
         (format!("{range}&until=b"), "no parameter until"),
@@ -98,6 +98,8 @@ async fn a_wrong_request_is_refused_and_deletes_nothing(http: Http) {
         http.get(&url).await.expect_saying(400, advice);
         http.delete(&url).await.expect_saying(400, advice);
     }
+    http.get(&format!("{range}&limit=0")).await.expect_saying(400, "a number from 1");
+    http.delete(&format!("{range}&limit=1")).await.expect_saying(400, "use bounds");
     for more in ["values", "contexts"] {
         http.get(&format!("{range}&count=true&{more}=true")).await.expect_saying(400, "cannot be combined");
     }

@@ -6,14 +6,14 @@ use clap::Args;
 use futures::TryStreamExt as _;
 use starling_admin::blob::Blob;
 use starling_admin::bucket_names::NamedBucket;
-use starling_admin::units::plural;
+use starling_admin::units::count;
 use starling_client::range::Entry;
 use starling_client::{ClientError, Delete, Many};
 
 use super::selection::{Selected, Selection};
 use crate::args::{Global, WriteQuorum};
 use crate::commands::delete_all::{MOST_KEYS, check_can_ask, is_undecided, note_failure};
-use crate::output::{FAILED, Failure, Intent, Out, UNDECIDED};
+use crate::output::{FAILED, Failure, Intent, Kind, Out, UNDECIDED};
 use crate::report::delete_all::NotDeleted;
 use crate::report::range::DeleteRangeReport;
 
@@ -24,8 +24,7 @@ Examples:
   starling delete-range orders alice --type ordered-strict -y
 
 The options select the same keys as in `starling range`. Each key is deleted as by `starling delete --context`, so the deletion \
-is not atomic. After a failure, the same command continues; with --limit, it deletes up to that many further keys. The exit \
-code is 4 if the outcome of a delete is unknown.";
+is not atomic. After a failure, the same command continues. The exit code is 4 if the range may be partly deleted.";
 
 /// Delete neighbouring keys of an ordered bucket
 #[derive(Debug, Args)]
@@ -44,26 +43,31 @@ pub struct DeleteRangeArgs {
 }
 
 pub async fn run(args: DeleteRangeArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
-    let (selected, bucket) = (args.selection.open(global).await?, args.selection.bucket());
+    let (selected, bucket) = (args.selection.open(None, global).await?, args.selection.bucket());
     selected.session.check_write(&bucket, args.write.w, args.write.pw)?;
     let mut report = DeleteRangeReport::new(NamedBucket::of(&bucket), Blob(args.selection.group.clone()), args.dry_run);
     let proceeds = args.dry_run || args.yes || confirm(&args.selection, &selected, out).await?;
     if proceeds && let Err(failure) = delete_pages(&args, &selected, &mut report).await {
-        if args.dry_run || report.found == 0 {
+        if !may_have_deleted(&report) {
             return Err(failure);
         }
         out.print(&report)?;
         // The exit code and the hint of a failed read would claim that nothing was done.
-        return Err(Failure::failed(format!("cannot read the remaining keys: {}", failure.message))
+        let message = format!("the range may be partly deleted: cannot read the remaining keys: {}", failure.message);
+        return Err(Failure::new(Kind::OutcomeUnknown, message)
             .hint("`starling cluster status` shows which nodes are down; the same command continues"));
     }
     out.print(&report)?;
     if report.failures.is_empty() {
-        args.selection.note_end(&selected, report.found, report.next.as_deref(), out).await;
+        args.selection.note_end(&selected, report.found, None, out).await;
         return Ok(ExitCode::SUCCESS);
     }
     out.warn("stopped after these failures, so the range may have further keys. The same command continues");
-    Ok(ExitCode::from(if report.failures.iter().any(is_undecided) { UNDECIDED } else { FAILED }))
+    Ok(ExitCode::from(if may_have_deleted(&report) { UNDECIDED } else { FAILED }))
+}
+
+fn may_have_deleted(report: &DeleteRangeReport) -> bool {
+    report.deleted + report.changed > 0 || report.failures.iter().any(is_undecided)
 }
 
 /// False for an empty range. The user is not asked then, so keys that arrive later must stay.
@@ -71,7 +75,8 @@ async fn confirm(selection: &Selection, selected: &Selected, out: &Out) -> Resul
     check_can_ask(out)?;
     let found = selected.count().await?;
     if found > 0 {
-        out.confirm(&format!("Delete {} in {}?", plural(found, "key"), selection.label()), "nothing was deleted")?;
+        let question = format!("Delete all keys in this range of {} ({} at present)?", selection.label(), count(found));
+        out.confirm(&question, "nothing was deleted")?;
     }
     Ok(found > 0)
 }
@@ -93,11 +98,8 @@ async fn delete_pages(
             delete_entries(args, selected, &page.entries, report).await;
         }
         if !report.failures.is_empty() {
-            // A cursor would skip the keys that have failed.
-            report.next = None;
             break;
         }
-        report.next = page.next.map(|cursor| cursor.to_string());
     }
     Ok(())
 }

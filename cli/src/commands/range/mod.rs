@@ -6,10 +6,11 @@ mod selection;
 use std::process::ExitCode;
 
 use clap::Args;
+use clap::builder::RangedU64ValueParser;
 use futures::{StreamExt as _, TryStreamExt as _};
 use starling_admin::blob::Blob;
 use starling_admin::bucket_names::NamedBucket;
-use starling_client::range::Page;
+use starling_client::range::{Cursor, Page};
 
 pub use self::selection::Selection;
 use crate::args::Global;
@@ -35,6 +36,15 @@ the exact bytes. Each key is read as by `starling get`, but a range is not a sna
 pub struct RangeArgs {
     #[command(flatten)]
     pub selection: Selection,
+    /// Begin with the highest key; --from is still the lower bound
+    #[arg(long)]
+    reverse: bool,
+    /// The maximum number of keys [default: all]
+    #[arg(long, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
+    limit: Option<usize>,
+    /// Continue where an earlier command with the same options has stopped
+    #[arg(long)]
+    cursor: Option<Cursor>,
     /// Print only the keys
     #[arg(long)]
     keys: bool,
@@ -44,7 +54,13 @@ pub struct RangeArgs {
 }
 
 pub async fn run(args: RangeArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
-    let selected = args.selection.open(global).await?;
+    let mut selected = args.selection.open(args.cursor.clone(), global).await?;
+    if let Some(limit) = args.limit {
+        selected.range = selected.range.limit(limit);
+    }
+    if args.reverse {
+        selected.range = selected.range.reverse();
+    }
     let (bucket, group) = (NamedBucket::of(&args.selection.bucket()), Blob(args.selection.group.clone()));
     let mut report = RangeReport { bucket, group, entries: Vec::new(), count: 0, next: None };
     if args.count {

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use clap::builder::RangedU64ValueParser;
 use starling_admin::blob::Blob;
 use starling_client::Error;
 use starling_client::range::{Cursor, Range};
@@ -36,15 +35,6 @@ pub struct Selection {
     /// Only sort keys with this prefix
     #[arg(long, value_parser = bytes_parser())]
     prefix: Option<Bytes>,
-    /// Begin with the highest key; --from is still the lower bound
-    #[arg(long)]
-    reverse: bool,
-    /// The maximum number of keys [default: all]
-    #[arg(long, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
-    limit: Option<usize>,
-    /// Continue where an earlier command with the same options has stopped
-    #[arg(long)]
-    cursor: Option<Cursor>,
     #[command(flatten)]
     pub read: ReadQuorum,
     /// The longest time for each request, with retries
@@ -66,8 +56,8 @@ impl Selection {
     }
 
     /// Refuses an impossible range before it connects.
-    pub async fn open(&self, global: &Global) -> Result<Selected, Failure> {
-        let (bucket, bounds) = (self.bucket(), self.bounds());
+    pub async fn open(&self, cursor: Option<Cursor>, global: &Global) -> Result<Selected, Failure> {
+        let (bucket, bounds) = (self.bucket(), self.bounds(cursor.clone()));
         let (group_key, _) = bounds.resolve(&bucket).map_err(|error| Failure::usage(error.to_string()))?;
         let session = Session::open(global, self.timeout).await?;
         session.check_read(&bucket, self.read.r, self.read.pr)?;
@@ -75,13 +65,7 @@ impl Selection {
         if let Some(to) = bounds.to {
             range = range.to(to);
         }
-        if let Some(limit) = self.limit {
-            range = range.limit(limit);
-        }
-        if self.reverse {
-            range = range.reverse();
-        }
-        let range = range.after(self.cursor.clone()).r(self.read.r).pr(self.read.pr).timeout(self.timeout);
+        let range = range.after(cursor).r(self.read.r).pr(self.read.pr).timeout(self.timeout);
         Ok(Selected { session, range, group_key })
     }
 
@@ -104,13 +88,13 @@ impl Selection {
         format!("group {} of {}", Blob(self.group.clone()).line(), self.bucket().label())
     }
 
-    fn bounds(&self) -> GroupRange {
+    fn bounds(&self, cursor: Option<Cursor>) -> GroupRange {
         GroupRange {
             group: self.group.clone(),
             prefix: self.prefix.clone().unwrap_or_default(),
             from: self.from.clone().unwrap_or_default(),
             to: self.to.clone(),
-            after: self.cursor.clone().map(Cursor::into_key),
+            after: cursor.map(Cursor::into_key),
             ..GroupRange::default()
         }
     }

@@ -38,7 +38,9 @@ class Range:
         return self._client._run(self._query.count())
 
     def delete(self, *, w: Quorum | None = None, pw: Quorum | None = None) -> Deleted:
-        """Deletes the values that the range finds, up to its limit. After any error, some keys may be deleted.
+        """Deletes the values that the range finds. A range with a limit is refused.
+
+        After `OutcomeUnknown`, some keys may be deleted, and repeating the call continues.
 
         A write that the range has not seen survives, unless it has overwritten a found key in a last-write-wins bucket.
         """

@@ -1,11 +1,12 @@
 """Reads, counts and deletes a range, as steps."""
 
 import json
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from starling._bulk import Delete, delete_many
-from starling._errors import ConditionNotMet, InvalidRequest, StarlingError
+from starling._errors import ConditionNotMet, InvalidRequest, OutcomeUnknown, StarlingError
 from starling._integrity import Unexpected
 from starling._objects import expect_status, key_bytes
 from starling._operations import Key, Operations, Quorum
@@ -64,19 +65,30 @@ class RangeQuery:
 
     def delete(self, w: Quorum | None, pw: Quorum | None) -> Steps[Deleted]:
         """Deletes with contexts, because a delayed attempt of `DELETE /v1/range` could delete later writes."""
+        if self.limit is not None:
+            message = "a range with a limit cannot be deleted, because a retry would delete further keys: use bounds"
+            raise InvalidRequest(message)
         rest: RangeQuery | None = self
         deleted = changed = 0
-        while rest:
-            page: RangePage = yield from rest.page(contexts=True)
-            deletes = [Delete(entry.key, entry.context) for entry in page.entries]
-            for result in (yield from delete_many(self.operations, deletes, w, pw, self.timeout)):
-                if isinstance(result, StarlingError) and not isinstance(result, ConditionNotMet):
-                    raise result
-                if isinstance(result, ConditionNotMet) or result.sibling_count:
-                    changed += 1
-                else:
-                    deleted += 1
-            rest = page.rest
+        may_have_deleted = False
+        try:
+            while rest:
+                page: RangePage = yield from rest.page(contexts=True)
+                deletes = [Delete(entry.key, entry.context) for entry in page.entries]
+                results = yield from delete_many(self.operations, deletes, w, pw, self.timeout)
+                may_have_deleted |= not all(map(_is_refusal, results))
+                for result in results:
+                    if isinstance(result, StarlingError) and not isinstance(result, ConditionNotMet):
+                        raise result
+                    if isinstance(result, ConditionNotMet) or result.sibling_count:
+                        changed += 1
+                    else:
+                        deleted += 1
+                rest = page.rest
+        except StarlingError as error:
+            if may_have_deleted:
+                raise _partly_deleted(error) from error
+            raise
         return Deleted(deleted, changed)
 
     def _query(self, flags: Mapping[str, bool]) -> dict[str, object]:
@@ -103,3 +115,13 @@ class RangeQuery:
         limit = None if self.limit is None else self.limit - count
         has_more = cursor is not None and (limit is None or limit > 0)
         return RangePage(entries, count, replace(self, cursor=cursor, limit=limit) if has_more else None)
+
+
+def _is_refusal(result: object) -> bool:
+    return isinstance(result, StarlingError) and not isinstance(result, OutcomeUnknown)
+
+
+def _partly_deleted(cause: StarlingError) -> OutcomeUnknown:
+    """Drops the cause's claim that nothing was done, which holds only for its own request."""
+    reason = re.sub(r";? ?Nothing was (done|written).*", "", str(cause))
+    return OutcomeUnknown(f"the range may be partly deleted, and repeating the call continues: {reason}", "")

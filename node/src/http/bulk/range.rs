@@ -8,7 +8,7 @@ use axum::Extension;
 use axum::extract::{self, State};
 use bytes::Bytes;
 use futures::FutureExt as _;
-use hyper::HeaderMap;
+use hyper::{HeaderMap, StatusCode};
 use serde::Serialize;
 use starling_client::range::Cursor;
 use starling_core::access::Need;
@@ -31,12 +31,12 @@ use crate::http::parameters::{Parameters, flag};
 use crate::http::target::Query;
 use crate::http::{Answer, Api, json};
 use crate::services::coordinator::Request;
-use crate::support::telemetry::labels::Verb;
+use crate::support::telemetry::labels::{Outcome, Verb};
 
 /// The parameters that both methods take.
-const SHARED: &[&str] =
-    &["bucket", "type", "group", "from", "to", "prefix", "reverse", "limit", "cursor", "r", "pr", "timeout"];
-const PARTLY_DELETED: &str = "Other keys of the range may have been deleted: read the range to see what is left.";
+const SHARED: &[&str] = &["bucket", "type", "group", "from", "to", "prefix", "reverse", "cursor", "r", "pr", "timeout"];
+const MAX_DELETES: usize = 250;
+const PARTLY_DELETED: &str = "The range may be partly deleted. Repeating the request continues.";
 
 #[derive(Serialize)]
 struct Page {
@@ -60,7 +60,7 @@ pub async fn get_range(
 ) -> Answer {
     let (head, _body) = request.into_parts();
     let mut query = Query::of(&head.uri);
-    query.allow_only(&[SHARED, &["values", "contexts", "count"]].concat())?;
+    query.allow_only(&[SHARED, &["limit", "values", "contexts", "count"]].concat())?;
     let contents = contents_of(&mut query)?;
     let (range, parameters) = (request_of(&mut query, contents)?, Parameters::of(query)?);
     if contents.reveals_content() {
@@ -83,6 +83,10 @@ pub async fn delete_range(
 ) -> Answer {
     let (head, _body) = request.into_parts();
     let mut query = Query::of(&head.uri);
+    if query.bytes("limit")?.is_some() {
+        let message = "a range with a limit cannot be deleted, because a retry would delete further keys: use bounds";
+        return Err(HttpError::invalid(message));
+    }
     query.allow_only(&[SHARED, &["w", "pw"]].concat())?;
     let range = request_of(&mut query, RangeContents::Entries { values: false, contexts: true })?;
     let (bucket, parameters) = (range.bucket.clone(), Parameters::of(query)?);
@@ -92,11 +96,13 @@ pub async fn delete_range(
         return Err(HttpError::invalid("this resource takes no condition and no context: leave the header out"));
     }
     let (began, trace) = (Instant::now(), api.trace(&head.headers));
-    let page = read_page(&api, trace, range, &parameters).await?;
+    let page = read_page(&api, trace, RangeRequest { limit: MAX_DELETES, ..range }, &parameters).await?;
     let timeout = Some(api.time_limit(parameters.timeout).saturating_sub(began.elapsed()));
     let call = Call { verb: Verb::PutMany, level: parameters.w, key: None, trace, timeout };
     let work = async |request| Ok((delete_page(&api, request, &bucket, page, &parameters).await?, Vec::new()));
-    let deleted = api.call(call, work).await?;
+    let advise =
+        |error: HttpError| if error.outcome() == Outcome::Unknown { error.with_advice(PARTLY_DELETED) } else { error };
+    let deleted = api.call(call, work).await.map_err(advise)?;
     Ok(json(&deleted))
 }
 
@@ -170,14 +176,27 @@ async fn delete_page(
         return Ok(counts);
     }
     let replies = Arc::clone(&api.node.coordinator).put_many(request, deletes).boxed().await;
-    for reply in replies.map_err(|error| api.error(error))? {
+    let replies = replies.map_err(|error| api.error(error))?;
+    let is_refusal = |error: &RequestError| !matches!(Outcome::of(error), Outcome::Unknown | Outcome::Internal);
+    let all_refused = replies.iter().all(|reply| reply.as_ref().is_err_and(is_refusal));
+    for reply in replies {
         match reply {
             Ok(stored) if stored.siblings == 0 => counts.deleted += 1,
             Ok(_) | Err(RequestError::ConditionNotMet(_)) => counts.changed += 1,
-            Err(error) => return Err(api.error_in(bucket, error).with_advice(PARTLY_DELETED)),
+            Err(error) if all_refused => return Err(api.error_in(bucket, error)),
+            Err(error) => return Err(outcome_unknown(&api.error_in(bucket, error))),
         }
     }
     Ok(counts)
+}
+
+/// Keeps only the first line of the cause, because the advice after that line applies to a single key.
+fn outcome_unknown(cause: &HttpError) -> HttpError {
+    HttpError::new(
+        StatusCode::SERVICE_UNAVAILABLE,
+        Outcome::Unknown,
+        cause.message().lines().next().unwrap_or_default(),
+    )
 }
 
 fn cursor_after(key: Bytes) -> String {
