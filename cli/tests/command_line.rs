@@ -202,6 +202,8 @@ fn an_impossible_range_is_refused_before_a_request() {
         ("range b g --keys --count", "cannot be used with"),
         ("range b g --cursor YWIv", "another group"),
         ("delete-range b g -y --limit 1", "'--limit'"),
+        ("delete-range b g -y --to g/2020", "only the sort key"),
+        ("delete-range b g -y --prefix=", "excludes no key"),
     ] {
         let output = starling(&["--node", &address]).args(line.split(' ')).output().unwrap();
         assert_eq!(output.status.code(), Some(2), "{line}");

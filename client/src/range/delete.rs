@@ -55,6 +55,7 @@ impl DeleteRange {
                 "a range with a limit cannot be deleted, because a retry would delete further keys: use bounds";
             return Err(invalid(message).into());
         }
+        range.request.range.check_deletable().map_err(invalid)?;
         let (bucket, timeout) = (range.bucket.clone(), range.timeout);
         let delete =
             |entry: Entry| bucket.delete(entry.key().clone()).context(entry.context()).w(w).pw(pw).timeout(timeout);

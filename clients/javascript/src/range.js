@@ -15,6 +15,8 @@ export class Range {
   #target;
   #query;
   #timeout;
+  /** A whole key often lies beyond all sort keys, so a delete would take the whole group. */
+  #hasWholeKeyAsBound;
 
   /**
    * @param {import("./bulk.js").Target} target
@@ -33,6 +35,8 @@ export class Range {
       ...Object.fromEntries(bounds.map(([name, bound]) => [name, nameBytes(bound)])),
       reverse: flagOf(reverse),
     };
+    const start = Buffer.concat([selection.group, Buffer.from("/")]);
+    this.#hasWholeKeyAsBound = [from, to].some((bound) => start.equals(nameBytes(bound ?? "").subarray(0, start.length)));
     this.#target = target;
     this.#query = { type: target.type, bucket: target.name, ...selection, limit, cursor, r, pr };
     this.#timeout = timeout;
@@ -69,6 +73,9 @@ export class Range {
     if (this.#query.limit !== undefined) {
       const message = "a range with a limit cannot be deleted, because a retry would delete further keys: use bounds";
       throw new InvalidRequest(message);
+    }
+    if (this.#hasWholeKeyAsBound) {
+      throw new InvalidRequest("the bounds of a delete must not begin with the group and its `/`: give only the sort key");
     }
     const counts = { deleted: 0, changed: 0 };
     let mayHaveDeleted = false;

@@ -33,6 +33,7 @@ test("a range continues over an empty page until its limit", async () => {
   assert.deepEqual(asked, [[null, "3"], ["1", "2"], ["2", "2"]]);
   assert.equal(await three.count(), 3);
   await assert.rejects(three.delete(), /InvalidRequest.*use bounds/);
+  await assert.rejects(bucket.range("g", { to: "g/1" }).delete(), /InvalidRequest.*only the sort key/);
   assert.deepEqual(await bucket.range("g").delete(), { deleted: 2, changed: 1 });
 });
 

@@ -107,10 +107,12 @@ def test_an_async_range_reads_counts_and_deletes_all_pages():
     assert asyncio.run(use(bucket.range("g", limit=3))) == (["a", "b", "c"], 3, Deleted(2, 1))
 
 
-def test_a_range_with_a_limit_is_not_deleted():
+def test_a_range_with_a_limit_or_a_whole_key_as_a_bound_is_not_deleted():
     bucket, queries = scripted()
     with pytest.raises(InvalidRequest, match="use bounds"):
         bucket.range("g", limit=1).delete()
+    with pytest.raises(InvalidRequest, match="only the sort key"):
+        bucket.range("g", to="g/1").delete()
     assert not queries
 
 

@@ -52,6 +52,8 @@ pub enum InvalidRange {
     SwappedBounds,
     #[error("the cursor belongs to another group")]
     ForeignCursor,
+    #[error("the bounds of a delete must not begin with the group and its `/`: give only the sort key")]
+    WholeKeyAsBound,
 }
 
 impl GroupRange {
@@ -82,6 +84,17 @@ impl GroupRange {
             Some(last) if !last.starts_with(group.key()) => Err(InvalidRange::ForeignCursor),
             Some(last) => Ok((group, span.after(last))),
         }
+    }
+
+    /// Refuses a bound that looks like a whole key. Such a bound often lies beyond all sort keys, so the delete would take
+    /// the whole group.
+    ///
+    /// # Errors
+    /// [`InvalidRange`].
+    pub fn check_deletable(&self) -> Result<(), InvalidRange> {
+        let start = self.key_of(&[])?;
+        let has_whole_key = self.to.iter().chain([&self.from]).any(|bound| bound.starts_with(&start));
+        if has_whole_key { Err(InvalidRange::WholeKeyAsBound) } else { Ok(()) }
     }
 
     fn key_of(&self, sort_key: &[u8]) -> Result<Bytes, InvalidRange> {

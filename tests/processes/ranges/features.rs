@@ -20,6 +20,7 @@ async fn both_types_have_bounds_contexts_and_ttls_and_a_cursor_survives_a_ring_c
         fill(&bucket, 0..25, "quorum").await;
         bucket.put("g", "not in the range").await.unwrap();
         let range = || bucket.range("g");
+        assert_eq!(range().to("g/0003").delete().await.unwrap_err().kind(), ErrorKind::Invalid);
         assert_eq!(numbers(range().from("0008").to("0011")).await, [8, 9, 10]);
         assert_eq!(numbers(range().prefix("001").to("0012").reverse()).await, [11, 10]);
         assert_eq!((range().count().await.unwrap(), range().limit(7).count().await.unwrap()), (25, 7));

@@ -100,6 +100,8 @@ async fn a_wrong_request_is_refused_and_deletes_nothing(http: Http) {
     }
     http.get(&format!("{range}&limit=0")).await.expect_saying(400, "a number from 1");
     http.delete(&format!("{range}&limit=1")).await.expect_saying(400, "use bounds");
+    http.delete(&format!("{range}&to=g/1")).await.expect_saying(400, "only the sort key");
+    http.delete(&format!("{range}&from=")).await.expect_saying(400, "excludes no key");
     for more in ["values", "contexts"] {
         http.get(&format!("{range}&count=true&{more}=true")).await.expect_saying(400, "cannot be combined");
     }

@@ -43,6 +43,7 @@ pub struct DeleteRangeArgs {
 }
 
 pub async fn run(args: DeleteRangeArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
+    args.selection.check_deletable()?;
     let (selected, bucket) = (args.selection.open(None, global).await?, args.selection.bucket());
     selected.session.check_write(&bucket, args.write.w, args.write.pw)?;
     let mut report = DeleteRangeReport::new(NamedBucket::of(&bucket), Blob(args.selection.group.clone()), args.dry_run);

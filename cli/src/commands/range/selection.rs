@@ -69,6 +69,16 @@ impl Selection {
         Ok(Selected { session, range, group_key })
     }
 
+    /// Refuses the mistakes that would delete the whole group. An empty flag often comes from an unset variable.
+    pub fn check_deletable(&self) -> Result<(), Failure> {
+        if [&self.from, &self.prefix].into_iter().flatten().any(Bytes::is_empty) {
+            return Err(Failure::usage(
+                "an empty --from or --prefix excludes no key: give it a value, or leave it out",
+            ));
+        }
+        self.bounds(None).check_deletable().map_err(|error| Failure::usage(error.to_string()))
+    }
+
     /// Says how to continue, or why the range may be empty.
     pub async fn note_end(&self, selected: &Selected, found: u64, next: Option<&str>, out: &Out) {
         if let Some(cursor) = next {
@@ -76,11 +86,11 @@ impl Selection {
             out.note(format!("more may follow: --cursor={cursor}"));
         } else if found == 0 {
             out.note(format!("{} has no keys in this range", self.label()));
-            let mut sort_keys = [&self.from, &self.to, &self.prefix].into_iter().flatten();
-            if sort_keys.any(|sort_key| sort_key.starts_with(selected.group_key.key())) {
-                out.note("--from, --to and --prefix take sort keys: leave out the group and its `/`");
-            }
             other_types::note_group(&selected.group_key, &selected.session, out).await;
+        }
+        let mut sort_keys = [&self.from, &self.to, &self.prefix].into_iter().flatten();
+        if sort_keys.any(|sort_key| sort_key.starts_with(selected.group_key.key())) {
+            out.note("--from, --to and --prefix take sort keys: leave out the group and its `/`");
         }
     }
 

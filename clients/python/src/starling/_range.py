@@ -68,6 +68,11 @@ class RangeQuery:
         if self.limit is not None:
             message = "a range with a limit cannot be deleted, because a retry would delete further keys: use bounds"
             raise InvalidRequest(message)
+        # A whole key often lies beyond all sort keys, so the delete would take the whole group.
+        start = key_bytes(self.group) + b"/"
+        if any(bound is not None and key_bytes(bound).startswith(start) for bound in (self.from_, self.to)):
+            message = "the bounds of a delete must not begin with the group and its `/`: give only the sort key"
+            raise InvalidRequest(message)
         rest: RangeQuery | None = self
         deleted = changed = 0
         may_have_deleted = False

@@ -89,6 +89,15 @@ pub async fn delete_range(
     }
     query.allow_only(&[SHARED, &["w", "pw"]].concat())?;
     let range = request_of(&mut query, RangeContents::Entries { values: false, contexts: true })?;
+    range.range.check_deletable().map_err(HttpError::invalid)?;
+    // An empty parameter often comes from an unset variable.
+    for name in ["from", "prefix"] {
+        if Query::of(&head.uri).bytes(name)?.is_some_and(|text| text.is_empty()) {
+            return Err(HttpError::invalid(format!(
+                "an empty {name} excludes no key: give it a value, or leave it out"
+            )));
+        }
+    }
     let (bucket, parameters) = (range.bucket.clone(), Parameters::of(query)?);
     api.authorize(&who, &Need::List(bucket.clone()))?;
     api.authorize(&who, &Need::Read(bucket.clone()))?;
