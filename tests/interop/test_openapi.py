@@ -31,8 +31,8 @@ BEYOND_SCHEMAS = [
     r"is not base64|context|the parameter cursor is|not a cursor of a feed",
     # The number of partitions depends on the cluster, and a schema cannot order two parameters.
     r"cannot (scan|watch) the partitions|comes after the last partition|is above the upper bound",
-    # The group and the cursor of a range are parts of a key.
-    r"a group ends before|the cursor belongs to another group",
+    # The group, the bounds and the cursor of a range are parts of a key.
+    r"a group ends before|the cursor belongs to another group|must not begin with the group",
     # A bulk request may contain invalid base64, or name a key twice.
     r"the body is wrong at .*\"(keys|writes)\"|the same key",
     # Headers with a grammar of their own, or that exclude each other.
