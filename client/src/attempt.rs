@@ -6,6 +6,7 @@ use starling_core::report::{Outcome, Refusal, ReplicaReport, Role};
 use starling_proto::data::{Effect, OtherError, RequestError};
 use starling_proto::feed::NO_MAJORITY;
 use starling_proto::login::{Denied, DeniedKind};
+use starling_proto::index::INDEX_BUILDING;
 use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
 use starling_proto::strict::PARTITION_CLOSED;
 
@@ -98,7 +99,7 @@ fn classify_other(OtherError { kind, message, effect, .. }: OtherError, address:
             return AttemptError::Fault(Error::with_code(ClientError::Unavailable { tried }, kind));
         }
         Effect::TryElsewhere => return AttemptError::NotDone(message),
-        Effect::NothingDone if kind == PARTITION_CLOSED => {
+        Effect::NothingDone if kind == PARTITION_CLOSED || kind == INDEX_BUILDING => {
             ClientError::Unavailable { tried: vec![Attempt { address: address.to_owned(), reason: message }] }
         }
         Effect::NothingDone => ClientError::Invalid(message),

@@ -10,6 +10,7 @@ use starling_core::quorum::{Quorum, Tally};
 use starling_core::report::ReplicaReport;
 use starling_proto::data::UPGRADE_NEEDED;
 use starling_proto::feed::CURSOR_EXPIRED;
+use starling_proto::index::{INDEX_BUILDING, NO_SUCH_INDEX};
 use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
 use starling_proto::strict::{LOCK_HELD, LOCK_LOST, NOT_A_NUMBER, OUT_OF_BOUNDS, PARTITION_CLOSED, REQUEST_FORGOTTEN};
 
@@ -122,6 +123,8 @@ impl Error {
                 Some(REGIONS_NOT_MET) => {
                     "the write is durable in its own region; repeat it with the same request id to wait again"
                 }
+                Some(INDEX_BUILDING) => "nothing was read; repeat the query when the index is built",
+                Some(NO_SUCH_INDEX) => "create the index, or check its name and the type of the bucket",
                 Some(BUCKET_FILLING) => "nothing was done; use another region until this region has copied the bucket",
                 _ => self.details.advice(),
             },

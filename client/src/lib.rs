@@ -101,6 +101,7 @@ mod error;
 mod failover;
 mod first_answer;
 mod get;
+pub mod index;
 mod keys;
 mod listing;
 mod locks;

@@ -40,7 +40,7 @@ pub use crate::scan::Entry;
 use crate::{Bucket, Client, ClientError, Error};
 
 /// A range of up to this many keys leaves a silent node as early as a get does.
-const SHORT_RANGE: usize = 100;
+pub(crate) const SHORT_RANGE: usize = 100;
 
 impl Client {
     /// Opens an ordered bucket. It behaves like a plain bucket, and also has [ranges](Bucket::range).

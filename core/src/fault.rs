@@ -149,6 +149,12 @@ faults! {
     ShortRead = "short-read",
     /// R39: a range returns one replica's copy, although the other replicas differ.
     RangeFromOneCopy = "range-from-one-copy",
+    /// R40: a query counts a node that has not built the index yet.
+    CountUnbuiltIndex = "count-unbuilt-index",
+    /// R41: a query returns a candidate without checking its term against the merged object.
+    UncheckedCandidate = "unchecked-candidate",
+    /// R42: an undecided strict write removes the index entries of the value that it replaces.
+    DropReplacedEntries = "drop-replaced-entries",
     /// R17: the feed reads only the change log of the node that serves it.
     FeedFromOneLog = "feed-from-one-log",
     /// R17: a cursor continues although a log was trimmed past its position.

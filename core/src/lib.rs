@@ -22,7 +22,7 @@
 //! - which values have expired: [`expiry`]; deletion of tombstones and expired values: [`tombstone_gc`], with the clocks
 //!   of [`wall`];
 //! - whether a listing may lack acknowledged writes: [`completeness`];
-//! - ordered buckets: [`range`];
+//! - ordered buckets: [`range`]; secondary indexes: [`index`];
 //! - linearizable keys and locks: [`strict`];
 //! - the change feed: [`feed`]; replication between clusters: [`region`];
 //! - how messages and records gain fields: [`options`](mod@options);
@@ -50,6 +50,7 @@ pub mod feed;
 pub mod get;
 pub mod hlc;
 pub mod ids;
+pub mod index;
 pub mod keyring;
 pub mod kind;
 pub mod layout;

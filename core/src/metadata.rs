@@ -21,7 +21,7 @@ pub const CONTENT_ENCODING: &str = "content-encoding";
 pub const LINK: &str = "link";
 /// The names of an application's own fields begin with this.
 pub const USER_PREFIX: &str = "meta-";
-/// The names of index entries begin with this. They are stored, and cannot be queried.
+/// The names of Riak's index fields begin with this. See [`crate::index::Source::Riak`].
 pub const INDEX_PREFIX: &str = "index-";
 
 /// The content type of a value that has none.

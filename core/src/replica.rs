@@ -280,6 +280,10 @@ impl Replica {
         Replica { before: IndexEntries::default(), is_guard: guard.is_some(), ..Replica::stored(owners, record) }
     }
 
+    pub fn object(&self) -> &Object {
+        &self.record.object
+    }
+
     pub fn clock(&self) -> &Clock {
         self.record.object.clock()
     }

@@ -44,6 +44,8 @@ pub struct Announcement {
     /// Checksum of the node's cluster and bucket settings. Nodes compare checksums to notice that their settings
     /// differ.
     pub settings: SettingsChecksum,
+    /// Checksum of the node's index catalog. None while the catalog is empty.
+    pub catalog: Option<u64>,
     pub standing: Standing,
 }
 

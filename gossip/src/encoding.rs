@@ -19,6 +19,8 @@
 //!
 //! Later versions may add keys, which earlier versions ignore. The keys above never change. A node always writes all
 //! these keys, so an announcement that lacks one has not arrived completely.
+//!
+//! `v1.catalog` is such a later key: the checksum of the index catalog, in hexadecimal. It is absent until the first index.
 
 use std::ops::RangeInclusive;
 
@@ -63,9 +65,10 @@ pub(crate) fn encode(announcement: &Announcement) -> Vec<(&'static str, String)>
         hints_for,
         is_rebuilding,
         settings,
+        catalog,
         standing,
     } = announcement;
-    vec![
+    let mut values = vec![
         ("v1.name", name.to_string()),
         ("v1.zone", zone.to_string()),
         ("v1.run", format!("{} {} {:016x}", run.directory, run.counter, run.nonce)),
@@ -80,7 +83,9 @@ pub(crate) fn encode(announcement: &Announcement) -> Vec<(&'static str, String)>
         ("v1.standing", write_standing(standing)),
         ("v1.filling", if *is_rebuilding { FILLING } else { NONE }.to_owned()),
         ("v1.settings", settings.to_string()),
-    ]
+    ];
+    values.extend(catalog.map(|checksum| ("v1.catalog", format!("{checksum:016x}"))));
+    values
 }
 
 /// Decodes an announcement. `get` returns the value of a key.
@@ -101,6 +106,7 @@ pub(crate) fn decode<'a>(get: impl Fn(&str) -> Option<&'a str>) -> Result<Announ
         standing: fields.read("v1.standing", read_standing)?,
         is_rebuilding: fields.read("v1.filling", |text| Some(text == FILLING))?,
         settings: SettingsChecksum(fields.read("v1.settings", hexadecimal)?),
+        catalog: (fields.get)("v1.catalog").and_then(hexadecimal),
     })
 }
 

@@ -140,6 +140,7 @@ pub async fn gossip_parts(
         log: store.ring().map(|ring| (ring.epoch(), ring.tip())),
         hints_for: store.hints().into_keys().collect::<HintTargets>(),
         is_rebuilding: store.rebuilding_count() > 0,
+        catalog: store.catalog().checksum(),
         settings: store.settings_checksum(),
         standing: Standing::Starting,
     };

@@ -30,6 +30,7 @@ use crate::services::disk_recovery::restore_copies::Restoration;
 use crate::services::feed::Feed;
 use crate::services::health::Health;
 use crate::services::hinted_handoff::HintedHandoff;
+use crate::services::indexes::Indexes;
 use crate::services::joining::Joining;
 use crate::services::overwriting::Overwriting;
 use crate::services::regions::Regions;
@@ -54,6 +55,7 @@ pub struct Node {
     pub coordinator: Arc<Coordinator>,
     pub replica: Replica,
     pub feed: Arc<Feed>,
+    pub indexes: Arc<Indexes>,
     pub regions: Arc<Regions>,
     pub handoff: Arc<HintedHandoff>,
     pub tree_sync: Arc<TreeSync>,
@@ -140,6 +142,7 @@ impl Node {
         Arc::new(Node {
             replica: Replica::new(&cluster.store, &counters, cluster.config.memory.replica_writes),
             feed: Feed::new(cluster.clone(), coordinator.clone(), admission.clone()),
+            indexes: Indexes::new(cluster.clone(), coordinator.clone(), admission.clone(), security.clone()),
             regions: Regions::new(cluster.clone(), coordinator.clone(), proposer.clone(), security.clone()),
             repairs: Repairs::new(cluster.clone(), anti_entropy.clone()),
             disk_check: DiskCheck::new(cluster.clone(), admission.clone(), counters.clone()),
@@ -203,5 +206,6 @@ impl Node {
         tasks.spawn_until_stopped(Arc::clone(&self.tombstone_gc).announce_empty());
         tasks.spawn_until_stopped(Arc::clone(&self.feed).trim_log());
         tasks.spawn_until_stopped(Arc::clone(&self.regions).follow_links());
+        tasks.spawn(Arc::clone(&self.indexes).run());
     }
 }

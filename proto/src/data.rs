@@ -30,6 +30,7 @@ use crate::compat::data::DataStub;
 #[doc(hidden)]
 pub use crate::compat::data::aliases::*;
 use crate::feed::{FeedPage, FeedRequest};
+use crate::index::{IndexReply, IndexRequest, QueryPage, QueryRequest};
 use crate::network::ByteStream;
 use crate::range::{RangePage, RangeRequest};
 use crate::scan::{ScanPage, ScanRequest};
@@ -65,6 +66,10 @@ pub trait DataService {
     async fn feed(request: FeedRequest) -> Result<FeedPage, RequestError>;
     /// A page of one group in an ordered bucket.
     async fn range(request: RangeRequest) -> Result<RangePage, RequestError>;
+    /// A page of the keys that a secondary index finds.
+    async fn query(request: QueryRequest) -> Result<QueryPage, RequestError>;
+    /// Lists, creates or drops the indexes of a bucket.
+    async fn indexes(request: IndexRequest) -> Result<IndexReply, RequestError>;
 }
 
 /// Makes the calls of this service.

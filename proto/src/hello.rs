@@ -86,6 +86,8 @@ impl Features {
     pub const RETRY_RECEIPTS: Features = Features(1 << 29);
     /// The node or the client has the bucket types `ordered` and `ordered-strict`.
     pub const ORDERED: Features = Features::of_type(BucketType::Ordered);
+    /// The node has secondary indexes. Their catalog is an ordered bucket, and both features came in one release.
+    pub const INDEXES: Features = Features::ORDERED;
     /// All features of this build.
     pub const ALL: Features = Features(Features::OTHER_THAN_TYPES.0 | BucketType::FEATURES);
     const OTHER_THAN_TYPES: Features = Features(

@@ -40,6 +40,7 @@ pub mod data;
 pub mod feed;
 mod frames;
 pub mod hello;
+pub mod index;
 pub mod lead_timer;
 pub mod liveness;
 pub mod login;

@@ -12,6 +12,7 @@ use starling_core::clock::Clock;
 use starling_core::fault::{self, Fault};
 use starling_core::feed::{LogGap, LogPage};
 use starling_core::get::ReplicaState;
+use starling_core::index::{BucketIndexes, IndexId};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
 use starling_core::options::NoOptions;
@@ -32,6 +33,7 @@ use crate::calls::client::{self, Caller};
 use crate::data::{PutReply, PutRequest, RequestError, WithOptions};
 use crate::feed::{LogEnd, LogEndReply, ReadLog};
 use crate::hello::Class;
+use crate::index::{BuildProgress, NodeEntries, ReadCatalog, ReadIndex};
 use crate::network::ByteStream;
 use crate::range::ReadRange;
 use crate::region::Inspect;
@@ -108,6 +110,14 @@ pub trait PeerService {
     async fn check_watermark(request: WithOptions<Option<Watermark>>) -> Reply<WatermarkCheck>;
     /// A step of a range read. A node that may lack keys of the group refuses.
     async fn read_range(request: WithOptions<ReadRange>) -> Reply<ReplicaPage>;
+    /// A step of a query.
+    async fn read_index(request: WithOptions<ReadIndex>) -> Reply<NodeEntries>;
+    /// Stores the chosen indexes of a bucket, and returns how far the node has built them.
+    async fn learn_indexes(
+        request: WithOptions<(BucketName, BucketIndexes)>,
+    ) -> Reply<BTreeMap<IndexId, BuildProgress>>;
+    /// A page of the node's catalog. An empty page marks the end.
+    async fn read_catalog(request: WithOptions<ReadCatalog>) -> Reply<Vec<(BucketName, BucketIndexes)>>;
 }
 
 /// The result of a call, followed by the options of the reply.

@@ -19,7 +19,7 @@ use crate::record::{Body, decode_body};
 /// | 1 | formats 1 to 5 | every release; a start raises it to 2 |
 /// | 2 | formats 1 to 6 | 5c3b54d and later |
 /// | 3 | formats 1 to 7; records, settings and GC promises may name typed buckets; the layout log may link regions | c5a66c9 and later |
-/// | 4 | also extensions of TTLs, receipts of retries, and ordered buckets | releases after c5a66c9 |
+/// | 4 | also extensions of TTLs, receipts of retries, ordered buckets, and secondary indexes | releases after c5a66c9 |
 ///
 /// The table of bucket types says which format each type needs, and may add formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +35,7 @@ impl StoreFormat {
     const WITHOUT_OPTIONS: StoreFormat = StoreFormat(2);
     const WITH_OPTIONS: StoreFormat = StoreFormat(3);
     const WITH_TTL_EXTENSIONS: StoreFormat = StoreFormat(4);
+    pub const WITH_INDEXES: StoreFormat = StoreFormat(4);
     const WITH_RECEIPTS: StoreFormat = StoreFormat(4);
 
     pub fn newest() -> StoreFormat {

@@ -16,7 +16,7 @@
 //! | the path of a write | `store/requests.rs` (into the queue), `writer.rs` (group commit), `record_batch.rs` (one batch) |
 //! | what the node calls | [`store`], one file in `store/` for each subject |
 //! | the key-value store below | [`engine`], with `rocks.rs` for production and `memory.rs` for simulations |
-//! | formats on disk | `keys.rs`, `record.rs`, `hint_index.rs`, `trees.rs`, `gc_index.rs`, `meta.rs`, `change_log.rs`; older formats: `compat.rs` |
+//! | formats on disk | `keys.rs`, `record.rs`, `hint_index.rs`, `trees.rs`, `gc_index.rs`, `index_entries.rs`, `meta.rs`, `change_log.rs`; older formats: `compat.rs` |
 //! | files of a node | [`directory`] |
 //! | a full disk | `disk_space.rs`, `rocks/working_space.rs`, `rocks/reclaimer.rs` |
 //! | damage | `wal_check.rs`, `damage_detector.rs`, `salvage.rs`, `store/verify.rs` |
@@ -32,6 +32,7 @@ pub mod engine;
 mod error;
 mod gc_index;
 mod hint_index;
+mod index_entries;
 pub mod inspect;
 mod key_range;
 mod keys;
@@ -56,6 +57,7 @@ pub use disk_space::DiskSpace;
 pub use engine::{Batch, Engine, EngineError, EngineStats, InMemory, Space};
 pub use error::StoreError;
 pub use hint_index::HintBacklog;
+pub use index_entries::IndexWork;
 pub use memory::{MemoryDisk, MemoryEngine, Observer};
 pub use metrics::StoreMetrics;
 pub use record::UnreadableRecord;

@@ -15,6 +15,7 @@
 //! | `bound/`, `rounds-over/`, `last-round/` + partition | tombstone GC |
 //! | `ballot-ceiling`, `losses` | strict keys: the upper limit of all promises, and the closed partitions |
 //! | `settings/` + bucket | the settings of a bucket; the name of a typed bucket follows its type and a zero byte |
+//! | `indexes/` + type + `/` + bucket, `build/` + index id | the index catalog, and the state of each index (`store/catalog.rs`) |
 //! | `feeds`, `change-ledger`, `change/` + position | the change log (`change_log.rs`) |
 //! | `compared/` + origin | the last complete comparison with another region (`store/regions.rs`) |
 //! | `shipped/` + origin | the position up to which the change log is shipped to another region (`store/regions.rs`) |
@@ -31,6 +32,7 @@ use serde::{Deserialize, Serialize};
 use starling_core::change::Change;
 use starling_core::codec;
 use starling_core::ids::{DirectoryId, NodeId, Run};
+use starling_core::index::{BucketIndexes, Catalog, IndexId};
 use starling_core::layout::{Layout, LayoutVersion, MAX_LAYOUT_BYTES};
 use starling_core::name::BucketName;
 use starling_core::paxos::Vote;
@@ -48,7 +50,7 @@ use crate::compat::StoreFormat;
 use crate::directory::Identity;
 use crate::engine::{Batch, Engine, EngineError, Space};
 use crate::key_range::KeyRange;
-use crate::store::Pulled;
+use crate::store::{Build, Pulled};
 
 const FORMAT: u8 = 1;
 const SUMS_OUTDATED: u8 = 2;
@@ -78,6 +80,8 @@ const ENDED_ROUND: &[u8] = b"last-round/";
 const BALLOT_CEILING: &[u8] = b"ballot-ceiling";
 const LOSSES: &[u8] = b"losses";
 const SETTINGS: &[u8] = b"settings/";
+const INDEXES: &[u8] = b"indexes/";
+const BUILD: &[u8] = b"build/";
 const TREES: &[u8] = b"trees";
 
 /// A vote can contain a layout, and little else.
@@ -404,6 +408,30 @@ pub(crate) fn write_settings(batch: &mut Batch, bucket: &BucketName, registers: 
     batch.require(StoreFormat::for_bucket(bucket));
     let bucket_type = bucket.explicit_type().map(|of| format!("{of}\0")).unwrap_or_default();
     write(batch, &[SETTINGS, bucket_type.as_bytes(), bucket.as_str().as_bytes()].concat(), &(bucket, registers));
+}
+
+pub(crate) fn read_catalog(engine: &dyn Engine) -> Result<Catalog, EngineError> {
+    let (mut catalog, buckets) =
+        (Catalog::default(), read_all::<(BucketName, BucketIndexes), Vec<_>>(engine, INDEXES)?);
+    buckets.into_iter().for_each(|(bucket, indexes)| catalog.learn(&bucket, indexes));
+    Ok(catalog)
+}
+
+pub(crate) fn write_indexes(batch: &mut Batch, bucket: &BucketName, indexes: &BucketIndexes) {
+    batch.require(StoreFormat::WITH_INDEXES);
+    write(batch, &[INDEXES, format!("{}/{bucket}", bucket.bucket_type()).as_bytes()].concat(), &(bucket, indexes));
+}
+
+pub(crate) fn read_builds(engine: &dyn Engine) -> Result<Vec<(IndexId, Build)>, EngineError> {
+    read_all(engine, BUILD)
+}
+
+pub(crate) fn write_build(batch: &mut Batch, id: IndexId, build: Option<&Build>) {
+    batch.require(StoreFormat::WITH_INDEXES);
+    match build {
+        Some(build) => write(batch, &numbered(BUILD, id.0), &(id, build)),
+        None => batch.delete(Space::Meta, numbered(BUILD, id.0)),
+    }
 }
 
 fn numbered(prefix: &[u8], number: u64) -> Vec<u8> {

@@ -10,6 +10,7 @@ pub struct StoreMetrics {
     pub sync_seconds: Histogram,
     /// Commits that took a second or more.
     pub write_stalls: IntCounter,
+    pub index_left_out: IntCounter,
 }
 
 impl Default for StoreMetrics {
@@ -26,6 +27,11 @@ impl Default for StoreMetrics {
                 125e-6,
                 17,
             ),
+            index_left_out: IntCounter::new(
+                "starling_index_left_out_total",
+                "Writes after which an index newly leaves out a value of the key",
+            )
+            .expect("the name is valid"),
             write_stalls: IntCounter::new("starling_store_write_stalls_total", "Commits that took a second or more")
                 .expect("the name is valid"),
         }

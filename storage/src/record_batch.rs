@@ -8,19 +8,21 @@ use bytes::Bytes;
 use starling_core::clock::Clock;
 use starling_core::feed::LogItem;
 use starling_core::ids::NodeId;
+use starling_core::index::{Catalog, IndexId};
 use starling_core::name::ObjectKey;
 use starling_core::region::author_of;
 use starling_core::replica::{BatchContext, DiskRoom, Finished, IndexEntries, Ownership, Rejected, Replica};
+use starling_core::report::Refusal;
 use starling_core::ring::Ring;
 use starling_core::tree::Position;
 
-use crate::change_log::{ChangeLog, Feeds, Reserved};
+use crate::change_log::{Feeds, Reserved};
 use crate::compat::StoreFormat;
-use crate::directory::Identity;
 use crate::engine::{Batch, Space};
 use crate::error::StoreError;
 use crate::gc_index;
 use crate::hint_index::{self, HintsChange};
+use crate::index_entries::{IndexWork, IndexedRecord};
 use crate::keys::RecordKey;
 use crate::record;
 use crate::shared::Shared;
@@ -28,10 +30,10 @@ use crate::store::GcState;
 use crate::trees::{Leaf, TreeChanges};
 
 pub(crate) struct RecordBatch<'a> {
-    owner: &'a Identity,
+    shared: &'a Shared,
     ring: &'a Ring,
     context: BatchContext<'a>,
-    log: &'a ChangeLog,
+    catalog: Arc<Catalog>,
     feeds: Arc<Feeds>,
     /// Ascending by key.
     records: Vec<Loaded<'a>>,
@@ -61,6 +63,17 @@ struct Loaded<'a> {
     replica: Result<Replica, StoreError>,
     /// The clocks before and after the writes that the change log has to name.
     logged: Option<(Clock, Clock)>,
+    /// None unless the bucket has secondary indexes.
+    indexed: Option<Box<IndexedRecord>>,
+}
+
+impl Loaded<'_> {
+    /// The replica, for the next request.
+    fn open(&mut self) -> Result<&mut Replica, StoreError> {
+        let replica = self.replica.as_mut().map_err(|error| error.clone())?;
+        self.indexed.iter_mut().for_each(|indexed| indexed.note_state(self.name, replica.object()));
+        Ok(replica)
+    }
 }
 
 impl<'a> RecordBatch<'a> {
@@ -88,7 +101,7 @@ impl<'a> RecordBatch<'a> {
                 }
             }
         };
-        let records = match shared.engine.get_many(Space::Objects, &bytes) {
+        let mut records: Vec<Loaded> = match shared.engine.get_many(Space::Objects, &bytes) {
             Ok(found) => keys
                 .into_iter()
                 .zip(found)
@@ -98,17 +111,29 @@ impl<'a> RecordBatch<'a> {
                     bytes: found.as_ref().map_or(0, Bytes::len),
                     replica: open(name, found),
                     logged: None,
+                    indexed: None,
                 })
                 .collect(),
             Err(error) => {
                 let error = StoreError::from(error);
                 keys.into_iter()
-                    .map(|(key, name)| Loaded { key, name, bytes: 0, replica: Err(error.clone()), logged: None })
+                    .map(|(key, name)| Loaded {
+                        key,
+                        name,
+                        bytes: 0,
+                        replica: Err(error.clone()),
+                        logged: None,
+                        indexed: None,
+                    })
                     .collect()
             }
         };
-        let log = &shared.change_log;
-        (RecordBatch { owner: &shared.identity, ring, context, log, feeds: log.feeds(), records }, slots)
+        let catalog = shared.indexes.catalog.load_full();
+        for loaded in records.iter_mut().filter(|loaded| !catalog.of(loaded.name.bucket()).definitions.is_empty()) {
+            let stored = loaded.replica.as_ref().ok().filter(|_| loaded.bytes > 0).map(Replica::object);
+            loaded.indexed = Some(Box::new(IndexedRecord::new(stored.cloned().unwrap_or_default())));
+        }
+        (RecordBatch { shared, ring, context, catalog, feeds: shared.change_log.feeds(), records }, slots)
     }
 
     /// Applies one request to the record of a key.
@@ -120,8 +145,7 @@ impl<'a> RecordBatch<'a> {
         Slot(at): Slot,
         request: impl FnOnce(&mut Replica, &mut BatchContext) -> Result<T, Rejected>,
     ) -> Result<T, StoreError> {
-        let replica = self.records[at].replica.as_mut().map_err(|error| error.clone())?;
-        Ok(request(replica, &mut self.context)?)
+        Ok(request(self.records[at].open()?, &mut self.context)?)
     }
 
     /// Applies a write, and logs it if the bucket has a feed or is linked. A write that leaves the clock as it was is not logged.
@@ -133,13 +157,14 @@ impl<'a> RecordBatch<'a> {
         Slot(at): Slot,
         request: impl FnOnce(&mut Replica, &mut BatchContext) -> Result<T, Rejected>,
     ) -> Result<T, StoreError> {
-        let Loaded { name, replica, logged, .. } = &mut self.records[at];
-        let replica = replica.as_mut().map_err(|error| error.clone())?;
+        let loaded = &mut self.records[at];
+        let (name, replica) = (loaded.name, loaded.open()?);
         let is_logged = self.feeds.since(name.bucket()).is_some() || self.ring.mesh().buckets.include(name.bucket());
         let before = is_logged.then(|| replica.clock().clone());
         let answer = request(replica, &mut self.context)?;
         if let Some(before) = before.filter(|before| before != replica.clock()) {
-            *logged = Some((logged.take().map_or(before, |(first, _)| first), replica.clock().clone()));
+            let after = replica.clock().clone();
+            loaded.logged = Some((loaded.logged.take().map_or(before, |(first, _)| first), after));
         }
         Ok(answer)
     }
@@ -156,16 +181,35 @@ impl<'a> RecordBatch<'a> {
         self.apply(at, |replica, batch| replica.maintain(batch, request))
     }
 
+    /// Adds work on the record's entries in a secondary index. Nothing is done for an index that has been dropped.
+    ///
+    /// # Errors
+    /// The record cannot be read, or the disk has no room for new entries.
+    pub fn index(&mut self, Slot(at): Slot, id: IndexId, work: IndexWork) -> Result<(), StoreError> {
+        if work == IndexWork::Build && self.context.room != DiskRoom::Enough {
+            return Err(StoreError::Refused(Refusal::DiskFull));
+        }
+        let loaded = &mut self.records[at];
+        loaded.open()?;
+        let Some(indexed) = &mut loaded.indexed else { return Ok(()) };
+        Ok(indexed.add_work(&*self.shared.engine, loaded.name, id, work)?)
+    }
+
     pub fn finish(self) -> Changes {
         let Changes { mut batch, mut trees, mut linked_trees, mut hints, .. } = Changes::default();
         let mut items = Vec::new();
-        for Loaded { key, name, bytes, replica, logged } in self.records {
+        for Loaded { key, name, bytes, replica, logged, indexed } in self.records {
             let is_linked = self.ring.mesh().buckets.include(name.bucket());
             items.extend(logged.map(|(before, clock)| {
-                let author = is_linked.then(|| author_of(&before, &clock, self.owner.directory)).flatten();
+                let author = is_linked.then(|| author_of(&before, &clock, self.shared.identity.directory)).flatten();
                 LogItem::Changed { key: name.clone(), clock, author }
             }));
-            let Some(change) = replica.ok().and_then(Replica::finish) else { continue };
+            let change = replica.ok().and_then(Replica::finish);
+            if let Some(indexed) = indexed {
+                let left_out = indexed.write(&mut batch, name, &self.catalog, change.as_ref());
+                self.shared.metrics.index_left_out.inc_by(left_out);
+            }
+            let Some(change) = change else { continue };
             let Finished { record, before, after, .. } = &change;
             batch.require(StoreFormat::for_bucket(name.bucket()));
             batch.require(record.as_ref().map(StoreFormat::for_record).unwrap_or_default());
@@ -191,7 +235,7 @@ impl<'a> RecordBatch<'a> {
             gc_index::replace(&mut batch, key, before.gc_reason, after.gc_reason);
             hint_index::update(&mut batch, &mut hints, key, &change);
         }
-        let logged = self.log.append(&mut batch, &items);
+        let logged = self.shared.change_log.append(&mut batch, &items);
         Changes { batch, trees, linked_trees, hints, logged }
     }
 }

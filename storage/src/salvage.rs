@@ -80,16 +80,18 @@ fn copy_peer_runs(from: &dyn Engine, to: &dyn Engine) -> Result<(), EngineError>
     to.commit(batch)
 }
 
-/// Copies the settings of buckets. Newer settings from the cluster replace them later.
+/// Copies the settings of buckets and the index catalog. Newer ones from the cluster replace them later, and lost ones come
+/// back from other members. The new store builds its indexes again.
 fn copy_settings(from: &dyn Engine, to: &dyn Engine) -> Result<(), EngineError> {
-    let settings = match meta::read_settings(from) {
-        // Lost settings come back from other members.
-        Err(error) if error.is_damage() => Default::default(),
-        settings => settings?,
-    };
+    let (settings, catalog) = (unless_damaged(meta::read_settings(from))?, unless_damaged(meta::read_catalog(from))?);
     let mut batch = Batch::default();
     settings.buckets().for_each(|(bucket, registers)| meta::write_settings(&mut batch, bucket, registers));
+    catalog.buckets_after(None).for_each(|(bucket, indexes)| meta::write_indexes(&mut batch, bucket, indexes));
     to.commit(batch)
+}
+
+fn unless_damaged<T: Default>(read: Result<T, EngineError>) -> Result<T, EngineError> {
+    read.or_else(|error| if error.is_damage() { Ok(T::default()) } else { Err(error) })
 }
 
 /// If the old store is a copy that continues in a new cluster ([`starling_core::restoration`]), gives the salvaged
@@ -174,8 +176,5 @@ fn readable_page(engine: &dyn Engine, from: &[u8], gaps: &mut u64) -> Result<Opt
 }
 
 fn read_unless_damaged(engine: &dyn Engine, from: &[u8], limit: usize) -> Result<Option<Vec<Entry>>, EngineError> {
-    match engine.scan(Space::Objects, from, None, limit) {
-        Err(error) if error.is_damage() => Ok(None),
-        page => page.map(Some),
-    }
+    unless_damaged(engine.scan(Space::Objects, from, None, limit).map(Some))
 }

@@ -31,7 +31,7 @@ use crate::meta::{self, OwnRun};
 use crate::metrics::StoreMetrics;
 use crate::stall_watch::{STALL, StallWatch};
 use crate::store::strict::AcceptorState;
-use crate::store::{CurrentSettings, GcState, Health, StoreLimits};
+use crate::store::{CurrentSettings, GcState, Health, IndexState, StoreLimits};
 use crate::trees::SumCache;
 use crate::writer::EndedHistories;
 
@@ -79,6 +79,7 @@ pub(crate) struct Shared {
     /// Changes when this node learns that a round of tombstone GC is over.
     pub rounds_over: watch::Sender<()>,
     pub settings: ArcSwap<CurrentSettings>,
+    pub indexes: IndexState,
     pub change_log: ChangeLog,
     pub peer_runs: Mutex<PeerRuns>,
     /// Held while a peer's run is judged and made durable. It is a separate lock, so that handshakes do not wait for

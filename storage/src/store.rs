@@ -17,6 +17,7 @@
 //! | `rebuild.rs` | remembers what a replaced disk still lacks |
 //! | `tombstone_gc.rs` | keeps the promises of tombstone GC |
 //! | `settings.rs` | keeps the settings of buckets |
+//! | `catalog.rs`, `indexes.rs` | keeps the definitions of secondary indexes, and reads their entries |
 //! | `change_log.rs` | reads and trims the change log |
 //! | `regions.rs` | serves the links to other regions |
 //! | `verify.rs` | checks records against the indexes |
@@ -45,10 +46,12 @@ use crate::shared::{Shared, lock};
 use crate::writer::JobSender;
 
 mod addresses;
+mod catalog;
 mod change_log;
 mod close;
 mod fingerprints;
 mod hints;
+mod indexes;
 mod layout_log;
 mod multi_get;
 mod open;
@@ -69,8 +72,11 @@ mod tombstone_gc;
 mod verify;
 mod watermarks;
 
+pub use catalog::Build;
+pub(crate) use catalog::IndexState;
 pub use change_log::{LogSize, Retention};
 pub use hints::Hint;
+pub use indexes::{BuildStep, Retained};
 pub(crate) use layout_log::read_ring;
 pub use layout_log::{AdoptError, NoVote};
 pub use open::OpenError;

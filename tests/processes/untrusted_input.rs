@@ -177,6 +177,7 @@ async fn forged_gossip(cluster: &Cluster, node: NodeId, name: &str, timing: Timi
         log: None,
         hints_for: HintTargets::anyone(),
         is_rebuilding: false,
+        catalog: None,
         settings: SettingsChecksum(0),
         standing: Standing::Serving,
     };

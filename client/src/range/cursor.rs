@@ -1,4 +1,4 @@
-//! Where a range continues.
+//! Where a range or a query continues.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,14 +7,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 
-/// The last key that a range has passed. It never expires, and it stays valid when the ring changes. Its text is the key in
-/// URL-safe base64, as over HTTP.
+/// The last key that a range has passed, or the last index entry of a query. It never expires, and it stays valid when the
+/// ring changes. Its text is in URL-safe base64, as over HTTP.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cursor(Bytes);
 
 /// The text is not a cursor.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("a cursor is the text that a page of a range returned: a key in URL-safe base64")]
+#[error("a cursor is the text that a page of a range or a query returned, in URL-safe base64")]
 #[non_exhaustive]
 pub struct InvalidCursor;
 

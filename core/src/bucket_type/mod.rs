@@ -94,6 +94,11 @@ impl TypeProperties {
         }
     }
 
+    /// Whether buckets can have [secondary indexes](crate::index). Other types store no whole values.
+    pub fn has_indexes(&self) -> bool {
+        self.has_opaque_values()
+    }
+
     /// Whether request ids carry a timestamp. It shows whether the key may have dropped the receipt of a write (R26).
     pub fn dates_requests(&self) -> bool {
         self.uses_paxos()

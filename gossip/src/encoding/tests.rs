@@ -22,6 +22,7 @@ fn example() -> Announcement {
         hints_for: [NodeId(2), NodeId(3)].into_iter().collect(),
         is_rebuilding: true,
         settings: SettingsChecksum(0x5e7),
+        catalog: None,
         standing: Standing::Retired { reason: ShortText::new("sync failed") },
     }
 }
@@ -149,7 +150,7 @@ prop_compose! {
         build in any_text(),
         (cluster, layout, log, settings) in any::<(Option<u64>, Option<u64>, Option<(u64, u64)>, u64)>(),
         hints_for in any_targets(),
-        is_rebuilding in any::<bool>(),
+        (is_rebuilding, catalog) in any::<(bool, Option<u64>)>(),
         standing in any_standing(),
     ) -> Announcement {
         Announcement {
@@ -166,6 +167,7 @@ prop_compose! {
             hints_for,
             is_rebuilding,
             settings: SettingsChecksum(settings),
+            catalog,
             standing,
         }
     }

@@ -72,6 +72,7 @@ fn announcement(name: &str) -> Announcement {
         log: None,
         hints_for: HintTargets::none(),
         is_rebuilding: false,
+        catalog: None,
         settings: SettingsChecksum(0),
         standing: Standing::Serving,
     }

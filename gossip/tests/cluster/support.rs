@@ -41,6 +41,7 @@ pub fn announcement(name: &str) -> Announcement {
         log: None,
         hints_for: HintTargets::none(),
         is_rebuilding: false,
+        catalog: None,
         settings: SettingsChecksum(0),
         standing: Standing::Serving,
     }

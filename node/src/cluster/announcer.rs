@@ -54,6 +54,7 @@ impl Cluster {
             announcement.hints_for = hints;
             announcement.is_rebuilding = is_rebuilding;
             announcement.settings = settings;
+            announcement.catalog = self.store.catalog().checksum();
             announcement.standing = standing;
         });
     }

@@ -6,6 +6,7 @@
 mod bulk_calls;
 mod call_times;
 mod feed_calls;
+mod index_calls;
 mod strict_calls;
 
 use std::sync::Arc;

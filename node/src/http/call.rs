@@ -118,10 +118,10 @@ impl Api {
 fn timed_out(verb: Verb, timeout: Duration) -> HttpError {
     let message = format!("request timed out after {} ms", timeout.as_millis());
     match verb {
-        Verb::Put | Verb::Delete | Verb::Update | Verb::PutMany => {
+        Verb::Put | Verb::Delete | Verb::Update | Verb::PutMany | Verb::Indexes => {
             HttpError::new(StatusCode::SERVICE_UNAVAILABLE, Outcome::Unknown, message)
         }
-        Verb::Get | Verb::GetMany | Verb::Scan | Verb::Range | Verb::ListKeys | Verb::ListBuckets => {
+        Verb::Get | Verb::GetMany | Verb::Scan | Verb::Range | Verb::Query | Verb::ListKeys | Verb::ListBuckets => {
             HttpError::unavailable(message)
         }
     }

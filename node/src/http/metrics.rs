@@ -204,6 +204,7 @@ impl Scrape {
             [&metrics.batch_changes, &metrics.sync_seconds].into_iter().flat_map(|histogram| histogram.collect()),
         );
         self.0.extend(metrics.write_stalls.collect());
+        self.0.extend(metrics.index_left_out.collect());
         let stalled = node.cluster.store.stalled_for().as_secs_f64();
         self.gauge("starling_store_stalled_seconds", "How long commits have waited while none got through", stalled);
     }

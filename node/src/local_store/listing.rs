@@ -184,7 +184,7 @@ impl LocalStore {
 
 /// A listing implies that unlisted keys have no value. A node cannot know that while it rebuilds the partition (R8), or
 /// has closed the partition for strict keys (R28).
-fn may_lack_keys(store: &Store, bucket: &BucketName, partition: Partition) -> bool {
+pub(super) fn may_lack_keys(store: &Store, bucket: &BucketName, partition: Partition) -> bool {
     store.is_rebuilding(partition) || (bucket.properties().uses_paxos() && store.check_vote(partition).is_err())
 }
 

@@ -3,6 +3,7 @@
 mod acceptor;
 mod change_log;
 mod digests;
+mod indexes;
 pub(crate) mod listing;
 mod read_batches;
 pub(crate) mod transfer_pace;

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use starling_core::access::{Accounts, Need, Permission, Rights};
 use starling_core::change::Change;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
+use starling_core::index::Definition;
 use starling_core::layout::{BucketRules, Layout, LayoutChecksum, LayoutVersion, Member};
 use starling_core::name::{BucketName, NodeName, ObjectKey, RegionName};
 use starling_core::region::{
@@ -224,6 +225,11 @@ impl ControlService for Control {
 
     async fn sync_bucket(self, bucket: BucketName) -> Result<Vec<NodeName>, ControlError> {
         self.node.bucket_config.sync_members(&bucket).await
+    }
+
+    async fn index_definitions(self) -> Result<Vec<(BucketName, Definition)>, ControlError> {
+        let (all, rights) = (self.node.indexes.definitions().await?, self.rights());
+        Ok(all.into_iter().filter(|(bucket, _)| rights.sees(bucket)).collect())
     }
 
     async fn ensure_overwriting(self, bucket: BucketName, ttl: Option<Duration>) -> Result<bool, OverwriteError> {

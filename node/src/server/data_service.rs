@@ -22,6 +22,7 @@ use starling_proto::data::{
 };
 use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest};
 use starling_proto::hello::Class;
+use starling_proto::index::{IndexReply, IndexRequest, QueryPage, QueryRequest};
 use starling_proto::network::ByteStream;
 use starling_proto::range::{RangePage, RangeRequest};
 use starling_proto::scan::{ScanEntry, ScanPage, ScanRequest};
@@ -70,6 +71,7 @@ impl Data {
             Request::Get { request } => self.get(context, request).map(|reply| Ok(Response::Get(reply))).boxed(),
             Request::Put { request } => self.put(context, request).map(|reply| Ok(Response::Put(reply))).boxed(),
             Request::Range { request } => self.range(context, request).map(|page| Ok(Response::Range(page))).boxed(),
+            Request::Query { request } => self.query(context, request).map(|page| Ok(Response::Query(page))).boxed(),
             Request::Feed { request } => self.feed_if_still_allowed(context, request).boxed(),
             other => self.serve().serve(context, other).boxed(),
         }
@@ -354,6 +356,17 @@ impl DataService for Data {
         };
         let page = page.and_then(|page| self.check_room_for(page.entries.iter().map(entry_bytes).sum()).map(|()| page));
         self.end(observation, page, |_| (Outcome::Ok, &[])).map_err(|error| self.with_retry_time(error))
+    }
+
+    async fn query(self, context: CallContext, query: QueryRequest) -> Result<QueryPage, RequestError> {
+        let page = self.list(context, Verb::Query, |_, request| self.node.coordinator.query(request, query)).await;
+        let bytes = |page: &QueryPage| page.found.entries.iter().map(entry_bytes).sum();
+        let page = page.and_then(|page| self.check_room_for(bytes(&page)).map(|()| page));
+        page.map_err(|error| self.with_retry_time(error))
+    }
+
+    async fn indexes(self, context: CallContext, asked: IndexRequest) -> Result<IndexReply, RequestError> {
+        self.list(context, Verb::Indexes, |_, request| self.node.indexes.execute(request, &self.caller, asked)).await
     }
 
     async fn feed(self, context: CallContext, feed: FeedRequest) -> Result<FeedPage, RequestError> {

@@ -12,6 +12,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use starling_core::feed::{LogGap, LogPage};
 use starling_core::ids::{ClusterId, NodeId};
+use starling_core::index::{BucketIndexes, IndexId};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
 use starling_core::paxos::Ballot;
@@ -31,6 +32,7 @@ use starling_proto::control::NodeStanding;
 use starling_proto::data::{PutReply, PutRequest, RequestError, WithOptions};
 use starling_proto::feed::{LogEnd, LogEndReply, ReadLog};
 use starling_proto::hello::Class;
+use starling_proto::index::{BuildProgress, NodeEntries, ReadIndex};
 use starling_proto::network::BoxedStream;
 use starling_proto::peer::{
     Accept, Compare, Content, Fetch, Fetched, GcStep, List, ListReply, Offer, OfferReply, PeerError,
@@ -98,6 +100,11 @@ impl Peer {
             Request::Offer { request } => respond(Response::Offer, self.offer(context, request.body)),
             Request::List { request } => respond(Response::List, self.list(context, request.body)),
             Request::ReadRange { request } => respond(Response::ReadRange, self.read_range(context, request.body)),
+            Request::ReadIndex { request } => respond(Response::ReadIndex, self.read_index(context, request.body)),
+            Request::LearnIndexes { request } => respond(Response::LearnIndexes, self.learn_indexes(request.body)),
+            Request::ReadCatalog { request } => {
+                respond(Response::ReadCatalog, ready(Ok(self.node.indexes.catalog_page(&request.body))))
+            }
             Request::Buckets { request } => respond(Response::Buckets, self.buckets(context, request.body)),
             Request::Clock { .. } => respond(Response::Clock, ready(self.clock())),
             Request::Prepare { request } => respond(Response::Prepare, self.prepare(request.body)),
@@ -279,6 +286,22 @@ impl Peer {
         let page = self.node.cluster.store.range_page(&ring, read).await.map_err(peer_error);
         step.end_with(&page);
         page.and_then(|page| self.check_room(0, page.weight()).map(|()| page))
+    }
+
+    async fn read_index(self, context: CallContext, read: ReadIndex) -> Result<NodeEntries, PeerError> {
+        self.ring(read.epoch).await?;
+        let step = self.step("read", &context);
+        let entries = self.node.cluster.store.index_page(read).await.map_err(peer_error);
+        step.end_with(&entries);
+        entries
+    }
+
+    async fn learn_indexes(
+        self,
+        (bucket, chosen): (BucketName, BucketIndexes),
+    ) -> Result<BTreeMap<IndexId, BuildProgress>, PeerError> {
+        self.node.cluster.store.merge_catalog(vec![(bucket.clone(), chosen)]).await.map_err(peer_error)?;
+        Ok(self.node.indexes.builds_of(&bucket))
     }
 
     async fn buckets(self, context: CallContext, epoch: Epoch) -> Result<Vec<BucketName>, PeerError> {

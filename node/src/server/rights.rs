@@ -7,6 +7,7 @@ use starling_proto::login::Denied;
 use starling_proto::scan::ScanContents;
 
 use crate::config::TlsMode;
+use crate::services::indexes::Indexes;
 use crate::support::security::{Caller, Security};
 
 pub fn authorize_data(security: &Security, caller: &Caller, request: &Data) -> Result<(), Denied> {
@@ -44,6 +45,9 @@ pub fn authorize_data(security: &Security, caller: &Caller, request: &Data) -> R
         Data::Scan { request } => list(&request.bucket).and_then(|()| read(&request.bucket)),
         Data::Range { request } if !request.contents.reveals_content() => list(&request.bucket),
         Data::Range { request } => list(&request.bucket).and_then(|()| read(&request.bucket)),
+        // Even the keys of a query tell what their values contain.
+        Data::Query { request } => list(&request.bucket).and_then(|()| read(&request.bucket)),
+        Data::Indexes { request } => Indexes::authorize(security, caller, request),
         Data::Feed { request } => authorize_feed(security, caller, &request.bucket),
         // Any user may make these calls, because the answers are filtered by the user's permissions.
         Data::Buckets { .. } => check(Need::Login, "list buckets"),

@@ -10,6 +10,7 @@ pub mod disk_recovery;
 pub mod feed;
 pub mod health;
 pub(crate) mod hinted_handoff;
+pub(crate) mod indexes;
 pub(crate) mod joining;
 pub mod overwriting;
 pub(crate) mod regions;

@@ -217,6 +217,9 @@ async fn call_translated(
             Response::Layout(node.layout(context).await?.map(WithOptions::from))
         }
         Request::Feed { .. } => return Err(refusal("release 5c3b54d", "it has no change feed").into()),
+        Request::Query { .. } | Request::Indexes { .. } => {
+            return Err(refusal("an earlier release", "protocol 1 has no indexes").into());
+        }
         Request::Range { .. } => return Err(refusal("an earlier release", "protocol 1 has no ranges").into()),
         Request::GetMany { .. } | Request::PutMany { .. } | Request::Scan { .. } => {
             return Err(refusal("an earlier release", "protocol 1 has no bulk calls and no scans").into());

@@ -20,6 +20,7 @@ use starling_core::access::Need::{Admin, Login, Metrics, Operate};
 use starling_core::access::{Accounts, Need, Permission};
 use starling_core::change::Change;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
+use starling_core::index::Definition;
 use starling_core::layout::{BucketRules, Layout, LayoutChecksum, LayoutVersion, Member};
 use starling_core::name::{BucketName, NodeName, RegionName};
 use starling_core::region::{
@@ -136,6 +137,8 @@ calls! {
     /// Makes a bucket last-write-wins, sets its TTL if one is given, and returns whether anything has changed. Safe to repeat.
     /// The handler checks the permissions for what changes, and writes the audit records.
     50 => fn ensure_overwriting(bucket: BucketName, ttl: Option<Duration>) -> Result<bool, OverwriteError> { needs: Login }
+    /// The secondary indexes of all buckets that the caller may see. The node first catches up with the running members.
+    88 => fn index_definitions() -> Result<Vec<(BucketName, Definition)>, ControlError> { needs: Login }
 
     // Maintenance.
 

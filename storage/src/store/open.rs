@@ -14,7 +14,7 @@ use starling_core::rollback::Watermark;
 use tokio::sync::watch;
 
 use super::strict::AcceptorState;
-use super::{CurrentSettings, GcState, Health, Store, StoreLimits, read_ring};
+use super::{CurrentSettings, GcState, Health, IndexState, Store, StoreLimits, read_ring};
 use crate::change_log::{ChangeLog, Feeds};
 use crate::commit_count::CommitCount;
 use crate::damage_detector::DamageDetector;
@@ -138,6 +138,7 @@ impl Store {
             rebuild: Mutex::new(meta::read_rebuild(&*engine)?),
             acceptor: AcceptorState::read(&*engine, writers)?,
             settings: ArcSwap::from_pointee(CurrentSettings::new(meta::read_settings(&*engine)?)),
+            indexes: IndexState::read(&*engine)?,
             change_log,
             peer_runs: Mutex::new(PeerRuns {
                 last: meta::read_peer_runs(&*engine)?,

@@ -9,6 +9,7 @@ use std::time::Instant;
 use starling_core::clock::Clock;
 use starling_core::coordinate::Mutation;
 use starling_core::ids::NodeId;
+use starling_core::index::IndexId;
 use starling_core::layout::Layout;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
@@ -20,6 +21,7 @@ use tokio::sync::oneshot;
 
 use super::Store;
 use crate::error::StoreError;
+use crate::index_entries::IndexWork;
 use crate::shared::lock;
 use crate::writer::{Arrival, BulkKind, Change, Job};
 
@@ -161,6 +163,17 @@ impl Store {
     pub async fn copy_many(&self, epoch: Epoch, objects: Vec<(ObjectKey, Object)>) -> Vec<Result<(), StoreError>> {
         let job = |(key, object), reply| Job { epoch, key, change: Change::Copy { object, reply } };
         receive_all(self.enqueue_bulk(BulkKind::Copies, objects, job), or_unknown).await
+    }
+
+    /// Changes the entries of many keys in a secondary index, as one bulk. Returns the result of each key.
+    pub async fn index_many(
+        &self,
+        epoch: Epoch,
+        id: IndexId,
+        work: Vec<(ObjectKey, IndexWork)>,
+    ) -> Vec<Result<(), StoreError>> {
+        let job = |(key, work), reply| Job { epoch, key, change: Change::Index { id, work, reply } };
+        receive_all(self.enqueue_bulk(BulkKind::Copies, work, job), or_unknown).await
     }
 
     /// Points the hints of a copy at the primaries of the current ring. Returns whether the copy has hints afterwards.

@@ -6,6 +6,7 @@ use std::time::Instant;
 use starling_core::clock::Clock;
 use starling_core::coordinate::{Coordinated, Mutation, ObjectLimits, WriteRefused};
 use starling_core::ids::NodeId;
+use starling_core::index::IndexId;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
 use starling_core::replica::{BatchContext, Confirmed, GcStep, Minted, Replica};
@@ -18,6 +19,7 @@ use tokio::sync::oneshot;
 
 use super::early_sends::EarlySends;
 use crate::error::StoreError;
+use crate::index_entries::IndexWork;
 use crate::record_batch::{RecordBatch, Slot};
 use crate::shared::lock;
 use crate::store::strict::AcceptorShard;
@@ -61,6 +63,11 @@ pub(crate) enum Change {
         step: GcStep,
         reply: Reply<bool>,
     },
+    Index {
+        id: IndexId,
+        work: IndexWork,
+        reply: Reply<()>,
+    },
     Accept {
         object: Object,
         vote: Vote,
@@ -81,7 +88,7 @@ impl Job {
     pub(super) fn is_abandoned(&self) -> bool {
         match &self.change {
             Change::Coordinate { reply, .. } => reply.is_closed(),
-            Change::Merge { reply, .. } | Change::Copy { reply, .. } => reply.is_closed(),
+            Change::Merge { reply, .. } | Change::Copy { reply, .. } | Change::Index { reply, .. } => reply.is_closed(),
             Change::Confirm { reply, .. } => reply.is_closed(),
             Change::Accept { reply, .. } => reply.is_closed(),
             Change::RetargetHints { reply } | Change::Collect { reply, .. } => reply.is_closed(),
@@ -94,7 +101,7 @@ impl Job {
             Change::Merge { object, .. } | Change::Copy { object, .. } | Change::Accept { object, .. } => {
                 object.weight()
             }
-            Change::Confirm { .. } | Change::RetargetHints { .. } | Change::Collect { .. } => 0,
+            Change::Confirm { .. } | Change::RetargetHints { .. } | Change::Collect { .. } | Change::Index { .. } => 0,
         }
     }
 
@@ -107,7 +114,9 @@ impl Job {
         let error = StoreError::Refused(refusal);
         match self.change {
             Change::Coordinate { reply, .. } => drop(reply.send(Err(error))),
-            Change::Merge { reply, .. } | Change::Copy { reply, .. } => drop(reply.send(Err(error))),
+            Change::Merge { reply, .. } | Change::Copy { reply, .. } | Change::Index { reply, .. } => {
+                drop(reply.send(Err(error)))
+            }
             Change::Confirm { reply, .. } => drop(reply.send(Err(error))),
             Change::Accept { reply, .. } => drop(reply.send(Err(error))),
             Change::RetargetHints { reply } | Change::Collect { reply, .. } => drop(reply.send(Err(error))),
@@ -160,6 +169,7 @@ impl Job {
                     reply,
                 )
             }
+            Change::Index { id, work, reply } => Outcome::Merged(records.index(at, id, work), reply),
             Change::Collect { step, reply } => {
                 Outcome::Done(records.maintain(at, |replica, batch| replica.collect(batch, &step)), reply)
             }

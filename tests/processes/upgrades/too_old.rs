@@ -121,6 +121,7 @@ async fn gossip_as_5c3b54d(cluster: &Cluster, index: usize, member: NodeStatus) 
         log: None,
         hints_for: HintTargets::none(),
         is_rebuilding: false,
+        catalog: None,
         settings: SettingsChecksum(0),
         standing: Standing::Serving,
     };

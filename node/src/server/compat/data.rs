@@ -85,7 +85,9 @@ fn downgrade(response: Response, wrap: &Wrap) -> OldResponse {
             | Response::PutMany(_)
             | Response::Scan(_)
             | Response::Feed(_)
-            | Response::Range(_),
+            | Response::Range(_)
+            | Response::Query(_)
+            | Response::Indexes(_),
             _,
         ) => {
             unreachable!("a response has the method of its request")

@@ -110,7 +110,7 @@ impl Coordinator {
     }
 
     /// The nodes whose hints a read leaves out.
-    fn unread_nodes(&self, request: &Request) -> BTreeSet<NodeId> {
+    pub(super) fn unread_nodes(&self, request: &Request) -> BTreeSet<NodeId> {
         let is_unread =
             |node: &NodeId| !self.cluster.is_available(*node) || request.ring.handing_off().contains_key(node);
         self.other_nodes(request).into_iter().filter(is_unread).collect()

@@ -19,6 +19,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use starling_core::ids::NodeId;
+use starling_core::index::Catalog;
 use starling_core::kind::ValueKind;
 use starling_core::layout::Layout;
 use starling_core::name::BucketName;
@@ -164,7 +165,7 @@ impl Coordinator {
             async move { (source, this.buckets_at(source.node, &request).await) }
         });
         let listed = collect_answers(asked.collect(), holders, |nodes| covers_ring(layout, copies, nodes)).await?;
-        Ok(listed.into_iter().flatten().collect())
+        Ok(listed.into_iter().flatten().filter(|bucket| !Catalog::is_stored_in(bucket)).collect())
     }
 
     /// For each member, the nodes that may hold hints for it. A holder counts only if it is not a primary of some
@@ -327,7 +328,7 @@ pub(super) fn complete_primaries(
 }
 
 /// Whether these nodes are a majority of the primaries of every partition.
-fn covers_ring(layout: &Layout, copies: ReplicaCount, nodes: &BTreeSet<NodeId>) -> bool {
+pub(crate) fn covers_ring(layout: &Layout, copies: ReplicaCount, nodes: &BTreeSet<NodeId>) -> bool {
     layout.partitions().all().all(|partition| covers(layout, copies, partition, nodes))
 }
 

@@ -11,6 +11,7 @@
 
 mod bulk;
 mod calls_in_flight;
+mod catalog;
 mod completeness;
 mod coordinate;
 mod drain;
@@ -22,7 +23,9 @@ mod hedge_budget;
 mod listing;
 mod locate;
 pub mod put;
+mod query;
 mod range;
+mod ranking;
 mod read_sampler;
 mod recent_writes;
 mod refused_writes;
@@ -53,7 +56,7 @@ use starling_proto::hello::Class;
 use starling_proto::lead_timer::LeadTimer;
 use starling_proto::trace::Trace;
 
-pub(crate) use self::listing::covers;
+pub(crate) use self::listing::{covers, covers_ring};
 use crate::cluster::Cluster;
 use crate::cluster::link::{CallTimes, Link, READ_SILENCE};
 use crate::cluster::standing::NotServing;
@@ -203,7 +206,10 @@ impl Coordinator {
     }
 
     fn count_hedges(&self, replicas: &[ReplicaReport]) {
-        let hedges = replicas.iter().filter(|replica| replica.hedge).count();
+        self.note_hedges(replicas.iter().filter(|replica| replica.hedge).count());
+    }
+
+    fn note_hedges(&self, hedges: usize) {
         self.hedges.spend(hedges);
         self.counters.hedges.add(hedges as u64);
     }

@@ -35,6 +35,8 @@ label! {
         PutMany => "put_many",
         Scan => "scan",
         Range => "range",
+        Query => "query",
+        Indexes => "indexes",
         ListKeys => "list_keys",
         ListBuckets => "list_buckets",
     }

@@ -127,6 +127,7 @@ fn announcement(name: &str, address: SocketAddr) -> Announcement {
         log: None,
         hints_for: HintTargets::none(),
         is_rebuilding: false,
+        catalog: None,
         settings: SettingsChecksum(0),
         standing: Standing::Starting,
     }

@@ -21,7 +21,7 @@ use starling_core::strict::{Register, Survey};
 use starling_proto::data::{GetRequest, PAGE_TIME, RequestError};
 use starling_proto::range::{RangePage, RangeRequest, ReadRange};
 
-use self::page::PageBuilder;
+pub(super) use self::page::PageBuilder;
 use crate::services::coordinator::response::context_of;
 use crate::services::coordinator::{Coordinator, Request, invalid, is_refused_for};
 use crate::support::admission::Admitted;
@@ -51,7 +51,8 @@ impl Coordinator {
         let (group, span) = range.range.resolve(&range.bucket).map_err(invalid)?;
         self.telemetry.keys.note(&group, false, Instant::now());
         let get = GetRequest { r: range.r, pr: range.pr, ..GetRequest::new(group) };
-        let (mut page, mut admitted) = (PageBuilder::new(&range, span), self.admission.admit(0)?);
+        let (mut page, mut admitted) =
+            (PageBuilder::new(range.bucket, range.contents, range.limit, span), self.admission.admit(0)?);
         while let Err(error) = RangeRead::new(self, &request, &get)?.fill(&mut page, &mut admitted).await {
             // The entries so far are valid. If the failure lasts, the client learns of it with its next request.
             if page.progress.has_advanced() {
@@ -81,7 +82,7 @@ impl<'a> RangeRead<'a> {
 
     async fn fill(&self, page: &mut PageBuilder, admitted: &mut Admitted) -> Result<(), RequestError> {
         while let Some((span, limit)) = page.progress.next_step().filter(|_| !page.is_full()) {
-            let step = self.in_time(page, self.read_step(page, span, limit, admitted)).await?;
+            let step = page.in_time(self.until, self.read_step(page, span, limit, admitted)).await?;
             self.add_step(page, step).await?;
         }
         Ok(())
@@ -130,9 +131,9 @@ impl<'a> RangeRead<'a> {
             }
             let object = match agreed {
                 Some(object) => object,
-                None => self.in_time(page, async { reads.next().await.expect("each open key is read") }).await?,
+                None => page.in_time(self.until, async { reads.next().await.expect("each open key is read") }).await?,
             };
-            page.add(key, &object, kind, time.now, context);
+            page.add(key.clone(), key, &object, kind, time.now, context);
         }
         page.progress.end_step(step.has_more);
         Ok(())
@@ -152,21 +153,6 @@ impl<'a> RangeRead<'a> {
             node.found(request, quorum, answer)?
         };
         Ok(found.answer.object)
-    }
-
-    /// Limits the work of a page that has advanced. Before that, only the deadline of the request applies.
-    async fn in_time<T>(
-        &self,
-        page: &PageBuilder,
-        work: impl Future<Output = Result<T, RequestError>>,
-    ) -> Result<T, RequestError> {
-        tokio::select! {
-            biased;
-            () = tokio::time::sleep_until(self.until.into()), if page.progress.has_advanced() => {
-                Err(RequestError::Refused(Refusal::DeadlinePassed))
-            }
-            result = work => result,
-        }
     }
 
     fn is_strict(&self) -> bool {

@@ -1,17 +1,21 @@
-//! Collects the entries of a page of a range.
+//! Collects the entries of a page of a range or a query.
+
+use std::time::Instant;
 
 use bytes::Bytes;
 use starling_core::kind::ValueKind;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
 use starling_core::range::{Detail, Progress, Span};
+use starling_core::report::Refusal;
 use starling_core::wall::WallTime;
-use starling_proto::range::{MAX_RANGE_BYTES, MAX_RANGE_KEYS, RangeContents, RangePage, RangeRequest};
+use starling_proto::data::RequestError;
+use starling_proto::range::{MAX_RANGE_BYTES, MAX_RANGE_KEYS, RangeContents, RangePage};
 use starling_proto::scan::ScanEntry;
 
 use crate::services::coordinator::response::views;
 
-pub(super) struct PageBuilder {
+pub(crate) struct PageBuilder {
     bucket: BucketName,
     contents: RangeContents,
     page: RangePage,
@@ -23,11 +27,10 @@ pub(super) struct PageBuilder {
 }
 
 impl PageBuilder {
-    pub fn new(request: &RangeRequest, span: Span) -> PageBuilder {
-        let (bucket, contents) = (request.bucket.clone(), request.contents);
+    pub fn new(bucket: BucketName, contents: RangeContents, limit: usize, span: Span) -> PageBuilder {
         let limit = match contents {
-            RangeContents::Count => request.limit,
-            RangeContents::Entries { .. } => request.limit.min(MAX_RANGE_KEYS),
+            RangeContents::Count => limit,
+            RangeContents::Entries { .. } => limit.min(MAX_RANGE_KEYS),
         };
         let progress = Progress::new(span, limit);
         PageBuilder { bucket, contents, page: RangePage::default(), progress, bytes: 0, skipped: 0 }
@@ -42,9 +45,10 @@ impl PageBuilder {
         self.progress.is_full() || self.bytes >= MAX_RANGE_BYTES
     }
 
-    /// Adds the next key, as a reader sees it at the time `now`.
+    /// Adds the next key, as a reader sees it at the time `now`. A cursor continues after `position`.
     pub fn add(
         &mut self,
+        position: Bytes,
         key: Bytes,
         object: &Object,
         kind: ValueKind,
@@ -52,7 +56,7 @@ impl PageBuilder {
         context: impl Fn(&ObjectKey, &Object) -> Bytes,
     ) {
         let live = object.present(kind, now);
-        self.progress.pass(key.clone(), !live.is_empty());
+        self.progress.pass(position, !live.is_empty());
         if live.is_empty() {
             self.skipped += 1;
             return;
@@ -68,6 +72,21 @@ impl PageBuilder {
             clock: contexts.then(|| object.clock().clone()),
             ..ScanEntry::default()
         });
+    }
+
+    /// Limits the work of a page that has advanced. Before that, only the deadline of the request applies.
+    pub async fn in_time<T, E: From<RequestError>>(
+        &self,
+        until: Instant,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        tokio::select! {
+            biased;
+            () = tokio::time::sleep_until(until.into()), if self.progress.has_advanced() => {
+                Err(RequestError::Refused(Refusal::DeadlinePassed).into())
+            }
+            result = work => result,
+        }
     }
 
     pub fn finish(self) -> RangePage {

@@ -4,7 +4,7 @@
 //! The fallbacks that hold hints are asked as well, and are awaited until they are slow, as in a get.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
@@ -15,14 +15,11 @@ use starling_core::range::{Detail, ReplicaPage, Reply};
 use starling_core::report::{Failure, Outcome, Repair, ReplicaReport, Role};
 use starling_proto::data::RequestError;
 use starling_proto::hello::Class;
-use starling_proto::liveness::SILENCE;
 use starling_proto::range::ReadRange;
 use tokio::time::{sleep_until, timeout};
 
 use super::RangeRead;
 use crate::local_store::store_failure;
-use crate::runtime::latency::Latency;
-use crate::services::coordinator::MAX_HEDGE_DELAY;
 use crate::support::telemetry::labels::LegCall;
 
 impl RangeRead<'_> {
@@ -31,14 +28,15 @@ impl RangeRead<'_> {
     /// # Errors
     /// [`RequestError::ReadQuorumNotMet`].
     pub(super) async fn ask_replicas(&self, read: &ReadRange) -> Result<Vec<Reply>, RequestError> {
-        let (began, primaries) = (Instant::now(), self.ranked_primaries());
+        let (began, primaries) =
+            (Instant::now(), self.node.ranked(self.request.ring.read().primaries_of(&self.get.key)));
         let needed = self.quorum.replicas().max(self.quorum.primaries());
         let (first, mut spare) = primaries.split_at(needed.min(primaries.len()));
         let asked = [first, &self.hint_holders(&primaries)].concat();
         let ask = |node, detail| self.ask(node, ReadRange { detail, ..read.clone() }).map(move |page| (node, page));
         let detail_of = |node| if node == primaries[0] { read.detail } else { Detail::Nothing };
         let mut calls: FuturesUnordered<_> = asked.iter().map(|node| ask(*node, detail_of(*node))).collect();
-        let (slow_at, mut is_slow) = (began + self.patience_with(&asked), false);
+        let (slow_at, mut is_slow) = (began + self.node.patience_with(self.request, &asked), false);
         let (mut replies, mut failed, mut counted) = (Vec::new(), Vec::new(), Tally::default());
         while !calls.is_empty() && (counted.primaries < needed || !is_slow) {
             tokio::select! {
@@ -55,8 +53,7 @@ impl RangeRead<'_> {
             }
             if counted.primaries < needed && (is_slow || !failed.is_empty()) {
                 if failed.is_empty() {
-                    self.node.hedges.spend(spare.len());
-                    self.node.counters.hedges.add(spare.len() as u64);
+                    self.node.note_hedges(spare.len());
                 }
                 // These primaries send objects too, because the first primary may be the missing one.
                 calls.extend(std::mem::take(&mut spare).iter().map(|node| ask(*node, read.detail)));
@@ -69,19 +66,6 @@ impl RangeRead<'_> {
         Ok(replies)
     }
 
-    /// The best primary comes first. Among equals, that is this node, followed by the next higher ids. So the calls of a
-    /// node share one connection, while all nodes get the same load.
-    fn ranked_primaries(&self) -> Vec<NodeId> {
-        let (cluster, now) = (&self.node.cluster, Instant::now());
-        let mut primaries = self.request.ring.read().primaries_of(&self.get.key);
-        primaries.sort_by_cached_key(|node| {
-            let is_late =
-                cluster.links.get(*node, Class::Peer).is_some_and(|link| link.ranges.silence().is_silent(now));
-            (!self.is_up(*node), cluster.has_pending_hints(*node), is_late, node.0.wrapping_sub(cluster.id().0))
-        });
-        primaries
-    }
-
     /// The nearby fallbacks that may hold writes which a primary lacks.
     fn hint_holders(&self, primaries: &[NodeId]) -> Vec<NodeId> {
         let holders: BTreeSet<NodeId> =
@@ -90,22 +74,8 @@ impl RangeRead<'_> {
             return Vec::new();
         }
         let preference = self.request.ring.preference(&self.get.key);
-        let fallbacks = preference.reads().fallbacks().iter().copied().filter(|node| self.is_up(*node));
+        let fallbacks = preference.reads().fallbacks().iter().copied().filter(|node| self.node.is_answering(*node));
         fallbacks.take(FALLBACKS_PER_PRIMARY * primaries.len()).filter(|node| holders.contains(node)).collect()
-    }
-
-    fn is_up(&self, node: NodeId) -> bool {
-        let link = self.node.cluster.links.get(node, Class::Peer);
-        self.node.cluster.is_available(node)
-            && link.is_none_or(|link| !link.is_silent() && !link.is_unanswered_for(SILENCE))
-    }
-
-    /// After this time, a node is slow.
-    fn patience_with(&self, nodes: &[NodeId]) -> Duration {
-        let links = nodes.iter().filter_map(|node| self.node.cluster.links.get(*node, Class::Peer));
-        let usual = links.map(|link| link.ranges.latency.slow_after()).max().unwrap_or(Latency::LEAST);
-        let longest = MAX_HEDGE_DELAY.min(self.request.time_left() / 2);
-        if self.node.hedges.earn() { usual.min(longest) } else { longest }
     }
 
     async fn ask(&self, node: NodeId, read: ReadRange) -> Result<ReplicaPage, Failure> {

@@ -1,0 +1,72 @@
+//! How the entries of one node change, and how the entries of several nodes merge.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{Source, Term};
+use crate::fault::{self, Fault};
+use crate::name::ObjectKey;
+use crate::object::Object;
+use crate::range::Direction;
+use crate::strict::Ballot;
+
+/// What one batch does to the entries of one key in one index.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct EntryChanges {
+    pub added: Vec<Term>,
+    pub removed: Vec<Term>,
+    /// The replaced terms of a strict key, each with the last ballot that had the term. The new state may never be chosen, so
+    /// these entries stay until a higher ballot is known to be chosen (R42).
+    pub retained: BTreeMap<Term, Ballot>,
+}
+
+impl EntryChanges {
+    /// `earlier` has the stored object, and then the states of a strict key that this batch has both accepted and replaced.
+    /// `now` is none if the record is removed.
+    pub fn new(source: &Source, key: &ObjectKey, earlier: &[Object], now: Option<&Object>) -> EntryChanges {
+        let terms = |object: Option<&Object>| object.map(|object| source.terms_of(key, object)).unwrap_or_default();
+        let (before, after) = (terms(earlier.first()), terms(now));
+        let added = after.difference(&before).cloned().collect();
+        if now.is_none() || !key.bucket().properties().uses_paxos() || fault::is_on(Fault::DropReplacedEntries) {
+            let removed = before.difference(&after).cloned().collect();
+            return EntryChanges { added, removed, retained: BTreeMap::new() };
+        }
+        let of_states = [before].into_iter().chain(earlier.iter().skip(1).map(Some).map(terms)).zip(earlier);
+        let replaced = of_states.flat_map(|(terms, state)| terms.into_iter().map(|term| (term, Ballot::of(state))));
+        EntryChanges {
+            added,
+            removed: Vec::new(),
+            retained: replaced.filter(|(term, _)| !after.contains(term)).collect(),
+        }
+    }
+}
+
+/// The first entries in a span.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct EntryPage {
+    /// In the order of the query.
+    pub entries: Vec<Bytes>,
+    /// The span may have further entries. Never set without entries.
+    pub has_more: bool,
+}
+
+impl EntryPage {
+    /// Unites the pages of several nodes. A node that has stopped early may have any of the later entries (R39).
+    pub fn merge(pages: Vec<EntryPage>, direction: Direction) -> EntryPage {
+        let stops = pages.iter().filter(|page| page.has_more).filter_map(|page| page.entries.last());
+        let last = stops.min_by(|one, other| direction.order(one, other)).cloned();
+        let is_valid = |entry: &Bytes| last.as_ref().is_none_or(|last| direction.order(entry, last).is_le());
+        let all: BTreeSet<Bytes> = pages.into_iter().flat_map(|page| page.entries).filter(is_valid).collect();
+        let entries = match direction {
+            Direction::Ascending => all.into_iter().collect(),
+            Direction::Descending => all.into_iter().rev().collect(),
+        };
+        EntryPage { entries, has_more: last.is_some() }
+    }
+
+    pub fn weight(&self) -> usize {
+        self.entries.iter().map(Bytes::len).sum()
+    }
+}

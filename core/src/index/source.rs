@@ -1,0 +1,135 @@
+//! The terms of a value. Stored entries depend on these functions and their limits, so their results never change.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::term::encode;
+use super::{Field, InvalidIndex, MAX_TERM_BYTES, Scalar, Term};
+use crate::fault::{self, Fault};
+use crate::metadata::{INDEX_PREFIX, Metadata};
+use crate::name::{BucketName, ObjectKey};
+use crate::object::{Object, Sibling, Value};
+use crate::range::group_of;
+
+pub const MAX_FIELDS: usize = 8;
+/// A JSON value with more terms is left out.
+pub const MAX_TERMS: usize = 1000;
+/// A JSON value whose terms have more bytes together is left out.
+pub const MAX_TOTAL_TERM_BYTES: usize = 128 << 10;
+
+/// Where the terms of an index come from.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Source {
+    /// Fields of a JSON value. With arrays, the value has a term for each combination of elements.
+    Fields(Vec<Field>),
+    /// The metadata `X-Riak-Index-*`. Each term is the name of a field in lower case, such as `age_int`, and one of
+    /// its values.
+    Riak,
+}
+
+impl Source {
+    /// # Errors
+    /// [`InvalidIndex::Field`].
+    pub fn of_fields(paths: impl IntoIterator<Item: AsRef<str>>) -> Result<Source, InvalidIndex> {
+        paths.into_iter().map(|path| path.as_ref().parse()).collect::<Result<_, _>>().map(Source::Fields)
+    }
+
+    /// Empty for Riak's metadata.
+    pub fn fields(&self) -> &[Field] {
+        match self {
+            Source::Fields(fields) => fields,
+            Source::Riak => &[],
+        }
+    }
+
+    /// The terms of all siblings. They include expired values and the losers of last-write-wins, because a replica cannot
+    /// know which siblings a reader will see.
+    #[doc(hidden)]
+    pub fn terms_of(&self, key: &ObjectKey, object: &Object) -> BTreeSet<Term> {
+        let values = object.siblings().iter().filter(|sibling| !sibling.is_removal());
+        values.flat_map(|sibling| self.terms_of_value(key, &sibling.value)).collect()
+    }
+
+    /// Whether one of the siblings that a reader sees has the term (R41).
+    #[doc(hidden)]
+    pub fn matches(&self, key: &ObjectKey, visible: &[&Sibling], term: &Term) -> bool {
+        let has_term = |sibling: &&Sibling| self.terms_of_value(key, &sibling.value).contains(term);
+        visible.iter().any(|sibling| has_term(sibling) || fault::is_on(Fault::UncheckedCandidate))
+    }
+
+    #[doc(hidden)]
+    pub fn terms_of_value(&self, key: &ObjectKey, value: &Value) -> Vec<Term> {
+        let Some(bytes) = value.bytes() else { return Vec::new() };
+        match self {
+            Source::Fields(fields) => json_terms(fields, key, bytes).unwrap_or_else(|| vec![Term::LEFT_OUT]),
+            Source::Riak => value.metadata().map(riak_terms).unwrap_or_default(),
+        }
+    }
+
+    /// The number of scalars in a term.
+    pub(super) fn width(&self) -> usize {
+        match self {
+            Source::Fields(fields) => fields.len(),
+            Source::Riak => 2,
+        }
+    }
+
+    pub(super) fn begins_with_group(&self) -> bool {
+        self.fields().first().is_some_and(Field::is_group)
+    }
+
+    pub(super) fn check(&self, bucket: &BucketName) -> Result<(), InvalidIndex> {
+        let (fields, properties) = (self.fields(), bucket.properties());
+        if !properties.has_indexes() {
+            return Err(InvalidIndex::BucketType);
+        }
+        if !(1..=MAX_FIELDS).contains(&self.width()) || BTreeSet::from_iter(fields).len() < fields.len() {
+            return Err(InvalidIndex::FieldCount);
+        }
+        let is_misplaced = fields.iter().skip(usize::from(properties.has_ranges())).any(Field::is_group);
+        if is_misplaced { Err(InvalidIndex::Group) } else { Ok(()) }
+    }
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Source::Fields(fields) => f.write_str(&fields.iter().map(Field::as_str).collect::<Vec<_>>().join(", ")),
+            Source::Riak => f.write_str("X-Riak-Index-*"),
+        }
+    }
+}
+
+/// None if the value is not JSON, lacks a field, or exceeds a limit.
+fn json_terms(fields: &[Field], key: &ObjectKey, value: &[u8]) -> Option<Vec<Term>> {
+    let (json, mut starts) = (str::from_utf8(value).ok()?, vec![Vec::new()]);
+    for field in fields {
+        let scalars: BTreeSet<Vec<u8>> = match field.is_group() {
+            true => {
+                [encode(&str::from_utf8(group_of(key.bucket(), key.key()).unwrap_or(key.key())).ok()?.into())].into()
+            }
+            false => field.values_in(json).map(|scalar| encode(&scalar)).collect(),
+        };
+        let longest = starts.iter().map(Vec::len).max()? + scalars.iter().map(Vec::len).max()?;
+        if longest >= MAX_TERM_BYTES || starts.len() * scalars.len() > MAX_TERMS {
+            return None;
+        }
+        starts = starts.iter().flat_map(|start| scalars.iter().map(|next| [&start[..], next].concat())).collect();
+    }
+    let terms: Vec<Term> = starts.into_iter().map(Term::ending).collect();
+    (terms.iter().map(|term| term.as_bytes().len()).sum::<usize>() <= MAX_TOTAL_TERM_BYTES).then_some(terms)
+}
+
+/// The size of metadata already limits the number of terms.
+fn riak_terms(metadata: &Metadata) -> Vec<Term> {
+    let term = |name: &str, text: &str| {
+        let scalar = if name.ends_with("_int") { text.parse::<i128>().ok()?.into() } else { Scalar::from(text) };
+        Some(Term::of(&[name.into(), scalar])).filter(|term| term.as_bytes().len() <= MAX_TERM_BYTES)
+    };
+    let fields = metadata.fields().filter_map(|(name, list)| Some((name.strip_prefix(INDEX_PREFIX)?, list)));
+    let values = fields.flat_map(|(name, list)| list.split(',').map(move |text| (name, text.trim())));
+    values.map(|(name, text)| term(name, text).unwrap_or(Term::LEFT_OUT)).collect()
+}

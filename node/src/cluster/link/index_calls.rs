@@ -1,0 +1,40 @@
+//! The calls of secondary indexes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use starling_core::index::{BucketIndexes, IndexId};
+use starling_core::name::BucketName;
+use starling_core::report::Failure;
+use starling_proto::index::{BuildProgress, NodeEntries, ReadCatalog, ReadIndex};
+use starling_proto::peer::PeerClient;
+use starling_proto::trace::Trace;
+
+use super::{Link, peer_failure};
+
+impl Link {
+    pub async fn read_index(&self, read: ReadIndex, trace: Trace, timeout: Duration) -> Result<NodeEntries, Failure> {
+        let call = |client: Arc<PeerClient>, context| async move { client.read_index(context, read.into()).await };
+        self.timed(&self.ranges, trace, timeout, call).await?.map_err(peer_failure)
+    }
+
+    pub async fn learn_indexes(
+        &self,
+        chosen: (BucketName, BucketIndexes),
+        trace: Trace,
+        timeout: Duration,
+    ) -> Result<BTreeMap<IndexId, BuildProgress>, Failure> {
+        let call = |client: Arc<PeerClient>, context| async move { client.learn_indexes(context, chosen.into()).await };
+        self.call(trace, timeout, call).await?.map_err(peer_failure)
+    }
+
+    pub async fn read_catalog(
+        &self,
+        read: ReadCatalog,
+        timeout: Duration,
+    ) -> Result<Vec<(BucketName, BucketIndexes)>, Failure> {
+        let call = |client: Arc<PeerClient>, context| async move { client.read_catalog(context, read.into()).await };
+        self.call(Trace::random(), timeout, call).await?.map_err(peer_failure)
+    }
+}

@@ -1,0 +1,79 @@
+//! Reads and changes the strict keys that decide the [definitions of indexes](starling_core::index::Catalog).
+
+use std::sync::Arc;
+
+use starling_core::ids::RequestId;
+use starling_core::index::{BucketIndexes, Catalog, InvalidIndex};
+use starling_core::name::BucketName;
+use starling_core::object::Value;
+use starling_core::report::Refusal;
+use starling_core::strict::{Register, Version};
+use starling_proto::data::{Effect, GetRequest, PutRequest, RequestError, UPGRADE_NEEDED};
+use starling_proto::hello::Features;
+use starling_proto::index::INDEX_EXISTS;
+use starling_storage::StoreError;
+
+use crate::services::coordinator::{Coordinator, Request, invalid};
+
+impl Coordinator {
+    /// Brings this node's copy of a bucket's indexes up to date, and returns the version of their strict key.
+    pub(crate) async fn refresh_indexes(
+        self: &Arc<Self>,
+        request: &Request,
+        bucket: &BucketName,
+    ) -> Result<Version, RequestError> {
+        if !bucket.properties().has_indexes() || Catalog::is_stored_in(bucket) {
+            return Err(invalid(InvalidIndex::BucketType));
+        }
+        if let Some(member) = self.cluster.member_without(Features::INDEXES) {
+            let message = format!("{member} runs a release without secondary indexes: upgrade all nodes first");
+            return Err(RequestError::other(UPGRADE_NEEDED, Effect::NothingDone, message));
+        }
+        let found = Box::pin(Arc::clone(self).read(request.clone(), GetRequest::new(Catalog::key_of(bucket)))).await?;
+        let Some(chosen) = Register::value_of(&found.answer.object) else { return Ok(Version::ABSENT) };
+        let indexes = BucketIndexes::decode(chosen.value.bytes().expect("the sibling is no tombstone"));
+        self.learn_indexes(bucket, indexes.map_err(|error| RequestError::Internal(error.to_string()))?).await?;
+        Ok(Version::of(chosen))
+    }
+
+    /// Has a change of a bucket's indexes chosen. Returns false if `change` finds nothing to do.
+    ///
+    /// The change builds on this node's copy, which is newer than the strict key if that key's partition has lost data.
+    pub(crate) async fn change_indexes(
+        self: &Arc<Self>,
+        request: &Request,
+        bucket: &BucketName,
+        change: impl Fn(&Catalog) -> Result<Option<BucketIndexes>, InvalidIndex>,
+    ) -> Result<bool, RequestError> {
+        while !request.time_left().is_zero() {
+            let version = self.refresh_indexes(request, bucket).await?;
+            let Some(indexes) = change(&self.cluster.store.catalog()).map_err(refusal)? else { return Ok(false) };
+            let id = RequestId::dated(self.cluster.expiry_time().now, rand::random());
+            let mut put = PutRequest::new(Catalog::key_of(bucket), Value::live(indexes.encode()), id);
+            put.options.precondition.get_or_insert_default().require(version);
+            (put.options.first_attempt, put.options.exceeds_limits) = (true, true);
+            match Box::pin(self.strict_put(request.clone(), put)).await {
+                Ok(_) => return self.learn_indexes(bucket, indexes).await.map(|()| true),
+                Err(RequestError::ConditionNotMet(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Err(RequestError::Refused(Refusal::DeadlinePassed))
+    }
+
+    pub(super) async fn learn_indexes(&self, bucket: &BucketName, chosen: BucketIndexes) -> Result<(), RequestError> {
+        self.cluster.store.merge_catalog(vec![(bucket.clone(), chosen)]).await.map_err(|error| match error {
+            StoreError::Refused(refusal) => RequestError::Refused(refusal),
+            StoreError::Unknown | StoreError::Write(_) | StoreError::Damaged(_) => {
+                RequestError::Internal(error.to_string())
+            }
+        })
+    }
+}
+
+fn refusal(why: InvalidIndex) -> RequestError {
+    if matches!(why, InvalidIndex::Exists(_)) {
+        return RequestError::other(INDEX_EXISTS, Effect::NothingDone, why.to_string());
+    }
+    invalid(why)
+}

@@ -1,0 +1,195 @@
+//! A page of a query. [`starling_core::index`] explains the steps.
+//!
+//! `candidates.rs` asks the nodes for their entries. This file checks each candidate against its merged object.
+
+mod candidates;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use starling_core::index::{BucketIndexes, Definition, Scalar, Term};
+use starling_core::kind::ValueKind;
+use starling_core::name::ObjectKey;
+use starling_core::object::Object;
+use starling_core::quorum::Level;
+use starling_core::token::Partition;
+use starling_proto::bulk::Results;
+use starling_proto::data::{Effect, GetRequest, ListingOptions, PAGE_TIME, RequestError};
+use starling_proto::index::{NO_SUCH_INDEX, QueryPage, QueryRequest};
+use starling_proto::range::RangeContents;
+
+use crate::services::coordinator::get::Found;
+use crate::services::coordinator::listing::{FailedNodes, HintHolders};
+use crate::services::coordinator::range::PageBuilder;
+use crate::services::coordinator::{Coordinator, Request, invalid};
+
+/// The most entries that a step asks each node for.
+const STEP_ENTRIES: usize = 256;
+
+/// The work on a page, with one ring and one definition.
+struct QueryRead<'a> {
+    node: &'a Arc<Coordinator>,
+    request: &'a Request,
+    query: &'a QueryRequest,
+    index: &'a Definition,
+    /// The partition of the query's group, if it has one.
+    partition: Option<Partition>,
+    holders: &'a HintHolders,
+    page: PageBuilder,
+    terms: Vec<Vec<Scalar>>,
+    may_be_incomplete: bool,
+}
+
+/// Why a step has no result.
+enum StepError {
+    Request(RequestError),
+    /// Some partition lacks a majority of its primaries.
+    Uncovered(FailedNodes),
+    /// A node knows that the index has been dropped.
+    Outdated(BucketIndexes),
+}
+
+impl From<RequestError> for StepError {
+    fn from(error: RequestError) -> StepError {
+        StepError::Request(error)
+    }
+}
+
+impl Coordinator {
+    /// A page of a query.
+    ///
+    /// # Errors
+    /// The errors of a listing, and those of [`starling_proto::index`].
+    pub async fn query(self: &Arc<Self>, mut request: Request, query: QueryRequest) -> Result<QueryPage, RequestError> {
+        let bucket = &query.bucket;
+        self.check_served(bucket)?;
+        if self.cluster.store.catalog().of(bucket).named(&query.index).is_none() {
+            self.refresh_indexes(&request, bucket).boxed().await?;
+        }
+        loop {
+            let (catalog, layout) = (self.cluster.store.catalog(), request.ring.read());
+            let index = catalog.of(bucket).named(&query.index).ok_or_else(|| no_such_index(&query))?;
+            let copies = layout.replicas_of(bucket);
+            let holders = self.hint_holders(layout, copies);
+            let mut read = QueryRead::new(self, &request, &query, index, &holders)?;
+            // After a late failure, the results so far are valid. If it lasts, the client learns of it with its next request.
+            match read.fill().await.err().filter(|_| !read.page.progress.has_advanced()) {
+                None => return Ok(read.finish()),
+                Some(StepError::Request(error)) => return Err(error),
+                Some(StepError::Outdated(newer)) => self.learn_indexes(bucket, newer).boxed().await?,
+                Some(StepError::Uncovered(failed)) => {
+                    request = self.retry_listing(&request, Some(bucket), failed, copies, &holders).boxed().await?;
+                }
+            }
+        }
+    }
+}
+
+impl<'a> QueryRead<'a> {
+    fn new(
+        node: &'a Arc<Coordinator>,
+        request: &'a Request,
+        query: &'a QueryRequest,
+        index: &'a Definition,
+        holders: &'a HintHolders,
+    ) -> Result<Self, RequestError> {
+        let span = query.range.span(&index.source).map_err(invalid)?;
+        let group = query.range.group(&query.bucket, &index.source).map_err(invalid)?;
+        let partition = group.map(|group| request.ring.read().partition_of(&group));
+        let page = PageBuilder::new(query.bucket.clone(), query.contents, query.limit, span);
+        Ok(QueryRead {
+            node,
+            request,
+            query,
+            index,
+            partition,
+            holders,
+            page,
+            terms: Vec::new(),
+            may_be_incomplete: false,
+        })
+    }
+
+    async fn fill(&mut self) -> Result<(), StepError> {
+        let until = Instant::now() + PAGE_TIME.min(self.request.time_left() / 2);
+        let mut admitted = self.node.admission.admit(0)?;
+        while let Some((span, room)) = self.page.progress.next_step().filter(|_| !self.page.is_full()) {
+            // The steps grow while candidates fail, so that a small limit does not cost a round trip for each expired key.
+            let limit = room.saturating_add(self.page.skipped as usize).min(STEP_ENTRIES);
+            let step = self.page.in_time(until, self.read_candidates(span, limit)).await?;
+            self.may_be_incomplete |= step.options.may_be_incomplete;
+            let mut rest = step.body.entries.as_slice();
+            while !rest.is_empty() && !self.page.is_full() {
+                self.node.admission.enlarge(&mut admitted, self.page.bytes + step.body.weight())?;
+                rest = &rest[self.check_first(&rest[..limit.min(rest.len())], until).await?..];
+            }
+            self.page.progress.end_step(step.body.has_more || !rest.is_empty());
+        }
+        Ok(())
+    }
+
+    /// Checks at least one of the candidates, and returns how many it has passed.
+    async fn check_first(&mut self, entries: &[Bytes], until: Instant) -> Result<usize, RequestError> {
+        let candidates: Vec<(Term, ObjectKey)> =
+            entries.iter().map(|entry| self.decode(entry)).collect::<Result<_, _>>()?;
+        let (reads, mut passed) = (self.page.in_time(until, self.read_keys(&candidates)).await?, 0);
+        for ((term, key), found) in candidates.iter().zip(reads) {
+            if self.page.is_full() {
+                break;
+            }
+            self.check(entries[passed].clone(), term, key, &found?);
+            passed += 1;
+        }
+        Ok(passed)
+    }
+
+    fn decode(&self, entry: &Bytes) -> Result<(Term, ObjectKey), RequestError> {
+        let name = |(term, key): (Term, Bytes)| Some((term, ObjectKey::new(self.query.bucket.clone(), key).ok()?));
+        let damaged = || RequestError::Internal("an index entry is damaged: run `starling node verify`".to_owned());
+        Term::split_entry(entry).and_then(name).ok_or_else(damaged)
+    }
+
+    /// Reads the first keys at a majority of their primaries, whatever the bucket's default is.
+    async fn read_keys(&self, candidates: &[(Term, ObjectKey)]) -> Result<Results<Found>, RequestError> {
+        let (node, request) = (Arc::clone(self.node), self.request.clone());
+        let get = |(_, key): &(Term, ObjectKey)| GetRequest {
+            r: Level::Quorum,
+            pr: Level::Quorum,
+            ..GetRequest::new(key.clone())
+        };
+        match candidates {
+            [only] => Ok(vec![node.read(request, get(only)).await]),
+            _ => node.get_many(request, candidates.iter().map(get).collect()).boxed().await,
+        }
+    }
+
+    fn check(&mut self, entry: Bytes, term: &Term, key: &ObjectKey, found: &Found) {
+        let (object, time) = (&found.answer.object, self.node.cluster.expiry_time());
+        let kind = ValueKind::of(found.ring.read(), key);
+        if !self.index.source.matches(key, &object.present(kind, time.now), term) {
+            self.page.progress.pass(entry, false);
+            self.page.skipped += 1;
+            return;
+        }
+        if self.query.contents != RangeContents::Count {
+            self.page.bytes += term.as_bytes().len();
+            self.terms.push(term.scalars());
+        }
+        let context = |key: &ObjectKey, object: &Object| found.context(key, kind.context(object, &time));
+        self.page.add(entry, key.key().clone(), object, kind, time.now, context);
+    }
+
+    fn finish(self) -> QueryPage {
+        self.node.counters.query_candidates_rejected.add(self.page.skipped);
+        let options = ListingOptions { may_be_incomplete: self.may_be_incomplete };
+        QueryPage { found: self.page.finish(), terms: self.terms, options }
+    }
+}
+
+fn no_such_index(QueryRequest { bucket, index, .. }: &QueryRequest) -> RequestError {
+    let message =
+        format!("the bucket {} has no index `{index}`: `starling index list` shows all indexes", bucket.label());
+    RequestError::other(NO_SUCH_INDEX, Effect::NothingDone, message)
+}

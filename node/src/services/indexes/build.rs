@@ -1,0 +1,92 @@
+//! Adds the entries of new indexes, and deletes those of dropped indexes.
+//!
+//! The indexes take turns, so a small bucket never waits for a large one. Each step is durable, and the work shares the
+//! [pace](crate::local_store::transfer_pace) of transfers.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use starling_core::index::IndexId;
+use starling_core::name::BucketName;
+use starling_core::report::Refusal;
+use starling_proto::index::BuildProgress;
+use starling_storage::store::{Build, BuildStep};
+use starling_storage::{IndexWork, StoreError};
+
+use super::Indexes;
+use crate::runtime::lock;
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+impl Indexes {
+    /// How far this node has built the indexes of a bucket.
+    pub(crate) fn builds_of(&self, bucket: &BucketName) -> BTreeMap<IndexId, BuildProgress> {
+        let store = &self.cluster.store;
+        let partitions = store.layout().map_or(u32::MAX, |layout| layout.partitions().get());
+        let progress = |id| {
+            let (percent, records) = match store.index_build(id)? {
+                Build::Running { partition, records, .. } => {
+                    ((u32::from(partition.0) * 100 / partitions) as u8, records)
+                }
+                Build::Done { records } => (100, records),
+                Build::Dropped { .. } => return None,
+            };
+            Some((id, BuildProgress { percent, records, problem: lock(&self.problems).get(&id).cloned() }))
+        };
+        store.catalog().of(bucket).definitions.iter().filter_map(|index| progress(index.id)).collect()
+    }
+
+    pub(super) async fn build_all(&self) {
+        loop {
+            let (builds, mut has_advanced) = (self.cluster.store.unfinished_builds().await, false);
+            if builds.is_empty() {
+                self.cluster.store.catalog_changed().await;
+                continue;
+            }
+            for (id, build) in builds {
+                let step = self.step(id, build).await;
+                has_advanced |= step.is_ok();
+                self.note_result(id, step);
+            }
+            if !has_advanced {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    async fn step(&self, id: IndexId, build: Build) -> Result<(), StoreError> {
+        let bytes = match build {
+            Build::Dropped { deleted } => self.cluster.store.change(move |store| store.purge_step(id, deleted)).await?,
+            Build::Running { .. } | Build::Done { .. } => self.add_entries(id, build).await?,
+        };
+        self.cluster.store.pace.wait_for(bytes).await;
+        Ok(())
+    }
+
+    /// Returns the bytes that it has read.
+    async fn add_entries(&self, id: IndexId, build: Build) -> Result<usize, StoreError> {
+        let (store, catalog) = (&self.cluster.store, self.cluster.store.catalog());
+        let Some((bucket, index)) = catalog.definitions().find(|(_, index)| index.id == id) else { return Ok(0) };
+        let (name, from, max_bytes) = (bucket.clone(), build.clone(), store.pace.page_bytes());
+        let BuildStep { keys, bytes, next } = store.read(move |store| store.build_step(&name, from, max_bytes)).await?;
+        store.do_index_work(id, keys.into_iter().map(|key| (key, IndexWork::Build)).collect()).await?;
+        let is_done = next.is_done();
+        store.change(move |store| store.advance_build(id, &build, next)).await?;
+        if is_done {
+            tracing::info!(bucket = %bucket.label(), index = %index.name, "built an index");
+        }
+        Ok(bytes)
+    }
+
+    /// Only failures that need an operator count as problems. A new ring or a full queue just delays the step.
+    fn note_result(&self, id: IndexId, step: Result<(), StoreError>) {
+        let problem = match step {
+            Err(StoreError::Refused(Refusal::DiskFull)) => "the disk is full",
+            Err(StoreError::Damaged(_)) => "a record is damaged: run `starling node verify`",
+            Ok(()) | Err(_) => return drop(lock(&self.problems).remove(&id)),
+        };
+        if lock(&self.problems).insert(id, problem.to_owned()).is_none() {
+            tracing::warn!(problem, "the work on an index cannot continue; see `starling index list`");
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Fetches the definitions that this node has missed. Gossip carries a checksum of each node's catalog.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use starling_core::ids::NodeId;
+use starling_core::index::{BucketIndexes, Definition};
+use starling_core::name::BucketName;
+use starling_core::report::{Failure, Refusal};
+use starling_proto::control::ControlError;
+use starling_proto::hello::{Class, Features};
+use starling_proto::index::ReadCatalog;
+
+use super::Indexes;
+use crate::local_store::store_failure;
+
+const INTERVAL: Duration = Duration::from_millis(500);
+const PAGE_BUCKETS: usize = 128;
+
+impl Indexes {
+    pub(super) async fn follow_peers(&self) {
+        let mut merged: BTreeMap<NodeId, u64> = BTreeMap::new();
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let view = self.cluster.view();
+            merged.retain(|peer, _| view.peer(*peer).is_some());
+            let announced: Vec<_> =
+                view.live().filter_map(|peer| Some((peer.node, peer.announcement.catalog?))).collect();
+            for (peer, checksum) in announced {
+                let known = [self.cluster.store.catalog().checksum(), merged.get(&peer).copied()];
+                if known.contains(&Some(checksum)) || self.fetch_from(peer).await.is_ok() {
+                    merged.insert(peer, checksum);
+                }
+            }
+        }
+    }
+
+    /// All definitions that this node or a running member knows. It needs no strict read, so a backup also works while
+    /// partitions are closed.
+    pub(crate) async fn definitions(&self) -> Result<Vec<(BucketName, Definition)>, ControlError> {
+        self.cluster.serving_ring().map_err(|not| ControlError::Invalid(not.reason))?;
+        let mut links = self.cluster.links.all(Class::Peer);
+        links.retain(|link| {
+            self.cluster.is_available(link.node)
+                && link.known_features().is_some_and(|has| has.include(Features::INDEXES))
+        });
+        let fetched = join_all(links.iter().map(|link| self.fetch_from(link.node))).await;
+        if fetched.contains(&Err(Failure::Refused(Refusal::DiskFull))) {
+            return Err(ControlError::Invalid(
+                "this node cannot store the newest indexes: its disk is full".to_owned(),
+            ));
+        }
+        Ok(self.cluster.store.catalog().definitions().map(|(bucket, index)| (bucket.clone(), index.clone())).collect())
+    }
+
+    /// Answers a peer.
+    pub(crate) fn catalog_page(&self, read: &ReadCatalog) -> Vec<(BucketName, BucketIndexes)> {
+        let catalog = self.cluster.store.catalog();
+        let buckets = catalog.buckets_after(read.after.as_ref()).take_while(|_| read.known != catalog.checksum());
+        buckets.take(PAGE_BUCKETS).map(|(bucket, indexes)| (bucket.clone(), indexes.clone())).collect()
+    }
+
+    async fn fetch_from(&self, peer: NodeId) -> Result<(), Failure> {
+        let (link, mut after) = (self.cluster.links.get(peer, Class::Peer).ok_or(Failure::Unreachable)?, None);
+        loop {
+            let read = ReadCatalog { known: self.cluster.store.catalog().checksum(), after };
+            let page = link.read_catalog(read, self.cluster.config.replica_timeout).await?;
+            let Some((last, _)) = page.last() else { return Ok(()) };
+            after = Some(last.clone());
+            self.cluster.store.merge_catalog(page).await.map_err(store_failure)?;
+        }
+    }
+}
