@@ -13,7 +13,7 @@ use starling_core::ids::NodeId;
 use starling_core::index::EntryPage;
 use starling_core::range::Span;
 use starling_core::report::{Failure, Refusal};
-use starling_proto::data::{Effect, Listed, ListingOptions, RequestError};
+use starling_proto::data::{Effect, RequestError};
 use starling_proto::hello::Class;
 use starling_proto::index::{INDEX_BUILDING, NodeEntries, ReadIndex};
 use tokio::time::{sleep_until, timeout};
@@ -22,6 +22,13 @@ use super::{QueryRead, StepError};
 use crate::local_store::store_failure;
 use crate::services::coordinator::listing::{FailedNodes, complete_primaries, covers, covers_ring};
 use crate::support::telemetry::labels::LegCall;
+
+pub(super) struct Candidates {
+    pub page: EntryPage,
+    /// The nodes whose entries the page has.
+    pub answered: BTreeSet<NodeId>,
+    pub may_be_incomplete: bool,
+}
 
 #[derive(Default)]
 struct Replies {
@@ -36,7 +43,7 @@ struct Replies {
 
 impl QueryRead<'_> {
     /// Leaves out as many nodes as any partition can spare. They are asked if another node fails or is slow.
-    pub(super) async fn read_candidates(&self, span: Span, limit: usize) -> Result<Listed<EntryPage>, StepError> {
+    pub(super) async fn read_candidates(&self, span: Span, limit: usize) -> Result<Candidates, StepError> {
         let QueryRead { node, request, query, partition, .. } = *self;
         let read = ReadIndex {
             epoch: request.ring.epoch(),
@@ -69,8 +76,8 @@ impl QueryRead<'_> {
                     self.may_hide_writes(nodes.iter().filter(|node| !replies.answered.contains(node)));
                 // Further replies are worth a wait only if they can rule out hidden writes.
                 if !may_be_incomplete || self.may_hide_writes(replies.lacking()) {
-                    let body = EntryPage::merge(replies.pages, read.span.direction);
-                    return Ok(Listed { body, options: ListingOptions { may_be_incomplete } });
+                    let page = EntryPage::merge(replies.pages, read.span.direction);
+                    return Ok(Candidates { page, answered: replies.answered, may_be_incomplete });
                 }
             }
             if needs_spare {
@@ -94,7 +101,7 @@ impl QueryRead<'_> {
     async fn ask(&self, node: NodeId, read: ReadIndex) -> Result<NodeEntries, Failure> {
         let (cluster, request) = (&self.node.cluster, self.request);
         let leg = self.node.telemetry.leg(request.trace, LegCall::Read, node);
-        let limit = request.time_left().min(cluster.config.replica_timeout);
+        let limit = self.time_for_call();
         let reply = if node == cluster.id() {
             let own = timeout(limit, cluster.store.index_page(read)).await;
             own.map_or(Err(Failure::NoAnswer), |page| page.map_err(store_failure))

@@ -1,11 +1,12 @@
 //! A page of a query. [`starling_core::index`] explains the steps.
 //!
-//! `candidates.rs` asks the nodes for their entries. This file checks each candidate against its merged object.
+//! `candidates.rs` asks the nodes for their entries, and `objects.rs` reads their keys. This file checks each candidate.
 
 mod candidates;
+mod objects;
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -13,13 +14,12 @@ use starling_core::index::{BucketIndexes, Definition, Scalar, Term};
 use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
-use starling_core::quorum::Level;
 use starling_core::token::Partition;
-use starling_proto::bulk::Results;
-use starling_proto::data::{Effect, GetRequest, ListingOptions, PAGE_TIME, RequestError};
+use starling_proto::data::{Effect, ListingOptions, PAGE_TIME, RequestError};
 use starling_proto::index::{NO_SUCH_INDEX, QueryPage, QueryRequest};
 use starling_proto::range::RangeContents;
 
+use self::candidates::Candidates;
 use crate::services::coordinator::get::Found;
 use crate::services::coordinator::listing::{FailedNodes, HintHolders};
 use crate::services::coordinator::range::PageBuilder;
@@ -119,27 +119,27 @@ impl<'a> QueryRead<'a> {
             // The steps grow while candidates fail, so that a small limit does not cost a round trip for each expired key.
             let limit = room.saturating_add(self.page.skipped as usize).min(STEP_ENTRIES);
             let step = self.page.in_time(until, self.read_candidates(span, limit)).await?;
-            self.may_be_incomplete |= step.options.may_be_incomplete;
-            let mut rest = step.body.entries.as_slice();
+            self.may_be_incomplete |= step.may_be_incomplete;
+            let mut rest = step.page.entries.as_slice();
             while !rest.is_empty() && !self.page.is_full() {
-                self.node.admission.enlarge(&mut admitted, self.page.bytes + step.body.weight())?;
-                rest = &rest[self.check_first(&rest[..limit.min(rest.len())], until).await?..];
+                self.node.admission.enlarge(&mut admitted, self.page.bytes + step.page.weight())?;
+                rest = &rest[self.check_first(&rest[..limit.min(rest.len())], &step, until).await?..];
             }
-            self.page.progress.end_step(step.body.has_more || !rest.is_empty());
+            self.page.progress.end_step(step.page.has_more || !rest.is_empty());
         }
         Ok(())
     }
 
     /// Checks at least one of the candidates, and returns how many it has passed.
-    async fn check_first(&mut self, entries: &[Bytes], until: Instant) -> Result<usize, RequestError> {
-        let candidates: Vec<(Term, ObjectKey)> =
+    async fn check_first(&mut self, entries: &[Bytes], step: &Candidates, until: Instant) -> Result<usize, StepError> {
+        let (terms, keys): (Vec<Term>, Vec<ObjectKey>) =
             entries.iter().map(|entry| self.decode(entry)).collect::<Result<_, _>>()?;
-        let (reads, mut passed) = (self.page.in_time(until, self.read_keys(&candidates)).await?, 0);
-        for ((term, key), found) in candidates.iter().zip(reads) {
+        let (reads, mut passed) = (self.page.in_time(until, self.read_objects(&keys, &step.answered)).await?, 0);
+        for found in reads {
             if self.page.is_full() {
                 break;
             }
-            self.check(entries[passed].clone(), term, key, &found?);
+            self.check(entries[passed].clone(), &terms[passed], &keys[passed], &found?);
             passed += 1;
         }
         Ok(passed)
@@ -149,20 +149,6 @@ impl<'a> QueryRead<'a> {
         let name = |(term, key): (Term, Bytes)| Some((term, ObjectKey::new(self.query.bucket.clone(), key).ok()?));
         let damaged = || RequestError::Internal("an index entry is damaged: run `starling node verify`".to_owned());
         Term::split_entry(entry).and_then(name).ok_or_else(damaged)
-    }
-
-    /// Reads the first keys at a majority of their primaries, whatever the bucket's default is.
-    async fn read_keys(&self, candidates: &[(Term, ObjectKey)]) -> Result<Results<Found>, RequestError> {
-        let (node, request) = (Arc::clone(self.node), self.request.clone());
-        let get = |(_, key): &(Term, ObjectKey)| GetRequest {
-            r: Level::Quorum,
-            pr: Level::Quorum,
-            ..GetRequest::new(key.clone())
-        };
-        match candidates {
-            [only] => Ok(vec![node.read(request, get(only)).await]),
-            _ => node.get_many(request, candidates.iter().map(get).collect()).boxed().await,
-        }
     }
 
     fn check(&mut self, entry: Bytes, term: &Term, key: &ObjectKey, found: &Found) {
@@ -179,6 +165,10 @@ impl<'a> QueryRead<'a> {
         }
         let context = |key: &ObjectKey, object: &Object| found.context(key, kind.context(object, &time));
         self.page.add(entry, key.key().clone(), object, kind, time.now, context);
+    }
+
+    fn time_for_call(&self) -> Duration {
+        self.request.time_left().min(self.node.cluster.config.replica_timeout)
     }
 
     fn finish(self) -> QueryPage {
