@@ -359,7 +359,7 @@ impl GcLeader {
     /// Records that a member has refused what the stage asks for. Returns false if the member has to be asked again.
     pub fn refused(&mut self, stage: Stage, by: NodeId, refusal: Refusal) -> bool {
         match (stage, refusal) {
-            // The member has already agreed to the maximum number of rounds. Waiting for it could deadlock.
+            // The member has no room for this round. Waiting for it could deadlock.
             (Stage::Asking, Refusal::Overloaded) => self.call_off(),
             // This leader runs on an undetected old copy of its directory, and has used the number of an earlier round.
             (Stage::Asking, Refusal::Reaped) => self.call_off(),

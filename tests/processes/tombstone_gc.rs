@@ -3,10 +3,13 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use starling_checker::Assertion::{AcknowledgedWriteLost, DeleteUndone, ReplicasDiffer, StaleRead};
 use starling_core::change::Change;
-use starling_tests::{Bucket, Cluster, Recorder, Starling, eventually, level, list, short_or_soak, text};
+use starling_tests::{
+    Bucket, Cluster, PATIENT_NODES, Recorder, Starling, eventually, level, list, short_or_soak, text,
+};
 use tokio::task::JoinSet;
 
 const BUCKET: &str = "carts";
@@ -120,6 +123,42 @@ async fn tombstones_are_kept_until_a_replica_that_was_down_returns() {
     .await;
     recorder.judge(&mut cluster, &[StaleRead, DeleteUndone, ReplicasDiffer]).await;
     verify_nodes(&cluster, &[1, 2, 3, 4]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backlog_in_one_group_is_removed_in_large_rounds_while_appends_continue() {
+    const EXPIRED: usize = 2_000;
+    let mut cluster = Cluster::builder(3).partitions(8).flags(&PATIENT_NODES).start().await;
+    let bucket = cluster.patient_client().await.ordered(BUCKET).unwrap();
+    let puts = bucket.put_many((0..EXPIRED).map(|n| (format!("g/{n:04}"), "old")));
+    for stored in puts.each(|put| put.ttl(Duration::from_secs(1)).pw(level("all"))).await {
+        stored.unwrap();
+    }
+    // When this key has expired, the others are past the margin. So the first search finds all of them due.
+    bucket.put("g/last", "old").ttl(Duration::from_secs(3)).pw(level("all")).await.unwrap();
+    eventually("all keys have expired", || async {
+        let live = bucket.range("g").count().await.unwrap();
+        if live == 0 { Ok(()) } else { Err(format!("{live} keys are live")) }
+    })
+    .await;
+    cluster.kill_all();
+    cluster.set_flags(&[&PATIENT_NODES[..], &["--reap-after", "2s", "--expiry-margin", "2s"]].concat());
+    cluster.restart_all().await;
+
+    let (bucket, began) = (cluster.patient_client().await.ordered(BUCKET).unwrap(), Instant::now());
+    let (mut appended, mut removed, mut largest_step) = (0, 0, 0);
+    while removed < EXPIRED {
+        assert!(began.elapsed() < Duration::from_secs(120), "only {removed} keys were removed");
+        bucket.put(format!("g/new{appended}"), "new").pw(level("quorum")).await.unwrap();
+        appended += 1;
+        // The counter rises once for each round.
+        let total = cluster.http(1).metric("starling_tombstones_reaped_total").await as usize;
+        largest_step = usize::max(largest_step, total - removed);
+        removed = total;
+    }
+    assert!(largest_step > 2 * 256, "no round has removed more than {largest_step} keys");
+    assert_eq!(bucket.range("g").count().await.unwrap(), appended);
+    verify_nodes(&cluster, &[1, 2, 3]).await;
 }
 
 /// The replica that was down still holds the deleted values, and the joining node copies from it.

@@ -14,10 +14,14 @@ use starling_storage::{Store, StoreError};
 
 use super::first_seen::FirstSeen;
 
-/// Maximum number of tombstones in one round.
-const MAX_KEYS: usize = 256;
-/// A round takes no further tombstone once its tombstones have this encoded size.
-const MAX_BYTES: usize = 64 << 10;
+/// Maximum number of tombstones in one round, unless the round drains a backlog.
+pub const REGULAR_KEYS: usize = 256;
+/// A regular round takes no further tombstone once its tombstones have this encoded size.
+const REGULAR_BYTES: usize = 64 << 10;
+/// A larger round stays within this encoded size. The leader's promise holds the keys twice, and has to fit 4 MiB.
+const MAX_BYTES: usize = 2 << 20;
+/// A round grows beyond the regular size only while the values that marking rewrites are smaller than this.
+const MAX_VALUE_BYTES: usize = 32 << 20;
 /// A member could not read its stored promise again if the round had more than 4 MiB. So a key with more siblings stays until a
 /// write shrinks it. Only merges of many full sets or maps lead to such a key.
 const MAX_SIBLINGS: usize = (4 << 20) / SIBLING_OVERHEAD;
@@ -26,7 +30,7 @@ const MAX_SIBLINGS: usize = (4 << 20) / SIBLING_OVERHEAD;
 const FULL_DISK_VALUE_BYTES: usize = 1 << 20;
 /// Entries of the index that are read at once.
 const PAGE: usize = 1024;
-/// Maximum number of pages that are read in one search for a round. The next search continues after them.
+/// Maximum number of pages that are read in one search for a regular round. The next search continues after them.
 const MAX_PAGES: usize = 16;
 /// The status stops counting at about this number.
 const MAX_COUNTED: usize = 100_000;
@@ -46,6 +50,11 @@ impl Search {
         let behind = partitions.iter().position(|partition| Some(*partition) > self.last);
         partitions.rotate_left(behind.unwrap_or(0));
         partitions
+    }
+
+    /// The partitions whose last search has stopped at a limit.
+    pub fn unfinished(&self) -> impl Iterator<Item = Partition> {
+        self.places.iter().filter(|(_, place)| place.cursor.is_some()).map(|(partition, _)| *partition)
     }
 }
 
@@ -136,11 +145,13 @@ pub fn collect_due(
     partition: Partition,
     place: &mut Place,
     due: Due,
+    max_keys: usize,
 ) -> Result<BTreeMap<ObjectKey, Object>, StoreError> {
-    let (mut tombstones, mut bytes) = (BTreeMap::new(), 0);
-    let mut value_budget = if store.disk_is_full() { FULL_DISK_VALUE_BYTES } else { usize::MAX };
+    let (mut tombstones, mut bytes, mut value_bytes) = (BTreeMap::new(), 0, 0);
+    let max_bytes = REGULAR_BYTES / REGULAR_KEYS * max_keys;
+    let value_budget = if store.disk_is_full() { FULL_DISK_VALUE_BYTES } else { usize::MAX };
     let Place { cursor, first_seen, .. } = place;
-    for _ in 0..MAX_PAGES {
+    for _ in 0..MAX_PAGES + max_keys / PAGE {
         let page = cursor.get_or_insert(Cursor::Deleted(None)).page(store, partition, due)?;
         match cursor {
             _ if !page.is_empty() => {}
@@ -152,7 +163,7 @@ pub fn collect_due(
             }
         }
         for (behind, key, since) in page {
-            *cursor = Some(behind);
+            let before = cursor.replace(behind);
             if since.is_some_and(|since| !due.is_old(&key, since, first_seen)) {
                 continue;
             }
@@ -170,11 +181,16 @@ pub fn collect_due(
             let Some(object) = object.filter(|object| is_old && object.siblings().len() <= MAX_SIBLINGS) else {
                 continue;
             };
-            value_budget = value_budget.saturating_sub(object.weight());
+            let is_large = tombstones.len() >= REGULAR_KEYS || bytes >= REGULAR_BYTES;
+            value_bytes += object.weight();
             let object = object.outline();
             bytes += starling_core::codec::encode(&(&key, &object)).len();
+            if is_large && (bytes > MAX_BYTES || value_bytes > MAX_VALUE_BYTES) {
+                *cursor = before;
+                return Ok(tombstones);
+            }
             tombstones.insert(key, object);
-            if tombstones.len() >= MAX_KEYS || bytes >= MAX_BYTES || value_budget == 0 {
+            if tombstones.len() >= max_keys || bytes >= max_bytes || value_bytes >= value_budget {
                 return Ok(tombstones);
             }
         }

@@ -10,6 +10,7 @@
 //! empty.
 
 mod abandoned;
+mod backlog;
 mod due;
 mod first_seen;
 
@@ -33,7 +34,8 @@ use starling_proto::peer::{GcStep, PeerClient};
 use starling_proto::trace::Trace;
 use starling_storage::{Store, StoreError};
 
-use self::due::{Due, Place, Search, collect_due, count};
+use self::backlog::Backlogs;
+use self::due::{Due, Place, REGULAR_KEYS, Search, collect_due, count};
 use crate::cluster::Cluster;
 use crate::cluster::link::peer_failure;
 use crate::local_store::store_failure;
@@ -49,7 +51,11 @@ const MAX_ROUNDS: usize = 8;
 const MAX_CLUSTER_ROUNDS: usize = 256;
 /// Keys that are checked, marked or deleted at once, so that they share syncs.
 const PARALLEL_KEYS: usize = 64;
+/// The same for the large rounds of a backlog, if the writers' queues are long enough.
+const MAX_PARALLEL_KEYS: usize = 256;
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// A step gets one `CALL_TIMEOUT` for each this many keys, so that a large round ends even if a member slows down.
+const KEYS_PER_TIMEOUT: usize = 1024;
 /// With links, a search for new rounds stops after this time, because each survey waits for other regions.
 const SURVEY_TIME: Duration = Duration::from_secs(3);
 /// Bounds for the pause between two searches for tombstones, and between two calls to a silent member.
@@ -139,9 +145,9 @@ impl TombstoneGc {
 
     /// Leads rounds, and undoes the marks of rounds that a ring change has interrupted.
     pub async fn lead_rounds(self: Arc<Self>) {
-        let mut search = Search::default();
+        let (mut search, mut backlogs) = (Search::default(), Backlogs::default());
         loop {
-            tokio::time::sleep(self.interval()).await;
+            self.drain_for_interval(&mut search, &mut backlogs).await;
             self.check_clock();
             let Ok(ring) = self.cluster.serving_ring() else { continue };
             self.release_outdated(&ring).await;
@@ -152,7 +158,7 @@ impl TombstoneGc {
             for _ in 0..turns {
                 let is_full = self.begin_rounds(&ring, &mut search).await;
                 let rounds = self.rounds.ids().into_iter().map(|id| self.lead(&ring, id));
-                stream::iter(rounds.collect::<Vec<_>>()).buffer_unordered(MAX_ROUNDS).collect::<()>().await;
+                stream::iter(rounds.collect::<Vec<_>>()).buffer_unordered(MAX_ROUNDS).count().await;
                 // Continue only if there may be more tombstones, and room for another round.
                 if !is_full || self.rounds.lock().len() >= most {
                     break;
@@ -268,7 +274,7 @@ impl TombstoneGc {
             let is_unmarked = self.cluster.store.unmark(ring.epoch(), id, key.clone()).await;
             key_if_done(key, is_unmarked)
         };
-        collect_done(keys.into_iter().map(unmark)).await.map(drop)
+        collect_done(self.parallel_keys(keys.len()), keys.into_iter().map(unmark)).await.map(drop)
     }
 
     /// Starts new rounds, and continues the rounds that a restart has interrupted. Returns true if some partitions
@@ -280,32 +286,45 @@ impl TombstoneGc {
             if self.rounds.lock().len() >= self.max_rounds(ring) || has_slow_surveys {
                 return true;
             }
-            let is_led = self.rounds.lock().contains_key(&partition);
-            if is_led || self.cluster.store.is_rebuilding(partition) {
-                continue;
-            }
-            search.last = Some(partition);
-            let is_interrupted = |promise: &&Arc<GcPromise>| {
-                promise.round.id.partition == partition && promise.round.id.epoch == ring.epoch()
-            };
-            let promise = match promises.iter().find(is_interrupted) {
-                Some(promise) => GcPromise::clone(promise),
-                None => match self.new_round(ring, partition, &mut search.places).await {
-                    Ok(Some(round)) => GcPromise::by(round),
-                    Ok(None) => continue,
-                    Err(failure) => {
-                        tracing::debug!(%failure, %partition, "cannot start a GC round yet");
-                        continue;
-                    }
-                },
-            };
-            let members = ring.members().into_keys().collect();
-            let primaries = |key: &ObjectKey| ring.primaries(key).all().into_iter().collect();
-            let leader = GcLeader::new(&promise, self.cluster.id(), members, primaries);
-            let round = LedRound { leader, since: Instant::now(), failures: BTreeMap::new() };
-            self.rounds.lock().insert(partition, round);
+            self.begin_round(ring, partition, search, &promises, REGULAR_KEYS).await;
         }
         false
+    }
+
+    /// Starts a round of up to `max_keys` keys, or continues the partition's round among `promises`.
+    async fn begin_round(
+        &self,
+        ring: &Ring,
+        partition: Partition,
+        search: &mut Search,
+        promises: &[Arc<GcPromise>],
+        max_keys: usize,
+    ) -> Option<RoundId> {
+        let is_led = self.rounds.lock().contains_key(&partition);
+        if is_led || self.cluster.store.is_rebuilding(partition) {
+            return None;
+        }
+        search.last = Some(partition);
+        let is_interrupted = |promise: &&Arc<GcPromise>| {
+            promise.round.id.partition == partition && promise.round.id.epoch == ring.epoch()
+        };
+        let promise = match promises.iter().find(is_interrupted) {
+            Some(promise) => GcPromise::clone(promise),
+            None => match self.new_round(ring, partition, &mut search.places, max_keys).await {
+                Ok(Some(round)) => GcPromise::by(round),
+                Ok(None) => return None,
+                Err(failure) => {
+                    tracing::debug!(%failure, %partition, "cannot start a GC round yet");
+                    return None;
+                }
+            },
+        };
+        let members = ring.members().into_keys().collect();
+        let primaries = |key: &ObjectKey| ring.primaries(key).all().into_iter().collect();
+        let leader = GcLeader::new(&promise, self.cluster.id(), members, primaries);
+        let round = LedRound { leader, since: Instant::now(), failures: BTreeMap::new() };
+        self.rounds.lock().insert(partition, round);
+        Some(promise.round.id)
     }
 
     /// A round over the next due tombstones of a partition. This node has already promised to take part. None if
@@ -315,13 +334,14 @@ impl TombstoneGc {
         ring: &Ring,
         partition: Partition,
         places: &mut BTreeMap<Partition, Place>,
+        max_keys: usize,
     ) -> Result<Option<Round>, Failure> {
         let is_resting = places.get(&partition).is_some_and(|place| place.is_resting(self.started.elapsed()));
         if is_resting && !self.cluster.store.disk_is_full() {
             return Ok(None);
         }
         let (mut place, due) = (places.remove(&partition).unwrap_or_default(), self.due());
-        let collect = move |store: &Store| Ok((collect_due(store, partition, &mut place, due)?, place));
+        let collect = move |store: &Store| Ok((collect_due(store, partition, &mut place, due, max_keys)?, place));
         let (tombstones, place) = self.cluster.store.read(collect).await.map_err(store_failure)?;
         places.insert(partition, place);
         let mut tombstones = self.without_unchosen(tombstones).await;
@@ -352,13 +372,15 @@ impl TombstoneGc {
             .await
     }
 
-    /// Leads a round until it ends, or a member does not answer.
-    async fn lead(&self, ring: &Ring, id: RoundId) {
+    /// Leads a round until it ends, or a member does not answer. Returns the number of removed keys.
+    async fn lead(&self, ring: &Ring, id: RoundId) -> usize {
+        let mut removed = 0;
         while let Some(Step { stage, keys, members }) = self.rounds.next_step(id) {
             let Some(promise) = self.cluster.store.gc_promises().into_iter().find(|promise| promise.round.id == id)
             else {
-                return;
+                return 0;
             };
+            let timeout = CALL_TIMEOUT * promise.round.tombstones.len().div_ceil(KEYS_PER_TIMEOUT).max(1) as u32;
             let request = match stage {
                 Stage::Asking => GcStep::Ask(promise.round.clone()),
                 Stage::Marking => GcStep::Mark { id, keys },
@@ -366,13 +388,15 @@ impl TombstoneGc {
                     let decided = keys.clone();
                     let decided = self.cluster.store.change(move |store| store.decide_ending(id, &decided)).await;
                     if let Err(error) = decided {
-                        return tracing::debug!(%error, "cannot end a GC round yet");
+                        tracing::debug!(%error, "cannot end a GC round yet");
+                        return 0;
                     }
+                    removed = keys.len();
                     GcStep::End { id, keys }
                 }
             };
             let ask = |member| {
-                let answer = self.ask(ring, member, request.clone());
+                let answer = self.ask(ring, member, request.clone(), timeout);
                 async move { (member, answer.await) }
             };
             let mut answers: FuturesUnordered<_> = members.into_iter().map(ask).collect();
@@ -385,24 +409,34 @@ impl TombstoneGc {
                 self.rounds.note_answer(id, stage, member, answer);
             }
             if !all_answered {
-                return;
+                return 0;
             }
         }
+        removed
     }
 
-    async fn ask(&self, ring: &Ring, member: NodeId, request: GcStep) -> Result<BTreeSet<ObjectKey>, Failure> {
+    async fn ask(
+        &self,
+        ring: &Ring,
+        member: NodeId,
+        request: GcStep,
+        timeout: Duration,
+    ) -> Result<BTreeSet<ObjectKey>, Failure> {
         if member == self.cluster.id() {
             return self.take_part(ring, request).await.map_err(store_failure);
         }
         let link = self.cluster.links.get(member, Class::Bulk).ok_or(Failure::Unreachable)?;
         let call = |client: Arc<PeerClient>, context| async move { client.gc_step(context, request.into()).await };
-        link.call(Trace::random(), CALL_TIMEOUT, call).await?.map_err(peer_failure)
+        link.call(Trace::random(), timeout, call).await?.map_err(peer_failure)
     }
 
     /// Promises to take part in the round, and returns the keys that this node agrees to remove.
     async fn promise(&self, ring: &Ring, round: Round) -> Result<BTreeSet<ObjectKey>, StoreError> {
         if let Some(earlier) = self.cluster.store.missed_gc_promise(round.id) {
             self.release_missed(ring, &earlier).await?;
+        }
+        if !self.has_room_for(&round) {
+            return Err(StoreError::Refused(Refusal::Overloaded));
         }
         let (epoch, promised, expired) = (round.id.epoch, round.clone(), self.expired());
         self.cluster.store.change(move |store| store.promise_gc(&promised)).await?;
@@ -411,7 +445,7 @@ impl TombstoneGc {
             let agrees = self.cluster.store.agree_to_gc(epoch, key.clone(), role, tombstone, expired).await;
             key_if_done(key, agrees)
         };
-        collect_done(round.tombstones.into_iter().map(check)).await
+        collect_done(self.parallel_keys(round.tombstones.len()), round.tombstones.into_iter().map(check)).await
     }
 
     async fn mark(
@@ -429,7 +463,7 @@ impl TombstoneGc {
             let is_marked = self.cluster.store.mark_for_gc(id, key.clone(), tombstone, expired).await;
             key_if_done(key, is_marked)
         };
-        collect_done(tombstones.map(mark)).await
+        collect_done(self.parallel_keys(promise.round.tombstones.len()), tombstones.map(mark)).await
     }
 
     /// Deletes the tombstones that all members have marked. Without keys, the round is cancelled.
@@ -448,7 +482,8 @@ impl TombstoneGc {
             let is_deleted = self.cluster.store.delete_marked(id, key.clone()).await;
             key_if_done(key, is_deleted)
         };
-        let deleted = collect_done(self.own_keys(ring, keys.clone()).into_iter().map(delete)).await?;
+        let own = self.own_keys(ring, keys.clone());
+        let deleted = collect_done(self.parallel_keys(own.len()), own.into_iter().map(delete)).await?;
         self.counters.tombstones_reaped.add(deleted.len() as u64);
         // A tombstone stays if this node has marked it but another member has objected.
         let promise = self.cluster.store.gc_promises().into_iter().find(|promise| promise.round.id == id);
@@ -457,6 +492,11 @@ impl TombstoneGc {
         self.unmark(ring, id, kept).await?;
         self.cluster.store.change(move |store| store.end_gc_promise(id)).await?;
         Ok(keys)
+    }
+
+    /// Several leaders may ask at once, so each gets a quarter of the room for background work.
+    fn parallel_keys(&self, keys: usize) -> usize {
+        (keys.min(self.cluster.store.room_for_pages()) / 4).clamp(PARALLEL_KEYS, MAX_PARALLEL_KEYS)
     }
 
     fn due(&self) -> Due {
@@ -516,9 +556,10 @@ pub fn epoch_of(request: &GcStep) -> Epoch {
 }
 
 async fn collect_done(
+    at_once: usize,
     keys: impl Iterator<Item = impl Future<Output = Result<Option<ObjectKey>, StoreError>>>,
 ) -> Result<BTreeSet<ObjectKey>, StoreError> {
-    let done = stream::iter(keys).buffer_unordered(PARALLEL_KEYS);
+    let done = stream::iter(keys).buffer_unordered(at_once);
     done.try_filter_map(|key| std::future::ready(Ok(key))).try_collect().await
 }
 

@@ -1,0 +1,143 @@
+//! Drains the partitions that have more due keys than one round takes, in the pauses between the regular searches.
+//!
+//! The end of a round raises the partition's fence, and all objects in transit have to be read and sent again. So a
+//! backlog gets large rounds with pauses between them, instead of many small rounds. A node leads one such round at a
+//! time, for the partition that has waited longest.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use starling_core::ring::Ring;
+use starling_core::token::Partition;
+use starling_core::tombstone_gc::Round;
+
+use super::due::{REGULAR_KEYS, Search};
+use super::{MAX_CLUSTER_ROUNDS, TombstoneGc};
+
+const FIRST_KEYS: usize = 4 * REGULAR_KEYS;
+const MAX_KEYS: usize = 64 * REGULAR_KEYS;
+/// A member cancels a large round if its promises would have more keys than this in all.
+const MAX_PROMISED_KEYS: usize = MAX_CLUSTER_ROUNDS * REGULAR_KEYS;
+const MAX_PROMISED_KEYS_WITH_LITTLE_MEMORY: usize = MAX_PROMISED_KEYS / 8;
+/// Rounds are sized to take this long, so that their calls stay far from the timeout on slow disks and links.
+const ROUND_TIME: Duration = Duration::from_secs(3);
+/// The next round is larger or smaller by at most this factor.
+const MAX_GROWTH: usize = 4;
+/// The time between two rounds of a partition, in which refused objects are sent again.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Another region first has to renew its ticket (R31), and its surveys can raise a fence only between rounds (R32).
+const PAUSE_WITH_LINKS: Duration = Duration::from_secs(5);
+/// Turns that remove nothing get about one part in this many of the time.
+const FUTILE_DIVISOR: u32 = 10;
+/// What a removed key counts for in the pacing of background work.
+const PACED_BYTES_PER_KEY: usize = 128;
+
+/// The next turn of each partition whose search has not reached the end.
+#[derive(Default)]
+pub struct Backlogs(BTreeMap<Partition, Turn>);
+
+#[derive(Clone, Copy)]
+struct Turn {
+    at: Instant,
+    keys: usize,
+}
+
+impl TombstoneGc {
+    /// Waits for one interval, and drains backlogs meanwhile.
+    pub(super) async fn drain_for_interval(&self, search: &mut Search, backlogs: &mut Backlogs) {
+        if search.unfinished().next().is_none() {
+            backlogs.0.clear();
+            return tokio::time::sleep(self.interval()).await;
+        }
+        let until = Instant::now() + self.interval();
+        while let Some((partition, turn)) = backlogs.next_turn(search, Instant::now() + self.pause()) {
+            if turn.at.max(Instant::now()) >= until {
+                break;
+            }
+            tokio::time::sleep_until(turn.at.into()).await;
+            let Some(ring) = self.cluster.serving_ring().ok().filter(|ring| self.may_drain(ring, partition)) else {
+                break;
+            };
+            let (keys, began) = (turn.keys.min(self.largest_round(&ring)), Instant::now());
+            let removed =
+                match self.begin_round(&ring, partition, search, &self.cluster.store.gc_promises(), keys).await {
+                    Some(id) => self.lead(&ring, id).await,
+                    None => 0,
+                };
+            let (keys, delay) = plan_next(keys, removed, began.elapsed(), backlogs.0.len());
+            backlogs.0.insert(partition, Turn { at: Instant::now() + delay.max(self.pause()), keys });
+            self.cluster.store.pace.yield_to_requests(removed * PACED_BYTES_PER_KEY).await;
+        }
+        tokio::time::sleep_until(until.into()).await;
+    }
+
+    /// Whether this node has the memory and the disk space for a round. Marking rewrites values before any is freed.
+    pub(super) fn has_room_for(&self, round: &Round) -> bool {
+        let keys = round.tombstones.len();
+        if keys <= REGULAR_KEYS {
+            return true;
+        }
+        let others = self.cluster.store.gc_promises().into_iter().filter(|promise| promise.round.id != round.id);
+        let promised: usize = others.map(|promise| promise.round.tombstones.len()).sum();
+        promised + keys <= self.max_promised_keys() && !self.cluster.store.disk_is_full()
+    }
+
+    /// While a round waits for a member, further rounds would wait too.
+    fn may_drain(&self, ring: &Ring, partition: Partition) -> bool {
+        ring.allows_tombstone_gc() && ring.gc_leader(partition) == self.cluster.id() && self.rounds.lock().is_empty()
+    }
+
+    fn pause(&self) -> Duration {
+        let has_links = self.cluster.store.ring().is_some_and(|ring| !ring.mesh().links.is_empty());
+        let pause = if has_links { PAUSE_WITH_LINKS } else { PAUSE };
+        pause.min(self.interval() / 2) * self.cluster.size_factor()
+    }
+
+    /// Leaves room for a round of every other member.
+    fn largest_round(&self, ring: &Ring) -> usize {
+        if self.cluster.store.disk_is_full() {
+            return REGULAR_KEYS;
+        }
+        (self.max_promised_keys() / ring.read().members().len()).clamp(REGULAR_KEYS, MAX_KEYS)
+    }
+
+    fn max_promised_keys(&self) -> usize {
+        if self.cluster.config.rocks.saves_memory { MAX_PROMISED_KEYS_WITH_LITTLE_MEMORY } else { MAX_PROMISED_KEYS }
+    }
+}
+
+impl Backlogs {
+    /// The earliest turn. A new backlog gets its first turn at `first_at`.
+    fn next_turn(&mut self, search: &Search, first_at: Instant) -> Option<(Partition, Turn)> {
+        let (known, first) = (std::mem::take(&mut self.0), Turn { at: first_at, keys: FIRST_KEYS });
+        self.0.extend(search.unfinished().map(|partition| (partition, *known.get(&partition).unwrap_or(&first))));
+        self.0.iter().map(|(partition, turn)| (*partition, *turn)).min_by_key(|(_, turn)| turn.at)
+    }
+}
+
+/// The size of a partition's next round, and the least delay before it. The search continues slowly after a turn that
+/// has removed nothing, because due keys may follow young tombstones, or keys to which a member objects.
+fn plan_next(keys: usize, removed: usize, took: Duration, backlogs: usize) -> (usize, Duration) {
+    let least = (keys / MAX_GROWTH).max(REGULAR_KEYS);
+    if removed == 0 {
+        return (least, took * FUTILE_DIVISOR * backlogs as u32);
+    }
+    let fitting = (removed as f64 * ROUND_TIME.div_duration_f64(took)) as usize;
+    (fitting.clamp(least, keys * MAX_GROWTH), Duration::ZERO)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quick_rounds_grow_and_slow_rounds_shrink() {
+        let times = [Duration::ZERO, ROUND_TIME, ROUND_TIME * 2, ROUND_TIME * 100];
+        assert_eq!(times.map(|took| plan_next(1024, 1024, took, 1).0), [4096, 1024, 512, REGULAR_KEYS]);
+    }
+
+    #[test]
+    fn partitions_that_remove_nothing_share_a_tenth_of_the_time() {
+        assert_eq!(plan_next(4096, 0, Duration::from_secs(1), 3), (1024, Duration::from_secs(30)));
+    }
+}
