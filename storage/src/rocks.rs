@@ -70,6 +70,7 @@ use crate::wal_check::{self, WalDamage};
 mod blobs;
 mod brake;
 mod compaction_rate;
+mod delete_markers;
 mod garbage;
 mod log_padding;
 mod miss_streak;
@@ -475,7 +476,7 @@ impl Engine for RocksEngine {
         let mut options = ReadOptions::default();
         options.set_iterate_range(&span.from[..]..&span.until[..]);
         let open = || self.db.raw_iterator_cf_opt(self.family(space), options);
-        self.scans.visit(open, span.direction, visitor).map_err(failed)
+        self.scans.visit(space, open, span, visitor).map_err(failed)
     }
 
     fn commit(&self, batch: Batch) -> Result<(), EngineError> {

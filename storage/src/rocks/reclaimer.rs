@@ -2,7 +2,7 @@
 //!
 //! RocksDB flushes and compacts only when new writes push it to. An idle or full node gets no writes, so deleted values
 //! would stay in its WAL and SST files for good. `garbage.rs` decides what is compacted, and `blobs.rs` decides when
-//! blob files are collected.
+//! blob files are collected. `delete_markers.rs` finds the deleted keys that slow reads down.
 
 use std::io;
 use std::path::Path;
@@ -13,7 +13,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use rocksdb::properties::LIVE_SST_FILES_SIZE;
-use rocksdb::{CompactOptions, Range};
+use rocksdb::{BottommostLevelCompaction, CompactOptions, Range};
 use starling_core::replica::DiskRoom;
 
 use super::blobs::{BlobOptions, RecordFiles};
@@ -37,6 +37,8 @@ const FLUSH_DIVISOR: u64 = 4;
 const WAL_EXCESS_DIVISOR: u64 = 2;
 /// Compactions and deletes of files are slowed down only while this many times the reserve of the disk is free.
 const FREE_RESERVES_TO_THROTTLE: u64 = 4;
+/// After a compaction of delete markers, the next one waits this many times as long as that compaction took.
+const MARKER_REST: u32 = 9;
 /// Most data is in the last of RocksDB's seven levels.
 const COMPRESSION_RATIO: &str = "rocksdb.compression-ratio-at-level6";
 
@@ -53,17 +55,7 @@ impl Reclaimer {
             return Ok(None);
         }
         let (stop, stopped) = mpsc::channel();
-        let now = Instant::now();
-        let worker = Worker {
-            engine: Arc::clone(&engine),
-            disk_reserve,
-            stopped,
-            flushed: 0,
-            wal_checked: 0,
-            blob_options: Some(RecordFiles::default().options(&engine.shape)),
-            last_pass: now,
-            not_before: now,
-        };
+        let worker = Worker::new(Arc::clone(&engine), disk_reserve, stopped);
         let thread = thread::Builder::new().name("reclaimer".to_owned()).spawn(move || worker.run())?;
         let mut reclaimer = Reclaimer { engine: Arc::clone(&engine), running: vec![(stop, thread)] };
         let ((stop, stopped), store) = (mpsc::channel(), engine.path.clone());
@@ -101,9 +93,25 @@ struct Worker {
     last_pass: Instant,
     /// No compaction begins before this time.
     not_before: Instant,
+    markers_not_before: Instant,
 }
 
 impl Worker {
+    fn new(engine: Arc<RocksEngine>, disk_reserve: u64, stopped: mpsc::Receiver<()>) -> Worker {
+        let now = Instant::now();
+        Worker {
+            disk_reserve,
+            stopped,
+            flushed: 0,
+            wal_checked: 0,
+            blob_options: Some(RecordFiles::default().options(&engine.shape)),
+            last_pass: now,
+            not_before: now,
+            markers_not_before: now,
+            engine,
+        }
+    }
+
     fn run(mut self) {
         while self.stopped.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
             self.save();
@@ -121,7 +129,7 @@ impl Worker {
         if !is_full && self.last_pass.elapsed() < INTERVAL {
             return Ok(());
         }
-        let outcome = self.pass(is_full);
+        let outcome = self.pass(is_full).and_then(|()| if is_full { Ok(()) } else { self.compact_markers() });
         self.last_pass = Instant::now();
         outcome
     }
@@ -173,6 +181,27 @@ impl Worker {
             self.steer_blobs(is_full);
             self.limit_wal()?;
         }
+        Ok(())
+    }
+
+    /// This frees little space, so it does not run on a full disk.
+    fn compact_markers(&mut self) -> Result<(), rocksdb::Error> {
+        let began = Instant::now();
+        if began < self.markers_not_before {
+            return Ok(());
+        }
+        let Some(run) = self.engine.scans.markers.take() else { return Ok(()) };
+        if !self.may_compact() || !self.flush()? {
+            return Ok(());
+        }
+        let mut options = CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        // A file that is only moved to the last level would keep its markers.
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+        self.engine.db.compact_range_cf_opt(self.engine.family(run.space), Some(run.from), Some(run.until), &options);
+        // Reads during the compaction have found the same markers again.
+        self.engine.scans.markers.take();
+        self.markers_not_before = Instant::now() + began.elapsed() * MARKER_REST;
         Ok(())
     }
 
@@ -243,11 +272,41 @@ fn key_after(prefix: u16) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use std::ops::ControlFlow;
+
+    use starling_core::range::{self, Direction};
+
     use super::*;
     use crate::engine::Batch;
+    use crate::rocks::delete_markers::{MIN_MARKERS, skipped_markers};
     use crate::rocks::shape::Shape;
     use crate::rocks::{OpenMode, RocksOptions, database};
     use crate::wal_check::log_files;
+
+    #[test]
+    fn delete_markers_are_compacted_after_a_read_has_skipped_them() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("db");
+        let engine = Arc::new(RocksEngine::open(&path, OpenMode::New, RocksOptions::default()).unwrap());
+        for (space, direction, live) in
+            [(Space::Objects, Direction::Ascending, 1), (Space::Trees, Direction::Descending, 0)]
+        {
+            let mut batch = Batch::default();
+            (0..2 * MIN_MARKERS).for_each(|key| batch.delete(space, key.to_be_bytes()));
+            batch.put(space, [live], vec![1]);
+            engine.commit(batch).unwrap();
+            let span = range::Span { from: vec![0_u8].into(), until: vec![2_u8].into(), direction };
+            let skipped = || {
+                let before = skipped_markers();
+                engine.visit(space, &span, &mut |_, _| ControlFlow::Break(())).unwrap();
+                skipped_markers() - before
+            };
+            assert!(skipped() >= MIN_MARKERS);
+            let (_stop, stopped) = mpsc::channel();
+            Worker::new(Arc::clone(&engine), 0, stopped).compact_markers().unwrap();
+            assert_eq!(skipped(), 0, "{space:?}");
+        }
+    }
 
     #[test]
     fn the_wal_shrinks_although_the_limit_of_rocksdb_is_off() {

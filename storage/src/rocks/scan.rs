@@ -7,8 +7,9 @@ use std::sync::Mutex;
 
 use bytes::BytesMut;
 use rocksdb::DBRawIteratorWithThreadMode;
-use starling_core::range::Direction;
+use starling_core::range::{Direction, Span};
 
+use super::delete_markers::{LongestRun, skipped_markers};
 use super::{Db, RocksOptions};
 use crate::engine::{Entry, Space, Visitor};
 use crate::shared::lock;
@@ -22,13 +23,14 @@ pub(super) struct Scans {
     page_bytes: usize,
     /// The lock that makes scans of records run one at a time; none if they may run concurrently.
     turn: Option<Mutex<()>>,
+    pub markers: LongestRun,
 }
 
 impl Scans {
     pub fn new(options: RocksOptions) -> Scans {
         match options.saves_memory {
-            true => Scans { page_bytes: 1 << 20, turn: Some(Mutex::default()) },
-            false => Scans { page_bytes: 32 << 20, turn: None },
+            true => Scans { page_bytes: 1 << 20, turn: Some(Mutex::default()), markers: LongestRun::default() },
+            false => Scans { page_bytes: 32 << 20, turn: None, markers: LongestRun::default() },
         }
     }
 
@@ -63,22 +65,24 @@ impl Scans {
     /// Visits the entries of the iterator that `open` returns. That iterator has both bounds.
     pub fn visit<'a>(
         &self,
+        space: Space,
         open: impl FnOnce() -> DBRawIteratorWithThreadMode<'a, Db>,
-        direction: Direction,
+        span: &Span,
         visitor: Visitor<'_>,
     ) -> Result<(), rocksdb::Error> {
         let _turn = self.turn.as_ref().map(lock);
-        let mut entries = open();
-        match direction {
+        let (mut entries, skipped_before) = (open(), skipped_markers());
+        match span.direction {
             Direction::Ascending => entries.seek_to_first(),
             Direction::Descending => entries.seek_to_last(),
         }
         while entries.item().is_some_and(|(key, value)| visitor(key, value).is_continue()) {
-            match direction {
+            match span.direction {
                 Direction::Ascending => entries.next(),
                 Direction::Descending => entries.prev(),
             }
         }
+        self.markers.note(space, span, entries.key(), skipped_markers() - skipped_before);
         entries.status()
     }
 }
