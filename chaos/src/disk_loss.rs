@@ -45,15 +45,15 @@ impl DiskLossGate {
         }
     }
 
-    /// Runs the recovery checks, forever.
-    pub async fn watch_recovery(&self, cluster: &TestCluster, recorder: &Recorder) {
+    /// Runs the recovery checks, forever. `has_strict_keys` says whether the workload depends on strict keys.
+    pub async fn watch_recovery(&self, cluster: &TestCluster, has_strict_keys: bool) {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let mut recovery = self.0.lock().await;
             if let Some(check) = recovery.as_mut()
                 && let Ok((client, members)) = cluster.members().await
                 && check.run_once(&client, &members).await
-                && (recorder.strict_workload().is_none() || all_members_vote(cluster).await)
+                && (!has_strict_keys || all_members_vote(cluster).await)
                 && let Ok(true) = cluster.restore_other_data().await
             {
                 *recovery = None;

@@ -144,12 +144,17 @@ pub enum InvalidExperiment {
         "quorums and clients stay within their region: with --regions, leave out --pr, --pw, --split-clients and --workload strict"
     )]
     NotAcrossRegions,
+    #[error("the workload `{0}` checks neither regions nor last-write-wins: leave out --regions and --last-write-wins")]
+    NotForRanges(Workload),
 }
 
 impl Experiment {
     /// # Errors
     /// [`InvalidExperiment`]: the first reason found.
     pub fn check(&self) -> Result<(), InvalidExperiment> {
+        if self.workload.has_ranges() && (self.regions.is_some() || self.last_write_wins) {
+            return Err(InvalidExperiment::NotForRanges(self.workload));
+        }
         self.check_regions()?;
         if let Some(fault) = self.faults.iter().find(|fault| !self.target.allows(**fault)) {
             return Err(if *fault == Fault::Wipe {
@@ -251,7 +256,7 @@ impl Experiment {
     pub fn levels(&self) -> Result<Levels, InvalidExperiment> {
         let level = |text: &str| text.parse().map_err(|error| InvalidExperiment::Level(format!("{error}")));
         let levels @ [r, pr, w, pw] = [level(&self.r)?, level(&self.pr)?, level(&self.w)?, level(&self.pw)?];
-        if self.workload != Workload::Strict {
+        if !self.workload.is_strict() {
             return Ok(Levels { r, pr, w, pw });
         }
         let majority = Levels { r: Level::Quorum, pr: Level::Quorum, w: Level::Quorum, pw: Level::Quorum };
@@ -293,10 +298,12 @@ pub enum Workload {
     Sets,
     Maps,
     Strict,
+    Ordered,
+    OrderedStrict,
 }
 
 impl Workload {
-    pub const ALL: [Workload; 9] = [
+    pub const ALL: [Workload; 11] = [
         Workload::Set,
         Workload::Register,
         Workload::Counter,
@@ -306,6 +313,8 @@ impl Workload {
         Workload::Sets,
         Workload::Maps,
         Workload::Strict,
+        Workload::Ordered,
+        Workload::OrderedStrict,
     ];
 
     pub fn name(self) -> &'static str {
@@ -319,6 +328,8 @@ impl Workload {
             Workload::Sets => "sets",
             Workload::Maps => "maps",
             Workload::Strict => "strict",
+            Workload::Ordered => "ordered",
+            Workload::OrderedStrict => "ordered-strict",
         }
     }
 }
@@ -336,6 +347,8 @@ impl Workload {
             Workload::Sets => "keys of the type `sets` gain and lose elements: tags",
             Workload::Maps => "keys of the type `maps` gain and lose fields of all kinds: carts",
             Workload::Strict => "compare-and-set, bounded adds and locks, all linearizable: user names",
+            Workload::Ordered => "ranges and index queries, while keys change: leaderboards",
+            Workload::OrderedStrict => "ranges and index queries on strict keys: orders",
         }
     }
 
@@ -348,7 +361,18 @@ impl Workload {
             Workload::Sets => BucketType::Sets,
             Workload::Maps => BucketType::Maps,
             Workload::Strict => BucketType::Strict,
+            Workload::Ordered => BucketType::Ordered,
+            Workload::OrderedStrict => BucketType::OrderedStrict,
         }
+    }
+
+    /// Whether the clients read ranges and query indexes.
+    pub fn has_ranges(self) -> bool {
+        self.bucket_type().properties().has_ranges()
+    }
+
+    pub(crate) fn is_strict(self) -> bool {
+        self.bucket_type().properties().uses_paxos()
     }
 
     /// The workload of one key.

@@ -1,7 +1,12 @@
 //! The verdict of the checker in the form of `report.json`, plus the failures that the checker cannot see.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
-use starling_checker::{Assertion, AssertionStats, Line, Verdict, Violation};
+use starling_checker::{
+    Assertion, AssertionStats, Line, OperationKind, RangeAssertion, RangeHistory, RangeVerdict, Verdict, Violation,
+    WriteOutcome,
+};
 use starling_core::name::ObjectKey;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,6 +19,12 @@ pub struct Judgement {
     /// Reads without strict quorums that missed an acknowledged write. This breaks no promise.
     #[serde(default)]
     pub missed: u64,
+    /// The ranges that found keys and reached their end, without those after the load.
+    #[serde(default)]
+    pub ranges: u64,
+    /// The same for index queries.
+    #[serde(default)]
+    pub queries: u64,
     pub assertions: Vec<AssertionResult>,
     pub violations: Vec<ViolationReport>,
 }
@@ -46,6 +57,8 @@ pub struct ViolationReport {
 pub enum ViolationKind {
     /// The checker found it.
     Assertion(Assertion),
+    /// A range or a query had a wrong result.
+    Range(RangeAssertion),
     /// The cluster did not recover after all faults had ended.
     NotRecovered,
     /// A node exited on its own.
@@ -62,6 +75,7 @@ impl std::fmt::Display for ViolationKind {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             ViolationKind::Assertion(assertion) => assertion.fmt(f),
+            ViolationKind::Range(assertion) => f.pad(assertion.name()),
             ViolationKind::NotRecovered => f.pad("not recovered"),
             ViolationKind::NodeExited => f.pad("ended"),
             ViolationKind::RegionsDiffer => f.pad("regions differ"),
@@ -80,7 +94,7 @@ impl From<ViolationKind> for String {
 impl From<String> for ViolationKind {
     fn from(name: String) -> ViolationKind {
         let checked = Assertion::ALL.map(ViolationKind::Assertion);
-        let known = checked.into_iter().chain([
+        let known = checked.into_iter().chain(RangeAssertion::ALL.map(ViolationKind::Range)).chain([
             ViolationKind::NotRecovered,
             ViolationKind::NodeExited,
             ViolationKind::RegionsDiffer,
@@ -113,6 +127,8 @@ impl Judgement {
             acknowledged: 0,
             unknown: 0,
             missed: 0,
+            ranges: 0,
+            queries: 0,
             assertions: Vec::new(),
             violations: Vec::new(),
         }
@@ -145,6 +161,34 @@ impl Judgement {
         }));
         let (tested, violated) = (tested as u64, broken.len() as u64);
         self.assertions.push(AssertionResult { assertion, promise: promise.to_owned(), tested, violated, excused: 0 });
+    }
+
+    /// Checks the ranges and queries of an experiment.
+    pub fn add_ranges(&mut self, history: &RangeHistory) {
+        for RangeVerdict { assertion, tested, violated, violations } in history.check() {
+            let (promise, assertion) = (assertion.promise().to_owned(), ViolationKind::Range(assertion));
+            violations.into_iter().for_each(|what| self.add_violation(assertion.clone(), what));
+            self.assertions.push(AssertionResult { assertion, promise, tested, violated, excused: 0 });
+        }
+        let under_load = history.reads.iter().filter(|read| read.invoked < history.end.at);
+        for read in under_load.filter(|read| read.is_finished && !read.rows.is_empty()) {
+            self.ranges += u64::from(read.terms.is_none());
+            self.queries += u64::from(read.terms.is_some());
+        }
+        self.count_strict_operations(history);
+    }
+
+    /// The main verdict has counted only the operations on plain keys.
+    fn count_strict_operations(&mut self, history: &RangeHistory) {
+        let mut keys = BTreeSet::new();
+        for operation in history.operations.iter().filter(|it| it.key.bucket().properties().uses_paxos()) {
+            self.operations += 1;
+            self.keys += u64::from(keys.insert(&operation.key));
+            if let OperationKind::Write(write) = &operation.kind {
+                self.acknowledged += u64::from(write.is_acknowledged());
+                self.unknown += u64::from(write.outcome == WriteOutcome::Unknown);
+            }
+        }
     }
 
     fn add_violation(&mut self, assertion: ViolationKind, what: String) {
@@ -186,6 +230,8 @@ impl From<&Verdict> for Judgement {
             acknowledged: verdict.counts.acknowledged,
             unknown: verdict.counts.unknown,
             missed: verdict.counts.missed,
+            ranges: 0,
+            queries: 0,
             assertions: verdict.tested.iter().map(AssertionResult::from).collect(),
             violations: without_duplicates(verdict.violations.iter().map(ViolationReport::from)),
         }

@@ -10,7 +10,7 @@ use starling_checker::Call;
 use starling_client::{Client, ClientError, Error};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::quorum::Level;
-use starling_recorder::{ContextChoice, Recorder, Session, StrictOptions, StrictSession, TypedRequest};
+use starling_recorder::{ContextChoice, RangeWorkload, Recorder, Session, StrictOptions, StrictSession, TypedRequest};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
@@ -35,6 +35,8 @@ const TYPED_SLOTS: u32 = 36;
 /// with the number of workloads, so each workload has such keys.
 const STRICT_KEY_INTERVAL: u32 = 9;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// For all pages of a range or a query. It is short, so that writes go on while a fault blocks all queries.
+const RANGE_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub struct LoadOptions {
     /// The bucket must hold no keys from other sources.
@@ -47,6 +49,7 @@ pub struct LoadOptions {
     /// The nodes at which clients are placed. A partition that cuts off such a node also cuts off its client. If this
     /// is empty, every client reaches all nodes.
     pub colocated_with: Vec<NodeNumber>,
+    pub ranges: Option<Arc<RangeWorkload>>,
     pub metrics: Arc<Metrics>,
 }
 
@@ -76,6 +79,10 @@ impl Load {
         let (options, written) = (Arc::new(options), Arc::<AtomicU64>::default());
         let typed = TypedKeys::of(&options.bucket).map(Arc::new);
         let count = worker_count(options.rate, options.regions);
+        let (recorder, requests_per_round) = match &options.ranges {
+            Some(ranges) => (ranges.recorder(), 3),
+            None => (recorder, 2),
+        };
         let mut workers = JoinSet::new();
         for (client, _) in clients.iter().cycle().zip(0..count) {
             let worker = Worker {
@@ -85,8 +92,7 @@ impl Load {
                 options: Arc::clone(&options),
                 written: Arc::clone(&written),
             };
-            // Each round of a worker makes two requests.
-            let interval = Duration::from_secs(2) * count / options.rate;
+            let interval = Duration::from_secs(requests_per_round) * count / options.rate;
             workers.spawn(worker.run(recorder.strict_session(), interval, stopped.clone()));
         }
         Load { stop, workers }
@@ -115,7 +121,7 @@ pub fn strict_options(bucket: String) -> StrictOptions {
 }
 
 fn key(workload: Workload, number: u32) -> String {
-    format!("{}-{number}", workload.of_key(number))
+    if workload.has_ranges() { RangeWorkload::key(number) } else { format!("{}-{number}", workload.of_key(number)) }
 }
 
 struct Worker {
@@ -144,6 +150,9 @@ impl Worker {
                 (None, Some(keys)) => self.read_and_write_typed(keys).await,
                 (None, None) => self.read_and_write().await,
             }
+            if let Some(ranges) = &self.options.ranges {
+                drop(self.measure(true, RequestKind::Read, ranges.step(&self.client, RANGE_TIMEOUT)).await);
+            }
             if self.options.regions > 1 {
                 for kind in [RequestKind::Read, RequestKind::Write] {
                     self.options.metrics.record_unsent(kind, started..Instant::now(), interval);
@@ -158,18 +167,28 @@ impl Worker {
         let workload = self.options.workload.of_key(number);
         let key = key(self.options.workload, number);
         let (Levels { r, pr, w, pw }, is_strict) = self.levels_of(number);
-        let bucket = self.session.bucket(self.options.bucket.as_str());
+        let bucket = self.session.bucket_named(self.options.bucket.clone());
         let get = bucket.get(key.clone()).r(r).pr(pr).timeout(REQUEST_TIMEOUT);
         let Ok(read) = self.measure(is_strict, RequestKind::Read, get.into_future()).await else { return };
-        let value = format!("{} after {} values", self.written.fetch_add(1, Ordering::Relaxed), read.siblings().len());
+        let id = self.written.fetch_add(1, Ordering::Relaxed);
+        let value = if workload.has_ranges() {
+            RangeWorkload::value(id, read.values().next())
+        } else {
+            format!("{id} after {} values", read.siblings().len())
+        };
         let put = bucket.put(key.clone(), value);
         let write = match workload {
             Workload::Set if rand::random_range(0..3) == 0 => put,
             Workload::Delete if read.is_found() && rand::rng().random_bool(0.5) => {
                 bucket.delete(key).context(read.context())
             }
-            Workload::Counter => put.if_unchanged(read.context()),
-            Workload::Set | Workload::Register | Workload::Delete | Workload::Mixed => put.context(read.context()),
+            Workload::Ordered | Workload::OrderedStrict if read.is_found() && rand::random_bool(0.25) => {
+                bucket.delete(key).context(read.context())
+            }
+            Workload::Counter | Workload::OrderedStrict => put.if_unchanged(read.context()),
+            Workload::Set | Workload::Register | Workload::Delete | Workload::Mixed | Workload::Ordered => {
+                put.context(read.context())
+            }
             Workload::Counters | Workload::Sets | Workload::Maps | Workload::Strict => {
                 unreachable!("these workloads have typed keys")
             }
@@ -220,10 +239,14 @@ impl Worker {
     /// The levels for the key with this number, and whether it is one of the keys with strict quorums.
     fn levels_of(&self, number: u32) -> (Levels, bool) {
         let levels @ Levels { pr, pw, .. } = self.options.levels;
+        // During faults, only the writes with strict quorums can show that a range is incomplete.
+        let is_chosen = if self.options.workload.has_ranges() {
+            !number.is_multiple_of(3)
+        } else {
+            number.is_multiple_of(STRICT_KEY_INTERVAL)
+        };
         // The quorums of two regions do not overlap.
-        let is_strict = self.options.regions == 1
-            && number.is_multiple_of(STRICT_KEY_INTERVAL)
-            && (pr, pw) == (Level::Default, Level::Default);
+        let is_strict = self.options.regions == 1 && is_chosen && (pr, pw) == (Level::Default, Level::Default);
         (if is_strict { Levels { pr: Level::Quorum, pw: Level::Quorum, ..levels } } else { levels }, is_strict)
     }
 

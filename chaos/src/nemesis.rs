@@ -16,6 +16,7 @@ use tokio::time::sleep_until;
 
 use crate::ChaosError;
 use crate::disk_loss::{DiskLossGate, DiskLossPermit};
+use crate::experiment::Workload;
 use crate::fault::FaultKind;
 use crate::healing::HEALING_LIMIT;
 use crate::injection::{InjectionLog, TOO_LATE};
@@ -29,11 +30,19 @@ pub struct Nemesis {
 }
 
 impl Nemesis {
-    pub fn start(plan: &FaultSchedule, cluster: &Arc<TestCluster>, recorder: &Recorder, log: &InjectionLog) -> Nemesis {
+    pub fn start(
+        plan: &FaultSchedule,
+        cluster: &Arc<TestCluster>,
+        recorder: &Recorder,
+        log: &InjectionLog,
+        workload: Workload,
+    ) -> Nemesis {
+        // The definitions of indexes are strict keys too.
+        let has_strict_keys = workload.is_strict() || workload.has_ranges();
         let (stop, stopped) = watch::channel(false);
         let disk_loss = DiskLossGate::default();
         let mut tasks = JoinSet::new();
-        tasks.spawn(watch_recovery(disk_loss.clone(), Arc::clone(cluster), recorder.clone(), stopped.clone()));
+        tasks.spawn(watch_recovery(disk_loss.clone(), Arc::clone(cluster), has_strict_keys, stopped.clone()));
         for kind in FaultKind::ALL {
             let injector = Injector {
                 cluster: Arc::clone(cluster),
@@ -68,11 +77,11 @@ impl Nemesis {
 async fn watch_recovery(
     disk_loss: DiskLossGate,
     cluster: Arc<TestCluster>,
-    recorder: Recorder,
+    has_strict_keys: bool,
     mut stopped: watch::Receiver<bool>,
 ) {
     tokio::select! {
-        () = disk_loss.watch_recovery(&cluster, &recorder) => {}
+        () = disk_loss.watch_recovery(&cluster, has_strict_keys) => {}
         _ = stopped.wait_for(|is_stopped| *is_stopped) => {}
     }
 }

@@ -65,6 +65,7 @@ pub enum Finding {
     /// A promise was broken.
     Broken,
     /// Too little was tested: no fault was injected as planned, no write was acknowledged, or no request was made during a fault.
+    /// A workload with ranges also needs a range and a query that succeeded under load.
     Nothing,
 }
 
@@ -74,6 +75,9 @@ impl Outcome {
             judgement if !judgement.passed => Finding::Broken,
             judgement if !judgement.is_clean() => Finding::Lost,
             judgement if self.faults() == 0 || judgement.acknowledged == 0 => Finding::Nothing,
+            Judgement { ranges: 0, .. } | Judgement { queries: 0, .. } if self.experiment.workload.has_ranges() => {
+                Finding::Nothing
+            }
             _ if !self.availability().iter().any(Availability::tests_a_fault) => Finding::Nothing,
             _ => Finding::Kept,
         }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use starling_client::Error;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_proto::build_id;
-use starling_recorder::{Convergence, Recorder, StrictWorkload, VerdictError, retry_until};
+use starling_recorder::{Convergence, RangeWorkload, Recorder, StrictWorkload, VerdictError, retry_until};
 use tokio::time::{MissedTickBehavior, interval, sleep_until};
 
 use crate::experiment::{Experiment, Levels, Target, Workload};
@@ -98,12 +98,12 @@ pub async fn run(
         () = &mut stop => return Err(ChaosError::Interrupted),
     };
     let _release = cluster.release_on_drop();
-    let run = Run::new(experiment, &plan, &cluster)?;
+    let run = Run::new(experiment, &plan, &cluster).await?;
     let load = run.start_load().await?;
     let mut monitor = run.monitor().await?;
     // Report `Running` before the first fault, because ctrl-C during `Starting` ends the experiment without a verdict.
     show(run.progress(Stage::Running));
-    let nemesis = Nemesis::start(&plan, &cluster, &run.recorder, &run.injection_log);
+    let nemesis = Nemesis::start(&plan, &cluster, &run.recorder, &run.injection_log, experiment.workload);
     let interrupted = tokio::select! {
         () = run.monitor_until_end(&mut monitor, &mut show) => false,
         () = &mut stop => true,
@@ -149,6 +149,7 @@ struct Run<'a> {
     cluster: &'a TestCluster,
     levels: Levels,
     recorder: Recorder,
+    ranges: Option<Arc<RangeWorkload>>,
     metrics: Arc<Metrics>,
     injection_log: InjectionLog,
     bucket: BucketName,
@@ -158,12 +159,12 @@ struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    fn new(
+    async fn new(
         experiment: &'a Experiment,
         plan: &'a FaultSchedule,
         cluster: &'a TestCluster,
     ) -> Result<Run<'a>, ChaosError> {
-        let (recorder, started) = (Recorder::default(), Instant::now());
+        let recorder = Recorder::default();
         let started_at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let is_own = experiment.target == Target::Own;
         if !is_own {
@@ -177,6 +178,14 @@ impl<'a> Run<'a> {
             recorder.add_strict_workload(strict_options(bucket.clone()));
         }
         let bucket = BucketName::from_str(&bucket).expect("letters and digits are a name");
+        let bucket = bucket.with_type(experiment.workload.bucket_type());
+        let ranges = if experiment.workload.has_ranges() {
+            let client = cluster.client().await?;
+            Some(Arc::new(Box::pin(RangeWorkload::create(&client, bucket.clone(), &recorder)).await?))
+        } else {
+            None
+        };
+        let started = Instant::now();
         Ok(Run {
             experiment,
             plan,
@@ -185,7 +194,8 @@ impl<'a> Run<'a> {
             recorder,
             metrics: Arc::new(Metrics::new(started)),
             injection_log: InjectionLog::new(plan, started),
-            bucket: bucket.with_type(experiment.workload.bucket_type()),
+            bucket,
+            ranges,
             started,
             started_at,
         })
@@ -205,6 +215,7 @@ impl<'a> Run<'a> {
             regions: 1,
             rate: self.experiment.rate,
             colocated_with: self.colocated_with(),
+            ranges: self.ranges.clone(),
             metrics: Arc::clone(&self.metrics),
         };
         Ok(Load::start(self.cluster, &self.recorder, options).await?)
@@ -270,11 +281,15 @@ impl<'a> Run<'a> {
             members.map_err(|error| ChaosError::TimedOut(format!("a node returned the members ({error})")))?;
         let deadline = Instant::now() + HEALING_LIMIT;
         let verdict = self.recorder.verdict(&client, &members, Convergence::Unaided, deadline).await?;
-        Ok(Judgement::from(&verdict))
+        let mut judgement = Judgement::from(&verdict);
+        if let Some(ranges) = &self.ranges {
+            judgement.add_ranges(&ranges.finish(&client).await?);
+        }
+        Ok(judgement)
     }
 
-    /// Deletes the keys of the experiment from an existing cluster, unless a failure has to be analysed. Returns the bucket if keys
-    /// are left.
+    /// Deletes the keys and indexes of the experiment from an existing cluster, unless a failure has to be analysed. Returns the
+    /// bucket if keys are left.
     async fn clean_up(&self, judgement: &Judgement) -> Option<String> {
         if self.experiment.target == Target::Own {
             return None;
@@ -287,7 +302,11 @@ impl<'a> Run<'a> {
         let client = self.cluster.client().await?;
         let (locks, strict) = (client.locks(self.bucket.as_str())?, self.recorder.strict_workload());
         let strict_keys: Vec<ObjectKey> = strict.iter().flat_map(StrictWorkload::keys).collect();
-        for key in self.recorder.keys().into_iter().chain(strict_keys) {
+        if let Some(ranges) = &self.ranges {
+            ranges.drop_indexes(&client).await.map_err(Error::into_details)?;
+        }
+        let recorder = self.ranges.as_deref().map_or(&self.recorder, RangeWorkload::recorder);
+        for key in recorder.keys().into_iter().chain(strict_keys) {
             if key.bucket().properties().holds_locks() {
                 // Only a released lock can be deleted.
                 let guard = locks.lock(key.key().clone()).await.map_err(Error::into_details)?;

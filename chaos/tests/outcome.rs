@@ -5,6 +5,7 @@ use starling_chaos::forecast::Forecast;
 use starling_chaos::outcome::{FORMAT, Injection, InjectionState, Judgement, TimelineOperation, ViolationReport};
 use starling_chaos::plan::{Action, NodeNumber, RegionNumber, Step};
 use starling_chaos::{Experiment, Fault, FaultSchedule, Finding, Outcome, SecondStats, StrictRequests, Workload, page};
+use starling_checker::{RangeHistory, RangeRead, Row};
 
 fn experiment() -> Experiment {
     let default = || "default".to_owned();
@@ -79,6 +80,26 @@ fn without_faults_or_acknowledged_writes_there_is_no_finding() {
     let mut exited = outcome();
     exited.judgement.add_exited_node("n2");
     assert_eq!(exited.finding(), Finding::Broken);
+}
+
+#[test]
+fn a_workload_with_ranges_needs_a_successful_range_and_a_successful_query() {
+    let mut outcome = outcome();
+    outcome.experiment.workload = Workload::Ordered;
+    for (ranges, queries, finding) in [(0, 1, Finding::Nothing), (1, 0, Finding::Nothing), (1, 1, Finding::Kept)] {
+        (outcome.judgement.ranges, outcome.judgement.queries) = (ranges, queries);
+        assert_eq!(outcome.finding(), finding);
+    }
+}
+
+#[test]
+fn a_final_range_can_break_a_promise_but_does_not_count_as_a_range_under_load() {
+    let mut outcome = outcome();
+    let rows = vec![Row { term: None, key: "ghost".to_owned(), values: Vec::new() }];
+    let reads = vec![RangeRead { invoked: 1, ended: 2, rows, is_finished: true, ..RangeRead::default() }];
+    outcome.judgement.add_ranges(&RangeHistory { reads, ..RangeHistory::default() });
+    assert_eq!((outcome.finding(), outcome.judgement.ranges), (Finding::Broken, 0));
+    assert!(page(&outcome).contains("ghost is out of bounds"));
 }
 
 #[test]

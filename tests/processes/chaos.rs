@@ -65,6 +65,19 @@ fn strict_keys_and_locks_are_linearizable() {
 }
 
 #[test]
+fn ranges_and_queries_of_strict_keys_keep_their_promises_while_a_node_is_killed() {
+    let run = ["chaos", "run", "--seed", "3", "--nodes", "3", "--duration", "6s", "--rate", "100", "--faults", "kill"];
+    let outcome = Starling::without_cluster().json(0, &[&run[..], &["--workload", "ordered-strict"]].concat());
+    assert_ranges_were_checked(&outcome);
+}
+
+fn assert_ranges_were_checked(outcome: &Value) {
+    let promises =
+        list(&outcome["promises"]).iter().filter(|it| text(&it["promise"]).starts_with("a range or a query"));
+    assert!(outcome["finding"] == "kept" && promises.count() == 3, "{outcome}");
+}
+
+#[test]
 fn connections_that_die_silently_break_no_promise() {
     let run = ["chaos", "run", "--seed", "4", "--duration", "10s", "--rate", "100", "--faults", "silence"];
     let outcome = Starling::without_cluster().json(0, &run);
@@ -126,6 +139,7 @@ fn an_invalid_experiment_is_refused() {
     assert!(refused(&["--containers", "n1,n2,n3", "--faults", "wipe"]).contains("keep their volumes"));
     assert!(refused(&["--workload", "maps", "--last-write-wins"]).contains("maps merge concurrent updates"));
     assert!(refused(&["--workload", "strict", "--r", "one"]).contains("always use a majority"));
+    assert!(refused(&["--workload", "ordered", "--regions", "2"]).contains("leave out --regions"));
     assert!(refused(&["--local", "/nowhere"]).contains("no cluster"));
 }
 
@@ -184,8 +198,11 @@ fn an_experiment_leaves_an_existing_cluster_as_it_was() {
     }
     let refused = starling.error(2, &[&run[..], &["--faults", "join"]].concat());
     assert!(text(&refused["message"]).contains("`join` is for nodes that are started"), "{refused}");
-    let outcome = starling.json(0, &[&run[..], &["--faults", "kill,pause"]].concat());
-    assert!(outcome["faults"].as_u64() > Some(0), "{outcome}");
+    let outcome = starling.json(0, &[&run[..], &["--faults", "kill,pause", "--workload", "ordered"]].concat());
+    assert_ranges_were_checked(&outcome);
+    assert!(outcome["left_behind"].is_null(), "{outcome}");
+    let indexes = starling.json(0, &["index", "list", "--node", node]);
+    assert!(list(&indexes["indexes"]).is_empty(), "{indexes}");
 
     assert_eq!(local.run(&["down"]).code, Some(0));
     assert_eq!(local.run(&["up", "--", "--chaos"]).code, Some(0));

@@ -77,6 +77,8 @@
 //! - [`Undecided`](Assertion::Undecided): The search for the order stays within its limit. The search is exponential in a
 //!   key's concurrent writes and unknown adds, so a workload must keep both below about ten.
 //!
+//! Ranges and index queries have a separate check, [`RangeHistory::check`], which `ranges/` explains.
+//!
 //! # Excuses
 //!
 //! The verdict counts excused cases in [`AssertionStats::excused`].
@@ -121,6 +123,7 @@ mod history;
 mod items;
 mod key_index;
 mod operation;
+mod ranges;
 mod report;
 mod strict;
 mod timeline;
@@ -134,6 +137,7 @@ pub use operation::{
     Acknowledgement, Change, ContextId, Found, Operation, OperationKind, OperationNumber, Read, ReadOutcome,
     RequestedQuorum, Session, ValueId, Write, WriteOutcome,
 };
+pub use ranges::{RangeAssertion, RangeHistory, RangeRead, RangeVerdict, Row};
 pub use strict::{Answer, Call, Expected, StrictOperation};
 pub use timeline::{Line, Timeline};
 pub use verdict::{AssertionStats, Counts, MAX_VIOLATIONS_PER_ASSERTION, Verdict, Violation};

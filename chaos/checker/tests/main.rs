@@ -9,5 +9,6 @@ mod linearizability;
 mod messages;
 mod model;
 mod operator;
+mod ranges;
 mod strict_reads;
 mod support;

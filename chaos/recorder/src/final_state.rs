@@ -147,7 +147,7 @@ impl FinalStateReader<'_> {
     }
 }
 
-async fn retry<T, E: ToString, F>(action: &str, request: impl FnMut() -> F) -> Result<T, VerdictError>
+pub(crate) async fn retry<T, E: ToString, F>(action: &str, request: impl FnMut() -> F) -> Result<T, VerdictError>
 where
     F: Future<Output = Result<T, E>>,
 {

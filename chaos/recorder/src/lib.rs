@@ -8,7 +8,8 @@
 //! Where to read next: `session.rs` for what is recorded about a request, `attempts.rs` for how retries become one
 //! operation, `final_state.rs` for how replicas are read at the end. [`DirectClient`] sends requests to one node, and
 //! never retries at another node. [`TypedChange`] and [`TypedRequest`] are the workload for counters, sets and maps, and
-//! [`StrictWorkload`] is the workload for strict keys and locks. The simulator uses both.
+//! [`StrictWorkload`] is the workload for strict keys and locks. The simulator uses both. [`RangeWorkload`] reads ranges and
+//! queries indexes.
 //!
 //! Left out on purpose: injecting faults, and deciding what a history must have tested.
 
@@ -16,6 +17,7 @@ mod attempts;
 mod bucket;
 mod direct_client;
 mod final_state;
+mod ranges;
 mod recorder;
 mod recovery;
 mod retry;
@@ -27,6 +29,7 @@ mod verdict;
 
 pub use bucket::{Bucket, Get, Write};
 pub use direct_client::{DirectClient, put_request};
+pub use ranges::RangeWorkload;
 pub use recorder::Recorder;
 pub use recovery::RecoveryCheck;
 pub use retry::retry_until;

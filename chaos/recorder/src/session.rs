@@ -11,7 +11,7 @@ use starling_client::{Client, ClientError, Fetched, Stored};
 use starling_core::condition::Condition;
 use starling_core::ids::{NodeId, RequestId};
 use starling_core::layout::Layout;
-use starling_core::name::ObjectKey;
+use starling_core::name::{BucketName, ObjectKey};
 use starling_core::quorum::{Level, Quorum};
 use starling_core::report::{Outcome, ReplicaReport, Role};
 use starling_proto::bulk::Results;
@@ -49,6 +49,11 @@ impl Session {
     /// If `name` is not a valid bucket name.
     pub fn bucket(&self, name: &str) -> Bucket {
         Bucket::new(self.clone(), self.client.bucket(name).expect("a valid bucket name"))
+    }
+
+    /// Like [`Session::bucket`], for a name with a type.
+    pub fn bucket_named(&self, name: BucketName) -> Bucket {
+        Bucket::new(self.clone(), self.client.bucket_named(name))
     }
 
     /// Sends a write to the node at this address only.

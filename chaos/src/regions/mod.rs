@@ -155,6 +155,7 @@ impl<'a> RegionsRun<'a> {
             regions: self.clusters.len(),
             rate: self.experiment.rate,
             colocated_with: Vec::new(),
+            ranges: None,
             metrics: Arc::clone(&self.metrics),
         };
         Ok(Load::of_clients(&clients, &self.recorder, options))

@@ -14,6 +14,8 @@ use crate::output::{Cell, Page, Report, Table, Tone};
 
 /// How many reasons for unanswered requests the text output shows.
 const REASONS: usize = 3;
+/// The hint for an experiment with indexes that has not cleaned up.
+pub const LEFT_INDEXES: &str = "its indexes may be left too: see `starling index list` and `starling index drop`";
 
 #[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
 pub struct ChaosReport {
@@ -44,7 +46,7 @@ pub struct ChaosReport {
     /// The writes with an unknown outcome, which may survive.
     pub unknown: u64,
     /// The requests with strict quorums, which are counted separately. They use one key in nine, unless all requests
-    /// are strict.
+    /// are strict. The workload `ordered` uses two keys in three. Ranges and queries always count here.
     pub strict_requests: u64,
     /// The strict requests that succeeded.
     pub strict_answered: u64,
@@ -377,6 +379,9 @@ impl Report for ChaosReport {
                 typed => format!("{bucket} --type {typed}"),
             };
             page.next(format!("its keys are still there: `starling delete-all {bucket}` deletes them"));
+        }
+        if self.left_behind.is_some() && self.bucket_type.properties().has_ranges() {
+            page.next(LEFT_INDEXES);
         }
         if let (Some(bucket), BucketType::Strict) = (&self.left_behind, self.bucket_type) {
             page.next(format!("so are its locks: `starling keys {bucket} --type locks` lists them"));
