@@ -46,7 +46,16 @@ pub struct RunArgs {
     /// The length of the scenario steady for each peer, but no more than --steady
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = long_time)]
     pub steady_peers: Duration,
-    /// A scenario fails if it runs longer than this. For steady, the duration of its runs is added to the limit
+    /// The number of documents of the scenarios ranges, last-keys, queries and indexed-puts, each of --value-size
+    #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(256..=10_000_000))]
+    pub documents: u64,
+    /// Puts per second during the reads of the scenarios ranges, last-keys and queries
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub write_rate: u32,
+    /// The length of the scenario appends, from 2s to 24h
+    #[arg(long, value_name = "DURATION", default_value = "20m", value_parser = long_time)]
+    pub appends: Duration,
+    /// A scenario fails if it runs longer than this. For steady and appends, the duration of their runs is added
     #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = long_time)]
     pub time_limit: Duration,
     /// The cluster sizes of the scenarios faults and clients

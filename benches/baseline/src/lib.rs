@@ -9,6 +9,7 @@
 mod args;
 mod builds;
 mod chart;
+mod dataset;
 mod failed_parts;
 mod machine;
 mod measure;

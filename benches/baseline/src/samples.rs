@@ -87,6 +87,14 @@ pub fn median_rate(samples: &[Sample], operation: Operation, condition: &str) ->
     median(row.map(|sample| sample.run.per_second))
 }
 
+/// A column's median under one condition, divided by its median under another. None if either has no run.
+pub fn median_ratio(samples: &[Sample], (_, value): Column, condition: &str, reference: &str) -> Option<f64> {
+    let under = |condition: &str| {
+        median(samples.iter().filter(|sample| sample.condition == condition).map(|sample| value(&sample.run)))
+    };
+    Some(under(condition)? / under(reference)?)
+}
+
 /// One column of the table, as a chart.
 pub fn bars(title: &'static str, column: Column, samples: &[Sample]) -> Chart {
     let bar = |row: Row<'_>| Bar { value: row.median(column), operation: row.operation, label: row.label };

@@ -1,6 +1,7 @@
 //! The scenarios. Each starts its own systems, and returns one section of the page.
 
 mod bulk;
+mod documents;
 mod faults;
 mod feed;
 mod growth;
@@ -39,6 +40,16 @@ pub enum Scenario {
     Growth,
     /// Requests to a strict bucket, and the pause after a node fails, beside etcd
     Strict,
+    /// Ten neighbouring keys out of --documents, in both directions, beside MongoDB
+    Ranges,
+    /// The last 20 keys of a group of --documents, beside a group of 100
+    LastKeys,
+    /// One key by a secondary index on 3 and 9 nodes, beside MongoDB
+    Queries,
+    /// The CPU time of a put with and without an index
+    IndexedPuts,
+    /// Disk usage, memory and read latency under appends with a short TTL, for the time of --appends
+    Appends,
     /// Import, export and listing of --records
     Bulk,
     /// A rebuild and a join with --records, idle and under load
@@ -73,6 +84,11 @@ impl Scenario {
             Scenario::Large => "Reading from disk",
             Scenario::Growth => "More nodes",
             Scenario::Strict => "Strict buckets",
+            Scenario::Ranges => "Ranges",
+            Scenario::LastKeys => "The last keys of a group",
+            Scenario::Queries => "Index queries",
+            Scenario::IndexedPuts => "Puts with an index",
+            Scenario::Appends => "Appends with a TTL",
             Scenario::Bulk => "Bulk operations",
             Scenario::Rebuild => "Rebuild and join",
             Scenario::Regions => "Regions",
@@ -83,7 +99,8 @@ impl Scenario {
 
     pub fn time_limit(self, args: &RunArgs) -> Duration {
         let steady_loads = args.steady + args.steady_peers * steady::PEERS as u32;
-        args.time_limit + if self == Scenario::Steady { steady_loads } else { Duration::ZERO }
+        let appends = if self == Scenario::Appends { args.appends } else { Duration::ZERO };
+        args.time_limit + appends + if self == Scenario::Steady { steady_loads } else { Duration::ZERO }
     }
 
     /// The scenario's files are created below `data`, and removed at its end.
@@ -101,6 +118,11 @@ impl Scenario {
             Scenario::Large => large::measure(load, data, parts).await,
             Scenario::Growth => growth::measure(load).await,
             Scenario::Strict => strict::measure(load, data).await,
+            Scenario::Ranges => documents::ranges::measure(args, data, parts).await,
+            Scenario::LastKeys => documents::last_keys::measure(args, parts).await,
+            Scenario::Queries => documents::queries::measure(args, data, parts).await,
+            Scenario::IndexedPuts => documents::indexed_puts::measure(args, parts).await,
+            Scenario::Appends => documents::appends::measure(args, parts).await,
             Scenario::Bulk => bulk::measure(args, data).await,
             Scenario::Rebuild => bulk::rebuild::measure(args, data).await,
             Scenario::Regions => bulk::regions::measure(args, data).await,

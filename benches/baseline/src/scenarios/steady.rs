@@ -71,12 +71,12 @@ pub async fn measure(args: &RunArgs, data: &Path, parts: &FailedParts) -> anyhow
     Ok(Section { text, chart: Some(chart::timeline("Starling's successful puts in each second", &starling.rates)) })
 }
 
-async fn peak_rate(cluster: &StarlingCluster, keys: u64, args: &LoadArgs) -> anyhow::Result<f64> {
+pub async fn peak_rate(system: &impl System, keys: u64, args: &LoadArgs) -> anyhow::Result<f64> {
     let mut peak = 0.0_f64;
     for clients in CLIENTS {
         let (case, mut rates) = (Case { clients, ..PUTS }, Vec::new());
         for _ in 0..args.rounds {
-            rates.push(Sample::take_until_idle(cluster, "peak", case, keys, args.duration).await?.run.per_second);
+            rates.push(Sample::take_until_idle(system, "peak", case, keys, args.duration).await?.run.per_second);
         }
         peak = peak.max(median(rates.into_iter()).unwrap_or(0.0));
     }

@@ -1,4 +1,4 @@
-//! BSON, as far as the commands of `mongodb.rs` need it.
+//! BSON, as far as the commands of `mongodb/` need it.
 
 use bytes::BufMut as _;
 

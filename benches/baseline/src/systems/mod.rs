@@ -1,6 +1,7 @@
 //! The systems that are measured. Each has its own processes, which are killed when the system is dropped.
 
 mod bson;
+mod documents;
 mod etcd;
 mod grpc;
 mod mongodb;
@@ -16,9 +17,13 @@ use std::path::Path;
 use bytes::Bytes;
 use starling_load::{Store, StoreError, Values};
 
+pub use documents::{DocumentClient, DocumentSystem, Outcome};
 pub use etcd::{Client as EtcdClient, Etcd};
 pub use mongodb::MongoDb;
-pub use starling::{BUCKET, CACHE_BYTES, Client as StarlingClient, Fault, OverHttp, SLOW_SYNC, Setup, StarlingCluster};
+pub use preload::write_each;
+pub use starling::{
+    BUCKET, CACHE_BYTES, Client as StarlingClient, Fault, OverHttp, SLOW_SYNC, Setup, StarlingCluster, found_in,
+};
 pub use valkey::Valkey;
 
 use crate::process::version_line;

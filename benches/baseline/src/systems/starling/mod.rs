@@ -1,6 +1,7 @@
 //! Nodes of `starling-node`, with default quorums: two of three replicas.
 
 mod contexts;
+mod documents;
 mod faults;
 mod http;
 
@@ -12,8 +13,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, ensure};
+use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use starling_client::{Bucket, ControlClient, Many};
+use starling_client::{Bucket, ControlClient, Many, Put};
 use starling_core::name::BucketName;
 use starling_core::quorum::{Level, ReplicaCount};
 use starling_core::settings::AnySetting;
@@ -24,6 +26,7 @@ use starling_proto::control::{Init, NodeStanding, SettingsChange};
 use starling_recorder::retry_until;
 
 use self::contexts::{Contexts, LastWrite};
+pub use self::documents::found_in;
 use self::faults::ClientNetwork;
 pub use self::faults::{Fault, SLOW_SYNC};
 pub use self::http::OverHttp;
@@ -52,11 +55,20 @@ pub struct Setup<'a> {
     /// `None` keeps the default of a node.
     pub cache_bytes: Option<usize>,
     pub takes_faults: bool,
+    /// Both `expiry_margin` and `reap_after`, in whole seconds. `None` keeps the defaults.
+    pub gc_delay: Option<Duration>,
 }
 
 impl Default for Setup<'_> {
     fn default() -> Self {
-        Setup { program: None, nodes: NODES, spares: 0, cache_bytes: Some(CACHE_BYTES), takes_faults: false }
+        Setup {
+            program: None,
+            nodes: NODES,
+            spares: 0,
+            cache_bytes: Some(CACHE_BYTES),
+            takes_faults: false,
+            gc_delay: None,
+        }
     }
 }
 
@@ -88,6 +100,9 @@ impl StarlingCluster {
     pub async fn start(setup: Setup<'_>, keys: u64, values: Values) -> anyhow::Result<StarlingCluster> {
         let mut args = vec![format!("--chaos={}", setup.takes_faults)];
         args.extend(setup.cache_bytes.map(|bytes| format!("--block-cache={bytes}B")));
+        if let Some(delay) = setup.gc_delay {
+            args.extend(["expiry-margin", "reap-after"].map(|flag| format!("--{flag}={}s", delay.as_secs())));
+        }
         let shape = Shape {
             nodes: setup.nodes + setup.spares,
             zones: setup.nodes,
@@ -113,8 +128,28 @@ impl StarlingCluster {
     /// Starts three nodes whose clients use a strict bucket.
     pub async fn start_strict(keys: u64, values: Values) -> anyhow::Result<StarlingCluster> {
         let cluster = StarlingCluster::start(Setup::default(), keys, values).await?;
-        let bucket = starling_client::Client::connect(cluster.addresses.clone()).await?.strict(BUCKET)?;
+        let bucket = cluster.connect().await?.strict(BUCKET)?;
         Ok(StarlingCluster { bucket, ..cluster })
+    }
+
+    /// A new client, with which other buckets can be opened.
+    pub async fn connect(&self) -> anyhow::Result<starling_client::Client> {
+        Ok(starling_client::Client::connect(self.addresses.clone()).await?)
+    }
+
+    /// The size of the data directories of all nodes, including their WALs.
+    pub fn disk_bytes(&self) -> anyhow::Result<u64> {
+        Ok(self.nodes().view().status()?.iter().map(|node| node.data_bytes).sum())
+    }
+
+    /// The records that tombstone GC has removed, summed over all nodes.
+    pub async fn reaped_records(&self) -> anyhow::Result<u64> {
+        let mut sum = 0_u64;
+        for address in &self.addresses {
+            let status = ControlClient::connect(address).await?.status(CALL_LIMIT).await?;
+            sum += status.counters.get("tombstones_reaped").context("a node lacks the counter `tombstones_reaped`")?;
+        }
+        Ok(sum)
     }
 
     /// The directory that contains the data directories of all nodes.
@@ -184,6 +219,17 @@ impl StarlingCluster {
         let tail =
             |node| format!("--- n{node}\n{}", self.nodes().log_tail(node, LOG_LINES).unwrap_or_default().join("\n"));
         anyhow!("{error:#}\n{}", (1..=self.pids().len()).map(tail).collect::<Vec<_>>().join("\n"))
+    }
+
+    /// Writes the keys in batches, and returns the keys whose puts have failed.
+    async fn put_all(&self, keys: u64, put: impl Fn(u64) -> Put + Send) -> Vec<u64> {
+        let puts = stream::iter(0..keys).map(put);
+        let (mut outcomes, mut missing) = (pin!(stream::iter(0..keys).zip(Many::of(puts).outcomes())), Vec::new());
+        while let Some((key, stored)) = outcomes.next().await {
+            missing.extend(stored.is_err().then_some(key));
+            self.contexts.end_write(key, stored.ok().and_then(|stored| stored.context()));
+        }
+        missing
     }
 
     fn nodes(&self) -> MutexGuard<'_, EphemeralCluster> {
@@ -263,17 +309,23 @@ impl System for StarlingCluster {
     }
 
     async fn preload(&self, keys: u64) -> anyhow::Result<()> {
-        let puts = stream::iter(0..keys).map(|key| self.bucket.put(key_name(key), self.values.random()));
-        let (mut outcomes, mut missing) = (pin!(stream::iter(0..keys).zip(Many::of(puts).outcomes())), Vec::new());
-        while let Some((key, stored)) = outcomes.next().await {
-            missing.extend(stored.is_err().then_some(key));
-            self.contexts.end_write(key, stored.ok().and_then(|stored| stored.context()));
-        }
+        let missing = self.put_all(keys, |key| self.bucket.put(key_name(key), self.values.random())).await;
         preload::write_each(self.clients(1).await?.remove(0), missing.into_iter()).await
     }
 }
 
 impl Client {
+    async fn overwrite(&self, key: u64, name: Bytes, value: Bytes) -> Result<(), StoreError<()>> {
+        let context = match self.contexts.begin_write(key) {
+            LastWrite::None => None,
+            LastWrite::Known(context) => Some(context),
+            LastWrite::Unknown => self.issue().get(name.clone()).await.map_err(failed)?.context(),
+        };
+        let stored = self.issue().put(name, value).context(context).await.map_err(failed)?;
+        self.contexts.end_write(key, stored.context());
+        Ok(())
+    }
+
     /// Counts a request, and returns the bucket for it.
     fn issue(&self) -> &Bucket {
         self.issued.fetch_add(1, Ordering::Relaxed);
@@ -290,13 +342,6 @@ impl Store for Client {
     }
 
     async fn put(&mut self, key: u64) -> Result<(), StoreError<()>> {
-        let context = match self.contexts.begin_write(key) {
-            LastWrite::None => None,
-            LastWrite::Known(context) => Some(context),
-            LastWrite::Unknown => self.issue().get(key_name(key)).await.map_err(failed)?.context(),
-        };
-        let stored = self.issue().put(key_name(key), self.values.random()).context(context).await.map_err(failed)?;
-        self.contexts.end_write(key, stored.context());
-        Ok(())
+        self.overwrite(key, key_name(key), self.values.random()).await
     }
 }

@@ -1,6 +1,8 @@
 //! A replica set of three MongoDB servers. A put waits until a majority has it in the journal. A get reads only the
 //! primary's copy, with the read concern `majority`.
 
+mod documents;
+
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
@@ -51,6 +53,20 @@ impl MongoDb {
         }
         Ok(MongoDb { processes, addresses, values })
     }
+
+    /// Ends with a checkpoint, which would otherwise run during a measurement.
+    async fn insert_all(&self, keys: u64, document: impl Fn(u64) -> Document) -> anyhow::Result<()> {
+        let mut primary = Connection::open(self.addresses[0]).await?;
+        for batch in preload::batches(keys, &self.values, MAX_BATCH_KEYS) {
+            let records = batch.map(&document);
+            let insert = Document::new().text("insert", BUCKET).array("documents", records);
+            primary.call(BENCHMARK, insert.document("writeConcern", Document::new().number("w", NODES as i32))).await?;
+        }
+        for address in &self.addresses {
+            administer(*address, Document::new().number("fsync", 1)).await?;
+        }
+        Ok(())
+    }
 }
 
 fn command(dir: &Path, address: SocketAddr, cache_bytes: usize) -> Command {
@@ -86,6 +102,10 @@ fn record(key: u64, values: &Values) -> Document {
     with_id(key).binary("value", &values.random())
 }
 
+fn find(filter: Document, limit: usize) -> Document {
+    Document::new().text("find", BUCKET).document("filter", filter).number("limit", limit as i32).flag("singleBatch")
+}
+
 impl Peer for MongoDb {
     const PROGRAM: &str = "mongod";
 
@@ -111,18 +131,24 @@ impl System for MongoDb {
         Ok(clients)
     }
 
-    /// Ends with a checkpoint, which would otherwise run during a measurement.
     async fn preload(&self, keys: u64) -> anyhow::Result<()> {
-        let mut primary = Connection::open(self.addresses[0]).await?;
-        for batch in preload::batches(keys, &self.values, MAX_BATCH_KEYS) {
-            let records = batch.map(|key| record(key, &self.values));
-            let insert = Document::new().text("insert", BUCKET).array("documents", records);
-            primary.call(BENCHMARK, insert.document("writeConcern", Document::new().number("w", NODES as i32))).await?;
-        }
-        for address in &self.addresses {
-            administer(*address, Document::new().number("fsync", 1)).await?;
-        }
-        Ok(())
+        self.insert_all(keys, |key| record(key, &self.values)).await
+    }
+}
+
+impl Client {
+    async fn read(&mut self, find: Document) -> Result<Vec<u8>, StoreError<()>> {
+        let find = find.document("readConcern", Document::new().text("level", "majority"));
+        self.connection.call(BENCHMARK, find).await.map_err(failed)
+    }
+
+    async fn upsert(&mut self, filter: Document, document: Document) -> Result<(), StoreError<()>> {
+        let replace = Document::new().document("q", filter).document("u", document);
+        let update = Document::new()
+            .text("update", BUCKET)
+            .array("updates", [replace.flag("upsert")])
+            .document("writeConcern", Document::new().text("w", "majority").flag("j"));
+        self.connection.call(BENCHMARK, update).await.map(drop).map_err(failed)
     }
 }
 
@@ -130,22 +156,11 @@ impl Store for Client {
     type ErrorKind = ();
 
     async fn get(&mut self, key: u64) -> Result<(), StoreError<()>> {
-        let find = Document::new()
-            .text("find", BUCKET)
-            .document("filter", with_id(key))
-            .number("limit", 1)
-            .flag("singleBatch")
-            .document("readConcern", Document::new().text("level", "majority"));
-        let reply = self.connection.call(BENCHMARK, find).await.map_err(failed)?;
+        let reply = self.read(find(with_id(key), 1)).await?;
         found(key, value_at(&reply, "cursor.firstBatch.0.value"))
     }
 
     async fn put(&mut self, key: u64) -> Result<(), StoreError<()>> {
-        let replace = Document::new().document("q", with_id(key)).document("u", record(key, &self.values));
-        let update = Document::new()
-            .text("update", BUCKET)
-            .array("updates", [replace.flag("upsert")])
-            .document("writeConcern", Document::new().text("w", "majority").flag("j"));
-        self.connection.call(BENCHMARK, update).await.map(drop).map_err(failed)
+        self.upsert(with_id(key), record(key, &self.values)).await
     }
 }
