@@ -124,7 +124,8 @@ impl Node {
         let streaming = Streaming::new(cluster.clone(), tree_sync.clone(), counters.clone());
         let reservation: Arc<Reservation> = Arc::default();
         let disks = DiskReplacement::new(cluster.clone(), proposer.clone());
-        let health = Health::new(cluster.clone(), coordinator.clone(), security.clone(), environment);
+        let indexes = Indexes::new(cluster.clone(), coordinator.clone(), admission.clone(), security.clone());
+        let health = Health::new(cluster.clone(), coordinator.clone(), indexes.clone(), security.clone(), environment);
         let settings = SettingsSync::new(cluster.clone());
         let bucket_config = BucketConfig::new(cluster.clone(), proposer.clone());
         let stats = Stats {
@@ -133,6 +134,7 @@ impl Node {
             admission: admission.clone(),
             coordinator: coordinator.clone(),
             handoff: handoff.clone(),
+            indexes: indexes.clone(),
             anti_entropy: anti_entropy.clone(),
             counters: counters.clone(),
             security: security.clone(),
@@ -142,7 +144,7 @@ impl Node {
         Arc::new(Node {
             replica: Replica::new(&cluster.store, &counters, cluster.config.memory.replica_writes),
             feed: Feed::new(cluster.clone(), coordinator.clone(), admission.clone()),
-            indexes: Indexes::new(cluster.clone(), coordinator.clone(), admission.clone(), security.clone()),
+            indexes,
             regions: Regions::new(cluster.clone(), coordinator.clone(), proposer.clone(), security.clone()),
             repairs: Repairs::new(cluster.clone(), anti_entropy.clone()),
             disk_check: DiskCheck::new(cluster.clone(), admission.clone(), counters.clone()),

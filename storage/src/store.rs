@@ -20,7 +20,7 @@
 //! | `catalog.rs`, `indexes.rs` | keeps the definitions of secondary indexes, and reads their entries |
 //! | `change_log.rs` | reads and trims the change log |
 //! | `regions.rs` | serves the links to other regions |
-//! | `verify.rs` | checks records against the indexes |
+//! | `verify.rs`, `verify_indexes.rs` | checks records against the hash trees and the indexes |
 
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
@@ -70,6 +70,7 @@ mod settings;
 pub(crate) mod strict;
 mod tombstone_gc;
 mod verify;
+mod verify_indexes;
 mod watermarks;
 
 pub use catalog::Build;
@@ -89,6 +90,7 @@ pub(crate) use settings::CurrentSettings;
 pub use settings::SetError;
 pub(crate) use tombstone_gc::GcState;
 pub use verify::{Flaw, Verified};
+pub use verify_indexes::{EntryCounts, IndexPosition, VerifiedIndex};
 
 /// A store at a limit refuses new requests. It never drops what it has accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,6 +8,7 @@ mod backups;
 pub(crate) mod examples;
 mod gossip;
 mod hosts;
+mod indexes;
 mod network;
 mod nodes;
 mod probe;
@@ -53,7 +54,7 @@ pub struct DoctorReport {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Finding {
     /// `nodes`, `state`, `network`, `requests`, `siblings`, `gossip`, `clocks`, `disks`, `limits`, `restart`, `versions`,
-    /// `zones`, `backups` or `security`. A cluster with links also has `regions`.
+    /// `zones`, `backups` or `security`. A cluster with links also has `regions`, and `indexes` appears during a build.
     pub check: &'static str,
     pub verdict: Verdict,
     /// What was found, for people. A key is named only to a user with the permission `list` on its bucket.
@@ -197,7 +198,7 @@ fn diagnose(examination: &Examination, viewer: Viewer<'_>) -> Vec<Finding> {
         checks[index].1.push(problem);
     }
     let found = checks.into_iter().flat_map(|(check, problems, fine)| findings(check, problems, fine));
-    found.chain(regions::link_findings(probes, layout, *now)).collect()
+    found.chain(indexes::running_builds(probes)).chain(regions::link_findings(probes, layout, *now)).collect()
 }
 
 fn findings(check: &'static str, problems: Vec<Problem>, fine: String) -> Vec<Finding> {

@@ -10,10 +10,10 @@ use starling_admin::network;
 use starling_admin::node_info::InfoReport;
 use starling_admin::probe::{STATUS_LIMIT, ask_status};
 use starling_admin::units::plural;
-use starling_client::ClientError;
 use starling_client::ring_change::COMMIT_TIMEOUT;
+use starling_client::{ClientError, ControlClient, Error, ErrorKind};
 use starling_core::token::Partition;
-use starling_proto::control::{NodeStanding, NodeStatus, PeerView, VerifiedPage};
+use starling_proto::control::{NodeStanding, NodeStatus, PeerView, VerifiedIndexes, VerifiedPage, call};
 use starling_proto::deadline_in;
 
 use crate::args::{Global, parse_duration};
@@ -21,7 +21,7 @@ use crate::commands::top::{self, TopArgs};
 use crate::connect::admin::{AdminSession, require_answer};
 use crate::output::{FAILED, Failure, Intent, Kind, Out};
 use crate::report::node::{DrainReport, ReplaceDiskReport};
-use crate::report::verify::NodeVerifyReport;
+use crate::report::verify::{NodeCheck, NodeVerifyReport};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -54,7 +54,7 @@ enum NodeCommand {
     #[command(after_help = "Examples:\n  starling node hints\n  starling node hints n2\n  \
                             starling node hints -o json | jq .total")]
     Hints(Which),
-    /// Check every record of a node, and the hash trees over them
+    /// Check every record of a node, and the hash trees and secondary indexes over them
     #[command(after_help = "Examples:\n  starling node verify\n  starling node verify n2\n  \
                             starling node verify -o json | jq '.nodes[].flaws'\n\n\
                             This reads all data of the node. Exit code 1 if anything is wrong.")]
@@ -216,7 +216,7 @@ async fn verify(node: Option<&str>, global: &Global, out: &Out) -> Result<NodeVe
 }
 
 /// Adds up the pages of a node.
-async fn verify_node(address: &str) -> Result<VerifiedPage, String> {
+async fn verify_node(address: &str) -> Result<NodeCheck, String> {
     let text = |error: ClientError| error.to_string();
     let control = network::connect(address).await.map_err(text)?;
     let interrupted = |error: ClientError| {
@@ -234,7 +234,26 @@ async fn verify_node(address: &str) -> Result<VerifiedPage, String> {
         all.flaws.extend(page.flaws);
         from = page.next.filter(|after| *after > next);
     }
-    Ok(all)
+    let indexes = match verify_indexes(&control).await {
+        Ok(indexes) => Some(indexes),
+        // An older node has no indexes. Damaged records can stop the check of indexes, and must still be reported.
+        Err(error) if error.kind() == ErrorKind::Unsupported || !all.flaws.is_empty() => None,
+        Err(error) => return Err(interrupted(error.into_details())),
+    };
+    Ok(NodeCheck { records: all, indexes })
+}
+
+async fn verify_indexes(control: &ControlClient) -> Result<VerifiedIndexes, Error> {
+    let mut all = VerifiedIndexes::default();
+    loop {
+        let page = control.try_ask(call::verify_indexes(all.next), PAGE_LIMIT).await?;
+        all.entries += page.entries;
+        all.next = page.next;
+        page.flawed.into_iter().for_each(|found| all.add_flaws(found));
+        if all.next.is_none() {
+            return Ok(all);
+        }
+    }
 }
 
 #[cfg(test)]

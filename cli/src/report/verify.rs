@@ -7,10 +7,18 @@ use starling_admin::blob::Blob;
 use starling_admin::bucket_names::{NamedBucket, describe_type_field};
 use starling_admin::units::{count, size};
 use starling_core::name::BucketType;
-use starling_proto::control::{Flaw, FlawKind, VerifiedPage};
+use starling_proto::control::{Flaw, FlawKind, FlawedIndex, VerifiedIndexes, VerifiedPage};
 
 use crate::output::{Page, Report, Table, Tone};
 use crate::report::show_silent;
+
+const INDEX_CURE: &str = "drop each flawed index and create it again (`starling index drop`, `starling index create`)";
+
+/// The sums of all pages of one node.
+pub struct NodeCheck {
+    pub records: VerifiedPage,
+    pub indexes: Option<VerifiedIndexes>,
+}
 
 #[derive(Serialize, JsonSchema)]
 pub struct NodeVerifyReport {
@@ -33,6 +41,23 @@ struct VerifiedNode {
     bytes: u64,
     /// What is wrong with the data.
     flaws: Vec<FoundFlaw>,
+    /// The number of entries of secondary indexes that were checked. Null if the node's release has no indexes, or if damage
+    /// has stopped the check.
+    index_entries: Option<u64>,
+    /// The secondary indexes that do not match the records. Drop them, and create them again.
+    flawed_indexes: Vec<IndexFlaws>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct IndexFlaws {
+    #[serde(flatten)]
+    bucket: NamedBucket,
+    /// The name of the index.
+    index: String,
+    /// The number of records that lack an entry. Queries can miss their keys.
+    missing: u64,
+    /// The number of entries that match no record.
+    stale: u64,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -57,13 +82,43 @@ struct FoundFlaw {
 }
 
 impl NodeVerifyReport {
-    pub fn new(answers: Vec<(String, VerifiedPage)>, silent: Vec<SilentNode>) -> NodeVerifyReport {
-        let nodes = answers.into_iter().map(|(node, VerifiedPage { partitions, records, bytes, flaws, .. })| {
-            VerifiedNode { node, partitions, records, bytes, flaws: flaws.into_iter().map(FoundFlaw::new).collect() }
-        });
-        let nodes: Vec<VerifiedNode> = nodes.collect();
-        let flawless = silent.is_empty() && nodes.iter().all(|node| node.flaws.is_empty());
+    pub fn new(answers: Vec<(String, NodeCheck)>, silent: Vec<SilentNode>) -> NodeVerifyReport {
+        let nodes: Vec<VerifiedNode> = answers.into_iter().map(VerifiedNode::new).collect();
+        let flawless = silent.is_empty() && nodes.iter().all(|node| node.flaw_count() == 0);
         NodeVerifyReport { flawless, nodes, silent }
+    }
+}
+
+impl VerifiedNode {
+    fn new((node, NodeCheck { records, indexes }): (String, NodeCheck)) -> VerifiedNode {
+        let VerifiedPage { partitions, records, bytes, flaws, .. } = records;
+        VerifiedNode {
+            node,
+            partitions,
+            records,
+            bytes,
+            flaws: flaws.into_iter().map(FoundFlaw::new).collect(),
+            index_entries: indexes.as_ref().map(|indexes| indexes.entries),
+            flawed_indexes: indexes.unwrap_or_default().flawed.into_iter().map(IndexFlaws::new).collect(),
+        }
+    }
+
+    fn flaw_count(&self) -> usize {
+        self.flaws.len() + self.flawed_indexes.len()
+    }
+}
+
+impl IndexFlaws {
+    fn new(FlawedIndex { bucket, name, missing, stale }: FlawedIndex) -> IndexFlaws {
+        IndexFlaws { bucket: NamedBucket::of(&bucket), index: name.to_string(), missing, stale }
+    }
+
+    fn describe(&self) -> String {
+        let (missing, stale) = (count(self.missing), count(self.stale));
+        format!(
+            "index {} of {}: records that lack an entry: {missing}; stale entries: {stale}",
+            self.index, self.bucket
+        )
     }
 }
 
@@ -97,15 +152,18 @@ impl Report for NodeVerifyReport {
             .right("partitions", |node| count(node.partitions))
             .right("records", |node| count(node.records))
             .right("bytes", |node| size(node.bytes))
-            .right("flaws", |node| match node.flaws.len() {
+            .right("flaws", |node| match node.flaw_count() {
                 0 => Tone::Good.cell(0),
                 flaws => Tone::Bad.cell(count(flaws)),
             })
             .show(page);
-        for VerifiedNode { node, flaws, .. } in &self.nodes {
-            for flaw in flaws {
-                page.labelled("flaw:", Tone::Bad, format!("{node}, {}", flaw.describe()));
+        for VerifiedNode { node, flaws, flawed_indexes, .. } in &self.nodes {
+            for flaw in flaws.iter().map(FoundFlaw::describe).chain(flawed_indexes.iter().map(IndexFlaws::describe)) {
+                page.labelled("flaw:", Tone::Bad, format!("{node}, {flaw}"));
             }
+        }
+        if self.nodes.iter().any(|node| !node.flawed_indexes.is_empty()) {
+            page.next(INDEX_CURE);
         }
         show_silent(&self.silent, page);
     }
@@ -123,16 +181,31 @@ pub mod tests {
         let flaw = |key: Option<&ObjectKey>, kind| Flaw { partition: Partition(4), key: key.cloned(), kind };
         let flaws = vec![flaw(Some(&key), FlawKind::WrongLeaf), flaw(None, FlawKind::WrongSum)];
         let page = VerifiedPage { next: None, partitions: 8, records: 1234, bytes: 3 << 20, flaws };
-        NodeVerifyReport::new(vec![("n1".to_owned(), page)], Vec::new())
+        with_flawed_index(page)
+    }
+
+    fn with_flawed_index(records: VerifiedPage) -> NodeVerifyReport {
+        let (bucket, name) = ("carts".parse().unwrap(), "by-owner".parse().unwrap());
+        let found = FlawedIndex { bucket, name, missing: 1, stale: 2 };
+        let mut indexes = VerifiedIndexes { next: None, entries: 900, flawed: vec![found.clone()] };
+        indexes.add_flaws(found);
+        NodeVerifyReport::new(vec![("n1".to_owned(), NodeCheck { records, indexes: Some(indexes) })], Vec::new())
+    }
+
+    #[test]
+    fn a_flawed_index_alone_fails_the_check() {
+        assert!(!with_flawed_index(VerifiedPage::default()).flawless);
     }
 
     #[test]
     fn every_flaw_is_listed() {
         let expected = "\
 node  partitions  records    bytes  flaws
-n1             8    1,234  3.0 MiB      2
+n1             8    1,234  3.0 MiB      3
 flaw: n1, partition 4: carts alice: the hash tree has another hash for this record
 flaw: n1, partition 4: a sum in the hash tree does not match its leaves
+flaw: n1, index by-owner of carts: records that lack an entry: 2; stale entries: 4
+next: drop each flawed index and create it again (`starling index drop`, `starling index create`)
 ";
         assert_eq!(verified().text(), expected);
     }

@@ -47,6 +47,7 @@ pub async fn scrape(State(api): State<Arc<Api>>) -> Response {
     scrape.cluster(node);
     scrape.hints(node);
     scrape.store(node);
+    scrape.indexes(node);
     scrape.feed(node);
     scrape.links(&node.regions.status().links);
     scrape.backups(node);
@@ -204,9 +205,16 @@ impl Scrape {
             [&metrics.batch_changes, &metrics.sync_seconds].into_iter().flat_map(|histogram| histogram.collect()),
         );
         self.0.extend(metrics.write_stalls.collect());
-        self.0.extend(metrics.index_left_out.collect());
         let stalled = node.cluster.store.stalled_for().as_secs_f64();
         self.gauge("starling_store_stalled_seconds", "How long commits have waited while none got through", stalled);
+    }
+
+    fn indexes(&mut self, node: &Node) {
+        let (store, builds) = (&node.cluster.store, node.indexes.running_builds());
+        let indexes = store.catalog().definitions().count();
+        self.gauge("starling_indexes", "Secondary indexes that this node knows", indexes as f64);
+        self.gauge("starling_index_builds", "Indexes that this node has yet to build", builds as f64);
+        self.0.extend(store.metrics().index_left_out.collect());
     }
 
     fn feed(&mut self, node: &Node) {

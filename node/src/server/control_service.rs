@@ -32,7 +32,7 @@ use starling_proto::control::{
     DrainStatus, ForceRemove, ForceRemoved, Init, InjectedFaults, NodeMetrics, NodeStatus, OverwriteError, PeerHealth,
     PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress, RefusedWrites, Registration, RegistrationError,
     RepairProgress, RepairScope, Requirement, RestoreCopies, RestoredCopies, SettingsChange, SilencedConnections,
-    Tombstones, Transfers, Transition, VerifiedPage,
+    Tombstones, Transfers, Transition, VerifiedIndexes, VerifiedPage,
 };
 use starling_proto::problems::NodeProblem;
 use starling_proto::region::{
@@ -199,6 +199,10 @@ impl ControlService for Control {
         let (mut page, may_see) = (self.node.disk_check.verify_from(from).await?, self.may_see_key());
         page.flaws.iter_mut().for_each(|flaw| flaw.key = flaw.key.take().filter(&may_see));
         Ok(page)
+    }
+
+    async fn verify_indexes(self, cursor: Option<u64>) -> Result<VerifiedIndexes, ControlError> {
+        self.node.disk_check.verify_indexes(cursor).await
     }
 
     async fn register(self, request: Registration) -> Result<NodeId, RegistrationError> {

@@ -4,31 +4,39 @@
 //! some data, the store reports damage and the directory is replaced ([`crate::services::disk_recovery`]). Inconsistent
 //! records are only logged.
 
-use std::sync::Arc;
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use starling_core::ring::Ring;
 use starling_core::token::Partition;
-use starling_proto::control::{ControlError, Flaw, FlawKind, VerifiedPage};
+use starling_proto::control::{ControlError, Flaw, FlawKind, FlawedIndex, VerifiedIndexes, VerifiedPage};
+use starling_storage::store::{EntryCounts, IndexPosition, VerifiedIndex};
 use starling_storage::{Flaw as StoreFlaw, StoreError, Verified};
 
 use crate::cluster::Cluster;
 use crate::runtime::counters::Counters;
+use crate::runtime::lock;
 use crate::support::admission::Admission;
 
 /// A check returns a page of results after this long, or once it has found this many flaws.
 const PAGE_TIME: Duration = Duration::from_secs(1);
 const PAGE_FLAWS: usize = 1000;
+/// The most checks of indexes that wait for their next call. A further check displaces the oldest.
+const MAX_CURSORS: usize = 64;
 
 pub struct DiskCheck {
     cluster: Arc<Cluster>,
     admission: Arc<Admission>,
     counters: Arc<Counters>,
+    /// Where each check of indexes continues. The caller gets only the number, because the permission `operate` does not
+    /// allow reading keys and terms.
+    cursors: Mutex<VecDeque<(u64, IndexPosition)>>,
 }
 
 impl DiskCheck {
     pub fn new(cluster: Arc<Cluster>, admission: Arc<Admission>, counters: Arc<Counters>) -> Arc<DiskCheck> {
-        Arc::new(DiskCheck { cluster, admission, counters })
+        Arc::new(DiskCheck { cluster, admission, counters, cursors: Mutex::default() })
     }
 
     /// Checks each partition once in `scrub_interval`. It starts with a random one, so that a node that restarts often
@@ -93,6 +101,45 @@ impl DiskCheck {
             page.flaws.extend(verified.flaws.into_iter().map(|flaw| flaw_in(partition, flaw)));
         }
         Ok(page)
+    }
+
+    /// Checks the secondary indexes that this node has built, for as long as a page may take.
+    ///
+    /// # Errors
+    /// [`ControlError`] if the cursor is unknown, or the store does not serve or cannot be read.
+    pub async fn verify_indexes(&self, cursor: Option<u64>) -> Result<VerifiedIndexes, ControlError> {
+        let (began, mut page) = (Instant::now(), VerifiedIndexes::default());
+        let mut position = Some(cursor.map_or(Ok(IndexPosition::first()), |cursor| self.take_position(cursor))?);
+        while let Some(from) = position {
+            if began.elapsed() >= PAGE_TIME || page.flawed.len() >= PAGE_FLAWS {
+                page.next = Some(self.keep_position(from));
+                break;
+            }
+            let step = self.cluster.store.read(move |store| store.verify_indexes(from)).await;
+            let step = step.map_err(|error| ControlError::Internal(error.to_string()))?;
+            let Some(VerifiedIndex { bucket, name, counts, next }) = step else { break };
+            let EntryCounts { checked, missing, stale } = counts;
+            page.entries += checked;
+            if missing + stale > 0 {
+                page.add_flaws(FlawedIndex { bucket, name, missing, stale });
+            }
+            position = next;
+        }
+        Ok(page)
+    }
+
+    fn take_position(&self, cursor: u64) -> Result<IndexPosition, ControlError> {
+        let mut cursors = lock(&self.cursors);
+        let at = cursors.iter().position(|(number, _)| *number == cursor);
+        let unknown = || ControlError::Invalid("the node no longer knows this check: start it again".to_owned());
+        at.and_then(|at| cursors.remove(at)).map(|(_, position)| position).ok_or_else(unknown)
+    }
+
+    fn keep_position(&self, position: IndexPosition) -> u64 {
+        let (cursor, mut cursors) = (rand::random::<u64>(), lock(&self.cursors));
+        cursors.push_front((cursor, position));
+        cursors.truncate(MAX_CURSORS);
+        cursor
     }
 }
 

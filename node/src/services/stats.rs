@@ -10,8 +10,8 @@ use starling_core::layout::Layout;
 use starling_gossip::{Peer, Standing};
 use starling_proto::conditions::{ChaosMode, NodeConditions};
 use starling_proto::control::{
-    ClusterView, HintBacklog, HintsFor, InjectedFaults, NodeMetrics, NodeStatus, PeerProbe, PeerView, ProcessUsage,
-    Usage,
+    ClusterView, HintBacklog, HintsFor, INDEX_BUILDS, InjectedFaults, NodeMetrics, NodeStatus, PeerProbe, PeerView,
+    ProcessUsage, Usage,
 };
 use starling_proto::hello::{HelloError, HelloRefused};
 use starling_proto::{build_id, problems};
@@ -25,6 +25,7 @@ use crate::services::anti_entropy::AntiEntropy;
 use crate::services::coordinator::Coordinator;
 use crate::services::health::Health;
 use crate::services::hinted_handoff::HintedHandoff;
+use crate::services::indexes::Indexes;
 use crate::support::admission::Admission;
 use crate::support::security::Security;
 
@@ -39,6 +40,7 @@ pub struct Stats {
     pub admission: Arc<Admission>,
     pub coordinator: Arc<Coordinator>,
     pub handoff: Arc<HintedHandoff>,
+    pub indexes: Arc<Indexes>,
     pub anti_entropy: Arc<AntiEntropy>,
     pub counters: Arc<Counters>,
     pub security: Arc<Security>,
@@ -79,12 +81,14 @@ impl Stats {
         index.and_then(|index| layout.shares().get(index).copied()).unwrap_or(0) as usize
     }
 
-    /// The counters since the start, the conditions, the problems, and the age of the oldest comparison.
+    /// The counters since the start, the conditions, the problems, the index builds, and the age of the oldest comparison.
     fn all_counters(&self) -> BTreeMap<String, u64> {
         let mut counters = self.counters.snapshot();
         counters.extend(self.conditions().counters());
         counters.extend(self.security.conditions().counters());
         counters.extend(problems::counters(self.health.problems().iter().map(|found| found.kind.declaration().name)));
+        let builds = self.indexes.running_builds() as u64;
+        counters.extend((builds > 0).then(|| (INDEX_BUILDS.to_owned(), builds)));
         if let Some(age) = self.anti_entropy.oldest_comparison() {
             counters.insert("oldest_comparison_s".to_owned(), age.as_secs());
         }

@@ -151,6 +151,8 @@ calls! {
     14 => fn repair_progress(number: u64) -> Option<RepairProgress> { needs: Metrics }
     /// Checks the data on this node's disk: some partitions, starting with `from`.
     15 => fn verify(from: Partition) -> Result<VerifiedPage, ControlError> { needs: Operate }
+    /// Checks a part of the secondary indexes that this node has built. `cursor` comes from the previous page, and works once.
+    89 => fn verify_indexes(cursor: Option<u64>) -> Result<VerifiedIndexes, ControlError> { needs: Operate }
     /// The tombstones of the partitions for which this node leads tombstone GC.
     18 => fn tombstones() -> Result<Tombstones, ControlError> { needs: Metrics }
     /// Starts or ends draining, and returns the progress. Safe to repeat.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use starling_core::ids::NodeId;
+use starling_core::index::IndexName;
 use starling_core::name::{BucketName, NodeName, ObjectKey};
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::Stage;
@@ -81,6 +82,40 @@ pub enum FlawKind {
     WrongSum,
     /// An entry is stored under an invalid key.
     Misplaced,
+}
+
+/// The result of checking a part of a node's secondary indexes.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct VerifiedIndexes {
+    /// The cursor of the next page; none after the last page.
+    pub next: Option<u64>,
+    /// The entries that were checked.
+    pub entries: u64,
+    pub flawed: Vec<FlawedIndex>,
+}
+
+/// A secondary index that does not match the records of a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FlawedIndex {
+    pub bucket: BucketName,
+    pub name: IndexName,
+    /// The records that lack an entry.
+    pub missing: u64,
+    /// The entries that match no record.
+    pub stale: u64,
+}
+
+impl VerifiedIndexes {
+    /// Adds later flaws. Indexes are checked one after another, so only the last index can recur.
+    pub fn add_flaws(&mut self, found: FlawedIndex) {
+        match self.flawed.last_mut() {
+            Some(last) if last.bucket == found.bucket && last.name == found.name => {
+                last.missing += found.missing;
+                last.stale += found.stale;
+            }
+            Some(_) | None => self.flawed.push(found),
+        }
+    }
 }
 
 /// Tombstone GC in the partitions that a node leads.

@@ -9,6 +9,9 @@ use starling_core::ids::{ClusterId, NodeId, Run};
 use starling_core::layout::{Layout, LayoutVersion};
 use starling_core::name::{NodeName, Zone};
 
+/// The name in [`NodeStatus::counters`] for the number of indexes that the node is building. It is absent if there are none.
+pub const INDEX_BUILDS: &str = "index_builds";
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeStatus {
     pub name: NodeName,

@@ -48,6 +48,8 @@ kinds! {
         "check its disk with `iostat -x`; if compactions cannot keep up, write less or add nodes";
     PartitionsClosed = "partitions_closed", Store, Critical,
         "run `starling cluster reopen-strict` to continue with the data that is left, and check or restore the strict buckets";
+    IndexBuildStuck = "index_build_stuck", Store, Warning,
+        "remove the cause, and the build continues by itself; `starling index list` shows all builds";
     ClockSkew = "clock_skew", Clocks, Critical, "synchronise it (chrony, or systemd-timesyncd)";
     DescriptorsLow = "descriptors_low", Limits, Critical,
         "raise the limit (`ulimit -n`, or LimitNOFILE= of its systemd unit), or have fewer clients connect";

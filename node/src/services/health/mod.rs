@@ -27,6 +27,7 @@ use crate::cluster::Cluster;
 use crate::runtime::environment::Environment;
 use crate::runtime::lock;
 use crate::services::coordinator::Coordinator;
+use crate::services::indexes::Indexes;
 use crate::support::security::Security;
 
 /// The disk counts as hung if it takes longer than this to report its free space or to finish a commit.
@@ -37,6 +38,7 @@ const PROBE_WINDOW: Duration = Duration::from_secs(60);
 pub struct Health {
     cluster: Arc<Cluster>,
     coordinator: Arc<Coordinator>,
+    indexes: Arc<Indexes>,
     security: Arc<Security>,
     environment: Environment,
     /// When the node first served as a member. This is not the start time, because a new node may run for a long time
@@ -59,12 +61,14 @@ impl Health {
     pub fn new(
         cluster: Arc<Cluster>,
         coordinator: Arc<Coordinator>,
+        indexes: Arc<Indexes>,
         security: Arc<Security>,
         environment: Environment,
     ) -> Arc<Health> {
         Arc::new(Health {
             cluster,
             coordinator,
+            indexes,
             security,
             environment,
             serving_since: OnceLock::new(),
@@ -86,6 +90,7 @@ impl Health {
                 .flatten()
                 .collect();
         problems.extend(self.too_old_members());
+        problems.extend(self.indexes.stuck_build().map(|cause| Kind::IndexBuildStuck.because(cause)));
         problems.extend(security::problems(&self.security, self.environment.wall.now()));
         problems.extend(lock(&self.inspected).iter().cloned());
         problems.extend(lock(&self.of_feed).iter().cloned());

@@ -36,6 +36,25 @@ impl Indexes {
         store.catalog().of(bucket).definitions.iter().filter_map(|index| progress(index.id)).collect()
     }
 
+    /// The number of indexes that this node has yet to build.
+    pub(crate) fn running_builds(&self) -> usize {
+        let (store, catalog) = (&self.cluster.store, self.cluster.store.catalog());
+        let builds = catalog.definitions().filter_map(|(_, index)| store.index_build(index.id));
+        builds.filter(|build| matches!(build, Build::Running { .. })).count()
+    }
+
+    /// Describes the first build that cannot continue.
+    pub(crate) fn stuck_build(&self) -> Option<String> {
+        let (catalog, problems) = (self.cluster.store.catalog(), lock(&self.problems));
+        let (bucket, index) = catalog.definitions().find(|(_, index)| problems.contains_key(&index.id))?;
+        Some(format!(
+            "it cannot build the index `{}` of {}, because {}",
+            index.name,
+            bucket.label(),
+            problems[&index.id]
+        ))
+    }
+
     pub(super) async fn build_all(&self) {
         loop {
             let (builds, mut has_advanced) = (self.cluster.store.unfinished_builds().await, false);
