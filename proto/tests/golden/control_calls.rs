@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 use starling_core::codec;
 use starling_core::ids::ClusterId;
+use starling_core::index::{Definition, IndexId, Source};
 use starling_core::layout::{BucketRules, LayoutChecksum, LayoutVersion};
 use starling_core::options::NoOptions;
 use starling_core::ring::{Epoch, Ring};
@@ -12,8 +13,8 @@ use starling_core::token::Partition;
 use starling_core::wall::WallTime;
 use starling_proto::compat::control::{ControlServiceRequest, ControlServiceResponse, audit_name};
 use starling_proto::control::{
-    BucketRefusals, Call, ControlRequest, ControlResponse, ForceRemove, KeyLimit, OverwriteError, RepairScope,
-    RestoreCopies, SettingsChange, call,
+    BucketRefusals, Call, ControlRequest, ControlResponse, FlawedIndex, ForceRemove, KeyLimit, OverwriteError,
+    RepairScope, RestoreCopies, SettingsChange, VerifiedIndexes, call,
 };
 use starling_proto::login::{Denied, DeniedKind};
 use starling_proto::problems::{Impact, NodeProblem};
@@ -53,6 +54,7 @@ fn the_control_calls_have_not_changed() {
     region::add_link_calls(&mut calls);
     crate::rollback::add_link_call(&mut calls);
     calls.add(&call::sync_bucket(bucket()), &Ok(Vec::new()));
+    index_calls(&mut calls);
 
     let mut table = calls.into_table();
     table.heading("Impact");
@@ -72,6 +74,14 @@ fn the_control_calls_have_not_changed() {
     });
     region::add_control_parts(&mut table);
     table.compare("control.golden");
+}
+
+fn index_calls(calls: &mut Examples) {
+    let source = Source::of_fields(["address.city"]).unwrap();
+    let index = Definition { name: "by-city".parse().unwrap(), id: IndexId(7), source };
+    let flawed = vec![FlawedIndex { bucket: bucket(), name: index.name.clone(), missing: 1, stale: 2 }];
+    calls.add(&call::index_definitions(), &Ok(vec![(bucket(), index)]));
+    calls.add(&call::verify_indexes(Some(3)), &Ok(VerifiedIndexes { next: Some(4), entries: 5, flawed }));
 }
 
 fn calls_of_protocol_1(calls: &mut Examples) {

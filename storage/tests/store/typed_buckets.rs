@@ -21,7 +21,7 @@ fn engine() -> Arc<dyn Engine> {
     Arc::new(MemoryEngine::open(MemoryDisk::default()))
 }
 
-fn store_format(engine: &dyn Engine) -> u8 {
+pub fn store_format(engine: &dyn Engine) -> u8 {
     engine.get(Space::Meta, b"identity").unwrap().unwrap()[0]
 }
 
@@ -29,7 +29,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn bucket(bucket_type: BucketType) -> BucketName {
+pub fn bucket(bucket_type: BucketType) -> BucketName {
     "b".parse::<BucketName>().unwrap().with_type(bucket_type)
 }
 

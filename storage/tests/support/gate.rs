@@ -48,6 +48,8 @@ struct State {
     has_failed: bool,
     next_read_panics: bool,
     next_listing_fails: bool,
+    gets_before_interruption: usize,
+    interruption: Option<Box<dyn FnOnce() + Send>>,
 }
 
 impl Gate {
@@ -105,6 +107,18 @@ impl Gate {
         self.state().next_listing_fails = true;
     }
 
+    /// Lets so many calls of [`Engine::get`] pass, and runs `action` at the start of the next call.
+    pub fn interrupt_get(&self, after: usize, action: impl FnOnce() + Send + 'static) {
+        let mut state = self.state();
+        state.gets_before_interruption = after;
+        state.interruption = Some(Box::new(action));
+    }
+
+    /// Returns whether the action of [`Gate::interrupt_get`] was still waiting.
+    pub fn cancel_interruption(&self) -> bool {
+        self.state().interruption.take().is_some()
+    }
+
     pub fn panic_at_the_next_read(&self) {
         self.state().next_read_panics = true;
     }
@@ -151,6 +165,13 @@ impl HeldWriter<'_> {
 
 impl Engine for Gate {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        let mut state = self.state();
+        let due = if state.gets_before_interruption == 0 { state.interruption.take() } else { None };
+        state.gets_before_interruption = state.gets_before_interruption.saturating_sub(1);
+        drop(state);
+        if let Some(action) = due {
+            action();
+        }
         self.inner.get(space, key)
     }
 

@@ -1,6 +1,7 @@
 //! What a user may do and see over the native protocol.
 
 mod every_method;
+mod indexes;
 
 use std::collections::BTreeMap;
 

@@ -19,6 +19,7 @@ use starling_proto::control::call::{link_inventory, link_region};
 use starling_proto::control::{ControlRequest, ControlResponse};
 use starling_proto::data::{DataServiceRequest as Data, DataServiceResponse, PutRequest};
 use starling_proto::hello::{Class, Hello, HelloError, HelloRefused, NodeIdentity, ProtocolRange};
+use starling_proto::index::IndexCommand;
 use starling_proto::login::{Denied, DeniedKind};
 use starling_proto::network::{Network, Tcp, dial};
 use starling_proto::peer::{PeerServiceRequest as Peer, PeerServiceResponse};
@@ -42,6 +43,8 @@ const CONTROL_GOLDEN: &str = include_str!("../../../../proto/tests/control.golde
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Right {
     Login,
+    /// Any permission on the bucket.
+    AnyOnBucket,
     Read,
     Write,
     ReadAndWrite,
@@ -88,6 +91,7 @@ impl Right {
     fn callers(self) -> (&'static str, &'static [&'static str]) {
         match self {
             Right::Login => ("nothing", &[]),
+            Right::AnyOnBucket => ("only-write", &["nothing"]),
             Right::Read => ("only-read", &["no-read"]),
             Right::Write => ("only-write", &["no-write"]),
             Right::ReadAndWrite => ("read-write", &["no-read", "no-write"]),
@@ -120,7 +124,11 @@ impl Right {
                 RangeContents::Count | RangeContents::Entries { values: false, contexts: false } => Right::List,
                 RangeContents::Entries { .. } => Right::ListAndRead,
             },
-            Data::Scan { .. } | Data::Feed { .. } => Right::ListAndRead,
+            Data::Scan { .. } | Data::Feed { .. } | Data::Query { .. } => Right::ListAndRead,
+            Data::Indexes { request } => match request.command {
+                IndexCommand::List => Right::AnyOnBucket,
+                IndexCommand::Create(..) | IndexCommand::Drop(_) => Right::Settings,
+            },
         }
     }
 
@@ -145,7 +153,7 @@ impl Right {
     fn of_control(request: &ControlRequest) -> Right {
         match request.name().strip_prefix("ControlService.").unwrap() {
             "whoami" | "oidc_login" | "layout" | "settings" | "time" | "former_cluster_ids" | "lacks_majority"
-            | "sync_bucket" => Right::Login,
+            | "sync_bucket" | "index_definitions" => Right::Login,
             // The reply has the refusals that depend on what changes. `overwriting.rs` tests them.
             "ensure_overwriting" => Right::Login,
             "change_settings" => Right::Settings,
@@ -160,6 +168,7 @@ impl Right {
             | "change_rules"
             | "repair"
             | "verify"
+            | "verify_indexes"
             | "force_plan"
             | "force"
             | "drain"

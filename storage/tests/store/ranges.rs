@@ -1,0 +1,34 @@
+//! One replica's part of a range read.
+
+use starling_core::name::{BucketType, ObjectKey};
+use starling_core::range::{Detail, Direction, Span};
+use starling_storage::{Batch, Space, StoreError};
+
+use crate::support::machine::{Machine, on_every_machine};
+use crate::support::{EPOCH, NOW, block_on, open, put};
+use crate::typed_buckets::bucket;
+
+on_every_machine![a_range_stops_before_a_damaged_record_and_never_skips_it];
+
+fn a_range_stops_before_a_damaged_record_and_never_skips_it(machine: &dyn Machine) {
+    let engine = machine.engine();
+    let store = open(engine.clone());
+    let keys = ["g/1", "g/2", "g/3"].map(|name| ObjectKey::new(bucket(BucketType::Ordered), name).unwrap());
+    for key in &keys {
+        block_on(store.coordinate(EPOCH, key.clone(), put(1, "v"), None)).unwrap();
+    }
+    let ((at, record), mut batch) = (engine.scan(Space::Objects, &[], None, 3).unwrap().remove(1), Batch::default());
+    batch.put(Space::Objects, at.to_vec(), record.slice(..3));
+    engine.commit(batch).unwrap();
+
+    let read = |from: &'static str, direction| {
+        let span = Span { from: from.into(), until: "g0".into(), direction };
+        let page = store.read_range(&keys[0], &span, 10, Detail::Object, NOW);
+        page.map(|page| (Vec::from_iter(page.records.into_iter().map(|record| record.key)), page.has_more))
+    };
+    let only = |index: usize| vec![keys[index].key().clone()];
+    assert_eq!(read("g/", Direction::Ascending), Ok((only(0), true)));
+    assert_eq!(read("g/", Direction::Descending), Ok((only(2), true)));
+    assert!(matches!(read("g/2", Direction::Ascending), Err(StoreError::Damaged(_))));
+    assert_eq!(read("g/3", Direction::Ascending), Ok((only(2), false)));
+}
