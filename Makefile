@@ -121,8 +121,8 @@ simulation: test-binaries ## What CI simulates: the same seeds twice, broken bui
 	target/debug/starling-simulate campaign --seeds 50
 	target/debug/starling-simulate twice --regions --seeds 1
 	target/debug/starling-simulate campaign --regions --seeds 3
-	target/debug/starling-simulate campaign --ordered --seeds 4
-	target/debug/starling-simulate campaign --ordered --strict --seeds 2
+	target/debug/starling-simulate campaign --ordered --indexes --seeds 4
+	target/debug/starling-simulate campaign --ordered --indexes --strict --seeds 2
 
 simulate:        ## Whole clusters in simulated time: SEEDS=1000 [FIRST=1 LOG=FILE], or SEED=1 [TRACE=1|all KEY=carts/k0 SMALLER=FLAGS]; [FAULT=NAME]
 ifdef SEED
@@ -148,9 +148,9 @@ soak: setup-test test-binaries ## The long variants of the simulation and of the
 	target/debug/starling-simulate twice --seeds 20
 	target/debug/starling-simulate campaign --seeds 200
 	target/debug/starling-simulate campaign --regions --seeds 20
-	target/debug/starling-simulate campaign --ordered --seeds 100
-	target/debug/starling-simulate campaign --ordered --strict --seeds 30
-	target/debug/starling-simulate campaign --ordered --regions --seeds 10
+	target/debug/starling-simulate campaign --ordered --indexes --seeds 100
+	target/debug/starling-simulate campaign --ordered --indexes --strict --seeds 30
+	target/debug/starling-simulate campaign --ordered --indexes --regions --seeds 10
 	target/debug/starling-simulate scale --nodes 10,30,100
 	STARLING_SOAK=1 cargo nextest run --workspace --profile soak -E 'package(starling-tests)' --no-capture
 

@@ -7,6 +7,7 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 use starling_core::ids::{DirectoryId, NodeId};
+use starling_core::index::{IndexId, Term};
 use starling_core::name::ObjectKey;
 use starling_core::replica::Record;
 use starling_core::ring::{Epoch as LogEpoch, LogEntry};
@@ -15,11 +16,13 @@ use starling_core::token::{Partition, PartitionCount};
 use crate::engine::{Batch, Engine, EngineError, Space};
 use crate::gc_index;
 use crate::hint_index::HintEntry;
+use crate::index_entries::{INDEX, entry_key, retained_key};
 use crate::key_range::KeyRange;
 use crate::keys::{self, RecordKey};
 use crate::memory::{MemoryDisk, MemoryEngine};
 use crate::meta;
 use crate::record::{self, UnreadableRecord};
+use crate::store::Build;
 use crate::trees::{self, Leaf, TreeChanges};
 
 /// Where a record is, as its key in [`Space::Objects`] says.
@@ -49,6 +52,16 @@ impl Deref for HeldRecord {
 pub struct HeldHint {
     pub target: NodeId,
     pub place: RecordPlace,
+}
+
+/// An entry of [`Space::Trees`] that belongs to a secondary index.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct IndexEntry {
+    pub index: IndexId,
+    /// This is the marker beside an entry that a strict key keeps for a replaced value (R42).
+    pub is_marker: bool,
+    pub term: Term,
+    pub key: Bytes,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -112,7 +125,16 @@ pub fn hint(key: &[u8], value: &[u8]) -> Result<HeldHint, InspectError> {
     }
 }
 
-/// The partition to which an entry of [`Space::Trees`] belongs.
+/// Decodes a key of [`Space::Trees`] that belongs to a secondary index; none for other keys.
+pub fn index_entry(key: &[u8]) -> Option<IndexEntry> {
+    let index = IndexId(u64::from_be_bytes(*key.strip_prefix(&[INDEX])?.first_chunk()?));
+    let marked = key.strip_prefix(retained_key(index, &[]).as_slice());
+    let entry = marked.or_else(|| key.strip_prefix(entry_key(index, &[]).as_slice()))?;
+    let (term, key) = Term::split_entry(&Bytes::copy_from_slice(entry))?;
+    Some(IndexEntry { index, is_marker: marked.is_some(), term, key })
+}
+
+/// The partition to which an entry of [`Space::Trees`] belongs. The entry must not be an [`IndexEntry`].
 ///
 /// # Errors
 /// [`InspectError::Misplaced`] if the key is too short.
@@ -125,7 +147,7 @@ pub fn is_sum(key: &[u8]) -> bool {
     trees::is_sum(key)
 }
 
-/// All entries that [`Space::Trees`] must have for these records after a clean stop.
+/// All entries that [`Space::Trees`] must have for these records after a clean stop, apart from secondary indexes.
 pub fn trees_of<'a>(
     records: impl Iterator<Item = &'a HeldRecord>,
     partitions: PartitionCount,
@@ -157,6 +179,22 @@ pub fn hints(engine: &dyn Engine) -> impl Iterator<Item = Result<HeldHint, Inspe
         let (key, value) = entry?;
         hint(&key, &value)
     })
+}
+
+/// All entries and markers of secondary indexes. Otherwise like [`records`].
+pub fn index_entries(engine: &dyn Engine) -> impl Iterator<Item = Result<IndexEntry, InspectError>> {
+    KeyRange::with_prefix([INDEX]).entries(engine, Space::Trees).map(|entry| {
+        let (key, _) = entry?;
+        index_entry(&key).ok_or(InspectError::Misplaced(key))
+    })
+}
+
+/// The state of each index, including the dropped indexes that are still being deleted.
+///
+/// # Errors
+/// [`InspectError::Engine`] if they cannot be read.
+pub fn index_builds(engine: &dyn Engine) -> Result<Vec<(IndexId, Build)>, InspectError> {
+    Ok(meta::read_builds(engine)?)
 }
 
 /// The owner of the store; none if it has none yet.

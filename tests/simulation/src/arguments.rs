@@ -56,6 +56,9 @@ pub struct SingleRun {
     /// Keep the plain and the strict keys in ordered buckets, and read ranges [default: if the deliberate fault needs ranges]
     #[arg(long)]
     pub ordered: bool,
+    /// Create, drop and query secondary indexes [default: if the deliberate fault needs indexes]
+    #[arg(long)]
+    pub indexes: bool,
     /// Whether an operator rolls back, links, unlinks and changes sibling modes [default: if the deliberate fault needs that;
     /// without a fault, in one seed of five that has no strict keys]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -108,6 +111,9 @@ pub struct Campaign {
     /// Use ordered buckets and ranges in every seed
     #[arg(long)]
     pub ordered: bool,
+    /// Use secondary indexes in every seed
+    #[arg(long)]
+    pub indexes: bool,
     /// Let the operator roll back, link, unlink and change sibling modes in every seed
     #[arg(long, conflicts_with = "strict")]
     pub operator: bool,

@@ -29,6 +29,7 @@ pub fn run(arguments: &Campaign) -> anyhow::Result<bool> {
         strict: arguments.strict.then_some(true),
         regions: arguments.regions,
         ordered: arguments.ordered,
+        indexes: arguments.indexes,
         operator: arguments.operator.then_some(true),
         ..SingleRun::of(0, arguments.fault)
     };
@@ -83,7 +84,7 @@ fn show_failure(failed: &Summary, template: SingleRun) -> anyhow::Result<()> {
     println!("looking for a smaller run that fails …");
     let shrunk = shrink(failed, &SingleRun { seed: failed.seed, ..template })?;
     let Summary { clients, operations, injected_faults, key, .. } = &shrunk.summary;
-    let SingleRun { seed, reduction, fault, strict, regions, ordered, operator, .. } = &shrunk.single;
+    let SingleRun { seed, reduction, fault, strict, regions, ordered, indexes, operator, .. } = &shrunk.single;
     if *reduction == Reduction::default() {
         println!("no smaller run fails");
     } else {
@@ -98,6 +99,7 @@ fn show_failure(failed: &Summary, template: SingleRun) -> anyhow::Result<()> {
     let smaller = kind
         .into_iter()
         .chain(ordered.then_some("--ordered"))
+        .chain(indexes.then_some("--indexes"))
         .chain(operator.map(|_| "--operator"))
         .map(str::to_owned)
         .chain(reduction.flags())

@@ -1,5 +1,7 @@
 //! Formats messages and disk changes for the transcript.
 
+mod indexes;
+
 use starling_core::condition::Condition;
 use starling_core::datatype::UpdateAttempt;
 use starling_core::name::ObjectKey;
@@ -108,7 +110,12 @@ impl MessageDescriber<'_> {
                 let ReadRange { span, limit, .. } = &request.body;
                 Some(format!("read up to {limit} keys of {} in {span:?}", self.keys()))
             }
+            PeerServiceRequest::ReadIndex { request } => {
+                Some(format!("read up to {} index entries of {}", request.body.limit, self.keys()))
+            }
             PeerServiceRequest::List { .. }
+            | PeerServiceRequest::LearnIndexes { .. }
+            | PeerServiceRequest::ReadCatalog { .. }
             | PeerServiceRequest::AbandonRound { .. }
             | PeerServiceRequest::ExchangeWatermarks { .. }
             | PeerServiceRequest::CheckWatermark { .. }
@@ -188,7 +195,13 @@ impl MessageDescriber<'_> {
                 Ok(page) => self.replica_page(page),
                 Err(error) => format!("cannot read the range of {keys}: {error}"),
             },
+            PeerServiceResponse::ReadIndex(reply) => match &reply.body {
+                Ok(entries) => indexes::node_entries(&self.keys(), entries),
+                Err(error) => format!("cannot read the index of {keys}: {error}"),
+            },
             PeerServiceResponse::List(_)
+            | PeerServiceResponse::LearnIndexes(_)
+            | PeerServiceResponse::ReadCatalog(_)
             | PeerServiceResponse::AbandonRound(_)
             | PeerServiceResponse::ExchangeWatermarks(_)
             | PeerServiceResponse::CheckWatermark(_)
@@ -246,9 +259,13 @@ impl MessageDescriber<'_> {
             DataServiceResponse::Put(Ok(reply)) => Some(self.put_reply(reply)),
             DataServiceResponse::Scan(Ok(page)) => Some(self.scan_page(page)),
             DataServiceResponse::Range(Ok(page)) => Some(self.range_page(page)),
+            DataServiceResponse::Query(Ok(page)) => {
+                Some(self.entries(&page.found.entries) + &indexes::page_end(&self.keys(), page))
+            }
             DataServiceResponse::Get(Err(error))
             | DataServiceResponse::Put(Err(error))
             | DataServiceResponse::Range(Err(error))
+            | DataServiceResponse::Query(Err(error))
             | DataServiceResponse::Scan(Err(error)) => Some(format!("{}: {error}", self.keys())),
             DataServiceResponse::Keys(_)
             | DataServiceResponse::Buckets(_)
@@ -256,6 +273,7 @@ impl MessageDescriber<'_> {
             | DataServiceResponse::GetMany(_)
             | DataServiceResponse::PutMany(_)
             | DataServiceResponse::Feed(_)
+            | DataServiceResponse::Indexes(_)
             | DataServiceResponse::Layout(_) => None,
         }
     }
@@ -333,6 +351,7 @@ fn client_request(request: &DataServiceRequest) -> Option<String> {
         DataServiceRequest::Scan { request } => {
             Some(format!("scan {} from {}, up to {} keys", request.bucket, position(&request.from), request.limit))
         }
+        DataServiceRequest::Query { request } => Some(indexes::query(request)),
         DataServiceRequest::Range { request: RangeRequest { bucket, range, limit, r, pr, .. } } => {
             Some(format!("range of {bucket}, up to {limit} keys, r={r} pr={pr}: {range:?}"))
         }
@@ -342,6 +361,7 @@ fn client_request(request: &DataServiceRequest) -> Option<String> {
         | DataServiceRequest::GetMany { .. }
         | DataServiceRequest::PutMany { .. }
         | DataServiceRequest::Feed { .. }
+        | DataServiceRequest::Indexes { .. }
         | DataServiceRequest::Layout { .. } => None,
     }
 }

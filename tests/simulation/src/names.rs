@@ -177,7 +177,8 @@ pub fn value(value: &Value) -> String {
         text += &format!(" until {}.{:03}", until / 1000, until % 1000);
     }
     if let Some(metadata) = value.metadata() {
-        text += &format!(" as {}", metadata.content_type());
+        let tags = crate::workload::tags::in_metadata(metadata);
+        text += &if tags.is_empty() { format!(" as {}", metadata.content_type()) } else { format!(" tagged {tags:?}") };
     }
     text
 }

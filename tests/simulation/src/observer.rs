@@ -100,6 +100,8 @@ fn requested_keys(body: &Body) -> Option<Vec<String>> {
         Body::ClientRequest(DataServiceRequest::Scan { request }) => vec![request.bucket.to_string()],
         Body::ClientRequest(DataServiceRequest::Range { request }) => vec![request.bucket.to_string()],
         Body::PeerRequest(PeerServiceRequest::ReadRange { request }) => vec![request.body.group.bucket().to_string()],
+        Body::ClientRequest(DataServiceRequest::Query { request }) => vec![request.bucket.to_string()],
+        Body::PeerRequest(PeerServiceRequest::ReadIndex { request }) => vec![request.body.bucket.to_string()],
         _ => return None,
     };
     Some(keys)

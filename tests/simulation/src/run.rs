@@ -8,6 +8,7 @@ mod consumers;
 mod convergence;
 mod faults;
 mod final_checks;
+mod indexes;
 mod operator;
 mod regions;
 mod restored_copies;
@@ -44,7 +45,8 @@ use crate::transcript::Transcript;
 use crate::verdict::{Evidence, RunOutcome, Verdict};
 use crate::witness::{Invariant, Ledger, RollbackDetection, Witness};
 use crate::workload::{
-    ConsumerCopy, OperationLog, StrictClient, StrictLog, TypedClient, TypedContexts, TypedLog, WorkloadClient,
+    self, ConsumerCopy, IndexClient, OperationLog, StrictClient, StrictLog, TypedClient, TypedContexts, TypedLog,
+    WorkloadClient,
 };
 
 pub use cluster_setup::buckets;
@@ -250,7 +252,9 @@ impl Simulation {
             .or_else(|| self.accept_lost_disks())
             .or_else(|| self.wait_for_convergence())
             .or_else(|| self.check_strict_keys())
+            .or_else(|| self.region_by_region(Simulation::create_missing_indexes))
             .or_else(|| self.region_by_region(Simulation::read_until_converged))
+            .or_else(|| self.region_by_region(Simulation::check_indexes))
             .or_else(|| self.region_by_region(Simulation::run_final_checks))
             .or_else(|| self.wait_for_handoff())
             .or_else(|| self.check_consumers())
@@ -278,6 +282,10 @@ impl Simulation {
                 process
                     .spawn(StrictClient { number: client, scenario, network: network.clone(), log, transcript }.run())
             });
+            let indexes = workload::has_indexes().then(|| {
+                let (scenario, transcript) = (Arc::clone(&scenario), transcript.clone());
+                process.spawn(IndexClient { number: client, scenario, transcript }.run(network.clone()))
+            });
             process.spawn(async move {
                 if client < scenario.plain_clients()
                     && let Some(client) =
@@ -285,7 +293,7 @@ impl Simulation {
                 {
                     client.run().await;
                 }
-                if let Some(task) = typed.or(strict) {
+                for task in typed.or(strict).into_iter().chain(indexes) {
                     // The run reports a panic of the task.
                     drop(task.await);
                 }
@@ -311,6 +319,7 @@ impl Simulation {
         self.in_all_regions(|region| (0..region.servers.len()).for_each(|index| region.supervise(index)));
         self.in_all_regions(Simulation::update_timeline);
         self.in_all_regions(Simulation::check_settings_sync);
+        self.in_all_regions(Simulation::note_builds);
         self.check_claims();
     }
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use rand::RngExt as _;
 use starling_core::expiry::CLOCK_PRECISION;
-use starling_core::name::ObjectKey;
+use starling_core::name::{BucketName, ObjectKey};
 use starling_core::settings::Setting;
 
 use crate::kernel::network::{HostId, Link, LinkQuality};
@@ -325,6 +325,12 @@ impl Scenario {
 
     pub fn strict_keys(&self) -> &[ObjectKey] {
         &self.keys[self.keys.partition_point(|key| !key.bucket().properties().uses_paxos())..]
+    }
+
+    /// The buckets that get an index. Empty in a run without indexes.
+    pub fn indexed_buckets(&self) -> BTreeSet<BucketName> {
+        let buckets = self.keys.iter().map(|key| key.bucket().clone());
+        buckets.filter(|bucket| workload::has_indexes() && bucket.properties().has_indexes()).collect()
     }
 
     /// How many clients use the plain keys.

@@ -29,7 +29,7 @@ const FAULTS_OF_DATA_TYPES: [Fault; 8] = [
 ];
 
 /// The deliberate faults that only strict keys and locks can reveal.
-const FAULTS_OF_STRICT_KEYS: [Fault; 13] = [
+const FAULTS_OF_STRICT_KEYS: [Fault; 15] = [
     Fault::MajorityInOneLayout,
     Fault::BallotWithoutEpoch,
     Fault::RestartEpochs,
@@ -43,6 +43,9 @@ const FAULTS_OF_STRICT_KEYS: [Fault; 13] = [
     Fault::DamagedIsAbsent,
     Fault::NeverClose,
     Fault::TakeLockEarly,
+    Fault::DropReplacedEntries,
+    // Plain keys can reveal this fault too, but strict keys have outdated index entries far more often.
+    Fault::UncheckedCandidate,
 ];
 
 /// The deliberate faults that only regions can reveal.
@@ -75,6 +78,9 @@ const FAULTS_OF_OPERATOR: [Fault; 7] = [
 /// The deliberate faults that only ranges can reveal.
 const FAULTS_OF_RANGES: [Fault; 2] = [Fault::ShortRead, Fault::RangeFromOneCopy];
 
+/// The deliberate faults that only secondary indexes can reveal.
+const FAULTS_OF_INDEXES: [Fault; 3] = [Fault::CountUnbuiltIndex, Fault::UncheckedCandidate, Fault::DropReplacedEntries];
+
 /// Returns whether the run has passed.
 ///
 /// # Errors
@@ -84,6 +90,7 @@ pub fn run(arguments: &SingleRun) -> anyhow::Result<bool> {
         fault::switch_on(fault);
     }
     workload::set_ordered(arguments.is_ordered());
+    workload::set_indexes(arguments.has_indexes());
     let scenarios = scenarios(arguments);
     let transcript = Transcript::new(verbosity(arguments), key_filter(arguments, &scenarios[0])?);
     if !arguments.json {
@@ -178,6 +185,7 @@ impl SingleRun {
             strict: None,
             regions: false,
             ordered: false,
+            indexes: false,
             operator: None,
             reduction: Reduction::default(),
             json: false,
@@ -190,6 +198,10 @@ impl SingleRun {
 
     pub fn is_ordered(&self) -> bool {
         self.ordered || self.fault.is_some_and(|fault| FAULTS_OF_RANGES.contains(&fault))
+    }
+
+    pub fn has_indexes(&self) -> bool {
+        self.indexes || self.fault.is_some_and(|fault| FAULTS_OF_INDEXES.contains(&fault))
     }
 
     pub fn is_strict(&self) -> bool {
@@ -225,6 +237,7 @@ impl SingleRun {
         .into_iter()
         .chain(self.regions.then(|| "--regions".to_owned()))
         .chain(self.ordered.then(|| "--ordered".to_owned()))
+        .chain(self.indexes.then(|| "--indexes".to_owned()))
         .chain(fault);
         all.chain(self.reduction.flags()).collect()
     }

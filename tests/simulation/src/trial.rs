@@ -44,7 +44,7 @@ const SLOW_TO_FIND: [Fault; 12] = [
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 46] = [
+const KNOWN_SEEDS: [(Fault, u64); 48] = [
     (Fault::ReadBeforeSync, 45),
     (Fault::MintAfterRestore, 35),
     (Fault::BatchFromOneBase, 80),
@@ -67,6 +67,8 @@ const KNOWN_SEEDS: [(Fault, u64); 46] = [
     (Fault::ForgetAddresses, 6),
     (Fault::AcknowledgeWholeBulk, 15),
     (Fault::ScanOwnCopy, 30),
+    (Fault::ShortRead, 3),
+    (Fault::RangeFromOneCopy, 31),
     (Fault::FeedSkipsTrimmed, 23),
     (Fault::FeedSkipsUnread, 127),
     (Fault::FeedSkipsReaped, 39),
@@ -210,6 +212,7 @@ impl CleanSeeds {
             strict: Some(failed.is_strict()),
             regions: failed.has_regions(),
             ordered: failed.is_ordered(),
+            indexes: failed.has_indexes(),
             operator: Some(failed.has_operator()),
             ..SingleRun::of(seed, None)
         };

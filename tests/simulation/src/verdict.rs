@@ -16,7 +16,7 @@ use crate::scenario::Scenario;
 use crate::summary::TestCount;
 use crate::transcript::Transcript;
 use crate::witness::{Invariant, Violation, Witness};
-use crate::workload::{ClientOperation, StrictHistory};
+use crate::workload::{self, ClientOperation, StrictHistory};
 
 /// The state of the cluster at the end of a run.
 pub struct RunOutcome {
@@ -91,7 +91,8 @@ impl Verdict {
         }
         add("final listings and refusals", u64::from(outcome.final_checks_passed));
         let of_regions = Invariant::OF_REGIONS.into_iter().filter(|_| scenario.region.is_some());
-        for invariant in Invariant::CHECKED_BY_WITNESS.into_iter().chain(of_regions) {
+        let of_indexes = Invariant::OF_INDEXES.into_iter().filter(|_| workload::has_indexes());
+        for invariant in Invariant::CHECKED_BY_WITNESS.into_iter().chain(of_regions).chain(of_indexes) {
             let tested = witness.check_counts.get(&invariant).copied().unwrap_or_default();
             let violated = witness.violation_counts.get(&invariant).copied().unwrap_or_default();
             *self.tested.entry(invariant.claim()).or_default() += TestCount { tested, violated, excused: 0 };

@@ -10,13 +10,14 @@
 //! compares the answers of reads and scans with the disks. Strict keys have ballots instead of dots, and `strict.rs` checks those.
 //!
 //! Each region has its own witness. `regions.rs`, `shipments.rs` and `drains.rs` have the checks that span regions.
-//! `rollbacks.rs` follows a whole cluster back to a snapshot.
+//! `rollbacks.rs` follows a whole cluster back to a snapshot. `indexes.rs` checks the queries of secondary indexes.
 
 mod disk_mirror;
 mod drains;
 mod durability;
 mod freshness;
 mod hints;
+mod indexes;
 mod invariant;
 mod ledger;
 mod messages;
@@ -65,6 +66,7 @@ use crate::transcript::Transcript;
 
 pub use disk_mirror::DiskMirror;
 use disk_mirror::LostDisks;
+use indexes::IndexCall;
 pub use invariant::Invariant;
 pub use ledger::Ledger;
 use messages::PendingCall;
@@ -125,6 +127,7 @@ pub struct Witness {
     /// Nodes that run on an old copy of their disk, and have not got a new directory yet.
     rolled_back: BTreeSet<usize>,
     pending_calls: BTreeMap<CallId, PendingCall>,
+    index_calls: BTreeMap<CallId, IndexCall>,
     pub violations: Vec<Violation>,
     /// The number of violations of each invariant, including those that are not kept in the list.
     pub violation_counts: BTreeMap<Invariant, u64>,
@@ -190,6 +193,7 @@ impl Witness {
             typed_writes: BTreeMap::new(),
             rolled_back: BTreeSet::new(),
             pending_calls: BTreeMap::new(),
+            index_calls: BTreeMap::new(),
             violations: Vec::new(),
             violation_counts: BTreeMap::new(),
             check_counts: BTreeMap::new(),
@@ -372,6 +376,7 @@ impl Witness {
             let (before, after) = self.disks[host.0].last_change(&key);
             self.check_change(host, &key, before.as_ref(), after.as_ref());
             self.check_hints(host, &key);
+            self.check_replaced_entries(host, &key, batch);
         }
         let meta = batch.changes().iter().filter(|change| change.space == Space::Meta);
         if meta.clone().any(|change| inspect::is_retirement(&change.key)) && !self.rolled_back.contains(&host.0) {

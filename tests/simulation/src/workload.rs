@@ -5,12 +5,14 @@
 mod bulk;
 mod consumer;
 mod direct;
+mod indexes;
 mod operation;
 mod ordered;
 mod range;
 mod regions;
 mod scan;
 mod strict;
+pub mod tags;
 mod typed;
 mod write;
 
@@ -35,7 +37,8 @@ use crate::scenario::Scenario;
 use crate::transcript::Transcript;
 
 pub use consumer::{Consumer, ConsumerCopy, CopyState, Expiry};
-pub use operation::{ClientOperation, Found, Levels, OperationKind, OperationLog, RequestMode, WriteResult};
+pub use indexes::{INDEX, IndexClient, query_all};
+pub use operation::{ClientOperation, Found, Levels, MAJORITY, OperationKind, OperationLog, RequestMode, WriteResult};
 pub use range::group_of;
 pub use scan::ScanOrder;
 pub use strict::{LEASE, STRICT_TTL, StrictClient, StrictHistory, StrictLog, strict_keys};
@@ -59,6 +62,7 @@ const KEYS_PER_GROUP: usize = 4;
 /// A process has only one run.
 static PARTITIONS: OnceLock<PartitionCount> = OnceLock::new();
 static ORDERED: OnceLock<bool> = OnceLock::new();
+static INDEXES: OnceLock<bool> = OnceLock::new();
 
 pub fn partitions() -> PartitionCount {
     *PARTITIONS.get_or_init(|| PartitionCount::try_from(16).expect("a power of two"))
@@ -75,6 +79,15 @@ pub fn is_ordered() -> bool {
 
 pub fn set_ordered(is_ordered: bool) {
     ORDERED.set(is_ordered).expect("no key has been drawn yet");
+}
+
+/// Whether values have [`tags`], and clients create and query indexes.
+pub fn has_indexes() -> bool {
+    *INDEXES.get_or_init(|| false)
+}
+
+pub fn set_indexes(has_indexes: bool) {
+    INDEXES.set(has_indexes).expect("no value has been written yet");
 }
 
 pub fn partition_of(key: &ObjectKey) -> Partition {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 pub use session::{StrictSession, StrictStep};
 use starling_checker::{Answer, Call, Session, StrictOperation};
+use starling_core::metadata::Metadata;
 use starling_core::name::{BucketName, BucketType, ObjectKey};
 
 /// The checker's search is exponential in the open writes of a key. With this many writes in flight, a register is read
@@ -28,6 +29,8 @@ pub struct StrictOptions {
     pub locks: u32,
     /// The TTL of one put in five.
     pub ttl: Option<Duration>,
+    /// The metadata of the put of a value.
+    pub metadata: fn(i64) -> Metadata,
     /// The duration of each lock.
     pub lease: Duration,
 }
@@ -42,6 +45,7 @@ impl Default for StrictOptions {
             counters: 2,
             locks: 1,
             ttl: Some(second),
+            metadata: |_| Metadata::default(),
             lease: second,
         }
     }

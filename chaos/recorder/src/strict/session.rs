@@ -133,6 +133,7 @@ impl StrictSession {
             Call::Put { value, expected, has_ttl } => {
                 let ttl = self.workload.0.options.ttl.filter(|_| has_ttl);
                 let put = ttl.into_iter().fold(bucket.put(name, value.to_string()).timeout(timeout), Put::ttl);
+                let put = put.metadata((self.workload.0.options.metadata)(value));
                 let (context, was_absent) =
                     (self.context(key, expected), matches!(self.seen.get(key), Some((None, _))));
                 let put = match expected {

@@ -20,6 +20,7 @@ pub struct Log {
     strict: bool,
     regions: bool,
     ordered: bool,
+    indexes: bool,
     operator: bool,
 }
 
@@ -31,6 +32,7 @@ struct Entry {
     strict: bool,
     regions: bool,
     ordered: bool,
+    indexes: bool,
     operator: bool,
     summary: Summary,
 }
@@ -47,6 +49,7 @@ impl Log {
             strict: arguments.strict,
             regions: arguments.regions,
             ordered: arguments.ordered,
+            indexes: arguments.indexes,
             operator: arguments.operator,
         };
         let Some(path) = &arguments.log else { return Ok(log) };
@@ -55,7 +58,7 @@ impl Log {
         let entries = entries.filter(|entry| {
             entry.build == log.build
                 && entry.fault == log.fault
-                && entry.ordered == log.ordered
+                && (entry.ordered, entry.indexes) == (log.ordered, log.indexes)
                 && (entry.strict, entry.regions, entry.operator) == (log.strict, log.regions, log.operator)
         });
         let seeds = arguments.first..arguments.first + arguments.seeds;
@@ -77,6 +80,7 @@ impl Log {
                 strict: self.strict,
                 regions: self.regions,
                 ordered: self.ordered,
+                indexes: self.indexes,
                 operator: self.operator,
                 summary: summary.clone(),
             };

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use starling_checker::{Answer, Call, Expected, Session};
 use starling_client::{Client, ClientOptions, ControlClient};
+use starling_core::index::Catalog;
 use starling_core::name::ObjectKey;
 use starling_core::token::Token;
 use starling_proto::control::call;
@@ -44,7 +45,13 @@ impl Simulation {
         }
         let closed: Vec<_> =
             self.servers.iter().filter_map(|server| Some(server.store()?.closed_partitions())).flatten().collect();
-        let keys = self.scenario.strict_keys().iter().filter(|key| closed.contains(&workload::partition_of(key)));
+        let of_catalog: Vec<ObjectKey> = self.scenario.indexed_buckets().iter().map(Catalog::key_of).collect();
+        let keys = self
+            .scenario
+            .strict_keys()
+            .iter()
+            .chain(&of_catalog)
+            .filter(|key| closed.contains(&workload::partition_of(key)));
         keys.for_each(|key| lock(&self.witness).strict_key_reopened(key));
         self.injected.extend(closed.first().map(|_| "partitions closed after two lost disks"));
         self.reopen_partitions()

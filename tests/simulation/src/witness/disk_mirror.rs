@@ -119,6 +119,7 @@ impl DiskMirror {
         match change.space {
             Space::Meta => None,
             Space::Objects => Some(self.apply_to_records(change)),
+            Space::Trees if inspect::index_entry(&change.key).is_some() => None,
             Space::Trees => {
                 match &change.value {
                     Some(value) => self.trees.insert(change.key.clone(), value.clone()),

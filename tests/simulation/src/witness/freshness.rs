@@ -7,9 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use starling_core::clock::Clock;
 use starling_core::ids::NodeId;
-use starling_core::name::ObjectKey;
-use starling_core::quorum::Level;
-use starling_proto::range::{RangePage, RangeRequest};
+use starling_core::name::{BucketName, ObjectKey};
+use starling_proto::range::RangePage;
 use starling_proto::scan::{ScanPage, ScanPosition, ScanRequest};
 use starling_storage::MemoryDisk;
 
@@ -17,7 +16,7 @@ use super::messages::{QuorumIn, QuorumRequest};
 use super::{Invariant, Witness};
 use crate::kernel::time::{self, SimTime};
 use crate::names;
-use crate::workload::{self, Levels};
+use crate::workload::{self, Levels, MAJORITY};
 
 /// A read of one key, with the clock that each disk had synced when the read was sent.
 pub struct PendingRead {
@@ -30,13 +29,18 @@ pub struct PendingRead {
 
 impl Witness {
     pub(super) fn pending_read(&self, key: &ObjectKey, levels: Levels) -> PendingRead {
-        let is_readable = |index: &usize| !self.originals.get(index).is_some_and(MemoryDisk::hides_a_synced_batch);
-        let held = self.disks.iter().enumerate().filter(|(index, _)| is_readable(index)).filter_map(|(index, disk)| {
+        let readable = self.disks.iter().enumerate().filter(|(index, _)| self.is_readable(*index));
+        let held = readable.filter_map(|(index, disk)| {
             let object = &disk.record(key)?.object;
             object.gc_reason().is_none().then(|| (index, object.clock().clone()))
         });
         let quorum = QuorumRequest { key: key.clone(), levels, since: self.ring_log.lowest_epoch() };
         PendingRead { quorum, sent: time::now(), held: held.collect() }
+    }
+
+    /// Whether a node can read all that its disk has synced.
+    pub(super) fn is_readable(&self, index: usize) -> bool {
+        !self.originals.get(&index).is_some_and(MemoryDisk::hides_a_synced_batch)
     }
 
     /// A read for each stored key that the scan asks for.
@@ -46,14 +50,12 @@ impl Witness {
             let is_in_range = scan.from <= position && scan.last.is_none_or(|last| position.partition <= last);
             *key.bucket() == scan.bucket && key.key().starts_with(&scan.prefix) && is_in_range
         };
-        let majority = Levels { replicas: Level::Quorum, primaries: Level::Quorum };
-        self.stored_keys().into_iter().filter(is_wanted).map(|key| self.pending_read(key, majority)).collect()
+        self.stored_keys().into_iter().filter(is_wanted).map(|key| self.pending_read(key, MAJORITY)).collect()
     }
 
-    /// A read for each stored key in the bucket of the range.
-    pub(super) fn pending_range(&self, range: &RangeRequest) -> Vec<PendingRead> {
-        let levels = Levels { replicas: range.r, primaries: range.pr };
-        let keys = self.stored_keys().into_iter().filter(|key| *key.bucket() == range.bucket);
+    /// A read for each stored key in the bucket of a range or a query.
+    pub(super) fn pending_range(&self, bucket: &BucketName, levels: Levels) -> Vec<PendingRead> {
+        let keys = self.stored_keys().into_iter().filter(|key| key.bucket() == bucket);
         keys.map(|key| self.pending_read(key, levels)).collect()
     }
 
@@ -61,11 +63,11 @@ impl Witness {
         self.disks.iter().flat_map(|disk| disk.records()).map(|record| &record.place.key).collect()
     }
 
-    /// Checks a page with clocks. A key that the page leaves out has no clock, so only the checker judges that key.
+    /// Checks a page with clocks. A key that the page leaves out has no clock, so it is not judged here.
     pub(super) fn check_fresh_range(&mut self, reads: &[PendingRead], page: &RangePage) {
         let all: BTreeSet<NodeId> = self.node_indexes.keys().copied().collect();
         for read in reads {
-            if let Some(entry) = page.entries.iter().find(|entry| entry.key == *read.quorum.key.key()) {
+            for entry in page.entries.iter().filter(|entry| entry.key == *read.quorum.key.key()) {
                 self.check_fresh(read, &all, &entry.clock.clone().unwrap_or_default());
             }
         }
@@ -98,7 +100,7 @@ impl Witness {
         if !missed.is_disjoint(nodes) && !self.is_met(&read.quorum, &(nodes - &missed), QuorumIn::ReadLayout) {
             let missed: Vec<String> = missed.intersection(nodes).map(|node| self.names.node(*node)).collect();
             let what = format!(
-                "{}: a read, scan or range with {} returned {}, but {} had synced more before it began",
+                "{}: a read or a page with {} returned {}, but {} had synced more before it began",
                 names::key(&read.quorum.key),
                 read.quorum.describe('r'),
                 self.names.clock(answer),

@@ -28,6 +28,9 @@ pub enum Invariant {
     DeletedInAllRegions,
     ShipmentsAllowed,
     DrainsComplete,
+    IndexEntriesKept,
+    OnlyMatchesReturned,
+    AllMatchesReturned,
 }
 
 impl Invariant {
@@ -57,6 +60,10 @@ impl Invariant {
     pub const OF_REGIONS: [Invariant; 4] =
         [Invariant::RegionsMet, Invariant::DeletedInAllRegions, Invariant::ShipmentsAllowed, Invariant::DrainsComplete];
 
+    /// The invariants that only runs with indexes check.
+    pub const OF_INDEXES: [Invariant; 3] =
+        [Invariant::IndexEntriesKept, Invariant::OnlyMatchesReturned, Invariant::AllMatchesReturned];
+
     pub fn number(self) -> u8 {
         match self {
             Invariant::OneValuePerDot => 1,
@@ -81,6 +88,9 @@ impl Invariant {
             Invariant::DeletedInAllRegions => 18,
             Invariant::ShipmentsAllowed => 19,
             Invariant::DrainsComplete => 20,
+            Invariant::IndexEntriesKept => 21,
+            Invariant::OnlyMatchesReturned => 22,
+            Invariant::AllMatchesReturned => 23,
         }
     }
 
@@ -108,6 +118,9 @@ impl Invariant {
             Invariant::DeletedInAllRegions => "a value stays deleted in all regions once one has removed its tombstone",
             Invariant::ShipmentsAllowed => "a region ships only what its primaries held",
             Invariant::DrainsComplete => "after a drain, both regions have the writes that were acknowledged before it",
+            Invariant::IndexEntriesKept => "a node keeps and sends the index entries that a query needs",
+            Invariant::OnlyMatchesReturned => "a query returns only keys that match, in order",
+            Invariant::AllMatchesReturned => "a query returns every key that has matched during the whole page",
             Invariant::Liveness => "every operation ends in time, and succeeds or is refused as it should",
         }
     }

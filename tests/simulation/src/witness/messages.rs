@@ -15,6 +15,7 @@ use starling_core::token::Token;
 use starling_proto::data::{
     DataServiceRequest, DataServiceResponse, GetReply, PutReply, PutRequest, SiblingView, WithOptions,
 };
+use starling_proto::index::QueryPage;
 use starling_proto::peer::{Content, PeerServiceRequest, PeerServiceResponse, Store};
 use starling_proto::scan::ScanEntry;
 
@@ -25,7 +26,7 @@ use crate::kernel::network::HostId;
 use crate::kernel::time::{self, SimTime};
 use crate::message_decoder::{Body, CallId, Message};
 use crate::names;
-use crate::workload::Levels;
+use crate::workload::{Levels, MAJORITY};
 
 /// The layouts in which a request needs a quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,7 +55,7 @@ pub enum PendingCall {
         reads: Vec<PendingRead>,
         has_tombstones: bool,
     },
-    /// A page of a range with values and clocks.
+    /// A page of a range or a query, with values and clocks.
     Range {
         bucket: BucketName,
         reads: Vec<PendingRead>,
@@ -82,6 +83,7 @@ impl Witness {
             return;
         }
         self.check_strict_message(message);
+        self.check_index_message(message);
         let link = format!("the way from {} to {}", self.names.host(message.from), self.names.host(message.to));
         match (&message.body, message.call) {
             (Body::Hello { connection, hello }, _) => self.seen_runs.hello(*connection, hello),
@@ -163,7 +165,15 @@ impl Witness {
             DataServiceRequest::Range { request }
                 if request.contents.has_values() && request.contents.has_contexts() =>
             {
-                let (bucket, reads) = (request.bucket.clone(), self.pending_range(request));
+                let levels = Levels { replicas: request.r, primaries: request.pr };
+                let (bucket, reads) = (request.bucket.clone(), self.pending_range(&request.bucket, levels));
+                self.pending_calls.insert(call, PendingCall::Range { bucket, reads });
+            }
+            DataServiceRequest::Query { request } if request.bucket.properties().uses_paxos() => {}
+            DataServiceRequest::Query { request }
+                if request.contents.has_values() && request.contents.has_contexts() =>
+            {
+                let (bucket, reads) = (request.bucket.clone(), self.pending_range(&request.bucket, MAJORITY));
                 self.pending_calls.insert(call, PendingCall::Range { bucket, reads });
             }
             _ => {}
@@ -193,7 +203,10 @@ impl Witness {
                 self.check_fresh_page(&reads, page, has_tombstones);
                 self.check_page_entries(&bucket, &page.entries, link);
             }
-            (Some(PendingCall::Range { bucket, reads }), DataServiceResponse::Range(Ok(page))) => {
+            (
+                Some(PendingCall::Range { bucket, reads }),
+                DataServiceResponse::Range(Ok(page)) | DataServiceResponse::Query(Ok(QueryPage { found: page, .. })),
+            ) => {
                 self.check_fresh_range(&reads, page);
                 self.check_page_entries(&bucket, &page.entries, link);
             }

@@ -83,6 +83,8 @@ impl Witness {
         (self.held_at_layout, self.disks) = (held_at_layout, disks);
         (self.confirmed_drops, self.acknowledged, self.removed_here) = (confirmed_drops, acknowledged, removed_here);
         self.pending_calls.clear();
+        self.index_calls.clear();
+        self.strict.cluster_rolled_back();
         if let Some(dots) = dots {
             self.ledger().return_to(dots);
         }

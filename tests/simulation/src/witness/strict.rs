@@ -4,6 +4,7 @@
 //! checks proposals and disks, and `messages.rs` checks replies. A proposer's promise to itself is on no disk and in no message,
 //! so the witness assumes that it was given.
 
+mod indexes;
 mod messages;
 mod rounds;
 
@@ -24,6 +25,7 @@ use messages::StrictCall;
 use rounds::{Proposal, Rounds};
 
 const REOPENED: Excuse = Excuse("strict key no longer checked: reopened without its last chosen state");
+const ROLLED_BACK: Excuse = Excuse("strict key no longer checked: its whole cluster was rolled back or replaced");
 const OLD_COPY: Excuse = Excuse("strict key no longer checked: an undetected old copy has forgotten a ballot of it");
 
 #[derive(Default)]
@@ -48,6 +50,14 @@ impl StrictKeys {
     /// Runs after [`StrictKeys::disk_lost`]. The node has not forgotten the ballots that its old copy holds.
     pub(super) fn disk_rolled_back(&mut self, host: HostId, copy: &DiskMirror, is_witnessed: bool) {
         self.forgotten.entry(host).or_default().retain(|key, highest| !is_witnessed && ballot_on(copy, key) < *highest);
+    }
+
+    /// In a run with such a rollback, the only strict keys are those of the index catalog.
+    pub(super) fn cluster_rolled_back(&mut self) {
+        let keys: Vec<ObjectKey> = self.rounds.keys().cloned().collect();
+        for key in keys {
+            self.excuse(key, ROLLED_BACK);
+        }
     }
 
     fn excuse_forgotten_keys(&mut self, host: HostId) {
@@ -139,6 +149,14 @@ impl Witness {
         rounds.collected = rounds.collected.max(ballot);
         rounds.raise_floor(host.0, ballot);
         self.check_chosen(host, "removes", key, ballot);
+    }
+
+    /// `chosen` was chosen before the read that has returned `ballot` was sent.
+    pub(super) fn check_sees_chosen(&mut self, key: &ObjectKey, ballot: Ballot, chosen: Ballot) {
+        let is_fresh = !self.rounds(key).misses(ballot, chosen);
+        self.require(Invariant::ChosenStatesKept, key, is_fresh, || {
+            format!("a read returns {} after {} was chosen", names::ballot(ballot), names::ballot(chosen))
+        });
     }
 
     /// Checks the first phase of a round, when its second phase begins.

@@ -54,6 +54,9 @@ pub enum RequestMode {
     AcrossRegions { last_node: HostId, last_failure: Option<Failure>, waits: bool },
 }
 
+/// A majority of the primaries.
+pub const MAJORITY: Levels = Levels { replicas: Level::Quorum, primaries: Level::Quorum };
+
 /// The quorum that the client asked for.
 #[derive(Debug, Clone, Copy)]
 pub struct Levels {

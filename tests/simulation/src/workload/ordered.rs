@@ -7,14 +7,12 @@ use futures::future::join;
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use starling_core::name::ObjectKey;
-use starling_core::quorum::Level;
 
 use super::range::{RangeReader, keys_in_group_of};
-use super::{Levels, OperationKind, Parameters, RequestMode, WorkloadClient, draw_levels, scan};
+use super::{Levels, MAJORITY, OperationKind, Parameters, RequestMode, WorkloadClient, draw_levels, scan};
 use crate::kernel::rng::SimRng;
 use crate::kernel::time;
 
-const MAJORITY: Levels = Levels { replicas: Level::Quorum, primaries: Level::Quorum };
 /// This many ranges in a row usually last longer than a delete.
 const RANGES_PER_DELETE: usize = 4;
 

@@ -18,7 +18,7 @@ use starling_core::quorum::Level;
 use starling_recorder::{StrictOptions, StrictStep, StrictWorkload};
 
 use super::range::RangeReader;
-use super::{Levels, RequestMode, STRICT, ScanOrder, connect, is_ordered, partition_of};
+use super::{Levels, RequestMode, STRICT, ScanOrder, connect, is_ordered, partition_of, tags};
 use crate::availability::{Access, Failure, Request};
 use crate::kernel::network::NetworkHandle;
 use crate::kernel::rng::{SimRng, rng_for};
@@ -70,8 +70,16 @@ impl Default for StrictLog {
     fn default() -> StrictLog {
         let (bucket, ttl) = (STRICT.to_owned(), Some(STRICT_TTL));
         let groups = if is_ordered() { 2 } else { 0 };
-        let options =
-            StrictOptions { bucket, groups, registers: BUSY_REGISTERS, counters: 1, locks: 1, ttl, lease: LEASE };
+        let options = StrictOptions {
+            bucket,
+            groups,
+            registers: BUSY_REGISTERS,
+            counters: 1,
+            locks: 1,
+            ttl,
+            metadata: tags::metadata,
+            lease: LEASE,
+        };
         StrictLog { workload: StrictWorkload::new(options, || time::now().0), others: Arc::default() }
     }
 }

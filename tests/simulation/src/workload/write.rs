@@ -13,7 +13,7 @@ use starling_core::report::{Outcome, ReplicaReport};
 use starling_proto::data::{DataServiceClient, PutReply, PutRequest, RequestError, Ttl};
 
 use super::direct::{DIRECT_TIMEOUT, NoReply, call_directly};
-use super::{Levels, OperationKind, Parameters, RequestMode, WorkloadClient, WriteResult};
+use super::{Levels, OperationKind, Parameters, RequestMode, WorkloadClient, WriteResult, tags};
 use crate::kernel::network::HostId;
 use crate::kernel::rng::SimRng;
 use crate::kernel::time;
@@ -281,9 +281,10 @@ fn stored_by(replicas: &[ReplicaReport]) -> Vec<NodeId> {
     replicas.iter().filter(|report| report.outcome == Outcome::Stored).map(|report| report.node).collect()
 }
 
-/// The metadata of a write. One write in four has some. It is derived from the request id, so all attempts send the
-/// same.
+/// The metadata of a write. One write in four has a content type. The metadata is derived from the request id, so all
+/// attempts send the same.
 fn metadata_of(request: RequestId) -> Metadata {
-    let fields = request.0.is_multiple_of(4).then_some((CONTENT_TYPE, "text/plain"));
-    Metadata::new(fields).expect("the field is valid")
+    let content_type = request.0.is_multiple_of(4).then(|| (CONTENT_TYPE, "text/plain".to_owned()));
+    let tags = tags::field((request.0 / 4 % 1024) as i64);
+    Metadata::new(content_type.into_iter().chain(tags)).expect("the fields are valid")
 }

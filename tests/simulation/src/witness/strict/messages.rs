@@ -10,7 +10,6 @@ use starling_proto::feed::FeedEvent;
 use starling_proto::peer::{PeerServiceRequest as Peer, PeerServiceResponse as PeerResponse};
 use starling_proto::scan::ScanEntry;
 use starling_proto::strict::{StrictAccept, StrictRead};
-use starling_storage::MemoryDisk;
 
 use crate::kernel::network::HostId;
 use crate::message_decoder::{Body, Message};
@@ -25,7 +24,7 @@ pub enum StrictCall {
         key: ObjectKey,
         chosen: Ballot,
     },
-    /// A page of a scan, a range or the feed.
+    /// A page of a scan, a range, a query or the feed.
     Page(BucketName),
 }
 
@@ -53,6 +52,9 @@ impl Witness {
             Body::ClientRequest(Data::Range { request }) if request.bucket.properties().uses_paxos() => {
                 StrictCall::Page(request.bucket.clone())
             }
+            Body::ClientRequest(Data::Query { request }) if request.bucket.properties().uses_paxos() => {
+                StrictCall::Page(request.bucket.clone())
+            }
             Body::ClientRequest(Data::Feed { request }) if request.bucket.properties().uses_paxos() => {
                 StrictCall::Page(request.bucket.clone())
             }
@@ -70,7 +72,8 @@ impl Witness {
     /// An old copy of a disk has forgotten its votes. A peer that works with such a node has not detected the copy.
     fn excuse_undetected_copy(&mut self, Message { from, to, body, .. }: &Message) {
         let is_vote = matches!(body, Body::PeerResponse(PeerResponse::StrictRead(WithOptions { body: Ok(Ok(_)), .. })))
-            || matches!(body, Body::PeerResponse(PeerResponse::ReadRange(WithOptions { body: Ok(_), .. })));
+            || matches!(body, Body::PeerResponse(PeerResponse::ReadRange(WithOptions { body: Ok(_), .. })))
+            || matches!(body, Body::PeerResponse(PeerResponse::ReadIndex(WithOptions { body: Ok(_), .. })));
         for host in [from, to].into_iter().filter(|host| is_vote && self.rolled_back.contains(&host.0)) {
             self.strict.excuse_forgotten_keys(*host);
         }
@@ -81,7 +84,7 @@ impl Witness {
         let node = self.names.identity(to).node;
         let must_know =
             self.ring_log.ring_at(Some(*epoch), to).is_some_and(|ring| ring.read().is_primary_of(key, node))
-                && !self.originals.get(&to.0).is_some_and(MemoryDisk::hides_a_synced_batch);
+                && self.is_readable(to.0);
         let rounds = self.rounds(key);
         StrictCall::Read(AcceptorRead {
             key: key.clone(),
@@ -116,16 +119,16 @@ impl Witness {
             (StrictCall::Get { key, chosen }, Body::ClientResponse(DataResponse::Get(Ok(reply)))) => {
                 let ballot = ballot_in(&reply.clock);
                 self.check_chosen(from, "returns", &key, ballot);
-                let is_fresh = !self.rounds(&key).misses(ballot, chosen);
-                self.require(Invariant::ChosenStatesKept, &key, is_fresh, || {
-                    format!("a read returns {} after {} was chosen", names::ballot(ballot), names::ballot(chosen))
-                });
+                self.check_sees_chosen(&key, ballot, chosen);
             }
             (StrictCall::Page(bucket), Body::ClientResponse(DataResponse::Scan(Ok(page)))) => {
                 page.entries.iter().for_each(|entry| self.check_entry(from, &bucket, entry));
             }
             (StrictCall::Page(bucket), Body::ClientResponse(DataResponse::Range(Ok(page)))) => {
                 page.entries.iter().for_each(|entry| self.check_entry(from, &bucket, entry));
+            }
+            (StrictCall::Page(bucket), Body::ClientResponse(DataResponse::Query(Ok(page)))) => {
+                page.found.entries.iter().for_each(|entry| self.check_entry(from, &bucket, entry));
             }
             (StrictCall::Page(bucket), Body::ClientResponse(DataResponse::Feed(Ok(page)))) => {
                 for event in &page.events {

@@ -17,8 +17,8 @@ use super::{BUSY_REGISTERS, LEASE, STRICT_TTL, StrictClient};
 use crate::kernel::network::{HostId, NetworkHandle};
 use crate::kernel::rng::SimRng;
 use crate::kernel::time;
-use crate::workload::RequestMode;
 use crate::workload::direct::{DIRECT_TIMEOUT, NoReply, call_directly};
+use crate::workload::{RequestMode, tags};
 
 /// The checker's search is exponential in the adds with an unknown outcome.
 const MAX_UNKNOWN_ADDS: usize = 2;
@@ -133,7 +133,7 @@ fn request_of(key: &ObjectKey, call: Call, id: RequestId) -> Option<PutRequest> 
         Call::Get => return None,
         Call::Put { value, expected, has_ttl } => {
             let ttl = if has_ttl { Ttl::For(STRICT_TTL) } else { Ttl::BucketDefault };
-            PutRequest { ttl, ..set(Value::live(Bytes::from(value.to_string())), expected) }
+            PutRequest { ttl, ..set(Value::new(Bytes::from(value.to_string()), None, tags::metadata(value)), expected) }
         }
         Call::Delete { expected } => set(Value::Tombstone, expected),
         Call::Add { by, min, max } => apply(Operation::Add { by, min, max }),

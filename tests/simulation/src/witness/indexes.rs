@@ -1,0 +1,225 @@
+//! Checks the entries that nodes send (R40), and the pages of queries (R41).
+//!
+//! The checks start from what the disks held when a call was sent. So the outcome that a writer was told does not matter.
+//! `messages.rs` also judges each match like the answer to a get, and `strict/indexes.rs` has the rules for strict keys.
+
+mod window;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use starling_core::clock::Dot;
+use starling_core::index::EntryPage;
+use starling_core::name::{BucketName, ObjectKey};
+use starling_core::object::{Object, Sibling};
+use starling_core::range::Span;
+use starling_core::ring::Epoch;
+use starling_core::strict::Ballot;
+use starling_core::wall::WallTime;
+use starling_proto::data::{DataServiceRequest, DataServiceResponse, SiblingView};
+use starling_proto::index::{NodeEntries, QueryPage, QueryRequest};
+use starling_proto::peer::{PeerServiceRequest, PeerServiceResponse};
+use starling_proto::scan::ScanEntry;
+
+use super::messages::{QuorumIn, QuorumRequest};
+use super::{Invariant, Witness};
+use crate::excuse::Excuse;
+use crate::kernel::network::HostId;
+use crate::kernel::time::{self, SimTime};
+use crate::message_decoder::{Body, Message};
+use crate::names;
+use crate::workload::MAJORITY;
+use crate::workload::tags::{self, Tag};
+use window::{Position, Window};
+
+/// Clocks count milliseconds.
+const ROUNDING: Duration = Duration::from_millis(2);
+
+const REMOVAL: Excuse = Excuse("missing match: a node has removed a record or lost its disk during the page");
+const NEW_MODE: Excuse = Excuse("missing match: the sibling mode of its bucket has changed");
+const RETRIED: Excuse = Excuse("missing match: its write was applied twice, and one attempt can hide the other");
+
+/// The readable copy of a key on each node.
+type Copies = BTreeMap<usize, Object>;
+
+/// A bucket at the time when a call was sent.
+pub struct BucketState {
+    sent: SimTime,
+    since: Epoch,
+    copies: BTreeMap<ObjectKey, Copies>,
+    chosen: BTreeMap<ObjectKey, Ballot>,
+}
+
+/// A request that has no reply yet.
+pub enum IndexCall {
+    Entries(Span, BucketState),
+    Query(Box<QueryRequest>, BucketState),
+}
+
+impl Witness {
+    pub(super) fn check_index_message(&mut self, message: &Message) {
+        let Some(id) = message.call else { return };
+        match &message.body {
+            Body::PeerRequest(PeerServiceRequest::ReadIndex { request }) => {
+                let call = IndexCall::Entries(request.body.span.clone(), self.bucket_state(&request.body.bucket));
+                self.index_calls.insert(id, call);
+            }
+            Body::ClientRequest(DataServiceRequest::Query { request })
+                if request.contents.has_values() && request.contents.has_contexts() =>
+            {
+                let call = IndexCall::Query(Box::new(request.clone()), self.bucket_state(&request.bucket));
+                self.index_calls.insert(id, call);
+            }
+            Body::PeerResponse(PeerServiceResponse::ReadIndex(reply)) => {
+                if let Some(IndexCall::Entries(span, before)) = self.index_calls.remove(&id)
+                    && let Ok(NodeEntries::Complete(page) | NodeEntries::Partial(page)) = &reply.body
+                {
+                    self.check_sent_entries(message.from, &span, &before, page);
+                }
+            }
+            Body::ClientResponse(DataServiceResponse::Query(reply)) => {
+                if let Some(IndexCall::Query(query, before)) = self.index_calls.remove(&id)
+                    && let Ok(page) = reply
+                {
+                    self.check_query(&query, &before, page);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// How far the time that decides expiry on any node can be from the true time.
+    pub fn expiry_error(&self) -> Duration {
+        self.clock_errors.max_skew + self.clock_errors.common_time_ahead + ROUNDING
+    }
+
+    /// The tags of the values that a read of this copy returns.
+    pub fn shown_tags(&self, key: &ObjectKey, object: &Object, at: WallTime) -> BTreeSet<Tag> {
+        tags::of(object.present(self.kind(key), at))
+    }
+
+    fn bucket_state(&self, bucket: &BucketName) -> BucketState {
+        let mut copies: BTreeMap<ObjectKey, Copies> = BTreeMap::new();
+        for (node, disk) in self.disks.iter().enumerate().filter(|(node, _)| self.is_readable(*node)) {
+            for record in disk.records().filter(|record| record.place.key.bucket() == bucket) {
+                copies.entry(record.place.key.clone()).or_default().insert(node, record.object.clone());
+            }
+        }
+        BucketState { sent: time::now(), since: self.ring_log.lowest_epoch(), copies, chosen: self.chosen_in(bucket) }
+    }
+
+    /// A node must send the entries of each record that has not changed during the call.
+    fn check_sent_entries(&mut self, host: HostId, span: &Span, before: &BucketState, page: &EntryPage) {
+        if self.last_removals.get(&host.0).is_some_and(|at| *at >= before.sent) {
+            return;
+        }
+        let last = page.entries.last().filter(|_| page.has_more);
+        let is_covered = |entry: &Bytes| {
+            span.from <= *entry
+                && *entry < span.until
+                && last.is_none_or(|last| span.direction.order(entry, last).is_le())
+        };
+        for (key, copies) in &before.copies {
+            let now = self.disk(host).record(key).map(|record| &record.object);
+            let Some(object) = copies.get(&host.0).filter(|object| now == Some(*object)) else { continue };
+            self.count_check(Invariant::IndexEntriesKept);
+            for tag in tags::of(object.siblings()) {
+                let entry = tags::term(tag).entry(key.key());
+                if is_covered(&entry) && !page.entries.contains(&entry) {
+                    let (key, host) = (names::key(key), self.names.host(host));
+                    let what = format!("{key} has the tag {tag} on {host}, which sends no entry for it");
+                    self.report_violation(Invariant::IndexEntriesKept, what);
+                }
+            }
+        }
+    }
+
+    fn check_query(&mut self, query: &QueryRequest, before: &BucketState, page: &QueryPage) {
+        let (QueryRequest { bucket, range, limit, .. }, entries) = (query, &page.found.entries);
+        let matches = page.terms.iter().zip(entries);
+        let shown: Vec<Position> =
+            matches.filter_map(|(term, entry)| Some((tags::in_term(term)?, entry.key.clone()))).collect();
+        let window = Window::of(range, page.found.next.as_ref());
+        if shown.len() != entries.len() || shown.len() > *limit || !window.allows(&shown) {
+            let what = format!("a page of {bucket} with the limit {limit} over {window:?} shows {shown:?}");
+            return self.report_violation(Invariant::OnlyMatchesReturned, what);
+        }
+        for ((tag, name), entry) in shown.iter().zip(entries) {
+            let key = ObjectKey::new(bucket.clone(), name.clone()).expect("nodes store valid keys");
+            self.check_match(&key, *tag, entry, before);
+        }
+        for key in before.copies.keys() {
+            for (tag, excuse) in self.required_tags(key, before) {
+                let at = (tag, key.key().clone());
+                if window.contains(&at) {
+                    self.check_returned(key, tag, shown.contains(&at), excuse);
+                }
+            }
+        }
+    }
+
+    fn check_match(&mut self, key: &ObjectKey, tag: Tag, entry: &ScanEntry, before: &BucketState) {
+        self.count_check(Invariant::OnlyMatchesReturned);
+        let has_tag = |sibling: &SiblingView| {
+            tags::in_metadata(&sibling.metadata).contains(&tag)
+                && sibling.expires.is_none_or(|at| at.after(self.expiry_error()) >= before.sent.wall())
+        };
+        if !entry.siblings.iter().any(has_tag) {
+            let what = format!("a query returns {} for the tag {tag}, which no live value has", names::key(key));
+            self.report_violation(Invariant::OnlyMatchesReturned, what);
+        }
+        if let Some((chosen, clock)) = before.chosen.get(key).zip(entry.clock.as_ref()) {
+            self.check_sees_chosen(key, names::ballot_in(clock).unwrap_or_default(), *chosen);
+        }
+    }
+
+    fn check_returned(&mut self, key: &ObjectKey, tag: Tag, is_shown: bool, excuse: Option<Excuse>) {
+        if let Some(excuse) = excuse {
+            excuse.count_if(!is_shown);
+            return;
+        }
+        self.count_check(Invariant::AllMatchesReturned);
+        if !is_shown {
+            let what = format!("a query leaves out {}, which had the tag {tag} during the whole page", names::key(key));
+            self.report_violation(Invariant::AllMatchesReturned, what);
+        }
+    }
+
+    /// The tags that the key has had since the call was sent, each with the reason why a query may miss it.
+    fn required_tags(&self, key: &ObjectKey, before: &BucketState) -> Vec<(Tag, Option<Excuse>)> {
+        if key.bucket().properties().uses_paxos() {
+            return before.chosen.get(key).map(|chosen| self.chosen_tags(key, *chosen)).unwrap_or_default();
+        }
+        let mut merged = Object::default();
+        self.disks.iter().filter_map(|disk| disk.record(key)).for_each(|record| merged.merge(&record.object));
+        // The value must be visible whether or not a reader takes its siblings for expired.
+        let unexpired = merged.present(self.kind(key), WallTime(0));
+        let mut required = Vec::new();
+        for sibling in merged.present(self.kind(key), time::wall().after(self.expiry_error())) {
+            if unexpired.contains(&sibling) && self.was_in_every_majority(key, &sibling.dot, before) {
+                let excuse = self.excuse_of_missing(key, sibling, before.sent);
+                required.extend(tags::of([sibling]).into_iter().map(|tag| (tag, excuse)));
+            }
+        }
+        required
+    }
+
+    /// Such a value must be found even by a page that may be incomplete, because that mark is about hinted copies.
+    fn was_in_every_majority(&self, key: &ObjectKey, dot: &Dot, before: &BucketState) -> bool {
+        let has_dot = |object: &Object| object.siblings().iter().any(|sibling| sibling.dot == *dot);
+        let lacking =
+            self.node_indexes.iter().filter(|(_, index)| !before.copies[key].get(*index).is_some_and(has_dot));
+        let quorum = QuorumRequest { key: key.clone(), levels: MAJORITY, since: before.since };
+        !self.is_met(&quorum, &lacking.map(|(node, _)| *node).collect(), QuorumIn::ReadLayout)
+    }
+
+    fn excuse_of_missing(&self, key: &ObjectKey, sibling: &Sibling, sent: SimTime) -> Option<Excuse> {
+        let excuses = [
+            (REMOVAL, self.last_removals.values().any(|at| *at >= sent)),
+            (NEW_MODE, self.fixed_kind(key).is_none()),
+            (RETRIED, self.times_applied(key, sibling.request) > 1),
+        ];
+        excuses.into_iter().find_map(|(excuse, holds)| holds.then_some(excuse))
+    }
+}

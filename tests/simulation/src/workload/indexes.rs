@@ -1,0 +1,134 @@
+//! Creates, drops and queries indexes while the other clients write. The witness checks the pages.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::{join, join_all};
+use rand::RngExt as _;
+use rand::seq::IndexedRandom as _;
+use starling_client::index::{Query, Source};
+use starling_client::{Bucket, Client};
+
+use super::{connect, tags};
+use crate::kernel::network::NetworkHandle;
+use crate::kernel::rng::{SimRng, rng_for};
+use crate::kernel::time;
+use crate::scenario::Scenario;
+use crate::transcript::Transcript;
+
+/// The name of each bucket's index.
+pub const INDEX: &str = "riak";
+/// A build takes only milliseconds. So several readers repeat a query while an index is created (R40).
+const RACING_READERS: usize = 3;
+const QUERIES_PER_RACE: usize = 5;
+
+pub struct IndexClient {
+    pub number: usize,
+    pub scenario: Arc<Scenario>,
+    pub transcript: Transcript,
+}
+
+/// A query for all tags, with the values and clocks that the witness needs.
+pub fn query_all(bucket: &Bucket) -> Query {
+    bucket.query(INDEX).equal(tags::FIELD).contexts()
+}
+
+impl IndexClient {
+    /// Works until the load ends. Only the first client creates and drops indexes.
+    pub async fn run(self, network: NetworkHandle) {
+        let Some(client) = connect(&self.scenario, &network).await else { return };
+        let mut changes = Vec::new();
+        if self.number == 0 {
+            for name in self.scenario.indexed_buckets() {
+                changes.push(self.create_and_drop(client.bucket_named(name)));
+            }
+        }
+        join(self.send_queries(&client), join_all(changes)).await;
+    }
+
+    async fn send_queries(&self, client: &Client) {
+        let buckets = Vec::from_iter(self.scenario.indexed_buckets());
+        let longest_pause = self.scenario.load.as_millis() as u64 / self.scenario.operations as u64 * 4;
+        for number in 0..self.scenario.active_operations {
+            let rng = &mut rng_for(self.scenario.seed, &format!("client {} query {number}", self.number));
+            if !self.pause(rng.random_range(0..=longest_pause)).await {
+                return;
+            }
+            let bucket = client.bucket_named(buckets.choose(rng).expect("not empty").clone());
+            self.read_pages(&bucket, draw_query(&bucket, rng)).await;
+        }
+    }
+
+    async fn create_and_drop(&self, bucket: Bucket) {
+        let rng = &mut rng_for(self.scenario.seed, &format!("index of {}", bucket.name()));
+        let mut exists = false;
+        while self.pause(rng.random_range(if exists { 2_000..6_000 } else { 500..2_500 })).await {
+            if !exists {
+                exists = self.create_during_queries(&bucket, rng).await;
+            } else if rng.random_bool(0.5) {
+                let dropped = bucket.drop_index(INDEX).await.map_err(|error| error.to_string());
+                self.note(format!("drop the index of {} → {dropped:?}", bucket.name()));
+                // After an immediate creation, some nodes learn of both changes at once.
+                exists = rng.random_bool(0.7) && self.create_during_queries(&bucket, rng).await;
+            }
+        }
+    }
+
+    /// Returns whether the index is known to exist.
+    async fn create_during_queries(&self, bucket: &Bucket, rng: &mut SimRng) -> bool {
+        let mut readers = Vec::new();
+        for _ in 0..RACING_READERS {
+            readers.push(self.repeat_query(bucket, rng.random_range(0..8)));
+        }
+        let (created, _) = join(bucket.begin_index(INDEX, Source::Riak), join_all(readers)).await;
+        let created = created.map_err(|error| error.to_string());
+        self.note(format!("create the index of {} → {created:?}", bucket.name()));
+        created.is_ok()
+    }
+
+    async fn repeat_query(&self, bucket: &Bucket, pause_millis: u64) {
+        for _ in 0..QUERIES_PER_RACE {
+            self.pause(pause_millis).await;
+            self.read_pages(bucket, query_all(bucket).timeout(Duration::from_secs(1))).await;
+        }
+    }
+
+    /// Follows the cursors. The query's limit applies to each page.
+    async fn read_pages(&self, bucket: &Bucket, mut query: Query) {
+        while time::now() < self.scenario.load_end() {
+            let mut pages = query.clone().pages();
+            match pages.next().await.expect("a query has at least one page") {
+                Ok(page) if page.next.is_some() => query = query.after(page.next),
+                Ok(_) => return,
+                Err(error) => return self.note(format!("query {} → {error}", bucket.name())),
+            }
+        }
+    }
+
+    /// Returns whether the load is still running afterwards.
+    async fn pause(&self, millis: u64) -> bool {
+        let left = self.scenario.load_end().since_start().saturating_sub(time::now().since_start());
+        tokio::time::sleep(Duration::from_millis(millis).min(left)).await;
+        time::now() < self.scenario.load_end()
+    }
+
+    fn note(&self, text: String) {
+        self.transcript.note(&format!("c{}", self.number + 1), text);
+    }
+}
+
+fn draw_query(bucket: &Bucket, rng: &mut SimRng) -> Query {
+    let low: tags::Tag = rng.random_range(tags::ALL);
+    let high: tags::Tag = rng.random_range(low..=tags::ALL.end);
+    let all = query_all(bucket).limit(*[1, 2, 3, 100].choose(rng).expect("not empty"));
+    let query = match rng.random_range(0..8) {
+        0..3 => all.equal(low),
+        3 => all.from(low),
+        4 => all.to(high),
+        5 => all.from(low).to(high),
+        6 => all.from(low).through(high),
+        _ => all,
+    };
+    if rng.random_bool(0.5) { query.reverse() } else { query }
+}
