@@ -18,13 +18,14 @@ pub struct Records {
     offset: u64,
     records: u64,
     keys: SeenKeys,
+    without_group: u64,
     repeated_headers: Vec<RepeatedHeader>,
 }
 
 impl Records {
     pub fn new(files: Arc<[ImportFile]>) -> Records {
         let (keys, repeated_headers) = (SeenKeys::new(REMEMBERED_KEYS), vec![RepeatedHeader::default(); files.len()]);
-        Records { files, current: 0, source: None, offset: 0, records: 0, keys, repeated_headers }
+        Records { files, current: 0, source: None, offset: 0, records: 0, keys, without_group: 0, repeated_headers }
     }
 
     /// The numbers and offsets of records continue from one file to the next. Lines are counted within each file.
@@ -42,6 +43,8 @@ impl Records {
             if let Some(record) = next {
                 self.records += 1;
                 let file = (self.files.len() > 1).then(|| Arc::clone(file.name()));
+                self.without_group +=
+                    u64::from(record.content.as_ref().is_ok_and(|content| !content.key.contains(&b'/')));
                 // An export repeats a key for each sibling.
                 if let Ok(content) = &record.content
                     && !content.is_exported()
@@ -60,6 +63,11 @@ impl Records {
     /// The records so far that repeat a key.
     pub fn duplicates(&self) -> Duplicates {
         self.keys.duplicates.clone()
+    }
+
+    /// The number of records so far whose key has no `/`.
+    pub fn without_group(&self) -> u64 {
+        self.without_group
     }
 
     /// For each file, the rows so far that repeat its header.

@@ -55,7 +55,8 @@ Examples:
   starling bucket overwrite readings --type ordered --ttl 30d
 
 Each put then replaces the value of its key. Of concurrent writes, and of siblings that a key has already, only the last one \
-is kept. The command needs no commit, and can be repeated. `starling bucket set --siblings keep` stages the way back.";
+is kept. The command needs no commit, and can be repeated. `starling bucket set --siblings keep` stages the way back. The plain and the \
+ordered bucket of a name share their rules, so both become last-write-wins. Only the bucket of --type gets the TTL.";
 
 /// Show and change the rules and settings of buckets
 #[derive(Debug, Args)]
@@ -176,7 +177,7 @@ pub async fn run(args: BucketArgs, global: &Global, out: &Out) -> Result<ExitCod
             out.print(&BucketReport::new(&layout, &bucket, settings.registers(&bucket), &names))?;
         }
         BucketCommand::Set(args) => stage_or_set(args, global, out).await?,
-        BucketCommand::Overwrite(args) => out.print(&overwrite(args, global).await?)?,
+        BucketCommand::Overwrite(args) => overwrite(args, global, out).await?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -211,11 +212,18 @@ async fn stage_or_set(SetArgs { bucket, rules, settings }: SetArgs, global: &Glo
     Ok(())
 }
 
-async fn overwrite(args: OverwriteArgs, global: &Global) -> Result<OverwriteReport, Failure> {
+async fn overwrite(args: OverwriteArgs, global: &Global, out: &Out) -> Result<(), Failure> {
     let session = Session::open(global, args.timeout).await?;
     let changed = session.bucket(&args.bucket.clone().with_type(args.bucket_type)).ensure_overwriting(args.ttl).await;
     let changed = changed.map_err(|error| Failure::from_error(error, Intent::Write(None), &session.names))?;
-    Ok(OverwriteReport { bucket: args.bucket.to_string(), changed, ttl_ms: args.ttl.map(millis) })
+    out.print(&OverwriteReport { bucket: args.bucket.to_string(), changed, ttl_ms: args.ttl.map(millis) })?;
+    if args.bucket_type != BucketType::Default {
+        let (name, of_type) = (&args.bucket, args.bucket_type);
+        out.warn(format!(
+            "the plain bucket {name} is last-write-wins too, because it shares its rules with the type `{of_type}`"
+        ));
+    }
+    Ok(())
 }
 
 /// The settings of the buckets that the user may see. Fails if the user may not see `wanted`, because that bucket would

@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 use starling_tests::{Cluster, CommandOutput, PATIENT_NODES, Starling, list, text};
 
 /// Runs commands whose words have no spaces. A word like `~/name` is a file in the CLI's home.
-struct Cli(Starling);
+pub(crate) struct Cli(pub Starling);
 
 impl Cli {
-    fn run(&self, code: i32, line: &str) -> CommandOutput {
+    pub fn run(&self, code: i32, line: &str) -> CommandOutput {
         let home = format!("{}/", self.0.home().display());
         let words: Vec<String> = line.split(' ').map(|word| word.replace("~/", &home)).collect();
         let output = self.0.run(&Vec::from_iter(words.iter().map(String::as_str)));
@@ -17,11 +17,11 @@ impl Cli {
         output
     }
 
-    fn text(&self, line: &str) -> String {
+    pub fn text(&self, line: &str) -> String {
         self.run(0, line).text()
     }
 
-    fn json(&self, line: &str) -> Value {
+    pub fn json(&self, line: &str) -> Value {
         self.run(0, &format!("{line} -o json")).json()
     }
 }
@@ -64,6 +64,11 @@ async fn the_other_commands_serve_both_ordered_types() {
             cli.run(0, &format!("import {into} ~/{source}.jsonl --type {new}"));
             assert_eq!(cli.text(&format!("range {into} a --type {new}")), expected, "from {source}");
         }
+    }
+    for (flags, warns) in [("--type ordered", true), ("--type ordered --key at --dry-run", false), ("--dry-run", false)]
+    {
+        let notes = cli.run(0, &format!("import loose ~/rows.jsonl --key device {flags}")).stderr;
+        assert_eq!(notes.contains("1 record without a `/`"), warns, "{flags}: {notes}");
     }
     cli.run(2, "import wrong ~/default.jsonl --type ordered-strict");
     cli.run(2, "import wrong ~/ordered.jsonl");
@@ -144,7 +149,8 @@ fn the_strict_commands_take_a_type(cli: &Cli) {
 }
 
 fn an_ordered_bucket_can_overwrite(cli: &Cli) {
-    cli.run(0, "bucket overwrite latest --type ordered --ttl 1h");
+    let note = cli.run(0, "bucket overwrite latest --type ordered --ttl 1h").stderr;
+    assert!(note.contains("the plain bucket latest is last-write-wins too"), "{note}");
     cli.run(0, "put latest g/1 old --type ordered");
     assert!(cli.json("put latest g/1 new --type ordered")["expires_at"].is_string());
     assert_eq!(cli.text("range latest g"), "g/1\tnew\n");

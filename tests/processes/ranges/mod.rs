@@ -1,6 +1,6 @@
 //! Ordered buckets and ranges.
 
-mod cli;
+pub(crate) mod cli;
 mod compat;
 mod faults;
 mod features;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use starling_admin::units::{count, plural};
-use starling_core::name::BucketType;
+use starling_core::name::{BucketName, BucketType};
 use starling_import::{Fingerprint, ImportError, ImportFile, ReadOptions, RecordFormat, Records, RepeatedHeader};
 
 use crate::commands::import::ImportArgs;
@@ -77,6 +77,16 @@ impl Files {
             let (rows, file) = (plural(rows, "row"), file.name());
             out.warn(format!("left out {rows} of {file} with the same text as its header, the first on line {line}"));
         }
+    }
+}
+
+pub fn warn_about_groups(without_group: u64, bucket: &BucketName, out: &Out) {
+    if without_group > 0 && bucket.properties().has_ranges() {
+        out.warn(format!(
+            "found {} without a `/` in the key. Such a key has no group, so no range finds it. For CSV and JSON, name the \
+             group and the sort key, as in `--key device --key time`",
+            plural(without_group, "record")
+        ));
     }
 }
 

@@ -177,7 +177,7 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
         out.warn(format!("{} is taken as the bucket, and the file of that name is not imported", bucket.label()));
     }
     if args.dry_run {
-        return dry_run::run(&files, out);
+        return dry_run::run(&files, &bucket, out);
     }
     // An export is always the only file.
     let (input, format) = (files.first(), files.first().format());

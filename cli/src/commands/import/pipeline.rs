@@ -16,7 +16,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::commands::import::checkpoint::{Checkpoint, MOST_FAILED};
 use crate::commands::import::counts::Counts;
-use crate::commands::import::files::Files;
+use crate::commands::import::files::{Files, warn_about_groups};
 use crate::commands::import::job::{Job, Outcome, RecordResult, Worker};
 use crate::commands::import::progress::{Position, Progress, REDRAW_EVERY};
 use crate::commands::import::state::{Options, StateFile};
@@ -53,6 +53,7 @@ pub struct Import {
     counts: Counts,
     repeated_headers: Vec<RepeatedHeader>,
     duplicates: Duplicates,
+    without_group: u64,
     end: End,
     interrupted: bool,
     /// The run ends after this many records in a row without an answer.
@@ -95,6 +96,7 @@ impl Import {
             counts,
             repeated_headers: Vec::new(),
             duplicates: Duplicates::default(),
+            without_group: 0,
             end: End::Early,
             interrupted: false,
             most_unanswered,
@@ -113,6 +115,7 @@ impl Import {
         let halted = self.work(args, session, clock).await?;
         self.progress.clear();
         self.files.warn_about_headers(&self.repeated_headers, out);
+        warn_about_groups(self.without_group, &args.bucket.name(), out);
         if self.is_empty() {
             out.warn(match &args.files[..] {
                 [file] => format!("{} has no records", file.display()),
@@ -153,7 +156,7 @@ impl Import {
         let mut source = self.files.records();
         let reader = tokio::task::spawn_blocking(move || {
             let read = reader::read(&mut source, wants, &sender, &reader_stop);
-            (read, source.repeated_headers().to_vec(), source.duplicates())
+            (read, source.repeated_headers().to_vec(), source.duplicates(), source.without_group())
         });
         let jobs = Many::of(records.map(move |record| Job {
             was_imported: earlier.has_imported(record.number),
@@ -161,10 +164,11 @@ impl Import {
             worker: Arc::clone(&worker),
         }));
         let halted = self.collect(jobs.at_once(args.concurrency.into()).outcomes(), &stop).await?;
-        let (read, repeated_headers, duplicates) =
+        let (read, repeated_headers, duplicates, without_group) =
             reader.await.map_err(|_| Failure::failed("the thread that reads the file has panicked"))?;
         self.repeated_headers = repeated_headers;
         self.duplicates = duplicates;
+        self.without_group = without_group;
         let unchanged = self.files.check_unchanged().map_err(Failure::from);
         self.end = match (&unchanged, &read) {
             (Err(_), _) => End::Outdated,
