@@ -47,6 +47,18 @@ pub async fn note_group(group_key: &ObjectKey, session: &Session, out: &Out) {
     join_all(others.map(look)).await.into_iter().flatten().for_each(|note| out.note(note));
 }
 
+/// Names another type whose bucket has this index. Without a name, any index counts.
+pub async fn index_hint(bucket: &BucketName, name: Option<&str>, session: &Session, out: &Out) -> Option<String> {
+    let client = client_for_hints(session, out)?;
+    let look = async |other: BucketName| {
+        let indexes = client.bucket_named(other.clone()).indexes().await.ok()?;
+        let index = indexes.iter().find(|index| name.is_none_or(|name| index.name() == name))?;
+        Some(format!("bucket {} has the index {}: use `--type {}`", other.label(), index.name(), other.bucket_type()))
+    };
+    let others = namesakes(bucket).filter(|other| other.properties().has_indexes());
+    join_all(others.map(look)).await.into_iter().flatten().next()
+}
+
 /// Names the other types in which a bucket of this name has keys.
 pub async fn note_bucket(bucket: &BucketName, session: &Session, out: &Out) {
     note_namesakes(bucket, "has keys: use", session, out).await;

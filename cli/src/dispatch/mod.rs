@@ -16,7 +16,7 @@ use crate::args::Global;
 use crate::commands::datatype::{counters, maps, sets};
 use crate::commands::{
     access, backup, bench, bucket, buckets, certs, chaos, cluster, delete, delete_all, doctor, export, get, import,
-    keys, local, locate, lock, node, put, range, region, repair, report, strict, tombstones, watch,
+    index, keys, local, locate, lock, node, put, range, region, repair, report, strict, tombstones, watch,
 };
 use crate::output::{Failure, Out};
 
@@ -78,6 +78,8 @@ pub enum Command {
     Keys(keys::KeysArgs),
     Range(range::RangeArgs),
     DeleteRange(range::delete::DeleteRangeArgs),
+    Index(index::IndexArgs),
+    Query(index::query::QueryArgs),
     Watch(watch::WatchArgs),
     Buckets(buckets::BucketsArgs),
     Bucket(bucket::BucketArgs),
@@ -128,6 +130,7 @@ impl Command {
     pub fn interrupt_hint(&self) -> Option<String> {
         match self {
             Command::Local(args) => args.interrupt_hint(),
+            Command::Index(args) => args.interrupt_hint(),
             Command::Backup(args) => args.interrupt_hint(),
             Command::Restore(args) => args.interrupt_hint(),
             _ => None,
@@ -157,6 +160,8 @@ pub async fn run(cli: Cli, out: &Out) -> Result<ExitCode, Failure> {
         Command::Keys(args) => keys::run(args, &global, out).await,
         Command::Range(args) => range::run(args, &global, out).await,
         Command::DeleteRange(args) => range::delete::run(args, &global, out).await,
+        Command::Index(args) => Box::pin(index::run(args, &global, out)).await,
+        Command::Query(args) => Box::pin(index::query::run(args, &global, out)).await,
         Command::Watch(args) => watch::run(args, &global, out).await,
         Command::Buckets(args) => buckets::run(args, &global, out).await,
         Command::Bucket(args) => bucket::run(args, &global, out).await,

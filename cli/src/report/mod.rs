@@ -27,12 +27,14 @@ pub mod get;
 pub mod history;
 pub mod impact;
 pub mod import;
+pub mod index;
 pub mod listing;
 pub mod local;
 pub mod locate;
 pub mod node;
 pub mod plan;
 pub mod protection;
+pub mod query;
 pub mod range;
 #[cfg(test)]
 mod reference;

@@ -31,7 +31,7 @@ pub struct RangeReport {
 
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct RangeEntry {
-    /// The whole key, with its group.
+    /// The whole key, including any group.
     key: Blob,
     /// All values that were written concurrently and are not resolved yet. Absent with `--keys`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -62,13 +62,11 @@ pub struct DeleteRangeReport {
     pub failures: Vec<NotDeleted>,
 }
 
-impl RangeReport {
-    /// For a report without entries: the parts of its line before the first entry and after the last entry.
-    pub fn json_around_entries(&self) -> (String, String) {
-        let line = json_line(self);
-        let (before, after) = line.rsplit_once("[]").expect("only a number and base64 follow the empty list");
-        (format!("{before}["), format!("]{after}\n"))
-    }
+/// For a range or a query without entries: the parts of its line before the first entry and after the last entry.
+pub fn json_around_entries(report: &impl Serialize) -> (String, String) {
+    let line = json_line(report);
+    let (before, after) = line.rsplit_once("[]").expect("no text but base64 follows the empty list");
+    (format!("{before}["), format!("]{after}\n"))
 }
 
 impl RangeEntry {
@@ -121,7 +119,7 @@ pub mod tests {
     use super::*;
     use crate::report::get;
 
-    fn entry(values: &[&'static str]) -> RangeEntry {
+    pub fn entry(values: &[&'static str]) -> RangeEntry {
         let get::GetReport { siblings, context, .. } = get::tests::report(values);
         RangeEntry { key: Blob("d7/10:00".into()), siblings, context }
     }
@@ -148,7 +146,7 @@ pub mod tests {
         let mut report = RangeReport { group: Blob("[]".into()), ..report() };
         let whole = json_line(&report) + "\n";
         let entry = json_line(&report.entries.remove(0));
-        let (before, after) = report.json_around_entries();
+        let (before, after) = json_around_entries(&report);
         assert_eq!([before, entry, after].concat(), whole);
     }
 

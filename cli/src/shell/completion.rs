@@ -1,4 +1,4 @@
-//! Completion of commands, options, buckets, keys, nodes, users and roles.
+//! Completion of commands, options, buckets, keys, indexes, nodes, users and roles.
 
 use std::time::Duration;
 
@@ -29,6 +29,8 @@ const MOST_KEYS: usize = 50;
 const WITH_BUCKETS: [&str; 7] = ["delete-all", "keys", "watch", "export", "import", "repair", "overwrite"];
 /// Commands that begin with an ordered bucket and a group.
 const WITH_GROUPS: [&str; 2] = ["range", "delete-range"];
+/// Commands that begin with a bucket and an index, or whose subcommands do.
+const WITH_INDEXES: [&str; 2] = ["index", "query"];
 /// The names of arguments that take a node.
 const NODE_ARGUMENTS: [&str; 3] = ["NODE", "OLD", "NEW"];
 /// Commands of the shell itself.
@@ -51,6 +53,7 @@ impl Completer {
             Wanted::Buckets => stored(Handle::current().block_on(self.buckets(bucket_type))),
             Wanted::KeysOf(bucket) => stored(Handle::current().block_on(self.keys(&bucket, bucket_type, word))),
             Wanted::GroupsOf(bucket) => stored(Handle::current().block_on(self.groups(&bucket, bucket_type, word))),
+            Wanted::IndexesOf(bucket) => stored(Handle::current().block_on(self.indexes(&bucket, bucket_type))),
             Wanted::Nodes => stored(Handle::current().block_on(self.nodes())),
             Wanted::Users => stored(Handle::current().block_on(self.users())),
             Wanted::Roles => stored(Handle::current().block_on(self.roles())),
@@ -65,6 +68,13 @@ impl Completer {
         let buckets = session.client().buckets_of(bucket_type).await;
         let buckets = buckets.map_err(|error| Failure::from_error(error, Intent::Read, &session.names))?;
         Ok(buckets.iter().map(ToString::to_string).collect())
+    }
+
+    async fn indexes(&self, bucket: &str, bucket_type: BucketType) -> Result<Vec<String>, Failure> {
+        let Ok(bucket) = bucket.parse::<BucketName>() else { return Ok(Vec::new()) };
+        let session = Session::open(&self.global, LIMIT).await?;
+        let indexes = session.bucket(&bucket.with_type(bucket_type)).indexes().await;
+        Ok(indexes.iter().flatten().map(|index| index.name().to_owned()).collect())
     }
 
     /// Members and other nodes that run.
@@ -197,6 +207,7 @@ enum Wanted {
     Buckets,
     KeysOf(String),
     GroupsOf(String),
+    IndexesOf(String),
     Nodes,
     LocalNodes,
     Users,
@@ -224,6 +235,7 @@ fn wanted(before: &[String], word: &str) -> Wanted {
     }
     let name = command.get_name();
     let has_key = WITH_KEYS.contains(&name) || has_key_subcommands(&before[0]);
+    let has_index = WITH_INDEXES.contains(&before[0].as_str());
     let is_type = |at: usize| at > 0 && others[at - 1] == "--type";
     let positional = others.iter().enumerate().filter(|(at, word)| !word.starts_with('-') && !is_type(*at));
     let words: Vec<&String> = positional.map(|(_, word)| word).collect();
@@ -231,8 +243,9 @@ fn wanted(before: &[String], word: &str) -> Wanted {
     match words[..] {
         _ if follows_bucket_flag => Wanted::Buckets,
         _ if is_type(others.len()) => Wanted::Names(types_of(command)),
-        [] if has_key || WITH_BUCKETS.contains(&name) || WITH_GROUPS.contains(&name) => Wanted::Buckets,
+        [] if has_key || has_index || WITH_BUCKETS.contains(&name) || WITH_GROUPS.contains(&name) => Wanted::Buckets,
         [bucket] if WITH_GROUPS.contains(&name) => Wanted::GroupsOf(bucket.clone()),
+        [bucket] if has_index && name != "list" => Wanted::IndexesOf(bucket.clone()),
         [bucket] if has_key => Wanted::KeysOf(bucket.clone()),
         _ if is_next(command, words.len(), &["USER"]) => Wanted::Users,
         _ if is_next(command, words.len(), &["ROLE"]) => Wanted::Roles,
@@ -310,6 +323,8 @@ mod tests {
             ("locks show job --bucket ", Wanted::Buckets, BucketType::Locks),
             ("range ", Wanted::Buckets, BucketType::Ordered),
             ("delete-range --type ordered-strict b ", Wanted::GroupsOf("b".to_owned()), BucketType::OrderedStrict),
+            ("index create ", Wanted::Buckets, BucketType::Default),
+            ("query --type strict b ", Wanted::IndexesOf("b".to_owned()), BucketType::Strict),
             ("sets remove ", Wanted::Buckets, BucketType::Sets),
             ("counters add views ", views(), BucketType::Counters),
             ("keys --type maps ", Wanted::Buckets, BucketType::Maps),

@@ -27,6 +27,8 @@ const OPTIONS: [(&str, &[&str]); 5] = [
             "delete-range",
             "keys",
             "range",
+            "index",
+            "query",
             "watch",
             "buckets",
             "locate",

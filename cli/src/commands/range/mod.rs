@@ -6,15 +6,15 @@ mod selection;
 use std::process::ExitCode;
 
 use clap::Args;
-use clap::builder::RangedU64ValueParser;
 use futures::{StreamExt as _, TryStreamExt as _};
 use starling_admin::blob::Blob;
 use starling_admin::bucket_names::NamedBucket;
-use starling_client::range::{Cursor, Page};
+use starling_client::range::Page;
 
 pub use self::selection::Selection;
 use crate::args::Global;
-use crate::output::{Failure, Intent, Out, json_line};
+use crate::commands::paging::{Paging, print_end, print_entries};
+use crate::output::{Failure, Intent, Out};
 use crate::report::range::{RangeEntry, RangeReport};
 
 const EXAMPLES: &str = "\
@@ -36,38 +36,25 @@ the exact bytes. Each key is read as by `starling get`, but a range is not a sna
 pub struct RangeArgs {
     #[command(flatten)]
     pub selection: Selection,
-    /// Begin with the highest key; --from is still the lower bound
-    #[arg(long)]
-    reverse: bool,
-    /// The maximum number of keys [default: all]
-    #[arg(long, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
-    limit: Option<usize>,
-    /// Continue where an earlier command with the same options has stopped
-    #[arg(long)]
-    cursor: Option<Cursor>,
-    /// Print only the keys
-    #[arg(long)]
-    keys: bool,
-    /// Print only the number of keys
-    #[arg(long, conflicts_with = "keys")]
-    count: bool,
+    #[command(flatten)]
+    paging: Paging,
 }
 
 pub async fn run(args: RangeArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
-    let mut selected = args.selection.open(args.cursor.clone(), global).await?;
-    if let Some(limit) = args.limit {
+    let mut selected = args.selection.open(args.paging.cursor.clone(), global).await?;
+    if let Some(limit) = args.paging.limit {
         selected.range = selected.range.limit(limit);
     }
-    if args.reverse {
+    if args.paging.reverse {
         selected.range = selected.range.reverse();
     }
     let (bucket, group) = (NamedBucket::of(&args.selection.bucket()), Blob(args.selection.group.clone()));
     let mut report = RangeReport { bucket, group, entries: Vec::new(), count: 0, next: None };
-    if args.count {
+    if args.paging.count {
         report.count = selected.count().await?;
         out.print(&report)?;
     } else {
-        let range = match (args.keys, out.is_json()) {
+        let range = match (args.paging.keys, out.is_json()) {
             (true, _) => selected.range.clone().keys_only(),
             (false, true) => selected.range.clone().contexts(),
             (false, false) => selected.range.clone(),
@@ -78,37 +65,22 @@ pub async fn run(args: RangeArgs, global: &Global, out: &Out) -> Result<ExitCode
                 Ok(page) => print_page(page, &mut report, out)?,
                 Err(failure) if report.count == 0 => return Err(failure),
                 Err(failure) => {
-                    print_end(&report, out)?;
+                    print_end(&report, report.count, out)?;
                     args.selection.note_end(&selected, report.count, report.next.as_deref(), out).await;
                     return Err(failure);
                 }
             }
         }
-        print_end(&report, out)?;
+        print_end(&report, report.count, out)?;
     }
     args.selection.note_end(&selected, report.count, report.next.as_deref(), out).await;
     Ok(ExitCode::SUCCESS)
 }
 
-/// A group can be larger than memory, so the line of JSON is printed piece by piece too.
 fn print_page(page: Page, report: &mut RangeReport, out: &Out) -> Result<(), Failure> {
     let entries: Vec<RangeEntry> = page.entries.iter().map(RangeEntry::of).collect();
-    if !out.is_json() {
-        out.print_all(&entries[..])?;
-    } else if !entries.is_empty() {
-        let before = if report.count == 0 { report.json_around_entries().0 } else { ",".to_owned() };
-        let items: Vec<String> = entries.iter().map(json_line).collect();
-        out.raw(format!("{before}{}", items.join(",")).as_bytes())?;
-    }
+    print_entries(&entries[..], &*report, report.count, out)?;
     report.count += entries.len() as u64;
     report.next = page.next.map(|cursor| cursor.to_string());
     Ok(())
-}
-
-fn print_end(report: &RangeReport, out: &Out) -> Result<(), Failure> {
-    match report.count {
-        _ if !out.is_json() => Ok(()),
-        0 => out.print(report),
-        _ => out.raw(report.json_around_entries().1.as_bytes()),
-    }
 }

@@ -13,6 +13,7 @@ use starling_core::range::GroupRange;
 
 use crate::args::{Global, ReadQuorum, bytes_parser, parse_duration, type_parser_where};
 use crate::commands::other_types;
+use crate::commands::paging::note_cursor;
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Out};
 
@@ -82,8 +83,7 @@ impl Selection {
     /// Says how to continue, or why the range may be empty.
     pub async fn note_end(&self, selected: &Selected, found: u64, next: Option<&str>, out: &Out) {
         if let Some(cursor) = next {
-            // The option has a `=` because a cursor may begin with a dash.
-            out.note(format!("more may follow: --cursor={cursor}"));
+            note_cursor(cursor, out);
         } else if found == 0 {
             out.note(format!("{} has no keys in this range", self.label()));
             other_types::note_group(&selected.group_key, &selected.session, out).await;

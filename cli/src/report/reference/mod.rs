@@ -23,8 +23,8 @@ use crate::output::{ErrorReport, Failure, Kind};
 use crate::report::get::GetReport;
 use crate::report::{
     access, apply, backup, bench, bucket, certs, chaos, cluster, datatype, delete_all, doctor, export, force, get,
-    history, import, listing, local, locate, node, plan, range, region, region_tail, repair, restore, strict,
-    tombstones, top, trace, transfers, verify, watch, write,
+    history, import, index, listing, local, locate, node, plan, query, range, region, region_tail, repair, restore,
+    strict, tombstones, top, trace, transfers, verify, watch, write,
 };
 
 const GENERATED: &str =
@@ -82,6 +82,10 @@ fn data() -> Vec<Section> {
         Section::of("keys", &listing::tests::keys()),
         Section::of("range", &range::tests::report()),
         Section::of("delete-range", &range::tests::deleted()),
+        Section::of("query", &query::tests::report()),
+        Section::of("index create", &index::tests::created()),
+        Section::of("index list", &index::tests::listed()),
+        Section::of("index drop", &index::tests::dropped()),
         Section::of("watch", &watch::tests::change(&["3 apples"])).and(&watch::tests::change(&[])),
         Section::of("Other lines of watch", &reset).and(&scanned).and(&cursor),
         Section::of("buckets", &listing::tests::buckets()),
