@@ -192,6 +192,8 @@ impl Restore {
 
     fn selects(&self, slice: &Slice<'_>, record: &Record) -> bool {
         let partition = || partition_of(slice.bucket, record, slice.source.point.scope.partition_count);
-        record.key.starts_with(&self.options.prefix) && partition().is_some_and(|at| slice.partitions.contains(&at))
+        record.key.starts_with(&self.options.prefix)
+            && slice.shard.has(&record.key)
+            && partition().is_some_and(|at| slice.partitions.contains(&at))
     }
 }

@@ -1,10 +1,12 @@
 //! Cuts a restore into *slices* of partitions, because the keys that it has seen have to fit into memory.
+//! One group of an ordered bucket can overfill a partition. Such a slice is cut further, into *shards* by the hash of the key.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use starling_core::name::BucketName;
 use starling_core::token::PartitionCount;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::Restore;
 use super::plan::{BucketFiles, Source};
@@ -18,9 +20,15 @@ pub(super) struct Slice<'a> {
     pub source: &'a Source,
     pub bucket: &'a BucketName,
     pub partitions: BTreeSet<u16>,
+    pub shard: Shard,
     /// The newest changes are first, and the scan is last. Each file says whether its keys are tracked, so that
     /// older records and the search for keys to delete skip them.
     pub files: Vec<(&'a DataFile, bool)>,
+}
+
+pub(super) struct Shard {
+    number: u64,
+    count: u64,
 }
 
 impl Restore {
@@ -39,8 +47,18 @@ impl Restore {
                     let overlaps = |(file, _): &(&DataFile, bool)| {
                         partitions.range(file.partitions.0..).next().is_some_and(|at| *at <= file.partitions.1)
                     };
-                    let files = files.iter().copied().filter(overlaps).collect();
-                    slices.push(Slice { source, bucket, partitions, files });
+                    let files: Vec<_> = files.iter().copied().filter(overlaps).collect();
+                    let tracked = files.iter().filter(|(_, tracks_keys)| *tracks_keys);
+                    let keys = tracked.map(|(file, _)| records_in(&partitions, file.partitions, file.records)).sum();
+                    for shard in Shard::all(keys, keys_per_slice) {
+                        slices.push(Slice {
+                            source,
+                            bucket,
+                            partitions: partitions.clone(),
+                            shard,
+                            files: files.clone(),
+                        });
+                    }
                 }
             }
         }
@@ -63,6 +81,41 @@ impl Slice<'_> {
     }
 }
 
+impl Shard {
+    /// Rounds to the nearest count, because each shard reads all files of its partitions.
+    fn all(keys: u64, keys_per_slice: u64) -> impl Iterator<Item = Shard> {
+        let count = (keys.saturating_add(keys_per_slice / 2) / keys_per_slice).max(1);
+        (0..count).map(move |number| Shard { number, count })
+    }
+
+    pub fn has(&self, key: &[u8]) -> bool {
+        self.count == 1 || xxh3_64(key) % self.count == self.number
+    }
+}
+
+/// Estimates how many records of a file are in these partitions. A manifest has only the file's first and last partition.
+fn records_in(partitions: &BTreeSet<u16>, (first, last): (u16, u16), records: u64) -> u64 {
+    records.saturating_mul(partitions.range(first..=last).count() as u64) / (u64::from(last - first) + 1)
+}
+
 pub(super) fn total_bytes<'a>(slices: impl IntoIterator<Item = &'a Slice<'a>>) -> u64 {
     slices.into_iter().flat_map(|slice| &slice.files).map(|(file, _)| file.bytes).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_overfull_slice_has_several_shards() {
+        let partitions = BTreeSet::from_iter(0..86);
+        let shards = |spread| Shard::all(records_in(&partitions, spread, 12_000_000), KEYS_PER_SLICE).count();
+        assert_eq!((shards((0, 255)), shards((7, 7))), (1, 3));
+        assert_eq!(Shard::all(12_000_000, u64::MAX).count(), 1);
+    }
+
+    #[test]
+    fn each_key_is_in_exactly_one_shard() {
+        assert!((0..=u8::MAX).all(|key| Shard::all(30, 10).filter(|shard| shard.has(&[key])).count() == 1));
+    }
 }
