@@ -53,7 +53,9 @@ impl Coverage {
             None => points.iter().flat_map(Manifest::names).flat_map(with_each_type).collect(),
         };
         let (mut buckets, mut others) = (BTreeMap::new(), Vec::new());
-        for bucket in wanted {
+        // Older releases could not list ordered buckets. That is a gap only if some point has found such a bucket.
+        let named: BTreeSet<&BucketName> = points.iter().flat_map(Manifest::names).collect();
+        for bucket in wanted.into_iter().filter(|bucket| !bucket.properties().has_ranges() || named.contains(bucket)) {
             let of = Shares::of(points, Some(&bucket), &partitions);
             let is_saved = of.shares.iter().any(|share| points[share.point].buckets.contains_key(&bucket));
             if is_saved || (of.is_behind && points.iter().any(|point| point.behind.contains(&bucket))) {

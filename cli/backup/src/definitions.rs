@@ -1,4 +1,4 @@
-//! What a backup holds besides keys: the rules and settings of buckets, and the users and roles.
+//! What a backup holds besides keys: the rules, settings and indexes of buckets, and the users and roles.
 //!
 //! The JSON of these types is part of the backup format. So they hold only names, text and numbers, and no other types of the
 //! cluster. They have no `Debug`, because they contain password hashes.
@@ -10,6 +10,7 @@
 
 mod access;
 mod bucket;
+mod indexes;
 mod spread;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +23,7 @@ use starling_core::name::BucketName;
 
 use self::access::SavedAccess;
 pub(crate) use self::bucket::{Destination, Resets, SavedBucket};
+pub(crate) use self::indexes::{SavedIndexes, read_indexes};
 use crate::{BackupError, CALL_TIMEOUT};
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -35,11 +37,16 @@ impl Definitions {
     pub(crate) async fn read(
         control: &ControlClient,
         buckets: &BTreeSet<BucketName>,
+        indexes: &BTreeMap<BucketName, SavedIndexes>,
         with_users: bool,
     ) -> Result<Definitions, BackupError> {
         let (layout, settings) = (layout_of(control).await?, control.settings(CALL_TIMEOUT).await?);
         let access = if with_users { SavedAccess::read(control).await? } else { None };
-        let saved = |name: &BucketName| (name.clone(), SavedBucket::of(layout.rules(name), settings.registers(name)));
+        let saved = |name: &BucketName| {
+            let mut bucket = SavedBucket::of(layout.rules(name), settings.registers(name));
+            bucket.indexes = indexes.get(name).cloned().unwrap_or_default();
+            (name.clone(), bucket)
+        };
         Ok(Definitions { buckets: buckets.iter().map(saved).collect(), access })
     }
 
@@ -85,6 +92,18 @@ pub(crate) async fn layout_of(control: &ControlClient) -> Result<Layout, BackupE
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Backups contain this JSON. If this test fails, fix the code and not the test.
+    #[test]
+    fn the_json_of_indexes_is_read_and_written_unchanged() {
+        let json = concat!(
+            r#"{"buckets":{"ordered\u0000logs":{"replicas":null,"siblings":"keep","settings":{},"#,
+            r#""indexes":{"by-host":["$group","host.name"],"riak":[]}}},"access":null}"#
+        );
+        let definitions: Definitions = serde_json::from_str(json).unwrap();
+        assert_eq!(serde_json::to_string(&definitions).unwrap(), json);
+        assert_eq!(definitions.buckets.values().next().unwrap().indexes["by-host"], ["$group", "host.name"]);
+    }
 
     #[test]
     fn the_json_of_format_1_is_read_and_written_unchanged() {

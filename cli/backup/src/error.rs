@@ -37,7 +37,9 @@ pub enum BackupError {
         "the file {file} of the backup is damaged, because {reason}: restore an earlier time with `--at`, and take a new backup with `--full`"
     )]
     Damaged { file: String, reason: String },
-    #[error("the file {file} has backup format {format}, and this build reads format {FORMAT}: use a newer `starling`")]
+    #[error(
+        "the file {file} has backup format {format}, and this build reads up to format {FORMAT}: use a newer `starling`"
+    )]
     NewerFormat { file: String, format: u32 },
     #[error(
         "the backup is encrypted, and no key fits: pass the age identity file for one of its recipients with `--identity`"
@@ -59,6 +61,10 @@ pub enum BackupError {
          shows their times"
     )]
     SeveralClusters { target: String, clusters: String },
+    #[error("cannot restore the index {index}, because {reason}, or restore with `--no-indexes`")]
+    IndexRefused { index: String, reason: &'static str },
+    #[error("restoring the index {index} needs the permission `settings`; `--no-indexes` restores everything else")]
+    IndexDenied { index: String },
     #[error(transparent)]
     Unfinished(#[from] crate::Unfinished),
     #[error("cannot keep the progress in {}: {source}", path.display())]

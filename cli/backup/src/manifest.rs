@@ -14,8 +14,10 @@ use starling_core::wall::WallTime;
 use crate::data_file::{DataFile, checksum};
 use crate::{BackupError, Target};
 
-/// The format of manifests and data files.
-pub(crate) const FORMAT: u32 = 1;
+/// The format of generations without ordered buckets, which every release reads.
+pub(crate) const FIRST_FORMAT: u32 = 1;
+/// The newest format of manifests and data files. It adds the ordered bucket types.
+pub(crate) const FORMAT: u32 = 2;
 /// The time `complete_through` of a point or a bucket that is not known to be complete through any time.
 pub const NO_CLAIM: WallTime = WallTime(0);
 /// Enough for the files of more than 10 TB.
@@ -141,7 +143,7 @@ impl Manifest {
         }
         let damaged = |error| BackupError::damaged(file, error);
         match serde_json::from_slice(bytes).map_err(damaged)? {
-            Version { format: FORMAT } => serde_json::from_slice(bytes).map_err(damaged),
+            Version { format: FIRST_FORMAT..=FORMAT } => serde_json::from_slice(bytes).map_err(damaged),
             Version { format } => Err(BackupError::NewerFormat { file: file.to_owned(), format }),
         }
     }
@@ -167,7 +169,9 @@ impl Manifest {
 
     /// Whether the bucket is in the scope. Here and below, `None` means the buckets that no point names.
     pub fn has_in_scope(&self, bucket: Option<&BucketName>) -> bool {
-        bucket.map_or(self.scope.buckets.is_none(), |bucket| self.scope.includes(bucket))
+        // A point without the cluster's time comes from a release that cannot list ordered buckets. It says nothing of them.
+        let could_list = self.has_cluster_time || format_for(bucket) <= self.format;
+        could_list && bucket.map_or(self.scope.buckets.is_none(), |bucket| self.scope.includes(bucket))
     }
 
     pub fn is_behind_in(&self, bucket: Option<&BucketName>) -> bool {
@@ -233,6 +237,11 @@ impl PointName {
     }
 }
 
+/// The oldest format that can hold these buckets.
+pub(crate) fn format_for<'a>(buckets: impl IntoIterator<Item = &'a BucketName>) -> u32 {
+    if buckets.into_iter().any(|bucket| bucket.properties().has_ranges()) { FORMAT } else { FIRST_FORMAT }
+}
+
 /// The partitions that were asked for, or all of them.
 pub(crate) fn partitions_in(
     asked: Option<RangeInclusive<u16>>,
@@ -255,6 +264,17 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     use super::*;
+
+    #[test]
+    fn a_point_of_a_release_without_ordered_buckets_does_not_claim_that_they_were_empty() {
+        let json = r#"{"format":1,"sequence":0,"closed":9,"listed":8,"has_users":false,"buckets":{},
+            "scope":{"cluster":"c1","partition_count":256,"first_partition":0,"last_partition":255,"recipients":[]},
+            "generation":{"name":"g","began":7,"base_bytes":0,"later_bytes":0}}"#;
+        let (old, plain): (Manifest, BucketName) = (serde_json::from_str(json).unwrap(), "logs".parse().unwrap());
+        let ordered = plain.clone().with_type(BucketType::Ordered);
+        assert!(old.state_of(Some(&plain)).is_some() && old.state_of(Some(&ordered)).is_none());
+        assert!(Manifest { has_cluster_time: true, ..old }.state_of(Some(&ordered)).is_some());
+    }
 
     #[test]
     fn the_manifests_of_the_fixtures_keep_their_optional_fields() {

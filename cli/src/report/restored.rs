@@ -44,6 +44,8 @@ pub struct RestoredReport {
     pub kept: u64,
     /// Values that were left out, because they have expired.
     pub expired: u64,
+    /// For people: the secondary indexes that the restore has created, each with its bucket.
+    pub indexes: Vec<String>,
     /// For people: the buckets that come from an older time, and the settings and users that are left out.
     pub notes: Vec<String>,
 }
@@ -57,6 +59,9 @@ impl Report for RestoredReport {
         let [created, changed, deleted, unchanged] =
             [self.created, self.changed, self.deleted, self.unchanged].map(count);
         page.line(format!("keys: {created} created, {changed} changed, {deleted} deleted, {unchanged} unchanged"));
+        if !self.indexes.is_empty() {
+            page.prose(format!("new indexes: {}", self.indexes.join(", ")));
+        }
         for note in &self.notes {
             page.labelled("note:", Tone::Warn, note);
         }
@@ -105,6 +110,7 @@ pub mod tests {
             unchanged: 1,
             kept: 2,
             expired: 1,
+            indexes: vec!["by-item of carts".to_owned()],
             notes: Vec::new(),
         }
     }

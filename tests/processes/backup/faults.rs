@@ -85,11 +85,11 @@ fn lose_a_file(target: &Target<'_>) -> (String, u64) {
 }
 
 fn use_a_newer_format(target: &Target<'_>) -> (String, u64) {
-    let (file, newer) = (manifest(target, 2), br#"{"format":2}"#);
+    let (file, newer) = (manifest(target, 2), br#"{"format":3}"#);
     let (sequence_and_time, _checksum) = name_of(&file).rsplit_once('-').unwrap();
     fs::write(file.with_file_name(format!("{sequence_and_time}-{:032x}.json", xxh3_128(newer))), newer).unwrap();
     fs::remove_file(&file).unwrap();
-    ("has backup format 2, and this build reads format 1".to_owned(), 2)
+    ("has backup format 3, and this build reads up to format 2".to_owned(), 2)
 }
 
 fn manifest(target: &Target<'_>, point: usize) -> PathBuf {

@@ -1,7 +1,7 @@
 //! Finds the buckets of a point. A listing silently leaves out the buckets that the user may not list, and those that only
 //! unreachable members hold. So a bucket leaves the backup only if the cluster says that its feed is off.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use starling_client::ControlClient;
 use starling_client::proto::access::LoginMethod;
@@ -15,7 +15,7 @@ use starling_core::settings::{BucketSettings, Settings};
 use super::Backup;
 use super::setback::{Patience, Setback};
 use crate::bucket_types::bucket_listing;
-use crate::definitions::layout_of;
+use crate::definitions::{SavedIndexes, layout_of, read_indexes};
 use crate::{BackupError, CALL_TIMEOUT, with_each_type};
 
 pub(super) struct Buckets {
@@ -24,11 +24,12 @@ pub(super) struct Buckets {
     pub unlisted: Option<Setback>,
     pub layout: Layout,
     pub settings: Settings,
+    pub indexes: BTreeMap<BucketName, SavedIndexes>,
 }
 
 impl Backup {
-    /// A bucket without keys is included if it has settings or rules. So a bucket stays in the backup after its last key is gone,
-    /// until its feed is turned off.
+    /// A bucket without keys is included if it has settings, rules or indexes. So a bucket stays in the backup after its last key
+    /// is gone, until its feed is turned off.
     pub(super) async fn buckets(
         &self,
         control: &ControlClient,
@@ -47,11 +48,12 @@ impl Backup {
         };
         patience.end_request();
         let (layout, settings) = (layout_of(control).await?, control.settings(CALL_TIMEOUT).await?);
+        let indexes = read_indexes(control).await?.unwrap_or_default();
         let unlisted = if could_list && self.may_list(control).await? { setback } else { Some(Setback::MayNotList) };
         let has_settings =
             |bucket: &&BucketName| settings.has_feed(bucket) || settings.of(bucket) != BucketSettings::default();
         let with_settings = settings.buckets().map(|(bucket, _)| bucket).filter(has_settings);
-        let existing = listed.iter().chain(with_settings).chain(layout.buckets().keys());
+        let existing = listed.iter().chain(with_settings).chain(layout.buckets().keys()).chain(indexes.keys());
         let mut names: BTreeSet<BucketName> = existing
             .filter(|bucket| bucket.properties().is_backed_up && self.scope.includes(bucket))
             .cloned()
@@ -67,7 +69,7 @@ impl Backup {
                 names.insert(name.clone());
             }
         }
-        Ok(Buckets { names, unlisted, layout, settings })
+        Ok(Buckets { names, unlisted, layout, settings, indexes })
     }
 
     async fn may_list(&self, control: &ControlClient) -> Result<bool, BackupError> {

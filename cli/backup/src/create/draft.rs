@@ -8,7 +8,7 @@ use starling_core::wall::WallTime;
 
 use crate::data_file::DataFile;
 use crate::error::utc;
-use crate::manifest::{BucketPart, FORMAT, Generation, Manifest, NO_CLAIM, Scope};
+use crate::manifest::{BucketPart, FIRST_FORMAT, Generation, Manifest, NO_CLAIM, Scope};
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Draft {
@@ -50,7 +50,7 @@ pub(super) fn first_point(scope: &Scope, began: WallTime) -> Manifest {
         utc(began).chars().take_while(|letter| *letter != '.').filter(char::is_ascii_alphanumeric).collect();
     let name = format!("{time}Z-{:08x}", rand::random::<u32>());
     Manifest {
-        format: FORMAT,
+        format: FIRST_FORMAT,
         scope: scope.clone(),
         generation: Generation { name, began, base_bytes: 0, later_bytes: 0 },
         sequence: 0,

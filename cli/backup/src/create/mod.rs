@@ -36,7 +36,7 @@ use crate::checkpoint::{Checkpoint, MAX_CHECKPOINT_AGE};
 use crate::data_file::DataFile;
 use crate::dating::CLOCK_TOLERANCE;
 use crate::lineage::Lineage;
-use crate::manifest::{BucketPart, Generation, Manifest, NO_CLAIM, Scope, partitions_in};
+use crate::manifest::{BucketPart, Generation, Manifest, NO_CLAIM, Scope, format_for, partitions_in};
 use crate::{BackupError, CALL_TIMEOUT, Definitions, Progress, Recipients, Target};
 
 /// A new generation begins after this time. Otherwise a prune could never free anything.
@@ -204,12 +204,15 @@ impl Backup {
         let began = clock.now();
         self.end_generation_if_due(&cluster, began)?;
         self.adopt_clock(&cluster, &clock).await?;
-        let (mut draft, is_resumed) = self.draft(began).await?;
         let mut patience = Patience::default();
         let buckets = self.buckets(control, &mut patience).await?;
+        let format = format_for(&buckets.names);
+        self.end_generation_below(format);
+        let (mut draft, is_resumed) = self.draft(began).await?;
+        draft.manifest.format = draft.manifest.format.max(format);
         let mut setbacks = turn_feeds_on(control, &buckets).await?;
         // Read before the keys: if the user can still read a bucket's keys, the user could see its settings too.
-        let mut definitions = self.definitions(control, &buckets.names).await?;
+        let mut definitions = self.definitions(control, &buckets).await?;
         draft.manifest.buckets.retain(|name, _| buckets.names.contains(name) && !setbacks.contains_key(name));
         draft.suspended.retain(|name, _| buckets.names.contains(name));
         self.target.prepare(&draft.manifest.generation.name)?;
@@ -257,6 +260,14 @@ impl Backup {
         Ok(())
     }
 
+    /// All points of a generation have the same format. The prune of an older build judges a generation by the manifests
+    /// that it can read, and keeps the generation if it can read none.
+    fn end_generation_below(&mut self, format: u32) {
+        if self.last.take_if(|(_, last)| last.format < format).is_some() {
+            self.suspended = None;
+        }
+    }
+
     /// When the cluster begins to tell its time, the points so far may turn out to lie in its future. The next point must
     /// inherit neither their closing time nor their claims.
     async fn adopt_clock(&mut self, cluster: &Lineage, clock: &ClusterClock) -> Result<(), BackupError> {
@@ -299,19 +310,15 @@ impl Backup {
         self.last.as_ref().map(|(name, last)| point_after(name, last))
     }
 
-    async fn definitions(
-        &mut self,
-        control: &ControlClient,
-        buckets: &BTreeSet<BucketName>,
-    ) -> Result<Definitions, BackupError> {
-        let without_users = Definitions::read(control, buckets, false).await?;
+    async fn definitions(&mut self, control: &ControlClient, buckets: &Buckets) -> Result<Definitions, BackupError> {
+        let without_users = Definitions::read(control, &buckets.names, &buckets.indexes, false).await?;
         match &self.read_definitions {
             _ if self.scope.buckets.is_some() => Ok(without_users),
             Some(read) if read.without_users == without_users && read.at.elapsed() < USERS_INTERVAL => {
                 Ok(read.all.clone())
             }
             _ => {
-                let all = Definitions::read(control, buckets, true).await?;
+                let all = Definitions::read(control, &buckets.names, &buckets.indexes, true).await?;
                 self.read_definitions = Some(ReadDefinitions { without_users, all: all.clone(), at: Instant::now() });
                 Ok(all)
             }

@@ -13,7 +13,7 @@ use starling_core::object::SiblingMode;
 use starling_core::quorum::ReplicaCount;
 use starling_core::settings::{AnySetting, Changes, Registers, Setting};
 
-use super::{CALL_TIMEOUT, layout_of, spread};
+use super::{CALL_TIMEOUT, SavedIndexes, layout_of, spread};
 use crate::BackupError;
 
 /// How long a restore waits for one change of the ring. The restore then fails, and the change continues.
@@ -30,6 +30,8 @@ pub(crate) struct SavedBucket {
     siblings: String,
     /// The settings that had a value, as the nodes store them.
     settings: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub indexes: SavedIndexes,
 }
 
 /// The bucket that gets the saved rules and settings.
@@ -56,6 +58,7 @@ impl SavedBucket {
             replicas: rules.replicas.map(u8::from),
             siblings: rules.mode.flag().to_owned(),
             settings: saved.filter_map(|(name, register)| Some((name.clone(), register.text.clone()?))).collect(),
+            indexes: SavedIndexes::new(),
         }
     }
 

@@ -2,8 +2,10 @@
 //!
 //! `plan.rs` chooses the files, and `settings.rs` restores the buckets' settings. `pass.rs` finds the state of each key in the
 //! files, `compare.rs` decides what the key needs, and `keys.rs` writes it. `regions.rs` has the further steps for linked buckets.
+//! `indexes.rs` creates the secondary indexes.
 
 mod compare;
+mod indexes;
 mod keys;
 mod pass;
 mod plan;
@@ -27,6 +29,7 @@ use starling_core::name::BucketName;
 use starling_core::wall::WallTime;
 
 pub use self::compare::expire_together;
+pub use self::indexes::MissingIndex;
 use self::pass::{Pass, Purpose};
 use self::plan::{Plan, Source, Wanted};
 use self::resume::Saved;

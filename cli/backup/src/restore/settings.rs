@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use starling_client::ControlClient;
 use starling_client::proto::access::LoginMethod;
 use starling_client::proto::control::call;
 use starling_core::access::{Need, Rights};
@@ -90,8 +91,7 @@ impl Restore {
         if !self.saved_bucket(bucket).is_some_and(|saved| saved.has_limits_of(settings.registers(&into))) {
             return Ok(false);
         }
-        let caller = control.ask(call::whoami(), CALL_TIMEOUT).await?;
-        Ok(caller.method == LoginMethod::None || Rights::of_user(caller.grants).allows(&Need::Settings(into)))
+        may_change_settings(&control, into).await
     }
 
     /// Fails if no identity fits.
@@ -123,4 +123,9 @@ impl Restore {
         };
         self.options.replaces && is_named
     }
+}
+
+pub(super) async fn may_change_settings(control: &ControlClient, bucket: BucketName) -> Result<bool, BackupError> {
+    let caller = control.ask(call::whoami(), CALL_TIMEOUT).await?;
+    Ok(caller.method == LoginMethod::None || Rights::of_user(caller.grants).allows(&Need::Settings(bucket)))
 }

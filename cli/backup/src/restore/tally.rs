@@ -70,6 +70,12 @@ pub enum Unfinished {
          since: to get the saved value of such a key, restore it with `--bucket BUCKET --prefix KEY --replace`"
     )]
     Partial(KeyCount),
+    #[error(
+        "no key was restored, because the index {0} cannot be created: {1}. `--no-indexes` restores everything else"
+    )]
+    IndexNotCreated(String, Box<Error>),
+    #[error("all else is restored, but the index {0} is not known to be built: {1}")]
+    IndexNotBuilt(String, Box<Error>),
 }
 
 /// A number of keys, and the buckets in which they are.

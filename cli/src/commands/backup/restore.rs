@@ -8,7 +8,7 @@ use clap::Args;
 use starling_admin::bucket_names::NamedBucket;
 use starling_admin::clock::ClusterClock;
 use starling_admin::units::{moment, plural, wall_time};
-use starling_backup::{BackupError, Counts, Progress, Restore, RestoreOptions};
+use starling_backup::{BackupError, Counts, MissingIndex, Progress, Restore, RestoreOptions};
 use starling_core::name::BucketName;
 use starling_core::wall::WallTime;
 
@@ -60,6 +60,9 @@ pub struct RestoreArgs {
     /// Also add the users and roles that the cluster lacks; with --replace, reset the other ones in the backup too
     #[arg(long)]
     users: bool,
+    /// Do not create the secondary indexes of the backup
+    #[arg(long)]
+    no_indexes: bool,
     /// Restore values that have expired since that time, with the TTL that they had left
     #[arg(long)]
     revive_expired: bool,
@@ -99,6 +102,7 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCo
             "leave out --users; only a backup of all buckets of a secure cluster, taken by an administrator, has users",
         ));
     }
+    let indexes = if args.no_indexes { Vec::new() } else { restore.missing_indexes().await? };
     let (counts, notes) = if args.dry_run {
         let mut notes = restore.restore_settings(true).await?;
         notes.extend(restore.replaces_settings().then(|| RESTORES_SETTINGS.to_owned()));
@@ -115,11 +119,11 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCo
             with_bar(restore.verify(), &progress, out).await?;
         }
         let notes = restore_definitions(&args, &cluster, &mut restore).await.map_err(ended_early)?;
-        let written = with_bar(restore.write(), &progress, out).await;
+        let written = with_bar(write(&args, &restore, &indexes), &progress, out).await;
         // A failed restore has no report that would show the notes.
         (written.inspect_err(|_| notes.iter().for_each(|note| out.warn(note))).map_err(ended_early)?, notes)
     };
-    let report = report(&args, &restore, counts, notes);
+    let report = report(&args, &restore, &indexes, counts, notes);
     out.print(&report)?;
     if !report.missing.is_empty() {
         return Err(Failure::failed(format!(
@@ -210,6 +214,15 @@ async fn restore_definitions(
     Ok(notes)
 }
 
+async fn write(args: &RestoreArgs, restore: &Restore, indexes: &[MissingIndex]) -> Result<Counts, BackupError> {
+    restore.create_indexes(indexes).await?;
+    let counts = restore.write().await?;
+    if !args.no_indexes {
+        restore.wait_for_indexes().await?;
+    }
+    Ok(counts)
+}
+
 /// A failure after changes have begun. Its exit code must not claim that nothing was done.
 fn ended_early(error: BackupError) -> Failure {
     // These messages say what is restored, and what to do next.
@@ -221,7 +234,13 @@ fn ended_early(error: BackupError) -> Failure {
     Failure { kind, ..failure }.hint_for(Kind::Failed, CONTINUES)
 }
 
-fn report(args: &RestoreArgs, restore: &Restore, counts: Counts, mut notes: Vec<String>) -> RestoredReport {
+fn report(
+    args: &RestoreArgs,
+    restore: &Restore,
+    indexes: &[MissingIndex],
+    counts: Counts,
+    mut notes: Vec<String>,
+) -> RestoredReport {
     let Counts { created, changed, deleted, unchanged, kept, expired } = counts;
     if !args.users && args.job.buckets().is_none() && restore.users().is_some() {
         notes.push("the users and roles in the backup are not restored; `--users` adds them".to_owned());
@@ -245,6 +264,7 @@ fn report(args: &RestoreArgs, restore: &Restore, counts: Counts, mut notes: Vec<
         unchanged,
         kept,
         expired,
+        indexes: indexes.iter().map(MissingIndex::label).collect(),
         notes: [restore.notes(), &notes].concat(),
     }
 }
