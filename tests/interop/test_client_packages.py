@@ -51,6 +51,12 @@ async def use_ranges(client: starling.Client, other: starling.AsyncClient) -> li
     client.ordered_strict("orders").add("k", client.ordered("orders").range("ann").delete().changed)
     return [entry.key async for entry in other.ordered_strict("orders").range("ann", to=starling.sort_key(9))]
 
+async def use_indexes(client: starling.Client, other: starling.AsyncClient) -> list[starling.Scalar]:
+    name = client.strict("orders").create_index("by-id", ["paid", "id"], wait=False).name
+    client.bucket("orders").query(name, b"bytes")  # type: ignore[arg-type]
+    client.counters("views").query(name)  # type: ignore[attr-defined]
+    return [match.term[1] async for match in other.ordered("orders").query(name, None, from_=1.5, to=...)]
+
 async def use_strict(client: starling.Client, other: starling.AsyncClient) -> int:
     with client.locks().lock("job") as lock:
         client.strict("stock").add("k", lock.token, min="0")  # type: ignore[arg-type]

@@ -12,6 +12,7 @@ from starling import (
     Client,
     IncrementNotReplicated,
     IncrementUnknown,
+    IndexBuilding,
     InvalidRequest,
     OutcomeUnknown,
     RegionsNotMet,
@@ -46,7 +47,7 @@ class Region:
             return answer(200, body=json.dumps({"results": [result]}))
         if self.mode != "serves":
             return answer(503, self.mode)
-        if request.url.path == "/v1/range":
+        if request.url.path in {"/v1/range", "/v1/query"}:
             return answer(200, body=json.dumps({"entries": [], "count": 7, "next": None}))
         return answer(404, "not_found") if request.method == "GET" else answer(204)
 
@@ -91,10 +92,25 @@ def test_only_the_keys_of_the_named_plain_buckets_fail_over(regions):
         lambda: next(carts.scan()),
         lambda: next(carts.watch(retry_for=0)),
         carts.ensure_overwriting,
+        client.strict("carts").query("i").count,
+        lambda: carts.create_index("i", ["f"]),
+        lambda: carts.drop_index("i"),
+        carts.indexes,
     ]:
         with pytest.raises(StarlingError, match="eu0"):
             call()
     assert len(us.requests) == 1
+
+
+def test_a_query_fails_over_unless_its_index_is_building(regions):
+    eu, us, client = regions
+    eu.mode, query = "index_building", client.bucket("carts").query("i")
+    for _ in range(3):
+        with pytest.raises(IndexBuilding):
+            query.count()
+    assert (len(eu.requests), len(us.requests)) == (3, 0)
+    eu.mode = "down"
+    assert query.count() == 7
 
 
 def test_an_ordered_bucket_fails_over_and_is_probed_like_a_plain_bucket(regions):

@@ -4,7 +4,8 @@
 which `Client` and `AsyncClient` carry out. The client does not know the ring, because any node serves any key.
 `_connections` speaks HTTP, and `_integrity` and `_objects` decide whether an answer can be used.
 The `_typed` modules add counters, sets and maps. `_strict_operations`, `_lease` and `_locks` add exact sums and locks.
-`_range` and `_ordered_buckets` add ranges. `_failover` chooses among regions.
+`_range` and `_ordered_buckets` add ranges, and `_indexes` and the `_query` modules add secondary indexes.
+`_failover` chooses among regions.
 """
 
 from starling._buckets import AsyncBucket, AsyncStrictBucket, Bucket, StrictBucket
@@ -16,9 +17,12 @@ from starling._errors import (
     Denied,
     IncrementNotReplicated,
     IncrementUnknown,
+    IndexBuilding,
+    IndexExists,
     InvalidRequest,
     LockHeld,
     LockLost,
+    NoSuchIndex,
     OutcomeUnknown,
     OutOfBounds,
     QuorumNotMet,
@@ -29,6 +33,7 @@ from starling._errors import (
     UnexpectedAnswer,
     UnresolvedSiblings,
 )
+from starling._indexes import Index, IndexBuild
 from starling._listing import AsyncListing, BucketNames, Listing
 from starling._locks import AsyncLockGuard, AsyncLocks, LockGuard, Locks
 from starling._objects import Fetched, Resolve, Sibling, Written
@@ -41,6 +46,8 @@ from starling._ordered_buckets import (
     OrderedStrictBucket,
     Range,
 )
+from starling._query import AsyncQuery, Query
+from starling._query_pages import Match, QueryPage, Scalar
 from starling._range import Deleted
 from starling._scan import Scanned
 from starling._strict_operations import Added, LockState
@@ -60,6 +67,7 @@ __all__ = [
     "AsyncMaps",
     "AsyncOrderedBucket",
     "AsyncOrderedStrictBucket",
+    "AsyncQuery",
     "AsyncRange",
     "AsyncSets",
     "AsyncStrictBucket",
@@ -77,6 +85,10 @@ __all__ = [
     "Fetched",
     "IncrementNotReplicated",
     "IncrementUnknown",
+    "Index",
+    "IndexBuild",
+    "IndexBuilding",
+    "IndexExists",
     "InvalidRequest",
     "KeyPart",
     "Listing",
@@ -87,16 +99,21 @@ __all__ = [
     "Locks",
     "Map",
     "Maps",
+    "Match",
+    "NoSuchIndex",
     "OrderedBucket",
     "OrderedStrictBucket",
     "OutOfBounds",
     "OutcomeUnknown",
     "Put",
+    "Query",
+    "QueryPage",
     "QuorumNotMet",
     "Range",
     "RegionsNotMet",
     "RequestForgotten",
     "Resolve",
+    "Scalar",
     "ScanBoundary",
     "Scanned",
     "Sets",

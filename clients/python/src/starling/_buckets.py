@@ -7,8 +7,11 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, 
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, get_args
 
 from starling._bulk import get_many, put_many
+from starling._indexes import create_index, drop_index, indexes
 from starling._listing import AsyncListing, Completeness, Listing
 from starling._operations import Key, Operations
+from starling._query import AsyncQuery, Query
+from starling._query_pages import Bound, QueryRequest, Scalar, conditions_of
 from starling._scan import Scan, Scanned
 from starling._steps import Steps
 from starling._strict_operations import add, add_detailed
@@ -72,6 +75,9 @@ class Bucket(Handle):
     get_many = blocking(get_many)
     put_many = blocking(put_many)
     ensure_overwriting = blocking(Operations.ensure_overwriting)
+    create_index = blocking(create_index)
+    drop_index = blocking(drop_index)
+    indexes = blocking(indexes)
 
     def keys(self, prefix: Key = "", *, after: Key | None = None, page_size: int | None = None) -> Listing[str]:
         """The keys in the order of their bytes. Each page has a deadline of its own.
@@ -119,6 +125,41 @@ class Bucket(Handle):
 
         return Listing(items(cursor), completeness)
 
+    def query(
+        self,
+        index: str,
+        *equal: Scalar,
+        from_: Bound = ...,
+        to: Bound = ...,
+        through: Bound = ...,
+        prefix: str | None = None,
+        left_out: bool = False,
+        reverse: bool = False,
+        limit: int | None = None,
+        cursor: str | None = None,
+        timeout: float | None = None,
+    ) -> Query:
+        """Selects keys by an index, and sends nothing yet. A query needs the permissions `list` and `read`.
+
+        A bound matches only values of its own JSON type. None is JSON's null, so `...` stands for no bound.
+
+        Args:
+            index: The name of the index.
+            equal: The values of the leading fields. The bounds and the prefix apply to the next field.
+            from_: The lower bound, inclusive. It is the lower bound in a reverse query too.
+            to: The upper bound, exclusive.
+            through: An inclusive upper bound, in place of `to`.
+            prefix: Selects only the texts with this prefix.
+            left_out: Finds the values that are not JSON, lack a field, or exceed a limit of the index.
+            reverse: Begins with the highest term.
+            limit: The most matches of all pages together.
+            cursor: Continues after the match that has this cursor, or after the page that has it as `next`.
+            timeout: The seconds for each page, including retries.
+        """
+        conditions = conditions_of(equal, from_, to, through, prefix, left_out)
+        request = QueryRequest(self._operations, index, conditions, reverse, limit, cursor, timeout)
+        return Query(self._client, request)
+
     def watch(
         self,
         prefix: Key = "",
@@ -154,6 +195,9 @@ class AsyncBucket(AsyncHandle):
     get_many = awaitable(get_many)
     put_many = awaitable(put_many)
     ensure_overwriting = awaitable(Operations.ensure_overwriting)
+    create_index = awaitable(create_index)
+    drop_index = awaitable(drop_index)
+    indexes = awaitable(indexes)
 
     def keys(self, prefix: Key = "", *, after: Key | None = None, page_size: int | None = None) -> AsyncListing[str]:
         """See `Bucket.keys`."""
@@ -204,6 +248,25 @@ class AsyncBucket(AsyncHandle):
                 page.cancel()
 
         return AsyncListing(items(cursor), completeness)
+
+    def query(
+        self,
+        index: str,
+        *equal: Scalar,
+        from_: Bound = ...,
+        to: Bound = ...,
+        through: Bound = ...,
+        prefix: str | None = None,
+        left_out: bool = False,
+        reverse: bool = False,
+        limit: int | None = None,
+        cursor: str | None = None,
+        timeout: float | None = None,
+    ) -> AsyncQuery:
+        """See `Bucket.query`."""
+        conditions = conditions_of(equal, from_, to, through, prefix, left_out)
+        request = QueryRequest(self._operations, index, conditions, reverse, limit, cursor, timeout)
+        return AsyncQuery(self._client, request)
 
     async def watch(
         self,

@@ -12,6 +12,14 @@ class InvalidRequest(StarlingError):
     """The request is invalid. Change it, because a retry would fail again."""
 
 
+class NoSuchIndex(InvalidRequest):
+    """The bucket has no index of this name. Each bucket type and each region has its own indexes."""
+
+
+class IndexExists(InvalidRequest):
+    """An index of this name has other fields. Drop that index, or choose another name."""
+
+
 class Denied(StarlingError):
     """Authentication failed, the user lacks a permission, or a certificate was refused. A retry would fail again."""
 
@@ -50,6 +58,10 @@ class QuorumNotMet(Unavailable):
 
 class UnexpectedAnswer(Unavailable):
     """The answer to a read was changed on its way, or is not from a node. Check the address, and any proxy."""
+
+
+class IndexBuilding(Unavailable):
+    """Too few nodes have built the index, or its build makes no progress. The nodes keep building."""
 
 
 class OutcomeUnknown(StarlingError):

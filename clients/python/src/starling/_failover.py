@@ -20,6 +20,7 @@ from starling._retry import (
     MISSED_QUORUMS,
     OBJECT_PATH,
     PROBE_KEY,
+    QUERY_PATH,
     RANGE_PATH,
     Deadline,
     Request,
@@ -33,7 +34,7 @@ from starling._steps import Failure, Response, Steps
 # In seconds.
 PROBE_INTERVAL = 5.0
 # Only these resources fail over. The others have cursors that are valid in one region, or change one region.
-PATHS = {OBJECT_PATH, RANGE_PATH, "/v1/datatype", "/v1/get-many", "/v1/put-many"}
+PATHS = {OBJECT_PATH, RANGE_PATH, QUERY_PATH, "/v1/datatype", "/v1/get-many", "/v1/put-many"}
 OUTAGES = {"unreachable", "silent", "disconnected", "unavailable", "bucket_filling"}
 
 T = TypeVar("T")

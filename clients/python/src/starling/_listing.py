@@ -20,7 +20,7 @@ class BucketNames(list[str], Completeness):
         self.may_be_incomplete = may_be_incomplete
 
 
-class _Paged:
+class Paged:
     # The generator refers to this object, and not to its listing. A cycle would delay the end of an abandoned scan.
     _completeness: Completeness
 
@@ -30,7 +30,7 @@ class _Paged:
         return self._completeness.may_be_incomplete
 
 
-class Listing(_Paged, Generator[T, None, None]):
+class Listing(Paged, Generator[T, None, None]):
     """A generator of keys or entries."""
 
     def __init__(self, items: Generator[T, None, None], completeness: Completeness) -> None:
@@ -49,7 +49,7 @@ class Listing(_Paged, Generator[T, None, None]):
         return Listing((convert(item) for item in self._items), self._completeness)
 
 
-class AsyncListing(_Paged, AsyncGenerator[T, None]):
+class AsyncListing(Paged, AsyncGenerator[T, None]):
     """An asynchronous generator of keys or entries."""
 
     def __init__(self, items: AsyncGenerator[T, None], completeness: Completeness) -> None:

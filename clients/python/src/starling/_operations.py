@@ -5,7 +5,8 @@ import json
 import os
 import time
 import uuid
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Literal, get_args
@@ -196,14 +197,8 @@ class Operations:
         path = f"/v1/buckets/{quote(self.bucket, safe='')}/overwriting"
         body = json.dumps({} if ttl is None else {"ttl": seconds_of(ttl)}).encode()
         request = Request("PUT", path, {"type": self.type}, JSON_CONTENT, body, feature="ensure_overwriting")
-        try:
+        with repeatable_change():
             yield from self.router.send(request, self.router.deadline(timeout), lambda done: expect_status(done, 204))
-        except Unavailable as error:
-            # Unlike a read, this request may have had an effect.
-            _, *attempts = str(error).split("\n")
-            if attempts:
-                error.args = ("\n".join(["the change is not confirmed. It is safe to call again.", *attempts]),)
-            raise
 
     def page(self, prefix: Key, after: Key | None, size: int | None) -> Steps[tuple[list[str], str | None, bool]]:
         """Returns a page of keys, the key after which the next page begins, and whether the page may be incomplete.
@@ -231,6 +226,18 @@ def list_buckets(router: Router | Failover, type: BucketType) -> Steps[BucketNam
         raise InvalidRequest(f"a bucket type is one of {', '.join(get_args(BucketType))}")
     path = "/buckets" if type == "default" else f"/types/{type}/buckets"
     return router.send(Request("GET", path, {"buckets": "true"}), router.deadline(None), buckets_of)
+
+
+@contextmanager
+def repeatable_change() -> Iterator[None]:
+    """Drops an error's claim that nothing was done. Unlike a read, a change of settings may have had an effect."""
+    try:
+        yield
+    except Unavailable as error:
+        _, *attempts = str(error).split("\n")
+        if attempts:
+            error.args = ("\n".join(["the change is not confirmed. It is safe to call again.", *attempts]),)
+        raise
 
 
 def write_headers(

@@ -1,15 +1,14 @@
 """Reads, counts and deletes a range, as steps."""
 
-import json
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from starling._bulk import Delete, delete_many
 from starling._errors import ConditionNotMet, InvalidRequest, OutcomeUnknown, StarlingError
-from starling._integrity import Unexpected
-from starling._objects import expect_status, key_bytes
+from starling._objects import key_bytes
 from starling._operations import Key, Operations, Quorum
+from starling._paging import check_limit, counted_page_of, flag_parameters, rest_after
 from starling._retry import RANGE_PATH, Request
 from starling._scan import Scanned, scanned_of
 from starling._steps import Response, Steps
@@ -47,8 +46,11 @@ class RangeQuery:
     timeout: float | None
 
     def __post_init__(self) -> None:
-        if self.limit is not None and (type(self.limit) is not int or self.limit < 1):
-            raise InvalidRequest("the limit of a range is an integer of at least 1")
+        check_limit(self.limit, "range")
+        for bound, maker in [(self.from_, "sort_key"), (self.to, "sort_key"), (self.prefix, "sort_key_prefix")]:
+            if not isinstance(bound, str | bytes | None):
+                advice = f"for keys from make_key, use {maker}(value)"
+                raise TypeError(f"a bound or a prefix of a range is str or bytes, not {type(bound).__name__}: {advice}")
 
     def page(self, *, values: bool = False, contexts: bool = False, count: bool = False) -> Steps[RangePage]:
         query = self._query({"values": values, "contexts": contexts, "count": count, "reverse": self.reverse})
@@ -102,7 +104,7 @@ class RangeQuery:
             **self.operations.bucket_query,
             "group": key_bytes(self.group),
             **{name: key_bytes(bound) for name, bound in bounds.items() if bound is not None},
-            **{name: "true" if is_set else "false" for name, is_set in flags.items()},
+            **flag_parameters(flags),
             "limit": self.limit,
             "cursor": self.cursor,
             "r": self.r,
@@ -110,15 +112,10 @@ class RangeQuery:
         }
 
     def _parse(self, response: Response, has_values: bool) -> RangePage:
-        expect_status(response, 200)
-        page = json.loads(response.body)
+        page = counted_page_of(response, self.cursor, "range")
         count, cursor = page["count"], page["next"]
-        # Require the next page to differ from this page, or the range would never end.
-        if not isinstance(count, int) or (cursor is not None and cursor == self.cursor):
-            raise Unexpected("the answer is not the requested page of the range")
         entries = [scanned_of(entry, has_values, self.operations.resolve) for entry in page["entries"]]
-        limit = None if self.limit is None else self.limit - count
-        has_more = cursor is not None and (limit is None or limit > 0)
+        has_more, limit = rest_after(cursor, count, self.limit)
         return RangePage(entries, count, replace(self, cursor=cursor, limit=limit) if has_more else None)
 
 

@@ -36,9 +36,12 @@ from starling._errors import (
     Denied,
     IncrementNotReplicated,
     IncrementUnknown,
+    IndexBuilding,
+    IndexExists,
     InvalidRequest,
     LockHeld,
     LockLost,
+    NoSuchIndex,
     OutcomeUnknown,
     OutOfBounds,
     QuorumNotMet,
@@ -68,13 +71,14 @@ MIN_ROUND = 0.005
 UPLOAD_RATE = 128 << 10
 # A larger value is not hedged, because its upload would look like silence.
 MAX_HEDGED_BYTES = 64 << 10
-# A range with a higher limit is not hedged, because reading its keys would look like silence.
+# A range or a query with a higher limit is not hedged, because reading its keys would look like silence.
 MAX_HEDGED_KEYS = 100
 PROBE_TIMEOUT = 2.0
 # The key that a probe reads. It need not exist.
 PROBE_KEY = "starling-probe"
 OBJECT_PATH = "/v1/object"
 RANGE_PATH = "/v1/range"
+QUERY_PATH = "/v1/query"
 CONDITIONS = {"if-match", "if-none-match", "x-riak-if-not-modified"}
 IDEMPOTENCY_KEY = "idempotency-key"
 # Each strict write has this header. It is true until an attempt can have reached a node.
@@ -101,6 +105,9 @@ FINAL_ERRORS: dict[str, type[StarlingError]] = {
     "cursor_expired": CursorExpired,
     "feed_off": InvalidRequest,
     "upgrade_needed": InvalidRequest,
+    "no_such_index": NoSuchIndex,
+    "index_exists": IndexExists,
+    "index_building": IndexBuilding,
 }
 REFUSALS = {
     "invalid",
@@ -112,6 +119,9 @@ REFUSALS = {
     "overloaded",
     "quorum_not_met",
     "upgrade_needed",
+    "no_such_index",
+    "index_exists",
+    "index_building",
 }
 UNSENT = {"unreachable", "untrusted", "busy"}
 NOT_APPLIED = {*REFUSALS, *VERDICTS, *UNSENT}
@@ -162,7 +172,7 @@ class Request:
         """Whether two attempts may run at once, and a late answer says something about the node that was asked."""
         if "all" in map(self.query.get, ("r", "pr", "w", "pw")):
             return False
-        if self.path == RANGE_PATH:
+        if self.path in {RANGE_PATH, QUERY_PATH}:
             limit = self.query.get("limit")
             return isinstance(limit, int) and limit <= MAX_HEDGED_KEYS
         if self.method == "GET":

@@ -22,7 +22,7 @@ class Scanned(Fetched):
     clock: Sequence[str] | None
     """The latest dot of each history, with `clocks`."""
     cursor: str
-    """A scan or a range with this cursor and the same options continues after this key."""
+    """A scan, a range or a query with this cursor and the same options continues after this key."""
 
     @property
     def exists(self) -> bool:

@@ -1,0 +1,36 @@
+"""The rules for pages and limits that ranges and queries share."""
+
+import json
+from collections.abc import Mapping
+from decimal import Decimal
+from typing import Any
+
+from starling._errors import InvalidRequest
+from starling._integrity import Unexpected
+from starling._objects import expect_status
+from starling._steps import Response
+
+
+def check_limit(limit: int | None, subject: str) -> None:
+    if limit is not None and (type(limit) is not int or limit < 1):
+        raise InvalidRequest(f"the limit of a {subject} is an integer of at least 1")
+
+
+def flag_parameters(flags: Mapping[str, bool]) -> dict[str, str]:
+    return {name: "true" if is_set else "false" for name, is_set in flags.items()}
+
+
+def counted_page_of(response: Response, cursor: str | None, subject: str) -> Any:
+    """The JSON of the page after `cursor`, with exact numbers."""
+    expect_status(response, 200)
+    page = json.loads(response.body, parse_float=Decimal)
+    # Require the next page to differ from this page, or the pages would never end.
+    if not isinstance(page["count"], int) or (cursor is not None and page["next"] == cursor):
+        raise Unexpected(f"the answer is not the requested page of the {subject}")
+    return page
+
+
+def rest_after(next_cursor: str | None, count: int, limit: int | None) -> tuple[bool, int | None]:
+    """Whether to request another page after a page of `count` entries, and the limit for that request."""
+    left = None if limit is None else limit - count
+    return next_cursor is not None and (left is None or left > 0), left
