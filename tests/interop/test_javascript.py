@@ -23,6 +23,7 @@ def test_the_client_follows_the_rules_for_retries():
         "test/retries.test.js",
         "test/regions.test.js",
         "test/range-pages.test.js",
+        "test/index-requests.test.js",
     )
 
 
@@ -58,11 +59,11 @@ def test_the_client_works_with_a_cluster_in_which_nodes_fail():
         run("node", "--test", "--test-reporter=spec", "test/operations.test.js", env=env)
 
 
-def test_the_client_watches_scans_reads_ranges_and_sends_bulk_requests():
+def test_the_client_watches_scans_queries_reads_ranges_and_sends_bulk_requests():
     with Cluster(3) as cluster:
         env = cluster.env | {"TEST_CLUSTER_URLS": ",".join(cluster.urls), "TEST_CLUSTER_ADDRESS": cluster.addresses[0]}
         # The later tests leave a node dead.
-        run("node", "--test", "--test-reporter=spec", "test/ranges.test.js", env=env)
+        run("node", "--test", "--test-reporter=spec", "test/ranges.test.js", "test/indexes.test.js", env=env)
         run("node", "--test", "--test-reporter=spec", "test/feed.test.js", env=env)
         run("node", "--test", "--test-reporter=spec", "test/bulk.test.js", env=env)
 

@@ -106,7 +106,7 @@ export function deleteMany({ router, type, name, bucket }, entries, { w, pw, tim
 }
 
 /**
- * The entries in a page of a scan or a range.
+ * The entries in a page of a scan, a range or a query.
  * @param {{ entries: any[] }} page
  * @param {unknown} resolve
  */

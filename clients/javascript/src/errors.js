@@ -8,6 +8,14 @@ export class InvalidRequest extends StarlingError {
   name = "InvalidRequest";
 }
 
+export class NoSuchIndex extends InvalidRequest {
+  name = "NoSuchIndex";
+}
+
+export class IndexExists extends InvalidRequest {
+  name = "IndexExists";
+}
+
 export class Denied extends StarlingError {
   name = "Denied";
 }
@@ -46,6 +54,10 @@ export class QuorumNotMet extends Unavailable {
 
 export class UnexpectedAnswer extends Unavailable {
   name = "UnexpectedAnswer";
+}
+
+export class IndexBuilding extends Unavailable {
+  name = "IndexBuilding";
 }
 
 export class OutcomeUnknown extends StarlingError {

@@ -13,7 +13,7 @@ import { QUEUED } from "./slots.js";
 const PROBE_INTERVAL = 1000;
 const PROBE_TIMEOUT = 2000;
 /** Only these resources fail over. The others have cursors that are valid in one region, or change one region. */
-const PATHS = ["/v1/object", "/v1/range", "/v1/datatype", "/v1/get-many", "/v1/put-many"];
+const PATHS = ["/v1/object", "/v1/range", "/v1/query", "/v1/datatype", "/v1/get-many", "/v1/put-many"];
 const OUTAGES = ["unreachable", "silent", "disconnected", "unavailable", "bucket_filling"];
 
 /**

@@ -11,7 +11,7 @@ import { Watchdog } from "./watchdog.js";
 export const PROBE_KEY = "starling-probe";
 /** In milliseconds. */
 const PROBE_TIMEOUT = 2000;
-/** A range with a higher limit is not hedged, because reading its keys would look like silence. */
+/** A range or a query with a higher limit is not hedged, because reading its keys would look like silence. */
 const MAX_HEDGED_KEYS = 100;
 const CONDITIONS = ["if-match", "if-none-match", "x-riak-if-not-modified"];
 
@@ -29,7 +29,7 @@ const CONDITIONS = ["if-match", "if-none-match", "x-riak-if-not-modified"];
  */
 export function mayHedge({ method, path, query, headers, body }) {
   if ([query.r, query.pr, query.w, query.pw].includes("all")) return false;
-  if (path === "/v1/range") return query.limit <= MAX_HEDGED_KEYS;
+  if (path === "/v1/range" || path === "/v1/query") return query.limit <= MAX_HEDGED_KEYS;
   if (method === "GET") return path === "/v1/object" || path === "/v1/datatype";
   if (path !== "/v1/object" || !isPlainType(query.type) || query.regions > 1) return false;
   if (CONDITIONS.some((name) => headers[name] !== undefined)) return false;

@@ -155,6 +155,20 @@ export interface Bucket {
    * The writes are not atomic. Writes of the same key are sent one after another. `timeout` is for each batch.
    */
   putMany(writes: Iterable<Put | Delete>, options?: BulkWriteOptions): Promise<(Written | StarlingError)[]>;
+  /**
+   * Creates an index on these fields of the bucket's JSON values, and waits until it is built, unless `wait` is false.
+   *
+   * Nothing changes if the same index exists. Throws {@link IndexExists} if an index of this name has other fields, and
+   * {@link IndexBuilding} after a minute without progress. `timeout` is for each request. Needs the permission
+   * `settings`.
+   */
+  createIndex(name: string, fields: readonly string[], options?: { wait?: boolean; timeout?: number }): Promise<Index>;
+  /** Drops an index. False if the index does not exist, even because of an earlier attempt of this call. */
+  dropIndex(name: string, options?: { timeout?: number }): Promise<boolean>;
+  /** The bucket's indexes, sorted by name. */
+  indexes(options?: { timeout?: number }): Promise<Index[]>;
+  /** Selects keys by an index, and sends nothing yet. A query needs the permissions `list` and `read`. */
+  query(index: string, options?: QueryOptions): Query;
 }
 
 export interface Completeness {
@@ -229,6 +243,84 @@ export interface Deleted {
   readonly deleted: number;
   /** The keys that another client has changed between the read and the delete. These changes stay. */
   readonly changed: number;
+}
+
+/** An index, and how far it is built. */
+export interface Index {
+  readonly name: string;
+  /** Empty for the index `riak`. */
+  readonly fields: readonly string[];
+  /** Whether enough running nodes have built the index for a query. */
+  readonly ready: boolean;
+  /** Whether the index is ready, and no running node is still making progress with its build. */
+  readonly built: boolean;
+  readonly percent: number;
+  readonly nodes: readonly IndexBuild[];
+}
+
+/** How far one node has built an index. The numbers are undefined if the node has not reported them. */
+export interface IndexBuild {
+  readonly node: string;
+  readonly percent: number | undefined;
+  readonly records: number | undefined;
+  readonly problem: string | undefined;
+}
+
+/** The value of an indexed field. An integer beyond `Number.MAX_SAFE_INTEGER` is a bigint. */
+export type Scalar = string | number | bigint | boolean | null;
+
+/** A bound matches only values of its own JSON type. `null` is a value, and `undefined` stands for no bound. */
+export interface QueryOptions {
+  /** The values of the leading fields. The bounds and the prefix apply to the next field. */
+  equal?: readonly Scalar[];
+  /** The lower bound, inclusive. It is the lower bound in a reverse query too. */
+  from?: Scalar | undefined;
+  /** The upper bound, exclusive. */
+  to?: Scalar | undefined;
+  /** An inclusive upper bound, in place of `to`. */
+  through?: Scalar | undefined;
+  /** Selects only the texts with this prefix. */
+  prefix?: string | undefined;
+  /** Finds the values that are not JSON, lack a field, or exceed a limit of the index. */
+  leftOut?: boolean;
+  /** Begins with the highest term. */
+  reverse?: boolean;
+  /** The most matches of all pages together. */
+  limit?: number;
+  /** Continues after the match that has this cursor, or after the page that has it as `next`. */
+  cursor?: string | undefined;
+  /** The milliseconds for each page, including retries. */
+  timeout?: number;
+}
+
+/**
+ * The keys that an index finds, sorted by term and then by key. Iterating yields the matches with their values.
+ *
+ * Each use runs the query again. `mayBeIncomplete` describes the latest use.
+ */
+export interface Query extends AsyncIterable<Match>, Required<Completeness> {
+  /** `values` is true by default. `contexts` adds the context and the clock of each key. */
+  entries(options?: { values?: boolean; contexts?: boolean }): Listing<Match>;
+  /** The key of each match. It is a string if it is UTF-8. */
+  keys(): Listing<Key>;
+  /** Like {@link entries}, but page by page. */
+  pages(options?: { values?: boolean; contexts?: boolean }): Listing<QueryPage>;
+  /** Counts the matches, up to the limit. The nodes read every value for this. */
+  count(): Promise<number>;
+}
+
+/** A key that a query has found, with all its siblings. Arrays and siblings can make a key match several times. */
+export interface Match extends Scanned {
+  /** The values of the index's fields. Integers are exact, and a fraction is the nearest number. */
+  readonly term: readonly Scalar[];
+}
+
+/** A page can be short, or even empty, and not be the last. */
+export interface QueryPage extends Required<Completeness> {
+  readonly entries: readonly Match[];
+  readonly count: number;
+  /** The cursor that continues after this page. Undefined if the query is known to have ended. */
+  readonly next: string | undefined;
 }
 
 export interface Added<N> {
@@ -409,7 +501,7 @@ export interface Scanned extends Fetched {
   readonly deleted: boolean;
   /** The latest dot of each history, with `clocks`. */
   readonly clock: readonly string[] | undefined;
-  /** A scan or a range with this cursor and the same options continues after this key. */
+  /** A scan, a range or a query with this cursor and the same options continues after this key. */
   readonly cursor: string;
 }
 
@@ -559,6 +651,10 @@ export interface Written {
 export class StarlingError extends Error {}
 /** The request is invalid. Change it, because a retry would fail again. */
 export class InvalidRequest extends StarlingError {}
+/** The bucket has no index of this name. Each bucket type and each region has its own indexes. */
+export class NoSuchIndex extends InvalidRequest {}
+/** An index of this name has other fields. Drop that index, or choose another name. */
+export class IndexExists extends InvalidRequest {}
 /** Authentication failed, the user lacks a permission, or a certificate was refused. A retry would fail again. */
 export class Denied extends StarlingError {}
 /** The condition of a write was not met. Read the key again, and decide whether to retry. */
@@ -579,6 +675,8 @@ export class Unavailable extends StarlingError {}
 export class QuorumNotMet extends Unavailable {}
 /** A proxy has altered the answer to a read, or the URL is not that of a node. Fix the proxy or the URL. */
 export class UnexpectedAnswer extends Unavailable {}
+/** Too few nodes have built the index, or its build makes no progress. The nodes keep building. */
+export class IndexBuilding extends Unavailable {}
 /** A write may have been applied. Repeating it with `idempotencyKey` is safe. */
 export class OutcomeUnknown extends StarlingError {
   constructor(message: string, idempotencyKey: string);

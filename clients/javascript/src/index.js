@@ -8,14 +8,16 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { nameBytes, optionsOf, refuse, secondsOf, valueHeaders, writeHeaders } from "./arguments.js";
 import { BUCKET_TYPES, isOrderedType, isStrictType } from "./bucket-types.js";
 import { getMany, putMany, scanPages } from "./bulk.js";
-import { ConditionNotMet, InvalidRequest, Unavailable } from "./errors.js";
+import { ConditionNotMet, InvalidRequest } from "./errors.js";
 import { Failover } from "./failover.js";
+import { createIndex, dropIndex, listIndexes } from "./indexes.js";
 import { listingOf } from "./listing.js";
 import { Locks } from "./locks.js";
 import { bytesOf } from "./objects.js";
 import { bucketsOf, contextOf, expectStatus, fetchedOf, pageOf, wasDeleted, writtenOf } from "./objects.js";
+import { Query } from "./query.js";
 import { Range } from "./range.js";
-import { Router, conflictPause } from "./retry.js";
+import { Router, conflictPause, repeatableChange } from "./retry.js";
 import { Security } from "./security.js";
 import { add } from "./strict.js";
 import { Counters, Maps, Sets } from "./typed-buckets.js";
@@ -192,14 +194,8 @@ class Bucket {
       body: bytesOf(JSON.stringify({ ttl: secondsOf(ttl)?.toString() })),
       feature: "ensureOverwriting",
     };
-    try {
-      await this.#router.send(request, this.#router.deadline(timeout), (response) => expectStatus(response, [204]));
-    } catch (error) {
-      if (!(error instanceof Unavailable)) throw error;
-      // Unlike a read, this request may have had an effect.
-      const summary = "the change is not confirmed. It is safe to call again.\n";
-      throw new error.constructor(error.message.replace(/^.*\n/, summary));
-    }
+    const deadline = this.#router.deadline(timeout);
+    await repeatableChange(this.#router.send(request, deadline, (response) => expectStatus(response, [204])));
   }
 
   keys(options = {}) {
@@ -230,6 +226,22 @@ class Bucket {
       throw new InvalidRequest("only ordered buckets have ranges: use client.ordered or client.orderedStrict");
     }
     return new Range(this.#target(), group, options);
+  }
+
+  async createIndex(name, fields, options = {}) {
+    return createIndex(this.#target(), name, fields, options);
+  }
+
+  async dropIndex(name, options = {}) {
+    return dropIndex(this.#target(), name, options);
+  }
+
+  async indexes(options = {}) {
+    return listIndexes(this.#target(), options);
+  }
+
+  query(index, options = {}) {
+    return new Query(this.#target(), index, options);
   }
 
   watch(options = {}) {

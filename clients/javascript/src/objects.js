@@ -179,10 +179,10 @@ function* partsOf({ headers, body }) {
 }
 
 /** Undefined if it is not JSON. The error of the parser would quote the body. */
-export function jsonOf(response) {
+export function jsonOf(response, rewrite = (/** @type {string} */ json) => json) {
   expectStatus(response, [200]);
   try {
-    return JSON.parse(UTF8.decode(response.body));
+    return JSON.parse(rewrite(UTF8.decode(response.body)));
   } catch {
     return undefined;
   }

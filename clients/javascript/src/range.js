@@ -2,9 +2,9 @@
 
 import { nameBytes, optionsOf, refuse } from "./arguments.js";
 import { deleteMany, entriesOf } from "./bulk.js";
-import { Misunderstood } from "./check.js";
 import { ConditionNotMet, InvalidRequest, OutcomeUnknown, StarlingError } from "./errors.js";
 import { jsonOf } from "./objects.js";
+import { checkLimit, checkPage, flagOf, readPages } from "./paging.js";
 
 /**
  * @typedef {import("./attempt.js").Verified} Verified
@@ -26,13 +26,11 @@ export class Range {
   constructor(target, group, options) {
     const { from, to, prefix, reverse, limit, cursor, r, pr, timeout, ...unknown } = optionsOf(options);
     refuse(unknown);
-    if (limit !== undefined && !(Number.isSafeInteger(limit) && limit >= 1)) {
-      throw new InvalidRequest("the limit of a range is an integer of at least 1");
-    }
+    checkLimit(limit, "range");
     const bounds = Object.entries({ from, to, prefix }).filter(([, bound]) => bound !== undefined);
     const selection = {
       group: nameBytes(group),
-      ...Object.fromEntries(bounds.map(([name, bound]) => [name, nameBytes(bound)])),
+      ...Object.fromEntries(bounds.map(([name, bound]) => [name, boundBytes(name, bound)])),
       reverse: flagOf(reverse),
     };
     const start = Buffer.concat([selection.group, Buffer.from("/")]);
@@ -95,19 +93,9 @@ export class Range {
     return counts;
   }
 
-  /**
-   * An empty page need not be the last.
-   * @param {{ values?: boolean, contexts?: boolean, count?: boolean }} contents
-   */
-  async *#pages({ values, contexts, count }) {
-    const flags = { values: flagOf(values), contexts: flagOf(contexts), count: flagOf(count) };
-    let { cursor, limit } = this.#query;
-    do {
-      const page = await this.#page({ ...this.#query, ...flags, cursor, limit });
-      yield page;
-      cursor = page.next;
-      if (limit !== undefined) limit -= page.count;
-    } while (cursor && (limit === undefined || limit > 0));
+  /** @param {import("./paging.js").Contents} contents */
+  #pages(contents) {
+    return readPages(this.#query, contents, (query) => this.#page(query));
   }
 
   /**
@@ -120,6 +108,16 @@ export class Range {
     const interpret = (/** @type {Verified} */ response) => pageOf(response, query.cursor, resolve);
     return router.send(request, router.deadline(this.#timeout), interpret);
   }
+}
+
+/**
+ * @param {string} name
+ * @param {unknown} bound
+ */
+function boundBytes(name, bound) {
+  if (typeof bound === "string" || bound instanceof Uint8Array) return nameBytes(bound);
+  const advice = `for keys from makeKey, use ${name === "prefix" ? "sortKeyPrefix" : "sortKey"}(value)`;
+  throw new TypeError(`\`${name}\` of a range is a string or a Uint8Array, not ${typeof bound}: ${advice}`);
 }
 
 /** @param {unknown} result */
@@ -136,11 +134,6 @@ function partlyDeleted(cause) {
   return new OutcomeUnknown(`the range may be partly deleted, and repeating the call continues: ${reason}`, "");
 }
 
-/** @param {unknown} option */
-function flagOf(option) {
-  return option ? "true" : "false";
-}
-
 /**
  * @param {Verified} response
  * @param {string | undefined} cursor
@@ -148,10 +141,6 @@ function flagOf(option) {
  */
 async function pageOf(response, cursor, resolve) {
   const page = jsonOf(response);
-  // A page that does not advance would make the range endless.
-  const advances = page?.next === null || (typeof page?.next === "string" && page.next !== cursor);
-  if (!advances || !Array.isArray(page.entries) || !Number.isInteger(page.count)) {
-    throw new Misunderstood("the answer is not the requested page of the range");
-  }
+  checkPage(page, cursor, "range");
   return { entries: await entriesOf(page, resolve), count: page.count, next: page.next };
 }

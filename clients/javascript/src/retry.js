@@ -21,6 +21,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { VERDICTS, attempt } from "./attempt.js";
 import { ConditionNotMet, CursorExpired, Denied, InvalidRequest, OutcomeUnknown } from "./errors.js";
 import { IncrementNotReplicated, IncrementUnknown, QuorumNotMet, Unavailable, UnexpectedAnswer } from "./errors.js";
+import { IndexBuilding, IndexExists, NoSuchIndex } from "./errors.js";
 import { LockHeld, LockLost, OutOfBounds, RegionsNotMet, RequestForgotten } from "./errors.js";
 import { mayHedge, probe, race } from "./hedging.js";
 import { bytesOf } from "./objects.js";
@@ -62,6 +63,9 @@ const REFUSALS = [
   ["lock_lost", LockLost],
   ["partition_closed", Unavailable],
   ["request_misdated", InvalidRequest],
+  ["no_such_index", NoSuchIndex],
+  ["index_exists", IndexExists],
+  ["index_building", IndexBuilding],
 ];
 export const FINAL_ERRORS = new Map([
   ...REFUSALS,
@@ -360,6 +364,21 @@ export function errorOf(failures, write) {
     return new QuorumNotMet(`quorum not met. Nothing was done: try again when more nodes are up.${lines}`);
   }
   return new Unavailable(`no node served the request. Nothing was done: check the nodes, and try again.${lines}`);
+}
+
+/**
+ * Drops an error's claim that nothing was done. Unlike a read, a change of settings may have had an effect.
+ * @template T
+ * @param {Promise<T>} change
+ */
+export async function repeatableChange(change) {
+  try {
+    return await change;
+  } catch (error) {
+    if (!(error instanceof Unavailable)) throw error;
+    const summary = "the change is not confirmed. It is safe to call again.\n";
+    throw new error.constructor(error.message.replace(/^.*\n/, summary));
+  }
 }
 
 /**

@@ -6,7 +6,7 @@ import { describe, it } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { Client, IncrementNotReplicated, IncrementUnknown, InvalidRequest } from "../src/index.js";
-import { OutcomeUnknown, RegionsNotMet, Unavailable } from "../src/index.js";
+import { IndexBuilding, OutcomeUnknown, RegionsNotMet, Unavailable } from "../src/index.js";
 
 function region(name, mode, options) {
   const state = { mode, writes: [], requests: 0 };
@@ -23,7 +23,7 @@ function region(name, mode, options) {
     }
     const error = (status, kind) => new Response(kind, { status, headers: { "x-starling-error": kind } });
     if (state.mode !== "serves") return error(503, state.mode);
-    if (url.includes("/v1/range")) return Response.json({ entries: [], count: 7, next: null });
+    if (/v1.(range|query)/.test(url)) return Response.json({ entries: [], count: 7, next: null });
     if (url.includes("/v1/datatype?type=ordered")) return error(400, "invalid");
     if (url.includes("put-many")) return Response.json({ results: [{ sibling_count: 1 }] });
     return method === "GET" ? error(404, "not_found") : new Response(null, { status: 204 });
@@ -65,7 +65,18 @@ describe("regions", { concurrency: true, timeout: 90_000 }, () => {
     await assert.rejects(carts.scan().next(), Unavailable);
     await assert.rejects(carts.watch({ retryFor: 0 }).next(), Unavailable);
     await assert.rejects(carts.ensureOverwriting(), Unavailable);
+    await assert.rejects(client.strict("carts").query("i").count(), Unavailable);
+    await assert.rejects(carts.createIndex("i", ["f"]), /Unavailable.*safe to call again/);
+    await assert.rejects(carts.dropIndex("i"), /Unavailable.*safe to call again/);
     assert.equal(us.requests, 1);
+  });
+
+  it("a query fails over, unless its index is building", async () => {
+    const { eu, us, carts } = regions("index_building");
+    for (let round = 0; round < 2; round++) await assert.rejects(carts.query("i").count(), IndexBuilding);
+    assert.deepEqual([eu.requests, us.requests], [2, 0]);
+    eu.mode = "bucket_filling";
+    assert.equal(await carts.query("i").count(), 7);
   });
 
   it("an ordered bucket fails over, and returns to its region", async () => {

@@ -85,6 +85,19 @@ export async function useRanges(cursor?: string): Promise<number> {
   return (await client.ordered("orders").range("ann", { prefix: sortKeyPrefix("open") }).delete({ w: "all" })).changed;
 }
 
+export async function useIndexes(): Promise<boolean> {
+  const orders = client.orderedStrict("orders");
+  const { name } = await orders.createIndex("by-id", ["paid", "id"], { wait: false });
+  // @ts-expect-error The fields are an array.
+  await bucket.createIndex("by-id", "id");
+  // @ts-expect-error JSON has no dates.
+  bucket.query(name, { from: new Date() });
+  const query = orders.query(name, { equal: [null], through: 2n ** 64n });
+  for await (const { key, term } of query) await orders.put(key, term.join());
+  for await (const { next } of query.pages()) orders.query(name, { cursor: next });
+  return query.mayBeIncomplete;
+}
+
 export const parts: [string, Date, number] = splitKey(makeKey("ann", new Date(), 9), "string", "date", "number");
 // @ts-expect-error A boolean is not a part of a key.
 keyPrefix("ann", true);
