@@ -8,4 +8,5 @@ export const TYPES: {
   /** The rules of the plain bucket with the same name apply. */
   hasRules: boolean;
   hasRanges: boolean;
+  hasIndexes: boolean;
 }[];

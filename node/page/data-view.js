@@ -1,4 +1,4 @@
-// The data browser: a bucket, its keys with a prefix or in a range, and the selected object.
+// The data browser: a bucket, its keys with a prefix or in a range, its indexes, and the selected object.
 
 import { report, url } from "./api.js";
 import { TYPES } from "./bucket-types.js";
@@ -6,6 +6,7 @@ import { BUCKET_TYPES, bucketId, bucketLabel, bucketOf, bucketOfId, isMergeable,
 import { fromJson, printable, toQuery, toText, utf8 } from "./bytes.js";
 import { byId, html, render } from "./dom.js";
 import { plural } from "./format.js";
+import * as indexes from "./indexes.js";
 import { drawFeedNote, followFeed } from "./live.js";
 import { may, mayWriteAny, namedBuckets } from "./login.js";
 import * as objectView from "./object-view.js";
@@ -65,6 +66,7 @@ export function show(next) {
   const prefix = route.prefix ? (toText(route.prefix) ?? printable(route.prefix)) : "";
   if (typing === undefined && byId("prefix").value !== prefix) byId("prefix").value = prefix;
   showRangeForm(route);
+  indexes.show(route);
   render(byId("prefix-label"), isRange(route) ? "Sort key prefix" : "Key prefix");
   document.title = `${route.bucket ? bucketLabel(route) : "Data"} · Starling`;
   objectView.show(route.bucket && route.key ? { type: route.type, bucket: route.bucket, key: route.key } : null);
@@ -82,6 +84,7 @@ export async function refresh(round, signal, isPaused) {
   await loadBuckets(signal);
   if (!route.bucket && knownBuckets().length > 0) location.replace(dataLink({ ...route, ...knownBuckets()[0] }));
   draw();
+  await indexes.refresh(signal);
 }
 
 async function loadBuckets(signal) {

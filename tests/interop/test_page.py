@@ -2,6 +2,7 @@
 
 import gzip
 import http.server
+import json
 import random
 import re
 import threading
@@ -386,6 +387,33 @@ def test_a_range_of_an_ordered_bucket_is_browsed_page_by_page(page: Page, cluste
     field(page, "From").fill("56")
     press(page, "Show range")
     expect(page.locator("#keys")).to_contain_text("swap them")
+
+
+def test_an_index_shows_its_state_and_is_queried_page_by_page(page: Page, cluster: Cluster) -> None:
+    # JavaScript would round these ids.
+    node, first = cluster.urls[0], 10**20
+    writes = [{"key": f"k{n}", "value": json.dumps({"city": MARKUP, "id": first + n})} for n in range(54)]
+    httpx.post(f"{node}/v1/put-many?bucket=people", json={"writes": writes}).raise_for_status()
+    index = f"{node}/v1/indexes?bucket=people&name=by-city"
+    eventually("it is built", lambda: httpx.put(index, json={"fields": ["city", "id"]}).json()["indexes"][0]["built"])
+    page.goto(f"{node}/#/data?bucket=people")
+    expect(page.get_by_role("table", name="Indexes").locator("td")).to_have_text(["by-city", "city, id", "Ready"])
+    for name, text in [("Equal to", MARKUP), ("At least", str(first + 1)), ("At most", str(first + 52))]:
+        field(page, name).fill(text)
+    press(page, "Run query")
+    shown = page.locator("#matches").get_by_role("link")
+    expect(shown).to_have_text([f"k{n}" for n in range(1, 51)])
+    press(page, "Next matches")
+    expect(shown).to_have_text(["k51", "k52"])
+    shown.last.click()
+    expect(page.locator("#object")).to_contain_text(str(first + 52))
+    expect(page.locator("#matches")).to_contain_text(f"{json.dumps(MARKUP)}, {first + 51}")
+    assert page.evaluate("window.ran") is None
+    field(page, "At most").fill("0")
+    press(page, "Run query")
+    expect(page.locator("#matches")).to_contain_text("swap them")
+    page.goto(f"{node}/#/data?bucket=unindexed")
+    expect(page.locator("#indexes")).to_be_hidden()
 
 
 def test_a_lock_shows_its_holder_and_can_be_deleted_once_it_is_free(page: Page, cluster: Cluster) -> None:

@@ -36,6 +36,7 @@ const FILES: &[(&str, &str)] = files![
     "hints.js",
     "icon.svg",
     "index.html",
+    "indexes.js",
     "json.js",
     "live.js",
     "lock.js",
@@ -115,5 +116,6 @@ fn describe_type(bucket_type: &BucketType) -> Value {
         "values": values,
         "hasRules": row.rules != RulesSource::Cluster,
         "hasRanges": row.has_ranges(),
+        "hasIndexes": row.has_indexes(),
     })
 }
