@@ -33,6 +33,12 @@ BEYOND_SCHEMAS = [
     r"cannot (scan|watch) the partitions|comes after the last partition|is above the upper bound",
     # The group, the bounds and the cursor of a range are parts of a key.
     r"a group ends before|the cursor belongs to another group|must not begin with the group",
+    # The fields of an index have a grammar, and depend on its name and its bucket.
+    r"a field is a path|different fields|`\$group`|has the name `riak`|maximum of \d+ indexes",
+    # The conditions of a query are JSON within a string, and depend on each other and on the index.
+    r"JSON (scalar|array of scalars|type)|has conditions on|no other condition|another query|the values of a query",
+    # In Riak's queries, the name of the field decides the type of the value.
+    r"ends in _(bin|int)|term_regex is malformed|the parameter continuation is",
     # A bulk request may contain invalid base64, or name a key twice.
     r"the body is wrong at .*\"(keys|writes)\"|the same key",
     # Headers with a grammar of their own, or that exclude each other.
@@ -85,7 +91,7 @@ CONFIG = {
 }
 SCHEMA = schemathesis.openapi.from_dict(closed(DOCUMENT), config=schemathesis.Config.from_dict(CONFIG))
 # Alias routes have the same handlers and parameters as other routes, so a few examples suffice for them.
-ALIASES = r"/types/\{type\}/buckets|/counters/|/keys/$|^POST .*\{key\}|^(POST|HEAD) /v1/object"
+ALIASES = r"/types/\{type\}/buckets|/counters/|/keys/$|\{end\}|^POST .*\{key\}|^(POST|HEAD) /v1/object"
 # Each generated request for an overwriting bucket would cost a ring change. An acquire could wait for a minute.
 GENERATED = SCHEMA.exclude(name_regex=f"{ALIASES}|/overwriting$|/acquire$")
 
@@ -221,6 +227,23 @@ def test_answers_about_ranges_fit_the_document(cluster: Cluster, name: str) -> N
     assert ask(node, "DELETE /v1/range", 200, query=group | {"cursor": cursor}).json()["deleted"] == 2
 
 
+def test_answers_about_indexes_fit_the_document(cluster: Cluster) -> None:
+    node, bucket = cluster.urls[0], {"bucket": "indexed"}
+    index, query = bucket | {"name": "n"}, bucket | {"index": "n"}
+    httpx.put(f"{node}/buckets/indexed/keys/k", json={"n": [None, True, 1.5, "a"]}).raise_for_status()
+    ask(node, "GET /v1/query", 404, query=query)
+    for field, status in [("n", 200), ("other", 409)]:
+        ask(node, "PUT /v1/indexes", status, query=index, body={"fields": [field]}, media_type="application/json")
+    eventually("it is built", lambda: ask(node, "GET /v1/indexes", 200, query=bucket).json()["indexes"][0]["built"])
+    assert ask(node, "GET /v1/query", 200, query=query | {"contexts": "true"}).json()["count"] == 4
+    assert ask(node, "DELETE /v1/indexes", 200, query=index).json()["changed"]
+    for prefix in ["", "/types/{type}"]:
+        exact = f"GET {prefix}/buckets/{{bucket}}/index/{{field}}/{{value}}"
+        ask(node, exact, 200, query={"stream": "true"})
+        page = ask(node, f"{exact}/{{end}}", 200, query={"return_terms": "true", "max_results": 1}).json()
+        assert set(page) == {"results", "continuation"}
+
+
 def test_answers_about_a_dead_node_and_a_ring_change_fit_the_document() -> None:
     with Cluster(4) as cluster:
         node = cluster.urls[0]
@@ -276,7 +299,7 @@ def ask(
 ) -> schemathesis.Response:
     """Sends a request for the bucket of `fill`, and checks its answer."""
     method, path = request.split()
-    known = {"type": bucket_type, "bucket": "filled", "key": key}
+    known = {"type": bucket_type, "bucket": "filled", "key": key, "field": "$key", "value": "a", "end": "z"}
     names = {name: value for name, value in known.items() if f"{{{name}}}" in path}
     case = SCHEMA[path][method].Case(path_parameters=names, **parts)
     response = case.call(base_url=node, timeout=60)
@@ -298,6 +321,9 @@ def check(case: schemathesis.Case, response: schemathesis.Response) -> None:
         excluded += [checks.positive_data_acceptance, checks.negative_data_rejection]
     # So does the verdict of a strict key.
     if response.headers.get("x-starling-error") in (["out_of_bounds"], ["not_a_number"], ["lock_lost"], ["lock_held"]):
+        excluded.append(checks.positive_data_acceptance)
+    # And so do the indexes of a bucket.
+    if response.headers.get("x-starling-error") in (["no_such_index"], ["index_exists"]):
         excluded.append(checks.positive_data_acceptance)
     # The body is optional, which OpenAPI cannot say.
     if response.status_code == 201 and not response.content:

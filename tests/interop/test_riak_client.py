@@ -1,7 +1,8 @@
-"""Riak's own Python client works with counters, sets and flat maps."""
+"""Riak's own Python client works with counters, sets, flat maps and secondary indexes."""
 
 import collections
 import collections.abc
+import unittest
 from collections.abc import Iterator
 from typing import Any
 
@@ -29,6 +30,21 @@ def client() -> Iterator[Any]:
         client = riak.RiakClient(protocol="http", host=url.host, http_port=url.port)
         yield client
         client.close()
+
+
+def test_the_client_passes_its_own_index_tests(client: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Runs the tests in the installed package. They read these variables when they are imported."""
+    node = client.nodes[0]
+    monkeypatch.setenv("RUN_INDEXES", "1")
+    monkeypatch.setenv("RIAK_TEST_PROTOCOL", "http")
+    monkeypatch.setenv("RIAK_TEST_HOST", node.host)
+    monkeypatch.setenv("RIAK_TEST_HTTP_PORT", str(node.http_port))
+    from riak.tests.test_2i import TwoITests
+
+    # The test that is left out needs map-reduce.
+    names = [name for name in unittest.defaultTestLoader.getTestCaseNames(TwoITests) if name != "test_set_indexes"]
+    result = unittest.TextTestRunner().run(unittest.TestSuite(map(TwoITests, names)))
+    assert (result.testsRun, result.errors, result.failures, result.skipped) == (16, [], [], [])
 
 
 def test_a_counter_counts_and_begins_again_after_a_delete(client: Any) -> None:

@@ -13,7 +13,7 @@ use std::net::IpAddr;
 
 use hyper::header::{HOST, ORIGIN, USER_AGENT};
 use hyper::http::uri::Authority;
-use hyper::{Request, StatusCode};
+use hyper::{HeaderMap, Request, StatusCode};
 
 use crate::config::Config;
 use crate::http::error::HttpError;
@@ -24,8 +24,7 @@ use crate::http::transport::Channel;
 pub fn check<B>(config: &Config, channel: &Channel, request: &Request<B>) -> Result<(), HttpError> {
     let header = |name: &str| request.headers().get(name).map(|value| value.to_str().unwrap_or_default());
     let (origin, site) = (header(ORIGIN.as_str()), header("sec-fetch-site"));
-    let is_browser = header(USER_AGENT.as_str()).is_some_and(is_agent_of_browser);
-    if origin.is_none() && site.is_none() && !is_browser {
+    if !is_browser(request.headers()) {
         return Ok(());
     }
     let host = request.uri().authority().map(Authority::as_str).or(header(HOST.as_str())).unwrap_or_default();
@@ -45,6 +44,11 @@ pub fn check<B>(config: &Config, channel: &Channel, request: &Request<B>) -> Res
         return Err(HttpError::refused(StatusCode::FORBIDDEN, message));
     }
     Ok(())
+}
+
+pub fn is_browser(headers: &HeaderMap) -> bool {
+    let agent = headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok());
+    headers.contains_key(ORIGIN) || headers.contains_key("sec-fetch-site") || agent.is_some_and(is_agent_of_browser)
 }
 
 /// Browsers begin their user agent with `Mozilla/`. So does PowerShell, which is not a browser.

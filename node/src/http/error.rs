@@ -11,6 +11,7 @@ use starling_core::quorum::{Quorum, Tally};
 use starling_core::report::ReplicaReport;
 use starling_proto::data::{Effect, RequestError, UPGRADE_NEEDED};
 use starling_proto::feed::{CURSOR_EXPIRED, FEED_OFF};
+use starling_proto::index::{INDEX_BUILDING, INDEX_EXISTS, NO_SUCH_INDEX};
 use starling_proto::login::{Denied, DeniedKind};
 use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
 use starling_proto::strict::{
@@ -29,7 +30,7 @@ pub const ERROR_KIND: HeaderName = HeaderName::from_static("x-starling-error");
 /// The authentication schemes that a 401 offers. A browser prompts its user for the first scheme.
 const CHALLENGES: [&str; 2] = [r#"Basic realm="Starling", charset="UTF-8""#, r#"Bearer realm="Starling""#];
 /// The kinds of [`RequestError::Other`] that clients see in `X-Starling-Error`, with their statuses.
-const NAMED_KINDS: [(&str, StatusCode); 12] = [
+const NAMED_KINDS: [(&str, StatusCode); 15] = [
     (CURSOR_EXPIRED, StatusCode::GONE),
     (FEED_OFF, StatusCode::CONFLICT),
     (UPGRADE_NEEDED, StatusCode::CONFLICT),
@@ -37,6 +38,9 @@ const NAMED_KINDS: [(&str, StatusCode); 12] = [
     (NOT_A_NUMBER, StatusCode::CONFLICT),
     (LOCK_HELD, StatusCode::CONFLICT),
     (LOCK_LOST, StatusCode::CONFLICT),
+    (NO_SUCH_INDEX, StatusCode::NOT_FOUND),
+    (INDEX_EXISTS, StatusCode::CONFLICT),
+    (INDEX_BUILDING, StatusCode::SERVICE_UNAVAILABLE),
     (PARTITION_CLOSED, StatusCode::SERVICE_UNAVAILABLE),
     (BUCKET_FILLING, StatusCode::SERVICE_UNAVAILABLE),
     (REGIONS_NOT_MET, StatusCode::SERVICE_UNAVAILABLE),
@@ -186,8 +190,8 @@ impl HttpError {
         error
     }
 
-    /// Like [`HttpError::of`], for a strict key or a lock. A missed read quorum is reported as "no majority", because
-    /// strict writes get that error too, and the caller cannot lower the quorum.
+    /// Like [`HttpError::of`], for a strict key, a lock or an index. A missed read quorum is reported as "no majority",
+    /// because strict writes get that error too, and the caller cannot lower the quorum.
     pub fn of_strict(node: &Node, error: RequestError) -> HttpError {
         let RequestError::ReadQuorumNotMet { quorum, counted, replicas } = &error else {
             return HttpError::of(node, error);

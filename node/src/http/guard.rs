@@ -17,6 +17,7 @@ use hyper::http::request::Parts;
 use hyper::{Method, StatusCode, Uri};
 use starling_admin::declaration::Right;
 use starling_core::access::Need;
+use starling_proto::login::Denied;
 
 use crate::config::TlsMode;
 use crate::http::error::HttpError;
@@ -83,11 +84,18 @@ impl Routes {
     }
 }
 
+impl Authorized {
+    /// The answer to this caller if a further permission is missing.
+    pub fn refusal(&self, denied: Denied) -> HttpError {
+        HttpError::denied(denied, &self.peer.channel)
+    }
+}
+
 impl Api {
     /// Checks a permission against the caller's current roles. A refusal is counted and audited.
     pub fn authorize(&self, authorized: &Authorized, need: &Need) -> Result<(), HttpError> {
         let allowed = self.node.security.authorize(&authorized.caller, need, authorized.call);
-        allowed.map_err(|denied| HttpError::denied(denied, &authorized.peer.channel))
+        allowed.map_err(|denied| authorized.refusal(denied))
     }
 }
 

@@ -6,7 +6,7 @@
 //! permission → `write.rs` reads the request (`target.rs`, `parameters.rs`, `headers.rs`, `body.rs`) → `call.rs` hands
 //! it to the same coordinator as the native protocol. A get begins in `read.rs`, requests for many
 //! keys in `bulk/`, counters, sets and maps in `datatypes/`, adds and locks in `operations.rs`, and the change feed in
-//! `feed/`.
+//! `feed/`. Secondary indexes are in `indexes.rs`, `bulk/query.rs` and `riak_index/`.
 //!
 //! Every failure is an `HttpError`: a status, a kind for programs, and a text for people.
 
@@ -25,6 +25,7 @@ mod forwarded;
 mod guard;
 mod headers;
 mod health;
+mod indexes;
 mod integrity;
 mod lingering_body;
 mod listener;
@@ -41,6 +42,7 @@ mod props;
 mod read;
 mod reports;
 mod representation;
+mod riak_index;
 mod routes;
 mod target;
 mod transport;

@@ -30,6 +30,7 @@ fn document() -> Value {
     schemas["BucketTypeName"] = json!({ "type": "string", "enum": BucketType::ALL });
     schemas["MergedTypeName"] = json!({ "type": "string", "enum": BucketType::names(|row| row.has_entries()) });
     schemas["OrderedTypeName"] = json!({ "type": "string", "enum": BucketType::names(|row| row.has_ranges()) });
+    schemas["IndexedTypeName"] = json!({ "type": "string", "enum": BucketType::names(|row| row.has_indexes()) });
     schemas["StrictTypeName"] =
         json!({ "type": "string", "enum": BucketType::names(|row| row.values == Values::Register) });
     add_reports(&mut document);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use starling_core::index::IndexName;
 use starling_core::quorum::{Level, Quorum, ReplicaCount};
 use starling_core::region::MAX_REGIONS;
 use starling_core::settings::BucketSettings;
@@ -180,6 +181,10 @@ pub fn flag(query: &mut Query<'_>, name: &str) -> Result<Option<bool>, HttpError
 
 pub fn partition(query: &mut Query<'_>, name: &str) -> Result<Option<Partition>, HttpError> {
     query.parsed(name, "the number of a partition", |text| text.parse().ok().map(Partition))
+}
+
+pub fn index_name(query: &mut Query<'_>, name: &str) -> Result<IndexName, HttpError> {
+    String::from_utf8_lossy(&query.required(name)?).parse::<IndexName>().map_err(HttpError::invalid)
 }
 
 pub fn parse_ttl(text: &str) -> Option<Ttl> {

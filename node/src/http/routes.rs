@@ -25,8 +25,8 @@ use crate::http::headers::accepts;
 use crate::http::openapi::DOCUMENT;
 use crate::http::target::split_bucket_type;
 use crate::http::{
-    Api, JSON, accounts, bulk, datatypes, feed, health, json, lists, metrics, operations, overwriting, page, placement,
-    props, read, reports, response, write,
+    Api, JSON, accounts, bulk, datatypes, feed, health, indexes, json, lists, metrics, operations, overwriting, page,
+    placement, props, read, reports, response, riak_index, write,
 };
 
 pub fn router(api: Arc<Api>) -> Router {
@@ -47,6 +47,9 @@ fn routes() -> Routes {
         .route("/v1/keys", get(List, lists::page))
         .route("/v1/scan", get(List, bulk::scan))
         .route("/v1/range", get(List, bulk::get_range).on(Method::DELETE, Write, bulk::delete_range))
+        .route("/v1/indexes", get(See, indexes::list).on(Method::PUT, Settings, indexes::create))
+        .route("/v1/indexes", delete(Settings, indexes::remove))
+        .route("/v1/query", get(List, bulk::get_query))
         .route(feed::PATH, get(List, feed::get))
         .route("/v1/get-many", post(Read, bulk::get_many))
         .route("/v1/put-many", post(Write, bulk::put_many))
@@ -117,6 +120,8 @@ fn with_buckets(routes: Routes, prefix: &str) -> Routes {
         .route(&format!("{prefix}/buckets/{{bucket}}/keys"), keys)
         .route(&format!("{prefix}/buckets/{{bucket}}/keys/{{key}}"), object())
         .route(&format!("{prefix}/buckets/{{bucket}}/keys/{{key}}/preflist"), get(Read, placement::preflist))
+        .route(&format!("{prefix}/buckets/{{bucket}}/index/{{field}}/{{value}}"), get(List, riak_index::query))
+        .route(&format!("{prefix}/buckets/{{bucket}}/index/{{field}}/{{value}}/{{end}}"), get(List, riak_index::query))
 }
 
 /// `write.rs` also requires `Read` for a write that can reveal what the key holds.
@@ -146,6 +151,7 @@ async fn root(request: Request) -> Response {
             "riak_kv_wm_keys": "/buckets",
             "riak_kv_wm_keylist": "/buckets",
             "riak_kv_wm_object": "/buckets",
+            "riak_kv_wm_index": "/buckets",
             "riak_kv_wm_props": "/buckets",
             "riak_kv_wm_preflist": "/buckets",
             "riak_kv_wm_bucket_type": "/types",
@@ -174,7 +180,7 @@ async fn no_resource(uri: Uri) -> HttpError {
             HttpError::invalid("a key is one segment of the path: write `/` in it as %2F")
         }
         ["", "buckets", _, "index", ..] => {
-            missing("secondary indexes cannot be queried: list keys by prefix with /v1/keys")
+            missing("a query ends with /index/FIELD/VALUE or /index/FIELD/START/END: write `/` in a term as %2F")
         }
         ["", "buckets", _, "datatypes" | "counters", ..] => datatypes::wrong_type(),
         ["", "riak", ..] => missing("the prefix /riak is not served: use /buckets/BUCKET/keys/KEY"),

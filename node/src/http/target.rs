@@ -162,7 +162,7 @@ fn bucket_named(name: &[u8]) -> Result<BucketName, HttpError> {
 }
 
 /// A lone `%` is refused. Otherwise `%zz` and `%25zz` would be the same key.
-fn decode(text: &str) -> Result<Cow<'_, [u8]>, HttpError> {
+pub fn decode(text: &str) -> Result<Cow<'_, [u8]>, HttpError> {
     let is_escape =
         |rest: &str| rest.as_bytes().get(..2).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit));
     if !text.split('%').skip(1).all(is_escape) {

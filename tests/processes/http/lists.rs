@@ -70,13 +70,15 @@ async fn clients_of_riak_find_what_they_look_for() {
     let stats = http.get("/stats").await.json();
     assert!(text(&stats["riak_kv_version"]).starts_with("2.") && stats["nodename"] == "n1", "{stats}");
     let resources = http.send("GET", "/", &[("Accept", "application/json")], "").await.json();
-    for name in ["buckets", "keys", "object", "props", "bucket_type", "preflist", "crdt", "counter", "ping", "stats"] {
+    for name in
+        ["buckets", "keys", "object", "props", "bucket_type", "preflist", "crdt", "counter", "index", "ping", "stats"]
+    {
         assert!(text(&resources[format!("riak_kv_wm_{name}")]).starts_with('/'), "{name}");
     }
     let page = http.send("GET", "/", &[("Accept", "text/html,*/*;q=0.8")], "").await.expect(200);
     assert!(page.header("Content-Type").starts_with("text/html"));
     for left_out in
-        ["/riak/carts/alice", "/buckets/carts/index/city_bin/Bern", "/types/default/buckets/b/datatypes/k", "/mapred"]
+        ["/riak/carts/alice", "/buckets/carts/index/city_bin", "/types/default/buckets/b/datatypes/k", "/mapred"]
     {
         assert_eq!(http.get(left_out).await.expect(404).header("X-Starling-Error"), "invalid", "{left_out}");
     }

@@ -1,10 +1,11 @@
-//! Many keys of one bucket in one request, as JSON: `/v1/scan`, `/v1/range`, `/v1/get-many` and `/v1/put-many`.
+//! Many keys of one bucket in one request, as JSON: `/v1/scan`, `/v1/range`, `/v1/query`, `/v1/get-many` and `/v1/put-many`.
 //!
 //! The bucket is a parameter, as in `/v1/object`, because proxies normalise paths. In a bulk read or write, whatever
 //! concerns only one key is reported in that key's result, and an error status means that the whole request has failed.
 
 mod input;
 mod output;
+mod query;
 mod range;
 mod read;
 mod scan;
@@ -13,6 +14,7 @@ mod write;
 use starling_core::name::{BucketName, ObjectKey};
 
 pub use self::output::{Entry, respond};
+pub use self::query::get_query;
 pub use self::range::{delete_range, get_range};
 pub use self::read::get_many;
 pub use self::scan::scan;

@@ -51,7 +51,7 @@ pub struct Entry {
 pub struct EntryWithCursor {
     #[serde(flatten)]
     pub entry: Entry,
-    /// Resumes the scan or the range after this entry.
+    /// Resumes the scan, the range or the query after this entry.
     pub cursor: String,
 }
 

@@ -115,7 +115,7 @@ pub async fn delete_range(
     Ok(json(&deleted))
 }
 
-fn contents_of(query: &mut Query<'_>) -> Result<RangeContents, HttpError> {
+pub(super) fn contents_of(query: &mut Query<'_>) -> Result<RangeContents, HttpError> {
     let (values, contexts) = (flag(query, "values")?, flag(query, "contexts")?.unwrap_or(false));
     if flag(query, "count")? != Some(true) {
         return Ok(RangeContents::Entries { values: values.unwrap_or(true), contexts });
@@ -127,18 +127,28 @@ fn contents_of(query: &mut Query<'_>) -> Result<RangeContents, HttpError> {
 }
 
 fn request_of(query: &mut Query<'_>, contents: RangeContents) -> Result<RangeRequest, HttpError> {
-    let cursor =
-        query.parsed("cursor", "the `next` of a page, or the `cursor` of an entry", |text| text.parse().ok())?;
     let range = GroupRange {
         group: query.required("group")?.into_owned().into(),
         prefix: query.bytes("prefix")?.unwrap_or_default().into_owned().into(),
         from: query.bytes("from")?.unwrap_or_default().into_owned().into(),
         to: query.bytes("to")?.map(|to| to.into_owned().into()),
-        direction: if flag(query, "reverse")? == Some(true) { Direction::Descending } else { Direction::Ascending },
-        after: cursor.map(Cursor::into_key),
+        direction: direction_of(query)?,
+        after: cursor_of(query)?,
     };
-    let limit = query.parsed("limit", "a number from 1", parse_limit)?.unwrap_or(usize::MAX);
-    Ok(RangeRequest { limit, contents, ..RangeRequest::new(query.bucket()?, range) })
+    Ok(RangeRequest { limit: limit_of(query)?, contents, ..RangeRequest::new(query.bucket()?, range) })
+}
+
+pub(super) fn direction_of(query: &mut Query<'_>) -> Result<Direction, HttpError> {
+    Ok(if flag(query, "reverse")? == Some(true) { Direction::Descending } else { Direction::Ascending })
+}
+
+pub(super) fn cursor_of(query: &mut Query<'_>) -> Result<Option<Bytes>, HttpError> {
+    let expected = "the `next` of a page, or the `cursor` of an entry";
+    query.parsed("cursor", expected, |text| text.parse().ok().map(Cursor::into_key))
+}
+
+pub(super) fn limit_of(query: &mut Query<'_>) -> Result<usize, HttpError> {
+    Ok(query.parsed("limit", "a number from 1", parse_limit)?.unwrap_or(usize::MAX))
 }
 
 fn parse_limit(text: &str) -> Option<usize> {
@@ -208,6 +218,6 @@ fn outcome_unknown(cause: &HttpError) -> HttpError {
     )
 }
 
-fn cursor_after(key: Bytes) -> String {
+pub(super) fn cursor_after(key: Bytes) -> String {
     Cursor::after_key(key).to_string()
 }

@@ -96,6 +96,26 @@ async fn a_range_needs_read_for_its_contents_and_three_permissions_for_a_delete(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_riak_query_needs_read_for_terms_and_settings_to_create_its_index() {
+    let cluster = Cluster::start_secure(1).await;
+    let query = "/buckets/carts/index/item_bin/figs";
+    let mut root = Session::of(&cluster, "root").await;
+    root.send("PUT", ALICE, &[("X-Riak-Index-Item_bin", "figs")], "").await.expect(204);
+    let mut alice = Session::with_grants(&cluster, "alice", &["list:carts", "read:carts"]).await;
+    alice.get(query).await.expect_saying(403, "`starling index create carts riak`");
+    let first = || async {
+        let reply = Session::of(&cluster, "root").await.get(query).await;
+        if reply.status == 200 { Ok(()) } else { Err(reply.text()) }
+    };
+    eventually("the query of root has built the index", first).await;
+    assert_eq!(alice.get(query).await.expect(200).json()["keys"][0], "alice");
+    let mut bob = Session::with_grants(&cluster, "bob", &["list:carts"]).await;
+    for refused in [query, "/v1/query?bucket=carts&index=riak&count=true"] {
+        bob.get(refused).await.expect_saying(403, "bob may not read");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn bulk_requests_show_only_keys_to_a_user_who_may_not_read() {
     let cluster = Cluster::start_secure(1).await;
     let mut root = Session::of(&cluster, "root").await;

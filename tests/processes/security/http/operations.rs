@@ -60,6 +60,9 @@ fn url_of(path: &str) -> String {
         ("{type}", "sets"),
         ("{bucket}", "carts"),
         ("{key}", "k"),
+        ("{field}", "$key"),
+        ("{value}", "a"),
+        ("{end}", "z"),
         ("{user}", "nobody"),
         ("{role}", "none"),
         ("{id}", "0000000000000001"),
@@ -68,6 +71,8 @@ fn url_of(path: &str) -> String {
         "/v1/object" | "/v1/locate" => "?bucket=carts&key=k",
         _ if is_strict_operation(path) => "?bucket=carts&key=k",
         "/v1/range" => "?type=ordered&bucket=carts&group=g",
+        "/v1/indexes" => "?bucket=carts",
+        "/v1/query" => "?bucket=carts&index=none",
         "/v1/datatype" => "?type=sets&bucket=carts&key=k",
         // A valid request would change the bucket, and so need more than the permission of the route.
         "/v1/buckets/{bucket}/overwriting" => "?timeout=0",
@@ -118,7 +123,9 @@ async fn each_operation_is_403_for_exactly_the_users_without_its_right() {
         for Operation { name: operation, method, url, right } in operations() {
             let reply = user.send(&method, &url, &[], "").await;
             let context = format!("{operation} with {grants:?}: {reply:?}");
-            let reads = operation == "GET /v1/feed" || url.starts_with("/v1/range") || is_strict_operation(&url);
+            let reads = matches!(operation.as_str(), "GET /v1/feed" | "GET /v1/query")
+                || url.starts_with("/v1/range")
+                || is_strict_operation(&url);
             let lacks_read = reads && !rights.contains(&"read");
             if ["public", "login"].iter().chain(rights).any(|held| *held == right) && !lacks_read {
                 assert!(![401, 403].contains(&reply.status) && reply.status < 500, "{context}");
@@ -146,6 +153,7 @@ async fn the_right_is_checked_for_the_bucket_that_is_used() {
         ("/v1/keys?bucket=pay&bucket=carts", 400),
         ("/v1/datatype?type=sets&bucket=pay&key=k", 403),
         ("/buckets/pay/counters/k", 403),
+        ("/buckets/pay/index/$bucket/carts", 403),
         ("/types/carts/buckets/pay/keys/k", 404),
     ] {
         assert_eq!(alice.get(url).await.status, status, "{url}");
