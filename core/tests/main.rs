@@ -11,6 +11,7 @@ mod datatype;
 mod expiry;
 mod feed;
 mod get_machine;
+mod index;
 mod keyring;
 mod layout;
 mod limits;

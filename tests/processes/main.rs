@@ -30,6 +30,7 @@ mod health;
 mod http;
 mod imports;
 mod incomplete_listings;
+mod indexes;
 mod kubernetes;
 mod listings;
 mod local_clusters;

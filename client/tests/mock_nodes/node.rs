@@ -21,6 +21,7 @@ use starling_proto::data::{
 };
 use starling_proto::feed::{FeedPage, FeedRequest};
 use starling_proto::hello::{self, Class, Features, NodeIdentity, ServerHello};
+use starling_proto::index::{IndexReply, IndexRequest, QueryPage, QueryRequest};
 use starling_proto::login::Denied;
 use starling_proto::range::{RangePage, RangeRequest};
 use starling_proto::scan::{ScanPage, ScanRequest};
@@ -270,6 +271,14 @@ impl DataService for MockNode {
     }
 
     async fn range(self, _: CallContext, _: RangeRequest) -> Result<RangePage, RequestError> {
+        unreachable!("no test calls this")
+    }
+
+    async fn query(self, _: CallContext, _: QueryRequest) -> Result<QueryPage, RequestError> {
+        unreachable!("no test calls this")
+    }
+
+    async fn indexes(self, _: CallContext, _: IndexRequest) -> Result<IndexReply, RequestError> {
         unreachable!("no test calls this")
     }
 

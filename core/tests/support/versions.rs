@@ -29,6 +29,13 @@ pub fn rival() -> Object {
     object
 }
 
+/// Replaces all siblings of an object. `number` must be new, and also dates the write.
+pub fn replaced(mut object: Object, number: u64, value: Value) -> Object {
+    let write = Mutation { value, ..write("", number, object.seen()) };
+    coordinate(&mut object, &mut None, write, &minter(number), &UNLIMITED).expect("without limits no write is refused");
+    object
+}
+
 pub fn merged(objects: impl IntoIterator<Item = Object>) -> Object {
     let mut all = Object::default();
     for object in objects {

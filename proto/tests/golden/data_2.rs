@@ -35,6 +35,7 @@ fn the_data_service_has_not_changed() {
     add_feed_enums(&mut table);
     add_data_types(&mut table);
     crate::range::add_enums(&mut table);
+    crate::index::add_enums(&mut table);
     table.compare("data.golden");
 }
 
@@ -56,6 +57,8 @@ fn add_requests(table: &mut Table) {
         Scan => DataServiceRequest::Scan { request: ScanRequest::new(bucket()) },
         Feed => DataServiceRequest::Feed { request: FeedRequest::new(bucket()) },
         Range => DataServiceRequest::Range { request: crate::range::request() },
+        Query => DataServiceRequest::Query { request: crate::index::query() },
+        Indexes => DataServiceRequest::Indexes { request: crate::index::request() },
     });
     table.heading("data: options");
     table.row("own_copy", &DataServiceRequest::Get { request: GetRequest::of_own_copy(key()) });
@@ -104,6 +107,8 @@ fn add_responses(table: &mut Table) {
             next: Some(bytes("g/k")),
             options: NoOptions {},
         })),
+        Query => DataServiceResponse::Query(Ok(crate::index::page())),
+        Indexes => DataServiceResponse::Indexes(Ok(crate::index::reply())),
     });
     let other =
         OtherError { kind: "kind".into(), message: text(), effect: Effect::TryElsewhere, options: NoOptions {} };

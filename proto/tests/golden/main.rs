@@ -14,6 +14,7 @@ mod enums;
 mod errors;
 mod examples;
 mod hello;
+mod index;
 mod peer;
 mod range;
 mod region;

@@ -135,10 +135,12 @@ fn the_peer_service_has_not_changed() {
     let round = RoundId { epoch: Epoch(1), partition: Partition(3), number: 4 };
     let of_gc = [(Request::AbandonRound { request: round.into() }, Response::AbandonRound(Ok(true).into()))];
     let (of_rollbacks, of_ranges) = (crate::rollback::peer_calls(), [crate::range::peer_call()]);
-    let methods: Vec<_> = [methods, &bulk, &feed, &of_strict_keys, &of_regions, &of_gc, &of_rollbacks, &of_ranges]
-        .into_iter()
-        .flatten()
-        .collect();
+    let of_indexes = crate::index::peer_calls();
+    let methods: Vec<_> =
+        [methods, &bulk, &feed, &of_strict_keys, &of_regions, &of_gc, &of_rollbacks, &of_ranges, &of_indexes]
+            .into_iter()
+            .flatten()
+            .collect();
     let variants: Vec<_> = variants.iter().collect();
     for (heading, calls) in [("peer", &methods), ("peer, with a digest or a condition", &variants)] {
         table.heading(&format!("{heading}: requests"));
