@@ -3,6 +3,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod failing_peers;
+pub(crate) mod fence_retry;
 pub(crate) mod partition_copy;
 pub(crate) mod proposer;
 pub(crate) mod region;

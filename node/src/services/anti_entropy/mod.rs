@@ -34,6 +34,7 @@ use crate::local_store::store_failure;
 use crate::runtime::counters::Counters;
 use crate::runtime::lock;
 use crate::support::admission::Admission;
+use crate::support::fence_retry::retry_with_new_fence;
 use crate::support::tree_sync::{PartitionSync, TreeSync};
 
 /// Differences that are repaired in one step. Anti-entropy is not urgent, so its steps are small.
@@ -229,7 +230,8 @@ impl AntiEntropy {
             scope.differences.fetch_add(found.len() as u64, Ordering::Relaxed);
             for chunk in found.chunks(REPAIRS_PER_STEP) {
                 self.admission.yield_to_requests().await;
-                self.repair_objects(link, ring, chunk, scope).await?;
+                retry_with_new_fence(&self.cluster, link.node, || self.repair_objects(link, ring, chunk, scope))
+                    .await?;
             }
             self.admission.yield_to_requests().await;
             differences = partition.next(ring.epoch()).await?;

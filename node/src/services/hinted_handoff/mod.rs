@@ -36,6 +36,7 @@ use crate::cluster::link::{Link, peer_failure};
 use crate::local_store::store_failure;
 use crate::runtime::counters::Counters;
 use crate::runtime::lock;
+use crate::support::fence_retry::retry_with_new_fence;
 
 /// Hints in one offer. Both sides read the objects of an offer, so it grows only while pages are delivered quickly.
 const MIN_PAGE: usize = 128;
@@ -162,7 +163,7 @@ impl HintedHandoff {
             let page = page.map_err(store_failure)?;
             let Some(last) = page.last() else { return Ok(()) };
             after = Some(last.key.clone());
-            let delivered = self.deliver_page(link, page).await;
+            let delivered = retry_with_new_fence(&self.cluster, target, || self.deliver_page(link, page.clone())).await;
             delivered.inspect_err(|failure| self.cluster.note_failure(target, *failure))?;
             limit = if began.elapsed() < QUICK_PAGE { (limit * 2).min(MAX_PAGE) } else { MIN_PAGE };
         }
