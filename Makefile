@@ -166,7 +166,7 @@ mutants: setup   ## Which small changes of the code does no test notice? [FILES=
 	cargo run --quiet --locked --manifest-path tests/mutants/Cargo.toml --target-dir target/mutants/tool -- \
 		--seeds $(SEEDS) $(if $(AGAIN),--again) $(FILES)
 
-bench: setup     ## Starling beside etcd, Valkey and MongoDB: about an hour, writes docs/reference/performance.md and its charts
+bench: setup     ## Starling beside etcd, Valkey and MongoDB: about two hours, writes docs/reference/performance.md and its charts
 	$(OPTIMISED) --release --package starling-baseline
 	target/release/starling-baseline run --write docs/reference/performance.md
 
