@@ -19,7 +19,7 @@ export class Client {
    */
   constructor(nodes: string | readonly string[], options?: ClientOptions);
   /** Returns a bucket, which need not be created first. `resolve` merges the siblings of its keys. */
-  bucket(name: string, options?: { resolve?: Resolve }): Bucket;
+  bucket(name: string, options?: { resolve?: Resolve }): Bucket & Indexed;
   /**
    * Returns a bucket of 64-bit counters, which need not be created first. Without `bigint`, using a `value` with a
    * counter beyond `Number.MAX_SAFE_INTEGER` throws a RangeError.
@@ -32,7 +32,7 @@ export class Client {
   maps(name: string, options?: { bigint?: false }): Maps;
   maps(name: string, options: { bigint: true }): Maps<bigint>;
   /** Returns a bucket of linearizable keys, which need not be created first. */
-  strict(name: string): StrictBucket;
+  strict(name: string): StrictBucket & Indexed;
   /** Returns a bucket that behaves like a plain bucket, and also has ranges. */
   ordered(name: string, options?: { resolve?: Resolve }): OrderedBucket;
   /** Returns a bucket that behaves like a strict bucket, and also has ranges. */
@@ -155,6 +155,10 @@ export interface Bucket {
    * The writes are not atomic. Writes of the same key are sent one after another. `timeout` is for each batch.
    */
   putMany(writes: Iterable<Put | Delete>, options?: BulkWriteOptions): Promise<(Written | StarlingError)[]>;
+}
+
+/** The secondary indexes of a bucket. */
+export interface Indexed {
   /**
    * Creates an index on these fields of the bucket's JSON values, and waits until it is built, unless `wait` is false.
    *
@@ -194,7 +198,7 @@ export interface StrictBucket extends Omit<Bucket, "ensureOverwriting"> {
   addDetailed(key: Key, by: bigint, options?: SumOptions<number | bigint>): Promise<Added<bigint>>;
 }
 
-export interface OrderedBucket extends Bucket {
+export interface OrderedBucket extends Bucket, Indexed {
   /**
    * Selects keys of one group, and sends nothing yet. A key consists of its group, a `/` and its sort key.
    * @param group The bytes before the first `/`. For keys from {@link makeKey}, pass `makeKey(firstPart)`.
@@ -203,7 +207,7 @@ export interface OrderedBucket extends Bucket {
 }
 
 /** Each key of a range is linearizable, but the range is not a snapshot. */
-export interface OrderedStrictBucket extends StrictBucket, Pick<OrderedBucket, "range"> {}
+export interface OrderedStrictBucket extends StrictBucket, Indexed, Pick<OrderedBucket, "range"> {}
 
 /** `timeout` is for each page. */
 export interface RangeOptions extends GetOptions {
