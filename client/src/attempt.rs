@@ -5,8 +5,8 @@ use std::time::Duration;
 use starling_core::report::{Outcome, Refusal, ReplicaReport, Role};
 use starling_proto::data::{Effect, OtherError, RequestError};
 use starling_proto::feed::NO_MAJORITY;
-use starling_proto::login::{Denied, DeniedKind};
 use starling_proto::index::INDEX_BUILDING;
+use starling_proto::login::{Denied, DeniedKind};
 use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
 use starling_proto::strict::PARTITION_CLOSED;
 

@@ -92,9 +92,9 @@ impl IndexedRecord {
             match work {
                 IndexWork::Build => terms.iter().for_each(|term| add(batch, index.id, term, key)),
                 IndexWork::Release(term, _) => {
-                    delete(batch, retained_key(index.id, &term.entry(key.key())));
+                    batch.delete(Space::Trees, retained_key(index.id, &term.entry(key.key())));
                     if !terms.contains(term) {
-                        delete(batch, entry_key(index.id, &term.entry(key.key())));
+                        batch.delete(Space::Trees, entry_key(index.id, &term.entry(key.key())));
                     }
                 }
             }
@@ -119,11 +119,6 @@ pub(crate) fn decode_ballot(marker: &[u8]) -> Option<Ballot> {
     marker.try_into().ok().map(u64::from_be_bytes).map(Ballot)
 }
 
-pub(crate) fn delete(batch: &mut Batch, key: Vec<u8>) {
-    batch.note_garbage(Space::Trees, &key, key.len());
-    batch.delete(Space::Trees, key);
-}
-
 fn write_changes(
     batch: &mut Batch,
     id: IndexId,
@@ -131,7 +126,7 @@ fn write_changes(
     EntryChanges { added, removed, retained }: EntryChanges,
 ) {
     added.iter().chain(retained.keys()).for_each(|term| add(batch, id, term, key));
-    removed.iter().for_each(|term| delete(batch, entry_key(id, &term.entry(key.key()))));
+    removed.iter().for_each(|term| batch.delete(Space::Trees, entry_key(id, &term.entry(key.key()))));
     for (term, ballot) in retained {
         batch.put(Space::Trees, retained_key(id, &term.entry(key.key())), ballot.0.to_be_bytes().to_vec());
     }

@@ -228,7 +228,7 @@ fn weight_of(shared: &Shared, job: &Job) -> usize {
         let key = RecordKey::new(shared.ring()?.read().partition_of(&job.key), &job.key);
         shared.engine.get(Space::Objects, key.as_bytes()).ok()?.map(|record| record.len())
     };
-    job.bytes() + if shared.limits.weighs_records { stored().unwrap_or(0) } else { 0 }
+    job.bytes(&shared.indexes.catalog.load()) + if shared.limits.weighs_records { stored().unwrap_or(0) } else { 0 }
 }
 
 /// Refuses some of the jobs and returns the others.

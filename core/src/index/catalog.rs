@@ -17,6 +17,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{InvalidIndex, Source};
 use crate::codec::{self, DecodeError};
 use crate::name::{BucketName, BucketType, ObjectKey};
+use crate::object::{Object, Value};
 
 pub const MAX_NAME_BYTES: usize = 64;
 pub const MAX_BUCKET_INDEXES: usize = 32;
@@ -67,8 +68,12 @@ impl Catalog {
 
     /// The strict key that decides a bucket's indexes.
     pub fn key_of(bucket: &BucketName) -> ObjectKey {
-        let catalog = BucketName::from_str(CATALOG_BUCKET).expect("the name is valid").with_type(CATALOG_TYPE);
-        ObjectKey::new(catalog, format!("indexes/{}/{bucket}", bucket.bucket_type())).expect("names are short")
+        catalog_key(&format!("{}/{bucket}", bucket.bucket_type()))
+    }
+
+    /// The key that stands for the group of all these strict keys.
+    pub fn group() -> ObjectKey {
+        catalog_key("")
     }
 
     pub fn of(&self, bucket: &BucketName) -> &BucketIndexes {
@@ -83,6 +88,15 @@ impl Catalog {
 
     pub fn definitions(&self) -> impl Iterator<Item = (&BucketName, &Definition)> {
         self.buckets.iter().flat_map(|(bucket, all)| all.definitions.iter().map(move |index| (bucket, index)))
+    }
+
+    /// About the bytes that the value's entries in all indexes add to a batch. Arrays can make them far larger than the value.
+    pub fn weight_of_value(&self, key: &ObjectKey, value: &Value) -> usize {
+        self.of(key.bucket()).definitions.iter().map(|index| index.source.weight_of(key, value)).sum()
+    }
+
+    pub fn weight_of(&self, key: &ObjectKey, object: &Object) -> usize {
+        object.siblings().iter().map(|sibling| self.weight_of_value(key, &sibling.value)).sum()
     }
 
     /// None if no bucket has ever had an index.
@@ -186,4 +200,9 @@ impl fmt::Display for IndexName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
+}
+
+fn catalog_key(sort_key: &str) -> ObjectKey {
+    let bucket = BucketName::from_str(CATALOG_BUCKET).expect("the name is valid").with_type(CATALOG_TYPE);
+    ObjectKey::new(bucket, format!("indexes/{sort_key}")).expect("names are short")
 }

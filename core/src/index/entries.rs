@@ -43,6 +43,29 @@ impl EntryChanges {
     }
 }
 
+/// Decides which retained entries of a strict key a node no longer needs (R42).
+#[derive(Debug, Clone)]
+pub struct Release {
+    below: Ballot,
+    still_needed: BTreeSet<Term>,
+}
+
+impl Release {
+    /// Read the markers first, then the `chosen` state, and then the node's `own` record.
+    pub fn new(source: &Source, key: &ObjectKey, chosen: &Object, own: Option<&Object>) -> Release {
+        // If the key exists nowhere, tombstone GC has removed it.
+        let below = if chosen.is_unwritten() && own.is_none() { Ballot(u64::MAX) } else { Ballot::of(chosen) };
+        // A running query may have asked the voters of the chosen state before they had that state.
+        let still_needed = own.map(|own| &source.terms_of(key, chosen) - &source.terms_of(key, own));
+        Release { below, still_needed: still_needed.unwrap_or_default() }
+    }
+
+    /// `ballot` is the last ballot that had the term on this node.
+    pub fn allows(&self, term: &Term, ballot: Ballot) -> bool {
+        ballot < self.below && !self.still_needed.contains(term)
+    }
+}
+
 /// The first entries in a span.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct EntryPage {

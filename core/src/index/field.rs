@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
-use serde::de::{MapAccess, Visitor};
+use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer as _, Serialize};
 use serde_json::value::RawValue;
 
@@ -32,13 +32,9 @@ impl Field {
         self.text == GROUP
     }
 
-    /// Empty if the text is not a JSON object.
-    pub(super) fn values_in<'a>(&self, json: &'a str) -> impl Iterator<Item = Scalar> + use<'a> {
-        let (first, rest) = self.names.split_first().expect("a path has a name");
-        let descend = |found: Vec<&'a RawValue>, name: &String| -> Vec<&'a RawValue> {
-            found.into_iter().flat_map(|object| elements_of(object.get(), name)).collect()
-        };
-        rest.iter().fold(elements_of(json, first), descend).into_iter().filter_map(Scalar::of)
+    /// Shows each value of the field to `found`. Text that is not a JSON object has none.
+    pub(super) fn find_in(&self, json: &str, mut found: impl FnMut(Scalar)) {
+        follow(&self.names, json, &mut found);
     }
 }
 
@@ -86,12 +82,35 @@ fn split_path(path: &str) -> Option<Vec<String>> {
     names.iter().all(|name| !name.is_empty()).then_some(names)
 }
 
-/// A member of an object, or the elements of that member if it is an array. Other members are checked, but not decoded.
-fn elements_of<'a>(object: &'a str, name: &str) -> Vec<&'a RawValue> {
-    let mut parser = serde_json::Deserializer::from_str(object);
-    match (&mut parser).deserialize_map(FindMember(name)).ok().flatten().filter(|_| parser.end().is_ok()) {
-        Some(array) if array.get().starts_with('[') => serde_json::from_str(array.get()).unwrap_or_default(),
-        member => Vec::from_iter(member),
+/// Members beside the path are checked, but not decoded. Arrays are streamed, because they can have millions of elements.
+fn follow(path: &[String], object: &str, found: &mut dyn FnMut(Scalar)) -> Option<()> {
+    let ((name, rest), mut parser) = (path.split_first()?, serde_json::Deserializer::from_str(object));
+    let member = parser.deserialize_map(FindMember(name)).ok()??;
+    parser.end().ok()?;
+    let mut descend = |value: &RawValue| match rest {
+        [] => Scalar::of(value).map(&mut *found),
+        _ => follow(rest, value.get(), found),
+    };
+    if !member.get().starts_with('[') {
+        return descend(member);
+    }
+    serde_json::Deserializer::from_str(member.get()).deserialize_seq(EachElement(descend)).ok()
+}
+
+struct EachElement<F>(F);
+
+impl<'de, F: FnMut(&RawValue) -> Option<()>> Visitor<'de> for EachElement<F> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an array")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut elements: A) -> Result<(), A::Error> {
+        while let Some(element) = elements.next_element::<&RawValue>()? {
+            (self.0)(element);
+        }
+        Ok(())
     }
 }
 

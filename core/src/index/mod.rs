@@ -27,12 +27,12 @@ pub use self::catalog::{
     BucketIndexes, Catalog, Definition, IndexId, IndexName, MAX_BUCKET_INDEXES, MAX_INDEXED_BUCKETS, MAX_INDEXES,
     MAX_NAME_BYTES,
 };
-pub use self::entries::{EntryChanges, EntryPage};
+pub use self::entries::{EntryChanges, EntryPage, Release};
 pub use self::field::{Field, MAX_FIELD_BYTES};
 pub use self::number::Number;
 pub use self::query::{InvalidQuery, TermRange};
 pub use self::scalar::{InvalidScalar, Scalar};
-pub use self::source::{MAX_FIELDS, MAX_TERMS, MAX_TOTAL_TERM_BYTES, Source};
+pub use self::source::{MAX_ENTRY_BYTES, MAX_FIELDS, MAX_TERMS, Source};
 pub use self::term::{MAX_TERM_BYTES, Term};
 use crate::name::BucketType;
 

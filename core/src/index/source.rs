@@ -16,8 +16,8 @@ use crate::range::group_of;
 pub const MAX_FIELDS: usize = 8;
 /// A JSON value with more terms is left out.
 pub const MAX_TERMS: usize = 1000;
-/// A JSON value whose terms have more bytes together is left out.
-pub const MAX_TOTAL_TERM_BYTES: usize = 128 << 10;
+/// A value whose entries have more bytes together is left out. Each entry repeats the key.
+pub const MAX_ENTRY_BYTES: usize = 128 << 10;
 
 /// Where the terms of an index come from.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -63,10 +63,17 @@ impl Source {
     #[doc(hidden)]
     pub fn terms_of_value(&self, key: &ObjectKey, value: &Value) -> Vec<Term> {
         let Some(bytes) = value.bytes() else { return Vec::new() };
-        match self {
-            Source::Fields(fields) => json_terms(fields, key, bytes).unwrap_or_else(|| vec![Term::LEFT_OUT]),
-            Source::Riak => value.metadata().map(riak_terms).unwrap_or_default(),
-        }
+        let terms = match self {
+            Source::Fields(fields) => json_terms(fields, key, bytes),
+            Source::Riak => Some(value.metadata().map(riak_terms).unwrap_or_default()),
+        };
+        terms.filter(|terms| entry_bytes(key, terms) <= MAX_ENTRY_BYTES).unwrap_or_else(|| vec![Term::LEFT_OUT])
+    }
+
+    /// About the bytes that the value's entries add to a batch. JSON without arrays has one entry, so it is not parsed.
+    pub(super) fn weight_of(&self, key: &ObjectKey, value: &Value) -> usize {
+        let may_have_many = *self == Source::Riak || value.bytes().is_some_and(|bytes| bytes.contains(&b'['));
+        if may_have_many { entry_bytes(key, &self.terms_of_value(key, value)) } else { key.key().len() }
     }
 
     /// The number of scalars in a term.
@@ -107,20 +114,24 @@ impl fmt::Display for Source {
 fn json_terms(fields: &[Field], key: &ObjectKey, value: &[u8]) -> Option<Vec<Term>> {
     let (json, mut starts) = (str::from_utf8(value).ok()?, vec![Vec::new()]);
     for field in fields {
-        let scalars: BTreeSet<Vec<u8>> = match field.is_group() {
-            true => {
-                [encode(&str::from_utf8(group_of(key.bucket(), key.key()).unwrap_or(key.key())).ok()?.into())].into()
-            }
-            false => field.values_in(json).map(|scalar| encode(&scalar)).collect(),
-        };
+        let mut scalars = BTreeSet::new();
+        let mut add = |scalar: Scalar| scalars.extend((scalars.len() <= MAX_TERMS).then(|| encode(&scalar)));
+        if field.is_group() {
+            add(str::from_utf8(group_of(key.bucket(), key.key()).unwrap_or(key.key())).ok()?.into());
+        } else {
+            field.find_in(json, add);
+        }
         let longest = starts.iter().map(Vec::len).max()? + scalars.iter().map(Vec::len).max()?;
         if longest >= MAX_TERM_BYTES || starts.len() * scalars.len() > MAX_TERMS {
             return None;
         }
         starts = starts.iter().flat_map(|start| scalars.iter().map(|next| [&start[..], next].concat())).collect();
     }
-    let terms: Vec<Term> = starts.into_iter().map(Term::ending).collect();
-    (terms.iter().map(|term| term.as_bytes().len()).sum::<usize>() <= MAX_TOTAL_TERM_BYTES).then_some(terms)
+    Some(starts.into_iter().map(Term::ending).collect())
+}
+
+fn entry_bytes(key: &ObjectKey, terms: &[Term]) -> usize {
+    terms.iter().map(|term| term.as_bytes().len() + key.key().len()).sum()
 }
 
 /// The size of metadata already limits the number of terms.

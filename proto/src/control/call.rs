@@ -137,7 +137,7 @@ calls! {
     /// Makes a bucket last-write-wins, sets its TTL if one is given, and returns whether anything has changed. Safe to repeat.
     /// The handler checks the permissions for what changes, and writes the audit records.
     50 => fn ensure_overwriting(bucket: BucketName, ttl: Option<Duration>) -> Result<bool, OverwriteError> { needs: Login }
-    /// The secondary indexes of all buckets that the caller may see. The node first catches up with the running members.
+    /// The secondary indexes of all buckets that the caller may see. The node first catches up with its peers.
     88 => fn index_definitions() -> Result<Vec<(BucketName, Definition)>, ControlError> { needs: Login }
 
     // Maintenance.

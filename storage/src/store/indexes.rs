@@ -14,7 +14,7 @@ use super::scans::ScanStep;
 use super::{Build, Store};
 use crate::engine::{Batch, Space};
 use crate::error::StoreError;
-use crate::index_entries::{self, decode_ballot, entry_key, index_start, retained_key};
+use crate::index_entries::{decode_ballot, entry_key, index_start, retained_key};
 use crate::key_range::KeyRange;
 
 /// A page of a query ends once its entries have this size.
@@ -67,14 +67,14 @@ impl Store {
         Ok(is_built().then_some(page))
     }
 
-    /// The next step of a running build, with about `max_bytes` of records. Any other build has no keys.
+    /// The next step of a running build, with about `max_bytes` of records and entries. Any other build has no keys.
     ///
     /// # Errors
     /// [`StoreError`] if the store does not serve, or a record is damaged.
     pub fn build_step(&self, bucket: &BucketName, build: Build, max_bytes: usize) -> Result<BuildStep, StoreError> {
-        let partitions = self.serving_layout()?.partitions();
+        let (partitions, catalog) = (self.serving_layout()?.partitions(), self.catalog());
         let mut step = BuildStep { keys: Vec::new(), bytes: 0, next: build };
-        while let Build::Running { partition, from, records } = step.next.clone()
+        while let Build::Running { partition, from, mut records } = step.next.clone()
             && step.bytes <= max_bytes
             && step.keys.len() < STEP_KEYS
         {
@@ -88,10 +88,15 @@ impl Store {
                 bytes: max_bytes - step.bytes,
                 oversized_up_to: None,
             })?;
-            let records = records + scanned.records.len() as u64;
-            for (key, object) in scanned.records {
-                step.bytes += key.len() + object.weight();
-                step.keys.push(ObjectKey::new(bucket.clone(), key.to_vec()).map_err(|_| misplaced())?);
+            for (from, object) in scanned.records {
+                let from = Bytes::copy_from_slice(&from);
+                if step.bytes > max_bytes {
+                    return Ok(BuildStep { next: Build::Running { partition, from, records }, ..step });
+                }
+                let key = ObjectKey::new(bucket.clone(), from).map_err(|_| misplaced())?;
+                step.bytes += key.key().len() + object.weight() + catalog.weight_of(&key, &object);
+                step.keys.push(key);
+                records += 1;
             }
             step.next = match (scanned.next, partitions.all().nth(usize::from(partition.0) + 1)) {
                 (Some(from), _) => Build::Running { partition, from, records },
@@ -109,7 +114,7 @@ impl Store {
     pub fn purge_step(&self, id: IndexId, deleted: Bytes) -> Result<usize, StoreError> {
         let rest = KeyRange::with_prefix(index_start(id)).after(Some(&deleted));
         let (entries, mut batch) = (rest.first(&*self.shared.engine, Space::Trees, STEP_KEYS)?, Batch::default());
-        entries.iter().for_each(|(key, _)| index_entries::delete(&mut batch, key.to_vec()));
+        entries.iter().for_each(|(key, _)| batch.delete(Space::Trees, key.to_vec()));
         let next = entries.last().map(|(key, _)| Build::Dropped { deleted: Bytes::copy_from_slice(key) });
         self.commit_step(batch, id, &Build::Dropped { deleted }, next)?;
         Ok(entries.iter().map(|(key, _)| key.len()).sum())

@@ -41,11 +41,11 @@ impl Store {
         let has_votes = bucket.properties().uses_paxos();
         let mut reader = PageReader { page: ReplicaPage::default(), room: limit, bytes: 0, detail, has_votes, now };
         let mut added = Ok(());
-        self.shared.engine.visit(Space::Objects, &span, &mut |key, encoded| {
+        let visited = self.shared.engine.visit(Space::Objects, &span, &mut |key, encoded| {
             added = reader.add(&key[start.len()..], encoded);
             if added.is_err() || reader.page.has_more { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        })?;
-        if let Err(damaged) = added {
+        });
+        if let Err(damaged) = added.and(visited.map_err(StoreError::from)) {
             // This replica can still vouch for the earlier keys, which may be damaged on another replica.
             reader.page.records.front().ok_or(damaged)?;
             reader.page.has_more = true;

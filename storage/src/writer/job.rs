@@ -6,7 +6,7 @@ use std::time::Instant;
 use starling_core::clock::Clock;
 use starling_core::coordinate::{Coordinated, Mutation, ObjectLimits, WriteRefused};
 use starling_core::ids::NodeId;
-use starling_core::index::IndexId;
+use starling_core::index::{Catalog, IndexId};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
 use starling_core::replica::{BatchContext, Confirmed, GcStep, Minted, Replica};
@@ -95,11 +95,11 @@ impl Job {
         }
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self, catalog: &Catalog) -> usize {
         match &self.change {
-            Change::Coordinate { write, .. } => write.value.size(),
+            Change::Coordinate { write, .. } => write.value.size() + catalog.weight_of_value(&self.key, &write.value),
             Change::Merge { object, .. } | Change::Copy { object, .. } | Change::Accept { object, .. } => {
-                object.weight()
+                object.weight() + catalog.weight_of(&self.key, object)
             }
             Change::Confirm { .. } | Change::RetargetHints { .. } | Change::Collect { .. } | Change::Index { .. } => 0,
         }

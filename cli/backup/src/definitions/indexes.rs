@@ -15,7 +15,7 @@ pub(crate) type SavedIndexes = BTreeMap<String, Vec<String>>;
 pub(crate) async fn read_indexes(control: &ControlClient) -> Result<Option<BTreeMap<BucketName, SavedIndexes>>, Error> {
     let definitions = match control.ask(call::index_definitions(), CALL_TIMEOUT).await {
         Err(error) if error.kind() == ErrorKind::Unsupported => return Ok(None),
-        // A node refuses while it starts or stops, or if its disk is full. The next attempt may reach another node.
+        // A node refuses while it starts or stops. The next attempt may reach another node.
         reply => reply?.map_err(|refusal| {
             ClientError::Incomplete(format!("the node at {} cannot list the indexes: {refusal}", control.address()))
         })?,

@@ -28,7 +28,7 @@ impl Coordinator {
     }
 
     /// After this time, a node is slow.
-    pub(super) fn patience_with(&self, request: &Request, nodes: &[NodeId]) -> Duration {
+    pub(super) fn patience_for_page(&self, request: &Request, nodes: &[NodeId]) -> Duration {
         let links = nodes.iter().filter_map(|node| self.cluster.links.get(*node, Class::Peer));
         let usual = links.map(|link| link.ranges.latency.slow_after()).max().unwrap_or(Latency::LEAST);
         let longest = MAX_HEDGE_DELAY.min(request.time_left() / 2);

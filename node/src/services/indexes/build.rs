@@ -63,7 +63,10 @@ impl Indexes {
                 continue;
             }
             for (id, build) in builds {
-                let step = self.step(id, build).await;
+                let step = self
+                    .step(id, build)
+                    .await
+                    .inspect_err(|error| tracing::debug!(%error, "a step of an index failed"));
                 has_advanced |= step.is_ok();
                 self.note_result(id, step);
             }

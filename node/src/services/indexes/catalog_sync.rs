@@ -1,13 +1,15 @@
 //! Fetches the definitions that this node has missed. Gossip carries a checksum of each node's catalog.
 
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use starling_core::ids::NodeId;
-use starling_core::index::{BucketIndexes, Definition};
+use starling_core::index::{BucketIndexes, Catalog, Definition};
 use starling_core::name::BucketName;
-use starling_core::report::{Failure, Refusal};
+use starling_core::report::Failure;
 use starling_proto::control::ControlError;
 use starling_proto::hello::{Class, Features};
 use starling_proto::index::ReadCatalog;
@@ -36,21 +38,20 @@ impl Indexes {
         }
     }
 
-    /// All definitions that this node or a running member knows. It needs no strict read, so a backup also works while
-    /// partitions are closed.
+    /// This node's definitions, after it has tried to catch up with a majority of the catalog's primaries. A backup has to work
+    /// without that majority too. Its listing of the buckets then fails, and so marks the backup as incomplete.
     pub(crate) async fn definitions(&self) -> Result<Vec<(BucketName, Definition)>, ControlError> {
-        self.cluster.serving_ring().map_err(|not| ControlError::Invalid(not.reason))?;
-        let mut links = self.cluster.links.all(Class::Peer);
-        links.retain(|link| {
-            self.cluster.is_available(link.node)
-                && link.known_features().is_some_and(|has| has.include(Features::INDEXES))
-        });
-        let fetched = join_all(links.iter().map(|link| self.fetch_from(link.node))).await;
-        if fetched.contains(&Err(Failure::Refused(Refusal::DiskFull))) {
-            return Err(ControlError::Invalid(
-                "this node cannot store the newest indexes: its disk is full".to_owned(),
-            ));
-        }
+        let ring = self.cluster.serving_ring().map_err(|not| ControlError::Incomplete(not.reason))?;
+        let primaries = ring.read().primaries_of(&Catalog::group());
+        let catch_up = |node: NodeId| async move {
+            let features = self.cluster.links.get(node, Class::Peer).and_then(|link| link.known_features());
+            let has_nothing_new =
+                node == self.cluster.id() || features.is_some_and(|has| !has.include(Features::INDEXES));
+            has_nothing_new || self.fetch_from(node).await.is_ok()
+        };
+        let majority = primaries.len() / 2 + 1;
+        let fetches: FuturesUnordered<_> = primaries.into_iter().map(catch_up).collect();
+        fetches.filter(|has_answered| ready(*has_answered)).take(majority).count().await;
         Ok(self.cluster.store.catalog().definitions().map(|(bucket, index)| (bucket.clone(), index.clone())).collect())
     }
 

@@ -8,9 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::{FutureExt as _, StreamExt as _, stream};
-use starling_core::index::IndexId;
+use starling_core::index::{IndexId, Release, Source};
 use starling_core::name::{BucketName, ObjectKey};
-use starling_core::strict::Ballot;
 use starling_proto::data::GetRequest;
 use starling_proto::trace::Trace;
 use starling_storage::store::Retained;
@@ -52,27 +51,30 @@ impl Indexes {
         id: IndexId,
         after: Option<Retained>,
     ) -> Result<Option<Retained>, StoreError> {
+        let catalog = self.cluster.store.catalog();
+        let Some(index) = catalog.of(&bucket).definitions.iter().find(|index| index.id == id) else { return Ok(None) };
         let page = self.cluster.store.read(move |store| store.retained_entries(&bucket, id, after.as_ref())).await?;
         let keys: BTreeSet<ObjectKey> = page.iter().map(|entry| entry.key.clone()).collect();
-        let read = |key: ObjectKey| async move { (key.clone(), self.obsolete_below(key).await) }.boxed();
-        let limits: BTreeMap<_, _> = stream::iter(keys).map(read).buffer_unordered(READS_AT_ONCE).collect().await;
+        // All reads share a deadline, so that silent primaries do not hold up other pages for long.
+        let deadline = Instant::now() + self.cluster.config.request_timeout;
+        let read = |key: ObjectKey| {
+            async move { (key.clone(), self.read_release(&index.source, key, deadline).await) }.boxed()
+        };
+        let releases: BTreeMap<_, _> = stream::iter(keys).map(read).buffer_unordered(READS_AT_ONCE).collect().await;
         let last = page.last().cloned();
-        let obsolete = page.into_iter().filter(|entry| Some(entry.ballot) < limits[&entry.key]);
-        let work = obsolete.map(|Retained { key, term, ballot }| (key, IndexWork::Release(term, ballot))).collect();
-        self.cluster.store.do_index_work(id, work).await.map(|()| last)
+        let release = |Retained { key, term, ballot }| {
+            releases[&key].as_ref()?.allows(&term, ballot).then_some((key, IndexWork::Release(term, ballot)))
+        };
+        self.cluster.store.do_index_work(id, page.into_iter().filter_map(release).collect()).await.map(|()| last)
     }
 
-    /// No read can return a state of the key that has a lower ballot. None if the key cannot be read now.
-    async fn obsolete_below(&self, key: ObjectKey) -> Option<Ballot> {
-        let deadline = Instant::now() + self.cluster.config.request_timeout;
+    /// None if the key cannot be read now.
+    async fn read_release(&self, source: &Source, key: ObjectKey, deadline: Instant) -> Option<Release> {
+        deadline.checked_duration_since(Instant::now())?;
         let _turn = self.admission.wait_for_turn(deadline).await;
         let request = self.coordinator.request(Trace::random(), deadline).ok()?;
-        let chosen =
-            Arc::clone(&self.coordinator).read(request, GetRequest::new(key.clone())).await.ok()?.answer.object;
-        if !chosen.is_unwritten() {
-            return Some(Ballot::of(&chosen));
-        }
-        // If this node's record is gone too, tombstone GC has removed the key.
-        self.cluster.store.read(move |store| store.get(&key)).await.ok()?.is_none().then_some(Ballot(u64::MAX))
+        let chosen = Arc::clone(&self.coordinator).read(request, GetRequest::new(key.clone())).await.ok()?;
+        let (_, own) = self.cluster.store.read_copy(chosen.ring.epoch(), key.clone()).await.ok()?;
+        Some(Release::new(source, &key, &chosen.answer.object, own.as_ref()))
     }
 }

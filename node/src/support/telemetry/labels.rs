@@ -3,6 +3,7 @@
 use starling_core::quorum::Level;
 use starling_core::report::{Failure, Refusal};
 use starling_proto::data::{Effect, RequestError};
+use starling_proto::index::INDEX_BUILDING;
 use starling_proto::strict::{LOCK_HELD, LOCK_LOST, OUT_OF_BOUNDS, PARTITION_CLOSED};
 
 macro_rules! label {
@@ -111,7 +112,7 @@ impl Outcome {
             RequestError::Other(other) => match other.effect {
                 Effect::NothingDone => match other.kind.as_str() {
                     OUT_OF_BOUNDS | LOCK_HELD | LOCK_LOST => Outcome::ConditionNotMet,
-                    PARTITION_CLOSED => Outcome::Unavailable,
+                    PARTITION_CLOSED | INDEX_BUILDING => Outcome::Unavailable,
                     _ => Outcome::Invalid,
                 },
                 Effect::TryElsewhere => Outcome::Unavailable,

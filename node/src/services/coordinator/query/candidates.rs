@@ -57,7 +57,7 @@ impl QueryRead<'_> {
         let (first, mut spare) = nodes.split_at(nodes.len() - (copies.get() - usize::from(copies.majority())));
         let ask = |to: NodeId| self.ask(to, read.clone()).map(move |reply| (to, reply));
         let mut calls: FuturesUnordered<_> = first.iter().copied().map(ask).collect();
-        let (slow_at, mut replies) = (Instant::now() + node.patience_with(request, first), Replies::default());
+        let (slow_at, mut replies) = (Instant::now() + node.patience_for_page(request, first), Replies::default());
         loop {
             let needs_spare = tokio::select! {
                 biased;
@@ -74,8 +74,9 @@ impl QueryRead<'_> {
             if self.is_covered(&replies.complete, &replies.answered) {
                 let may_be_incomplete =
                     self.may_hide_writes(nodes.iter().filter(|node| !replies.answered.contains(node)));
-                // Further replies are worth a wait only if they can rule out hidden writes.
-                if !may_be_incomplete || self.may_hide_writes(replies.lacking()) {
+                // Further replies are worth a wait only if they can rule out hidden writes. If only a build hides
+                // writes, the query is refused.
+                if !may_be_incomplete || self.may_hide_writes(replies.unreachable()) {
                     let page = EntryPage::merge(replies.pages, read.span.direction);
                     return Ok(Candidates { page, answered: replies.answered, may_be_incomplete });
                 }
@@ -171,8 +172,7 @@ impl Replies {
         self.answered.insert(from);
     }
 
-    /// The nodes whose calls have ended without a page.
-    fn lacking(&self) -> impl Iterator<Item = &NodeId> {
-        self.building.iter().chain(self.failed.keys()).filter(|node| !self.answered.contains(node))
+    fn unreachable(&self) -> impl Iterator<Item = &NodeId> {
+        self.failed.keys().filter(|node| !self.answered.contains(node))
     }
 }

@@ -97,6 +97,7 @@ impl<'a> QueryRead<'a> {
     ) -> Result<Self, RequestError> {
         let span = query.range.span(&index.source).map_err(invalid)?;
         let group = query.range.group(&query.bucket, &index.source).map_err(invalid)?;
+        group.iter().for_each(|group| node.telemetry.keys.note(group, false, Instant::now()));
         let partition = group.map(|group| request.ring.read().partition_of(&group));
         let page = PageBuilder::new(query.bucket.clone(), query.contents, query.limit, span);
         Ok(QueryRead {
@@ -167,8 +168,9 @@ impl<'a> QueryRead<'a> {
         self.page.add(entry, key.key().clone(), object, kind, time.now, context);
     }
 
+    /// Leaves time to read the objects after a node has stayed silent.
     fn time_for_call(&self) -> Duration {
-        self.request.time_left().min(self.node.cluster.config.replica_timeout)
+        (self.request.time_left() / 2).min(self.node.cluster.config.replica_timeout)
     }
 
     fn finish(self) -> QueryPage {

@@ -36,7 +36,7 @@ impl RangeRead<'_> {
         let ask = |node, detail| self.ask(node, ReadRange { detail, ..read.clone() }).map(move |page| (node, page));
         let detail_of = |node| if node == primaries[0] { read.detail } else { Detail::Nothing };
         let mut calls: FuturesUnordered<_> = asked.iter().map(|node| ask(*node, detail_of(*node))).collect();
-        let (slow_at, mut is_slow) = (began + self.node.patience_with(self.request, &asked), false);
+        let (slow_at, mut is_slow) = (began + self.node.patience_for_page(self.request, &asked), false);
         let (mut replies, mut failed, mut counted) = (Vec::new(), Vec::new(), Tally::default());
         while !calls.is_empty() && (counted.primaries < needed || !is_slow) {
             tokio::select! {
