@@ -29,7 +29,10 @@ async fn a_replica_that_has_missed_changes_of_terms_adds_no_result_and_hides_non
         fill(bucket, 0..30, "red", "all").await;
     }
     cluster.pause(3);
-    assert_eq!(numbers(both[0].query("i").equal("red").to(3)).await, [0, 1, 2]);
+    // One of these coordinators asks the frozen node first.
+    for index in [1, 2] {
+        assert_eq!(cluster.http(index).get("/v1/query?bucket=b&index=i&limit=3").await.expect(200).json()["count"], 3);
+    }
     cluster.kill(3);
     cluster.wait_noticed_dead(3).await;
     for bucket in &both {
