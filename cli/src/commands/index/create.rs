@@ -41,6 +41,9 @@ pub struct CreateArgs {
 
 pub async fn run(args: CreateArgs, global: &Global, out: &Out) -> Result<(), Failure> {
     let (source, name) = (args.source()?, args.named.index.as_str());
+    if args.fields.iter().any(|field| field.as_str().contains(',')) {
+        out.warn("a comma is part of the field's name: for several fields, repeat --field");
+    }
     let (session, bucket) = args.named.open(global).await?;
     let begun = bucket.begin_index(name, source).await;
     let changed = begun.map_err(|error| index_failure(error, Intent::Write(None), &session))?;

@@ -101,8 +101,8 @@ impl NamedIndex {
 /// The usual hints name quorum flags, which these commands do not have.
 fn index_failure(error: Error, intent: Intent, session: &Session) -> Failure {
     let hint = match error.code() {
-        Some(NO_SUCH_INDEX) => Some("`starling index list` shows all indexes, and `starling index create` adds one"),
-        Some(INDEX_BUILDING) => Some("`starling index list` shows the progress of each node"),
+        Some(NO_SUCH_INDEX) => Some("`starling index create` adds an index"),
+        Some(INDEX_BUILDING) => Some(error.advice()),
         Some(PARTITION_CLOSED) => Some(error.advice()),
         _ => None,
     };

@@ -1,5 +1,6 @@
 //! `starling query`.
 
+use std::convert::identity;
 use std::process::ExitCode;
 
 use clap::Args;
@@ -30,7 +31,8 @@ The bounds and the prefix apply to the field after the given values. A JSON scal
 as JSON, and anything else as text. The number 7 does not match the text \"7\".
 
 Results are sorted by the fields, and then by key. Each line has a key, and then a tab before each of its siblings. With arrays or \
-siblings, a key can match more than once. A query is not a snapshot.";
+siblings, a key can match more than once: `-o json` shows the term of each match. To find an array, give one of its elements. \
+A query is not a snapshot.";
 
 const TRY_TEXT: &str = "a value was read as a JSON number, boolean or null: if the field holds text, add --text";
 
@@ -145,7 +147,20 @@ impl QueryArgs {
 
     fn has_only_text(&self) -> bool {
         let mut words = self.values.iter().chain(&self.from).chain(&self.to).chain(&self.through);
-        words.all(|word| matches!(self.scalar(word), Scalar::Text(_)))
+        words.all(|word| self.is_text(word))
+    }
+
+    /// Whether a type can be the reason for a refusal. `--from 2026 --to 2026-07` mixes a number with text, and a group
+    /// is always text.
+    fn may_need_text(&self) -> bool {
+        let bounds = || self.from.iter().chain(&self.to).chain(&self.through).map(|word| self.is_text(word));
+        let is_mixed = !bounds().all(identity) && (self.prefix.is_some() || bounds().any(identity));
+        let group = self.values.first().filter(|_| self.named.bucket_type.properties().has_ranges());
+        is_mixed || group.is_some_and(|word| !self.is_text(word))
+    }
+
+    fn is_text(&self, word: &str) -> bool {
+        matches!(self.scalar(word), Scalar::Text(_))
     }
 
     async fn failure(&self, error: Error, bucket: &BucketName, session: &Session, out: &Out) -> Failure {
@@ -154,11 +169,6 @@ impl QueryArgs {
         if is_missing && let Some(hint) = other_types::index_hint(bucket, Some(name), session, out).await {
             return failure.hint(hint);
         }
-        // For example, `--from 2026 --to 2026-07` mixes a number with text.
-        if failure.hint.is_none() && !self.has_only_text() {
-            failure.hint_for(Kind::Refused, TRY_TEXT)
-        } else {
-            failure
-        }
+        if failure.hint.is_none() && self.may_need_text() { failure.hint_for(Kind::Refused, TRY_TEXT) } else { failure }
     }
 }
