@@ -1,5 +1,7 @@
 //! The metrics of the store. Writers update them without a lock.
 
+use std::sync::atomic::AtomicU64;
+
 use prometheus::{Histogram, HistogramOpts, IntCounter, exponential_buckets};
 
 /// Figures since the store was opened.
@@ -10,7 +12,8 @@ pub struct StoreMetrics {
     pub sync_seconds: Histogram,
     /// Commits that took a second or more.
     pub write_stalls: IntCounter,
-    pub index_left_out: IntCounter,
+    /// Writes after which an index newly leaves out a value of the key.
+    pub index_left_out: AtomicU64,
 }
 
 impl Default for StoreMetrics {
@@ -27,11 +30,7 @@ impl Default for StoreMetrics {
                 125e-6,
                 17,
             ),
-            index_left_out: IntCounter::new(
-                "starling_index_left_out_total",
-                "Writes after which an index newly leaves out a value of the key",
-            )
-            .expect("the name is valid"),
+            index_left_out: AtomicU64::new(0),
             write_stalls: IntCounter::new("starling_store_write_stalls_total", "Commits that took a second or more")
                 .expect("the name is valid"),
         }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use starling_core::clock::Clock;
@@ -207,7 +208,7 @@ impl<'a> RecordBatch<'a> {
             let change = replica.ok().and_then(Replica::finish);
             if let Some(indexed) = indexed {
                 let left_out = indexed.write(&mut batch, name, &self.catalog, change.as_ref());
-                self.shared.metrics.index_left_out.inc_by(left_out);
+                self.shared.metrics.index_left_out.fetch_add(left_out, Ordering::Relaxed);
             }
             let Some(change) = change else { continue };
             let Finished { record, before, after, .. } = &change;

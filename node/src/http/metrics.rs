@@ -214,7 +214,9 @@ impl Scrape {
         let indexes = store.catalog().definitions().count();
         self.gauge("starling_indexes", "Secondary indexes that this node knows", indexes as f64);
         self.gauge("starling_index_builds", "Indexes that this node has yet to build", builds as f64);
-        self.0.extend(store.metrics().index_left_out.collect());
+        let left_out = store.metrics().index_left_out.load(std::sync::atomic::Ordering::Relaxed);
+        let help = "Writes after which an index newly leaves out a value of the key";
+        self.counter("starling_index_left_out_total", help, left_out as f64);
     }
 
     fn feed(&mut self, node: &Node) {

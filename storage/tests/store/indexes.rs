@@ -40,7 +40,7 @@ fn entries_follow_writes_and_deletes(machine: &dyn Machine) {
 
     let written = block_on(store.coordinate(EPOCH, ours.clone(), put_after(&seen, 5, "no JSON"), None)).unwrap();
     assert_eq!(entries(&store), Some(vec![Term::LEFT_OUT.entry(ours.key())]));
-    assert_eq!(store.metrics().index_left_out.get(), 1);
+    assert_eq!(store.metrics().index_left_out.load(std::sync::atomic::Ordering::Relaxed), 1);
     block_on(store.coordinate(EPOCH, ours, delete_after(&written.object.seen(), 6), None)).unwrap();
     assert_entries(&store, &[]);
 }
