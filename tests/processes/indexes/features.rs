@@ -103,8 +103,14 @@ async fn riak_metadata_that_c5a66c9_has_stored_is_indexed_once_all_nodes_are_upg
         cluster.restart(index).await;
     }
     let bucket = cluster.patient_client().await.bucket("b").unwrap();
-    let begin = || async { bucket.begin_index("riak", Source::Riak).await.map_err(|it| it.to_string()) };
-    eventually("gossip shows the upgrade", begin).await;
+    for index in [1, 2] {
+        eventually("the node knows of the upgrade", || async {
+            let reply = cluster.http(index).get("/v1/indexes?bucket=b").await;
+            if reply.status == 200 { Ok(()) } else { Err(reply.text()) }
+        })
+        .await;
+    }
+    bucket.begin_index("riak", Source::Riak).await.unwrap();
     bucket.wait_for_index("riak", |_| ()).await.unwrap();
     assert_eq!(numbers(bucket.query("riak").equal("age_int").from(9)).await, [7]);
 }
