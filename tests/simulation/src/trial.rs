@@ -44,11 +44,11 @@ const SLOW_TO_FIND: [Fault; 12] = [
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 48] = [
+const KNOWN_SEEDS: [(Fault, u64); 49] = [
     (Fault::ReadBeforeSync, 45),
     (Fault::MintAfterRestore, 35),
     (Fault::BatchFromOneBase, 80),
-    (Fault::DropMarkerUnseen, 93),
+    (Fault::DropMarkerUnseen, 95),
     (Fault::DropCopyForDeparted, 2),
     (Fault::NeverRetry, 16),
     (Fault::WallStampOnly, 5),
@@ -66,9 +66,9 @@ const KNOWN_SEEDS: [(Fault, u64); 48] = [
     (Fault::LookUpOnce, 16),
     (Fault::ForgetAddresses, 6),
     (Fault::AcknowledgeWholeBulk, 15),
-    (Fault::ScanOwnCopy, 30),
-    (Fault::ShortRead, 3),
-    (Fault::RangeFromOneCopy, 31),
+    (Fault::ScanOwnCopy, 44),
+    (Fault::ShortRead, 4),
+    (Fault::RangeFromOneCopy, 52),
     (Fault::FeedSkipsTrimmed, 23),
     (Fault::FeedSkipsUnread, 127),
     (Fault::FeedSkipsReaped, 39),
@@ -78,12 +78,12 @@ const KNOWN_SEEDS: [(Fault, u64); 48] = [
     (Fault::DropExpiredAtOnce, 5),
     (Fault::MajorityInOneLayout, 5),
     (Fault::RestartEpochs, 5),
-    (Fault::CountCopyAsVote, 2),
+    (Fault::CountCopyAsVote, 4),
     (Fault::CollectUnchosen, 4),
-    (Fault::VoteWhileRebuilding, 2),
+    (Fault::VoteWhileRebuilding, 6),
     (Fault::DamagedIsAbsent, 17),
     (Fault::NeverClose, 46),
-    (Fault::TakeLockEarly, 2),
+    (Fault::TakeLockEarly, 3),
     (Fault::ShipAnyCopy, 44),
     (Fault::ShipAfterRemoval, 3),
     (Fault::SurveyOfQuorum, 11),
@@ -92,7 +92,8 @@ const KNOWN_SEEDS: [(Fault, u64); 48] = [
     (Fault::EmptySeveralOldCopies, 10),
     (Fault::FeedIgnoresMode, 3),
     (Fault::ForgetRetries, 5),
-    (Fault::TrustAnyFingerprint, 20),
+    (Fault::TrustAnyFingerprint, 63),
+    (Fault::FeedFromOneLog, 2),
 ];
 
 /// The distance between the first seeds of two searches.
