@@ -36,7 +36,7 @@ impl LocalStore {
     async fn read_fingerprint(&self, key: &ObjectKey) -> Result<Option<Fingerprint>, StoreError> {
         match self.store.fingerprint_in_memory(key)? {
             Some(known) => Ok(known),
-            None => Box::pin(self.leaf_batches.get(self, key.clone())).await,
+            None => Box::pin(self.batches.leaves.get(self, key.clone())).await,
         }
     }
 }

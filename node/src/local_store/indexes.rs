@@ -11,15 +11,17 @@ use super::listing::may_lack_keys;
 
 impl LocalStore {
     pub(crate) async fn index_page(&self, read: ReadIndex) -> Result<NodeEntries, StoreError> {
-        let (ReadIndex { epoch, bucket, index, partition, span, limit }, catalog) = (read, self.catalog());
-        if catalog.of(&bucket).definitions.iter().all(|known| known.id != index) {
-            return Ok(NodeEntries::Unknown(catalog.of(&bucket).clone()));
+        let (&ReadIndex { epoch, ref bucket, index, partition, .. }, catalog) = (&read, self.catalog());
+        if catalog.of(bucket).definitions.iter().all(|known| known.id != index) {
+            return Ok(NodeEntries::Unknown(catalog.of(bucket).clone()));
         }
         // Ask before the read. A rebuild that ends in between must not vouch for older entries (R8).
-        let may_lack = |partition| may_lack_keys(self, &bucket, partition);
+        let may_lack = |partition| may_lack_keys(self, bucket, partition);
         let may_lack_any = || self.rebuilding_count() > 0 || self.closed_partitions().into_iter().any(may_lack);
         let is_partial = partition.map_or_else(may_lack_any, may_lack);
-        Ok(match self.read_in(epoch, move |store| store.read_index(index, &span, limit)).await? {
+        let page = self.batches.entries.get(self, read).await?;
+        self.check_epoch(epoch)?;
+        Ok(match page {
             Some(page) if is_partial => NodeEntries::Partial(page),
             Some(page) => NodeEntries::Complete(page),
             None => NodeEntries::Building,

@@ -172,11 +172,11 @@ impl LocalStore {
     /// # Errors
     /// As for [`LocalStore::scan_in`].
     pub async fn range_page(&self, ring: &Ring, read: ReadRange) -> Result<ReplicaPage, StoreError> {
-        let (ReadRange { epoch, group, span, limit, detail }, now) = (read, self.wall());
-        if may_lack_keys(self, group.bucket(), ring.read().partition_of(&group)) {
+        let (epoch, group) = (read.epoch, &read.group);
+        if may_lack_keys(self, group.bucket(), ring.read().partition_of(group)) {
             return Err(StoreError::Refused(Refusal::Filling));
         }
-        let page = self.read_objects(move |store| store.read_range(&group, &span, limit, detail, now)).await?;
+        let page = self.batches.ranges.get(self, (read, self.wall())).await?;
         self.check_epoch(epoch)?;
         Ok(page)
     }

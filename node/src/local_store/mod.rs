@@ -14,9 +14,11 @@ use std::time::Instant;
 
 use starling_core::get::ReplicaState;
 use starling_core::ids::NodeId;
+use starling_core::index::EntryPage;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::pacing::LocalWork;
+use starling_core::range::ReplicaPage;
 use starling_core::replica::Record;
 use starling_core::report::{Failure, Refusal};
 use starling_core::ring::{Epoch, Ring};
@@ -25,6 +27,8 @@ use starling_core::tombstone_gc::{GcFence, GcRole};
 use starling_core::tree::Fingerprint;
 use starling_core::wall::WallTime;
 use starling_proto::bulk::MAX_BULK_BYTES;
+use starling_proto::index::ReadIndex;
+use starling_proto::range::ReadRange;
 use starling_storage::{Store, StoreError};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -49,9 +53,30 @@ pub struct LocalStore {
     /// Limits the disk reads that load whole objects by their keys.
     object_reads: Arc<Semaphore>,
     background_sends: ByteBudget,
-    batches: Arc<ReadBatches<Record>>,
-    leaf_batches: Arc<ReadBatches<Fingerprint>>,
+    batches: Arc<Batches>,
     pub pace: Arc<TransferPace>,
+}
+
+struct Batches {
+    records: Arc<ReadBatches<ObjectKey, Option<Record>>>,
+    leaves: Arc<ReadBatches<ObjectKey, Option<Fingerprint>>>,
+    ranges: Arc<ReadBatches<(ReadRange, WallTime), ReplicaPage>>,
+    entries: Arc<ReadBatches<ReadIndex, Option<EntryPage>>>,
+}
+
+impl Batches {
+    fn new() -> Batches {
+        let range = |store: &Store, (read, now): &(ReadRange, WallTime)| {
+            store.read_range(&read.group, &read.span, read.limit, read.detail, *now)
+        };
+        let entries = |store: &Store, read: &ReadIndex| store.read_index(read.index, &read.span, read.limit);
+        Batches {
+            records: Arc::new(ReadBatches::new(Store::record)),
+            leaves: Arc::new(ReadBatches::new(Store::fingerprint)),
+            ranges: Arc::new(ReadBatches::new(range)),
+            entries: Arc::new(ReadBatches::new(entries)),
+        }
+    }
 }
 
 impl Deref for LocalStore {
@@ -70,17 +95,8 @@ impl LocalStore {
         let disk_reads = Arc::new(Semaphore::new(MAX_DISK_READS));
         let object_reads = Arc::new(Semaphore::new(memory.object_reads));
         let background_sends = ByteBudget::new(memory.background_sends);
-        let (batches, pace) = (Arc::new(ReadBatches::new(Store::record)), Arc::new(TransferPace::new(bytes_a_second)));
-        LocalStore {
-            store,
-            environment,
-            disk_reads,
-            object_reads,
-            background_sends,
-            batches,
-            leaf_batches: Arc::new(ReadBatches::new(Store::fingerprint)),
-            pace,
-        }
+        let (batches, pace) = (Arc::new(Batches::new()), Arc::new(TransferPace::new(bytes_a_second)));
+        LocalStore { store, environment, disk_reads, object_reads, background_sends, batches, pace }
     }
 
     /// This node's id.
@@ -189,7 +205,7 @@ impl LocalStore {
             return Ok(record);
         }
         let began = Instant::now();
-        let record = Box::pin(self.batches.get(self, key.clone())).await?;
+        let record = Box::pin(self.batches.records.get(self, key.clone())).await?;
         self.pace.note_request(LocalWork::Read, began);
         Ok(record)
     }

@@ -1,10 +1,10 @@
-//! Batches reads of uncached records or leaves, so that they share one trip to a blocking thread.
+//! Batches reads of uncached records, leaves, ranges or index entries, so that they share one trip to a blocking thread.
 //!
 //! A round trip to a thread costs several times more than a read from the kernel's page cache, and answers that are
 //! ready together share one message. On a slow disk, reads must run in parallel instead, so the batch size adapts to
 //! the measured read time.
 //!
-//! No key joins a batch after its reads have begun, so each caller sees every commit that preceded its call. The first
+//! No read joins a batch after its reads have begun, so each caller sees every commit that preceded its call. The first
 //! caller owns the batch's task. If that caller gives up, or the batch takes too long, the other callers do their own
 //! reads.
 
@@ -12,7 +12,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
-use starling_core::name::ObjectKey;
 use starling_storage::{Store, StoreError};
 use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
@@ -24,45 +23,46 @@ use crate::runtime::lock;
 const BATCH_TIME: Duration = Duration::from_micros(500);
 /// After this time a batch begins no further read.
 const MAX_BATCH_TIME: Duration = Duration::from_millis(2);
-const MAX_BATCH_KEYS: usize = 32;
+const MAX_BATCH_READS: usize = 32;
 
-type Found<T> = Result<Option<T>, StoreError>;
+type Found<T> = Result<T, StoreError>;
 /// The reads of a batch. `None` once they have started.
-type Batch<T> = Mutex<Option<Vec<Read<T>>>>;
+type Batch<R, T> = Mutex<Option<Vec<Read<R, T>>>>;
 
-pub(super) struct ReadBatches<T> {
-    read: fn(&Store, &ObjectKey) -> Found<T>,
-    latest: Mutex<Weak<Batch<T>>>,
-    max_keys: AtomicUsize,
+/// Batches reads that take an `R`, and return a `T`.
+pub(super) struct ReadBatches<R, T> {
+    read: fn(&Store, &R) -> Found<T>,
+    latest: Mutex<Weak<Batch<R, T>>>,
+    max_reads: AtomicUsize,
 }
 
-struct Read<T> {
-    key: ObjectKey,
+struct Read<R, T> {
+    request: R,
     reply: oneshot::Sender<Found<T>>,
 }
 
-impl<T: Send + 'static> ReadBatches<T> {
-    pub fn new(read: fn(&Store, &ObjectKey) -> Found<T>) -> ReadBatches<T> {
-        ReadBatches { read, latest: Mutex::default(), max_keys: AtomicUsize::new(1) }
+impl<R: Clone + Send + 'static, T: Send + 'static> ReadBatches<R, T> {
+    pub fn new(read: fn(&Store, &R) -> Found<T>) -> ReadBatches<R, T> {
+        ReadBatches { read, latest: Mutex::default(), max_reads: AtomicUsize::new(1) }
     }
 
-    pub async fn get(self: &Arc<Self>, store: &LocalStore, key: ObjectKey) -> Found<T> {
+    pub async fn get(self: &Arc<Self>, store: &LocalStore, request: R) -> Found<T> {
         let (reply, found) = oneshot::channel();
-        let begun = self.join_or_begin(Read { key: key.clone(), reply });
+        let begun = self.join_or_begin(Read { request: request.clone(), reply });
         let _task =
             begun.map(|batch| AbortOnDropHandle::new(tokio::spawn(answer(store.clone(), Arc::clone(self), batch))));
         let read = self.read;
         match found.await {
             Ok(found) => found,
-            Err(_left_out) => store.read_objects(move |store| read(store, &key)).await,
+            Err(_left_out) => store.read_objects(move |store| read(store, &request)).await,
         }
     }
 
     /// Adds the read to the open batch, or starts a new batch and returns it.
-    fn join_or_begin(&self, read: Read<T>) -> Option<Arc<Batch<T>>> {
-        let (mut latest, max_keys) = (lock(&self.latest), self.max_keys.load(Ordering::Relaxed));
+    fn join_or_begin(&self, read: Read<R, T>) -> Option<Arc<Batch<R, T>>> {
+        let (mut latest, max_reads) = (lock(&self.latest), self.max_reads.load(Ordering::Relaxed));
         if let Some(batch) = latest.upgrade()
-            && let Some(reads) = lock(&batch).as_mut().filter(|reads| reads.len() < max_keys)
+            && let Some(reads) = lock(&batch).as_mut().filter(|reads| reads.len() < max_reads)
         {
             reads.push(read);
             return None;
@@ -76,12 +76,12 @@ impl<T: Send + 'static> ReadBatches<T> {
     /// `MAX_BATCH_TIME`.
     fn read_some(
         &self,
-        reads: Vec<Read<T>>,
-        get: impl Fn(&ObjectKey) -> Found<T>,
+        reads: Vec<Read<R, T>>,
+        get: impl Fn(&R) -> Found<T>,
     ) -> Vec<(oneshot::Sender<Found<T>>, Found<T>)> {
         let (mut done, began) = (Vec::with_capacity(reads.len()), Instant::now());
-        for Read { key, reply } in reads.into_iter().filter(|read| !read.reply.is_closed()) {
-            done.push((reply, get(&key)));
+        for Read { request, reply } in reads.into_iter().filter(|read| !read.reply.is_closed()) {
+            done.push((reply, get(&request)));
             if began.elapsed() >= MAX_BATCH_TIME {
                 break;
             }
@@ -94,17 +94,21 @@ impl<T: Send + 'static> ReadBatches<T> {
     /// the next reads.
     fn resize(&self, reads: usize, took: Duration) {
         let fitting = BATCH_TIME.as_nanos() * reads as u128 / took.as_nanos().max(1);
-        let limit = (2 * self.max_keys.load(Ordering::Relaxed)).min(MAX_BATCH_KEYS);
-        self.max_keys.store(usize::try_from(fitting).unwrap_or(limit).clamp(1, limit), Ordering::Relaxed);
+        let limit = (2 * self.max_reads.load(Ordering::Relaxed)).min(MAX_BATCH_READS);
+        self.max_reads.store(usize::try_from(fitting).unwrap_or(limit).clamp(1, limit), Ordering::Relaxed);
     }
 }
 
-async fn answer<T: Send + 'static>(store: LocalStore, batches: Arc<ReadBatches<T>>, batch: Arc<Batch<T>>) {
+async fn answer<R: Clone + Send + 'static, T: Send + 'static>(
+    store: LocalStore,
+    batches: Arc<ReadBatches<R, T>>,
+    batch: Arc<Batch<R, T>>,
+) {
     // Yield, so that requests that arrived together with the first request can join the batch.
     tokio::task::yield_now().await;
     let read = move |store: &Store| {
         let reads = lock(&batch).take().unwrap_or_default();
-        Ok(batches.read_some(reads, |key| (batches.read)(store, key)))
+        Ok(batches.read_some(reads, |request| (batches.read)(store, request)))
     };
     for (reply, found) in store.read_objects(read).await.unwrap_or_default() {
         // The caller may have gone.
@@ -116,13 +120,12 @@ async fn answer<T: Send + 'static>(store: LocalStore, batches: Arc<ReadBatches<T
 mod tests {
     use super::*;
 
-    fn batches() -> ReadBatches<()> {
-        ReadBatches::new(|_, _| Ok(None))
+    fn batches() -> ReadBatches<(), ()> {
+        ReadBatches::new(|_, ()| Ok(()))
     }
 
-    fn reads(count: usize) -> (Vec<Read<()>>, Vec<oneshot::Receiver<Found<()>>>) {
-        let key = ObjectKey::new("carts".parse().unwrap(), "alice").unwrap();
-        (0..count).map(|_| oneshot::channel()).map(|(reply, found)| (Read { key: key.clone(), reply }, found)).unzip()
+    fn reads(count: usize) -> (Vec<Read<(), ()>>, Vec<oneshot::Receiver<Found<()>>>) {
+        (0..count).map(|_| oneshot::channel()).map(|(reply, found)| (Read { request: (), reply }, found)).unzip()
     }
 
     #[test]
@@ -130,7 +133,7 @@ mod tests {
         let batches = batches();
         let sizes = [10, 10, 10, 10, 10, 10, 100, 5_000, 10].map(|micros| {
             batches.resize(2, 2 * Duration::from_micros(micros));
-            batches.max_keys.load(Ordering::Relaxed)
+            batches.max_reads.load(Ordering::Relaxed)
         });
         assert_eq!(sizes, [2, 4, 8, 16, 32, 32, 5, 1, 2]);
     }
@@ -138,17 +141,17 @@ mod tests {
     #[test]
     fn a_batch_ends_after_a_slow_read() {
         let (batches, (reads, _callers)) = (batches(), reads(3));
-        let done = batches.read_some(reads, |_| {
+        let done = batches.read_some(reads, |()| {
             std::thread::sleep(MAX_BATCH_TIME);
-            Ok(None)
+            Ok(())
         });
-        assert_eq!((done.len(), batches.max_keys.into_inner()), (1, 1));
+        assert_eq!((done.len(), batches.max_reads.into_inner()), (1, 1));
     }
 
     #[test]
     fn nothing_is_read_for_callers_that_have_gone() {
         let (reads, callers) = reads(3);
         drop(callers);
-        assert!(batches().read_some(reads, |_| Ok(None)).is_empty());
+        assert!(batches().read_some(reads, |()| Ok(())).is_empty());
     }
 }
