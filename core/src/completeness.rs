@@ -75,8 +75,9 @@ impl<'a> WriteQuorums<'a> {
             let minority = copies.get() - usize::from(copies.majority());
             quorum.is_met(Tally { primaries: primaries.min(minority), fallbacks: unreachable.len() - primaries })
         };
-        let mut partitions = self.layout.partitions().all().filter(|partition| self.partitions.contains(partition));
-        partitions.any(|partition| self.quorums.iter().any(|(copies, quorum)| is_met(partition, *copies, *quorum)))
+        let partitions = || self.layout.partitions().all().filter(|partition| self.partitions.contains(partition));
+        let mut possible = self.quorums.iter().filter(|(_, quorum)| unreachable.len() >= quorum.replicas());
+        possible.any(|(copies, quorum)| partitions().any(|partition| is_met(partition, *copies, *quorum)))
     }
 
     fn add(&mut self, copies: ReplicaCount, settings: &BucketSettings) {

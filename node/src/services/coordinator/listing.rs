@@ -329,7 +329,10 @@ pub(super) fn complete_primaries(
 
 /// Whether these nodes are a majority of the primaries of every partition.
 pub(crate) fn covers_ring(layout: &Layout, copies: ReplicaCount, nodes: &BTreeSet<NodeId>) -> bool {
-    layout.partitions().all().all(|partition| covers(layout, copies, partition, nodes))
+    // Each query asks this, and usually so few members are missing that any partition can spare them all.
+    let missing = layout.members().iter().filter(|member| !nodes.contains(&member.node)).count();
+    missing + usize::from(copies.majority()) <= copies.get()
+        || layout.partitions().all().all(|partition| covers(layout, copies, partition, nodes))
 }
 
 /// Whether these nodes are a majority of the primaries of a partition.
