@@ -165,10 +165,10 @@ impl Judgement {
 
     /// Checks the ranges and queries of an experiment.
     pub fn add_ranges(&mut self, history: &RangeHistory) {
-        for RangeVerdict { assertion, tested, violated, violations } in history.check() {
+        for RangeVerdict { assertion, tested, violated, excused, violations } in history.check() {
             let (promise, assertion) = (assertion.promise().to_owned(), ViolationKind::Range(assertion));
             violations.into_iter().for_each(|what| self.add_violation(assertion.clone(), what));
-            self.assertions.push(AssertionResult { assertion, promise, tested, violated, excused: 0 });
+            self.assertions.push(AssertionResult { assertion, promise, tested, violated, excused });
         }
         let under_load = history.reads.iter().filter(|read| read.invoked < history.end.at);
         for read in under_load.filter(|read| read.is_finished && !read.rows.is_empty()) {

@@ -103,6 +103,24 @@ fn retries_and_two_lost_disks_excuse_only_plain_keys() {
     }
 }
 
+#[test]
+fn an_excuse_is_counted_only_for_a_result_that_needs_it() {
+    let mut bucket = Bucket::new(BucketType::Ordered);
+    bucket.write("a", &[], Some(10)).attempts = 2;
+    bucket.write("a", &[10], None);
+    bucket.write("b", &[], Some(20));
+    let excused = |bucket: &Bucket| bucket.history.check().map(|verdict| verdict.excused);
+    assert_eq!(bucket.check(range(&[("a", 10)])), [MissingResult]);
+    assert_eq!(excused(&bucket), [0, 1, 0]);
+
+    let lost = |node| LostDisk { node: NodeId(node), at: 400, fate: DiskFate::Rebuilt };
+    bucket.history.end.lost_disks.extend([lost(1), lost(2)]);
+    for (read, counts) in [(range(&[]), [0, 0, 1]), (query(&[]), [0, 0, 1]), (range(&[("b", 20)]), [0, 0, 0])] {
+        assert_eq!(bucket.check(read), NONE);
+        assert_eq!(excused(&bucket), counts);
+    }
+}
+
 struct Bucket {
     name: BucketName,
     history: RangeHistory,

@@ -9,6 +9,13 @@ use crate::operation::{Operation, OperationKind, Read, ReadOutcome, ValueId, Wri
 
 const NEVER: u64 = u64::MAX;
 
+/// Whether lost disks and late attempts excuse a wrong result.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Excuses {
+    Accepted,
+    Refused,
+}
+
 /// The value of a put that was acknowledged, or has an unknown outcome.
 #[derive(Clone, Copy)]
 pub(super) struct Lifespan<'a> {
@@ -30,7 +37,7 @@ pub(super) struct Lifespan<'a> {
     may_return: bool,
 }
 
-pub(super) fn lifespans(history: &RangeHistory) -> BTreeMap<ValueId, Lifespan<'_>> {
+pub(super) fn lifespans(history: &RangeHistory, excuses: Excuses) -> BTreeMap<ValueId, Lifespan<'_>> {
     let (mut values, mut shown, mut writes) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
     for operation in &history.operations {
         match &operation.kind {
@@ -39,7 +46,7 @@ pub(super) fn lifespans(history: &RangeHistory) -> BTreeMap<ValueId, Lifespan<'_
             }
             OperationKind::Write(write) if !write.is_failed() => {
                 if let Some(id) = write.change.value() {
-                    values.insert(id, Lifespan::new(id, operation, write, history));
+                    values.insert(id, Lifespan::new(id, operation, write, history, excuses));
                 }
                 writes.push((operation, write));
             }
@@ -52,7 +59,7 @@ pub(super) fn lifespans(history: &RangeHistory) -> BTreeMap<ValueId, Lifespan<'_
         let successor = write.change.value().and_then(|id| values.get(&id).copied());
         for id in shown.get(&(&operation.key, write.change.context())).copied().unwrap_or_default() {
             if let Some(value) = values.get_mut(id) {
-                value.replace(operation.invoked, required_after(operation, write, &history.end), successor);
+                value.replace(operation.invoked, required_after(operation, write, &history.end, excuses), successor);
             }
         }
     }
@@ -60,18 +67,26 @@ pub(super) fn lifespans(history: &RangeHistory) -> BTreeMap<ValueId, Lifespan<'_
 }
 
 impl<'a> Lifespan<'a> {
-    fn new(id: ValueId, operation: &'a Operation, put: &Write, history: &RangeHistory) -> Lifespan<'a> {
+    fn new(
+        id: ValueId,
+        operation: &'a Operation,
+        put: &Write,
+        history: &RangeHistory,
+        excuses: Excuses,
+    ) -> Lifespan<'a> {
         Lifespan {
             id,
             key: operation.key.key(),
             term: history.terms.get(&id).copied(),
             invoked: operation.invoked,
-            required_after: required_after(operation, put, &history.end),
+            required_after: required_after(operation, put, &history.end, excuses),
             stays_until: NEVER,
             term_stays_until: NEVER,
             key_stays_until: NEVER,
             gone_after: NEVER,
-            may_return: put.attempts > 1 && !operation.key.bucket().properties().uses_paxos(),
+            may_return: excuses == Excuses::Accepted
+                && put.attempts > 1
+                && !operation.key.bucket().properties().uses_paxos(),
         }
     }
 
@@ -88,13 +103,14 @@ impl<'a> Lifespan<'a> {
 }
 
 /// The time after which every majority of the primaries knows of the write.
-fn required_after(operation: &Operation, write: &Write, end: &FinalState) -> u64 {
+fn required_after(operation: &Operation, write: &Write, end: &FinalState, excuses: Excuses) -> u64 {
     let (span, quorum) = (Span { invoked: operation.invoked, ended: operation.ended }, write.quorum);
-    let is_on_majority = quorum.primaries > quorum.copies / 2 && !end.lost_anywhere(span, quorum.primaries);
+    let is_lost = |disks: u8| excuses == Excuses::Accepted && end.lost_anywhere(span, disks);
+    let is_on_majority = quorum.primaries > quorum.copies / 2 && !is_lost(quorum.primaries);
     match () {
         () if !write.is_acknowledged() => NEVER,
         () if is_on_majority || operation.key.bucket().properties().uses_paxos() => operation.ended,
-        () if end.lost_anywhere(span, quorum.replicas) => NEVER,
+        () if is_lost(quorum.replicas) => NEVER,
         () => end.at,
     }
 }

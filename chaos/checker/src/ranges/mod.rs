@@ -14,7 +14,7 @@ use std::fmt;
 use std::ops::Range;
 
 use self::RangeAssertion::{FalseResult, MissingResult, OutOfOrder};
-use self::lifespan::{Lifespan, lifespans};
+use self::lifespan::{Excuses, Lifespan, lifespans};
 use crate::final_state::FinalState;
 use crate::operation::{Operation, ValueId};
 use crate::verdict::MAX_VIOLATIONS_PER_ASSERTION;
@@ -68,6 +68,8 @@ pub struct RangeVerdict {
     pub assertion: RangeAssertion,
     pub tested: u64,
     pub violated: u64,
+    /// Cases that would be violations without an excuse: lost disks or late attempts.
+    pub excused: u64,
     /// A sentence for each of the first violations.
     pub violations: Vec<String>,
 }
@@ -75,8 +77,18 @@ pub struct RangeVerdict {
 impl RangeHistory {
     /// Returns a verdict for each assertion.
     pub fn check(&self) -> [RangeVerdict; 3] {
+        let mut verdicts = self.check_with(Excuses::Accepted);
+        // An excuse only weakens a requirement, so the second pass finds every violation of the first pass.
+        for (verdict, unexcused) in verdicts.iter_mut().zip(self.check_with(Excuses::Refused)) {
+            verdict.tested = unexcused.tested;
+            verdict.excused = unexcused.violated.saturating_sub(verdict.violated);
+        }
+        verdicts
+    }
+
+    fn check_with(&self, excuses: Excuses) -> [RangeVerdict; 3] {
         let [mut order, mut truth, mut completeness] = RangeAssertion::ALL.map(RangeVerdict::new);
-        let values = lifespans(self);
+        let values = lifespans(self, excuses);
         let mut reads: Vec<&RangeRead> = self.reads.iter().collect();
         reads.sort_by_key(|read| read.invoked);
         let mut upcoming: Vec<&Lifespan<'_>> = values.values().collect();
@@ -158,7 +170,7 @@ impl fmt::Display for RangeRead {
 
 impl RangeVerdict {
     fn new(assertion: RangeAssertion) -> RangeVerdict {
-        RangeVerdict { assertion, tested: 0, violated: 0, violations: Vec::new() }
+        RangeVerdict { assertion, tested: 0, violated: 0, excused: 0, violations: Vec::new() }
     }
 
     fn note(&mut self, read: &RangeRead, key: &[u8], problem: Option<String>) {

@@ -39,6 +39,7 @@ const ROUNDING: Duration = Duration::from_millis(2);
 const REMOVAL: Excuse = Excuse("missing match: a node has removed a record or lost its disk during the page");
 const NEW_MODE: Excuse = Excuse("missing match: the sibling mode of its bucket has changed");
 const RETRIED: Excuse = Excuse("missing match: its write was applied twice, and one attempt can hide the other");
+const REMOVED_ENTRY: Excuse = Excuse("missing index entry: its node has removed a record or lost its disk meanwhile");
 
 /// The readable copy of a key on each node.
 type Copies = BTreeMap<usize, Object>;
@@ -111,9 +112,7 @@ impl Witness {
 
     /// A node must send the entries of each record that has not changed during the call.
     fn check_sent_entries(&mut self, host: HostId, span: &Span, before: &BucketState, page: &EntryPage) {
-        if self.last_removals.get(&host.0).is_some_and(|at| *at >= before.sent) {
-            return;
-        }
+        let has_removal = self.last_removals.get(&host.0).is_some_and(|at| *at >= before.sent);
         let last = page.entries.last().filter(|_| page.has_more);
         let is_covered = |entry: &Bytes| {
             span.from <= *entry
@@ -123,10 +122,12 @@ impl Witness {
         for (key, copies) in &before.copies {
             let now = self.disk(host).record(key).map(|record| &record.object);
             let Some(object) = copies.get(&host.0).filter(|object| now == Some(*object)) else { continue };
-            self.count_check(Invariant::IndexEntriesKept);
+            if !has_removal {
+                self.count_check(Invariant::IndexEntriesKept);
+            }
             for tag in tags::of(object.siblings()) {
                 let entry = tags::term(tag).entry(key.key());
-                if is_covered(&entry) && !page.entries.contains(&entry) {
+                if is_covered(&entry) && !page.entries.contains(&entry) && !REMOVED_ENTRY.count_if(has_removal) {
                     let (key, host) = (names::key(key), self.names.host(host));
                     let what = format!("{key} has the tag {tag} on {host}, which sends no entry for it");
                     self.report_violation(Invariant::IndexEntriesKept, what);
