@@ -37,7 +37,7 @@ use crate::scenario::Scenario;
 use crate::transcript::Transcript;
 
 pub use consumer::{Consumer, ConsumerCopy, CopyState, Expiry};
-pub use indexes::{INDEX, IndexClient, query_all};
+pub use indexes::{GROUP_INDEX, INDEX, IndexClient, query_all};
 pub use operation::{ClientOperation, Found, Levels, MAJORITY, OperationKind, OperationLog, RequestMode, WriteResult};
 pub use range::group_of;
 pub use scan::ScanOrder;

@@ -100,7 +100,11 @@ impl Simulation {
             let key = &record.place.key;
             for index in &catalog.of(key.bucket()).definitions {
                 let entry = |term| IndexEntry { index: index.id, is_marker: false, term, key: key.key().clone() };
-                entries.extend(tags::of(record.object.siblings()).into_iter().map(tags::term).map(entry));
+                if index.source == Source::Riak {
+                    entries.extend(tags::of(record.object.siblings()).into_iter().map(tags::term).map(entry));
+                } else {
+                    entries.extend(index.source.terms_of(key, &record.object).into_iter().map(entry));
+                }
             }
         }
         entries

@@ -29,8 +29,8 @@ use crate::kernel::network::HostId;
 use crate::kernel::time::{self, SimTime};
 use crate::message_decoder::{Body, Message};
 use crate::names;
-use crate::workload::MAJORITY;
 use crate::workload::tags::{self, Tag};
+use crate::workload::{GROUP_INDEX, MAJORITY};
 use window::{Position, Window};
 
 /// Clocks count milliseconds.
@@ -151,7 +151,13 @@ impl Witness {
             self.check_match(&key, *tag, entry, before);
         }
         for key in before.copies.keys() {
-            for (tag, excuse) in self.required_tags(key, before) {
+            let mut required = self.required_tags(key, before);
+            if query.index.as_str() == GROUP_INDEX {
+                // Any required value puts the key into its group. A value without an excuse sorts first.
+                let excuse = required.iter().map(|(_, excuse)| *excuse).min();
+                required = tags::of_group(key).zip(excuse).into_iter().collect();
+            }
+            for (tag, excuse) in required {
                 let at = (tag, key.key().clone());
                 if window.contains(&at) {
                     self.check_returned(key, tag, shown.contains(&at), excuse);
@@ -163,7 +169,7 @@ impl Witness {
     fn check_match(&mut self, key: &ObjectKey, tag: Tag, entry: &ScanEntry, before: &BucketState) {
         self.count_check(Invariant::OnlyMatchesReturned);
         let has_tag = |sibling: &SiblingView| {
-            tags::in_metadata(&sibling.metadata).contains(&tag)
+            (tags::in_metadata(&sibling.metadata).contains(&tag) || tags::of_group(key) == Some(tag))
                 && sibling.expires.is_none_or(|at| at.after(self.expiry_error()) >= before.sent.wall())
         };
         if !entry.siblings.iter().any(has_tag) {

@@ -19,6 +19,8 @@ use crate::transcript::Transcript;
 
 /// The name of each bucket's index.
 pub const INDEX: &str = "riak";
+/// The second index of an ordered bucket. Its only field is `$group`, so a query asks one partition.
+pub const GROUP_INDEX: &str = "by-group";
 /// A build takes only milliseconds. So several readers repeat a query while an index is created (R40).
 const RACING_READERS: usize = 3;
 const QUERIES_PER_RACE: usize = 5;
@@ -41,7 +43,8 @@ impl IndexClient {
         let mut changes = Vec::new();
         if self.number == 0 {
             for name in self.scenario.indexed_buckets() {
-                changes.push(self.create_and_drop(client.bucket_named(name)));
+                let bucket = client.bucket_named(name);
+                changes.push(join(self.create_and_drop(bucket.clone()), self.create_group_index(bucket)));
             }
         }
         join(self.send_queries(&client), join_all(changes)).await;
@@ -71,6 +74,17 @@ impl IndexClient {
                 self.note(format!("drop the index of {} → {dropped:?}", bucket.name()));
                 // After an immediate creation, some nodes learn of both changes at once.
                 exists = rng.random_bool(0.7) && self.create_during_queries(&bucket, rng).await;
+            }
+        }
+    }
+
+    async fn create_group_index(&self, bucket: Bucket) {
+        while bucket.name().properties().has_ranges() && self.pause(1_000).await {
+            let source = Source::of_fields(["$group"]).expect("the field is valid");
+            let created = bucket.begin_index(GROUP_INDEX, source).await.map_err(|error| error.to_string());
+            self.note(format!("create the group index of {} → {created:?}", bucket.name()));
+            if created.is_ok() {
+                return;
             }
         }
     }
@@ -121,14 +135,17 @@ impl IndexClient {
 fn draw_query(bucket: &Bucket, rng: &mut SimRng) -> Query {
     let low: tags::Tag = rng.random_range(tags::ALL);
     let high: tags::Tag = rng.random_range(low..=tags::ALL.end);
-    let all = query_all(bucket).limit(*[1, 2, 3, 100].choose(rng).expect("not empty"));
-    let query = match rng.random_range(0..8) {
+    let limit = *[1, 2, 3, 100].choose(rng).expect("not empty");
+    let all = query_all(bucket).limit(limit);
+    let kinds = if bucket.name().properties().has_ranges() { 12 } else { 8 };
+    let query = match rng.random_range(0..kinds) {
         0..3 => all.equal(low),
         3 => all.from(low),
         4 => all.to(high),
         5 => all.from(low).to(high),
         6 => all.from(low).through(high),
-        _ => all,
+        7 => all,
+        _ => bucket.query(GROUP_INDEX).equal(tags::GROUPS.choose(rng).expect("not empty").0).contexts().limit(limit),
     };
     if rng.random_bool(0.5) { query.reverse() } else { query }
 }

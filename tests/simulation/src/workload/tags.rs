@@ -6,14 +6,17 @@ use std::ops::Range;
 
 use starling_core::index::{Scalar, Term};
 use starling_core::metadata::Metadata;
+use starling_core::name::ObjectKey;
 use starling_core::object::Sibling;
 
-use super::has_indexes;
+use super::{group_of, has_indexes};
 
 pub type Tag = i64;
 
 /// There are few tags, so that the keys of one tag span several pages.
 pub const ALL: Range<Tag> = -1..3;
+/// The terms of the index on `$group`. The witness gives each group a tag outside [`ALL`].
+pub const GROUPS: [(&str, Tag); 2] = [("g0", 100), ("g1", 101)];
 /// The first scalar of each term.
 pub const FIELD: &str = "tag_int";
 const METADATA_FIELD: &str = "index-tag_int";
@@ -39,11 +42,16 @@ pub fn of<'a>(siblings: impl IntoIterator<Item = &'a Sibling>) -> BTreeSet<Tag> 
     siblings.into_iter().filter_map(|sibling| sibling.value.metadata()).flat_map(in_metadata).collect()
 }
 
+pub fn of_group(key: &ObjectKey) -> Option<Tag> {
+    in_term(&[Scalar::from(str::from_utf8(&group_of(key.key())?).ok()?)])
+}
+
 pub fn term(tag: Tag) -> Term {
     Term::of(&[FIELD.into(), tag.into()])
 }
 
 /// None if no client writes this term.
 pub fn in_term(term: &[Scalar]) -> Option<Tag> {
-    (ALL.start..ALL.end).find(|tag| *term == [Scalar::from(FIELD), Scalar::from(*tag)])
+    let group = GROUPS.into_iter().find_map(|(group, tag)| (*term == [Scalar::from(group)]).then_some(tag));
+    (ALL.start..ALL.end).find(|tag| *term == [Scalar::from(FIELD), Scalar::from(*tag)]).or(group)
 }

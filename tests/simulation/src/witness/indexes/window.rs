@@ -24,7 +24,7 @@ impl Window {
     /// `next` is the cursor of the page.
     pub fn of(range: &TermRange, next: Option<&Bytes>) -> Window {
         let tag = |scalar: &Scalar| scalar.to_string().parse::<Tag>().expect("clients ask for integers");
-        let tags = match range.equal.get(1).map(tag) {
+        let tags = match tags::in_term(&range.equal) {
             Some(only) => (Bound::Included(only), Bound::Included(only)),
             None => {
                 (range.from.as_ref().map(tag).map_or(Bound::Unbounded, Bound::Included), range.to.as_ref().map(tag))
@@ -79,6 +79,15 @@ mod tests {
         assert!(window.allows(&[at(1, "a"), at(0, "c"), at(-1, "b")]));
         assert!(!window.contains(&at(1, "b")));
         assert!(!window.contains(&at(-1, "a")));
+    }
+
+    #[test]
+    fn a_page_of_a_group_covers_only_that_group() {
+        let (first, second) = (tags::in_term(&["g0".into()]).unwrap(), tags::in_term(&["g1".into()]).unwrap());
+        let range = TermRange { equal: vec!["g1".into()], ..TermRange::default() };
+        let window = Window::of(&range, Some(&Term::of(&range.equal).entry(b"g1/b")));
+        assert!(window.allows(&[at(second, "g1/a"), at(second, "g1/b")]));
+        assert!(!window.contains(&at(first, "g0/a")));
     }
 
     #[test]
