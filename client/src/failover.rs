@@ -3,7 +3,7 @@
 //! Each region has its own [`Router`], and gets half of a request's remaining time for the usual retries. The last region gets
 //! the rest. A region in which no node serves is *lost*: requests try it last, until it answers a read in the background.
 //!
-//! Only gets, ranges, puts, deletes and updates come here. Everything else uses the router of the first region.
+//! Only gets, ranges, queries, puts, deletes and updates come here. Everything else uses the router of the first region.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -109,6 +109,22 @@ impl Bucket {
     pub(crate) fn fails_over(&self) -> bool {
         let Some(failover) = &self.client.failover else { return false };
         self.name.properties().is_linked && failover.buckets.iter().any(|pattern| pattern.matches(&self.name))
+    }
+
+    /// Calls `send` with a client and a time limit: once, or for one region after another if this bucket fails over.
+    pub(crate) async fn read_with_failover<T, F>(
+        &self,
+        timeout: Duration,
+        send: impl Fn(Client, Duration) -> F,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        if !self.fails_over() {
+            return send(self.client.clone(), timeout).await;
+        }
+        let in_region = move |bucket: Bucket, timeout, _is_retry| send(bucket.client, timeout);
+        Ok(self.clone().fail_over(RequestKind::Read, timeout, in_region).await?.0)
     }
 
     /// Calls `send` with this bucket in one region after another, with the time limit for that region, and with whether an

@@ -84,7 +84,7 @@ impl Bucket {
     /// an earlier attempt of this call. Needs the permission `settings`.
     ///
     /// # Errors
-    /// The errors of a strict write. The call is always safe to repeat.
+    /// Those of [`Bucket::indexes`] and of a strict write. The call is always safe to repeat.
     pub async fn drop_index(&self, name: &str) -> Result<bool, Error> {
         Ok(self.send_index_command(IndexCommand::Drop(name.parse().map_err(invalid)?)).await?.has_changed)
     }
@@ -92,7 +92,7 @@ impl Bucket {
     /// The bucket's indexes, by name.
     ///
     /// # Errors
-    /// The errors of a strict read.
+    /// [`ClientError::Incomplete`] without a majority of the nodes that store the definitions.
     pub async fn indexes(&self) -> Result<Vec<Index>, Error> {
         Ok(self.send_index_command(IndexCommand::List).await?.indexes.into_iter().map(Index).collect())
     }

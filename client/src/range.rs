@@ -33,13 +33,13 @@ pub use self::cursor::{Cursor, InvalidCursor};
 pub use self::delete::{DeleteRange, Deleted};
 use crate::connection::Connection;
 use crate::error::invalid;
-use crate::failover::RequestKind;
 use crate::retry::Access;
 use crate::router::Target;
 pub use crate::scan::Entry;
 use crate::{Bucket, Client, ClientError, Error};
 
-/// A range of up to this many keys leaves a silent node as early as a get does.
+/// A range or a query with a limit of up to this many keys leaves a silent node as early as a get does. A longer page can
+/// keep a healthy node busy for [`PAGE_TIME`], so a hedge would double the most expensive reads.
 pub(crate) const SHORT_RANGE: usize = 100;
 
 impl Client {
@@ -187,11 +187,7 @@ impl Range {
     }
 
     async fn send(&self) -> Result<RangePage, Error> {
-        if !self.bucket.fails_over() {
-            return self.send_with(self.bucket.client.clone(), self.timeout).await;
-        }
-        let send = |bucket: Bucket, timeout, _is_retry| self.send_with(bucket.client, timeout).boxed();
-        Ok(self.bucket.clone().fail_over(RequestKind::Read, self.timeout, send).await?.0)
+        self.bucket.read_with_failover(self.timeout, |client, timeout| self.send_with(client, timeout).boxed()).await
     }
 
     async fn send_with(&self, client: Client, timeout: Duration) -> Result<RangePage, Error> {

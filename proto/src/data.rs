@@ -424,8 +424,8 @@ pub enum RequestError {
     /// Too few replicas stored the write. It may survive or not. Repeating the same request is safe.
     #[error("write quorum not met: {}", quorum.describe_miss(acknowledged, "acknowledged"))]
     WriteOutcomeUnknown { quorum: Quorum, acknowledged: Tally, replicas: Vec<ReplicaReport> },
-    /// Too few nodes are up for a complete listing.
-    #[error("the listing would be incomplete: {0}")]
+    /// Too few nodes are up for a complete listing or query, or for the definitions of indexes.
+    #[error("too few replicas are available: {0}")]
     Incomplete(String),
     /// This node has a fault.
     #[error("{0}")]

@@ -153,6 +153,11 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text).map_err(|_| "expected a duration such as 500ms, 90s, 5m or 1h 30m".to_owned())
 }
 
+pub fn parse_limit(text: &str) -> Result<usize, String> {
+    let limit = text.parse::<usize>().ok().filter(|limit| *limit > 0);
+    limit.ok_or_else(|| "expected a number from 1; leave out --limit to get all results".to_owned())
+}
+
 /// A single number is a range of one partition.
 pub fn parse_partitions(text: &str) -> Result<RangeInclusive<u16>, String> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));

@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use clap::builder::RangedU64ValueParser;
 use starling_admin::blob::Blob;
 use starling_admin::bucket_names::NamedBucket;
 use starling_client::Listing;
 use starling_proto::data::{KeysPage, MAX_PAGE};
 
-use crate::args::{BucketArg, Global, bytes_parser, parse_duration};
+use crate::args::{BucketArg, Global, bytes_parser, parse_duration, parse_limit};
 use crate::commands::other_types;
 use crate::connect::bucket_walk::BucketWalk;
 use crate::connect::session::Session;
@@ -42,7 +41,7 @@ pub struct KeysArgs {
     #[arg(long, value_name = "KEY", value_parser = bytes_parser())]
     after: Option<Bytes>,
     /// The maximum number of keys [default: all]
-    #[arg(long, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
+    #[arg(long, value_name = "N", value_parser = parse_limit)]
     limit: Option<usize>,
     /// The longest time for each page of keys, with retries
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]

@@ -2,10 +2,10 @@
 //! JSON is printed page by page.
 
 use clap::Args;
-use clap::builder::RangedU64ValueParser;
 use serde::Serialize;
 use starling_client::range::Cursor;
 
+use crate::args::parse_limit;
 use crate::output::{Failure, Out, Report, json_line};
 use crate::report::range::json_around_entries;
 
@@ -15,7 +15,7 @@ pub struct Paging {
     #[arg(long)]
     pub reverse: bool,
     /// The maximum number of results [default: all]
-    #[arg(long, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
+    #[arg(long, value_name = "N", value_parser = parse_limit)]
     pub limit: Option<usize>,
     /// Continue where an earlier command with the same options has stopped
     #[arg(long)]

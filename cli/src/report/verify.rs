@@ -147,11 +147,16 @@ impl FoundFlaw {
 
 impl Report for NodeVerifyReport {
     fn show(&self, page: &mut Page) {
+        let has_entries = self.nodes.iter().any(|node| node.index_entries.is_some_and(|entries| entries > 0));
         Table::of(&self.nodes)
             .left("node", |node| Tone::Strong.cell(&node.node))
             .right("partitions", |node| count(node.partitions))
             .right("records", |node| count(node.records))
             .right("bytes", |node| size(node.bytes))
+            .right(
+                "index entries",
+                |node| if has_entries { node.index_entries.map(count) } else { Some(String::new()) },
+            )
             .right("flaws", |node| match node.flaw_count() {
                 0 => Tone::Good.cell(0),
                 flaws => Tone::Bad.cell(count(flaws)),
@@ -200,8 +205,8 @@ pub mod tests {
     #[test]
     fn every_flaw_is_listed() {
         let expected = "\
-node  partitions  records    bytes  flaws
-n1             8    1,234  3.0 MiB      3
+node  partitions  records    bytes  index entries  flaws
+n1             8    1,234  3.0 MiB            900      3
 flaw: n1, partition 4: carts alice: the hash tree has another hash for this record
 flaw: n1, partition 4: a sum in the hash tree does not match its leaves
 flaw: n1, index by-owner of carts: records that lack an entry: 2; stale entries: 4

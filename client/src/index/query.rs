@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _};
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
-use starling_core::index::{Scalar, TermRange};
+use starling_core::index::{CursorCodec, Scalar, TermRange};
 use starling_core::range::Direction;
 use starling_proto::data::PAGE_TIME;
 use starling_proto::index::{QueryPage, QueryRequest};
@@ -14,7 +14,6 @@ use starling_proto::range::RangeContents;
 
 use crate::connection::Connection;
 use crate::error::invalid;
-use crate::failover::RequestKind;
 use crate::range::{Cursor, Entry, SHORT_RANGE};
 use crate::retry::Access;
 use crate::router::Target;
@@ -43,6 +42,7 @@ impl Bucket {
 pub struct Query {
     bucket: Bucket,
     index: String,
+    /// Its `after` is a whole cursor, which is decoded for each request.
     range: TermRange,
     limit: usize,
     contents: RangeContents,
@@ -112,12 +112,13 @@ impl Query {
         self
     }
 
-    /// The most matches of all pages together. A limit of 0 is refused.
+    /// The most matches of all pages together. A limit of 0 is refused. With a limit of up to 100, the query is hedged if
+    /// its node is silent.
     pub fn limit(self, limit: usize) -> Query {
         Query { limit, ..self }
     }
 
-    /// Continues after an earlier page. None begins at the start.
+    /// Continues after an earlier page. None begins at the start. The cursor of another index is refused.
     pub fn after(mut self, cursor: impl Into<Option<Cursor>>) -> Query {
         self.range.after = cursor.into().map(Cursor::into_key);
         self
@@ -179,25 +180,25 @@ impl Query {
     }
 
     async fn send(&self) -> Result<QueryPage, Error> {
-        if !self.bucket.fails_over() {
-            return self.send_with(self.bucket.client.clone(), self.timeout).await;
-        }
-        let send = |bucket: Bucket, timeout, _is_retry| self.send_with(bucket.client, timeout).boxed();
-        Ok(self.bucket.clone().fail_over(RequestKind::Read, self.timeout, send).await?.0)
+        self.bucket.read_with_failover(self.timeout, |client, timeout| self.send_with(client, timeout).boxed()).await
     }
 
     async fn send_with(&self, client: Client, timeout: Duration) -> Result<QueryPage, Error> {
         if self.limit == 0 {
             return Err(invalid("the limit of a query is at least 1").into());
         }
-        let first =
+        let mut first =
             QueryRequest::new(self.bucket.name.clone(), self.index.parse().map_err(invalid)?, self.range.clone());
+        let codec = CursorCodec::new(&first.bucket, &first.index);
+        first.range.after = first.range.after.map(|cursor| codec.decode(&cursor)).transpose().map_err(invalid)?;
         let request = &QueryRequest { limit: self.limit, contents: self.contents, ..first };
         let mut context = client.request(Target::AnyNode, Access::Read, timeout);
         context.patience = context.patience.max(PAGE_TIME * 3 / 2);
         context.movable_bytes = (self.limit <= SHORT_RANGE).then_some(0);
         let call = |node: Connection, context| async move { node.query(context, request.clone()).await };
-        Ok(client.router.call(&context, call).await?.answer)
+        let mut page: QueryPage = client.router.call(&context, call).await?.answer;
+        page.found.next = page.found.next.map(|entry| codec.encode(&entry));
+        Ok(page)
     }
 }
 

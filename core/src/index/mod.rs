@@ -15,6 +15,7 @@
 //! `docs/internals/indexes.md` gives the reasons.
 
 mod catalog;
+mod cursor;
 mod entries;
 mod field;
 mod number;
@@ -27,6 +28,7 @@ pub use self::catalog::{
     BucketIndexes, Catalog, Definition, IndexId, IndexName, MAX_BUCKET_INDEXES, MAX_INDEXED_BUCKETS, MAX_INDEXES,
     MAX_NAME_BYTES,
 };
+pub use self::cursor::CursorCodec;
 pub use self::entries::{EntryChanges, EntryPage, Release};
 pub use self::field::{Field, MAX_FIELD_BYTES};
 pub use self::number::Number;

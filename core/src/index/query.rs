@@ -38,11 +38,11 @@ pub enum InvalidQuery {
     MixedTypes,
     #[error("the lower bound is above the upper bound: swap them, also in a reverse query")]
     SwappedBounds,
-    #[error("the cursor belongs to another query")]
+    #[error("the cursor belongs to another query: use the same bucket, index and conditions")]
     ForeignCursor,
     #[error("a query for the values that are left out takes no other condition")]
     LeftOutWithCondition,
-    #[error("the value of `$group` is text without a `/`, and is shorter than a key")]
+    #[error("the value of `$group` must be text without a `/`, and must be shorter than a key")]
     Group,
 }
 

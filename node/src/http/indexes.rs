@@ -6,8 +6,7 @@ use axum::Extension;
 use axum::extract::{self, State};
 use futures::FutureExt as _;
 use hyper::http::request::Parts;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use starling_core::index::{Field, IndexName, Source};
 use starling_core::name::NodeName;
 use starling_core::quorum::Level;
@@ -26,12 +25,7 @@ use crate::services::indexes::Indexes;
 use crate::support::telemetry::labels::{Outcome, Verb};
 
 const LIMIT: Limit = Limit { bytes: 16 << 10, name: "the limit of this resource" };
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NewIndex {
-    fields: Vec<String>,
-}
+const BODY_ADVICE: &str = r#"send JSON such as {"fields":["email"]}"#;
 
 pub async fn list(
     State(api): State<Arc<Api>>,
@@ -85,9 +79,12 @@ fn name_of(head: &Parts) -> Result<IndexName, HttpError> {
 }
 
 fn source_of(name: &IndexName, body: &[u8]) -> Result<Source, HttpError> {
-    // serde would also read a struct from an array.
-    let parsed = serde_json::from_slice::<NewIndex>(body).ok().filter(|_| body.trim_ascii_start().starts_with(b"{"));
-    let NewIndex { fields } = parsed.ok_or_else(|| HttpError::invalid(r#"send JSON such as {"fields":["email"]}"#))?;
+    let mut object: Map<String, Value> = serde_json::from_slice(body).map_err(|_| HttpError::invalid(BODY_ADVICE))?;
+    let fields = object.remove("fields").unwrap_or_default();
+    if let Some(unknown) = object.keys().next() {
+        return Err(HttpError::invalid(format!("the body has the unknown field {unknown:?}: {BODY_ADVICE}")));
+    }
+    let fields: Vec<String> = serde_json::from_value(fields).map_err(|_| HttpError::invalid(BODY_ADVICE))?;
     if fields.is_empty() && *name == IndexName::riak() {
         return Ok(Source::Riak);
     }

@@ -47,6 +47,10 @@ fn values_and_bounds_select_keys(cli: &Cli) {
     assert_eq!(first["entries"][0]["term"], json!(["10115", -1.5]));
     assert!(first["entries"][0]["context"].is_string(), "{first}");
     assert_eq!(cli.text(&format!("query users by-zip --count --cursor={}", text(&first["next"]))), "2\n");
+    cli.run(0, "index create users by-id --field id --field score");
+    let foreign = cli.run(1, &format!("query users by-id --cursor={}", text(&first["next"])));
+    assert!(foreign.stderr.contains("belongs to another query"), "{}", foreign.stderr);
+    cli.run(0, "index drop users by-id");
     assert_eq!(cli.json("query users by-zip nowhere")["entries"], json!([]));
 }
 
@@ -57,6 +61,7 @@ fn mistakes_get_hints(cli: &Cli) {
         (1, "query users by-zip --type strict", "use `--type default`"),
         (1, "query users by-name -o json", "`starling index list`"),
         (1, "index create users by-zip --field id", "other fields"),
+        (2, "query users by-zip --limit 0", "a number from 1"),
         (2, "index create users by-name", "--field"),
         (2, "query users by-zip x --left-out", "--left-out"),
     ] {

@@ -47,6 +47,7 @@ async fn a_replica_that_has_missed_changes_of_terms_adds_no_result_and_hides_non
     }
     cluster.kill(2);
     assert_eq!(both[0].query("i").await.unwrap_err().kind(), ErrorKind::Unavailable);
+    cluster.http(3).get("/v1/indexes?bucket=b").await.expect_saying(503, "the index definitions need 2");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -57,6 +58,8 @@ async fn a_build_survives_crashes_a_lost_disk_and_a_ring_change_and_an_absent_no
     assert!(bucket.begin_index("i", Source::of_fields(["colour"]).unwrap()).await.unwrap());
     let refused = bucket.query("i").await.unwrap_err();
     assert_eq!((refused.kind(), refused.code()), (ErrorKind::Unavailable, Some("index_building")));
+    let over_http = cluster.http(1).get("/v1/query?bucket=b&index=i").await.expect(503);
+    assert_eq!(over_http.header("X-Starling-Error"), "index_building");
     fill(&bucket, 300..310, "red", "all").await;
 
     cluster.kill_all();

@@ -53,6 +53,8 @@ async fn a_query_selects_terms_and_continues_after_a_cursor(http: Http, bucket_t
     for (cursor, expected) in [(&first["next"], "a"), (&first["entries"][0]["cursor"], "b a")] {
         assert_eq!(keys_of(&get(&format!("cursor={}", text(cursor))).await.json()), expected);
     }
+    let foreign = format!("/v1/query?{bucket}&index=other&cursor={}", text(&first["next"]));
+    http.get(&foreign).await.expect_saying(400, "another query");
     assert_eq!(get("count=true").await.json(), json!({ "entries": [], "count": 3, "next": null }));
 }
 
@@ -65,6 +67,7 @@ async fn changes_can_be_repeated_and_wrong_requests_are_refused(http: Http) {
     for (body, advice) in [("", "send JSON"), (r#"{"fields":[]}"#, "1 to 8"), (r#"{"fields":["$.n"]}"#, "a path")] {
         http.put(index, body).await.expect_saying(400, advice);
     }
+    http.put(index, r#"{"fields":["n"],"unique":true}"#).await.expect_saying(400, r#"unknown field "unique""#);
     http.put(&format!("{index}&type=sets"), FIELDS).await.expect_saying(400, "needs a bucket of the type");
     for (wrong, advice) in [
         ("equal=7", "a JSON array"),

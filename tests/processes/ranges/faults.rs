@@ -1,6 +1,6 @@
 //! Ranges while nodes are down, frozen or behind.
 
-use starling_client::{Client, ClientError};
+use starling_client::{Client, ClientError, ErrorKind};
 use starling_core::name::ObjectKey;
 use starling_tests::{Cluster, eventually};
 
@@ -43,6 +43,7 @@ async fn a_range_fills_its_limit_past_missed_deletes_and_repairs_the_stale_repli
         if before > 0 && again == 0 { Ok(()) } else { Err(format!("{before} keys, and {again} more")) }
     })
     .await;
+    a_partly_failed_delete_says_so_and_can_be_repeated(&both[0]).await;
 
     cluster.kill(2);
     for bucket in &both {
@@ -50,6 +51,18 @@ async fn a_range_fills_its_limit_past_missed_deletes_and_repairs_the_stale_repli
         let refused = bucket.range("g").await.unwrap_err();
         assert!(matches!(refused.details(), ClientError::ReadQuorumNotMet { .. }), "{refused}");
     }
+}
+
+/// One of the three primaries must be down.
+async fn a_partly_failed_delete_says_so_and_can_be_repeated(bucket: &Bucket) {
+    for number in 1..=3 {
+        bucket.put(format!("h/{number}"), number.to_string()).await.unwrap();
+    }
+    let failed = bucket.range("h").to("3").delete().pw(level("all")).await.unwrap_err();
+    assert_eq!(failed.kind(), ErrorKind::OutcomeUnknown, "{failed}");
+    assert!(failed.to_string().contains("may be partly deleted"), "{failed}");
+    bucket.range("h").to("3").delete().await.unwrap();
+    assert_eq!(numbers(bucket.range("h")).await, [3]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -9,7 +9,7 @@ use futures::FutureExt as _;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use starling_core::access::Need;
-use starling_core::index::{Scalar, Term, TermRange};
+use starling_core::index::{CursorCodec, Scalar, Term, TermRange};
 use starling_core::quorum::Level;
 use starling_proto::index::{QueryPage, QueryRequest};
 use starling_proto::scan::ScanEntry;
@@ -59,16 +59,19 @@ pub async fn get_query(
     // Even a count reveals what the values contain.
     api.authorize(&who, &Need::Read(asked.bucket.clone()))?;
     let (node, has_values) = (&api.node, asked.contents.has_values());
+    let codec = CursorCodec::new(&asked.bucket, &asked.index);
     let call = Call { verb: Verb::Query, level: Level::Default, key: None, trace: api.trace(&head.headers), timeout };
     let work = |request: Request| async move {
         let page = node.coordinator.query(request, asked).boxed().await;
         page.map(|page| (page, Vec::new())).map_err(|error| HttpError::of_strict(node, error))
     };
     let page = api.call(call, work).await?;
-    respond(&api, &Page::new(page, has_values))
+    respond(&api, &Page::new(page, has_values, codec))
 }
 
 fn request_of(query: &mut Query<'_>) -> Result<QueryRequest, HttpError> {
+    let (bucket, index) = (query.bucket()?, index_name(query, "index")?);
+    let codec = CursorCodec::new(&bucket, &index);
     let range = TermRange {
         equal: query.parsed("equal", SCALARS, parse_scalars)?.unwrap_or_default(),
         prefix: query.parsed("prefix", "text in UTF-8", |text| Some(text.to_owned()))?,
@@ -76,9 +79,9 @@ fn request_of(query: &mut Query<'_>) -> Result<QueryRequest, HttpError> {
         to: upper_bound(query)?,
         left_out: flag(query, "left_out")?.unwrap_or(false),
         direction: direction_of(query)?,
-        after: cursor_of(query)?,
+        after: cursor_of(query)?.map(|cursor| codec.decode(&cursor)).transpose().map_err(HttpError::invalid)?,
     };
-    let first = QueryRequest::new(query.bucket()?, index_name(query, "index")?, range);
+    let first = QueryRequest::new(bucket, index, range);
     Ok(QueryRequest { limit: limit_of(query)?, contents: contents_of(query)?, ..first })
 }
 
@@ -101,24 +104,24 @@ fn upper_bound(query: &mut Query<'_>) -> Result<Bound<Scalar>, HttpError> {
 }
 
 impl Page {
-    fn new(QueryPage { found, terms, options }: QueryPage, has_values: bool) -> Page {
+    fn new(QueryPage { found, terms, options }: QueryPage, has_values: bool, codec: CursorCodec) -> Page {
         Page {
             entries: found
                 .entries
                 .into_iter()
                 .zip(terms)
-                .map(|(entry, term)| Match::new(entry, &term, has_values))
+                .map(|(entry, term)| Match::new(entry, &term, has_values, codec))
                 .collect(),
             count: found.count,
-            next: found.next.map(cursor_after),
+            next: found.next.map(|entry| cursor_after(codec.encode(&entry))),
             may_be_incomplete: options.may_be_incomplete,
         }
     }
 }
 
 impl Match {
-    fn new(entry: ScanEntry, term: &[Scalar], has_values: bool) -> Match {
-        let cursor = cursor_after(Term::of(term).entry(&entry.key));
+    fn new(entry: ScanEntry, term: &[Scalar], has_values: bool, codec: CursorCodec) -> Match {
+        let cursor = cursor_after(codec.encode(&Term::of(term).entry(&entry.key)));
         let raw = |scalar: &Scalar| RawValue::from_string(scalar.to_string()).expect("a scalar is displayed as JSON");
         Match {
             entry: EntryWithCursor { entry: Entry::new(entry, has_values), cursor },

@@ -6,7 +6,7 @@ use starling_core::ids::RequestId;
 use starling_core::index::{BucketIndexes, Catalog, InvalidIndex};
 use starling_core::name::BucketName;
 use starling_core::object::Value;
-use starling_core::report::Refusal;
+use starling_core::report::{Outcome, Refusal};
 use starling_core::strict::{Register, Version};
 use starling_proto::data::{Effect, GetRequest, PutRequest, RequestError, UPGRADE_NEEDED};
 use starling_proto::hello::Features;
@@ -29,7 +29,8 @@ impl Coordinator {
             let message = format!("{member} runs a release without secondary indexes: upgrade all nodes first");
             return Err(RequestError::other(UPGRADE_NEEDED, Effect::NothingDone, message));
         }
-        let found = Box::pin(Arc::clone(self).read(request.clone(), GetRequest::new(Catalog::key_of(bucket)))).await?;
+        let found = Box::pin(Arc::clone(self).read(request.clone(), GetRequest::new(Catalog::key_of(bucket)))).await;
+        let found = found.map_err(|error| self.catalog_error(error))?;
         let Some(chosen) = Register::value_of(&found.answer.object) else { return Ok(Version::ABSENT) };
         let indexes = BucketIndexes::decode(chosen.value.bytes().expect("the sibling is no tombstone"));
         self.learn_indexes(bucket, indexes.map_err(|error| RequestError::Internal(error.to_string()))?).await?;
@@ -55,7 +56,7 @@ impl Coordinator {
             match Box::pin(self.strict_put(request.clone(), put)).await {
                 Ok(_) => return self.learn_indexes(bucket, indexes).await.map(|()| true),
                 Err(RequestError::ConditionNotMet(_)) => {}
-                Err(error) => return Err(error),
+                Err(error) => return Err(self.catalog_error(error)),
             }
         }
         Err(RequestError::Refused(Refusal::DeadlinePassed))
@@ -68,6 +69,19 @@ impl Coordinator {
                 RequestError::Internal(error.to_string())
             }
         })
+    }
+
+    /// Rewords a missed quorum, because the user has not asked for the strict key and cannot choose its quorum.
+    fn catalog_error(&self, error: RequestError) -> RequestError {
+        let RequestError::ReadQuorumNotMet { quorum, replicas, .. } = &error else { return error };
+        let mut reasons =
+            vec![format!("the index definitions need {} of the nodes that store them", quorum.replicas())];
+        for replica in replicas {
+            if let Outcome::Failed(failure) = replica.outcome {
+                reasons.push(format!("{} {failure}", self.cluster.name_of(replica.node)));
+            }
+        }
+        RequestError::Incomplete(reasons.join("; "))
     }
 }
 
