@@ -217,6 +217,8 @@ impl Scrape {
         let left_out = store.metrics().index_left_out.load(std::sync::atomic::Ordering::Relaxed);
         let help = "Writes after which an index newly leaves out a value of the key";
         self.counter("starling_index_left_out_total", help, left_out as f64);
+        let help = "Index entries of replaced strict values that wait for removal";
+        self.gauge("starling_index_retained_entries", help, node.indexes.retained_count() as f64);
     }
 
     fn feed(&mut self, node: &Node) {

@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(crate) async fn retry_with_new_fence<F>(
     cluster: &Cluster,
     peer: NodeId,
-    step: impl Fn() -> F,
+    mut step: impl FnMut() -> F,
 ) -> Result<(), Failure>
 where
     F: Future<Output = Result<(), Failure>>,

@@ -15,12 +15,13 @@ use starling_core::report::Role;
 use starling_core::tombstone_gc::ExpiryCutoff;
 use starling_core::wall::WallTime;
 use starling_storage::store::{BuildStep, EntryCounts, IndexPosition};
-use starling_storage::{Arrival, Engine, IndexWork, Space, Store};
+use starling_storage::{Arrival, Engine, IndexWork, Space, Store, StoreLimits};
 
+use crate::driven;
 use crate::support::machine::{Machine, MemoryMachine, on_every_machine};
 use crate::support::{
-    EPOCH, NONE_OVER, NOW, Peer, block_on, delete_after, foreign_keys, key, open, our_keys, primaries, put, put_after,
-    put_until,
+    EPOCH, NONE_OVER, NOW, Peer, block_on, delete_after, foreign_keys, identity, key, layout, open, our_keys,
+    primaries, put, put_after, put_until, queue,
 };
 use crate::tombstone_gc::{end, mark_by, round};
 use crate::typed_buckets::{bucket, store_format};
@@ -87,6 +88,25 @@ fn tombstone_gc_removes_the_entries_of_an_expired_value() {
     assert_entries(&store, &[]);
     write(&store, &key, 2, "red");
     assert_entries(&store, &[("red", &key)]);
+}
+
+#[test]
+fn the_entries_that_a_delete_removes_count_towards_the_size_of_its_batch() {
+    let limits = StoreLimits { writers: 1, ..StoreLimits::default() };
+    let (store, mut writers) = Store::open_driven(engine(), identity(), limits).unwrap();
+    store.adopt(layout()).unwrap();
+    let texts: Vec<String> = (0..25).map(|number| format!("{number:04000}")).collect();
+    let (keys, value) = (our_keys::<4>(), format!(r#"{{"c":{texts:?}}}"#));
+    let seen = keys.map(|key| {
+        let written = queue(store.coordinate(EPOCH, key.clone(), put(1, &value), None));
+        driven::drive(&mut writers);
+        (key, written.wait().unwrap().object.seen())
+    });
+    // The entries of each key have about 3 MiB in all indexes together.
+    define(&store, &plain(), &(10..42).map(IndexId).collect::<Vec<_>>());
+    let mut deletes = seen.map(|(key, seen)| queue(store.coordinate(EPOCH, key, delete_after(&seen, 2), None)));
+    driven::drive(&mut writers);
+    assert_eq!(deletes.each_mut().map(|delete| delete.is_answered()), [true, true, true, false]);
 }
 
 /// If this test fails, fix the code and not the test.

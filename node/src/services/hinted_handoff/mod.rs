@@ -78,6 +78,21 @@ impl Delivery {
     }
 }
 
+/// When a delivery waits for the rate limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Throttle {
+    BeforeSending,
+    /// At a low rate, tombstone GC can outdate the fence during every wait between reading and sending.
+    AfterSending,
+}
+
+impl Throttle {
+    /// One refusal by a fence is common at any rate.
+    fn for_attempt(attempt: usize) -> Throttle {
+        if attempt <= 2 { Throttle::BeforeSending } else { Throttle::AfterSending }
+    }
+}
+
 /// Objects that a target refused or did not answer for, and when.
 #[derive(Default)]
 struct Skipped(BTreeMap<(NodeId, ObjectKey), Instant>);
@@ -163,13 +178,18 @@ impl HintedHandoff {
             let page = page.map_err(store_failure)?;
             let Some(last) = page.last() else { return Ok(()) };
             after = Some(last.key.clone());
-            let delivered = retry_with_new_fence(&self.cluster, target, || self.deliver_page(link, page.clone())).await;
+            let mut attempt = 0;
+            let deliver = || {
+                attempt += 1;
+                self.deliver_page(link, page.clone(), Throttle::for_attempt(attempt))
+            };
+            let delivered = retry_with_new_fence(&self.cluster, target, deliver).await;
             delivered.inspect_err(|failure| self.cluster.note_failure(target, *failure))?;
             limit = if began.elapsed() < QUICK_PAGE { (limit * 2).min(MAX_PAGE) } else { MIN_PAGE };
         }
     }
 
-    async fn deliver_page(&self, link: &Link, page: Vec<Hint>) -> Result<(), Failure> {
+    async fn deliver_page(&self, link: &Link, page: Vec<Hint>, throttle: Throttle) -> Result<(), Failure> {
         let ring = self.cluster.ring_for_handoff()?;
         let hints = page.iter().map(|hint| (hint.key.clone(), hint.clock.clone())).collect();
         let offer = Offer { epoch: ring.epoch(), hints };
@@ -185,17 +205,23 @@ impl HintedHandoff {
         }
         self.confirm(ring.epoch(), link.node, present).await?;
         let batches = wanted.chunks(BATCH.min(self.cluster.store.room_for_pages()));
-        let deliveries: Vec<_> = batches.map(|keys| self.deliver_batch(link, &ring, keys)).collect();
+        let deliveries: Vec<_> = batches.map(|keys| self.deliver_batch(link, &ring, keys, throttle)).collect();
         stream::iter(deliveries).buffer_unordered(PARALLEL_BATCHES).try_collect().await
     }
 
     /// Sends the current copies of the keys, and drops the hints of those that the target has made durable.
-    async fn deliver_batch(&self, link: &Link, ring: &Ring, mut keys: &[ObjectKey]) -> Result<(), Failure> {
+    async fn deliver_batch(
+        &self,
+        link: &Link,
+        ring: &Ring,
+        mut keys: &[ObjectKey],
+        throttle: Throttle,
+    ) -> Result<(), Failure> {
         let epoch = ring.epoch();
         while let Some(first) = keys.first() {
             // The fences have to be older than the read (R11).
             let fences = self.cluster.store.fences();
-            let (page, _share) = match self.cluster.store.read_page_to_send(keys).await {
+            let (page, share) = match self.cluster.store.read_page_to_send(keys).await {
                 Ok(read) => read,
                 Err(error) => {
                     self.skip_or_fail(link.node, first.clone(), store_failure(error))?;
@@ -204,12 +230,19 @@ impl HintedHandoff {
                 }
             };
             keys = &keys[page.looked_at..];
-            self.cluster.store.pace.wait_for(page.bytes).await;
+            if throttle == Throttle::BeforeSending {
+                self.cluster.store.pace.wait_for(page.bytes).await;
+            }
             let request = |(key, object)| {
                 let gc_fence = fences.over(epoch, ring.read().partition_of(&key));
                 Store { epoch, key, object, role: Role::Primary, gc_fence }
             };
-            self.send(link, epoch, page.objects.into_iter().map(request).collect()).await?;
+            let sent = self.send(link, epoch, page.objects.into_iter().map(request).collect()).await;
+            drop(share);
+            if throttle == Throttle::AfterSending {
+                self.cluster.store.pace.wait_for(page.bytes).await;
+            }
+            sent?;
         }
         Ok(())
     }

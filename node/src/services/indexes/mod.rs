@@ -13,6 +13,7 @@ mod commands;
 mod retained;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 
 use starling_core::index::IndexId;
@@ -29,6 +30,7 @@ pub struct Indexes {
     security: Arc<Security>,
     /// Why the last step of a build has failed.
     problems: Mutex<BTreeMap<IndexId, String>>,
+    retained_count: AtomicUsize,
 }
 
 impl Indexes {
@@ -38,7 +40,14 @@ impl Indexes {
         admission: Arc<Admission>,
         security: Arc<Security>,
     ) -> Arc<Indexes> {
-        Arc::new(Indexes { cluster, coordinator, admission, security, problems: Mutex::default() })
+        Arc::new(Indexes {
+            cluster,
+            coordinator,
+            admission,
+            security,
+            problems: Mutex::default(),
+            retained_count: AtomicUsize::new(0),
+        })
     }
 
     /// Does the background work until the node stops.

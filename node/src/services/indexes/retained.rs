@@ -3,8 +3,9 @@
 //! A round has no commit phase, so an acceptor never hears that a state is chosen. Each node finds that out with a strict
 //! read. Until then, a retained entry only costs queries one more candidate to check.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::{FutureExt as _, StreamExt as _, stream};
@@ -13,15 +14,38 @@ use starling_core::name::{BucketName, ObjectKey};
 use starling_proto::data::GetRequest;
 use starling_proto::trace::Trace;
 use starling_storage::store::Retained;
-use starling_storage::{IndexWork, StoreError};
+use starling_storage::{IndexWork, Store, StoreError};
 
 use super::Indexes;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const READS_AT_ONCE: usize = 16;
+/// With this many entries in a turn, their removal no longer yields to requests, because writes would outrun it.
+const BACKLOG_ENTRIES: usize = 4096;
+const BACKLOG_READS_AT_ONCE: usize = 128;
+/// A turn takes no further entries once they need this much memory. Entries are sorted by term, so only a large turn finds
+/// many entries of the same key, which share one read.
+const TURN_BYTES: usize = 4 << 20;
+/// The reads of this many keys share a deadline, so that silent primaries do not hold up other keys for long.
+const KEYS_PER_DEADLINE: usize = 1024;
+/// The count of entries stops at this number.
+const MAX_COUNTED: usize = 100_000;
+
+/// The next entries of an index. They are all read before any of their keys, as [`Release::new`] requires.
+#[derive(Default)]
+struct Turn {
+    by_key: BTreeMap<ObjectKey, Vec<Retained>>,
+    /// The last entry, unless the turn has reached the end of the index.
+    next: Option<Retained>,
+}
 
 impl Indexes {
-    /// The indexes take turns, one page each, so that a busy index cannot hold up the others.
+    /// The retained entries of all indexes at the last count.
+    pub(crate) fn retained_count(&self) -> usize {
+        self.retained_count.load(Ordering::Relaxed)
+    }
+
+    /// The indexes take turns, so that a busy index cannot hold up the others.
     pub(super) async fn release_retained(&self) {
         let mut cursors: BTreeMap<IndexId, (BucketName, Option<Retained>)> = BTreeMap::new();
         let mut next_pass = Instant::now() + INTERVAL;
@@ -34,9 +58,13 @@ impl Indexes {
                         cursors.entry(index.id).or_insert_with(|| (bucket.clone(), None));
                     }
                 }
+                let count = if cursors.is_empty() { Ok(0) } else { self.cluster.store.read(count_retained).await };
+                if let Ok(count) = count {
+                    self.retained_count.store(count, Ordering::Relaxed);
+                }
             }
             for (id, (bucket, after)) in std::mem::take(&mut cursors) {
-                match self.release_page(bucket.clone(), id, after).await {
+                match self.take_turn(bucket.clone(), id, after).await {
                     Ok(last) => cursors.extend(last.map(|last| (id, (bucket, Some(last))))),
                     Err(error) => tracing::debug!(%error, "cannot remove retained index entries"),
                 }
@@ -44,8 +72,8 @@ impl Indexes {
         }
     }
 
-    /// Returns the last entry of the page. The next pass tries again for the entries that have to stay.
-    async fn release_page(
+    /// Returns where the next turn continues. The next pass tries again for the entries that have to stay.
+    async fn take_turn(
         &self,
         bucket: BucketName,
         id: IndexId,
@@ -53,19 +81,49 @@ impl Indexes {
     ) -> Result<Option<Retained>, StoreError> {
         let catalog = self.cluster.store.catalog();
         let Some(index) = catalog.of(&bucket).definitions.iter().find(|index| index.id == id) else { return Ok(None) };
-        let page = self.cluster.store.read(move |store| store.retained_entries(&bucket, id, after.as_ref())).await?;
-        let keys: BTreeSet<ObjectKey> = page.iter().map(|entry| entry.key.clone()).collect();
-        // All reads share a deadline, so that silent primaries do not hold up other pages for long.
+        let read = move |store: &Store| Turn::read(after, |last| store.retained_entries(&bucket, id, last));
+        let Turn { mut by_key, next } = self.cluster.store.read(read).await?;
+        let is_backlog = next.is_some() || by_key.values().map(Vec::len).sum::<usize>() >= BACKLOG_ENTRIES;
+        let at_once =
+            if is_backlog && !self.cluster.config.rocks.saves_memory { BACKLOG_READS_AT_ONCE } else { READS_AT_ONCE };
+        while !by_key.is_empty() {
+            let keys: Vec<_> = std::iter::from_fn(|| by_key.pop_first()).take(KEYS_PER_DEADLINE).collect();
+            let work = self.releasable(&index.source, keys, at_once).await;
+            if is_backlog {
+                self.release_without_yielding(id, work).await?;
+            } else {
+                self.cluster.store.do_index_work(id, work).await?;
+            }
+        }
+        Ok(next)
+    }
+
+    async fn releasable(
+        &self,
+        source: &Source,
+        keys: Vec<(ObjectKey, Vec<Retained>)>,
+        at_once: usize,
+    ) -> Vec<(ObjectKey, IndexWork)> {
         let deadline = Instant::now() + self.cluster.config.request_timeout;
-        let read = |key: ObjectKey| {
-            async move { (key.clone(), self.read_release(&index.source, key, deadline).await) }.boxed()
+        let read = |(key, entries): (ObjectKey, Vec<Retained>)| {
+            async move { self.read_release(source, key, deadline).await.map(|release| (release, entries)) }.boxed()
         };
-        let releases: BTreeMap<_, _> = stream::iter(keys).map(read).buffer_unordered(READS_AT_ONCE).collect().await;
-        let last = page.last().cloned();
-        let release = |Retained { key, term, ballot }| {
-            releases[&key].as_ref()?.allows(&term, ballot).then_some((key, IndexWork::Release(term, ballot)))
-        };
-        self.cluster.store.do_index_work(id, page.into_iter().filter_map(release).collect()).await.map(|()| last)
+        let releases: Vec<_> = stream::iter(keys).map(read).buffer_unordered(at_once).collect().await;
+        let mut work = Vec::new();
+        for (release, entries) in releases.into_iter().flatten() {
+            let allowed = entries.into_iter().filter(|entry| release.allows(&entry.term, entry.ballot));
+            work.extend(allowed.map(|Retained { key, term, ballot }| (key, IndexWork::Release(term, ballot))));
+        }
+        work
+    }
+
+    async fn release_without_yielding(&self, id: IndexId, work: Vec<(ObjectKey, IndexWork)>) -> Result<(), StoreError> {
+        let store = &self.cluster.store;
+        let Some(ring) = store.ring() else { return Ok(()) };
+        for batch in work.chunks(store.room_for_pages()) {
+            store.index_many(ring.epoch(), id, batch.to_vec()).await.into_iter().collect::<Result<(), StoreError>>()?;
+        }
+        Ok(())
     }
 
     /// None if the key cannot be read now.
@@ -76,5 +134,64 @@ impl Indexes {
         let chosen = Arc::clone(&self.coordinator).read(request, GetRequest::new(key.clone())).await.ok()?;
         let (_, own) = self.cluster.store.read_copy(chosen.ring.epoch(), key.clone()).await.ok()?;
         Some(Release::new(source, &key, &chosen.answer.object, own.as_ref()))
+    }
+}
+
+impl Turn {
+    fn read(
+        after: Option<Retained>,
+        page_after: impl Fn(Option<&Retained>) -> Result<Vec<Retained>, StoreError>,
+    ) -> Result<Turn, StoreError> {
+        let (mut turn, mut bytes) = (Turn { next: after, ..Turn::default() }, 0);
+        loop {
+            let page = page_after(turn.next.as_ref())?;
+            turn.next = page.last().cloned();
+            for entry in page {
+                bytes += size_of::<Retained>() + entry.term.as_bytes().len() + entry.key.key().len();
+                turn.by_key.entry(entry.key.clone()).or_default().push(entry);
+            }
+            if turn.next.is_none() || bytes >= TURN_BYTES {
+                return Ok(turn);
+            }
+        }
+    }
+}
+
+/// Blocks on the disk.
+fn count_retained(store: &Store) -> Result<usize, StoreError> {
+    let (catalog, mut count) = (store.catalog(), 0);
+    for (bucket, index) in catalog.definitions().filter(|(bucket, _)| bucket.properties().uses_paxos()) {
+        let mut page = store.retained_entries(bucket, index.id, None)?;
+        while !page.is_empty() {
+            count += page.len();
+            if count >= MAX_COUNTED {
+                return Ok(MAX_COUNTED);
+            }
+            page = store.retained_entries(bucket, index.id, page.last())?;
+        }
+    }
+    Ok(count)
+}
+
+#[cfg(test)]
+mod tests {
+    use starling_core::index::Term;
+    use starling_core::strict::Ballot;
+
+    use super::*;
+
+    #[test]
+    fn a_turn_gathers_the_entries_of_a_key_from_many_pages_up_to_a_limit() {
+        let key = ObjectKey::new("b".parse().unwrap(), "k").unwrap();
+        let entry = |number| Retained { key: key.clone(), term: Term::LEFT_OUT, ballot: Ballot(number) };
+        let read = |entries: u64| {
+            Turn::read(None, |last| {
+                Ok((last.map_or(0, |last| last.ballot.0 + 1)..entries).take(10).map(entry).collect())
+            })
+            .unwrap()
+        };
+        let (complete, partial) = (read(25), read(u64::MAX));
+        assert_eq!((complete.by_key[&key].len(), complete.next), (25, None));
+        assert_eq!(partial.next.as_ref(), partial.by_key[&key].last());
     }
 }

@@ -27,14 +27,23 @@ const MAX_GROWTH: usize = 4;
 const PAUSE: Duration = Duration::from_secs(1);
 /// Another region first has to renew its ticket (R31), and its surveys can raise a fence only between rounds (R32).
 const PAUSE_WITH_LINKS: Duration = Duration::from_secs(5);
+/// With links or a slow rate limit, one interval in this many has no large rounds. So objects whose transfer takes longer
+/// than a pause pass the fence too.
+const QUIET_EVERY: usize = 4;
+/// Below this rate limit in bytes per second, a transfer may wait longer than a pause between reading and storing.
+const SLOW_RATE: u64 = 8 << 20;
 /// Turns that remove nothing get about one part in this many of the time.
 const FUTILE_DIVISOR: u32 = 10;
 /// What a removed key counts for in the pacing of background work.
 const PACED_BYTES_PER_KEY: usize = 128;
 
-/// The next turn of each partition whose search has not reached the end.
 #[derive(Default)]
-pub struct Backlogs(BTreeMap<Partition, Turn>);
+pub struct Backlogs {
+    /// The next turn of each partition whose search has not reached the end.
+    turns: BTreeMap<Partition, Turn>,
+    /// The intervals since the last interval without large rounds.
+    intervals: usize,
+}
 
 #[derive(Clone, Copy)]
 struct Turn {
@@ -46,7 +55,13 @@ impl TombstoneGc {
     /// Waits for one interval, and drains backlogs meanwhile.
     pub(super) async fn drain_for_interval(&self, search: &mut Search, backlogs: &mut Backlogs) {
         if search.unfinished().next().is_none() {
-            backlogs.0.clear();
+            *backlogs = Backlogs::default();
+            return tokio::time::sleep(self.interval()).await;
+        }
+        backlogs.intervals += 1;
+        let has_slow_transfers = self.has_links() || self.cluster.store.pace.capacity() < SLOW_RATE;
+        if has_slow_transfers && backlogs.intervals >= QUIET_EVERY {
+            backlogs.intervals = 0;
             return tokio::time::sleep(self.interval()).await;
         }
         let until = Instant::now() + self.interval();
@@ -64,8 +79,8 @@ impl TombstoneGc {
                     Some(id) => self.lead(&ring, id).await,
                     None => 0,
                 };
-            let (keys, delay) = plan_next(keys, removed, began.elapsed(), backlogs.0.len());
-            backlogs.0.insert(partition, Turn { at: Instant::now() + delay.max(self.pause()), keys });
+            let (keys, delay) = plan_next(keys, removed, began.elapsed(), backlogs.turns.len());
+            backlogs.turns.insert(partition, Turn { at: Instant::now() + delay.max(self.pause()), keys });
             self.cluster.store.pace.yield_to_requests(removed * PACED_BYTES_PER_KEY).await;
         }
         tokio::time::sleep_until(until.into()).await;
@@ -87,9 +102,12 @@ impl TombstoneGc {
         ring.allows_tombstone_gc() && ring.gc_leader(partition) == self.cluster.id() && self.rounds.lock().is_empty()
     }
 
+    fn has_links(&self) -> bool {
+        self.cluster.store.ring().is_some_and(|ring| !ring.mesh().links.is_empty())
+    }
+
     fn pause(&self) -> Duration {
-        let has_links = self.cluster.store.ring().is_some_and(|ring| !ring.mesh().links.is_empty());
-        let pause = if has_links { PAUSE_WITH_LINKS } else { PAUSE };
+        let pause = if self.has_links() { PAUSE_WITH_LINKS } else { PAUSE };
         pause.min(self.interval() / 2) * self.cluster.size_factor()
     }
 
@@ -109,9 +127,9 @@ impl TombstoneGc {
 impl Backlogs {
     /// The earliest turn. A new backlog gets its first turn at `first_at`.
     fn next_turn(&mut self, search: &Search, first_at: Instant) -> Option<(Partition, Turn)> {
-        let (known, first) = (std::mem::take(&mut self.0), Turn { at: first_at, keys: FIRST_KEYS });
-        self.0.extend(search.unfinished().map(|partition| (partition, *known.get(&partition).unwrap_or(&first))));
-        self.0.iter().map(|(partition, turn)| (*partition, *turn)).min_by_key(|(_, turn)| turn.at)
+        let (known, first) = (std::mem::take(&mut self.turns), Turn { at: first_at, keys: FIRST_KEYS });
+        self.turns.extend(search.unfinished().map(|partition| (partition, *known.get(&partition).unwrap_or(&first))));
+        self.turns.iter().map(|(partition, turn)| (*partition, *turn)).min_by_key(|(_, turn)| turn.at)
     }
 }
 

@@ -54,7 +54,7 @@ const PARALLEL_KEYS: usize = 64;
 /// The same for the large rounds of a backlog, if the writers' queues are long enough.
 const MAX_PARALLEL_KEYS: usize = 256;
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// A step gets one `CALL_TIMEOUT` for each this many keys, so that a large round ends even if a member slows down.
+/// A step gets at most one `CALL_TIMEOUT` for each this many keys.
 const KEYS_PER_TIMEOUT: usize = 1024;
 /// With links, a search for new rounds stops after this time, because each survey waits for other regions.
 const SURVEY_TIME: Duration = Duration::from_secs(3);
@@ -79,6 +79,7 @@ struct Step {
     stage: Stage,
     keys: BTreeSet<ObjectKey>,
     members: BTreeSet<NodeId>,
+    round_age: Duration,
 }
 
 impl LedRounds {
@@ -93,8 +94,13 @@ impl LedRounds {
     /// None if the round has ended.
     fn next_step(&self, id: RoundId) -> Option<Step> {
         let rounds = self.lock();
-        let leader = &rounds.get(&id.partition).filter(|round| round.leader.id() == id)?.leader;
-        Some(Step { stage: leader.stage(), keys: leader.keys().clone(), members: leader.waits_for() })
+        let LedRound { leader, since, .. } = rounds.get(&id.partition).filter(|round| round.leader.id() == id)?;
+        Some(Step {
+            stage: leader.stage(),
+            keys: leader.keys().clone(),
+            members: leader.waits_for(),
+            round_age: since.elapsed(),
+        })
     }
 
     fn note_answer(&self, id: RoundId, stage: Stage, by: NodeId, answer: Result<BTreeSet<ObjectKey>, Failure>) {
@@ -375,12 +381,12 @@ impl TombstoneGc {
     /// Leads a round until it ends, or a member does not answer. Returns the number of removed keys.
     async fn lead(&self, ring: &Ring, id: RoundId) -> usize {
         let mut removed = 0;
-        while let Some(Step { stage, keys, members }) = self.rounds.next_step(id) {
+        while let Some(Step { stage, keys, members, round_age }) = self.rounds.next_step(id) {
             let Some(promise) = self.cluster.store.gc_promises().into_iter().find(|promise| promise.round.id == id)
             else {
                 return 0;
             };
-            let timeout = CALL_TIMEOUT * promise.round.tombstones.len().div_ceil(KEYS_PER_TIMEOUT).max(1) as u32;
+            let timeout = step_timeout(promise.round.tombstones.len(), round_age);
             let request = match stage {
                 Stage::Asking => GcStep::Ask(promise.round.clone()),
                 Stage::Marking => GcStep::Mark { id, keys },
@@ -555,6 +561,12 @@ pub fn epoch_of(request: &GcStep) -> Epoch {
     }
 }
 
+/// A repeated step starts over, and a round cannot shrink. So the timeout of a large round grows with the round's age, or
+/// a member that has slowed down would never finish.
+fn step_timeout(keys: usize, round_age: Duration) -> Duration {
+    round_age.clamp(CALL_TIMEOUT, CALL_TIMEOUT * keys.div_ceil(KEYS_PER_TIMEOUT).max(1) as u32)
+}
+
 async fn collect_done(
     at_once: usize,
     keys: impl Iterator<Item = impl Future<Output = Result<Option<ObjectKey>, StoreError>>>,
@@ -572,5 +584,17 @@ fn key_if_done(key: ObjectKey, done: Result<bool, StoreError>) -> Result<Option<
             Ok(None)
         }
         Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_old_and_large_round_waits_longer_for_a_member() {
+        let timeouts = |keys| [0, 40, 1000].map(|age| step_timeout(keys, Duration::from_secs(age)).as_secs());
+        assert_eq!(timeouts(REGULAR_KEYS), [10, 10, 10]);
+        assert_eq!(timeouts(16_384), [10, 40, 160]);
     }
 }

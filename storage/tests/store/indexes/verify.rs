@@ -31,6 +31,26 @@ fn a_check_finds_missing_and_stale_entries_in_all_steps_of_all_indexes() {
 }
 
 #[test]
+fn a_check_of_large_records_takes_several_calls_and_counts_each_record_once() {
+    let engine = engine();
+    let store = open_indexed(engine.clone());
+    let large = format!(r#"{{"c":"red","padding":"{}"}}"#, "x".repeat(400 << 10));
+    for key in our_keys::<5>() {
+        block_on(store.coordinate(EPOCH, key, put(1, &large), None)).unwrap();
+    }
+    assert_eq!(verified(&store), EntryCounts { checked: 5, missing: 0, stale: 0 });
+
+    let mut batch = Batch::default();
+    for (entry, _) in raw_entries(&*engine) {
+        batch.delete(Space::Trees, entry);
+    }
+    engine.commit(batch).unwrap();
+    let first = store.verify_indexes(IndexPosition::first()).unwrap().unwrap();
+    assert!((1..5).contains(&first.counts.missing), "the first call has found {:?}", first.counts);
+    assert_eq!(verified(&store), EntryCounts { checked: 0, missing: 5, stale: 0 });
+}
+
+#[test]
 fn a_write_a_drop_or_a_release_during_a_check_is_no_flaw() {
     fn with_red(engine: Arc<dyn Engine>) -> Store {
         let store = open_indexed(engine);
