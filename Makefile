@@ -166,9 +166,9 @@ mutants: setup   ## Which small changes of the code does no test notice? [FILES=
 	cargo run --quiet --locked --manifest-path tests/mutants/Cargo.toml --target-dir target/mutants/tool -- \
 		--seeds $(SEEDS) $(if $(AGAIN),--again) $(FILES)
 
-bench: setup     ## Starling beside etcd, Valkey and MongoDB: about two hours, writes docs/reference/performance.md and its charts
+bench: setup     ## Starling beside etcd, Valkey and MongoDB: about two hours, writes docs/reference/performance.md; ARGS=ranges runs one scenario
 	$(OPTIMISED) --release --package starling-baseline
-	target/release/starling-baseline run --write docs/reference/performance.md
+	target/release/starling-baseline run $(ARGS) --write docs/reference/performance.md
 
 microbench: setup ## Single steps, such as a synced commit, each beside its lower bound
 	cargo bench --workspace

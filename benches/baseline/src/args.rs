@@ -72,7 +72,7 @@ pub struct RunArgs {
     /// The protocols of the scenario faults
     #[arg(long, value_name = "PROTOCOL", value_delimiter = ',', default_value = "native,http")]
     pub protocols: Vec<Protocol>,
-    /// Replace this whole Markdown page, and the charts beside it
+    /// Replace the sections of these scenarios in a Markdown page, and their charts beside it
     #[arg(long, value_name = "PAGE")]
     pub write: Option<PathBuf>,
 }

@@ -2,6 +2,7 @@
 //! every answer can be checked.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -17,6 +18,8 @@ const EMAIL_BYTES: usize = "0123456789abcdef@example.com".len();
 const HEAD: &str = r#"{"email":""#;
 const MIDDLE: &str = r#"","payload":""#;
 const TAIL: &str = r#""}"#;
+/// The number of positions in the pool at which a payload can start. Few payloads overlap, so they hardly compress.
+const PAYLOAD_STARTS: usize = 4 << 20;
 
 #[derive(Clone)]
 pub struct Dataset {
@@ -24,6 +27,8 @@ pub struct Dataset {
     /// The last group may be smaller.
     pub group_size: u64,
     pub values: Values,
+    /// Random base64 text from which payloads are cut. Encoding each payload would take CPU time from the servers.
+    pool: Arc<str>,
     payload_bytes: usize,
 }
 
@@ -49,25 +54,25 @@ impl Dataset {
     /// As JSON, a document has the size of the `values`, unless that size is too small for its fields.
     pub fn new(keys: u64, group_size: u64, values: Values) -> Dataset {
         let payload_bytes = values.random().len().saturating_sub(HEAD.len() + EMAIL_BYTES + MIDDLE.len() + TAIL.len());
-        Dataset { keys, group_size, values, payload_bytes }
+        let pool = STANDARD.encode(Values::new(PAYLOAD_STARTS + payload_bytes).random()).into();
+        Dataset { keys, group_size, values, pool, payload_bytes }
     }
 
     pub fn key(&self, number: u64) -> String {
-        format!("{}/{}", self.group(number), sort_key(number))
+        format!("g{:06}/{number:012}", number / self.group_size)
     }
 
     pub fn group(&self, number: u64) -> String {
         format!("g{:06}", number / self.group_size)
     }
 
-    pub fn payload(&self) -> String {
-        let mut text = STANDARD.encode(self.values.random());
-        text.truncate(self.payload_bytes);
-        text
+    pub fn payload(&self) -> &str {
+        let start: usize = rand::random_range(0..PAYLOAD_STARTS);
+        &self.pool[start..start + self.payload_bytes]
     }
 
     pub fn json(&self, email: &str) -> String {
-        format!("{HEAD}{email}{MIDDLE}{}{TAIL}", self.payload())
+        [HEAD, email, MIDDLE, self.payload(), TAIL].concat()
     }
 
     /// `length` documents of one group, near the document `number`. The request has one bound and a limit.
@@ -160,6 +165,8 @@ mod tests {
         let data = dataset();
         let expected = [0, 95, 100, 202].map(|number| data.neighbours(number, 10, Direction::Ascending).expected);
         assert_eq!(expected, [0..10, 90..100, 100..110, 190..200]);
+        let span = data.neighbours(100, 10, Direction::Ascending);
+        assert_eq!(data.key(100), format!("{}/{}", span.group, span.from));
     }
 
     #[test]

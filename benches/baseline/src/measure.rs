@@ -1,7 +1,7 @@
 //! One run: clients work on one system for a fixed time.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 pub use starling_load::DRAIN;
@@ -50,8 +50,11 @@ pub struct Run {
 /// Preloads the system with all keys, and waits until it is idle.
 pub async fn ready<S: System>(system: S, keys: u64) -> anyhow::Result<S> {
     eprintln!("writing {keys} keys to {}", S::NAME.text());
+    let began = Instant::now();
     system.preload(keys).await.with_context(|| format!("cannot fill {}", S::NAME.text()))?;
+    let written = began.elapsed();
     wait_until_idle(&system.pids(), QUIET).await?;
+    eprintln!("    written after {written:.1?}, idle after {:.1?}", began.elapsed());
     Ok(system)
 }
 

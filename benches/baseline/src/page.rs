@@ -1,24 +1,13 @@
-//! The performance page. It is always written as a whole, so it never has a figure or a chart of an earlier run.
+//! The performance page. A scenario replaces only its own section and chart.
 
-use std::collections::BTreeMap;
 use std::path::Path;
-use std::{env, fs};
+use std::{fs, io};
 
 use anyhow::Context as _;
 use clap::ValueEnum as _;
 
-use crate::args::LoadArgs;
 use crate::chart::Chart;
-use crate::machine;
-use crate::report::grouped;
 use crate::scenarios::Scenario;
-use crate::systems::{CACHE_BYTES, NODES};
-
-#[derive(Default)]
-pub struct Page {
-    introduction: String,
-    pub sections: BTreeMap<Scenario, Section>,
-}
 
 /// The results of a scenario. The text draws no conclusions, because the figures change with each run.
 pub struct Section {
@@ -31,51 +20,37 @@ impl Section {
     pub fn add_paragraph(&mut self, paragraph: &str) {
         self.text = format!("{}\n\n{paragraph}", self.text.trim_end());
     }
+
+    /// Writes this section into the page at `path`, and its chart beside the page.
+    pub fn write(&self, scenario: Scenario, path: &Path) -> anyhow::Result<()> {
+        let page = match fs::read_to_string(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+            read => read.with_context(|| format!("cannot read {}", path.display()))?,
+        };
+        let name = format!("{}-{}.svg", path.file_stem().unwrap_or_default().to_string_lossy(), scenario.name());
+        let (image, mut link) = (path.with_file_name(&name), String::new());
+        if let Some(chart) = &self.chart {
+            write_file(&image, &chart.svg)?;
+            link = format!("\n![{}]({name})\n", chart.title);
+        } else if image.exists() {
+            fs::remove_file(&image).with_context(|| format!("cannot remove {}", image.display()))?;
+        }
+        let (before, after) = around_section(&page, scenario);
+        write_file(path, &format!("{before}{}\n{}\n{link}{after}", heading(scenario), self.text.trim_end()))
+    }
 }
 
-impl Page {
-    /// A page without results, which names the build, the machine and the command of this process.
-    pub fn new(load: &LoadArgs) -> anyhow::Result<Page> {
-        let arguments: Vec<String> = env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
-        let introduction = format!(
-            include_str!("introduction.txt"),
-            machine = machine::describe()?,
-            arguments = arguments.join(" "),
-            nodes = NODES,
-            cache = CACHE_BYTES >> 20,
-            keys = grouped(load.keys),
-            bytes = grouped(load.value_size.into()),
-            rounds = load.rounds,
-            duration = load.duration.as_secs_f64(),
-        );
-        Ok(Page { introduction, sections: BTreeMap::new() })
+/// The text before and after a scenario's section. A new section goes before the sections of later scenarios.
+fn around_section(page: &str, scenario: Scenario) -> (&str, &str) {
+    if let Some((before, rest)) = page.split_once(&heading(scenario)) {
+        return (before, &rest[rest.find("\n## ").unwrap_or(rest.len())..]);
     }
+    let mut later = Scenario::value_variants().iter().filter(|other| **other > scenario);
+    page.split_at(later.find_map(|other| page.find(&heading(*other))).unwrap_or(page.len()))
+}
 
-    pub fn introduction(&self) -> &str {
-        &self.introduction
-    }
-
-    /// Writes the page, and its charts beside it. A scenario without results keeps its heading, because other pages
-    /// link to it.
-    pub fn write(&self, path: &Path) -> anyhow::Result<()> {
-        let stem = path.file_stem().unwrap_or_default().to_string_lossy();
-        let mut text = self.introduction.clone();
-        for scenario in Scenario::value_variants() {
-            let section = self.sections.get(scenario);
-            let results = section.map_or("This run did not measure this scenario.", |section| section.text.trim_end());
-            text += &format!("\n## {}\n\n{results}\n", scenario.heading());
-
-            let name = format!("{stem}-{}.svg", scenario.name());
-            let image = path.with_file_name(&name);
-            if let Some(chart) = section.and_then(|section| section.chart.as_ref()) {
-                write_file(&image, &chart.svg)?;
-                text += &format!("\n![{}]({name})\n", chart.title);
-            } else if image.exists() {
-                fs::remove_file(&image).with_context(|| format!("cannot remove {}", image.display()))?;
-            }
-        }
-        write_file(path, &text)
-    }
+fn heading(scenario: Scenario) -> String {
+    format!("\n## {}\n", scenario.heading())
 }
 
 fn write_file(path: &Path, text: &str) -> anyhow::Result<()> {
@@ -88,19 +63,21 @@ mod tests {
     use crate::chart::timeline;
 
     #[test]
-    fn a_page_keeps_no_figure_and_no_chart_of_an_earlier_run() {
+    fn a_scenario_replaces_only_its_own_section_and_chart() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, image) = (dir.path().join("page.md"), dir.path().join("page-steady.svg"));
-        let mut earlier = Page::default();
-        let section = Section { text: "123 puts".to_owned(), chart: Some(timeline("Puts", &[123.0])) };
-        earlier.sections.insert(Scenario::Steady, section);
-        earlier.write(&path).unwrap();
-        assert!(fs::read_to_string(&path).unwrap().contains("123 puts\n\n![Puts](page-steady.svg)\n"));
+        let (path, image) = (dir.path().join("page.md"), dir.path().join("page-ranges.svg"));
+        fs::write(&path, "# Title\n").unwrap();
+        let write = |scenario: Scenario, text: &str, chart: Option<Chart>| {
+            Section { text: text.to_owned(), chart }.write(scenario, &path).unwrap();
+            fs::read_to_string(&path).unwrap()
+        };
+        write(Scenario::Regions, "1", None);
+        write(Scenario::Ranges, "2", Some(timeline("Puts", &[123.0])));
+        let page = write(Scenario::Regions, "3", None);
+        assert_eq!(page, "# Title\n\n## Ranges\n\n2\n\n![Puts](page-ranges.svg)\n\n## Regions\n\n3\n");
         assert!(image.exists());
 
-        Page::default().write(&path).unwrap();
-        let text = fs::read_to_string(&path).unwrap();
-        assert!(text.contains("## Sustained writes\n\nThis run did not measure") && !text.contains("123"), "{text}");
+        assert_eq!(write(Scenario::Ranges, "4", None), "# Title\n\n## Ranges\n\n4\n\n## Regions\n\n3\n");
         assert!(!image.exists());
     }
 }

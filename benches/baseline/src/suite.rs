@@ -12,18 +12,19 @@ use tokio::time::timeout;
 
 use crate::args::RunArgs;
 use crate::failed_parts::FailedParts;
-use crate::page::{Page, Section};
+use crate::machine;
+use crate::page::Section;
 use crate::scenarios::{self, Scenario};
 use crate::steal::CpuTicks;
 
 pub async fn run(args: &RunArgs) -> anyhow::Result<()> {
-    let (page, data) = (Page::new(&args.load)?, args.load.data_folder()?);
+    let (conditions, data) = (machine::describe()?, args.load.data_folder()?);
     if let Some(path) = &args.write {
         // Report a wrong path before the measurements, which take minutes.
         let opened = File::options().create(true).append(true).open(path);
         opened.with_context(|| format!("cannot write {}", path.display()))?;
     }
-    println!("{}", page.introduction());
+    eprintln!("{conditions}");
     scenarios::print_prerequisites().await;
     let scenarios = if args.scenarios.is_empty() { Scenario::value_variants() } else { args.scenarios.as_slice() };
     let measure = async |scenario: Scenario, parts: &FailedParts| {
@@ -35,7 +36,7 @@ pub async fn run(args: &RunArgs) -> anyhow::Result<()> {
         }
         Ok(section)
     };
-    run_each(scenarios, page, args.write.as_deref(), measure).await
+    run_each(scenarios, &conditions, args.write.as_deref(), measure).await
 }
 
 /// A scenario that hangs must not keep the later scenarios from running.
@@ -43,10 +44,10 @@ async fn within(limit: Duration, scenario: impl Future<Output = anyhow::Result<S
     timeout(limit, scenario).await.with_context(|| format!("it has not ended within {limit:?}: raise --time-limit"))?
 }
 
-/// Prints the section and writes the page after each scenario.
+/// Prints and writes the section after each scenario. Its text ends with the `conditions` of the run.
 async fn run_each(
     scenarios: &[Scenario],
-    mut page: Page,
+    conditions: &str,
     path: Option<&Path>,
     measure: impl AsyncFn(Scenario, &FailedParts) -> anyhow::Result<Section>,
 ) -> anyhow::Result<()> {
@@ -56,7 +57,7 @@ async fn run_each(
         eprintln!("starting the scenario {name}");
         let measured = AssertUnwindSafe(measure(scenario, &parts)).catch_unwind().await;
         eprintln!("the scenario {name} took {} s", began.elapsed().as_secs());
-        let section = match measured.unwrap_or_else(|_| Err(anyhow!("it has panicked"))) {
+        let mut section = match measured.unwrap_or_else(|_| Err(anyhow!("it has panicked"))) {
             Ok(mut section) => {
                 if let Some(note) = parts.note() {
                     failed.push(name);
@@ -70,10 +71,10 @@ async fn run_each(
                 Section { text: "This scenario failed in this run.".to_owned(), chart: None }
             }
         };
+        section.add_paragraph(conditions);
         println!("## {}\n\n{}\n", scenario.heading(), section.text.trim_end());
-        page.sections.insert(scenario, section);
         if let Some(path) = path {
-            page.write(path)?;
+            section.write(scenario, path)?;
         }
     }
     ensure!(failed.is_empty(), "these scenarios have failed: {}", failed.join(", "));
@@ -105,7 +106,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("page.md");
         let scenarios = [Scenario::Peers, Scenario::Steady, Scenario::Faults, Scenario::Large];
-        let error = run_each(&scenarios, Page::default(), Some(path.as_path()), measure).await.unwrap_err();
+        let error = run_each(&scenarios, "today", Some(path.as_path()), measure).await.unwrap_err();
         assert_eq!(error.to_string(), "these scenarios have failed: steady, faults");
         let text = fs::read_to_string(&path).unwrap();
         assert!(text.contains("results of peers") && text.contains("results of large"), "{text}");
@@ -117,7 +118,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("page.md");
         let scenarios = [Scenario::Rebuild, Scenario::Clients];
-        let error = run_each(&scenarios, Page::default(), Some(path.as_path()), measure).await.unwrap_err();
+        let error = run_each(&scenarios, "today", Some(path.as_path()), measure).await.unwrap_err();
         assert_eq!(error.to_string(), "these scenarios have failed: rebuild, clients");
         assert!(fs::read_to_string(&path).unwrap().contains("80 ms\n\nThese parts failed in this run: Python."));
     }
@@ -127,7 +128,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("page.md");
         let scenarios = [Scenario::Peers, Scenario::Feed];
-        assert!(run_each(&scenarios, Page::default(), Some(path.as_path()), measure).now_or_never().is_none());
-        assert!(fs::read_to_string(&path).unwrap().contains("results of peers"));
+        assert!(run_each(&scenarios, "today", Some(path.as_path()), measure).now_or_never().is_none());
+        assert!(fs::read_to_string(&path).unwrap().contains("results of peers\n\ntoday\n"));
     }
 }

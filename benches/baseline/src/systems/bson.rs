@@ -76,21 +76,29 @@ pub fn is_set(document: &[u8], path: &str) -> bool {
 }
 
 pub fn text_at<'a>(document: &'a [u8], path: &str) -> Option<&'a str> {
-    std::str::from_utf8(value_at(document, path)?.get(4..)?.strip_suffix(&[0])?).ok()
+    std::str::from_utf8(text_bytes(value_at(document, path)?)?).ok()
 }
 
-fn value_of<'a>(document: &'a [u8], wanted: &str) -> Option<&'a [u8]> {
-    let mut elements = document.get(4..)?;
-    loop {
-        let (kind, rest) = elements.split_first()?;
+/// The content of an encoded string.
+pub fn text_bytes(value: &[u8]) -> Option<&[u8]> {
+    value.get(4..)?.strip_suffix(&[0])
+}
+
+/// The names and encoded values of a document or an array, up to the first malformed element.
+pub fn elements(document: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    let mut unread = document.get(4..).unwrap_or_default();
+    std::iter::from_fn(move || {
+        let (kind, rest) = unread.split_first()?;
         let name_end = rest.iter().position(|byte| *byte == 0)?;
         let (name, rest) = (&rest[..name_end], &rest[name_end + 1..]);
         let (value, rest) = rest.split_at_checked(value_length(*kind, rest)?)?;
-        if name == wanted.as_bytes() {
-            return Some(value);
-        }
-        elements = rest;
-    }
+        unread = rest;
+        Some((name, value))
+    })
+}
+
+fn value_of<'a>(document: &'a [u8], wanted: &str) -> Option<&'a [u8]> {
+    elements(document).find(|(name, _)| *name == wanted.as_bytes()).map(|(_, value)| value)
 }
 
 fn value_length(kind: u8, value: &[u8]) -> Option<usize> {

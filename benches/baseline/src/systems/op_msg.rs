@@ -14,6 +14,8 @@ const OP_MSG: u32 = 2013;
 /// The length, the request id, the id that is answered, the opcode and the flags, then one byte for the section's kind.
 const HEADER_BYTES: usize = 21;
 const MAX_REPLY_BYTES: usize = 16 << 20;
+/// One system call can read the reply to a range.
+const BUFFER_BYTES: usize = 32 << 10;
 /// The timeout of a command. It leaves room for a checkpoint.
 const CALL_LIMIT: Duration = Duration::from_secs(60);
 /// A write that fails still has `ok: 1`.
@@ -60,7 +62,7 @@ impl Connection {
 async fn connect(address: SocketAddr) -> io::Result<BufReader<TcpStream>> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
-    Ok(BufReader::new(stream))
+    Ok(BufReader::with_capacity(BUFFER_BYTES, stream))
 }
 
 fn check(reply: &[u8]) -> io::Result<()> {

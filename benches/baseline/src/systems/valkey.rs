@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::Context as _;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use starling_load::{Store, StoreError, Values};
 
 use crate::process::{Process, free_addresses};
@@ -91,11 +92,8 @@ impl System for Valkey {
     }
 
     async fn clients(&self, count: usize) -> anyhow::Result<Vec<Client>> {
-        let mut clients = Vec::new();
-        for _ in 0..count {
-            clients.push(Client { connection: Connection::open(self.leader).await?, values: self.values.clone() });
-        }
-        Ok(clients)
+        let connections = stream::iter(0..count).then(|_| Connection::open(self.leader));
+        Ok(connections.map_ok(|connection| Client { connection, values: self.values.clone() }).try_collect().await?)
     }
 }
 

@@ -21,7 +21,8 @@ const INTERVALS: u32 = 20;
 /// The last documents of a group must not expire before newer documents arrive.
 const MIN_TTL: Duration = Duration::from_secs(15);
 const READS_PER_SECOND: f64 = 100.0;
-const TITLES: [&str; 6] = ["puts/s", "removed keys/s", "disk, MiB", "memory, MiB", "read p50, ms", "read p99, ms"];
+const TITLES: [&str; 7] =
+    ["puts/s", "CPU, µs", "removed keys/s", "disk, MiB", "memory, MiB", "read p50, ms", "read p99, ms"];
 
 struct Interval {
     ended_after: Duration,
@@ -54,7 +55,8 @@ pub async fn measure(args: &RunArgs, parts: &FailedParts) -> anyhow::Result<Sect
         "Clients append documents to {GROUPS} groups of a new ordered bucket at {} puts/s, which is half of their peak \
          rate. The TTL, `expiry_margin` and `reap_after` are {} s each. Other clients read and check the last {LAST} \
          documents of a group, {READS_PER_SECOND} times per second. Removed keys, disk usage and resident memory are \
-         averages per node. A figure has levelled off if its ratio in the last row is near 1.\n\n{}\n\
+         averages per node. *CPU* is per put, and includes the reads and tombstone GC. A figure has levelled off if \
+         its ratio in the last row is near 1.\n\n{}\n\
          The p99 of the puts was {} ms. {} puts and {} reads failed.",
         number(per_second),
         ttl.as_secs(),
@@ -83,22 +85,25 @@ async fn observe(
     let (mut last_end, mut last_puts, mut last_removed) = (Duration::ZERO, 0, 0);
     let (load, per_node) =
         (at_rate(Workload::GET, GROUPS, READS_PER_SECOND, length), |sum: u64| sum as f64 / NODES as f64);
+    let mut last_usage = Usage::of(&cluster.pids())?;
     eprintln!("{}", TITLES.join(" | "));
     for _ in 0..INTERVALS {
         let reads = load.start(appender.clients(CLIENTS).await?).finish().await?;
         let (ended_after, puts, removed) = (began.elapsed(), writes.succeeded(), cluster.reaped_records().await?);
         let seconds = (ended_after - last_end).as_secs_f64();
+        let usage = Usage::of(&cluster.pids())?;
         let figures = [
             (puts - last_puts) as f64 / seconds,
+            usage.cpu_micros_since(&last_usage) as f64 / (puts - last_puts) as f64,
             per_node(removed - last_removed) / seconds,
             per_node(cluster.disk_bytes()? >> 20),
-            per_node(Usage::of(&cluster.pids())?.resident_bytes >> 20),
+            per_node(usage.resident_bytes >> 20),
             reads.micros_at(Operation::Get, 0.5) / 1e3,
             reads.micros_at(Operation::Get, 0.99) / 1e3,
         ];
         eprintln!("{}  (after {ended_after:.0?})", figures.map(number).join(" | "));
         intervals.push(Interval { ended_after, figures, failed_reads: failures(&reads) });
-        (last_end, last_puts, last_removed) = (ended_after, puts, removed);
+        (last_end, last_puts, last_removed, last_usage) = (ended_after, puts, removed, usage);
     }
     Ok(intervals)
 }

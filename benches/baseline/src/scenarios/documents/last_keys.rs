@@ -17,7 +17,8 @@ pub async fn measure(args: &RunArgs, parts: &FailedParts) -> anyhow::Result<Sect
     let cluster = ready_ordered(BucketType::Ordered, &data).await?;
     let [large, small] = [data.group_size, SMALL_GROUP].map(|size| format!("group of {}", grouped(size)));
     let mut reads = Reads::new(args, &data, parts);
-    for round in 0..=args.load.rounds {
+    // So few documents are read that the warm-up of each run fills the caches.
+    for round in 1..=args.load.rounds {
         reads.turn(round, &cluster, Access::LastBefore(data.group_size), &large).await;
         reads.turn(round, &cluster, Access::LastBefore(data.keys), &small).await;
     }

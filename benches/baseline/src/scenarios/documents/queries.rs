@@ -32,8 +32,8 @@ pub async fn measure(args: &RunArgs, dir: &Path, parts: &FailedParts) -> anyhow:
     }
     let text = format!(
         "Each request finds one of {} documents by an index on its e-mail address, with a limit of 1. Starling asks a \
-         majority of each partition's replicas, and more nodes bring no more cores here. MongoDB always has three \
-         servers, and reads only the primary. {} {}",
+         majority of each partition's replicas, and more nodes bring more cache but no more cores here. MongoDB \
+         always has three servers, and reads only the primary. {} {}",
         grouped(data.keys),
         MongoDb::note(),
         reads.report(RATE, "ops/s ÷ MongoDB's", &pairs),

@@ -25,17 +25,20 @@ pub async fn measure(args: &RunArgs, dir: &Path, parts: &FailedParts) -> anyhow:
     ];
     let mongodb = ready_mongodb(dir, Index::None, &data, parts).await;
     let (mut reads, mut pairs) = (Reads::new(args, &data, parts), Vec::new());
-    for (order, direction) in DIRECTIONS {
-        let (access, reference) = (Access::Neighbours(direction), format!("{order}, MongoDB"));
-        for round in 0..=args.load.rounds {
+    for round in 0..=args.load.rounds {
+        // Both directions read the same data, so one direction is enough to fill the caches.
+        for (order, direction) in DIRECTIONS.into_iter().skip(usize::from(round == 0)) {
+            let access = Access::Neighbours(direction);
             for (name, cluster) in &clusters {
                 reads.turn(round, cluster, access, &format!("{order}, {name}")).await;
             }
             if let Some(mongodb) = &mongodb {
-                reads.turn(round, mongodb, access, &reference).await;
+                reads.turn(round, mongodb, access, &format!("{order}, MongoDB")).await;
             }
         }
-        pairs.extend(clusters.iter().map(|(name, _)| (format!("{order}, {name}"), reference.clone())));
+    }
+    for (order, _) in DIRECTIONS {
+        pairs.extend(clusters.iter().map(|(name, _)| (format!("{order}, {name}"), format!("{order}, MongoDB"))));
     }
     let text = format!(
         "Each request reads {NEIGHBOURS} neighbouring documents out of {}, which are in groups of {}. Starling reads a \

@@ -1,10 +1,12 @@
 //! Turns the gets and puts of a load into requests for documents.
 
+use futures::future::try_join_all;
 use starling_core::range::Direction;
 use starling_load::Store;
 
 use super::{LAST, NEIGHBOURS, SMALL_GROUP};
 use crate::dataset::{Dataset, email};
+use crate::measure::CLIENTS;
 use crate::systems::{DocumentClient, DocumentSystem, Name, Outcome, System, write_each};
 
 /// What a get reads. A put replaces the payload of a document, unless the variant says otherwise.
@@ -52,7 +54,12 @@ impl<S: DocumentSystem> System for Requests<'_, S> {
 
     async fn preload(&self, _keys: u64) -> anyhow::Result<()> {
         let missing = self.system.fill(self.data).await?;
-        write_each(self.clients(1).await?.remove(0), missing.into_iter()).await
+        if !missing.is_empty() {
+            eprintln!("    repeating {} failed puts", missing.len());
+            let shares = self.clients(CLIENTS).await?.into_iter().zip(missing.chunks(missing.len().div_ceil(CLIENTS)));
+            try_join_all(shares.map(|(client, share)| write_each(client, share.iter().copied()))).await?;
+        }
+        Ok(())
     }
 }
 

@@ -4,7 +4,7 @@ use starling_core::range::Direction;
 
 use super::{BENCHMARK, Client, MongoDb, find};
 use crate::dataset::{Dataset, EMAIL, Found, Span, email};
-use crate::systems::bson::{Document, text_at, value_at};
+use crate::systems::bson::{Document, elements, text_bytes, value_at};
 use crate::systems::op_msg::Connection;
 use crate::systems::{BUCKET, DocumentClient, DocumentSystem, Outcome};
 
@@ -50,11 +50,27 @@ fn within(Span { group, from, to, .. }: &Span) -> Document {
 }
 
 fn batch(reply: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let documents = value_at(reply, "cursor.firstBatch");
-    (0_usize..).map_while(move |position| value_at(documents?, &position.to_string()))
+    elements(value_at(reply, "cursor.firstBatch").unwrap_or_default()).map(|(_, document)| document)
 }
 
+/// Reads the document in one pass, because MongoDB keeps the order of its fields.
 fn found_in(document: &[u8]) -> Option<Found<'_>> {
-    let field = |name: &str| text_at(document, name).map(str::as_bytes);
+    let mut fields = elements(document);
+    let mut field = |wanted: &str| text_bytes(fields.find(|(name, _)| *name == wanted.as_bytes())?.1);
     Some(Found { key: field("_id")?, email: field(EMAIL)?, payload_bytes: field("payload")?.len() })
+}
+
+#[cfg(test)]
+mod tests {
+    use starling_load::Values;
+
+    use super::*;
+
+    #[test]
+    fn a_reply_with_the_stored_documents_passes_the_check() {
+        let data = Dataset::new(3, 3, Values::new(100));
+        let stored = (0..3).map(|number| document(&data, number, &email(number)));
+        let reply = Document::new().document("cursor", Document::new().array("firstBatch", stored)).encode();
+        assert!(data.check(0..3, Direction::Ascending, batch(&reply).map(found_in)).is_ok());
+    }
 }

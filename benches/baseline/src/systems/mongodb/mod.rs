@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::Command;
 use std::{fs, io};
 
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use starling_load::{Store, StoreError, Values};
 
 use crate::process::{Process, free_addresses};
@@ -18,6 +19,8 @@ use crate::systems::{BUCKET, CACHE_BYTES, NODES, Name, Peer, System, failed, fou
 /// The name of the replica set and of the database.
 const BENCHMARK: &str = "benchmark";
 const MAX_BATCH_KEYS: usize = 1000;
+/// A preload waits for the secondaries after this many batches. In between, all servers work at the same time.
+const MAX_LAG_BATCHES: usize = 16;
 
 pub struct MongoDb {
     processes: Vec<Process>,
@@ -57,10 +60,11 @@ impl MongoDb {
     /// Ends with a checkpoint, which would otherwise run during a measurement.
     async fn insert_all(&self, keys: u64, document: impl Fn(u64) -> Document) -> anyhow::Result<()> {
         let mut primary = Connection::open(self.addresses[0]).await?;
-        for batch in preload::batches(keys, &self.values, MAX_BATCH_KEYS) {
+        for (number, batch) in preload::batches(keys, &self.values, MAX_BATCH_KEYS).enumerate() {
+            let copies = if number.is_multiple_of(MAX_LAG_BATCHES) || batch.end == keys { NODES as i32 } else { 1 };
             let records = batch.map(&document);
             let insert = Document::new().text("insert", BUCKET).array("documents", records);
-            primary.call(BENCHMARK, insert.document("writeConcern", Document::new().number("w", NODES as i32))).await?;
+            primary.call(BENCHMARK, insert.document("writeConcern", Document::new().number("w", copies))).await?;
         }
         for address in &self.addresses {
             administer(*address, Document::new().number("fsync", 1)).await?;
@@ -123,12 +127,8 @@ impl System for MongoDb {
     }
 
     async fn clients(&self, count: usize) -> anyhow::Result<Vec<Client>> {
-        let mut clients = Vec::new();
-        for _ in 0..count {
-            let connection = Connection::open(self.addresses[0]).await?;
-            clients.push(Client { connection, values: self.values.clone() });
-        }
-        Ok(clients)
+        let connections = stream::iter(0..count).then(|_| Connection::open(self.addresses[0]));
+        Ok(connections.map_ok(|connection| Client { connection, values: self.values.clone() }).try_collect().await?)
     }
 
     async fn preload(&self, keys: u64) -> anyhow::Result<()> {
