@@ -181,7 +181,7 @@ impl Restore {
     /// # Errors
     /// A file is missing or damaged.
     pub async fn verify(&self) -> Result<(), BackupError> {
-        let slices = self.slices(u64::MAX);
+        let slices = self.slices(u64::MAX).await?;
         self.progress.begin("checking files", total_bytes(&slices));
         for slice in slices {
             let (reader, files) = (self.reader(slice.source), slice.owned_files());
@@ -202,7 +202,7 @@ impl Restore {
     /// # Errors
     /// A file is missing or damaged, or the cluster has failed.
     pub async fn count(&self) -> Result<(Counts, Option<String>), BackupError> {
-        let (slices, mut pass) = (self.slices(KEYS_PER_SLICE), Pass::begin(self, Purpose::Count).await?);
+        let (slices, mut pass) = (self.slices(KEYS_PER_SLICE).await?, Pass::begin(self, Purpose::Count).await?);
         self.progress.begin("comparing", total_bytes(&slices));
         for slice in &slices {
             pass.run(slice).await?;
@@ -217,7 +217,7 @@ impl Restore {
     pub async fn write(&self) -> Result<Counts, BackupError> {
         self.drain_links().await?;
         self.save(0, 0)?;
-        let (slices, mut pass) = (self.slices(KEYS_PER_SLICE), Pass::begin(self, Purpose::Write).await?);
+        let (slices, mut pass) = (self.slices(KEYS_PER_SLICE).await?, Pass::begin(self, Purpose::Write).await?);
         let mut unchecked = Vec::new();
         self.progress.begin("restoring", total_bytes(&slices));
         for (number, slice) in slices.iter().enumerate() {
