@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use starling_core::access::{Accounts, Need, Permission, Rights};
@@ -41,9 +41,12 @@ use starling_proto::region::{
 use starling_proto::rollback::Audited;
 use starling_proto::trace::Span;
 use starling_proto::{ServerError, build_id};
+use tarpc::RequestName as _;
 
 use crate::node::Node;
 use crate::runtime::chaos::Chaos;
+use crate::runtime::lock;
+use crate::server::compat::backups::{RecentCalls, check_backup};
 use crate::server::compat::bucket_types::KnownTypes;
 use crate::services::coordinator::covers;
 use crate::services::regions::Gateway;
@@ -56,11 +59,12 @@ pub struct Control {
     node: Arc<Node>,
     caller: Caller,
     types: KnownTypes,
+    recent_calls: Arc<Mutex<RecentCalls>>,
 }
 
 impl Control {
     pub fn new(node: &Arc<Node>, caller: Caller, types: KnownTypes) -> Control {
-        Control { node: Arc::clone(node), caller, types }
+        Control { node: Arc::clone(node), caller, types, recent_calls: Arc::default() }
     }
 
     /// Answers a call if the caller has the permission, and writes the audit record of a call that changes something.
@@ -72,6 +76,11 @@ impl Control {
             Requirement::User(need) => security.authorize(&caller, &need, audit_name(&request))?,
             Requirement::Peer => security.authorize_peer(&caller, audit_name(&request))?,
             Requirement::CertifiedNode => security.authorize_certified_node(&caller, audit_name(&request))?,
+        }
+        let is_old_backup =
+            self.types.is_client_without_ordered_types() && lock(&self.recent_calls).record(request.name());
+        if is_old_backup {
+            Box::pin(check_backup(&self.node, self.types)).await?;
         }
         let Some(act) = act.filter(|_| security.tls().is_some()) else { return Ok(answer.await.0) };
         // Run the call in its own task, so that the audit record is written even if the caller disconnects.

@@ -66,6 +66,11 @@ impl Starling {
         Starling { certs: None, ..self }
     }
 
+    /// The CLI of another release, with the same nodes and home directory.
+    pub fn with_program(self, program: PathBuf) -> Starling {
+        Starling { program, ..self }
+    }
+
     fn in_home(home: PathBuf, nodes: String, own_home: Option<TempDir>) -> Starling {
         let starling = Starling { program: program("starling"), nodes, certs: None, home, _own_home: own_home };
         let version = starling.run(&["--version"]).text().trim().to_owned();

@@ -1,5 +1,6 @@
 //! Clients and nodes of c5a66c9 cannot decode the name of an ordered bucket, so they must never get one.
 
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -10,8 +11,9 @@ use starling_proto::call_within;
 use starling_proto::control::{ControlChannel, call};
 use starling_proto::hello::{Class, Features, Hello};
 use starling_proto::network::{Tcp, dial};
-use starling_tests::{Cluster, blocking, eventually, previous_release, texts};
+use starling_tests::{Cluster, Starling, blocking, eventually, list, previous_release, texts};
 
+use super::cli::Cli;
 use crate::regions::{drained, link, wait_for_links};
 
 const WITHIN: Duration = Duration::from_secs(60);
@@ -86,6 +88,52 @@ async fn a_client_of_c5a66c9_works_in_a_region_that_was_filled_with_ordered_keys
     let Some(node) = previous_release() else { return };
     let output = blocking(|| Command::new(node.with_file_name("client")).arg(us.address(1)).output()).unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert_backups_are_refused(&released_cli(&eu, &node));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cli_and_the_node_of_c5a66c9_lose_no_index() {
+    let Some(node) = previous_release() else { return };
+    let mut cluster = Cluster::builder(1).partitions(8).start().await;
+    let (cli, released) = (Cli(Starling::of(&cluster)), released_cli(&cluster, &node));
+    cli.run(0, r#"put users ann {"age":30}"#);
+    released.run(0, "backup create ~/backups");
+    released.run(0, "backup create ~/backups --full");
+    cli.run(0, "index create users by-age --field age");
+    assert_backups_are_refused(&released);
+    assert_eq!(released.json("restore ~/backups --into copy")["created"], 1);
+
+    cluster.stop(1);
+    cluster.set_build(Some(node));
+    cluster.launch(1);
+    eventually("the old node refuses the store", || async {
+        let log = cluster.log_of(1);
+        if log.contains("newer than this build") { Ok(()) } else { Err(log) }
+    })
+    .await;
+    cluster.kill_all();
+    cluster.set_build(None);
+    cluster.restart(1).await;
+
+    // Each format has two generations. Only the first generation of format 1 may be pruned.
+    cluster.patient_client().await.ordered("carts").unwrap().put("alice/1", "figs").await.unwrap();
+    cli.run(0, "backup create ~/backups");
+    cli.run(0, "backup create ~/backups --full");
+    assert_eq!(list(&released.json("backup prune ~/backups --keep 1ms")["generations"]).len(), 1);
+    assert_eq!(cli.json("restore ~/backups --bucket carts --into saved")["created"], 1);
+}
+
+fn released_cli(cluster: &Cluster, node: &Path) -> Cli {
+    Cli(Starling::of(cluster).with_program(node.with_file_name("starling")))
+}
+
+fn assert_backups_are_refused(released: &Cli) {
+    for options in ["", " --bucket users", " --follow"] {
+        let refusal = released.run(7, &format!("backup create ~/refused{options}")).stderr;
+        assert!(refusal.contains("upgrade the CLI"), "{refusal}");
+    }
+    let listed = released.json("backup list ~/refused");
+    assert!(list(&listed["generations"]).iter().all(|generation| generation["points"] == 0), "{listed}");
 }
 
 async fn assert_only_plain_keys_cross(eu: &Cluster, us: &Cluster, key: &'static str) {

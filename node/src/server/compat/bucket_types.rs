@@ -20,6 +20,10 @@ impl KnownTypes {
         KnownTypes { features: hello.features, is_node: hello.from.is_some() }
     }
 
+    pub fn is_client_without_ordered_types(self) -> bool {
+        !self.is_node && !self.features.include(Features::ORDERED)
+    }
+
     pub fn include(self, bucket: &BucketName) -> bool {
         self.features.include(Features::of_type(bucket.bucket_type()))
     }
