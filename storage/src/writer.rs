@@ -225,16 +225,16 @@ impl Drop for Writer {
 
 /// The bytes that a job adds to its batch. A record that cannot be read fails later, when the batch loads it.
 fn weight_of(shared: &Shared, job: &Job) -> usize {
-    let (catalog, weighs_record) = (shared.indexes.catalog.load(), shared.limits.weighs_records);
-    // A delete of a few bytes can remove megabytes of index entries.
-    let weighs_entries = job.may_remove_values() && !catalog.of(job.key.bucket()).definitions.is_empty();
+    let catalog = shared.indexes.catalog.load();
     let stored = || {
         let key = RecordKey::new(shared.ring()?.read().partition_of(&job.key), &job.key);
         let bytes = shared.engine.get(Space::Objects, key.as_bytes()).ok()??;
-        let entries = if weighs_entries { catalog.weight_of(&job.key, &record::read(&bytes).ok()?.object) } else { 0 };
-        Some(entries + if weighs_record { bytes.len() } else { 0 })
+        // A delete of a few bytes can remove megabytes of index entries.
+        let has_indexes = !catalog.of(job.key.bucket()).definitions.is_empty();
+        let entries = if has_indexes { catalog.weight_of(&job.key, &record::read(&bytes).ok()?.object) } else { 0 };
+        Some(bytes.len() + entries)
     };
-    job.bytes(&catalog) + if weighs_record || weighs_entries { stored().unwrap_or(0) } else { 0 }
+    job.bytes(&catalog) + if shared.limits.weighs_records { stored().unwrap_or(0) } else { 0 }
 }
 
 /// Refuses some of the jobs and returns the others.

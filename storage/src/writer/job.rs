@@ -105,20 +105,6 @@ impl Job {
         }
     }
 
-    /// Whether the job may replace or delete stored values, and with them their index entries.
-    pub(super) fn may_remove_values(&self) -> bool {
-        match &self.change {
-            Change::Coordinate { .. }
-            | Change::Merge { .. }
-            | Change::Copy { .. }
-            | Change::Accept { .. }
-            | Change::Confirm { .. }
-            | Change::RetargetHints { .. } => true,
-            Change::Collect { step, .. } => matches!(step, GcStep::Delete { .. }),
-            Change::Index { .. } => false,
-        }
-    }
-
     /// Whether the deadline has passed. The caller has given up by then, so the write must not be applied any more.
     pub(super) fn is_late(&self, now: Instant) -> bool {
         matches!(&self.change, Change::Coordinate { deadline: Some(deadline), .. } if *deadline <= now)

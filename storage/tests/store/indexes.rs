@@ -92,7 +92,7 @@ fn tombstone_gc_removes_the_entries_of_an_expired_value() {
 
 #[test]
 fn the_entries_that_a_delete_removes_count_towards_the_size_of_its_batch() {
-    let limits = StoreLimits { writers: 1, ..StoreLimits::default() };
+    let limits = StoreLimits { writers: 1, weighs_records: true, ..StoreLimits::default() };
     let (store, mut writers) = Store::open_driven(engine(), identity(), limits).unwrap();
     store.adopt(layout()).unwrap();
     let texts: Vec<String> = (0..25).map(|number| format!("{number:04000}")).collect();
