@@ -55,7 +55,7 @@ impl Bucket {
         Ok(self.send_index_command(IndexCommand::Create(name.parse().map_err(invalid)?, source)).await?.has_changed)
     }
 
-    /// Waits until an index [is built](Index::is_built), and shows each state to `on_progress`.
+    /// Waits until an index [is built](Index::is_built), and calls `on_progress` with each state.
     ///
     /// # Errors
     /// The [code](Error::code) `no_such_index`, or `index_building` after a minute without progress. The nodes keep trying.

@@ -38,7 +38,7 @@ use crate::router::Target;
 pub use crate::scan::Entry;
 use crate::{Bucket, Client, ClientError, Error};
 
-/// A range or a query with a limit of up to this many keys leaves a silent node as early as a get does. A longer page can
+/// A range or a query with a limit of up to this many keys is hedged as early as a get. A longer page can
 /// keep a healthy node busy for [`PAGE_TIME`], so a hedge would double the most expensive reads.
 pub(crate) const SHORT_RANGE: usize = 100;
 

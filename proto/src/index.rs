@@ -136,7 +136,8 @@ pub enum NodeEntries {
     /// The node may lack keys of which it is a primary (R8, R28). Its entries still cover the hints that it holds.
     Partial(EntryPage),
     Building,
-    /// The node does not have the index, but these indexes of the bucket. They may be older or newer than the caller's.
+    /// The node does not know the index, and sends its definitions for the bucket. They may be older or newer than the
+    /// caller's.
     Unknown(BucketIndexes),
 }
 

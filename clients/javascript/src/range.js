@@ -126,7 +126,7 @@ function isRefusal(result) {
 }
 
 /**
- * Drops the cause's claim that nothing was done, which holds only for its own request.
+ * Removes "Nothing was done" from the cause's message, because earlier requests may have deleted keys.
  * @param {Error} cause
  */
 function partlyDeleted(cause) {

@@ -71,7 +71,7 @@ impl Catalog {
         catalog_key(&format!("{}/{bucket}", bucket.bucket_type()))
     }
 
-    /// The key that stands for the group of all these strict keys.
+    /// The key that stands for the group of the catalog's strict keys.
     pub fn group() -> ObjectKey {
         catalog_key("")
     }
@@ -90,7 +90,8 @@ impl Catalog {
         self.buckets.iter().flat_map(|(bucket, all)| all.definitions.iter().map(move |index| (bucket, index)))
     }
 
-    /// About the bytes that the value's entries in all indexes add to a batch. Arrays can make them far larger than the value.
+    /// Estimates the bytes that the value's entries in all indexes add to a batch. Arrays can make them far larger than
+    /// the value.
     pub fn weight_of_value(&self, key: &ObjectKey, value: &Value) -> usize {
         self.of(key.bucket()).definitions.iter().map(|index| index.source.weight_of(key, value)).sum()
     }
@@ -113,7 +114,7 @@ impl Catalog {
         }
     }
 
-    /// The bucket's indexes with one more. None if an index with this name and source exists.
+    /// The bucket's indexes after adding `new`. None if an index with this name and source exists.
     ///
     /// # Errors
     /// [`InvalidIndex`].
@@ -133,7 +134,7 @@ impl Catalog {
         }
     }
 
-    /// The bucket's indexes without this one. None if there is no such index.
+    /// The bucket's indexes after dropping the index `name`. None if there is no such index.
     pub fn without_index(&self, bucket: &BucketName, name: &IndexName) -> Option<BucketIndexes> {
         let before = self.of(bucket);
         before.named(name).map(|_| before.revised(|definitions| definitions.retain(|index| index.name != *name)))

@@ -76,7 +76,7 @@ pub struct EntryPage {
 }
 
 impl EntryPage {
-    /// Unites the pages of several nodes. A node that has stopped early may have any of the later entries (R39).
+    /// Merges the pages of several nodes. A node that has stopped early may have any of the later entries (R39).
     pub fn merge(pages: Vec<EntryPage>, direction: Direction) -> EntryPage {
         let stops = pages.iter().filter(|page| page.has_more).filter_map(|page| page.entries.last());
         let last = stops.min_by(|one, other| direction.order(one, other)).cloned();

@@ -32,7 +32,7 @@ impl Field {
         self.text == GROUP
     }
 
-    /// Shows each value of the field to `found`. Text that is not a JSON object has none.
+    /// Calls `found` with each value of the field. Text that is not a JSON object has no values.
     pub(super) fn find_in(&self, json: &str, mut found: impl FnMut(Scalar)) {
         follow(&self.names, json, &mut found);
     }
@@ -82,7 +82,8 @@ fn split_path(path: &str) -> Option<Vec<String>> {
     names.iter().all(|name| !name.is_empty()).then_some(names)
 }
 
-/// Members beside the path are checked, but not decoded. Arrays are streamed, because they can have millions of elements.
+/// JSON members outside the path are validated, but not decoded. Arrays are streamed, because they can have millions of
+/// elements.
 fn follow(path: &[String], object: &str, found: &mut dyn FnMut(Scalar)) -> Option<()> {
     let ((name, rest), mut parser) = (path.split_first()?, serde_json::Deserializer::from_str(object));
     let member = parser.deserialize_map(FindMember(name)).ok()??;

@@ -8,7 +8,7 @@
 //!
 //! 1. The nodes send their next entries in the [`TermRange`]. The nodes that have built the index must include a majority
 //!    of each partition's primaries (R40).
-//! 2. [`EntryPage::merge`] unites these *candidates*, up to the first point where a node has stopped early (R39).
+//! 2. [`EntryPage::merge`] combines these *candidates*, up to the first point where a node has stopped early (R39).
 //! 3. Each candidate's key is read like a get, and must still have the term ([`Source::matches`], R41). Comparing entries
 //!    would not be enough, because a newer replica has no entry with which to contradict an older replica.
 //!

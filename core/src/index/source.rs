@@ -70,7 +70,8 @@ impl Source {
         terms.filter(|terms| entry_bytes(key, terms) <= MAX_ENTRY_BYTES).unwrap_or_else(|| vec![Term::LEFT_OUT])
     }
 
-    /// About the bytes that the value's entries add to a batch. JSON without arrays has one entry, so it is not parsed.
+    /// Estimates the bytes that the value's entries add to a batch. JSON without arrays has one entry, so it is not
+    /// parsed.
     pub(super) fn weight_of(&self, key: &ObjectKey, value: &Value) -> usize {
         let may_have_many = *self == Source::Riak || value.bytes().is_some_and(|bytes| bytes.contains(&b'['));
         if may_have_many { entry_bytes(key, &self.terms_of_value(key, value)) } else { key.key().len() }

@@ -49,7 +49,7 @@ impl Term {
         Term::ending(scalars.iter().flat_map(encode).collect())
     }
 
-    /// The term and the key of an entry. None if the bytes are no entry.
+    /// The term and the key of an entry. None if the bytes are not a valid entry.
     pub fn split_entry(entry: &Bytes) -> Option<(Term, Bytes)> {
         let mut rest = &entry[..];
         while *rest.first()? != END {

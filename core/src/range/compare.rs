@@ -39,7 +39,7 @@ impl ReplicaPage {
 pub struct RangeRecord {
     pub key: Bytes,
     pub fingerprint: Fingerprint,
-    /// By the requested [`Detail`]. A replica may leave out a large object.
+    /// As much of the object as the requested [`Detail`] includes. A replica may leave out a large object.
     pub object: Option<Object>,
     /// The vote on a strict key, without the object.
     pub held: Option<Held>,
@@ -48,7 +48,7 @@ pub struct RangeRecord {
 #[derive(Debug, Clone)]
 pub struct Reply {
     pub node: NodeId,
-    /// A fallback has only some keys, so a key that it lacks is no disagreement.
+    /// A fallback has only some keys, so a key that it lacks does not count as a disagreement.
     pub is_primary: bool,
     pub page: ReplicaPage,
 }

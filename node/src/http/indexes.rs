@@ -93,7 +93,7 @@ fn source_of(name: &IndexName, body: &[u8]) -> Result<Source, HttpError> {
 
 async fn change(api: &Api, who: &Authorized, head: &Parts, command: IndexCommand) -> Answer {
     match call(api, who, head, command).await {
-        // The budget for responses is not asked, because its refusal would claim that nothing was done.
+        // This response bypasses the budget for responses, because a refusal would claim that nothing was done.
         Ok(reply) => Ok(json(&json!({ "changed": reply.has_changed, "indexes": describe_all(&reply) }))),
         Err(error) if error.outcome() == Outcome::Unknown => {
             Err(error.with_advice("The change may still take effect. It is safe to repeat the request."))

@@ -15,7 +15,8 @@ impl LocalStore {
         if catalog.of(bucket).definitions.iter().all(|known| known.id != index) {
             return Ok(NodeEntries::Unknown(catalog.of(bucket).clone()));
         }
-        // Ask before the read. A rebuild that ends in between must not vouch for older entries (R8).
+        // Check for missing keys before the read. Otherwise a rebuild that ends during the read would make incomplete
+        // entries look complete (R8).
         let may_lack = |partition| may_lack_keys(self, bucket, partition);
         let may_lack_any = || self.rebuilding_count() > 0 || self.closed_partitions().into_iter().any(may_lack);
         let is_partial = partition.map_or_else(may_lack_any, may_lack);

@@ -22,7 +22,7 @@ const PAGE_BYTES: usize = 256 << 10;
 /// The most records or entries in a step of background work.
 const STEP_KEYS: usize = 1024;
 
-/// The next keys that need entries, and the state of the build once they have them.
+/// The next keys that need entries, and the state of the build after those entries are written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BuildStep {
     pub keys: Vec<ObjectKey>,
@@ -67,7 +67,8 @@ impl Store {
         Ok(is_built().then_some(page))
     }
 
-    /// The next step of a running build, with about `max_bytes` of records and entries. Any other build has no keys.
+    /// The next step of a running build, with about `max_bytes` of records and entries. If the build is not running,
+    /// the step has no keys.
     ///
     /// # Errors
     /// [`StoreError`] if the store does not serve, or a record is damaged.

@@ -17,7 +17,7 @@ use crate::{keys, record};
 
 /// A page ends once its records have this size. A larger record is sent without its object.
 const PAGE_BYTES: usize = 1 << 20;
-/// Each record counts with this many further bytes, which bounds the number of tombstones in a page.
+/// These bytes are added to the size of each record, which bounds the number of tombstones in a page.
 const RECORD_OVERHEAD: usize = 256;
 
 impl Store {

@@ -21,8 +21,8 @@ use crate::record;
 /// A step ends after this many entries, or once it has read about this many bytes of records.
 const STEP_ENTRIES: usize = 256;
 const STEP_BYTES: usize = 1 << 20;
-/// A mismatch must show this often in a row. A hinted copy can arrive and leave during one comparison, and its record
-/// then looks unchanged.
+/// A mismatch counts only if it occurs this many times in a row. A hinted copy can arrive and leave during one
+/// comparison, and its record then looks unchanged.
 const CONFIRMATIONS: usize = 4;
 
 /// Where a check of all indexes continues. It contains a key and a term, so it must not leave the node.

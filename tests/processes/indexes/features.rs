@@ -54,7 +54,7 @@ async fn all_four_types_have_queries_with_contexts_and_ttls_and_a_collected_key_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_of_two_rival_definitions_wins_and_many_keys_of_one_term_span_pages() {
+async fn one_of_two_conflicting_definitions_wins_and_many_keys_of_one_term_span_pages() {
     let cluster = Cluster::builder(1).partitions(8).flags(&PATIENT_NODES).start().await;
     let client = cluster.patient_client().await;
     let bucket = client.bucket("b").unwrap();

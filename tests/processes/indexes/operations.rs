@@ -7,7 +7,7 @@ use super::{fill, numbers};
 const STUCK: &str = r#"starling_problem{impact="warning",problem="index_build_stuck"}"#;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_build_on_a_full_disk_is_reported_and_ends_flawless_once_there_is_room() {
+async fn a_build_on_a_full_disk_is_reported_and_passes_verification_once_there_is_room() {
     let mut cluster = Cluster::start(3).await;
     let shirts = cluster.patient_client().await.bucket("shirts").unwrap();
     fill(&shirts, 0..10, "red", "all").await;

@@ -66,7 +66,7 @@ async fn pages_end_at_their_limits_and_the_client_continues() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ordered_keys_reach_a_linked_region_and_its_feed_and_can_be_overwriting() {
+async fn ordered_keys_reach_a_linked_region_and_its_feed_and_support_last_write_wins() {
     let (eu, us) = linked_pair((1, 1)).await;
     Starling::of(&us).json(0, &["bucket", "set", "carts", "--type", "ordered", "--feed", "on"]);
     let [in_eu, in_us] = [eu.patient_client().await, us.patient_client().await].map(|it| it.ordered("carts").unwrap());

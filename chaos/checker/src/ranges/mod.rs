@@ -4,8 +4,9 @@
 //! the history says which values a write replaces. `lifespan.rs` derives from this when a value must be visible, and when the
 //! value must be gone. Between those times any answer is right, because a range is not a snapshot.
 //!
-//! Every read asks a majority of the primaries. So a write with such a `pw` binds all later reads, even those that say that
-//! they may be incomplete. A write with a sloppy quorum binds only the reads after the replicas have converged.
+//! Every read asks a majority of the primaries. So a write whose `pw` is a majority must be visible to all later reads,
+//! even those that say that they may be incomplete. A write with a sloppy quorum may be missing until the
+//! replicas have converged.
 
 mod lifespan;
 

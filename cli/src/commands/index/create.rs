@@ -22,7 +22,7 @@ Examples:
 An array on the path of a field stands for each of its elements. A value that is not JSON, or lacks a field, is left out. If the \
 same index exists, the command only waits for it.";
 
-/// The nodes read every value that they count.
+/// The count of left-out values stops at this number, because the nodes read every value that they count.
 const MAX_COUNTED: usize = 10_000;
 
 /// Index fields of a bucket's JSON values, and wait until the index is built

@@ -150,8 +150,8 @@ impl QueryArgs {
         words.all(|word| self.is_text(word))
     }
 
-    /// Whether a type can be the reason for a refusal. `--from 2026 --to 2026-07` mixes a number with text, and a group
-    /// is always text.
+    /// Whether the JSON type of an argument may have caused a refusal. `--from 2026 --to 2026-07` mixes a number with
+    /// text, and a group is always text.
     fn may_need_text(&self) -> bool {
         let bounds = || self.from.iter().chain(&self.to).chain(&self.through).map(|word| self.is_text(word));
         let is_mixed = !bounds().all(identity) && (self.prefix.is_some() || bounds().any(identity));

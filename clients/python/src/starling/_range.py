@@ -124,6 +124,6 @@ def _is_refusal(result: object) -> bool:
 
 
 def _partly_deleted(cause: StarlingError) -> OutcomeUnknown:
-    """Drops the cause's claim that nothing was done, which holds only for its own request."""
+    """Removes "Nothing was done" from the cause's message, because earlier requests may have deleted keys."""
     reason = re.sub(r";? ?Nothing was (done|written).*", "", str(cause))
     return OutcomeUnknown(f"the range may be partly deleted, and repeating the call continues: {reason}", "")

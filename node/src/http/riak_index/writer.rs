@@ -13,7 +13,8 @@ use crate::http::error::HttpError;
 /// The boundary can be fixed, because it follows a line break, and compact JSON has none.
 const MULTIPART: &str = "multipart/mixed; boundary=starling-index";
 const DELIMITER: &str = "\r\n--starling-index";
-/// In a single object, the matches in base64 follow all others. The answer fails if more than this has to wait.
+/// In a single object, the matches in base64 follow all others. The answer fails if they need a larger buffer than
+/// this.
 const MAX_DEFERRED_BYTES: usize = 256 << 10;
 
 #[derive(Default)]

@@ -1,7 +1,7 @@
 //! Removes the entries that strict keys keep for replaced values (R42).
 //!
-//! A round has no commit phase, so an acceptor never hears that a state is chosen. Each node finds that out with a strict
-//! read. Until then, a retained entry only costs queries one more candidate to check.
+//! A Paxos round has no commit phase, so an acceptor never hears that a state is chosen. Each node finds that out with
+//! a strict read. Until then, a retained entry only costs queries one more candidate to check.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,8 @@ use super::Indexes;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const READS_AT_ONCE: usize = 16;
-/// With this many entries in a turn, their removal no longer yields to requests, because writes would outrun it.
+/// With this many entries in a turn, their removal no longer yields to requests, because writes would otherwise add
+/// entries faster than they are removed.
 const BACKLOG_ENTRIES: usize = 4096;
 const BACKLOG_READS_AT_ONCE: usize = 128;
 /// A turn takes no further entries once they need this much memory. Entries are sorted by term, so only a large turn finds

@@ -32,9 +32,9 @@ const PAUSE_WITH_LINKS: Duration = Duration::from_secs(5);
 const QUIET_EVERY: usize = 4;
 /// Below this rate limit in bytes per second, a transfer may wait longer than a pause between reading and storing.
 const SLOW_RATE: u64 = 8 << 20;
-/// Turns that remove nothing get about one part in this many of the time.
+/// Turns that remove nothing take about `1 / FUTILE_DIVISOR` of the time.
 const FUTILE_DIVISOR: u32 = 10;
-/// What a removed key counts for in the pacing of background work.
+/// The pacing of background work counts each removed key as this many bytes.
 const PACED_BYTES_PER_KEY: usize = 128;
 
 #[derive(Default)]

@@ -51,7 +51,7 @@ fn a_check_of_large_records_takes_several_calls_and_counts_each_record_once() {
 }
 
 #[test]
-fn a_write_a_drop_or_a_release_during_a_check_is_no_flaw() {
+fn a_write_a_drop_or_a_release_during_a_check_raises_no_false_alarm() {
     fn with_red(engine: Arc<dyn Engine>) -> Store {
         let store = open_indexed(engine);
         write(&store, &key("b", "k"), 1, "red");

@@ -212,7 +212,8 @@ impl Witness {
         required
     }
 
-    /// Such a value must be found even by a page that may be incomplete, because that mark is about hinted copies.
+    /// A value that every majority held must be found even by a page with `may_be_incomplete`, because that flag covers
+    /// only hinted copies.
     fn was_in_every_majority(&self, key: &ObjectKey, dot: &Dot, before: &BucketState) -> bool {
         let has_dot = |object: &Object| object.siblings().iter().any(|sibling| sibling.dot == *dot);
         let lacking =

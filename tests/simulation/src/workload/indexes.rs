@@ -72,7 +72,7 @@ impl IndexClient {
             } else if rng.random_bool(0.5) {
                 let dropped = bucket.drop_index(INDEX).await.map_err(|error| error.to_string());
                 self.note(format!("drop the index of {} → {dropped:?}", bucket.name()));
-                // After an immediate creation, some nodes learn of both changes at once.
+                // If the index is created again immediately, some nodes learn of the drop and the creation together.
                 exists = rng.random_bool(0.7) && self.create_during_queries(&bucket, rng).await;
             }
         }

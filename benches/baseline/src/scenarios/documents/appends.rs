@@ -33,7 +33,7 @@ struct Interval {
 pub async fn measure(args: &RunArgs, parts: &FailedParts) -> anyhow::Result<Section> {
     let length = args.appends / INTERVALS;
     let ttl = Duration::from_secs(length.as_secs()).max(MIN_TTL);
-    // The peak has its own cluster, so that the long run begins without a backlog.
+    // The peak rate is measured on a separate cluster, so that the long run begins without a backlog.
     let per_second = {
         let (_cluster, appender) = start(&args.load, ttl).await?;
         peak_rate(&appender, GROUPS, &args.load).await? / 2.0

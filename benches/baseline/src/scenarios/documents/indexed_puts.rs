@@ -46,7 +46,7 @@ pub async fn measure(args: &RunArgs, parts: &FailedParts) -> anyhow::Result<Sect
     Ok(Section { text, chart: None })
 }
 
-/// An index that ignored the puts would look cheap.
+/// Checks that the index finds the documents, because an index that ignored the puts would look cheap.
 async fn check_index(system: &StarlingCluster, data: &Dataset) -> anyhow::Result<()> {
     let mut client = Requests { system, data, access: Access::ByEmail }.clients(1).await?.remove(0);
     for number in (0..data.keys).step_by(data.keys as usize / 100) {

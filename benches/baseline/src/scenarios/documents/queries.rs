@@ -1,4 +1,4 @@
-//! One key by a secondary index, beside MongoDB.
+//! Compares Starling with MongoDB on lookups of one key by a secondary index.
 
 use std::path::Path;
 
@@ -14,7 +14,7 @@ use crate::systems::{MongoDb, Peer as _};
 
 const CLUSTER_SIZES: [usize; 2] = [3, 9];
 
-/// One Starling cluster runs at a time, and takes turns with the same replica set.
+/// One Starling cluster runs at a time, and takes turns with the same MongoDB replica set.
 pub async fn measure(args: &RunArgs, dir: &Path, parts: &FailedParts) -> anyhow::Result<Section> {
     let data = dataset(args);
     let mongodb = ready_mongodb(dir, Index::Email, &data, parts).await;

@@ -1,4 +1,4 @@
-//! Neighbouring keys in both directions, beside MongoDB.
+//! Compares Starling with MongoDB on range reads in both directions.
 
 use std::path::Path;
 

@@ -37,7 +37,8 @@ impl<'a> Reads<'a> {
         self.samples.extend(self.parts.check(label, taken).into_iter().flatten());
     }
 
-    /// The method, the table of all runs, and a table that divides `column` for each pair of labels.
+    /// Returns a description of the method, the table of all runs, and a table with the ratio of `column` for each pair
+    /// of labels.
     pub fn report(self, column: Column, title: &str, pairs: &[(String, String)]) -> String {
         expect_no_errors(errors_of(&self.samples), self.parts);
         let mut rows = vec![[title, WITH_WRITES, WITHOUT_WRITES].map(str::to_owned).to_vec()];

@@ -35,14 +35,15 @@ struct Replies {
     pages: Vec<EntryPage>,
     /// The nodes that have sent a page.
     answered: BTreeSet<NodeId>,
-    /// Those of them that count as primaries.
+    /// The nodes that have sent a page and lack none of their keys. Only these nodes count as primaries.
     complete: BTreeSet<NodeId>,
     building: BTreeSet<NodeId>,
     failed: FailedNodes,
 }
 
 impl QueryRead<'_> {
-    /// Leaves out as many nodes as any partition can spare. They are asked if another node fails or is slow.
+    /// At first, skips as many nodes as a partition can lose and still have a majority. The skipped nodes are asked if
+    /// another node fails or is slow.
     pub(super) async fn read_candidates(&self, span: Span, limit: usize) -> Result<Candidates, StepError> {
         let QueryRead { node, request, query, partition, .. } = *self;
         let read = ReadIndex {
@@ -74,8 +75,8 @@ impl QueryRead<'_> {
             if self.is_covered(&replies.complete, &replies.answered) {
                 let may_be_incomplete =
                     self.may_hide_writes(nodes.iter().filter(|node| !replies.answered.contains(node)));
-                // Further replies are worth a wait only if they can rule out hidden writes. If only a build hides
-                // writes, the query is refused.
+                // Wait for further replies only if they can make the result complete. If only nodes that are still
+                // building the index may hide writes, the query is refused.
                 if !may_be_incomplete || self.may_hide_writes(replies.unreachable()) {
                     let page = EntryPage::merge(replies.pages, read.span.direction);
                     return Ok(Candidates { page, answered: replies.answered, may_be_incomplete });

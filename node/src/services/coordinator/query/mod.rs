@@ -74,7 +74,8 @@ impl Coordinator {
             let copies = layout.replicas_of(bucket);
             let holders = self.hint_holders(layout, copies);
             let mut read = QueryRead::new(self, &request, &query, index, &holders)?;
-            // After a late failure, the results so far are valid. If it lasts, the client learns of it with its next request.
+            // After a late failure, the results so far are valid. If the failure persists, the client's next request
+            // fails.
             match read.fill().await.err().filter(|_| !read.page.progress.has_advanced()) {
                 None => return Ok(read.finish()),
                 Some(StepError::Request(error)) => return Err(error),
@@ -117,7 +118,8 @@ impl<'a> QueryRead<'a> {
         let until = Instant::now() + PAGE_TIME.min(self.request.time_left() / 2);
         let mut admitted = self.node.admission.admit(0)?;
         while let Some((span, room)) = self.page.progress.next_step().filter(|_| !self.page.is_full()) {
-            // The steps grow while candidates fail, so that a small limit does not cost a round trip for each expired key.
+            // Each rejected candidate makes the next step larger, so that a small limit does not cost a round trip for
+            // each expired key.
             let limit = room.saturating_add(self.page.skipped as usize).min(STEP_ENTRIES);
             let step = self.page.in_time(until, self.read_candidates(span, limit)).await?;
             self.may_be_incomplete |= step.may_be_incomplete;
@@ -131,7 +133,8 @@ impl<'a> QueryRead<'a> {
         Ok(())
     }
 
-    /// Checks at least one of the candidates, and returns how many it has passed.
+    /// Checks one or more candidates from the start of `entries`. Returns how many were checked, including rejected
+    /// candidates.
     async fn check_first(&mut self, entries: &[Bytes], step: &Candidates, until: Instant) -> Result<usize, StepError> {
         let (terms, keys): (Vec<Term>, Vec<ObjectKey>) =
             entries.iter().map(|entry| self.decode(entry)).collect::<Result<_, _>>()?;

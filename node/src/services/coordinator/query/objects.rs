@@ -23,7 +23,7 @@ use crate::local_store::store_failure;
 use crate::services::coordinator::get::Found;
 
 impl QueryRead<'_> {
-    /// Reads the first keys, at least one. `answered` are the nodes that have sent their entries.
+    /// Reads one or more keys from the start of `keys`. `answered` are the nodes that have sent their entries.
     pub(super) async fn read_objects(
         &self,
         keys: &[ObjectKey],
@@ -46,7 +46,7 @@ impl QueryRead<'_> {
         Ok(reads)
     }
 
-    /// Merges one node's hints into `hinted`, which ends early if the node's reply is full.
+    /// Merges one node's hints into `hinted`. If the node's reply is full, truncates `hinted` at the first unread key.
     async fn add_hints(
         &self,
         holder: NodeId,
@@ -67,7 +67,7 @@ impl QueryRead<'_> {
 
     fn may_hold_hint(&self, holder: NodeId, key: &ObjectKey) -> bool {
         let primaries = self.request.ring.read().primaries_of(key);
-        // A copy of a strict key may not be chosen.
+        // Strict keys are excluded, because a single copy may hold a state that Paxos has not chosen.
         !key.bucket().properties().uses_paxos()
             && !primaries.contains(&holder)
             && primaries.iter().filter_map(|primary| self.holders.get(primary)).any(|holders| holders.contains(&holder))

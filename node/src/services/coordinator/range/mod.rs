@@ -26,7 +26,7 @@ use crate::services::coordinator::response::context_of;
 use crate::services::coordinator::{Coordinator, Request, invalid, is_refused_for};
 use crate::support::admission::Admitted;
 
-/// The keys of a step that are read one by one at the same time.
+/// The most concurrent reads of single keys in a step.
 const READS_AT_ONCE: usize = 16;
 
 /// The work on a page within one epoch.
@@ -54,7 +54,7 @@ impl Coordinator {
         let (mut page, mut admitted) =
             (PageBuilder::new(range.bucket, range.contents, range.limit, span), self.admission.admit(0)?);
         while let Err(error) = RangeRead::new(self, &request, &get)?.fill(&mut page, &mut admitted).await {
-            // The entries so far are valid. If the failure lasts, the client learns of it with its next request.
+            // The entries so far are valid. If the failure persists, the client's next request fails.
             if page.progress.has_advanced() {
                 break;
             }
@@ -115,7 +115,7 @@ impl<'a> RangeRead<'a> {
             self.node.signer.sign(key, context_of(ring, key, kind.context(object, &time)))
         };
         if self.is_strict() {
-            // Only a round decides that a strict value has expired. A stale read just hides the value.
+            // Only a Paxos round decides that a strict value has expired. A stale read just hides the value.
             for (_, agreed) in &mut step.keys {
                 if agreed.as_ref().is_some_and(|object| Register::has_expired(object, time.now)) {
                     *agreed = self.survey.is_none().then(Object::default);

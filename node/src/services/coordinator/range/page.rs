@@ -22,7 +22,7 @@ pub(crate) struct PageBuilder {
     pub progress: Progress,
     /// Bytes of keys and values in the page.
     pub bytes: usize,
-    /// The deleted and expired keys that were left out.
+    /// The number of keys that were left out: deleted keys, expired keys, and the rejected candidates of a query.
     pub skipped: u64,
 }
 
@@ -74,7 +74,7 @@ impl PageBuilder {
         });
     }
 
-    /// Limits the work of a page that has advanced. Before that, only the deadline of the request applies.
+    /// Applies the page's time limit once the page has advanced. Until then, only the deadline of the request applies.
     pub async fn in_time<T, E: From<RequestError>>(
         &self,
         until: Instant,

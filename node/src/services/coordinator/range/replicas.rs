@@ -55,7 +55,8 @@ impl RangeRead<'_> {
                 if failed.is_empty() {
                     self.node.note_hedges(spare.len());
                 }
-                // These primaries send objects too, because the first primary may be the missing one.
+                // These primaries send objects too, because the first primary may be the one that is slow or has
+                // failed.
                 calls.extend(std::mem::take(&mut spare).iter().map(|node| ask(*node, read.detail)));
             }
         }
