@@ -88,7 +88,7 @@ async fn a_client_of_c5a66c9_works_in_a_region_that_was_filled_with_ordered_keys
     let Some(node) = previous_release() else { return };
     let output = blocking(|| Command::new(node.with_file_name("client")).arg(us.address(1)).output()).unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    assert_backups_are_refused(&released_cli(&eu, &node));
+    assert_cluster_backups_are_refused(&released_cli(&eu, &node));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -100,7 +100,7 @@ async fn the_cli_and_the_node_of_c5a66c9_lose_no_index() {
     released.run(0, "backup create ~/backups");
     released.run(0, "backup create ~/backups --full");
     cli.run(0, "index create users by-age --field age");
-    assert_backups_are_refused(&released);
+    assert_cluster_backups_are_refused(&released);
     assert_eq!(released.json("restore ~/backups --into copy")["created"], 1);
 
     cluster.stop(1);
@@ -121,14 +121,17 @@ async fn the_cli_and_the_node_of_c5a66c9_lose_no_index() {
     cli.run(0, "backup create ~/backups --full");
     assert_eq!(list(&released.json("backup prune ~/backups --keep 1ms")["generations"]).len(), 1);
     assert_eq!(cli.json("restore ~/backups --bucket carts --into saved")["created"], 1);
+
+    released.run(0, "backup create ~/single --bucket users");
+    assert_eq!(released.json("restore ~/single --into single")["created"], 1);
 }
 
 fn released_cli(cluster: &Cluster, node: &Path) -> Cli {
     Cli(Starling::of(cluster).with_program(node.with_file_name("starling")))
 }
 
-fn assert_backups_are_refused(released: &Cli) {
-    for options in ["", " --bucket users", " --follow"] {
+fn assert_cluster_backups_are_refused(released: &Cli) {
+    for options in ["", " --follow"] {
         let refusal = released.run(7, &format!("backup create ~/refused{options}")).stderr;
         assert!(refusal.contains("upgrade the CLI"), "{refusal}");
     }

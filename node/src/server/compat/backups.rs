@@ -1,9 +1,10 @@
-//! Refuses a backup by the CLI of c5a66c9 if the cluster has ordered buckets or indexes. That CLI cannot see them, and
-//! would report success without them.
+//! Refuses a backup of the whole cluster by the CLI of c5a66c9 if the cluster has ordered buckets or indexes. That CLI
+//! cannot see them, and would report success without them.
 //!
 //! No single call can be refused: only the change of `last_backup` is unique to a backup, and the CLI ignores its failure.
 //! So the node recognises the sequence of control calls with which the CLI reads the definitions of a restore point.
-//! The CLI writes the manifest afterwards, so a refused backup leaves no restore point.
+//! The CLI writes the manifest afterwards, so a refused backup leaves no restore point. A backup with `--bucket`
+//! saves no users, so it lacks the final `whoami` and keeps working.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -17,40 +18,25 @@ use starling_proto::trace::Trace;
 use crate::node::Node;
 use crate::server::compat::bucket_types::KnownTypes;
 
-/// The last calls of a control connection. The newest call is last.
-#[derive(Default)]
-pub struct RecentCalls([Call; 4]);
-
+/// How far a control connection is in the sequence `layout`, `settings`, `whoami`.
 #[derive(Clone, Copy, Default)]
-enum Call {
+pub enum RecentCalls {
     Layout,
-    Settings,
-    Whoami,
+    LayoutThenSettings,
     #[default]
     Other,
 }
 
 impl RecentCalls {
-    /// Returns whether the call completes the sequence of a backup.
+    /// Returns whether the call completes the sequence.
     pub fn record(&mut self, name: &str) -> bool {
-        let call = match name {
-            // A backup turns on any number of feeds.
-            "ControlService.change_settings" => return false,
-            "ControlService.layout" => Call::Layout,
-            "ControlService.settings" => Call::Settings,
-            "ControlService.whoami" => Call::Whoami,
-            _ => Call::Other,
-        };
-        let [_, first, second, third] = self.0;
-        self.0 = [first, second, third, call];
-        // Every backup makes the first sequence, with its scans in the middle. A restore can make it too while it polls
-        // a lagging member, and then only prints a note. The second sequence catches a backup of all buckets that has
-        // reconnected after its scans.
-        matches!(
-            self.0,
-            [Call::Settings, Call::Settings, Call::Layout, Call::Settings]
-                | [_, Call::Layout, Call::Settings, Call::Whoami]
-        )
+        match (std::mem::take(self), name) {
+            (_, "ControlService.layout") => *self = RecentCalls::Layout,
+            (RecentCalls::Layout, "ControlService.settings") => *self = RecentCalls::LayoutThenSettings,
+            (RecentCalls::LayoutThenSettings, "ControlService.whoami") => return true,
+            _ => {}
+        }
+        false
     }
 }
 
@@ -90,13 +76,10 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_is_recognised_by_its_calls() {
-        assert!(is_backup("settings settings change_settings change_settings layout settings"));
-        assert!(is_backup("layout settings whoami"), "after a new login");
-        assert!(
-            !is_backup("layout settings change_settings layout cluster layout settings layout settings"),
-            "restore"
-        );
+    fn only_a_backup_of_the_whole_cluster_is_recognised() {
+        assert!(is_backup("settings settings change_settings layout settings whoami"));
+        assert!(!is_backup("whoami settings settings layout settings change_settings"), "--bucket");
+        assert!(!is_backup("layout settings change_settings settings settings layout settings"), "restore");
         assert!(!is_backup("layout settings export_accounts whoami"), "restore --users");
         assert!(!is_backup("settings settings settings settings whoami"), "a program that polls");
     }
