@@ -47,7 +47,7 @@ use crate::node::Node;
 use crate::runtime::chaos::Chaos;
 use crate::runtime::lock;
 use crate::server::compat::backups::{RecentCalls, check_backup};
-use crate::server::compat::bucket_types::KnownTypes;
+use crate::server::compat::bucket_types::{KnownTypes, LogTip};
 use crate::services::coordinator::covers;
 use crate::services::regions::Gateway;
 use crate::services::ring_change::rejoin::start_as_new_node;
@@ -60,11 +60,12 @@ pub struct Control {
     caller: Caller,
     types: KnownTypes,
     recent_calls: Arc<Mutex<RecentCalls>>,
+    log_tip: Arc<Mutex<LogTip>>,
 }
 
 impl Control {
     pub fn new(node: &Arc<Node>, caller: Caller, types: KnownTypes) -> Control {
-        Control { node: Arc::clone(node), caller, types, recent_calls: Arc::default() }
+        Control { node: Arc::clone(node), caller, types, recent_calls: Arc::default(), log_tip: Arc::default() }
     }
 
     /// Answers a call if the caller has the permission, and writes the audit record of a call that changes something.
@@ -163,7 +164,7 @@ impl ControlService for Control {
     async fn log(self, after: Epoch) -> Result<Vec<LogEntry>, ControlError> {
         let entries = self.node.cluster.log_page(after).await;
         let entries = entries.map_err(|error| ControlError::Internal(error.to_string()))?;
-        self.types.adapt_log(entries).map_err(ControlError::Invalid)
+        self.types.adapt_log(entries, &mut lock(&self.log_tip)).map_err(ControlError::Invalid)
     }
 
     async fn stage(self, changes: Vec<Change>) -> Result<Plan, ControlError> {
@@ -334,9 +335,7 @@ impl ControlService for Control {
 
     async fn region_tail(self, tail: TailRequest) -> Result<TailPage, ControlError> {
         let page = self.node.regions.tail(tail).await?;
-        let buckets = page.keys.iter().map(|unshipped| unshipped.key.bucket());
-        self.types.require(buckets, "this program").map_err(ControlError::Invalid)?;
-        Ok(page)
+        Ok(self.types.adapt_tail(page))
     }
 
     async fn mark_copied(self, bucket: BucketName) -> Result<bool, ControlError> {

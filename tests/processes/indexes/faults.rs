@@ -64,11 +64,20 @@ async fn a_build_survives_crashes_a_lost_disk_and_a_ring_change_and_an_absent_no
 
     cluster.kill_all();
     cluster.wipe(2);
+    // n1 keeps its rate limit, at which its build would take hours.
+    cluster.launch(1);
     cluster.set_flags(&[]);
-    (1..=4).for_each(|index| cluster.launch(index));
+    (2..=4).for_each(|index| cluster.launch(index));
     cluster.wait_rebuilt(2).await;
-    cluster.wait_settled(1, cluster.change(1, vec![Change::Leave(Cluster::name(4))]).await).await;
+    let version = cluster.change(1, vec![Change::Leave(Cluster::name(4))]).await;
+    assert_eq!(cluster.http(1).metric("starling_index_builds").await as u64, 1);
+    // The ring change shares the rate limit, so n1 resumes both the build and the change without the limit.
+    cluster.kill(1);
+    cluster.launch(1);
+    cluster.wait_settled(1, version).await;
+    cluster.mark_joined(1);
     cluster.mark_left(4);
+    cluster.wait_connected().await;
     let bucket = cluster.patient_client().await.bucket("b").unwrap();
     wait_built_everywhere(&bucket).await;
     cluster.kill(3);

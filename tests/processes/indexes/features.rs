@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use futures::TryStreamExt as _;
 use starling_client::index::{Scalar, Source};
-use starling_client::{BucketType, ErrorKind};
+use starling_client::{BucketType, Client, ErrorKind};
 use starling_proto::region::BUCKET_FILLING;
 use starling_tests::{Cluster, PATIENT_NODES, eventually, previous_release};
 
 use super::*;
-use crate::regions::{drained, link};
+use crate::regions::{drained, link, wait_for_links};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_four_types_have_queries_with_contexts_and_ttls_and_a_collected_key_can_return() {
@@ -51,6 +51,7 @@ async fn all_four_types_have_queries_with_contexts_and_ttls_and_a_collected_key_
     .await;
     fill(&all[0], [1], "red", "all").await;
     assert_eq!(numbers(all[0].query("i").limit(2)).await, [1, 2]);
+    assert!(cluster.http(1).get("/metrics").await.expect(200).text().contains("\nstarling_index_retained_entries"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -74,20 +75,49 @@ async fn one_of_two_conflicting_definitions_wins_and_many_keys_of_one_term_span_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_index_has_the_keys_and_siblings_that_a_link_brings() {
-    let start = || Cluster::builder(1).partitions(8).flags(&PATIENT_NODES).start();
-    let (eu, us) = tokio::join!(start(), start());
+async fn an_index_has_the_keys_and_siblings_that_a_link_brings_during_and_after_its_build_and_a_query_fails_over() {
+    let throttled = [&PATIENT_NODES[..], &["--handoff-rate", "1"]].concat();
+    let region = || Cluster::builder(1).partitions(8);
+    let (mut eu, mut us) = tokio::join!(region().flags(&PATIENT_NODES).start(), region().flags(&throttled).start());
+    stall_builds(&us).await;
     let [in_eu, in_us] = [eu.patient_client().await, us.patient_client().await].map(|it| it.bucket("carts").unwrap());
     fill(&in_eu, 0..5, "red", "all").await;
     link(&us, "eu", &eu).await;
-    in_us.create_index("i", ["colour"]).await.unwrap();
+    in_us.begin_index("i", Source::of_fields(["colour"]).unwrap()).await.unwrap();
     assert_eq!(in_us.query("i").await.unwrap_err().code(), Some(BUCKET_FILLING));
     link(&eu, "us", &us).await;
+    wait_for_links(&us, "the fill has ended", |link| link.link.filling.is_empty()).await;
+    assert_eq!(in_us.query("i").await.unwrap_err().code(), Some("index_building"));
+
+    us.kill(1);
+    us.set_flags(&PATIENT_NODES);
+    us.restart(1).await;
+    in_us.wait_for_index("i", |_| ()).await.unwrap();
     fill(&in_eu, [3], "blue", "all").await;
     in_eu.delete("k0000").await.unwrap();
     tokio::join!(drained(&eu), drained(&us));
     assert_eq!(numbers(in_us.query("i")).await, [3, 1, 2, 3, 4], "each sibling has a term");
     assert_eq!(in_eu.query("i").await.unwrap_err().code(), Some("no_such_index"));
+
+    let builder = |region: &Cluster| Client::builder(region.addresses().to_vec()).network(region.network());
+    let client = builder(&eu).failover(["carts"], [builder(&us)]).connect().await.unwrap();
+    eu.kill_all();
+    assert_eq!(numbers(client.bucket("carts").unwrap().query("i").equal("blue")).await, [3]);
+}
+
+/// Stalls all builds of a node whose rate is one byte per second. After its second step, a build waits for the bytes of the first.
+async fn stall_builds(cluster: &Cluster) {
+    let bucket = cluster.patient_client().await.bucket("ballast").unwrap();
+    for key in ["a", "b"] {
+        bucket.put(key, vec![7; 10_000]).await.unwrap();
+    }
+    bucket.begin_index("i", Source::of_fields(["n"]).unwrap()).await.unwrap();
+    eventually("the build has read both keys", || async {
+        let index = bucket.indexes().await.unwrap().remove(0);
+        let has_read = index.status().builds.iter().any(|(_, build)| build.as_ref().is_some_and(|it| it.records == 2));
+        if has_read { Ok(()) } else { Err(format!("{index:?}")) }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

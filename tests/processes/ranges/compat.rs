@@ -89,6 +89,23 @@ async fn a_client_of_c5a66c9_works_in_a_region_that_was_filled_with_ordered_keys
     let output = blocking(|| Command::new(node.with_file_name("client")).arg(us.address(1)).output()).unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     assert_cluster_backups_are_refused(&released_cli(&eu, &node));
+
+    // These entries extend the layout log beyond its first page.
+    let cli = released_cli(&us, &node);
+    for _ in 0..2 {
+        cli.run(0, "region pause eu");
+        cli.run(0, "region resume eu");
+    }
+    cli.run(0, "cluster apply n1");
+
+    drained(&us).await;
+    eu.control(1).await.unwrap().try_ask(call::unlink_region("us".parse().unwrap()), WITHIN).await.unwrap();
+    wait_for_links(&us, "us knows", |link| link.problem.as_ref().is_some_and(|why| why.contains("has unlinked"))).await;
+    us.patient_client().await.ordered("carts").unwrap().put("alice/2", "milk").await.unwrap();
+    for command in ["region tail eu", "region tail eu --send -y"] {
+        assert!(cli.text(command).contains("alice/2"));
+    }
+    assert_eq!(texts(&eu.patient_client().await.ordered("carts").unwrap().get("alice/2").await.unwrap()), ["milk"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

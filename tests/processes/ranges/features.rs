@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures::TryStreamExt as _;
-use starling_client::ErrorKind;
 use starling_client::watch::Event;
+use starling_client::{Client, ErrorKind};
 use starling_core::change::Change;
 use starling_tests::{Cluster, PATIENT_NODES, Starling, eventually};
 
@@ -55,6 +55,7 @@ async fn pages_end_at_their_limits_and_the_client_continues() {
     // These are more tombstones than one step reads.
     assert_eq!(bucket.range("g").to("3998").delete().await.unwrap().deleted, 3_998);
     assert_eq!(numbers(bucket.range("g").limit(1)).await, [3_998]);
+    assert!(cluster.http(1).metric("starling_range_keys_skipped_total").await >= 3_998.0);
 
     let sizes = [700_000, 700_000, 2_000_000, 1];
     for (number, size) in sizes.into_iter().enumerate() {
@@ -66,8 +67,8 @@ async fn pages_end_at_their_limits_and_the_client_continues() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ordered_keys_reach_a_linked_region_and_its_feed_and_support_last_write_wins() {
-    let (eu, us) = linked_pair((1, 1)).await;
+async fn ordered_keys_reach_a_linked_region_and_its_feed_and_support_last_write_wins_and_failover() {
+    let (mut eu, us) = linked_pair((1, 1)).await;
     Starling::of(&us).json(0, &["bucket", "set", "carts", "--type", "ordered", "--feed", "on"]);
     let [in_eu, in_us] = [eu.patient_client().await, us.patient_client().await].map(|it| it.ordered("carts").unwrap());
     let mut feed = in_us.watch().pages();
@@ -85,4 +86,9 @@ async fn ordered_keys_reach_a_linked_region_and_its_feed_and_support_last_write_
     }
     assert!(in_us.ensure_overwriting(None).await.unwrap());
     assert_eq!(numbers(in_us.range("g")).await, [1, 2]);
+
+    let builder = |region: &Cluster| Client::builder(region.addresses().to_vec()).network(region.network());
+    let client = builder(&eu).failover(["carts"], [builder(&us)]).connect().await.unwrap();
+    eu.kill_all();
+    assert_eq!(numbers(client.ordered("carts").unwrap().range("g")).await, [1, 2]);
 }

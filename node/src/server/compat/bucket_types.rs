@@ -2,17 +2,24 @@
 //!
 //! Reports leave such buckets out. A call is refused if an incomplete reply would lead to a wrong decision.
 
-use starling_core::name::{BucketName, BucketType};
+use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::region::RegionLink;
-use starling_core::ring::{LogDecree, LogEntry};
+use starling_core::ring::{EntryChecksum, LogDecree, LogEntry};
 use starling_proto::hello::{Features, Hello};
-use starling_proto::region::RegionsStatus;
+use starling_proto::region::{RegionsStatus, TailPage};
 
 /// The bucket types that the other side of a connection can decode.
 #[derive(Clone, Copy)]
 pub struct KnownTypes {
     features: Features,
     is_node: bool,
+}
+
+/// The checksums of the last log entry that a connection has read. They link the next page to that entry.
+#[derive(Default)]
+pub struct LogTip {
+    stored: Option<EntryChecksum>,
+    sent: Option<EntryChecksum>,
 }
 
 impl KnownTypes {
@@ -35,15 +42,23 @@ impl KnownTypes {
         Err(format!("the bucket {} needs a newer release: upgrade {what} first", bucket.label()))
     }
 
+    /// An edit changes the checksum of an entry, and `cluster apply` verifies the chain. So all later entries get new parents.
+    ///
     /// # Errors
     /// The caller is a node, and lacks a type. A node stores the entries, so it must never get an edited entry.
-    pub fn adapt_log(self, mut entries: Vec<LogEntry>) -> Result<Vec<LogEntry>, String> {
+    pub fn adapt_log(self, mut entries: Vec<LogEntry>, tip: &mut LogTip) -> Result<Vec<LogEntry>, String> {
         for entry in &mut entries {
-            let LogDecree::Regions(mesh) = &mut entry.decree else { continue };
-            if self.is_node {
-                self.require(mesh.links.values().flat_map(|link| &link.filling), "all nodes")?;
+            let stored = Some(entry.checksum());
+            if entry.parent == tip.stored {
+                entry.parent = tip.sent;
             }
-            mesh.links.values_mut().for_each(|link| self.adapt_link(link));
+            if let LogDecree::Regions(mesh) = &mut entry.decree {
+                if self.is_node {
+                    self.require(mesh.links.values().flat_map(|link| &link.filling), "all nodes")?;
+                }
+                mesh.links.values_mut().for_each(|link| self.adapt_link(link));
+            }
+            *tip = LogTip { stored, sent: Some(entry.checksum()) };
         }
         Ok(entries)
     }
@@ -56,6 +71,15 @@ impl KnownTypes {
             }
         }
         status
+    }
+
+    /// Keeps all keys, because an operator who sees an empty tail may empty the region.
+    pub fn adapt_tail(self, mut page: TailPage) -> TailPage {
+        for unshipped in &mut page.keys {
+            let (bucket, key) = (self.name_of(unshipped.key.bucket()), unshipped.key.key().clone());
+            unshipped.key = ObjectKey::new(bucket, key).expect("a key is valid in buckets of all types");
+        }
+        page
     }
 
     fn adapt_link(self, link: &mut RegionLink) {
