@@ -75,9 +75,8 @@ async fn a_build_survives_crashes_a_lost_disk_and_a_ring_change_and_an_absent_no
     cluster.kill(1);
     cluster.launch(1);
     cluster.wait_settled(1, version).await;
-    cluster.mark_joined(1);
     cluster.mark_left(4);
-    cluster.wait_connected().await;
+    cluster.wait_rebuilt(1).await;
     let bucket = cluster.patient_client().await.bucket("b").unwrap();
     wait_built_everywhere(&bucket).await;
     cluster.kill(3);
