@@ -1,7 +1,9 @@
 //! The messages of [secondary indexes](starling_core::index), and the [kinds](crate::data::OtherError::kind) of their errors.
 
 use serde::{Deserialize, Serialize};
-use starling_core::index::{BucketIndexes, Definition, EntryPage, IndexId, IndexName, Scalar, Source, TermRange};
+use starling_core::index::{
+    BucketIndexes, CursorCodec, Definition, EntryPage, IndexId, IndexName, Scalar, Source, TermRange,
+};
 use starling_core::name::{BucketName, NodeName};
 use starling_core::options::NoOptions;
 use starling_core::range::Span;
@@ -42,6 +44,8 @@ pub struct QueryPage {
     pub found: RangePage,
     /// The term of each entry.
     pub terms: Vec<Vec<Scalar>>,
+    /// Makes the cursor that continues after any one of the entries.
+    pub codec: CursorCodec,
     pub options: ListingOptions,
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _};
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
-use starling_core::index::{CursorCodec, Scalar, TermRange};
+use starling_core::index::{Scalar, TermRange};
 use starling_core::range::Direction;
 use starling_proto::data::PAGE_TIME;
 use starling_proto::index::{QueryPage, QueryRequest};
@@ -42,7 +42,6 @@ impl Bucket {
 pub struct Query {
     bucket: Bucket,
     index: String,
-    /// Its `after` is a whole cursor, which is decoded for each request.
     range: TermRange,
     limit: usize,
     contents: RangeContents,
@@ -141,7 +140,7 @@ impl Query {
 
     /// Reads page by page. A page can be short, or even empty, and not be the last. The stream ends after an error.
     pub fn pages(self) -> BoxStream<'static, Result<Page, Error>> {
-        let page = |QueryPage { found, terms, options }| Page {
+        let page = |QueryPage { found, terms, options, .. }| Page {
             matches: terms
                 .into_iter()
                 .zip(found.entries)
@@ -187,18 +186,14 @@ impl Query {
         if self.limit == 0 {
             return Err(invalid("the limit of a query is at least 1").into());
         }
-        let mut first =
+        let first =
             QueryRequest::new(self.bucket.name.clone(), self.index.parse().map_err(invalid)?, self.range.clone());
-        let codec = CursorCodec::new(&first.bucket, &first.index);
-        first.range.after = first.range.after.map(|cursor| codec.decode(&cursor)).transpose().map_err(invalid)?;
         let request = &QueryRequest { limit: self.limit, contents: self.contents, ..first };
         let mut context = client.request(Target::AnyNode, Access::Read, timeout);
         context.patience = context.patience.max(PAGE_TIME * 3 / 2);
         context.movable_bytes = (self.limit <= SHORT_RANGE).then_some(0);
         let call = |node: Connection, context| async move { node.query(context, request.clone()).await };
-        let mut page: QueryPage = client.router.call(&context, call).await?.answer;
-        page.found.next = page.found.next.map(|entry| codec.encode(&entry));
-        Ok(page)
+        Ok(client.router.call(&context, call).await?.answer)
     }
 }
 

@@ -1,20 +1,28 @@
-//! The cursors that applications get: a hash of the names of the bucket and the index, followed by an index entry.
+//! The cursor of a query: a tag, followed by an index entry. The coordinator adds and checks the tag.
 //!
-//! The Rust client and the HTTP API add and check the hash. The native protocol carries only the entry.
+//! The tag is a hash of the bucket, and of the index's name and source. It leaves out the index's id, so that a cursor
+//! also works in another region.
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{IndexName, InvalidQuery};
+use super::{Field, IndexName, InvalidQuery, Source};
 use crate::name::BucketName;
 
 /// Converts between the entries and the cursors of one index.
-#[derive(Debug, Clone, Copy)]
-pub struct CursorCodec([u8; 8]);
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct CursorCodec([u8; CursorCodec::TAG_BYTES]);
 
 impl CursorCodec {
-    pub fn new(bucket: &BucketName, index: &IndexName) -> CursorCodec {
-        CursorCodec(xxh3_64(format!("{}/{bucket}/{index}", bucket.bucket_type()).as_bytes()).to_be_bytes())
+    pub const TAG_BYTES: usize = 8;
+
+    pub fn new(bucket: &BucketName, index: &IndexName, source: &Source) -> CursorCodec {
+        let names = format!("{}/{bucket}/{index}", bucket.bucket_type());
+        let fields = source.fields().iter().map(Field::as_str);
+        let parts: Vec<&[u8]> = std::iter::once(names.as_str()).chain(fields).map(str::as_bytes).collect();
+        // UTF-8 never contains this separator.
+        CursorCodec(xxh3_64(&parts.join(&0xff_u8)).to_be_bytes())
     }
 
     pub fn encode(self, entry: &[u8]) -> Bytes {
@@ -32,15 +40,20 @@ impl CursorCodec {
 mod tests {
     use super::*;
 
-    fn codec(bucket: &str, index: &str) -> CursorCodec {
-        CursorCodec::new(&bucket.parse().unwrap(), &index.parse().unwrap())
+    fn codec(bucket: &str, index: &str, fields: &[&str]) -> CursorCodec {
+        CursorCodec::new(&bucket.parse().unwrap(), &index.parse().unwrap(), &Source::of_fields(fields).unwrap())
     }
 
     #[test]
     fn only_its_own_index_accepts_a_cursor() {
-        let cursor = codec("b", "i").encode(b"entry");
-        assert_eq!(codec("b", "i").decode(&cursor), Ok(Bytes::from("entry")));
-        for other in [codec("b", "j"), codec("c", "i")] {
+        let cursor = codec("b", "i", &["x", "y"]).encode(b"entry");
+        assert_eq!(codec("b", "i", &["x", "y"]).decode(&cursor), Ok(Bytes::from("entry")));
+        for other in [
+            codec("b", "j", &["x", "y"]),
+            codec("c", "i", &["x", "y"]),
+            codec("b", "i", &["y", "x"]),
+            codec("b", "i", &["xy"]),
+        ] {
             assert_eq!(other.decode(&cursor), Err(InvalidQuery::ForeignCursor));
         }
     }
@@ -48,7 +61,10 @@ mod tests {
     /// Applications store cursors. If this test fails, fix the code and not the test.
     #[test]
     fn the_format_of_a_cursor_is_frozen() {
-        let hash = xxh3_64(b"default/b/i").to_be_bytes();
-        assert_eq!(codec("b", "i").encode(b"entry").to_vec(), [hash.as_slice(), b"entry".as_slice()].concat());
+        let hash = xxh3_64(b"default/b/i\xffx\xffy").to_be_bytes();
+        assert_eq!(
+            codec("b", "i", &["x", "y"]).encode(b"entry").to_vec(),
+            [hash.as_slice(), b"entry".as_slice()].concat()
+        );
     }
 }

@@ -23,7 +23,8 @@ pub struct TermRange {
     /// Asks for the values that the index leaves out. There must be no other condition.
     pub left_out: bool,
     pub direction: Direction,
-    /// The cursor: the query continues after this entry.
+    /// Where the query continues. A request has a cursor here. [`TermRange::span`] needs the
+    /// [decoded](super::CursorCodec::decode) entry.
     pub after: Option<Bytes>,
 }
 
@@ -38,7 +39,10 @@ pub enum InvalidQuery {
     MixedTypes,
     #[error("the lower bound is above the upper bound: swap them, also in a reverse query")]
     SwappedBounds,
-    #[error("the cursor belongs to another query: use the same bucket, index and conditions")]
+    #[error(
+        "the cursor belongs to another query: use the same bucket, index and conditions, or start again \
+         if the index has other fields now"
+    )]
     ForeignCursor,
     #[error("a query for the values that are left out takes no other condition")]
     LeftOutWithCondition,

@@ -53,9 +53,13 @@ async fn a_query_selects_terms_and_continues_after_a_cursor(http: Http, bucket_t
     for (cursor, expected) in [(&first["next"], "a"), (&first["entries"][0]["cursor"], "b a")] {
         assert_eq!(keys_of(&get(&format!("cursor={}", text(cursor))).await.json()), expected);
     }
-    let foreign = format!("/v1/query?{bucket}&index=other&cursor={}", text(&first["next"]));
-    http.get(&foreign).await.expect_saying(400, "another query");
     assert_eq!(get("count=true").await.json(), json!({ "entries": [], "count": 3, "next": null }));
+
+    let place = format!("/v1/indexes?{bucket}&name=place");
+    http.delete(&place).await.expect(200);
+    http.put(&place, r#"{"fields":["n","city"]}"#).await.expect(200);
+    let outdated = format!("/v1/query?{bucket}&index=place&cursor={}", text(&first["next"]));
+    http.get(&outdated).await.expect_saying(400, "another query");
 }
 
 async fn changes_can_be_repeated_and_wrong_requests_are_refused(http: Http) {

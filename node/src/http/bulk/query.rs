@@ -59,19 +59,17 @@ pub async fn get_query(
     // Even a count reveals what the values contain.
     api.authorize(&who, &Need::Read(asked.bucket.clone()))?;
     let (node, has_values) = (&api.node, asked.contents.has_values());
-    let codec = CursorCodec::new(&asked.bucket, &asked.index);
     let call = Call { verb: Verb::Query, level: Level::Default, key: None, trace: api.trace(&head.headers), timeout };
     let work = |request: Request| async move {
         let page = node.coordinator.query(request, asked).boxed().await;
         page.map(|page| (page, Vec::new())).map_err(|error| HttpError::of_strict(node, error))
     };
     let page = api.call(call, work).await?;
-    respond(&api, &Page::new(page, has_values, codec))
+    respond(&api, &Page::new(page, has_values))
 }
 
 fn request_of(query: &mut Query<'_>) -> Result<QueryRequest, HttpError> {
     let (bucket, index) = (query.bucket()?, index_name(query, "index")?);
-    let codec = CursorCodec::new(&bucket, &index);
     let range = TermRange {
         equal: query.parsed("equal", SCALARS, parse_scalars)?.unwrap_or_default(),
         prefix: query.parsed("prefix", "text in UTF-8", |text| Some(text.to_owned()))?,
@@ -79,7 +77,7 @@ fn request_of(query: &mut Query<'_>) -> Result<QueryRequest, HttpError> {
         to: upper_bound(query)?,
         left_out: flag(query, "left_out")?.unwrap_or(false),
         direction: direction_of(query)?,
-        after: cursor_of(query)?.map(|cursor| codec.decode(&cursor)).transpose().map_err(HttpError::invalid)?,
+        after: cursor_of(query)?,
     };
     let first = QueryRequest::new(bucket, index, range);
     Ok(QueryRequest { limit: limit_of(query)?, contents: contents_of(query)?, ..first })
@@ -104,7 +102,7 @@ fn upper_bound(query: &mut Query<'_>) -> Result<Bound<Scalar>, HttpError> {
 }
 
 impl Page {
-    fn new(QueryPage { found, terms, options }: QueryPage, has_values: bool, codec: CursorCodec) -> Page {
+    fn new(QueryPage { found, terms, codec, options }: QueryPage, has_values: bool) -> Page {
         Page {
             entries: found
                 .entries
@@ -113,7 +111,7 @@ impl Page {
                 .map(|(entry, term)| Match::new(entry, &term, has_values, codec))
                 .collect(),
             count: found.count,
-            next: found.next.map(|entry| cursor_after(codec.encode(&entry))),
+            next: found.next.map(cursor_after),
             may_be_incomplete: options.may_be_incomplete,
         }
     }

@@ -37,7 +37,7 @@ const KNOWN: &str = "return_terms, max_results, continuation, stream, pagination
 struct Match {
     term: Bytes,
     key: Bytes,
-    /// The query continues after this index entry or key.
+    /// The query continues after this cursor or key.
     position: Bytes,
 }
 
@@ -97,10 +97,10 @@ impl Output {
             Some(pattern) => Some(TermRegex::compile(pattern).await?),
             None => None,
         };
-        let after = cursor.map(Cursor::into_key);
+        let (bucket, after) = (bucket_of(&head.uri)?, cursor.map(Cursor::into_key));
         let reader = Reader {
-            bucket: bucket_of(&head.uri)?,
-            selection: path.selection(after.as_ref())?,
+            selection: path.selection(&bucket, after.as_ref())?,
+            bucket,
             after,
             regex,
             room: most.map_or(usize::MAX, |most| most.get() as usize),

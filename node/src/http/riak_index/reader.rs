@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use starling_client::range::Cursor;
 use starling_core::access::Need;
-use starling_core::index::{IndexName, Scalar, Source, Term, TermRange};
+use starling_core::index::{CursorCodec, IndexName, Scalar, Source, Term, TermRange};
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
 use starling_proto::data::{KeysRequest, Listed, MAX_PAGE, RequestError};
@@ -93,9 +93,10 @@ impl Reader {
                 .map_err(|error| self.advise(error))?;
             answer = self.query_when_built(&request, range).await;
         }
-        let QueryPage { found, terms, options } =
+        let QueryPage { found, terms, codec, options } =
             answer.map_err(|error| self.advise(HttpError::of_strict(&self.api.node, error)))?;
-        let matches = found.entries.into_iter().zip(terms).map(|(entry, term)| match_of(&term, entry.key)).collect();
+        let matches =
+            found.entries.into_iter().zip(terms).map(|(entry, term)| match_of(&term, entry.key, codec)).collect();
         Ok((
             Page { matches, next: found.next, continuation: None, may_be_incomplete: options.may_be_incomplete },
             Vec::new(),
@@ -147,10 +148,10 @@ fn has_failed_with(answer: &Result<QueryPage, RequestError>, kind: &str) -> bool
 }
 
 /// A term of the index is the name of a field and a value. Riak calls that value the term.
-fn match_of(term: &[Scalar], key: Bytes) -> Match {
+fn match_of(term: &[Scalar], key: Bytes, codec: CursorCodec) -> Match {
     let value = match term.last() {
         Some(Scalar::Text(text)) => text.clone(),
         integer => integer.map(Scalar::to_string).unwrap_or_default(),
     };
-    Match { term: value.into(), position: Term::of(term).entry(&key), key }
+    Match { term: value.into(), position: codec.encode(&Term::of(term).entry(&key)), key }
 }

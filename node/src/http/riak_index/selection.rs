@@ -4,8 +4,8 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use hyper::Uri;
-use starling_core::index::{InvalidQuery, Scalar, Source, TermRange};
-use starling_core::name::MAX_KEY_BYTES;
+use starling_core::index::{CursorCodec, IndexName, InvalidQuery, Scalar, Source, TermRange};
+use starling_core::name::{BucketName, MAX_KEY_BYTES};
 
 use crate::http::error::HttpError;
 use crate::http::target::{decode, split_bucket_type};
@@ -54,13 +54,13 @@ impl IndexPath {
     }
 
     /// Checks the whole query, so that an invalid request creates no index.
-    pub fn selection(&self, continuation: Option<&Bytes>) -> Result<Selection, HttpError> {
+    pub fn selection(&self, bucket: &BucketName, continuation: Option<&Bytes>) -> Result<Selection, HttpError> {
         let (start, end) = (&self.start, self.end.as_ref().unwrap_or(&self.start));
         let keys = match self.field.as_str() {
             "$bucket" => KeyRange::default(),
             "$key" if start > end => return Ok(Selection::Nothing),
             "$key" => KeyRange::between(start, end)?,
-            _ => return self.terms(self.scalar(start)?, self.scalar(end)?, continuation),
+            _ => return self.terms(bucket, self.scalar(start)?, self.scalar(end)?, continuation),
         };
         if continuation.is_some_and(|key| key.len() > MAX_KEY_BYTES || !key.starts_with(&keys.prefix)) {
             return Err(HttpError::invalid(InvalidQuery::ForeignCursor));
@@ -83,8 +83,16 @@ impl IndexPath {
         }
     }
 
-    fn terms(&self, start: Scalar, end: Scalar, continuation: Option<&Bytes>) -> Result<Selection, HttpError> {
-        let (equal, after) = (vec![Scalar::from(self.field.as_str())], continuation.cloned());
+    fn terms(
+        &self,
+        bucket: &BucketName,
+        start: Scalar,
+        end: Scalar,
+        continuation: Option<&Bytes>,
+    ) -> Result<Selection, HttpError> {
+        let codec = CursorCodec::new(bucket, &IndexName::riak(), &Source::Riak);
+        let after = continuation.map(|cursor| codec.decode(cursor)).transpose().map_err(HttpError::invalid)?;
+        let equal = vec![Scalar::from(self.field.as_str())];
         let range = TermRange { equal, from: Some(start), to: Bound::Included(end), after, ..TermRange::default() };
         match range.span(&Source::Riak) {
             Ok(_) => Ok(Selection::Terms(Box::new(range))),

@@ -80,16 +80,16 @@ impl Delivery {
 
 /// When a delivery waits for the rate limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Throttle {
+enum RateLimitWait {
     BeforeSending,
     /// At a low rate, tombstone GC can outdate the fence during every wait between reading and sending.
     AfterSending,
 }
 
-impl Throttle {
+impl RateLimitWait {
     /// One refusal by a fence is common at any rate.
-    fn for_attempt(attempt: usize) -> Throttle {
-        if attempt <= 2 { Throttle::BeforeSending } else { Throttle::AfterSending }
+    fn for_attempt(attempt: usize) -> RateLimitWait {
+        if attempt <= 2 { RateLimitWait::BeforeSending } else { RateLimitWait::AfterSending }
     }
 }
 
@@ -181,7 +181,7 @@ impl HintedHandoff {
             let mut attempt = 0;
             let deliver = || {
                 attempt += 1;
-                self.deliver_page(link, page.clone(), Throttle::for_attempt(attempt))
+                self.deliver_page(link, page.clone(), RateLimitWait::for_attempt(attempt))
             };
             let delivered = retry_with_new_fence(&self.cluster, target, deliver).await;
             delivered.inspect_err(|failure| self.cluster.note_failure(target, *failure))?;
@@ -189,7 +189,7 @@ impl HintedHandoff {
         }
     }
 
-    async fn deliver_page(&self, link: &Link, page: Vec<Hint>, throttle: Throttle) -> Result<(), Failure> {
+    async fn deliver_page(&self, link: &Link, page: Vec<Hint>, wait: RateLimitWait) -> Result<(), Failure> {
         let ring = self.cluster.ring_for_handoff()?;
         let hints = page.iter().map(|hint| (hint.key.clone(), hint.clock.clone())).collect();
         let offer = Offer { epoch: ring.epoch(), hints };
@@ -205,7 +205,7 @@ impl HintedHandoff {
         }
         self.confirm(ring.epoch(), link.node, present).await?;
         let batches = wanted.chunks(BATCH.min(self.cluster.store.room_for_pages()));
-        let deliveries: Vec<_> = batches.map(|keys| self.deliver_batch(link, &ring, keys, throttle)).collect();
+        let deliveries: Vec<_> = batches.map(|keys| self.deliver_batch(link, &ring, keys, wait)).collect();
         stream::iter(deliveries).buffer_unordered(PARALLEL_BATCHES).try_collect().await
     }
 
@@ -215,7 +215,7 @@ impl HintedHandoff {
         link: &Link,
         ring: &Ring,
         mut keys: &[ObjectKey],
-        throttle: Throttle,
+        wait: RateLimitWait,
     ) -> Result<(), Failure> {
         let epoch = ring.epoch();
         while let Some(first) = keys.first() {
@@ -230,7 +230,7 @@ impl HintedHandoff {
                 }
             };
             keys = &keys[page.looked_at..];
-            if throttle == Throttle::BeforeSending {
+            if wait == RateLimitWait::BeforeSending {
                 self.cluster.store.pace.wait_for(page.bytes).await;
             }
             let request = |(key, object)| {
@@ -239,7 +239,7 @@ impl HintedHandoff {
             };
             let sent = self.send(link, epoch, page.objects.into_iter().map(request).collect()).await;
             drop(share);
-            if throttle == Throttle::AfterSending {
+            if wait == RateLimitWait::AfterSending {
                 self.cluster.store.pace.wait_for(page.bytes).await;
             }
             sent?;

@@ -29,8 +29,14 @@ const BACKLOG_READS_AT_ONCE: usize = 128;
 const TURN_BYTES: usize = 4 << 20;
 /// The reads of this many keys share a deadline, so that silent primaries do not hold up other keys for long.
 const KEYS_PER_DEADLINE: usize = 1024;
-/// The count of entries stops at this number.
-const MAX_COUNTED: usize = 100_000;
+
+/// The progress through the retained entries of one index.
+struct Pass {
+    bucket: BucketName,
+    after: Option<Retained>,
+    /// How many entries the turns have read so far.
+    entries: usize,
+}
 
 /// The next entries of an index. They are all read before any of their keys, as [`Release::new`] requires.
 #[derive(Default)]
@@ -41,50 +47,63 @@ struct Turn {
 }
 
 impl Indexes {
-    /// The retained entries of all indexes at the last count.
+    /// The retained entries that the latest pass over each index has read.
     pub(crate) fn retained_count(&self) -> usize {
         self.retained_count.load(Ordering::Relaxed)
     }
 
     /// The indexes take turns, so that a busy index cannot hold up the others.
     pub(super) async fn release_retained(&self) {
-        let mut cursors: BTreeMap<IndexId, (BucketName, Option<Retained>)> = BTreeMap::new();
+        let mut passes: BTreeMap<IndexId, Pass> = BTreeMap::new();
+        let mut counts: BTreeMap<IndexId, usize> = BTreeMap::new();
         let mut next_pass = Instant::now() + INTERVAL;
         loop {
-            if cursors.is_empty() || Instant::now() >= next_pass {
+            if passes.is_empty() || Instant::now() >= next_pass {
                 tokio::time::sleep_until(next_pass.into()).await;
                 next_pass = Instant::now() + INTERVAL;
                 for (bucket, index) in self.cluster.store.catalog().definitions() {
                     if bucket.properties().uses_paxos() {
-                        cursors.entry(index.id).or_insert_with(|| (bucket.clone(), None));
+                        passes.entry(index.id).or_insert_with(|| Pass {
+                            bucket: bucket.clone(),
+                            after: None,
+                            entries: 0,
+                        });
                     }
                 }
-                let count = if cursors.is_empty() { Ok(0) } else { self.cluster.store.read(count_retained).await };
-                if let Ok(count) = count {
-                    self.retained_count.store(count, Ordering::Relaxed);
-                }
+                counts.retain(|id, _| passes.contains_key(id));
             }
-            for (id, (bucket, after)) in std::mem::take(&mut cursors) {
+            for (id, Pass { bucket, after, entries }) in std::mem::take(&mut passes) {
                 match self.take_turn(bucket.clone(), id, after).await {
-                    Ok(last) => cursors.extend(last.map(|last| (id, (bucket, Some(last))))),
+                    Ok((read, None)) => drop(counts.insert(id, entries + read)),
+                    Ok((read, after)) => {
+                        // An unfinished pass can only raise the count.
+                        let (entries, count) = (entries + read, counts.entry(id).or_default());
+                        *count = entries.max(*count);
+                        passes.insert(id, Pass { bucket, after, entries });
+                    }
                     Err(error) => tracing::debug!(%error, "cannot remove retained index entries"),
                 }
             }
+            self.retained_count.store(counts.values().sum(), Ordering::Relaxed);
         }
     }
 
-    /// Returns where the next turn continues. The next pass tries again for the entries that have to stay.
+    /// Returns how many entries the turn has read, and where the next turn continues. The next pass tries again for the
+    /// entries that have to stay.
     async fn take_turn(
         &self,
         bucket: BucketName,
         id: IndexId,
         after: Option<Retained>,
-    ) -> Result<Option<Retained>, StoreError> {
+    ) -> Result<(usize, Option<Retained>), StoreError> {
         let catalog = self.cluster.store.catalog();
-        let Some(index) = catalog.of(&bucket).definitions.iter().find(|index| index.id == id) else { return Ok(None) };
+        let Some(index) = catalog.of(&bucket).definitions.iter().find(|index| index.id == id) else {
+            return Ok((0, None));
+        };
         let read = move |store: &Store| Turn::read(after, |last| store.retained_entries(&bucket, id, last));
         let Turn { mut by_key, next } = self.cluster.store.read(read).await?;
-        let is_backlog = next.is_some() || by_key.values().map(Vec::len).sum::<usize>() >= BACKLOG_ENTRIES;
+        let entries: usize = by_key.values().map(Vec::len).sum();
+        let is_backlog = next.is_some() || entries >= BACKLOG_ENTRIES;
         let at_once =
             if is_backlog && !self.cluster.config.rocks.saves_memory { BACKLOG_READS_AT_ONCE } else { READS_AT_ONCE };
         while !by_key.is_empty() {
@@ -96,7 +115,7 @@ impl Indexes {
                 self.cluster.store.do_index_work(id, work).await?;
             }
         }
-        Ok(next)
+        Ok((entries, next))
     }
 
     async fn releasable(
@@ -156,22 +175,6 @@ impl Turn {
             }
         }
     }
-}
-
-/// Blocks on the disk.
-fn count_retained(store: &Store) -> Result<usize, StoreError> {
-    let (catalog, mut count) = (store.catalog(), 0);
-    for (bucket, index) in catalog.definitions().filter(|(bucket, _)| bucket.properties().uses_paxos()) {
-        let mut page = store.retained_entries(bucket, index.id, None)?;
-        while !page.is_empty() {
-            count += page.len();
-            if count >= MAX_COUNTED {
-                return Ok(MAX_COUNTED);
-            }
-            page = store.retained_entries(bucket, index.id, page.last())?;
-        }
-    }
-    Ok(count)
 }
 
 #[cfg(test)]

@@ -1,13 +1,13 @@
 //! Describes the messages of queries.
 
 use bytes::Bytes;
-use starling_core::index::{EntryPage, Scalar, Term, TermRange};
+use starling_core::index::{CursorCodec, EntryPage, Scalar, Term, TermRange};
 use starling_proto::index::{NodeEntries, QueryPage, QueryRequest};
 
 pub fn query(QueryRequest { bucket, range, limit, .. }: &QueryRequest) -> String {
     let TermRange { equal, from, to, direction, after, .. } = range;
     let (from, to) = (from.as_ref().map(Scalar::to_string), to.as_ref().map(Scalar::to_string));
-    let after = after.as_ref().map(|last| format!(", after {}", entry(last))).unwrap_or_default();
+    let after = after.as_ref().map(|last| format!(", after {}", cursor(last))).unwrap_or_default();
     format!("query {bucket} for {} from {from:?} to {to:?}, {direction:?}, limit {limit}{after}", last_scalar(equal))
 }
 
@@ -27,9 +27,13 @@ pub fn node_entries(bucket: &str, reply: &NodeEntries) -> String {
 /// What follows the entries of a page.
 pub fn page_end(bucket: &str, page: &QueryPage) -> String {
     let tags: Vec<String> = page.terms.iter().map(Vec::as_slice).map(last_scalar).collect();
-    let next = page.found.next.as_ref().map(|last| format!("continues after {}", entry(last)));
+    let next = page.found.next.as_ref().map(|last| format!("continues after {}", cursor(last)));
     let mark = if page.options.may_be_incomplete { ", may be incomplete" } else { "" };
     format!("the query of {bucket} has the tags [{}]{mark}, and {}", tags.join(", "), next.as_deref().unwrap_or("ends"))
+}
+
+fn cursor(cursor: &Bytes) -> String {
+    entry(&cursor.slice(CursorCodec::TAG_BYTES..))
 }
 
 fn entry(entry: &Bytes) -> String {

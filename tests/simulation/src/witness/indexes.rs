@@ -122,12 +122,16 @@ impl Witness {
         for (key, copies) in &before.copies {
             let now = self.disk(host).record(key).map(|record| &record.object);
             let Some(object) = copies.get(&host.0).filter(|object| now == Some(*object)) else { continue };
-            if !has_removal {
-                self.count_check(Invariant::IndexEntriesKept);
-            }
             for tag in tags::of(object.siblings()) {
                 let entry = tags::term(tag).entry(key.key());
-                if is_covered(&entry) && !page.entries.contains(&entry) && !REMOVED_ENTRY.count_if(has_removal) {
+                // A read of the index on `$group` covers none of these entries.
+                if !is_covered(&entry) {
+                    continue;
+                }
+                if !has_removal {
+                    self.count_check(Invariant::IndexEntriesKept);
+                }
+                if !page.entries.contains(&entry) && !REMOVED_ENTRY.count_if(has_removal) {
                     let (key, host) = (names::key(key), self.names.host(host));
                     let what = format!("{key} has the tag {tag} on {host}, which sends no entry for it");
                     self.report_violation(Invariant::IndexEntriesKept, what);

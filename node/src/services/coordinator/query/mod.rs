@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use starling_core::index::{BucketIndexes, Definition, Scalar, Term};
+use starling_core::index::{BucketIndexes, CursorCodec, Definition, InvalidQuery, Scalar, Term, TermRange};
 use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
@@ -65,7 +65,15 @@ impl Coordinator {
     pub async fn query(self: &Arc<Self>, mut request: Request, query: QueryRequest) -> Result<QueryPage, RequestError> {
         let bucket = &query.bucket;
         self.check_served(bucket)?;
-        if self.cluster.store.catalog().of(bucket).named(&query.index).is_none() {
+        // A cursor that does not fit may come from a newer definition than this node has.
+        if self
+            .cluster
+            .store
+            .catalog()
+            .of(bucket)
+            .named(&query.index)
+            .is_none_or(|index| last_entry(&query, index).is_err())
+        {
             self.refresh_indexes(&request, bucket).boxed().await?;
         }
         loop {
@@ -96,7 +104,8 @@ impl<'a> QueryRead<'a> {
         index: &'a Definition,
         holders: &'a HintHolders,
     ) -> Result<Self, RequestError> {
-        let span = query.range.span(&index.source).map_err(invalid)?;
+        let range = TermRange { after: last_entry(query, index).map_err(invalid)?, ..query.range.clone() };
+        let span = range.span(&index.source).map_err(invalid)?;
         let group = query.range.group(&query.bucket, &index.source).map_err(invalid)?;
         group.iter().for_each(|group| node.telemetry.keys.note(group, false, Instant::now()));
         let partition = group.map(|group| request.ring.read().partition_of(&group));
@@ -179,8 +188,17 @@ impl<'a> QueryRead<'a> {
     fn finish(self) -> QueryPage {
         self.node.counters.query_candidates_rejected.add(self.page.skipped);
         let options = ListingOptions { may_be_incomplete: self.may_be_incomplete };
-        QueryPage { found: self.page.finish(), terms: self.terms, options }
+        let codec = CursorCodec::new(&self.query.bucket, &self.index.name, &self.index.source);
+        let mut found = self.page.finish();
+        found.next = found.next.map(|entry| codec.encode(&entry));
+        QueryPage { found, terms: self.terms, codec, options }
     }
+}
+
+/// The entry in the query's cursor.
+fn last_entry(query: &QueryRequest, index: &Definition) -> Result<Option<Bytes>, InvalidQuery> {
+    let decode = |cursor: &[u8]| CursorCodec::new(&query.bucket, &index.name, &index.source).decode(cursor);
+    query.range.after.as_deref().map(decode).transpose()
 }
 
 fn no_such_index(QueryRequest { bucket, index, .. }: &QueryRequest) -> RequestError {

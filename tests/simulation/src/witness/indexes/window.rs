@@ -4,7 +4,7 @@
 use std::ops::{Bound, RangeBounds as _};
 
 use bytes::Bytes;
-use starling_core::index::{Scalar, Term, TermRange};
+use starling_core::index::{CursorCodec, Scalar, Term, TermRange};
 use starling_core::range::Direction;
 
 use crate::workload::tags::{self, Tag};
@@ -59,7 +59,7 @@ impl Window {
 }
 
 fn position(cursor: &Bytes) -> Position {
-    let (term, key) = Term::split_entry(cursor).expect("a cursor is an entry");
+    let (term, key) = Term::split_entry(&cursor.slice(CursorCodec::TAG_BYTES..)).expect("a cursor ends with an entry");
     (tags::in_term(&term.scalars()).expect("a cursor has a term that a client has written"), key)
 }
 
@@ -67,15 +67,19 @@ fn position(cursor: &Bytes) -> Position {
 mod tests {
     use super::*;
 
+    fn cursor(term: &Term, key: &[u8]) -> Bytes {
+        CursorCodec::default().encode(&term.entry(key))
+    }
+
     fn at(tag: Tag, key: &'static str) -> Position {
         (tag, Bytes::from(key))
     }
 
     #[test]
     fn a_reverse_page_covers_the_matches_between_its_cursors() {
-        let after = Some(tags::term(1).entry(b"b"));
+        let after = Some(cursor(&tags::term(1), b"b"));
         let range = TermRange { direction: Direction::Descending, after, ..TermRange::default() };
-        let window = Window::of(&range, Some(&tags::term(-1).entry(b"b")));
+        let window = Window::of(&range, Some(&cursor(&tags::term(-1), b"b")));
         assert!(window.allows(&[at(1, "a"), at(0, "c"), at(-1, "b")]));
         assert!(!window.contains(&at(1, "b")));
         assert!(!window.contains(&at(-1, "a")));
@@ -85,7 +89,7 @@ mod tests {
     fn a_page_of_a_group_covers_only_that_group() {
         let (first, second) = (tags::in_term(&["g0".into()]).unwrap(), tags::in_term(&["g1".into()]).unwrap());
         let range = TermRange { equal: vec!["g1".into()], ..TermRange::default() };
-        let window = Window::of(&range, Some(&Term::of(&range.equal).entry(b"g1/b")));
+        let window = Window::of(&range, Some(&cursor(&Term::of(&range.equal), b"g1/b")));
         assert!(window.allows(&[at(second, "g1/a"), at(second, "g1/b")]));
         assert!(!window.contains(&at(first, "g0/a")));
     }
