@@ -29,6 +29,8 @@ const RETAINED: u8 = 1;
 pub enum IndexWork {
     /// Adds all entries of the record.
     Build,
+    /// Adds a retained entry with the lowest ballot, unless the term is already retained.
+    Retain(Term),
     /// Removes a retained entry, unless a state after this ballot has had the term too.
     Release(Term, Ballot),
 }
@@ -59,12 +61,11 @@ impl IndexedRecord {
         id: IndexId,
         work: IndexWork,
     ) -> Result<(), EngineError> {
+        let marker = |term: &Term| engine.get(Space::Trees, &retained_key(id, &term.entry(key.key())));
         let is_due = match &work {
             IndexWork::Build => true,
-            IndexWork::Release(term, ballot) => {
-                let marker = engine.get(Space::Trees, &retained_key(id, &term.entry(key.key())))?;
-                marker.as_deref().and_then(decode_ballot) == Some(*ballot)
-            }
+            IndexWork::Retain(term) => marker(term)?.is_none(),
+            IndexWork::Release(term, ballot) => marker(term)?.as_deref().and_then(decode_ballot) == Some(*ballot),
         };
         self.work.extend(is_due.then_some((id, work)));
         Ok(())
@@ -91,6 +92,7 @@ impl IndexedRecord {
             let terms = index.source.terms_of(key, &self.earlier[0]);
             match work {
                 IndexWork::Build => terms.iter().for_each(|term| add(batch, index.id, term, key)),
+                IndexWork::Retain(term) => retain(batch, index.id, term, key, Ballot::default()),
                 IndexWork::Release(term, _) => {
                     batch.delete(Space::Trees, retained_key(index.id, &term.entry(key.key())));
                     if !terms.contains(term) {
@@ -125,11 +127,14 @@ fn write_changes(
     key: &ObjectKey,
     EntryChanges { added, removed, retained }: EntryChanges,
 ) {
-    added.iter().chain(retained.keys()).for_each(|term| add(batch, id, term, key));
+    added.iter().for_each(|term| add(batch, id, term, key));
     removed.iter().for_each(|term| batch.delete(Space::Trees, entry_key(id, &term.entry(key.key()))));
-    for (term, ballot) in retained {
-        batch.put(Space::Trees, retained_key(id, &term.entry(key.key())), ballot.0.to_be_bytes().to_vec());
-    }
+    retained.iter().for_each(|(term, ballot)| retain(batch, id, term, key, *ballot));
+}
+
+fn retain(batch: &mut Batch, id: IndexId, term: &Term, key: &ObjectKey, ballot: Ballot) {
+    add(batch, id, term, key);
+    batch.put(Space::Trees, retained_key(id, &term.entry(key.key())), ballot.0.to_be_bytes().to_vec());
 }
 
 fn add(batch: &mut Batch, id: IndexId, term: &Term, key: &ObjectKey) {

@@ -60,6 +60,11 @@ impl Release {
         Release { below, still_needed: still_needed.unwrap_or_default() }
     }
 
+    /// The terms of the chosen state that the node's own record lacks. A build has to retain them.
+    pub fn into_still_needed(self) -> BTreeSet<Term> {
+        self.still_needed
+    }
+
     /// `ballot` is the last ballot that had the term on this node.
     pub fn allows(&self, term: &Term, ballot: Ballot) -> bool {
         ballot < self.below && !self.still_needed.contains(term)

@@ -319,7 +319,6 @@ impl Simulation {
         self.in_all_regions(|region| (0..region.servers.len()).for_each(|index| region.supervise(index)));
         self.in_all_regions(Simulation::update_timeline);
         self.in_all_regions(Simulation::check_settings_sync);
-        self.in_all_regions(Simulation::note_builds);
         self.check_claims();
     }
 

@@ -4,16 +4,18 @@
 //! [pace](crate::local_store::transfer_pace) of transfers.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use starling_core::index::IndexId;
-use starling_core::name::BucketName;
+use futures::{FutureExt as _, StreamExt as _, stream};
+use starling_core::index::{Definition, IndexId};
+use starling_core::name::{BucketName, ObjectKey};
 use starling_core::report::Refusal;
 use starling_proto::index::BuildProgress;
 use starling_storage::store::{Build, BuildStep};
 use starling_storage::{IndexWork, StoreError};
 
 use super::Indexes;
+use super::retained::READS_AT_ONCE;
 use crate::runtime::lock;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -91,6 +93,9 @@ impl Indexes {
         let Some((bucket, index)) = catalog.definitions().find(|(_, index)| index.id == id) else { return Ok(0) };
         let (name, from, max_bytes) = (bucket.clone(), build.clone(), store.pace.page_bytes());
         let BuildStep { keys, bytes, next } = store.read(move |store| store.build_step(&name, from, max_bytes)).await?;
+        if bucket.properties().uses_paxos() {
+            self.retain_chosen_terms(index, keys.clone()).await?;
+        }
         store.do_index_work(id, keys.into_iter().map(|key| (key, IndexWork::Build)).collect()).await?;
         let is_done = next.is_done();
         store.change(move |store| store.advance_build(id, &build, next)).await?;
@@ -98,6 +103,24 @@ impl Indexes {
             tracing::info!(bucket = %bucket.label(), index = %index.name, "built an index");
         }
         Ok(bytes)
+    }
+
+    /// An undecided write may have replaced the chosen value of a strict key before the index existed (R42).
+    async fn retain_chosen_terms(&self, index: &Definition, keys: Vec<ObjectKey>) -> Result<(), StoreError> {
+        let read = |key: ObjectKey| {
+            let deadline = Instant::now() + self.cluster.config.request_timeout;
+            async move { Some((key.clone(), self.read_release(&index.source, key, deadline).await?)) }.boxed()
+        };
+        let mut reads = stream::iter(keys).map(read).buffer_unordered(READS_AT_ONCE);
+        while let Some(read) = reads.next().await {
+            let (key, release) = read.ok_or(StoreError::Refused(Refusal::DeadlinePassed))?;
+            let retain = |term| (key.clone(), IndexWork::Retain(term));
+            let work: Vec<_> = release.into_still_needed().into_iter().map(retain).collect();
+            if !work.is_empty() {
+                self.cluster.store.do_index_work(index.id, work).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Only failures that need an operator count as problems. A new ring or a full queue just delays the step.

@@ -19,7 +19,7 @@ use starling_storage::{IndexWork, Store, StoreError};
 use super::Indexes;
 
 const INTERVAL: Duration = Duration::from_secs(2);
-const READS_AT_ONCE: usize = 16;
+pub(super) const READS_AT_ONCE: usize = 16;
 /// With this many entries in a turn, their removal no longer yields to requests, because writes would otherwise add
 /// entries faster than they are removed.
 const BACKLOG_ENTRIES: usize = 4096;
@@ -147,7 +147,7 @@ impl Indexes {
     }
 
     /// None if the key cannot be read now.
-    async fn read_release(&self, source: &Source, key: ObjectKey, deadline: Instant) -> Option<Release> {
+    pub(super) async fn read_release(&self, source: &Source, key: ObjectKey, deadline: Instant) -> Option<Release> {
         deadline.checked_duration_since(Instant::now())?;
         let _turn = self.admission.wait_for_turn(deadline).await;
         let request = self.coordinator.request(Trace::random(), deadline).ok()?;

@@ -53,7 +53,7 @@ pub fn release(store: &Store, n: u64, colour: &str) {
 
 fn markers(store: &Store) -> Vec<(Term, u64)> {
     let retained = store.retained_entries(&strict(), ID, None).unwrap();
-    retained.into_iter().map(|retained| (retained.term, retained.ballot.0 - FIRST.0)).collect()
+    retained.into_iter().map(|retained| (retained.term, retained.ballot.0.saturating_sub(FIRST.0))).collect()
 }
 
 #[test]
@@ -66,6 +66,15 @@ fn a_replaced_entry_stays_with_a_marker_of_a_fixed_format_until_it_is_released()
     release(&store, 1, "red");
     assert_entries(&store, &[("blue", &key)]);
     assert!(markers(&store).is_empty());
+}
+
+#[test]
+fn a_build_retains_a_term_that_the_record_lacks_and_lowers_no_marker() {
+    let (store, key) = (with_replaced_red(engine()), our_key());
+    let work = ["green", "red"].map(|colour| (key.clone(), IndexWork::Retain(term(colour))));
+    assert_eq!(block_on(store.index_many(EPOCH, ID, work.into())), [Ok(()), Ok(())]);
+    assert_entries(&store, &["blue", "green", "red"].map(|colour| (colour, &key)));
+    assert_eq!(markers(&store), [(term("green"), 0), (term("red"), 1)]);
 }
 
 #[test]

@@ -32,20 +32,6 @@ struct ExpectedMatches {
 }
 
 impl Simulation {
-    /// Runs after each tick. A build takes several ticks.
-    pub(super) fn note_builds(&mut self) {
-        if !workload::has_indexes() || self.scenario.strict.is_none() {
-            return;
-        }
-        for (host, store) in self.servers.iter().filter_map(|server| Some((server.host, server.store()?))) {
-            for (bucket, index) in store.catalog().definitions() {
-                if store.index_build(index.id).is_some_and(|build| !build.is_done()) {
-                    lock(&self.witness).note_build(host, bucket);
-                }
-            }
-        }
-    }
-
     /// An index that has survived the load stays as it is.
     pub(super) fn create_missing_indexes(&mut self) -> Option<String> {
         if !workload::has_indexes() {

@@ -15,18 +15,8 @@ use crate::witness::{Invariant, Witness};
 use crate::workload::tags::{self, Tag};
 
 const TRANSFERRED: Excuse = Excuse("missing match: a ring change or a rebuild may have copied only an undecided state");
-const BUILT_LATER: Excuse = Excuse("missing match: a node held an undecided state when it built the index");
 
 impl Witness {
-    /// Records that a node is building the index of a bucket. The build cannot see the states that the node has replaced.
-    pub fn note_build(&mut self, host: HostId, bucket: &BucketName) {
-        for record in self.disks[host.0].records().filter(|record| record.place.key.bucket() == bucket) {
-            if let Some(rounds) = self.strict.rounds.get_mut(&record.place.key) {
-                rounds.held_at_build = rounds.held_at_build.max(Ballot::of(&record.object));
-            }
-        }
-    }
-
     /// A batch that replaces a state may delete the entries of that state only if a later state is chosen.
     pub(in crate::witness) fn check_replaced_entries(&mut self, host: HostId, key: &ObjectKey, batch: &Batch) {
         let Some(rounds) = self.strict.rounds.get(key) else { return };
@@ -66,7 +56,7 @@ impl Witness {
         let (rounds, latest) = (&self.strict.rounds[key], time::wall().after(self.expiry_error()));
         let tags_of = |proposal: &Proposal| self.shown_tags(key, &proposal.object, latest);
         let has_new_ring = self.ring().is_some_and(|ring| ring.epoch() > chosen.epoch());
-        let gap = has_new_ring.then_some(TRANSFERRED).or((rounds.held_at_build > chosen).then_some(BUILT_LATER));
+        let gap = has_new_ring.then_some(TRANSFERRED);
         let required = tags_of(&rounds.proposals[&chosen]).into_iter().filter_map(|tag| {
             let without_tag = rounds.proposals.range(chosen..).filter(|(_, later)| !tags_of(later).contains(&tag));
             let without_tag: Vec<Ballot> = without_tag.map(|(ballot, _)| *ballot).collect();

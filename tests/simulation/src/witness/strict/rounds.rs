@@ -14,8 +14,6 @@ pub struct Rounds {
     pub floors: BTreeMap<usize, Ballot>,
     /// The highest tombstone that any node has removed. A missing record stands for this ballot.
     pub collected: Ballot,
-    /// The highest ballot that any node has held while it built an index of the key's bucket.
-    pub held_at_build: Ballot,
 }
 
 #[derive(Default)]
