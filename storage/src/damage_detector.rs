@@ -61,8 +61,8 @@ impl Engine for DamageDetector {
         self.check(self.engine.scan(space, from, until, limit))
     }
 
-    fn visit(&self, space: Space, span: &Span, visitor: Visitor<'_>) -> Result<(), EngineError> {
-        self.check(self.engine.visit(space, span, visitor))
+    fn visit(&self, space: Space, span: &Span, expected: usize, visitor: Visitor<'_>) -> Result<(), EngineError> {
+        self.check(self.engine.visit(space, span, expected, visitor))
     }
 
     fn commit(&self, batch: Batch) -> Result<(), EngineError> {

@@ -192,8 +192,8 @@ pub trait Engine: Send + Sync + 'static {
     fn scan(&self, space: Space, from: &[u8], until: Option<&[u8]>, limit: usize) -> Result<Vec<Entry>, EngineError>;
 
     /// Shows the entries of a span to `visitor`, until the visitor breaks. This is for short reads that recur: unlike
-    /// [`Engine::scan`], it copies nothing, and it fills the cache.
-    fn visit(&self, space: Space, span: &Span, visitor: Visitor<'_>) -> Result<(), EngineError>;
+    /// [`Engine::scan`], it copies nothing, and it fills the cache. The `expected` number of entries sets the read-ahead.
+    fn visit(&self, space: Space, span: &Span, expected: usize, visitor: Visitor<'_>) -> Result<(), EngineError>;
 
     /// Returns when the batch is synced.
     ///

@@ -295,7 +295,7 @@ impl Engine for MemoryEngine {
         in_space.take(limit).map(entry).collect()
     }
 
-    fn visit(&self, space: Space, span: &Span, visitor: Visitor<'_>) -> Result<(), EngineError> {
+    fn visit(&self, space: Space, span: &Span, _expected: usize, visitor: Visitor<'_>) -> Result<(), EngineError> {
         if span.is_empty() {
             return Ok(());
         }

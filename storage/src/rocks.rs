@@ -44,14 +44,14 @@ use rocksdb::{
 };
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
-use starling_core::range::Span;
+use starling_core::range::{Direction, Span};
 
 use self::brake::{Backlog, Brake};
 use self::garbage::Garbage;
 use self::log_padding::LogPadding;
 use self::miss_streak::MissStreak;
 pub use self::options::RocksOptions;
-use self::options::{LARGE_MEMTABLE_BYTES, database, families, start_background_threads};
+use self::options::{LARGE_MEMTABLE_BYTES, database, families, set_read_ahead, start_background_threads};
 use self::parallel_reads::ParallelReads;
 use self::rate_limiter::RateLimiter;
 pub(crate) use self::reclaimer::Reclaimer;
@@ -469,12 +469,15 @@ impl Engine for RocksEngine {
         self.scans.page(space, open, from, limit).map_err(failed)
     }
 
-    fn visit(&self, space: Space, span: &Span, visitor: Visitor<'_>) -> Result<(), EngineError> {
+    fn visit(&self, space: Space, span: &Span, expected: usize, visitor: Visitor<'_>) -> Result<(), EngineError> {
         if span.is_empty() {
             return Ok(());
         }
         let mut options = ReadOptions::default();
         options.set_iterate_range(&span.from[..]..&span.until[..]);
+        if space == Space::Objects && span.direction == Direction::Ascending {
+            set_read_ahead(&mut options, expected);
+        }
         let open = || self.db.raw_iterator_cf_opt(self.family(space), options);
         self.scans.visit(space, open, span, visitor).map_err(failed)
     }

@@ -68,7 +68,7 @@ fn a_visit_stays_within_its_span_in_both_directions_until_it_breaks(machine: &dy
                 found.push(key[0].into());
                 if found.len() == most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             };
-            engine.visit(Space::Objects, &span, &mut visitor).unwrap();
+            engine.visit(Space::Objects, &span, 1, &mut visitor).unwrap();
             found
         })
     };

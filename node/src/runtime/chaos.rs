@@ -204,8 +204,8 @@ impl Engine for FaultyEngine {
         self.engine.scan(space, from, until, limit)
     }
 
-    fn visit(&self, space: Space, span: &Span, visitor: Visitor<'_>) -> Result<(), EngineError> {
-        self.engine.visit(space, span, visitor)
+    fn visit(&self, space: Space, span: &Span, expected: usize, visitor: Visitor<'_>) -> Result<(), EngineError> {
+        self.engine.visit(space, span, expected, visitor)
     }
 
     /// Runs on a writer thread of the store, so sleeping here is allowed.

@@ -5,7 +5,7 @@ use std::thread;
 
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode,
-    DEFAULT_COLUMN_FAMILY_NAME, Env, LruCacheOptions, Options,
+    DEFAULT_COLUMN_FAMILY_NAME, Env, LruCacheOptions, Options, ReadOptions,
 };
 
 use super::blobs::MIN_BLOB_BYTES;
@@ -57,6 +57,8 @@ const RECORD_BLOCK_BYTES: usize = 8 << 10;
 /// A scan that reads a third block of a file reads this far ahead. RocksDB would begin with 8 KiB, and a page of a scan
 /// would end before the read-ahead has grown. The Rust binding has no setter for this option.
 const READ_AHEAD: &str = "block_based_table_factory={initial_auto_readahead_size=131072}";
+/// A range of up to this many records would waste most of [`READ_AHEAD`].
+const SHORT_RANGE: usize = 64;
 /// Files are written back in steps of this size. One large sync at the end of a file would delay the syncs of commits.
 const BYTES_PER_SYNC: u64 = 1 << 20;
 /// A flush or a compaction gets a tenth of a CPU that requests use too. So requests go first, and the work still ends.
@@ -111,6 +113,15 @@ pub(super) fn families(sizes: RocksOptions, shape: &Shape) -> Vec<ColumnFamilyDe
     let mut unused = Options::default();
     unused.set_write_buffer_size(sizes.write_buffer);
     spaces.into_iter().chain([ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, unused)]).collect()
+}
+
+/// A short range reads two blocks at a time. RocksDB reads ahead only in ascending order.
+pub(super) fn set_read_ahead(options: &mut ReadOptions, records: usize) {
+    if records <= SHORT_RANGE {
+        options.set_auto_readahead_size(false);
+        // A block can exceed its size by one record.
+        options.set_readahead_size(RECORD_BLOCK_BYTES + RECORD_BLOCK_BYTES / 8);
+    }
 }
 
 fn family(space: Space, cache: &Cache, shape: &Shape) -> Options {

@@ -298,7 +298,7 @@ mod tests {
             let span = range::Span { from: vec![0_u8].into(), until: vec![2_u8].into(), direction };
             let skipped = || {
                 let before = skipped_markers();
-                engine.visit(space, &span, &mut |_, _| ControlFlow::Break(())).unwrap();
+                engine.visit(space, &span, 1, &mut |_, _| ControlFlow::Break(())).unwrap();
                 skipped_markers() - before
             };
             assert!(skipped() >= MIN_MARKERS);

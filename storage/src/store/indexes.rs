@@ -54,7 +54,7 @@ impl Store {
         let (from, until) = (entry_key(id, &span.from), entry_key(id, &span.until));
         let (start, mut page, mut bytes) = (from.len() - span.from.len(), EntryPage::default(), 0);
         let span = Span { from: from.into(), until: until.into(), direction: span.direction };
-        self.shared.engine.visit(Space::Trees, &span, &mut |key, _| {
+        self.shared.engine.visit(Space::Trees, &span, limit, &mut |key, _| {
             page.has_more = page.entries.len() >= limit.max(1) || bytes >= PAGE_BYTES;
             if page.has_more {
                 return ControlFlow::Break(());

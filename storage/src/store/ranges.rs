@@ -41,7 +41,7 @@ impl Store {
         let has_votes = bucket.properties().uses_paxos();
         let mut reader = PageReader { page: ReplicaPage::default(), room: limit, bytes: 0, detail, has_votes, now };
         let mut added = Ok(());
-        let visited = self.shared.engine.visit(Space::Objects, &span, &mut |key, encoded| {
+        let visited = self.shared.engine.visit(Space::Objects, &span, limit, &mut |key, encoded| {
             added = reader.add(&key[start.len()..], encoded);
             if added.is_err() || reader.page.has_more { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });

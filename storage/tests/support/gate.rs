@@ -192,8 +192,8 @@ impl Engine for Gate {
         self.inner.scan(space, from, until, limit)
     }
 
-    fn visit(&self, space: Space, span: &Span, visitor: Visitor<'_>) -> Result<(), EngineError> {
-        self.inner.visit(space, span, visitor)
+    fn visit(&self, space: Space, span: &Span, expected: usize, visitor: Visitor<'_>) -> Result<(), EngineError> {
+        self.inner.visit(space, span, expected, visitor)
     }
 
     fn commit(&self, batch: Batch) -> Result<(), EngineError> {
