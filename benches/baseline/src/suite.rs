@@ -25,8 +25,8 @@ pub async fn run(args: &RunArgs) -> anyhow::Result<()> {
         opened.with_context(|| format!("cannot write {}", path.display()))?;
     }
     eprintln!("{conditions}");
-    scenarios::print_prerequisites().await;
     let scenarios = if args.scenarios.is_empty() { Scenario::value_variants() } else { args.scenarios.as_slice() };
+    scenarios::print_prerequisites(scenarios).await;
     let measure = async |scenario: Scenario, parts: &FailedParts| {
         let before = CpuTicks::now();
         let mut section =

@@ -63,8 +63,11 @@ pub enum Scenario {
 }
 
 /// Says which peers and clients are missing, so that nobody learns it at the end of a long run.
-pub async fn print_prerequisites() {
-    eprintln!("{}{}", peers::notes(), faults::clients::usable_drivers().await.1);
+pub async fn print_prerequisites(scenarios: &[Scenario]) {
+    eprintln!("{}", peers::notes());
+    if scenarios.contains(&Scenario::Clients) {
+        eprintln!("{}", faults::clients::usable_drivers().await.1.trim());
+    }
 }
 
 impl Scenario {
