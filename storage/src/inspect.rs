@@ -21,6 +21,7 @@ use crate::key_range::KeyRange;
 use crate::keys::{self, RecordKey};
 use crate::memory::{MemoryDisk, MemoryEngine};
 use crate::meta;
+use crate::outlines;
 use crate::record::{self, UnreadableRecord};
 use crate::store::Build;
 use crate::trees::{self, Leaf, TreeChanges};
@@ -157,6 +158,7 @@ pub fn trees_of<'a>(
         let leaf = record.class.and_then(|class| Leaf::of(key.clone(), &record.object, class, partitions));
         let at = RecordKey::new(*partition, key);
         trees.replace(&mut batch, &at, None, leaf);
+        outlines::replace(&mut batch, key.bucket(), &at, Some(record));
         gc_index::replace(&mut batch, &at, None, record.object.gc_reason());
     }
     let empty = MemoryEngine::open(MemoryDisk::default());

@@ -39,6 +39,7 @@ mod keys;
 mod memory;
 mod meta;
 mod metrics;
+mod outlines;
 mod record;
 mod record_batch;
 #[cfg(feature = "rocksdb")]

@@ -25,6 +25,7 @@ use crate::gc_index;
 use crate::hint_index::{self, HintsChange};
 use crate::index_entries::{IndexWork, IndexedRecord};
 use crate::keys::RecordKey;
+use crate::outlines;
 use crate::record;
 use crate::shared::Shared;
 use crate::store::GcState;
@@ -225,6 +226,7 @@ impl<'a> RecordBatch<'a> {
                 Some(encoded) => batch.put(Space::Objects, key.as_bytes(), encoded),
                 None => batch.delete(Space::Objects, key.as_bytes()),
             }
+            outlines::replace(&mut batch, name.bucket(), key, record.as_ref());
             let position = Position::of(name, self.ring.read().partitions());
             let leaf = |entries: &IndexEntries| {
                 entries.leaf.map(|(class, fingerprint)| Leaf { key: name.clone(), position, class, fingerprint })

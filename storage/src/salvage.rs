@@ -22,6 +22,7 @@ use crate::gc_index;
 use crate::hint_index::HintEntry;
 use crate::keys::{self, RecordKey};
 use crate::meta;
+use crate::outlines;
 use crate::record::{self, UnreadableRecord};
 use crate::store::{read_ring, rebuild_after};
 use crate::trees::{Leaf, TreeChanges};
@@ -135,6 +136,7 @@ fn copy_record(batch: &mut Batch, trees: &mut TreeChanges, key: &RecordKey, reco
     }
     gc_index::replace(batch, key, None, record.object.gc_reason());
     let name = key.object();
+    outlines::replace(batch, name.bucket(), key, Some(&record));
     let leaf = layout.and_then(|layout| {
         let class = ReplicationClass::of(name.bucket(), layout);
         Leaf::of(name, &record.object, class, layout.partitions())

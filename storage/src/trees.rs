@@ -13,8 +13,8 @@
 //! leaf  1 | partition (u16) | position (u64) | record key without partition    1 | class (u8) | fingerprint (u64)
 //! ```
 //!
-//! Numbers are big-endian, and the values begin with a format byte. The other kinds of entries are in `gc_index.rs`
-//! and `index_entries.rs`.
+//! Numbers are big-endian, and the values begin with a format byte. The other kinds of entries are in `gc_index.rs`,
+//! `index_entries.rs` and `outlines.rs`.
 
 mod sum_cache;
 

@@ -231,7 +231,7 @@ export interface Range extends AsyncIterable<Scanned> {
   entries(options?: { values?: boolean; contexts?: boolean }): AsyncGenerator<Scanned, void>;
   /** The whole keys, including their group. They are strings if they are UTF-8. */
   keys(): AsyncGenerator<Key, void>;
-  /** Counts the keys, up to the limit. The replicas read every record for this. */
+  /** Counts the keys, up to the limit. The replicas read every key for this. */
   count(): Promise<number>;
   /**
    * Deletes the values that the range finds. A range with a limit is refused.

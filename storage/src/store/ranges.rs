@@ -13,7 +13,7 @@ use starling_core::wall::WallTime;
 use super::Store;
 use crate::engine::Space;
 use crate::error::StoreError;
-use crate::{keys, record};
+use crate::{keys, outlines, record};
 
 /// A page ends once its records have this size. A larger record is sent without its object.
 const PAGE_BYTES: usize = 1 << 20;
@@ -36,12 +36,16 @@ impl Store {
     ) -> Result<ReplicaPage, StoreError> {
         let (bucket, partition) = (group.bucket(), self.serving_layout()?.partition_of(group));
         let start = keys::bucket_start(partition, bucket);
+        let (space, start) = match detail {
+            Detail::Object => (Space::Objects, start),
+            Detail::Outline | Detail::Nothing => (Space::Trees, outlines::key_of(&start)),
+        };
         let stored_key = |key: &[u8]| Bytes::from([start.as_slice(), key].concat());
         let span = Span { from: stored_key(&span.from), until: stored_key(&span.until), direction: span.direction };
         let has_votes = bucket.properties().uses_paxos();
         let mut reader = PageReader { page: ReplicaPage::default(), room: limit, bytes: 0, detail, has_votes, now };
         let mut added = Ok(());
-        let visited = self.shared.engine.visit(Space::Objects, &span, limit, &mut |key, encoded| {
+        let visited = self.shared.engine.visit(space, &span, limit, &mut |key, encoded| {
             added = reader.add(&key[start.len()..], encoded);
             if added.is_err() || reader.page.has_more { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
@@ -63,7 +67,6 @@ impl Store {
 struct PageReader {
     page: ReplicaPage,
     room: usize,
-    /// Counts the stored size whatever the detail, so that replicas with equal records stop at about the same key.
     bytes: usize,
     detail: Detail,
     has_votes: bool,

@@ -1,4 +1,5 @@
-//! Checking the disk: every record can be read, and the hash trees and the index for tombstone GC match the records.
+//! Checking the disk: every record can be read, and the hash trees, the outlines and the index for tombstone GC match
+//! the records.
 //!
 //! Writers keep running during the check. A record and its index entries change in one batch, and a record never
 //! returns to an earlier clock. So if an entry is the same before and after the record was read, the entry and the
@@ -6,6 +7,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use starling_core::layout::Layout;
 use starling_core::name::ObjectKey;
 use starling_core::replica::Record;
@@ -17,6 +19,7 @@ use crate::engine::{Engine, Space};
 use crate::error::StoreError;
 use crate::gc_index;
 use crate::keys::{self, RecordKey};
+use crate::outlines;
 use crate::record;
 use crate::trees::{self, Leaf};
 
@@ -29,9 +32,9 @@ const MAX_FLAWS: usize = 1000;
 pub enum Flaw {
     /// A record cannot be read.
     Unreadable { key: ObjectKey, reason: String },
-    /// The record's leaf in the hash tree, or its entry in the index for tombstone GC, is missing or wrong.
+    /// The record's leaf in the hash tree, its outline, or its entry in the index for tombstone GC, is missing or wrong.
     WrongLeaf(ObjectKey),
-    /// A leaf, or an entry in the index for tombstone GC, has no record.
+    /// A leaf, an outline, or an entry in the index for tombstone GC, has no record.
     LeafWithoutRecord(ObjectKey),
     /// The cached sum of a branch is not the sum of its leaves.
     WrongSum(Branch),
@@ -59,6 +62,7 @@ impl Store {
         let mut verified = Verified::default();
         check.records(&mut verified)?;
         check.leaves(&mut verified)?;
+        check.outlines(&mut verified)?;
         check.gc_entries(&mut verified)?;
         let wrong = self.shared.sums.wrong_branches(check.engine, partition)?;
         verified.flaws.extend(wrong.into_iter().map(Flaw::WrongSum));
@@ -90,7 +94,17 @@ impl Check<'_> {
     fn leaves(&self, verified: &mut Verified) -> Result<(), StoreError> {
         for entry in trees::leaves_of(self.partition).entries(self.engine, Space::Trees) {
             verified.flaws.extend(match trees::object_of_leaf(&entry?.0) {
-                Some(key) => self.leaf_without_record(key)?,
+                Some(key) => self.without_record(&key, || self.leaf(&key))?,
+                None => Some(Flaw::Misplaced),
+            });
+        }
+        Ok(())
+    }
+
+    fn outlines(&self, verified: &mut Verified) -> Result<(), StoreError> {
+        for entry in outlines::of_partition(self.partition).entries(self.engine, Space::Trees) {
+            verified.flaws.extend(match outlines::object_of(&entry?.0) {
+                Some(key) => self.without_record(&key, || self.outline(&key))?,
                 None => Some(Flaw::Misplaced),
             });
         }
@@ -139,17 +153,21 @@ impl Check<'_> {
         };
         let leaf =
             record.class.and_then(|class| Leaf::of(key.clone(), &record.object, class, self.layout.partitions()));
-        Ok(has_gc_entry && self.leaf(key)? == leaf)
+        let has_outline =
+            !key.bucket().properties().has_ranges() || self.outline(key)? == Some(outlines::encode(record));
+        Ok(has_gc_entry && has_outline && self.leaf(key)? == leaf)
     }
 
-    /// Only checks that the leaf has a record. [`Check::record`] compares the two.
-    fn leaf_without_record(&self, key: ObjectKey) -> Result<Option<Flaw>, StoreError> {
-        let at = RecordKey::new(self.partition, &key);
-        let is_right = self.compare(
-            || self.leaf(&key),
-            |leaf| Ok(leaf.is_none() || self.engine.get(Space::Objects, at.as_bytes())?.is_some()),
-        )?;
-        Ok((!is_right).then_some(Flaw::LeafWithoutRecord(key)))
+    /// Only checks that a leaf or an outline has a record. [`Check::record`] compares the two.
+    fn without_record<T: PartialEq>(
+        &self,
+        key: &ObjectKey,
+        read: impl Fn() -> Result<Option<T>, StoreError>,
+    ) -> Result<Option<Flaw>, StoreError> {
+        let at = RecordKey::new(self.partition, key);
+        let is_right = self
+            .compare(read, |entry| Ok(entry.is_none() || self.engine.get(Space::Objects, at.as_bytes())?.is_some()))?;
+        Ok((!is_right).then(|| Flaw::LeafWithoutRecord(key.clone())))
     }
 
     fn gc_entry_without_record(&self, key: ObjectKey, entry: &[u8]) -> Result<Option<Flaw>, StoreError> {
@@ -172,6 +190,10 @@ impl Check<'_> {
     fn leaf(&self, key: &ObjectKey) -> Result<Option<Leaf>, StoreError> {
         let position = Position::of(key, self.layout.partitions());
         Ok(trees::read_leaf(self.engine, self.partition, position, key)?)
+    }
+
+    fn outline(&self, key: &ObjectKey) -> Result<Option<Bytes>, StoreError> {
+        Ok(self.engine.get(Space::Trees, &outlines::key_of(RecordKey::new(self.partition, key).as_bytes()))?)
     }
 
     /// Repeats `is_right` until `read` returns the same result before and after the call.

@@ -34,7 +34,7 @@ class Range:
         return (entry.key for entry in self.entries(values=False))
 
     def count(self) -> int:
-        """Counts the keys, up to the limit. The replicas read every record for this."""
+        """Counts the keys, up to the limit. The replicas read every key for this."""
         return self._client._run(self._query.count())
 
     def delete(self, *, w: Quorum | None = None, pw: Quorum | None = None) -> Deleted:
