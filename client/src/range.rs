@@ -165,7 +165,7 @@ impl Range {
         self.replies().map_ok(page).boxed()
     }
 
-    /// Counts the keys, up to the limit. The replicas read every record for this.
+    /// Counts the keys, up to the limit. The replicas read every key for this.
     ///
     /// # Errors
     /// The errors of a get.

@@ -28,7 +28,7 @@ pub enum Space {
     Objects,
     /// An index of the hints, by target.
     Hints,
-    /// Hash trees over the records, an index of the records that tombstone GC can delete, and secondary indexes.
+    /// Hash trees over the records, an index of the records that tombstone GC can delete, outlines, and secondary indexes.
     Trees,
 }
 

@@ -73,7 +73,7 @@ struct FoundFlaw {
     key: Option<Blob>,
     /// `unreadable`: the record cannot be read. `wrong_leaf`: the hash tree has another hash for the record.
     /// `leaf_without_record`: the hash tree has a hash without a record. `wrong_sum`: a sum in the hash tree does not match its
-    /// leaves. `misplaced`: the record has an invalid key.
+    /// leaves. `misplaced`: the record has an invalid key. The outline of an ordered record counts as a part of its leaf.
     flaw: &'static str,
     /// Why the record is unreadable.
     reason: Option<String>,

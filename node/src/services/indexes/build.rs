@@ -93,10 +93,10 @@ impl Indexes {
         let Some((bucket, index)) = catalog.definitions().find(|(_, index)| index.id == id) else { return Ok(0) };
         let (name, from, max_bytes) = (bucket.clone(), build.clone(), store.pace.page_bytes());
         let BuildStep { keys, bytes, next } = store.read(move |store| store.build_step(&name, from, max_bytes)).await?;
+        store.do_index_work(id, keys.iter().map(|key| (key.clone(), IndexWork::Build)).collect()).await?;
         if bucket.properties().uses_paxos() {
-            self.retain_chosen_terms(index, keys.clone()).await?;
+            self.retain_chosen_terms(index, keys).await?;
         }
-        store.do_index_work(id, keys.into_iter().map(|key| (key, IndexWork::Build)).collect()).await?;
         let is_done = next.is_done();
         store.change(move |store| store.advance_build(id, &build, next)).await?;
         if is_done {
@@ -128,6 +128,8 @@ impl Indexes {
         let problem = match step {
             Err(StoreError::Refused(Refusal::DiskFull)) => "the disk is full",
             Err(StoreError::Damaged(_)) => "a record is damaged: run `starling node verify`",
+            // No other work of a build has a deadline.
+            Err(StoreError::Refused(Refusal::DeadlinePassed)) => "a strict key cannot be read from a majority",
             Ok(()) | Err(_) => return drop(lock(&self.problems).remove(&id)),
         };
         if lock(&self.problems).insert(id, problem.to_owned()).is_none() {
