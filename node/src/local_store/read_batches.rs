@@ -120,11 +120,13 @@ async fn answer<R: Clone + Send + 'static, T: Send + 'static>(
 mod tests {
     use super::*;
 
+    type Caller = oneshot::Receiver<Found<()>>;
+
     fn batches() -> ReadBatches<(), ()> {
         ReadBatches::new(|_, ()| Ok(()))
     }
 
-    fn reads(count: usize) -> (Vec<Read<(), ()>>, Vec<oneshot::Receiver<Found<()>>>) {
+    fn reads(count: usize) -> (Vec<Read<(), ()>>, Vec<Caller>) {
         (0..count).map(|_| oneshot::channel()).map(|(reply, found)| (Read { request: (), reply }, found)).unzip()
     }
 
