@@ -316,6 +316,12 @@ mod tests {
     }
 
     #[test]
+    fn after_two_refusals_by_a_fence_a_page_is_sent_before_it_waits_for_the_rate_limit() {
+        assert_eq!([1, 2].map(RateLimitWait::for_attempt), [RateLimitWait::BeforeSending; 2]);
+        assert_eq!([3, 4].map(RateLimitWait::for_attempt), [RateLimitWait::AfterSending; 2]);
+    }
+
+    #[test]
     fn a_refused_object_is_skipped_for_a_while() {
         let key = |text: &'static str| ObjectKey::new("b".parse().unwrap(), text).unwrap();
         let (mut skipped, now) = (Skipped::default(), Instant::now());

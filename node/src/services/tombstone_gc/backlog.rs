@@ -58,10 +58,8 @@ impl TombstoneGc {
             *backlogs = Backlogs::default();
             return tokio::time::sleep(self.interval()).await;
         }
-        backlogs.intervals += 1;
         let has_slow_transfers = self.has_links() || self.cluster.store.pace.capacity() < SLOW_RATE;
-        if has_slow_transfers && backlogs.intervals >= QUIET_EVERY {
-            backlogs.intervals = 0;
+        if backlogs.next_interval_is_quiet(has_slow_transfers) {
             return tokio::time::sleep(self.interval()).await;
         }
         let until = Instant::now() + self.interval();
@@ -125,6 +123,16 @@ impl TombstoneGc {
 }
 
 impl Backlogs {
+    /// Counts the next interval, and returns whether it has no large rounds.
+    fn next_interval_is_quiet(&mut self, has_slow_transfers: bool) -> bool {
+        self.intervals += 1;
+        let is_quiet = has_slow_transfers && self.intervals >= QUIET_EVERY;
+        if is_quiet {
+            self.intervals = 0;
+        }
+        is_quiet
+    }
+
     /// The earliest turn. A new backlog gets its first turn at `first_at`.
     fn next_turn(&mut self, search: &Search, first_at: Instant) -> Option<(Partition, Turn)> {
         let (known, first) = (std::mem::take(&mut self.turns), Turn { at: first_at, keys: FIRST_KEYS });
@@ -147,6 +155,20 @@ fn plan_next(keys: usize, removed: usize, took: Duration, backlogs: usize) -> (u
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_fourth_interval_is_quiet_while_transfers_are_slow() {
+        let mut backlogs = Backlogs::default();
+        let quiet: Vec<usize> = (1..=12).filter(|_| backlogs.next_interval_is_quiet(true)).collect();
+        assert_eq!(quiet, [4, 8, 12]);
+    }
+
+    #[test]
+    fn no_interval_is_quiet_until_transfers_become_slow() {
+        let mut backlogs = Backlogs::default();
+        let quiet: Vec<usize> = (1..=14).filter(|interval| backlogs.next_interval_is_quiet(*interval >= 10)).collect();
+        assert_eq!(quiet, [10, 14]);
+    }
 
     #[test]
     fn quick_rounds_grow_and_slow_rounds_shrink() {
