@@ -18,6 +18,7 @@ use starling_core::metadata::Metadata;
 use starling_core::object::Value;
 use starling_core::paxos::Ballot;
 use starling_core::region::LastComparison;
+use starling_core::replica::GcStep;
 use starling_core::report::Role;
 use starling_core::ring::{Epoch, LogDecree};
 use starling_core::rollback::{RegionRecord, Watermark};
@@ -262,7 +263,8 @@ fn a_tombstone_and_the_round_that_deletes_it() {
     let id = RoundId { epoch: EPOCH, partition: layout().partition_of(&key), number: 4 };
     let round = Round { id, tombstones: [(key.clone(), deleted.clone())].into() };
     store.promise_gc(&round).unwrap();
-    block_on(store.mark_for_gc(id, key.clone(), deleted.clone(), ExpiryCutoff::Unknown)).unwrap();
+    let mark = GcStep::Mark { id, tombstone: deleted.clone(), expired: ExpiryCutoff::Unknown };
+    block_on(store.collect(id.epoch, key.clone(), mark)).unwrap();
     let record = engine.get(Space::Objects, &at).unwrap().unwrap();
     let number = format!("{:02x}", id.partition.0);
     // The format; no class; the round: epoch, partition, number; no epoch of hints.

@@ -13,7 +13,7 @@ use starling_core::index::IndexId;
 use starling_core::layout::Layout;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
-use starling_core::replica::{Confirmed, Minted};
+use starling_core::replica::{Confirmed, GcStep, Minted};
 use starling_core::report::{Refusal, Role};
 use starling_core::ring::Epoch;
 use starling_core::tombstone_gc::GcFence;
@@ -174,6 +174,21 @@ impl Store {
     ) -> Vec<Result<(), StoreError>> {
         let job = |(key, work), reply| Job { epoch, key, change: Change::Index { id, work, reply } };
         receive_all(self.enqueue_bulk(BulkKind::Copies, work, job), or_unknown).await
+    }
+
+    /// Carries out a step of tombstone GC, and returns whether it is done for the key. The promise to the round has to be
+    /// there already.
+    ///
+    /// # Errors
+    /// [`StoreError`]; after [`StoreError::Unknown`] the step may be done. Every step can be repeated.
+    pub async fn collect(&self, epoch: Epoch, key: ObjectKey, step: GcStep) -> Result<bool, StoreError> {
+        self.submit(epoch, key, |reply| Change::Collect { step, reply }).await
+    }
+
+    /// [`Store::collect`] for many keys, as one bulk. Returns the result of each key.
+    pub async fn collect_many(&self, epoch: Epoch, steps: Vec<(ObjectKey, GcStep)>) -> Vec<Result<bool, StoreError>> {
+        let job = |(key, step), reply| Job { epoch, key, change: Change::Collect { step, reply } };
+        receive_all(self.enqueue_bulk(BulkKind::Copies, steps, job), or_unknown).await
     }
 
     /// Points the hints of a copy at the primaries of the current ring. Returns whether the copy has hints afterwards.

@@ -3,15 +3,15 @@
 //! A round begins in this order:
 //!
 //! 1. [`Store::promise_gc`] makes the promise durable and shows it to the writers.
-//! 2. [`Store::agree_to_gc`] looks at each key. This runs on the writers, so no other change of the record can
-//!    interleave.
-//! 3. [`Store::mark_for_gc`] marks what all members have agreed to delete.
+//! 2. The step `Agree` looks at each key. [`Store::collect`] runs all steps on the writers, so no other change of the
+//!    record can interleave.
+//! 3. The step `Mark` marks what all members have agreed to delete.
 //!
 //! It ends in this order:
 //!
 //! 1. [`Store::note_round_over`] records durably that the round is over. From then on the writers refuse objects that
 //!    were read before the round ended.
-//! 2. [`Store::delete_marked`] deletes what the round has marked.
+//! 2. The step `Delete` deletes what the round has marked.
 //! 3. [`Store::end_gc_promise`] ends the promise.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,11 +20,10 @@ use std::sync::Arc;
 use starling_core::hlc::Hlc;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
-use starling_core::replica::GcStep;
 use starling_core::report::Refusal;
 use starling_core::ring::Epoch;
 use starling_core::token::Partition;
-use starling_core::tombstone_gc::{ExpiryCutoff, GcFence, GcFences, GcPromise, GcRole, Round, RoundId};
+use starling_core::tombstone_gc::{GcFence, GcFences, GcPromise, Round, RoundId};
 use starling_core::wall::WallTime;
 use tokio::sync::watch;
 
@@ -34,7 +33,6 @@ use crate::error::StoreError;
 use crate::gc_index;
 use crate::meta;
 use crate::shared::lock;
-use crate::writer::Change;
 
 /// The maximum number of promises at a time. There is at most one for each partition.
 const MAX_PROMISES: usize = 256;
@@ -291,55 +289,6 @@ impl Store {
             *last = id.max(*last);
         });
         Ok(())
-    }
-
-    /// Whether this node agrees that a round deletes a tombstone, or an object that has expired. The promise to the
-    /// round has to be there already.
-    ///
-    /// # Errors
-    /// [`StoreError`] if the record cannot be read.
-    pub async fn agree_to_gc(
-        &self,
-        epoch: Epoch,
-        key: ObjectKey,
-        standing: GcRole,
-        tombstone: Object,
-        expired: ExpiryCutoff,
-    ) -> Result<bool, StoreError> {
-        let step = GcStep::Agree { standing, tombstone, expired };
-        self.submit(epoch, key, |reply| Change::Collect { step, reply }).await
-    }
-
-    /// Marks a tombstone or an expired object for deletion. Returns false if the record has changed.
-    ///
-    /// # Errors
-    /// [`StoreError`]; after [`StoreError::Unknown`] the record may be marked, which does no harm.
-    pub async fn mark_for_gc(
-        &self,
-        id: RoundId,
-        key: ObjectKey,
-        tombstone: Object,
-        expired: ExpiryCutoff,
-    ) -> Result<bool, StoreError> {
-        let step = GcStep::Mark { id, tombstone, expired };
-        self.submit(id.epoch, key, |reply| Change::Collect { step, reply }).await
-    }
-
-    /// Deletes a record that the round has marked. Returns false if the record was written since.
-    ///
-    /// # Errors
-    /// [`StoreError`]; after [`StoreError::Unknown`] the record may be gone.
-    pub async fn delete_marked(&self, id: RoundId, key: ObjectKey) -> Result<bool, StoreError> {
-        self.submit(id.epoch, key, |reply| Change::Collect { step: GcStep::Delete { id }, reply }).await
-    }
-
-    /// Removes the mark of a round, which may belong to an earlier epoch. Returns false if the record does not have
-    /// that mark.
-    ///
-    /// # Errors
-    /// [`StoreError`]; after [`StoreError::Unknown`] the mark may be gone.
-    pub async fn unmark(&self, epoch: Epoch, id: RoundId, key: ObjectKey) -> Result<bool, StoreError> {
-        self.submit(epoch, key, |reply| Change::Collect { step: GcStep::Unmark { id }, reply }).await
     }
 
     /// Up to `limit` tombstones of a partition that come after `after`, each with the timestamp of its last write.

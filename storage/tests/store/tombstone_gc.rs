@@ -8,6 +8,7 @@ use starling_core::ids::NodeId;
 use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
+use starling_core::replica::GcStep;
 use starling_core::report::{Refusal, Role};
 use starling_core::ring::{Epoch, LogDecree};
 use starling_core::token::Partition;
@@ -74,7 +75,8 @@ fn agrees(store: &Store, standing: GcRole, key: &ObjectKey, tombstone: &Object) 
 }
 
 fn agrees_by(expired: ExpiryCutoff, store: &Store, standing: GcRole, key: &ObjectKey, tombstone: &Object) -> bool {
-    block_on(store.agree_to_gc(EPOCH, key.clone(), standing, tombstone.clone(), expired)).unwrap()
+    block_on(store.collect(EPOCH, key.clone(), GcStep::Agree { standing, tombstone: tombstone.clone(), expired }))
+        .unwrap()
 }
 
 fn mark(store: &Store, round: &Round, key: &ObjectKey) -> bool {
@@ -82,12 +84,13 @@ fn mark(store: &Store, round: &Round, key: &ObjectKey) -> bool {
 }
 
 pub fn mark_by(expired: ExpiryCutoff, store: &Store, round: &Round, key: &ObjectKey) -> bool {
-    block_on(store.mark_for_gc(round.id, key.clone(), round.tombstones[key].clone(), expired)).unwrap()
+    let step = GcStep::Mark { id: round.id, tombstone: round.tombstones[key].clone(), expired };
+    block_on(store.collect(round.id.epoch, key.clone(), step)).unwrap()
 }
 
 pub fn end(store: &Store, round: &Round, key: &ObjectKey) -> bool {
     store.note_round_over(round.id).unwrap();
-    let is_gone = block_on(store.delete_marked(round.id, key.clone())).unwrap();
+    let is_gone = block_on(store.collect(round.id.epoch, key.clone(), GcStep::Delete { id: round.id })).unwrap();
     store.end_gc_promise(round.id).unwrap();
     is_gone
 }
@@ -294,8 +297,8 @@ fn marks_are_removed_after_a_ring_change(machine: &dyn Machine) {
     store.append(&ring.entry(register), None).unwrap();
     let epoch = store.ring().unwrap().epoch();
     assert_eq!(store.rounds_over(epoch, here(&key)), GcFence(0), "each epoch counts from 0");
-    assert!(block_on(store.unmark(epoch, round.id, key.clone())).unwrap());
-    assert!(!block_on(store.unmark(epoch, round.id, key.clone())).unwrap());
+    assert!(block_on(store.collect(epoch, key.clone(), GcStep::Unmark { id: round.id })).unwrap());
+    assert!(!block_on(store.collect(epoch, key.clone(), GcStep::Unmark { id: round.id })).unwrap());
     store.end_gc_promise(round.id).unwrap();
     assert_eq!(raw_record(&*engine, &key).unwrap().marked_by, None);
     assert_trees_agree(&*engine, &layout());
@@ -311,7 +314,7 @@ fn a_restored_directory_can_leave_a_round_whose_end_it_has_missed(machine: &dyn 
     assert_eq!(store.missed_gc_promise(first.id), None, "the round is still under way");
     let missed = store.missed_gc_promise(second.id).unwrap();
     assert_eq!(missed.round, first);
-    assert!(block_on(store.unmark(EPOCH, first.id, key.clone())).unwrap());
+    assert!(block_on(store.collect(EPOCH, key.clone(), GcStep::Unmark { id: first.id })).unwrap());
     store.end_gc_promise(first.id).unwrap();
     assert_eq!(store.missed_gc_promise(second.id), None);
     store.promise_gc(&second).unwrap();

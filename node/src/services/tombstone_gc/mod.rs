@@ -13,17 +13,18 @@ mod abandoned;
 mod backlog;
 mod due;
 mod first_seen;
+mod member;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use futures::stream::FuturesUnordered;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, stream};
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
-use starling_core::report::{Failure, Refusal};
+use starling_core::report::Failure;
 use starling_core::ring::{Epoch, LogDecree, Phase, Ring};
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{ExpiryCutoff, GcLeader, GcPromise, Round, RoundId, Stage};
@@ -32,7 +33,7 @@ use starling_proto::control::{ControlError, GcBlocker, GcRound, Tombstones};
 use starling_proto::hello::Class;
 use starling_proto::peer::{GcStep, PeerClient};
 use starling_proto::trace::Trace;
-use starling_storage::{Store, StoreError};
+use starling_storage::Store;
 
 use self::backlog::Backlogs;
 use self::due::{Due, Place, REGULAR_KEYS, Search, collect_due, count};
@@ -51,8 +52,6 @@ const MAX_ROUNDS: usize = 8;
 const MAX_CLUSTER_ROUNDS: usize = 256;
 /// Keys that are checked, marked or deleted at once, so that they share syncs.
 const PARALLEL_KEYS: usize = 64;
-/// The same for the large rounds of a backlog, if the writers' queues are long enough.
-const MAX_PARALLEL_KEYS: usize = 256;
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// A step gets at most one `CALL_TIMEOUT` for each this many keys.
 const KEYS_PER_TIMEOUT: usize = 1024;
@@ -173,18 +172,6 @@ impl TombstoneGc {
         }
     }
 
-    /// Does this node's part in a round, and returns the keys for which it is done.
-    ///
-    /// # Errors
-    /// Errors of the store. The same request can be repeated.
-    pub async fn take_part(&self, ring: &Ring, request: GcStep) -> Result<BTreeSet<ObjectKey>, StoreError> {
-        match request {
-            GcStep::Ask(round) => self.promise(ring, round).await,
-            GcStep::Mark { id, keys } => self.mark(ring, id, keys).await,
-            GcStep::End { id, keys } => self.end(ring, id, keys).await,
-        }
-    }
-
     /// The tombstones and expired values in the partitions that this node leads, and what their GC waits for.
     ///
     /// # Errors
@@ -248,39 +235,6 @@ impl TombstoneGc {
 
     fn led_partitions(&self, ring: &Ring) -> Vec<Partition> {
         ring.read().partitions().all().filter(|partition| ring.gc_leader(*partition) == self.cluster.id()).collect()
-    }
-
-    async fn release_outdated(&self, ring: &Ring) {
-        let promises = self.cluster.store.gc_promises().into_iter();
-        for promise in promises.filter(|promise| promise.round.id.epoch != ring.epoch()) {
-            if let Err(error) = self.release(ring, &promise).await {
-                let partition = promise.round.id.partition;
-                tracing::debug!(%error, %partition, "cannot undo the marks of an interrupted GC round yet");
-            }
-        }
-    }
-
-    /// Releases the promise to a round whose end this node has missed. Raises the fence first, because the round may
-    /// have deleted tombstones, and older copies of those keys must not come back.
-    async fn release_missed(&self, ring: &Ring, promise: &GcPromise) -> Result<(), StoreError> {
-        let id = promise.round.id;
-        self.cluster.store.change(move |store| store.note_round_over(id)).await?;
-        self.release(ring, promise).await
-    }
-
-    /// Undoes the marks of a round, and ends this node's promise.
-    async fn release(&self, ring: &Ring, promise: &GcPromise) -> Result<(), StoreError> {
-        let id = promise.round.id;
-        self.unmark(ring, id, promise.round.tombstones.keys().cloned().collect()).await?;
-        self.cluster.store.change(move |store| store.end_gc_promise(id)).await
-    }
-
-    async fn unmark(&self, ring: &Ring, id: RoundId, keys: BTreeSet<ObjectKey>) -> Result<(), StoreError> {
-        let unmark = |key: ObjectKey| async move {
-            let is_unmarked = self.cluster.store.unmark(ring.epoch(), id, key.clone()).await;
-            key_if_done(key, is_unmarked)
-        };
-        collect_done(self.parallel_keys(keys.len()), keys.into_iter().map(unmark)).await.map(drop)
     }
 
     /// Starts new rounds, and continues the rounds that a restart has interrupted. Returns true if some partitions
@@ -436,75 +390,6 @@ impl TombstoneGc {
         link.call(Trace::random(), timeout, call).await?.map_err(peer_failure)
     }
 
-    /// Promises to take part in the round, and returns the keys that this node agrees to remove.
-    async fn promise(&self, ring: &Ring, round: Round) -> Result<BTreeSet<ObjectKey>, StoreError> {
-        if let Some(earlier) = self.cluster.store.missed_gc_promise(round.id) {
-            self.release_missed(ring, &earlier).await?;
-        }
-        if !self.has_room_for(&round) {
-            return Err(StoreError::Refused(Refusal::Overloaded));
-        }
-        let (epoch, promised, expired) = (round.id.epoch, round.clone(), self.expired());
-        self.cluster.store.change(move |store| store.promise_gc(&promised)).await?;
-        let check = |(key, tombstone): (ObjectKey, Object)| async move {
-            let role = self.cluster.store.gc_role(ring, &key);
-            let agrees = self.cluster.store.agree_to_gc(epoch, key.clone(), role, tombstone, expired).await;
-            key_if_done(key, agrees)
-        };
-        collect_done(self.parallel_keys(round.tombstones.len()), round.tombstones.into_iter().map(check)).await
-    }
-
-    async fn mark(
-        &self,
-        ring: &Ring,
-        id: RoundId,
-        keys: BTreeSet<ObjectKey>,
-    ) -> Result<BTreeSet<ObjectKey>, StoreError> {
-        let promise = self.cluster.store.gc_promises().into_iter().find(|promise| promise.round.id == id);
-        let promise = promise.ok_or(StoreError::Refused(Refusal::Reaped))?;
-        let (own, expired) = (self.own_keys(ring, keys), self.expired());
-        let tombstones =
-            own.into_iter().filter_map(|key| Some((key.clone(), promise.round.tombstones.get(&key)?.clone())));
-        let mark = |(key, tombstone): (ObjectKey, Object)| async move {
-            let is_marked = self.cluster.store.mark_for_gc(id, key.clone(), tombstone, expired).await;
-            key_if_done(key, is_marked)
-        };
-        collect_done(self.parallel_keys(promise.round.tombstones.len()), tombstones.map(mark)).await
-    }
-
-    /// Deletes the tombstones that all members have marked. Without keys, the round is cancelled.
-    async fn end(
-        &self,
-        ring: &Ring,
-        id: RoundId,
-        keys: BTreeSet<ObjectKey>,
-    ) -> Result<BTreeSet<ObjectKey>, StoreError> {
-        // From now on the store refuses copies that were read before this round ended. A cancelled round needs no
-        // fence.
-        if !keys.is_empty() {
-            self.cluster.store.change(move |store| store.note_round_over(id)).await?;
-        }
-        let delete = |key: ObjectKey| async move {
-            let is_deleted = self.cluster.store.delete_marked(id, key.clone()).await;
-            key_if_done(key, is_deleted)
-        };
-        let own = self.own_keys(ring, keys.clone());
-        let deleted = collect_done(self.parallel_keys(own.len()), own.into_iter().map(delete)).await?;
-        self.counters.tombstones_reaped.add(deleted.len() as u64);
-        // A tombstone stays if this node has marked it but another member has objected.
-        let promise = self.cluster.store.gc_promises().into_iter().find(|promise| promise.round.id == id);
-        let all = promise.iter().flat_map(|promise| promise.round.tombstones.keys()).cloned().collect();
-        let kept = self.own_keys(ring, &all - &keys).into_iter().collect();
-        self.unmark(ring, id, kept).await?;
-        self.cluster.store.change(move |store| store.end_gc_promise(id)).await?;
-        Ok(keys)
-    }
-
-    /// Several leaders may ask at once, so each gets a quarter of the room for background work.
-    fn parallel_keys(&self, keys: usize) -> usize {
-        (keys.min(self.cluster.store.room_for_pages()) / 4).clamp(PARALLEL_KEYS, MAX_PARALLEL_KEYS)
-    }
-
     fn due(&self) -> Due {
         let (now, uptime, reap_after) =
             (self.cluster.store.wall(), self.started.elapsed(), self.cluster.config.reap_after);
@@ -530,11 +415,6 @@ impl TombstoneGc {
         }
         let is_steady = watch.is_steady(passed, self.cluster.clock_skew(), self.cluster.config.max_clock_drift);
         Some(wall).filter(|_| is_sure && is_steady)
-    }
-
-    /// The keys that this node is a primary of.
-    fn own_keys(&self, ring: &Ring, keys: BTreeSet<ObjectKey>) -> Vec<ObjectKey> {
-        keys.into_iter().filter(|key| ring.primaries(key).contains(self.cluster.id())).collect()
     }
 }
 
@@ -565,26 +445,6 @@ pub fn epoch_of(request: &GcStep) -> Epoch {
 /// a member that has slowed down would never finish.
 fn step_timeout(keys: usize, round_age: Duration) -> Duration {
     round_age.clamp(CALL_TIMEOUT, CALL_TIMEOUT * keys.div_ceil(KEYS_PER_TIMEOUT).max(1) as u32)
-}
-
-async fn collect_done(
-    at_once: usize,
-    keys: impl Iterator<Item = impl Future<Output = Result<Option<ObjectKey>, StoreError>>>,
-) -> Result<BTreeSet<ObjectKey>, StoreError> {
-    let done = stream::iter(keys).buffer_unordered(at_once);
-    done.try_filter_map(|key| std::future::ready(Ok(key))).try_collect().await
-}
-
-/// Returns the key if the step is done for it. An unreadable key counts as not done, so that the other keys continue.
-fn key_if_done(key: ObjectKey, done: Result<bool, StoreError>) -> Result<Option<ObjectKey>, StoreError> {
-    match done {
-        Ok(is_done) => Ok(is_done.then_some(key)),
-        Err(StoreError::Damaged(reason)) => {
-            tracing::error!(reason, "tombstone GC cannot read a tombstone");
-            Ok(None)
-        }
-        Err(error) => Err(error),
-    }
 }
 
 #[cfg(test)]

@@ -1,0 +1,161 @@
+//! What each member does in a round: it promises, marks and deletes.
+
+use std::collections::BTreeSet;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use starling_core::name::ObjectKey;
+use starling_core::replica::GcStep as KeyStep;
+use starling_core::report::Refusal;
+use starling_core::ring::{Epoch, Ring};
+use starling_core::tombstone_gc::{GcPromise, Round, RoundId};
+use starling_proto::peer::GcStep;
+use starling_storage::StoreError;
+
+use super::{PARALLEL_KEYS, TombstoneGc};
+
+/// Up to this many keys go to the writer as single jobs, which overtake the bulks of an import.
+const MAX_SINGLE_KEYS: usize = 16;
+/// The size of a bulk in the large rounds of a backlog, if the writers' queues are long enough.
+const MAX_BULK_KEYS: usize = 256;
+
+impl TombstoneGc {
+    /// Does this node's part in a round, and returns the keys for which it is done.
+    ///
+    /// # Errors
+    /// Errors of the store. The same request can be repeated.
+    pub async fn take_part(&self, ring: &Ring, request: GcStep) -> Result<BTreeSet<ObjectKey>, StoreError> {
+        match request {
+            GcStep::Ask(round) => self.promise(ring, round).await,
+            GcStep::Mark { id, keys } => self.mark(ring, id, keys).await,
+            GcStep::End { id, keys } => self.end(ring, id, keys).await,
+        }
+    }
+
+    pub(super) async fn release_outdated(&self, ring: &Ring) {
+        let promises = self.cluster.store.gc_promises().into_iter();
+        for promise in promises.filter(|promise| promise.round.id.epoch != ring.epoch()) {
+            if let Err(error) = self.release(ring, &promise).await {
+                let partition = promise.round.id.partition;
+                tracing::debug!(%error, %partition, "cannot undo the marks of an interrupted GC round yet");
+            }
+        }
+    }
+
+    /// Releases the promise to a round whose end this node has missed. Raises the fence first, because the round may
+    /// have deleted tombstones, and older copies of those keys must not come back.
+    pub(super) async fn release_missed(&self, ring: &Ring, promise: &GcPromise) -> Result<(), StoreError> {
+        let id = promise.round.id;
+        self.cluster.store.change(move |store| store.note_round_over(id)).await?;
+        self.release(ring, promise).await
+    }
+
+    /// Undoes the marks of a round, and ends this node's promise.
+    async fn release(&self, ring: &Ring, promise: &GcPromise) -> Result<(), StoreError> {
+        let id = promise.round.id;
+        self.unmark(ring, id, promise.round.tombstones.keys().cloned().collect()).await?;
+        self.cluster.store.change(move |store| store.end_gc_promise(id)).await
+    }
+
+    async fn unmark(&self, ring: &Ring, id: RoundId, keys: Vec<ObjectKey>) -> Result<(), StoreError> {
+        self.apply(ring.epoch(), keys, |_| KeyStep::Unmark { id }).await.map(drop)
+    }
+
+    /// Promises to take part in the round, and returns the keys that this node agrees to remove.
+    async fn promise(&self, ring: &Ring, round: Round) -> Result<BTreeSet<ObjectKey>, StoreError> {
+        if let Some(earlier) = self.cluster.store.missed_gc_promise(round.id) {
+            self.release_missed(ring, &earlier).await?;
+        }
+        if !self.has_room_for(&round) {
+            return Err(StoreError::Refused(Refusal::Overloaded));
+        }
+        let expired = self.expired();
+        let round = self.cluster.store.change(move |store| store.promise_gc(&round).map(|()| round)).await?;
+        let agree = |key: &ObjectKey| KeyStep::Agree {
+            standing: self.cluster.store.gc_role(ring, key),
+            tombstone: round.tombstones[key].clone(),
+            expired,
+        };
+        self.apply(round.id.epoch, round.tombstones.keys().cloned().collect(), agree).await
+    }
+
+    async fn mark(
+        &self,
+        ring: &Ring,
+        id: RoundId,
+        keys: BTreeSet<ObjectKey>,
+    ) -> Result<BTreeSet<ObjectKey>, StoreError> {
+        let promise = self.cluster.store.gc_promises().into_iter().find(|promise| promise.round.id == id);
+        let promise = promise.ok_or(StoreError::Refused(Refusal::Reaped))?;
+        let (mut own, expired, tombstones) = (self.own_keys(ring, keys), self.expired(), &promise.round.tombstones);
+        own.retain(|key| tombstones.contains_key(key));
+        self.apply(id.epoch, own, |key| KeyStep::Mark { id, tombstone: tombstones[key].clone(), expired }).await
+    }
+
+    /// Deletes the tombstones that all members have marked. Without keys, the round is cancelled.
+    async fn end(
+        &self,
+        ring: &Ring,
+        id: RoundId,
+        keys: BTreeSet<ObjectKey>,
+    ) -> Result<BTreeSet<ObjectKey>, StoreError> {
+        // From now on the store refuses copies that were read before this round ended. A cancelled round needs no
+        // fence.
+        if !keys.is_empty() {
+            self.cluster.store.change(move |store| store.note_round_over(id)).await?;
+        }
+        let deleted = self.apply(id.epoch, self.own_keys(ring, keys.clone()), |_| KeyStep::Delete { id }).await?;
+        self.counters.tombstones_reaped.add(deleted.len() as u64);
+        // A tombstone stays if this node has marked it but another member has objected.
+        let promise = self.cluster.store.gc_promises().into_iter().find(|promise| promise.round.id == id);
+        let all = promise.iter().flat_map(|promise| promise.round.tombstones.keys()).cloned().collect();
+        self.unmark(ring, id, self.own_keys(ring, &all - &keys)).await?;
+        self.cluster.store.change(move |store| store.end_gc_promise(id)).await?;
+        Ok(keys)
+    }
+
+    /// Carries out a step for each key, and returns the keys for which it is done.
+    async fn apply(
+        &self,
+        epoch: Epoch,
+        keys: Vec<ObjectKey>,
+        step_of: impl Fn(&ObjectKey) -> KeyStep + Send + Sync,
+    ) -> Result<BTreeSet<ObjectKey>, StoreError> {
+        let (store, step_of) = (&self.cluster.store, &step_of);
+        if keys.len() <= MAX_SINGLE_KEYS {
+            let single = |key: ObjectKey| async move {
+                let is_done = store.collect(epoch, key.clone(), step_of(&key)).await;
+                key_if_done(key, is_done)
+            };
+            let done = stream::iter(keys).map(single).buffer_unordered(PARALLEL_KEYS);
+            return done.try_filter_map(|key| std::future::ready(Ok(key))).try_collect().await;
+        }
+        // Several leaders may ask at once, so each gets a quarter of the room for background work.
+        let bulk_keys = (keys.len().min(store.room_for_pages()) / 4).clamp(PARALLEL_KEYS, MAX_BULK_KEYS);
+        let mut done = Vec::with_capacity(keys.len());
+        for bulk in keys.chunks(bulk_keys) {
+            let steps = bulk.iter().map(|key| (key.clone(), step_of(key))).collect();
+            let results = store.collect_many(epoch, steps).await;
+            for (key, is_done) in bulk.iter().zip(results) {
+                done.extend(key_if_done(key.clone(), is_done)?);
+            }
+        }
+        Ok(BTreeSet::from_iter(done))
+    }
+
+    /// The keys that this node is a primary of.
+    fn own_keys(&self, ring: &Ring, keys: BTreeSet<ObjectKey>) -> Vec<ObjectKey> {
+        keys.into_iter().filter(|key| ring.primaries(key).contains(self.cluster.id())).collect()
+    }
+}
+
+/// Returns the key if the step is done for it. An unreadable key counts as not done, so that the other keys continue.
+fn key_if_done(key: ObjectKey, done: Result<bool, StoreError>) -> Result<Option<ObjectKey>, StoreError> {
+    match done {
+        Ok(is_done) => Ok(is_done.then_some(key)),
+        Err(StoreError::Damaged(reason)) => {
+            tracing::error!(reason, "tombstone GC cannot read a tombstone");
+            Ok(None)
+        }
+        Err(error) => Err(error),
+    }
+}
