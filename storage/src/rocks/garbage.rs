@@ -20,6 +20,8 @@ const ENTRY_BYTES: usize = 11;
 /// A range is compacted only if its garbage is at least the bytes that the compaction would rewrite, divided by this
 /// number.
 const SHARE_DIVISOR: u64 = 10;
+/// This divisor replaces `SHARE_DIVISOR` at [`Urgency::Low`].
+const LOW_SHARE_DIVISOR: u64 = 2;
 /// The garbage of the range also has to be at least the memtable size divided by this number.
 const MIN_DIVISOR: u64 = 2;
 /// On a full disk, this divisor and the next one replace `SHARE_DIVISOR` and `MIN_DIVISOR`.
@@ -29,6 +31,15 @@ const FULL_MIN_DIVISOR: u64 = 256;
 /// the memtable size divided by this number. Otherwise scattered deletes could use up the room for deletes before any
 /// range reaches the thresholds.
 const FULL_TOTAL_DIVISOR: u64 = 4;
+
+/// How much garbage is worth a compaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Urgency {
+    /// Garbage was compacted recently. Steady deletes would otherwise rewrite ten bytes for each byte that they free.
+    Low,
+    Normal,
+    DiskFull,
+}
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Garbage {
@@ -129,12 +140,17 @@ pub(super) fn spans(space: Space, extents: &[Extent], unit: u64) -> Vec<Span> {
 }
 
 /// The spans that are worth a compaction, with the largest share of garbage first.
-pub(super) fn worth_compacting(mut spans: Vec<Span>, write_buffer: u64, disk_is_full: bool) -> Vec<Span> {
+pub(super) fn worth_compacting(mut spans: Vec<Span>, write_buffer: u64, urgency: Urgency) -> Vec<Span> {
     let share = |span: &Span| span.garbage as f64 / span.cost.max(1) as f64;
     spans.sort_by(|one, other| share(other).total_cmp(&share(one)));
     let total = spans.iter().fold(0, |sum: u64, span| sum.saturating_add(span.garbage));
-    let last_resort = spans.first().copied().filter(|_| disk_is_full && total >= write_buffer / FULL_TOTAL_DIVISOR);
-    let (share, min) = if disk_is_full { (FULL_SHARE_DIVISOR, FULL_MIN_DIVISOR) } else { (SHARE_DIVISOR, MIN_DIVISOR) };
+    let must_compact = urgency == Urgency::DiskFull && total >= write_buffer / FULL_TOTAL_DIVISOR;
+    let last_resort = spans.first().copied().filter(|_| must_compact);
+    let (share, min) = match urgency {
+        Urgency::Low => (LOW_SHARE_DIVISOR, MIN_DIVISOR),
+        Urgency::Normal => (SHARE_DIVISOR, MIN_DIVISOR),
+        Urgency::DiskFull => (FULL_SHARE_DIVISOR, FULL_MIN_DIVISOR),
+    };
     spans.retain(|span| span.garbage >= (span.cost / share).max(write_buffer / min));
     if spans.is_empty() { Vec::from_iter(last_resort) } else { spans }
 }
@@ -147,39 +163,50 @@ mod tests {
     const BUFFER: u64 = 32 * MIB;
 
     /// The ranges that are compacted in a store of 256 partitions of this size.
-    fn compacted(size: u64, garbage: impl Fn(u16) -> u64, disk_is_full: bool) -> Vec<(u16, u16)> {
+    fn compacted(size: u64, garbage: impl Fn(u16) -> u64, urgency: Urgency) -> Vec<(u16, u16)> {
         let extent = |prefix| {
             let start = u64::from(prefix) * size;
             Extent { prefix, garbage: garbage(prefix), start, end: start + size }
         };
         let extents: Vec<Extent> = (0..256).map(extent).filter(|extent| extent.garbage > 0).collect();
-        let chosen = worth_compacting(spans(Space::Objects, &extents, 8 * BUFFER), BUFFER, disk_is_full);
+        let chosen = worth_compacting(spans(Space::Objects, &extents, 8 * BUFFER), BUFFER, urgency);
         chosen.iter().map(|span| (span.first, span.last)).collect()
     }
 
     #[test]
     fn a_large_store_is_not_rewritten_for_a_few_deletes() {
-        assert_eq!(compacted(2048 * MIB, |_| 100 * MIB, false), []);
-        assert_eq!(compacted(2048 * MIB, |_| 1 << 10, true), []);
+        assert_eq!(compacted(2048 * MIB, |_| 100 * MIB, Urgency::Normal), []);
+        assert_eq!(compacted(2048 * MIB, |_| 1 << 10, Urgency::DiskFull), []);
         let scattered = |partition| if partition % 16 == 0 { 4 * MIB } else { 0 };
-        assert_eq!(compacted(8 * MIB, scattered, false), [], "the files hold the neighbouring partitions too");
+        assert_eq!(
+            compacted(8 * MIB, scattered, Urgency::Normal),
+            [],
+            "the files hold the neighbouring partitions too"
+        );
     }
 
     #[test]
     fn partitions_that_have_moved_away_are_compacted_without_the_others() {
         let moved = |partition| if [7, 200].contains(&partition) { 2048 * MIB } else { MIB };
-        assert_eq!(compacted(2048 * MIB, moved, false), [(7, 7), (200, 200)]);
+        assert_eq!(compacted(2048 * MIB, moved, Urgency::Normal), [(7, 7), (200, 200)]);
     }
 
     #[test]
     fn small_partitions_are_compacted_together() {
-        assert_eq!(compacted(2 * MIB, |_| MIB, false), [(0, 127), (128, 255)]);
+        assert_eq!(compacted(2 * MIB, |_| MIB, Urgency::Normal), [(0, 127), (128, 255)]);
+    }
+
+    #[test]
+    fn soon_after_a_compaction_half_of_a_range_has_to_be_garbage() {
+        let garbage = |partition| if partition == 7 { 1024 * MIB } else { 512 * MIB };
+        assert_eq!(compacted(2048 * MIB, garbage, Urgency::Normal).len(), 256);
+        assert_eq!(compacted(2048 * MIB, garbage, Urgency::Low), [(7, 7)]);
     }
 
     #[test]
     fn on_a_full_disk_less_garbage_is_worth_a_compaction() {
-        assert_eq!(compacted(2048 * MIB, |_| 100 * MIB, true).len(), 256);
-        assert_eq!(compacted(2048 * MIB, |partition| MIB + u64::from(partition == 9), true), [(9, 9)]);
+        assert_eq!(compacted(2048 * MIB, |_| 100 * MIB, Urgency::DiskFull).len(), 256);
+        assert_eq!(compacted(2048 * MIB, |partition| MIB + u64::from(partition == 9), Urgency::DiskFull), [(9, 9)]);
     }
 
     #[test]

@@ -17,7 +17,7 @@ use rocksdb::{BottommostLevelCompaction, CompactOptions, Range};
 use starling_core::replica::DiskRoom;
 
 use super::blobs::{BlobOptions, RecordFiles};
-use super::garbage::{Extent, Garbage, Span, spans, worth_compacting};
+use super::garbage::{Extent, Garbage, Span, Urgency, spans, worth_compacting};
 use super::{RocksEngine, compaction_rate, slow_deletes};
 use crate::disk_space::DiskSpace;
 use crate::engine::{Engine as _, Space};
@@ -39,6 +39,9 @@ const WAL_EXCESS_DIVISOR: u64 = 2;
 const FREE_RESERVES_TO_THROTTLE: u64 = 4;
 /// After a compaction of delete markers, the next one waits this many times as long as that compaction took.
 const MARKER_REST: u32 = 9;
+/// After a pass with compactions, the urgency is low for this many times as long as that pass took, up to a limit.
+const GARBAGE_REST: u32 = 30;
+const MAX_GARBAGE_REST: Duration = Duration::from_secs(600);
 /// Most data is in the last of RocksDB's seven levels.
 const COMPRESSION_RATIO: &str = "rocksdb.compression-ratio-at-level6";
 
@@ -94,6 +97,7 @@ struct Worker {
     /// No compaction begins before this time.
     not_before: Instant,
     markers_not_before: Instant,
+    low_urgency_until: Instant,
 }
 
 impl Worker {
@@ -108,6 +112,7 @@ impl Worker {
             last_pass: now,
             not_before: now,
             markers_not_before: now,
+            low_urgency_until: now,
             engine,
         }
     }
@@ -165,7 +170,13 @@ impl Worker {
         }
         let garbage = lock(&self.engine.garbage).clone();
         let spans = Space::ALL.into_iter().flat_map(|space| self.spans_of(space, &garbage)).collect();
-        let spans = worth_compacting(spans, self.engine.shape.buffer, is_full);
+        let began = Instant::now();
+        let urgency = match is_full {
+            true => Urgency::DiskFull,
+            false if began < self.low_urgency_until => Urgency::Low,
+            false => Urgency::Normal,
+        };
+        let spans = worth_compacting(spans, self.engine.shape.buffer, urgency);
         if spans.is_empty() || !self.flush()? {
             return Ok(());
         }
@@ -181,6 +192,8 @@ impl Worker {
             self.steer_blobs(is_full);
             self.limit_wal()?;
         }
+        let rest = (began.elapsed() * GARBAGE_REST).min(MAX_GARBAGE_REST);
+        self.low_urgency_until = self.low_urgency_until.max(Instant::now() + rest);
         Ok(())
     }
 
