@@ -18,6 +18,7 @@ use crate::systems::{BUCKET, NODES, Setup, StarlingCluster, System as _};
 use crate::usage::Usage;
 
 const INTERVALS: u32 = 20;
+const SIZE_SAMPLES: u32 = 6;
 /// The last documents of a group must not expire before newer documents arrive.
 const MIN_TTL: Duration = Duration::from_secs(15);
 const READS_PER_SECOND: f64 = 100.0;
@@ -88,7 +89,9 @@ async fn observe(
     let mut last_usage = Usage::of(&cluster.pids())?;
     eprintln!("{}", TITLES.join(" | "));
     for _ in 0..INTERVALS {
-        let reads = load.start(appender.clients(CLIENTS).await?).finish().await?;
+        let reads = load.start(appender.clients(CLIENTS).await?);
+        let (disk, memory) = mean_sizes(cluster, length).await?;
+        let reads = reads.finish().await?;
         let (ended_after, puts, removed) = (began.elapsed(), writes.succeeded(), cluster.reaped_records().await?);
         let seconds = (ended_after - last_end).as_secs_f64();
         let usage = Usage::of(&cluster.pids())?;
@@ -96,8 +99,8 @@ async fn observe(
             (puts - last_puts) as f64 / seconds,
             usage.cpu_micros_since(&last_usage) as f64 / (puts - last_puts) as f64,
             per_node(removed - last_removed) / seconds,
-            per_node(cluster.disk_bytes()? >> 20),
-            per_node(usage.resident_bytes >> 20),
+            per_node(disk >> 20),
+            per_node(memory >> 20),
             reads.micros_at(Operation::Get, 0.5) / 1e3,
             reads.micros_at(Operation::Get, 0.99) / 1e3,
         ];
@@ -106,6 +109,18 @@ async fn observe(
         (last_end, last_puts, last_removed, last_usage) = (ended_after, puts, removed, usage);
     }
     Ok(intervals)
+}
+
+/// The mean disk usage and resident memory during `length`, in bytes. A single sample would depend on the last compaction.
+async fn mean_sizes(cluster: &StarlingCluster, length: Duration) -> anyhow::Result<(u64, u64)> {
+    let (mut disk, mut memory) = (0, 0);
+    let mut ticks = tokio::time::interval(length / SIZE_SAMPLES);
+    for _ in 0..SIZE_SAMPLES {
+        ticks.tick().await;
+        disk += cluster.disk_bytes()?;
+        memory += Usage::of(&cluster.pids())?.resident_bytes;
+    }
+    Ok((disk / u64::from(SIZE_SAMPLES), memory / u64::from(SIZE_SAMPLES)))
 }
 
 fn table(intervals: &[Interval]) -> String {

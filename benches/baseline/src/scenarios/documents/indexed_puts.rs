@@ -28,9 +28,10 @@ pub async fn measure(args: &RunArgs, parts: &FailedParts) -> anyhow::Result<Sect
     let changes = [&plain, &indexed].map(|system| Requests { system, data: &data, access: Access::ChangeEmail });
     let inserts = [&plain, &indexed].map(|cluster| Appender::new(cluster, cluster.bucket.clone(), &args.load, None));
     let others = [in_other_bucket(&plain, args).await?, in_other_bucket(&indexed, args).await?];
-    let mut samples = take_turns(&changes, CHANGED_FIELD, data.keys, args).await?;
+    // The other bucket goes first, so that it does not pay for flushing the index entries of the other runs.
+    let mut samples = take_turns(&others, OTHER_BUCKET, GROUPS, args).await?;
+    samples.extend(take_turns(&changes, CHANGED_FIELD, data.keys, args).await?);
     samples.extend(take_turns(&inserts, NEW_KEY, GROUPS, args).await?);
-    samples.extend(take_turns(&others, OTHER_BUCKET, GROUPS, args).await?);
     expect_no_errors(errors_of(&samples), parts);
 
     let text = format!(
@@ -61,8 +62,10 @@ async fn in_other_bucket(cluster: &StarlingCluster, args: &RunArgs) -> anyhow::R
 
 async fn take_turns<S: System>(systems: &[S; 2], put: &str, keys: u64, args: &RunArgs) -> anyhow::Result<Vec<Sample>> {
     let (duration, mut samples) = (args.load.total_duration(), Vec::new());
+    let mut turns: Vec<_> = systems.iter().zip(CLUSTERS).collect();
     for _ in 0..args.load.rounds {
-        for (system, cluster) in systems.iter().zip(CLUSTERS) {
+        turns.reverse();
+        for &(system, cluster) in &turns {
             samples.push(Sample::take_until_idle(system, &format!("{put}, {cluster}"), PUTS, keys, duration).await?);
         }
     }
