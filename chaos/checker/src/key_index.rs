@@ -5,7 +5,6 @@ use std::ops::Range;
 
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
-use starling_core::request::RING_SIZE;
 
 use crate::final_state::{DiskFate, FinalState, Replica};
 use crate::history::{Entry, EntryKind, Expiry, FoundEntry, History, InvalidHistory, ReadEntry};
@@ -173,11 +172,8 @@ impl<'a> KeyIndex<'a> {
         losses.any(|lost| matches!(lost.fate, DiskFate::RolledBack(to) if written <= to))
     }
 
-    /// A key remembers only the last [`RING_SIZE`] superseded attempts, so it may not recognise a late one. Clients
-    /// cannot see which attempts were superseded, so this counts all other attempts on the key.
     fn may_be_repeated(&self, write: WriteIndex) -> bool {
-        let attempts = u64::from(self.writes[write].write.attempts);
-        attempts > 1 && self.attempts - attempts >= RING_SIZE as u64
+        self.writes[write].write.may_be_repeated(self.attempts)
     }
 
     /// Whether an acknowledged write may be gone because `enough` disks were lost.

@@ -7,6 +7,7 @@ use starling_core::clock::Clock;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::quorum::{Quorum, ReplicaCount};
+use starling_core::request::RING_SIZE;
 
 use crate::items::Items;
 
@@ -201,6 +202,15 @@ impl Write {
 
     pub fn is_failed(&self) -> bool {
         matches!(self.outcome, WriteOutcome::Failed)
+    }
+
+    /// A key remembers only the last [`RING_SIZE`] superseded attempts, so it may not recognise a late one. Clients
+    /// cannot see which attempts were superseded, so this counts all other attempts on the key.
+    /// `attempts_on_key` includes the attempts of this write.
+    ///
+    /// A receipt lasts longer (R38), but a history does not show whether a retry has left a receipt.
+    pub(crate) fn may_be_repeated(&self, attempts_on_key: u64) -> bool {
+        self.attempts > 1 && attempts_on_key - u64::from(self.attempts) >= RING_SIZE as u64
     }
 }
 

@@ -8,6 +8,7 @@ use starling_checker::{
 use starling_core::clock::Clock;
 use starling_core::ids::NodeId;
 use starling_core::name::{BucketName, BucketType, ObjectKey};
+use starling_core::request::RING_SIZE;
 
 const MAJORITY: RequestedQuorum = RequestedQuorum { replicas: 2, primaries: 2, copies: 3 };
 const CONVERGED_AT: u64 = 1_000;
@@ -87,10 +88,61 @@ fn a_sloppy_write_is_required_only_after_convergence() {
 }
 
 #[test]
+fn a_retried_put_may_return_only_after_its_key_may_have_forgotten_the_request_id() {
+    for (bucket_type, attempts, others, broken) in [
+        (BucketType::Ordered, 2, RING_SIZE, Vec::new()),
+        (BucketType::Ordered, 2, RING_SIZE - 1, vec![FalseResult]),
+        (BucketType::Ordered, u32::MAX, RING_SIZE - 1, vec![FalseResult]),
+        (BucketType::Ordered, 1, RING_SIZE, vec![FalseResult]),
+        (BucketType::OrderedStrict, 2, RING_SIZE, vec![FalseResult]),
+    ] {
+        let mut bucket = Bucket::new(bucket_type);
+        bucket.write("a", &[], Some(10)).attempts = attempts;
+        bucket.write("a", &[10], None);
+        for _ in 1..others {
+            bucket.write("a", &[], None);
+        }
+        for read in [range(&[("a", 10)]), query(&[(1, "a", 10)])] {
+            assert_eq!(bucket.check(read), broken, "{attempts} attempts and {others} other writes");
+        }
+    }
+}
+
+#[test]
+fn only_attempts_that_may_have_written_a_key_make_it_forget_a_request_id() {
+    let mut bucket = Bucket::new(BucketType::Ordered);
+    bucket.write("a", &[], Some(10)).attempts = 2;
+    bucket.write("a", &[10], None);
+    for (key, outcome, broken) in [
+        ("b", WriteOutcome::Unknown, vec![FalseResult]),
+        ("a", WriteOutcome::Failed, vec![FalseResult]),
+        ("a", WriteOutcome::Unknown, Vec::new()),
+    ] {
+        let write = bucket.write(key, &[], None);
+        (write.attempts, write.outcome) = (u32::MAX, outcome);
+        assert_eq!(bucket.check(range(&[("a", 10)])), broken);
+    }
+}
+
+#[test]
+fn tombstone_gc_excuses_only_a_retried_put_of_a_key_that_may_have_been_deleted() {
+    for (attempts, broken) in [(1, vec![FalseResult]), (2, Vec::new())] {
+        let mut bucket = Bucket::new(BucketType::Ordered);
+        bucket.history.has_tombstone_gc = true;
+        bucket.write("a", &[], Some(10)).attempts = attempts;
+        bucket.write("a", &[10], Some(50));
+        assert_eq!(bucket.check(query(&[(1, "a", 10)])), [FalseResult]);
+        bucket.write("a", &[50], None).outcome = WriteOutcome::Unknown;
+        assert_eq!(bucket.check(query(&[(1, "a", 10)])), broken);
+    }
+}
+
+#[test]
 fn retries_and_two_lost_disks_excuse_only_plain_keys() {
     let strict = vec![FalseResult, MissingResult];
     for (bucket_type, broken) in [(BucketType::Ordered, Vec::new()), (BucketType::OrderedStrict, strict)] {
         let mut bucket = Bucket::new(bucket_type);
+        bucket.history.has_tombstone_gc = true;
         bucket.write("a", &[], Some(10)).attempts = 2;
         bucket.write("a", &[10], None);
         assert_eq!(bucket.check(range(&[("a", 10)])).is_empty(), broken.is_empty());
@@ -106,6 +158,7 @@ fn retries_and_two_lost_disks_excuse_only_plain_keys() {
 #[test]
 fn an_excuse_is_counted_only_for_a_result_that_needs_it() {
     let mut bucket = Bucket::new(BucketType::Ordered);
+    bucket.history.has_tombstone_gc = true;
     bucket.write("a", &[], Some(10)).attempts = 2;
     bucket.write("a", &[10], None);
     bucket.write("b", &[], Some(20));

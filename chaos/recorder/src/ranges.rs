@@ -97,6 +97,7 @@ impl RangeWorkload {
             operations: merge_attempts(&records.attempts),
             terms: records.values.iter().filter_map(|(id, value)| Some((*id, score_of(value)?))).collect(),
             reads,
+            has_tombstone_gc: records.has_tombstone_gc,
             end: FinalState {
                 lost_disks: records.lost_disks,
                 recoveries: records.recoveries,

@@ -3,6 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use starling_core::name::ObjectKey;
+
 use super::RangeHistory;
 use crate::final_state::{FinalState, Span};
 use crate::operation::{Operation, OperationKind, Read, ReadOutcome, ValueId, Write};
@@ -37,20 +39,33 @@ pub(super) struct Lifespan<'a> {
     may_return: bool,
 }
 
+/// The writes that can make a key forget a request id. Failed writes do not count.
+#[derive(Default)]
+struct KeyWrites {
+    attempts: u64,
+    has_delete: bool,
+}
+
 pub(super) fn lifespans(history: &RangeHistory, excuses: Excuses) -> BTreeMap<ValueId, Lifespan<'_>> {
     let (mut values, mut shown, mut writes) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+    let mut by_key: BTreeMap<&ObjectKey, KeyWrites> = BTreeMap::new();
     for operation in &history.operations {
         match &operation.kind {
             OperationKind::Read(Read { outcome: ReadOutcome::Found(found), .. }) => {
                 shown.insert((&operation.key, found.context), found.values.as_slice());
             }
             OperationKind::Write(write) if !write.is_failed() => {
-                if let Some(id) = write.change.value() {
-                    values.insert(id, Lifespan::new(id, operation, write, history, excuses));
-                }
+                let of_key = by_key.entry(&operation.key).or_default();
+                of_key.attempts += u64::from(write.attempts);
+                of_key.has_delete |= write.change.is_delete();
                 writes.push((operation, write));
             }
             OperationKind::Read(_) | OperationKind::Write(_) => {}
+        }
+    }
+    for &(operation, write) in &writes {
+        if let Some(id) = write.change.value() {
+            values.insert(id, Lifespan::new(id, operation, write, &by_key[&operation.key], history, excuses));
         }
     }
     // The latest write comes first, so a successor's times are final before its predecessors inherit them.
@@ -71,9 +86,12 @@ impl<'a> Lifespan<'a> {
         id: ValueId,
         operation: &'a Operation,
         put: &Write,
+        of_key: &KeyWrites,
         history: &RangeHistory,
         excuses: Excuses,
     ) -> Lifespan<'a> {
+        // Tombstone GC removes a key together with its request ids and receipts.
+        let may_repeat_after_gc = put.attempts > 1 && history.has_tombstone_gc && of_key.has_delete;
         Lifespan {
             id,
             key: operation.key.key(),
@@ -85,7 +103,7 @@ impl<'a> Lifespan<'a> {
             key_stays_until: NEVER,
             gone_after: NEVER,
             may_return: excuses == Excuses::Accepted
-                && put.attempts > 1
+                && (put.may_be_repeated(of_key.attempts) || may_repeat_after_gc)
                 && !operation.key.bucket().properties().uses_paxos(),
         }
     }

@@ -29,6 +29,8 @@ pub struct RangeHistory {
     pub reads: Vec<RangeRead>,
     /// The lost disks, the recoveries, and the time by which the replicas had converged.
     pub end: FinalState,
+    /// Whether tombstone GC may have removed deleted keys during the run.
+    pub has_tombstone_gc: bool,
 }
 
 /// A range or a query, with all its pages.
