@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use futures::{FutureExt as _, StreamExt as _, stream};
-use starling_core::index::{Definition, IndexId};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use starling_core::fault::{self, Fault};
+use starling_core::index::{Definition, IndexId, Source};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::report::Refusal;
 use starling_proto::index::BuildProgress;
@@ -19,6 +20,9 @@ use super::retained::READS_AT_ONCE;
 use crate::runtime::lock;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// One unread strict key fails its whole step. Without retries, a node that rejects a few requests would finish no step.
+const READ_ATTEMPTS: usize = 5;
+const READ_PAUSE: Duration = Duration::from_millis(20);
 
 impl Indexes {
     /// How far this node has built the indexes of a bucket.
@@ -94,7 +98,7 @@ impl Indexes {
         let (name, from, max_bytes) = (bucket.clone(), build.clone(), store.pace.page_bytes());
         let BuildStep { keys, bytes, next } = store.read(move |store| store.build_step(&name, from, max_bytes)).await?;
         store.do_index_work(id, keys.iter().map(|key| (key.clone(), IndexWork::Build)).collect()).await?;
-        if bucket.properties().uses_paxos() {
+        if bucket.properties().uses_paxos() && !fault::is_on(Fault::DropReplacedEntries) {
             self.retain_chosen_terms(index, keys).await?;
         }
         let is_done = next.is_done();
@@ -107,20 +111,22 @@ impl Indexes {
 
     /// An undecided write may have replaced the chosen value of a strict key before the index existed (R42).
     async fn retain_chosen_terms(&self, index: &Definition, keys: Vec<ObjectKey>) -> Result<(), StoreError> {
-        let read = |key: ObjectKey| {
-            let deadline = Instant::now() + self.cluster.config.request_timeout;
-            async move { Some((key.clone(), self.read_release(&index.source, key, deadline).await?)) }.boxed()
-        };
-        let mut reads = stream::iter(keys).map(read).buffer_unordered(READS_AT_ONCE);
-        while let Some(read) = reads.next().await {
-            let (key, release) = read.ok_or(StoreError::Refused(Refusal::DeadlinePassed))?;
-            let retain = |term| (key.clone(), IndexWork::Retain(term));
-            let work: Vec<_> = release.into_still_needed().into_iter().map(retain).collect();
-            if !work.is_empty() {
-                self.cluster.store.do_index_work(index.id, work).await?;
+        let read = |key: ObjectKey| self.retention_work(&index.source, key).boxed();
+        // Finish all reads first. An unfinished read would hold its admission permit while the work waits for a writer.
+        let work = stream::iter(keys).map(read).buffer_unordered(READS_AT_ONCE).try_concat().await?;
+        self.cluster.store.do_index_work(index.id, work).await
+    }
+
+    async fn retention_work(&self, source: &Source, key: ObjectKey) -> Result<Vec<(ObjectKey, IndexWork)>, StoreError> {
+        let deadline = Instant::now() + self.cluster.config.request_timeout;
+        for _ in 0..READ_ATTEMPTS {
+            if let Some(release) = self.read_release(source, key.clone(), deadline).await {
+                let terms = release.into_still_needed().into_iter();
+                return Ok(terms.map(|term| (key.clone(), IndexWork::Retain(term))).collect());
             }
+            tokio::time::sleep(READ_PAUSE).await;
         }
-        Ok(())
+        Err(StoreError::Refused(Refusal::DeadlinePassed))
     }
 
     /// Only failures that need an operator count as problems. A new ring or a full queue just delays the step.

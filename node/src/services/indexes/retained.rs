@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 pub(super) const READS_AT_ONCE: usize = 16;
 /// With this many entries in a turn, their removal no longer yields to requests, because writes would otherwise add
 /// entries faster than they are removed.
-const BACKLOG_ENTRIES: usize = 4096;
+pub(super) const BACKLOG_ENTRIES: usize = 4096;
 const BACKLOG_READS_AT_ONCE: usize = 128;
 /// A turn takes no further entries once they need this much memory. Entries are sorted by term, so only a large turn finds
 /// many entries of the same key, which share one read.
@@ -90,7 +90,7 @@ impl Indexes {
 
     /// Returns how many entries the turn has read, and where the next turn continues. The next pass tries again for the
     /// entries that have to stay.
-    async fn take_turn(
+    pub(super) async fn take_turn(
         &self,
         bucket: BucketName,
         id: IndexId,
@@ -104,15 +104,22 @@ impl Indexes {
         let Turn { mut by_key, next } = self.cluster.store.read(read).await?;
         let entries: usize = by_key.values().map(Vec::len).sum();
         let is_backlog = next.is_some() || entries >= BACKLOG_ENTRIES;
-        let at_once =
-            if is_backlog && !self.cluster.config.rocks.saves_memory { BACKLOG_READS_AT_ONCE } else { READS_AT_ONCE };
+        let at_once = if is_backlog && !self.cluster.config.rocks.saves_memory {
+            backlog_reads_at_once(self.admission.in_flight())
+        } else {
+            READS_AT_ONCE
+        };
         while !by_key.is_empty() {
             let keys: Vec<_> = std::iter::from_fn(|| by_key.pop_first()).take(KEYS_PER_DEADLINE).collect();
             let work = self.releasable(&index.source, keys, at_once).await;
-            if is_backlog {
-                self.release_without_yielding(id, work).await?;
+            let released = if is_backlog {
+                self.release_without_yielding(id, work).await
             } else {
-                self.cluster.store.do_index_work(id, work).await?;
+                self.cluster.store.do_index_work(id, work).await
+            };
+            // The pass continues. If a full queue ended the pass, a busy node would never reach the later entries.
+            if let Err(error) = released {
+                tracing::debug!(%error, "some retained index entries stay until the next pass");
             }
         }
         Ok((entries, next))
@@ -140,10 +147,11 @@ impl Indexes {
     async fn release_without_yielding(&self, id: IndexId, work: Vec<(ObjectKey, IndexWork)>) -> Result<(), StoreError> {
         let store = &self.cluster.store;
         let Some(ring) = store.ring() else { return Ok(()) };
+        let mut results = Vec::new();
         for batch in work.chunks(store.room_for_pages()) {
-            store.index_many(ring.epoch(), id, batch.to_vec()).await.into_iter().collect::<Result<(), StoreError>>()?;
+            results.extend(store.index_many(ring.epoch(), id, batch.to_vec()).await);
         }
-        Ok(())
+        results.into_iter().collect()
     }
 
     /// None if the key cannot be read now.
@@ -177,12 +185,23 @@ impl Turn {
     }
 }
 
+/// Enough concurrent writers would outrun any fixed number of reads. A replica gets entries from about three coordinators,
+/// and a read takes at most half as long as a write. So two reads for each request in flight can keep up.
+fn backlog_reads_at_once(requests_in_flight: usize) -> usize {
+    (2 * requests_in_flight).clamp(BACKLOG_READS_AT_ONCE, KEYS_PER_DEADLINE)
+}
+
 #[cfg(test)]
 mod tests {
     use starling_core::index::Term;
     use starling_core::strict::Ballot;
 
     use super::*;
+
+    #[test]
+    fn the_reads_of_a_backlog_grow_with_the_load_up_to_a_limit() {
+        assert_eq!([0, 200, 5000].map(backlog_reads_at_once), [128, 400, 1024]);
+    }
 
     #[test]
     fn a_turn_gathers_the_entries_of_a_key_from_many_pages_up_to_a_limit() {
