@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _, stream};
 use starling_core::fault::{self, Fault};
 use starling_core::index::{Definition, IndexId, Source};
 use starling_core::name::{BucketName, ObjectKey};
@@ -113,7 +113,10 @@ impl Indexes {
     async fn retain_chosen_terms(&self, index: &Definition, keys: Vec<ObjectKey>) -> Result<(), StoreError> {
         let read = |key: ObjectKey| self.retention_work(&index.source, key).boxed();
         // Finish all reads first. An unfinished read would hold its admission permit while the work waits for a writer.
-        let work = stream::iter(keys).map(read).buffer_unordered(READS_AT_ONCE).try_concat().await?;
+        let (mut reads, mut work) = (stream::iter(keys).map(read).buffer_unordered(READS_AT_ONCE), Vec::new());
+        while let Some(of_key) = reads.next().await {
+            work.extend(of_key?);
+        }
         self.cluster.store.do_index_work(index.id, work).await
     }
 
