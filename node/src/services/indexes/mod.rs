@@ -11,6 +11,8 @@ mod build;
 mod catalog_sync;
 mod commands;
 mod retained;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
