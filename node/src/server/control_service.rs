@@ -46,7 +46,7 @@ use tarpc::RequestName as _;
 use crate::node::Node;
 use crate::runtime::chaos::Chaos;
 use crate::runtime::lock;
-use crate::server::compat::backups::{RecentCalls, check_backup};
+use crate::server::compat::backups::{RecentCalls, check_backup, check_last_backup};
 use crate::server::compat::bucket_types::{KnownTypes, LogTip};
 use crate::services::coordinator::covers;
 use crate::services::regions::Gateway;
@@ -234,6 +234,7 @@ impl ControlService for Control {
     }
 
     async fn change_settings(self, request: SettingsChange) -> Result<Registers, ControlError> {
+        check_last_backup(&self.node, self.types, &request).await?;
         self.node.settings.set(request).await
     }
 

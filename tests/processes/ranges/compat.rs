@@ -7,6 +7,7 @@ use std::time::Duration;
 use starling_client::ErrorKind;
 use starling_core::name::BucketType;
 use starling_core::region::{LinkChange, LinkRequest, Patterns};
+use starling_core::wall::WallTime;
 use starling_proto::call_within;
 use starling_proto::control::{ControlChannel, call};
 use starling_proto::hello::{Class, Features, Hello};
@@ -89,6 +90,7 @@ async fn a_client_of_c5a66c9_works_in_a_region_that_was_filled_with_ordered_keys
     let output = blocking(|| Command::new(node.with_file_name("client")).arg(us.address(1)).output()).unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     assert_cluster_backups_are_refused(&released_cli(&eu, &node));
+    assert_bucket_backup_is_not_recorded(&eu, &released_cli(&eu, &node), "carts").await;
 
     // These entries extend the layout log beyond its first page.
     let cli = released_cli(&us, &node);
@@ -139,8 +141,13 @@ async fn the_cli_and_the_node_of_c5a66c9_lose_no_index() {
     assert_eq!(list(&released.json("backup prune ~/backups --keep 1ms")["generations"]).len(), 1);
     assert_eq!(cli.json("restore ~/backups --bucket carts --into saved")["created"], 1);
 
-    released.run(0, "backup create ~/single --bucket users");
+    assert_bucket_backup_is_not_recorded(&cluster, &released, "users").await;
     assert_eq!(released.json("restore ~/single --into single")["created"], 1);
+
+    // Indexes and ordered buckets of other names do not matter.
+    assert_eq!(last_backup(&cluster, "single").await, None);
+    released.run(0, "backup create ~/complete --bucket single");
+    assert!(last_backup(&cluster, "single").await.is_some());
 }
 
 fn released_cli(cluster: &Cluster, node: &Path) -> Cli {
@@ -154,6 +161,26 @@ fn assert_cluster_backups_are_refused(released: &Cli) {
     }
     let listed = released.json("backup list ~/refused");
     assert!(list(&listed["generations"]).iter().all(|generation| generation["points"] == 0), "{listed}");
+}
+
+/// Leaves the backup in `~/single`.
+async fn assert_bucket_backup_is_not_recorded(cluster: &Cluster, released: &Cli, name: &str) {
+    let before = last_backup(cluster, name).await;
+    let notes = released.run(0, &format!("backup create ~/single --bucket {name}")).stderr;
+    assert!(notes.contains(&format!("the backup of {name} is incomplete")), "{notes}");
+    assert!(notes.contains("upgrade the CLI"), "{notes}");
+    assert_eq!(last_backup(cluster, name).await, before);
+    eventually("the node warns", || async {
+        let log = cluster.log_of(1);
+        if log.contains("refused to record a backup") { Ok(()) } else { Err(log) }
+    })
+    .await;
+}
+
+/// The time that `doctor` reports.
+async fn last_backup(cluster: &Cluster, name: &str) -> Option<WallTime> {
+    let settings = cluster.control(1).await.unwrap().settings(WITHIN).await.unwrap();
+    settings.backup_times().find(|(bucket, _)| bucket.label() == name).map(|(_, time)| time)
 }
 
 async fn assert_only_plain_keys_cross(eu: &Cluster, us: &Cluster, key: &'static str) {
