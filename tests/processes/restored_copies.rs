@@ -13,7 +13,20 @@ const KEYS: usize = 200;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn copies_that_were_made_one_after_another_continue_as_a_new_cluster_with_all_their_data() {
-    restore_copies_of(Cluster::start(NODES).await).await;
+    let cluster = Cluster::start(NODES).await;
+    let events = cluster.patient_client().await.ordered("events").unwrap();
+    events.put("g/1", r#"{"colour":"red"}"#).w(level("all")).pw(level("all")).await.unwrap();
+    events.create_index("i", ["colour"]).await.unwrap();
+
+    let cluster = restore_copies_of(cluster).await;
+    let events = cluster.patient_client().await.ordered("events").unwrap();
+    assert_eq!(events.range("g").r(level("all")).count().await.unwrap(), 1);
+    // `wait_for_index` would fail, because the catalog's partition is closed.
+    let red = eventually("the copies have built the index again", || async {
+        events.query("i").equal("red").count().await.map_err(|error| error.to_string())
+    })
+    .await;
+    assert_eq!(red.found, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

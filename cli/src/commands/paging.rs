@@ -18,7 +18,7 @@ pub struct Paging {
     #[arg(long, value_name = "N", value_parser = parse_limit)]
     pub limit: Option<usize>,
     /// Continue where an earlier command with the same options has stopped
-    #[arg(long)]
+    #[arg(long, allow_hyphen_values = true)]
     pub cursor: Option<Cursor>,
     /// Print only the keys
     #[arg(long)]
@@ -51,7 +51,28 @@ pub fn print_end(report: &(impl Report + Serialize), printed: u64, out: &Out) ->
     }
 }
 
-/// The option has a `=` because a cursor may begin with a dash.
 pub fn note_cursor(cursor: &str, out: &Out) {
     out.note(format!("more may follow: --cursor={cursor}"));
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        paging: Paging,
+    }
+
+    #[test]
+    fn a_cursor_may_begin_with_a_dash() {
+        for cursor in ["-_8B", "--8B"] {
+            let paging = Line::try_parse_from(["query", "--cursor", cursor, "--keys"]).unwrap().paging;
+            assert_eq!(paging.cursor.unwrap().to_string(), cursor);
+            assert!(paging.keys);
+        }
+    }
 }

@@ -12,6 +12,7 @@ use starling_proto::control::{Flaw, FlawKind, FlawedIndex, VerifiedIndexes, Veri
 use crate::output::{Page, Report, Table, Tone};
 use crate::report::show_silent;
 
+const RECORD_CURE: &str = "see \"A flawed record\" in docs/guide/recovery.md";
 const INDEX_CURE: &str = "drop each flawed index and create it again (`starling index drop`, `starling index create`)";
 
 /// The sums of all pages of one node.
@@ -124,9 +125,16 @@ impl IndexFlaws {
 
 impl FoundFlaw {
     fn new(Flaw { partition, key, kind }: Flaw) -> FoundFlaw {
+        let has_outline = key.as_ref().is_some_and(|key| key.bucket().properties().has_ranges());
         let (flaw, description, reason) = match kind {
             FlawKind::Unreadable(reason) => ("unreadable", "the record cannot be read", Some(reason)),
+            FlawKind::WrongLeaf if has_outline => {
+                ("wrong_leaf", "the record's outline or its hash in the hash tree is wrong or missing", None)
+            }
             FlawKind::WrongLeaf => ("wrong_leaf", "the hash tree has another hash for this record", None),
+            FlawKind::LeafWithoutRecord if has_outline => {
+                ("leaf_without_record", "an outline or a hash in the hash tree has no record", None)
+            }
             FlawKind::LeafWithoutRecord => ("leaf_without_record", "the hash tree has a hash without a record", None),
             FlawKind::WrongSum => ("wrong_sum", "a sum in the hash tree does not match its leaves", None),
             FlawKind::Misplaced => ("misplaced", "a record has an invalid key", None),
@@ -167,6 +175,9 @@ impl Report for NodeVerifyReport {
                 page.labelled("flaw:", Tone::Bad, format!("{node}, {flaw}"));
             }
         }
+        if self.nodes.iter().any(|node| !node.flaws.is_empty()) {
+            page.next(RECORD_CURE);
+        }
         if self.nodes.iter().any(|node| !node.flawed_indexes.is_empty()) {
             page.next(INDEX_CURE);
         }
@@ -176,7 +187,7 @@ impl Report for NodeVerifyReport {
 
 #[cfg(test)]
 pub mod tests {
-    use starling_core::name::ObjectKey;
+    use starling_core::name::{BucketName, ObjectKey};
     use starling_core::token::Partition;
 
     use super::*;
@@ -203,6 +214,17 @@ pub mod tests {
     }
 
     #[test]
+    fn a_flaw_of_an_ordered_key_mentions_the_outline() {
+        for bucket_type in [BucketType::Ordered, BucketType::OrderedStrict] {
+            let key = ObjectKey::new("b".parse::<BucketName>().unwrap().with_type(bucket_type), "g/1").unwrap();
+            for kind in [FlawKind::WrongLeaf, FlawKind::LeafWithoutRecord] {
+                let text = FoundFlaw::new(Flaw { partition: Partition(4), key: Some(key.clone()), kind }).describe();
+                assert!(text.contains("outline"), "{text}");
+            }
+        }
+    }
+
+    #[test]
     fn every_flaw_is_listed() {
         let expected = "\
 node  partitions  records    bytes  index entries  flaws
@@ -210,6 +232,7 @@ n1             8    1,234  3.0 MiB            900      3
 flaw: n1, partition 4: carts alice: the hash tree has another hash for this record
 flaw: n1, partition 4: a sum in the hash tree does not match its leaves
 flaw: n1, index by-owner of carts: records that lack an entry: 2; stale entries: 4
+next: see \"A flawed record\" in docs/guide/recovery.md
 next: drop each flawed index and create it again (`starling index drop`, `starling index create`)
 ";
         assert_eq!(verified().text(), expected);

@@ -1,17 +1,27 @@
 //! One replica's part of a range read.
 
-use starling_core::name::{BucketType, ObjectKey};
-use starling_core::range::{Detail, Direction, Span};
-use starling_core::replica::Record;
-use starling_storage::{Batch, Flaw, Space, StoreError, inspect};
+use std::time::Duration;
 
-use crate::support::machine::{Machine, on_every_machine};
-use crate::support::{EPOCH, NOW, block_on, layout, open, put};
+use starling_core::ids::RequestId;
+use starling_core::name::{BucketType, ObjectKey};
+use starling_core::object::{Object, Value};
+use starling_core::range::{Detail, Direction, RangeRecord, Span, next_after};
+use starling_core::replica::Record;
+use starling_core::strict::{Attempt, Ballot, Change, Moment, Precondition, Register, Vote, Write};
+use starling_storage::{Batch, Flaw, Space, Store, StoreError, inspect, salvage};
+
+use crate::support::machine::{Machine, MemoryMachine, on_every_machine};
+use crate::support::{EPOCH, NOW, US, block_on, layout, open, primaries, put};
 use crate::typed_buckets::bucket;
+
+const VOTE: Vote = Vote { ballot: Ballot(1 << 44 | 5), needed: 2 };
 
 on_every_machine![
     a_range_stops_before_a_damaged_record_and_never_skips_it,
-    an_ordered_record_has_an_outline_of_a_fixed_format_that_ranges_read_and_checks_verify
+    an_ordered_record_has_an_outline_of_a_fixed_format_that_ranges_read_and_checks_verify,
+    a_check_finds_an_old_outline,
+    a_salvage_writes_the_outlines_of_both_ordered_types,
+    the_outline_of_a_strict_key_has_the_ballot_and_the_vote_of_its_record
 ];
 
 fn a_range_stops_before_a_damaged_record_and_never_skips_it(machine: &dyn Machine) {
@@ -61,4 +71,61 @@ fn an_ordered_record_has_an_outline_of_a_fixed_format_that_ranges_read_and_check
     batch.delete(Space::Trees, outline_at);
     engine.commit(batch).unwrap();
     assert_eq!(flaws(), [Flaw::WrongLeaf(key.clone())]);
+}
+
+fn a_check_finds_an_old_outline(machine: &dyn Machine) {
+    let engine = machine.engine();
+    let (store, key) = (open(engine.clone()), our_key(BucketType::Ordered));
+    block_on(store.coordinate(EPOCH, key.clone(), put(1, "old"), None)).unwrap();
+    let (outline_at, old) = engine.scan(Space::Trees, &[5], None, 1).unwrap().remove(0);
+    block_on(store.coordinate(EPOCH, key.clone(), put(2, "new"), None)).unwrap();
+    let flaws = || store.verify(layout().partition_of(&key)).unwrap().flaws;
+    assert_eq!(flaws(), []);
+
+    let mut batch = Batch::default();
+    batch.put(Space::Trees, outline_at.to_vec(), old);
+    engine.commit(batch).unwrap();
+    assert_eq!(flaws(), [Flaw::WrongLeaf(key.clone())]);
+}
+
+fn a_salvage_writes_the_outlines_of_both_ordered_types(machine: &dyn Machine) {
+    let new_machine = MemoryMachine::default();
+    let (from, to) = (machine.engine(), new_machine.engine());
+    let (old, keys) = (open(from.clone()), [BucketType::Ordered, BucketType::OrderedStrict].map(our_key));
+    block_on(old.coordinate(EPOCH, keys[0].clone(), put(1, "v"), None)).unwrap();
+    accept(&old, &keys[1]);
+    assert_eq!(salvage(&*from, &*to).unwrap().records, 2);
+
+    let new = open(to);
+    for key in &keys {
+        let outline = old.get(key).unwrap().unwrap().outline();
+        assert_eq!(read_in_range(&new, key, Detail::Outline).object, Some(outline));
+        assert_eq!(new.verify(layout().partition_of(key)).unwrap().flaws, []);
+    }
+}
+
+fn the_outline_of_a_strict_key_has_the_ballot_and_the_vote_of_its_record(machine: &dyn Machine) {
+    let (store, key) = (open(machine.engine()), our_key(BucketType::OrderedStrict));
+    accept(&store, &key);
+    let held = read_in_range(&store, &key, Detail::Object).held.unwrap();
+    assert_eq!((held.ballot, held.vote), (VOTE.ballot, Some(VOTE)));
+    assert_eq!(read_in_range(&store, &key, Detail::Nothing).held, Some(held));
+}
+
+fn our_key(bucket_type: BucketType) -> ObjectKey {
+    let mut keys = (0..100).map(|number| ObjectKey::new(bucket(bucket_type), format!("g{number}/1")).unwrap());
+    keys.find(|key| primaries(key).contains(&US)).unwrap()
+}
+
+fn accept(store: &Store, key: &ObjectKey) {
+    let moment = Moment { now: NOW, retry_window: Duration::from_secs(10), lapsed: None };
+    let mut register = Register::open(BucketType::OrderedStrict, &Object::default(), moment).unwrap();
+    let (precondition, change) = (Precondition::default(), Change::Set(Value::live("v".into())));
+    register.apply(&Write { request: RequestId(1), date: NOW, attempt: Attempt::First, precondition, change });
+    block_on(store.accept_proposal(EPOCH, key.clone(), register.into_object(VOTE.ballot), VOTE)).unwrap().unwrap();
+}
+
+fn read_in_range(store: &Store, key: &ObjectKey, detail: Detail) -> RangeRecord {
+    let span = Span { from: key.key().clone(), until: next_after(key.key()).into(), direction: Direction::Ascending };
+    store.read_range(key, &span, 1, detail, NOW).unwrap().records.pop_front().unwrap()
 }

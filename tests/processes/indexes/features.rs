@@ -99,6 +99,10 @@ async fn an_index_has_the_keys_and_siblings_that_a_link_brings_during_and_after_
     assert_eq!(numbers(in_us.query("i")).await, [3, 1, 2, 3, 4], "each sibling has a term");
     assert_eq!(in_eu.query("i").await.unwrap_err().code(), Some("no_such_index"));
 
+    in_eu.create_index("i", ["colour"]).await.unwrap();
+    let cursor = in_eu.query("i").limit(2).await.unwrap().next;
+    assert_eq!(numbers(in_us.query("i").after(cursor)).await, [2, 3, 4], "a cursor works in the other region");
+
     let builder = |region: &Cluster| Client::builder(region.addresses().to_vec()).network(region.network());
     let client = builder(&eu).failover(["carts"], [builder(&us)]).connect().await.unwrap();
     eu.kill_all();

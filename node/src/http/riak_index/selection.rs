@@ -62,7 +62,9 @@ impl IndexPath {
             "$key" => KeyRange::between(start, end)?,
             _ => return self.terms(bucket, self.scalar(start)?, self.scalar(end)?, continuation),
         };
-        if continuation.is_some_and(|key| key.len() > MAX_KEY_BYTES || !key.starts_with(&keys.prefix)) {
+        // The continuation of a term query would pass for a key, and the listing would skip all keys below it.
+        let is_of_terms = continuation.is_some_and(|cursor| codec_of(bucket).decode(cursor).is_ok());
+        if is_of_terms || continuation.is_some_and(|key| key.len() > MAX_KEY_BYTES || !key.starts_with(&keys.prefix)) {
             return Err(HttpError::invalid(InvalidQuery::ForeignCursor));
         }
         Ok(Selection::Keys(keys))
@@ -90,7 +92,7 @@ impl IndexPath {
         end: Scalar,
         continuation: Option<&Bytes>,
     ) -> Result<Selection, HttpError> {
-        let codec = CursorCodec::new(bucket, &IndexName::riak(), &Source::Riak);
+        let codec = codec_of(bucket);
         let after = continuation.map(|cursor| codec.decode(cursor)).transpose().map_err(HttpError::invalid)?;
         let equal = vec![Scalar::from(self.field.as_str())];
         let range = TermRange { equal, from: Some(start), to: Bound::Included(end), after, ..TermRange::default() };
@@ -113,6 +115,10 @@ impl KeyRange {
     }
 }
 
+fn codec_of(bucket: &BucketName) -> CursorCodec {
+    CursorCodec::new(bucket, &IndexName::riak(), &Source::Riak)
+}
+
 /// The highest possible key below this key. A listing takes only an exclusive lower bound.
 fn key_before(key: &[u8]) -> Option<Bytes> {
     let mut before = key.to_vec();
@@ -125,4 +131,19 @@ fn key_before(key: &[u8]) -> Option<Bytes> {
 
 fn text_of(bytes: &[u8]) -> Result<&str, HttpError> {
     str::from_utf8(bytes).map_err(|_| HttpError::invalid("the field or the term is not UTF-8"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_query_of_keys_refuses_the_continuation_of_a_term_query() {
+        let bucket: BucketName = "b".parse().unwrap();
+        for uri in ["/buckets/b/index/$bucket/b", "/buckets/b/index/$key/a/z"] {
+            let path = IndexPath::of(&Uri::from_static(uri)).unwrap();
+            assert!(path.selection(&bucket, Some(&codec_of(&bucket).encode(b"entry"))).is_err(), "{uri}");
+            assert!(matches!(path.selection(&bucket, Some(&Bytes::from("entry"))), Ok(Selection::Keys(_))), "{uri}");
+        }
+    }
 }
