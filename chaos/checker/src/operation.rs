@@ -204,9 +204,10 @@ impl Write {
         matches!(self.outcome, WriteOutcome::Failed)
     }
 
-    /// A key remembers only the last [`RING_SIZE`] superseded attempts, so it may not recognise a late one. Clients
-    /// cannot see which attempts were superseded, so this counts all other attempts on the key.
-    /// `attempts_on_key` includes the attempts of this write.
+    /// Whether a late attempt may apply this write again. `attempts_on_key` includes the attempts of this write.
+    ///
+    /// A key remembers only the last [`RING_SIZE`] superseded attempts. Clients cannot see which attempts were
+    /// superseded, so all other attempts on the key count.
     ///
     /// A receipt lasts longer (R38), but a history does not show whether a retry has left a receipt.
     pub(crate) fn may_be_repeated(&self, attempts_on_key: u64) -> bool {

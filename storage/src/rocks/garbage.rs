@@ -32,10 +32,11 @@ const FULL_MIN_DIVISOR: u64 = 256;
 /// range reaches the thresholds.
 const FULL_TOTAL_DIVISOR: u64 = 4;
 
-/// How much garbage is worth a compaction.
+/// Decides how much garbage a range needs before it is compacted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Urgency {
-    /// Garbage was compacted recently. Steady deletes would otherwise rewrite ten bytes for each byte that they free.
+    /// Garbage was compacted recently. Under steady deletes, the normal threshold would rewrite ten bytes for each
+    /// freed byte.
     Low,
     Normal,
     DiskFull,

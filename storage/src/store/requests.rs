@@ -176,8 +176,10 @@ impl Store {
         receive_all(self.enqueue_bulk(BulkKind::Copies, work, job), or_unknown).await
     }
 
-    /// Carries out a step of tombstone GC, and returns whether it is done for the key. The promise to the round has to be
-    /// there already.
+    /// Carries out a step of tombstone GC, and returns whether it is done for the key. Call [`Store::promise_gc`] first.
+    ///
+    /// `Agree` returns whether this node agrees to the deletion. `Mark` returns false if the record has changed. `Delete`
+    /// and `Unmark` return false if the record lacks the round's mark. The round of `Unmark` may be of an earlier epoch.
     ///
     /// # Errors
     /// [`StoreError`]; after [`StoreError::Unknown`] the step may be done. Every step can be repeated.

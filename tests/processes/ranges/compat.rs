@@ -177,7 +177,7 @@ async fn assert_bucket_backup_is_not_recorded(cluster: &Cluster, released: &Cli,
     .await;
 }
 
-/// The time that `doctor` reports.
+/// The time of the bucket's last recorded backup, which `doctor` reports.
 async fn last_backup(cluster: &Cluster, name: &str) -> Option<WallTime> {
     let settings = cluster.control(1).await.unwrap().settings(WITHIN).await.unwrap();
     settings.backup_times().find(|(bucket, _)| bucket.label() == name).map(|(_, time)| time)

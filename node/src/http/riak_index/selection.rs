@@ -62,7 +62,7 @@ impl IndexPath {
             "$key" => KeyRange::between(start, end)?,
             _ => return self.terms(bucket, self.scalar(start)?, self.scalar(end)?, continuation),
         };
-        // The continuation of a term query would pass for a key, and the listing would skip all keys below it.
+        // The continuation of a term query is also a valid key, so the listing would silently skip all lower keys.
         let is_of_terms = continuation.is_some_and(|cursor| codec_of(bucket).decode(cursor).is_ok());
         if is_of_terms || continuation.is_some_and(|key| key.len() > MAX_KEY_BYTES || !key.starts_with(&keys.prefix)) {
             return Err(HttpError::invalid(InvalidQuery::ForeignCursor));

@@ -20,7 +20,8 @@ use super::retained::READS_AT_ONCE;
 use crate::runtime::lock;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// One unread strict key fails its whole step. Without retries, a node that rejects a few requests would finish no step.
+/// A step fails if any of its strict keys cannot be read. Without retries, a node that rejects a few requests would
+/// never finish a step.
 const READ_ATTEMPTS: usize = 5;
 const READ_PAUSE: Duration = Duration::from_millis(20);
 

@@ -1,4 +1,4 @@
-//! Builds and clean-up on one replica of a strict key, between two mock peers and in paused time (R42).
+//! Index builds and the removal of retained entries (R42), on one replica with two mock peers and a paused clock.
 
 #[path = "../../../tests/paused_clock/mod.rs"]
 mod paused_clock;
@@ -92,7 +92,7 @@ async fn a_full_writer_queue_does_not_end_a_pass() {
     replica.retain_obsolete_terms(BACKLOG_ENTRIES).await;
     let _paused = replica.writers.write().await;
     let enqueue = || replica.node.cluster.store.index_many(EPOCH, ID, vec![(replica.key.clone(), IndexWork::Build)]);
-    // Only a refusal is answered at once.
+    // Fill the queue. While the writers are paused, only a refused job gets an answer.
     while enqueue().now_or_never().is_none() {
         tokio::task::yield_now().await;
     }

@@ -13,9 +13,9 @@ use starling_storage::StoreError;
 
 use super::{PARALLEL_KEYS, TombstoneGc};
 
-/// Up to this many keys go to the writer as single jobs, which overtake the bulks of an import.
+/// A step with at most this many keys sends single jobs to the writer, because they overtake the bulks of an import.
 const MAX_SINGLE_KEYS: usize = 16;
-/// The size of a bulk in the large rounds of a backlog, if the writers' queues are long enough.
+/// The most keys in one bulk. Only the large rounds of a backlog reach this limit.
 const MAX_BULK_KEYS: usize = 256;
 
 impl TombstoneGc {
