@@ -192,7 +192,8 @@ impl Worker {
             self.steer_blobs(is_full);
             self.limit_wal()?;
         }
-        let rest = (began.elapsed() * GARBAGE_REST).min(MAX_GARBAGE_REST);
+        // A disk that was full a moment ago still needs the space.
+        let rest = if is_full { Duration::ZERO } else { (began.elapsed() * GARBAGE_REST).min(MAX_GARBAGE_REST) };
         self.low_urgency_until = self.low_urgency_until.max(Instant::now() + rest);
         Ok(())
     }
