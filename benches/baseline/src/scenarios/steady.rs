@@ -71,7 +71,7 @@ pub async fn measure(args: &RunArgs, data: &Path, parts: &FailedParts) -> anyhow
     Ok(Section { text, chart: Some(chart::timeline("Starling's successful puts in each second", &starling.rates)) })
 }
 
-pub async fn peak_rate(system: &impl System, keys: u64, args: &LoadArgs) -> anyhow::Result<f64> {
+async fn peak_rate(system: &impl System, keys: u64, args: &LoadArgs) -> anyhow::Result<f64> {
     let mut peak = 0.0_f64;
     for clients in CLIENTS {
         let (case, mut rates) = (Case { clients, ..PUTS }, Vec::new());

@@ -10,10 +10,10 @@ use super::reads::at_rate;
 use super::{LAST, expect_no_errors};
 use crate::args::{LoadArgs, RunArgs};
 use crate::failed_parts::FailedParts;
-use crate::measure::{CLIENTS, failures};
+use crate::measure::{CLIENTS, Case, PUTS, failures};
 use crate::page::Section;
 use crate::report::{grouped, markdown, number, ratio};
-use crate::scenarios::steady::peak_rate;
+use crate::samples::Sample;
 use crate::systems::{BUCKET, NODES, Setup, StarlingCluster, System as _};
 use crate::usage::Usage;
 
@@ -34,10 +34,12 @@ struct Interval {
 pub async fn measure(args: &RunArgs, parts: &FailedParts) -> anyhow::Result<Section> {
     let length = args.appends / INTERVALS;
     let ttl = Duration::from_secs(length.as_secs()).max(MIN_TTL);
-    // The peak rate is measured on a separate cluster, so that the long run begins without a backlog.
+    // The peak rate is measured on a separate cluster, so that the long run begins without a backlog. One TTL is
+    // long enough to include flushes, and ends before tombstone GC begins.
     let per_second = {
         let (_cluster, appender) = start(&args.load, ttl).await?;
-        peak_rate(&appender, GROUPS, &args.load).await? / 2.0
+        let case = Case { clients: GROUPS as usize, ..PUTS };
+        Sample::take(&appender, "peak", case, GROUPS, ttl).await?.run.per_second / 2.0
     };
     rustix::fs::sync();
     let (cluster, appender) = start(&args.load, ttl).await?;
@@ -54,7 +56,8 @@ pub async fn measure(args: &RunArgs, parts: &FailedParts) -> anyhow::Result<Sect
 
     let text = format!(
         "Clients append documents to {GROUPS} groups of a new ordered bucket at {} puts/s, which is half of their peak \
-         rate. The TTL, `expiry_margin` and `reap_after` are {} s each. Other clients read and check the last {LAST} \
+         rate during one TTL, without reads or tombstone GC. \
+         The TTL, `expiry_margin` and `reap_after` are {} s each. Other clients read and check the last {LAST} \
          documents of a group, {READS_PER_SECOND} times per second. Removed keys, disk usage and resident memory are \
          averages per node. *CPU* is per put, and includes the reads and tombstone GC. A figure has levelled off if \
          its ratio in the last row is near 1.\n\n{}\n\
