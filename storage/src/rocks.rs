@@ -242,7 +242,11 @@ impl RocksEngine {
         let size = |change: &Change| CHANGE_HEADER + change.key.len() + change.value.as_ref().map_or(0, Bytes::len);
         let mut writes = WriteBatch::with_capacity_bytes(batch.changes().iter().map(size).sum());
         let families = Space::ALL.map(|space| self.family(space));
-        for Change { space, key, value } in batch.changes() {
+        // Group the entries of `Trees` by kind, because a memtable inserts a key faster if it follows the previous key.
+        // The stable sort keeps the changes of each key in order.
+        let mut changes: Vec<&Change> = batch.changes().iter().collect();
+        changes.sort_by_key(|change| (change.space == Space::Trees).then(|| change.key.first().copied()));
+        for Change { space, key, value } in changes {
             match value {
                 Some(value) => writes.put_cf(families[*space as usize], key, value),
                 None => writes.delete_cf(families[*space as usize], key),
