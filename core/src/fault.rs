@@ -121,6 +121,8 @@ faults! {
     HideByOwnClock = "hide-by-own-clock",
     /// R12: a primary agrees that a value has expired, and does not check its own clock.
     ExpireByOneClock = "expire-by-one-clock",
+    /// R11: a primary deletes an object that skips the mark, although the object was written during the round.
+    DeleteChangedObject = "delete-changed-object",
     /// R12: a member that has agreed to delete an expired object merges an older version with it, although it does not have the values.
     MergeWithoutValues = "merge-without-values",
     /// A connection that does not answer is never replaced.

@@ -36,7 +36,7 @@ use crate::ring::{Epoch, Ring};
 use crate::strict::{Ballot, Declined, Register, Version, Vote};
 use crate::token::Partition;
 use crate::tombstone_gc::{
-    ExpiryCutoff, GcFence, GcFences, GcRole, RoundId, agrees, can_write, is_guarded, may_mark, takes_in,
+    ExpiryCutoff, GcFence, GcFences, GcRole, RoundId, agrees, can_write, holds_exactly, is_guarded, may_mark, takes_in,
 };
 use crate::tree::{Fingerprint, ReplicationClass};
 
@@ -213,6 +213,10 @@ pub enum GcStep {
     /// Deletes what the round has marked.
     Delete {
         id: RoundId,
+    },
+    /// Deletes an object that [skips the mark](crate::tombstone_gc::skips_mark), unless it has changed.
+    DeleteUnchanged {
+        tombstone: Object,
     },
     /// Keeps what the round has marked.
     Unmark {
@@ -490,12 +494,10 @@ impl Replica {
                 }
                 may_go || fault::is_on(Fault::GcWhilePrimaryLacks)
             }
-            GcStep::Delete { id } => {
-                let is_marked = self.record.marked_by == Some(*id) && self.record.hints_for.is_empty();
-                if is_marked {
-                    (self.record, self.has_changed) = (Record::default(), true);
-                }
-                is_marked
+            GcStep::Delete { id } => self.delete_if(self.record.marked_by == Some(*id)),
+            GcStep::DeleteUnchanged { tombstone } => {
+                let is_unchanged = holds_exactly(held, tombstone) || fault::is_on(Fault::DeleteChangedObject);
+                self.delete_if(self.owners.is_primary && is_unchanged)
             }
             GcStep::Unmark { id } => {
                 let is_marked = self.record.marked_by.take_if(|marked_by| marked_by == id).is_some();
@@ -516,6 +518,15 @@ impl Replica {
         // `Record::default` allocates, so the usual case is tested first.
         let record = Some(self.record).filter(|record| !record.object.is_unwritten() || *record != Record::default());
         Some(Finished { record, before: self.before, after, moved_to: self.moved_to })
+    }
+
+    /// Returns whether the record is deleted. A record with hints always stays (R10).
+    fn delete_if(&mut self, is_agreed: bool) -> bool {
+        let may_go = is_agreed && self.record.hints_for.is_empty();
+        if may_go {
+            (self.record, self.has_changed) = (Record::default(), true);
+        }
+        may_go
     }
 
     /// Merges an object into the copy of a primary, without making that copy a hint.

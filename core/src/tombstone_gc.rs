@@ -55,6 +55,14 @@
 //! an older version with the guard, and accepts only objects that supersede the guard ([`takes_in`]). Primaries need no
 //! such guard: a primary that lacks the object does not agree, and the key leaves the round.
 //!
+//! # Skipping the mark
+//!
+//! A mark rewrites the record with its values, so a stream of expiring appends would write each value twice. The
+//! expired objects of ordered buckets therefore get no mark ([`skips_mark`]). In the marking stage, a primary checks
+//! only its promise and its clock. At the end, the primary deletes the object if it is unchanged. That is as safe as a
+//! mark, because a write can also arrive just after a mark. But anti-entropy can copy the expired object back to a
+//! primary that has ended the round before the others. A later round then removes the object.
+//!
 //! # Left out
 //!
 //! Histories are never removed from clocks.
@@ -189,6 +197,12 @@ pub fn may_mark(held: &Object, tombstone: &Object, expired: ExpiryCutoff) -> boo
     holds_exactly(held, tombstone) && believes_gone(held, expired)
 }
 
+/// Whether the primaries delete this object without marking it first.
+pub fn skips_mark(key: &ObjectKey, tombstone: &Object) -> bool {
+    let properties = key.bucket().properties();
+    properties.has_ranges() && !properties.uses_paxos() && !tombstone.is_tombstone()
+}
+
 /// Whether a member agrees to the deletion of a tombstone or an expired object. A primary has to hold exactly this
 /// object. Any other member must hold no record of the key.
 pub fn agrees(standing: GcRole, held: &Object, tombstone: &Object, expired: ExpiryCutoff) -> bool {
@@ -229,7 +243,8 @@ pub fn is_gone(object: &Object, expired: ExpiryCutoff) -> bool {
     }
 }
 
-fn believes_gone(object: &Object, expired: ExpiryCutoff) -> bool {
+/// Whether a primary takes the object for gone, by its own clock.
+pub fn believes_gone(object: &Object, expired: ExpiryCutoff) -> bool {
     is_gone(object, expired) || fault::is_on(Fault::ExpireByOneClock)
 }
 

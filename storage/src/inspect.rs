@@ -12,6 +12,7 @@ use starling_core::name::ObjectKey;
 use starling_core::replica::Record;
 use starling_core::ring::{Epoch as LogEpoch, LogEntry};
 use starling_core::token::{Partition, PartitionCount};
+use starling_core::tombstone_gc::GcPromise;
 
 use crate::engine::{Batch, Engine, EngineError, Space};
 use crate::gc_index;
@@ -231,6 +232,14 @@ pub fn epoch(engine: &dyn Engine) -> Result<LogEpoch, InspectError> {
 /// [`InspectError::Engine`] if it cannot be read.
 pub fn log_entry(key: &[u8], value: &[u8]) -> Result<Option<LogEntry>, InspectError> {
     Ok(meta::decode_log_entry(key, value)?)
+}
+
+/// Decodes an entry of [`Space::Meta`] that is a promise to a GC round; none for other entries.
+///
+/// # Errors
+/// [`InspectError::Engine`] if it cannot be read.
+pub fn gc_promise(key: &[u8], value: &[u8]) -> Result<Option<GcPromise>, InspectError> {
+    Ok(meta::decode_gc_promise(key, value)?)
 }
 
 /// The partition whose rebuild ends with a change of [`Space::Meta`]; none for other changes.

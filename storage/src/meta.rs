@@ -357,6 +357,10 @@ pub(crate) fn read_gc_promises(engine: &dyn Engine) -> Result<Vec<GcPromise>, En
     read_all(engine, GC_PROMISE)
 }
 
+pub(crate) fn decode_gc_promise(key: &[u8], value: &[u8]) -> Result<Option<GcPromise>, EngineError> {
+    key.starts_with(GC_PROMISE).then(|| decode(value)).transpose()
+}
+
 pub(crate) fn write_gc_promise(batch: &mut Batch, promise: &GcPromise) {
     promise.round.tombstones.keys().for_each(|key| batch.require(StoreFormat::for_bucket(key.bucket())));
     write(batch, &of_partition(GC_PROMISE, promise.round.id.partition), promise);

@@ -115,6 +115,7 @@ pub struct Witness {
     acknowledgements: Vec<(SimTime, ObjectKey, RequestId)>,
     /// Covers the tombstones that this cluster has removed.
     removed_here: Clocks,
+    unmarked: tombstones::Unmarked,
     /// Claims of this tick that were not compared with the other regions yet.
     region_claims: Vec<RegionClaim>,
     shipments: Shipments,
@@ -184,6 +185,7 @@ impl Witness {
             acknowledged: BTreeMap::new(),
             acknowledgements: Vec::new(),
             removed_here: BTreeMap::new(),
+            unmarked: BTreeMap::new(),
             region_claims: Vec::new(),
             shipments: Shipments::default(),
             strict: StrictKeys::default(),
@@ -370,6 +372,7 @@ impl Witness {
                 }
             }
         }
+        self.note_gc_promises(host, batch);
         let changed = self.disks[host.0].apply(batch);
         self.check_trees(host, &changed);
         for key in changed {
@@ -395,7 +398,9 @@ impl Witness {
             (before, after) => {
                 self.last_removals.extend(before.map(|_| (host.0, time::now())));
                 match before {
-                    Some(before) if before.marked_by.is_some() => self.check_removed_tombstone(host, key, before),
+                    Some(before) if self.epoch_of_gc(host, before).is_some() => {
+                        self.check_removed_tombstone(host, key, before)
+                    }
                     Some(before) => self.check_dropped_copy(host, key, before),
                     None => {}
                 }
@@ -410,7 +415,7 @@ impl Witness {
     fn was_replaced(&self, host: HostId, key: &ObjectKey, before: &HeldRecord, after: &HeldRecord) -> bool {
         let node = self.names.identity(host).node;
         let is_primary = || self.ring_log.ring_of(host).is_some_and(|ring| ring.primaries(key).contains(node));
-        let may_be_deleted = before.marked_by.is_some() || !is_primary();
+        let may_be_deleted = self.epoch_of_gc(host, before).is_some() || !is_primary();
         may_be_deleted && !after.object.clock().covers_all(before.object.clock())
     }
 

@@ -1,13 +1,14 @@
 //! What each member does in a round: it promises, marks and deletes.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use starling_core::name::ObjectKey;
 use starling_core::replica::GcStep as KeyStep;
 use starling_core::report::Refusal;
 use starling_core::ring::{Epoch, Ring};
-use starling_core::tombstone_gc::{GcPromise, Round, RoundId};
+use starling_core::tombstone_gc::{GcPromise, Round, RoundId, believes_gone, skips_mark};
 use starling_proto::peer::GcStep;
 use starling_storage::StoreError;
 
@@ -29,6 +30,10 @@ impl TombstoneGc {
             GcStep::Mark { id, keys } => self.mark(ring, id, keys).await,
             GcStep::End { id, keys } => self.end(ring, id, keys).await,
         }
+    }
+
+    pub(super) fn promise_to(&self, id: RoundId) -> Option<Arc<GcPromise>> {
+        self.cluster.store.gc_promises().into_iter().find(|promise| promise.round.id == id)
     }
 
     pub(super) async fn release_outdated(&self, ring: &Ring) {
@@ -84,11 +89,19 @@ impl TombstoneGc {
         id: RoundId,
         keys: BTreeSet<ObjectKey>,
     ) -> Result<BTreeSet<ObjectKey>, StoreError> {
-        let promise = self.cluster.store.gc_promises().into_iter().find(|promise| promise.round.id == id);
-        let promise = promise.ok_or(StoreError::Refused(Refusal::Reaped))?;
-        let (mut own, expired, tombstones) = (self.own_keys(ring, keys), self.expired(), &promise.round.tombstones);
-        own.retain(|key| tombstones.contains_key(key));
-        self.apply(id.epoch, own, |key| KeyStep::Mark { id, tombstone: tombstones[key].clone(), expired }).await
+        let promise = self.promise_to(id).ok_or(StoreError::Refused(Refusal::Reaped))?;
+        let (expired, tombstones) = (self.expired(), &promise.round.tombstones);
+        let (mut to_mark, mut done) = (Vec::new(), Vec::new());
+        for key in self.own_keys(ring, keys) {
+            match tombstones.get(&key) {
+                Some(tombstone) if !skips_mark(&key, tombstone) => to_mark.push(key),
+                Some(tombstone) if believes_gone(tombstone, expired) => done.push(key),
+                Some(_) | None => {}
+            }
+        }
+        let mark = |key: &ObjectKey| KeyStep::Mark { id, tombstone: tombstones[key].clone(), expired };
+        done.extend(self.apply(id.epoch, to_mark, mark).await?);
+        Ok(BTreeSet::from_iter(done))
     }
 
     /// Deletes the tombstones that all members have marked. Without keys, the round is cancelled.
@@ -103,10 +116,15 @@ impl TombstoneGc {
         if !keys.is_empty() {
             self.cluster.store.change(move |store| store.note_round_over(id)).await?;
         }
-        let deleted = self.apply(id.epoch, self.own_keys(ring, keys.clone()), |_| KeyStep::Delete { id }).await?;
+        let promise = self.promise_to(id);
+        let delete = |key: &ObjectKey| match promise.as_ref().and_then(|promise| promise.round.tombstones.get(key)) {
+            Some(tombstone) if skips_mark(key, tombstone) => KeyStep::DeleteUnchanged { tombstone: tombstone.clone() },
+            Some(_) | None => KeyStep::Delete { id },
+        };
+        let deleted = self.apply(id.epoch, self.own_keys(ring, keys.clone()), delete).await?;
         self.counters.tombstones_reaped.add(deleted.len() as u64);
         // A tombstone stays if this node has marked it but another member has objected.
-        let promise = self.cluster.store.gc_promises().into_iter().find(|promise| promise.round.id == id);
+        let promise = self.promise_to(id);
         let all = promise.iter().flat_map(|promise| promise.round.tombstones.keys()).cloned().collect();
         self.unmark(ring, id, self.own_keys(ring, &all - &keys)).await?;
         self.cluster.store.change(move |store| store.end_gc_promise(id)).await?;

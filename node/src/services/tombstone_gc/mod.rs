@@ -336,8 +336,7 @@ impl TombstoneGc {
     async fn lead(&self, ring: &Ring, id: RoundId) -> usize {
         let mut removed = 0;
         while let Some(Step { stage, keys, members, round_age }) = self.rounds.next_step(id) {
-            let Some(promise) = self.cluster.store.gc_promises().into_iter().find(|promise| promise.round.id == id)
-            else {
+            let Some(promise) = self.promise_to(id) else {
                 return 0;
             };
             let timeout = step_timeout(promise.round.tombstones.len(), round_age);

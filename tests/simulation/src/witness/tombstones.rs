@@ -1,11 +1,15 @@
 //! Checks the removal of tombstones and expired values (R11): no node may still hold a value that they cover, because
 //! that value could come back.
 
+use std::collections::BTreeMap;
+
 use starling_core::clock::{Clock, Dot};
 use starling_core::name::ObjectKey;
 use starling_core::object::{Object, Sibling};
-use starling_core::ring::Membership;
-use starling_storage::inspect::HeldRecord;
+use starling_core::ring::{Epoch, Membership};
+use starling_core::tombstone_gc::{GcPromise, skips_mark};
+use starling_storage::inspect::{self, HeldRecord};
+use starling_storage::{Batch, Space};
 
 use super::{Invariant, RegionClaim, Witness};
 use crate::excuse::Excuse;
@@ -18,7 +22,34 @@ const HIDDEN_RETRY: Excuse = Excuse("unexpired value left to GC: it is a hidden 
 const IN_TAIL: Excuse = Excuse("deleted value: the operator has sent it with a tail");
 const ON_OLD_COPY: Excuse = Excuse("deleted value has returned: an old copy that peers may have missed held it");
 
+/// For each host and key, the objects that GC rounds may delete without a mark, each with the epoch of its round.
+pub(super) type Unmarked = BTreeMap<(usize, ObjectKey), Vec<(Clock, Epoch)>>;
+
 impl Witness {
+    pub(super) fn note_gc_promises(&mut self, host: HostId, batch: &Batch) {
+        for change in batch.changes().iter().filter(|change| change.space == Space::Meta) {
+            let Some(value) = &change.value else { continue };
+            let promise = inspect::gc_promise(&change.key, value).expect("nodes write valid promises");
+            let Some(GcPromise { round, .. }) = promise else { continue };
+            for (key, object) in round.tombstones.into_iter().filter(|(key, object)| skips_mark(key, object)) {
+                self.unmarked.entry((host.0, key)).or_default().push((object.clock().clone(), round.id.epoch));
+            }
+        }
+    }
+
+    /// The epoch of the GC round that may delete this record, if there is such a round.
+    pub(super) fn epoch_of_gc(&self, host: HostId, record: &HeldRecord) -> Option<Epoch> {
+        if let Some(round) = record.marked_by {
+            return Some(round.epoch);
+        }
+        let key = &record.place.key;
+        let promised = self.unmarked.get(&(host.0, key.clone()))?;
+        let (_, epoch) = promised.iter().rfind(|(clock, _)| clock == record.object.clock())?;
+        let is_primary =
+            self.ring_log.ring_at(Some(*epoch), host)?.primaries(key).contains(self.names.identity(host).node);
+        (is_primary && record.hints_for.is_empty()).then_some(*epoch)
+    }
+
     pub(super) fn check_removed_tombstone(&mut self, host: HostId, key: &ObjectKey, removed: &HeldRecord) {
         if key.bucket().properties().uses_paxos() {
             self.strict_tombstone_removed(host, key, &removed.object);
@@ -48,7 +79,7 @@ impl Witness {
     /// live value that it covers.
     fn nodes_not_ready(&self, host: HostId, key: &ObjectKey, removed: &HeldRecord) -> Vec<String> {
         let clock = removed.object.clock();
-        let Some(ring) = self.ring_log.ring_at(removed.marked_by.map(|round| round.epoch), host) else {
+        let Some(ring) = self.ring_log.ring_at(self.epoch_of_gc(host, removed), host) else {
             return Vec::new();
         };
         let primaries = self.indexes(&ring.primaries(key).all());
