@@ -25,6 +25,12 @@ const READS_PER_SECOND: f64 = 100.0;
 const TITLES: [&str; 7] =
     ["puts/s", "CPU, µs", "removed keys/s", "disk, MiB", "memory, MiB", "read p50, ms", "read p99, ms"];
 
+/// In puts per second.
+struct Peaks {
+    before_gc: f64,
+    during_gc: f64,
+}
+
 struct Interval {
     ended_after: Duration,
     figures: [f64; TITLES.len()],
@@ -34,13 +40,8 @@ struct Interval {
 pub async fn measure(args: &RunArgs, parts: &FailedParts) -> anyhow::Result<Section> {
     let length = args.appends / INTERVALS;
     let ttl = Duration::from_secs(length.as_secs()).max(MIN_TTL);
-    // The peak rate is measured on a separate cluster, so that the long run begins without a backlog. One TTL is
-    // long enough to include flushes, and ends before tombstone GC begins.
-    let per_second = {
-        let (_cluster, appender) = start(&args.load, ttl).await?;
-        let case = Case { clients: GROUPS as usize, ..PUTS };
-        Sample::take(&appender, "peak", case, GROUPS, ttl).await?.run.per_second / 2.0
-    };
+    let Peaks { before_gc, during_gc } = peaks(&args.load, ttl).await?;
+    let per_second = during_gc / 2.0;
     rustix::fs::sync();
     let (cluster, appender) = start(&args.load, ttl).await?;
     for _ in 0..LAST {
@@ -56,13 +57,14 @@ pub async fn measure(args: &RunArgs, parts: &FailedParts) -> anyhow::Result<Sect
 
     let text = format!(
         "Clients append documents to {GROUPS} groups of a new ordered bucket at {} puts/s, which is half of their peak \
-         rate during one TTL, without reads or tombstone GC. \
+         rate while tombstone GC removes expired keys. Before GC begins, the peak rate is {} puts/s. \
          The TTL, `expiry_margin` and `reap_after` are {} s each. Other clients read and check the last {LAST} \
          documents of a group, {READS_PER_SECOND} times per second. Removed keys, disk usage and resident memory are \
          averages per node. *CPU* is per put, and includes the reads and tombstone GC. A figure has levelled off if \
          its ratio in the last row is near 1.\n\n{}\n\
          The p99 of the puts was {} ms. {} puts and {} reads failed.",
         number(per_second),
+        number(before_gc),
         ttl.as_secs(),
         table(&intervals),
         number(written.micros_at(Operation::Put, 0.99) / 1e3),
@@ -70,6 +72,16 @@ pub async fn measure(args: &RunArgs, parts: &FailedParts) -> anyhow::Result<Sect
         grouped(failed_reads),
     );
     Ok(Section { text, chart: None })
+}
+
+/// Uses a separate cluster, so that the long run begins without a backlog.
+async fn peaks(args: &LoadArgs, ttl: Duration) -> anyhow::Result<Peaks> {
+    let (_cluster, appender) = start(args, ttl).await?;
+    let case = Case { clients: GROUPS as usize, ..PUTS };
+    // The first keys are due after their TTL and the `expiry_margin`.
+    let before_gc = Sample::take(&appender, "peak before GC", case, GROUPS, 2 * ttl).await?.run.per_second;
+    let during_gc = Sample::take(&appender, "peak during GC", case, GROUPS, ttl).await?.run.per_second;
+    Ok(Peaks { before_gc, during_gc })
 }
 
 async fn start(args: &LoadArgs, ttl: Duration) -> anyhow::Result<(StarlingCluster, Appender)> {
