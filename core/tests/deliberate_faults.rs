@@ -92,6 +92,8 @@ fn the_models_notice_deliberate_faults() {
     for fault in gc_faults {
         println!("{fault}: {}", violation(fault, gc_model::scenarios(), gc_model::Scenario::run));
     }
+    let fault = Fault::DeleteChangedObject;
+    println!("{fault}: {}", violation(fault, gc_model::scenarios(), gc_model::Scenario::run_ordered));
     the_model_of_strict_keys_notices_its_faults();
     the_model_of_regions_notices_its_faults();
 }

@@ -13,3 +13,12 @@ proptest! {
         scenario.run().map_err(TestCaseError::fail)?;
     }
 }
+
+proptest! {
+    #![proptest_config(cases(1000))]
+
+    #[test]
+    fn skipping_the_mark_neither_loses_nor_revives_a_value(scenario in scenarios()) {
+        scenario.run_ordered().map_err(TestCaseError::fail)?;
+    }
+}

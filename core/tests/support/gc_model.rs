@@ -16,14 +16,15 @@ use starling_core::fault::{self, Fault};
 use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, DirectoryId, NodeId, RequestId};
 use starling_core::kind::ValueKind;
-use starling_core::name::ObjectKey;
+use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::object::{CausalContext, Object, Value};
 use starling_core::replica::{BatchContext, GcStep, Record, Rejected, Replica};
 use starling_core::report::{Refusal, Role};
 use starling_core::ring::Epoch;
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{
-    ExpiryCutoff, GcFence, GcFences, GcLeader, GcPromise, GcRole, Round, RoundId, Stage, is_gone,
+    ExpiryCutoff, GcFence, GcFences, GcLeader, GcPromise, GcRole, Round, RoundId, Stage, believes_gone, is_gone,
+    skips_mark,
 };
 use starling_core::wall::WallTime;
 
@@ -177,9 +178,19 @@ struct Run {
 
 impl Scenario {
     pub fn run(&self) -> Result<(), String> {
+        self.run_with(BucketType::Default)
+    }
+
+    /// Runs the same steps with an ordered key, whose expired objects skip the mark.
+    pub fn run_ordered(&self) -> Result<(), String> {
+        self.run_with(BucketType::Ordered)
+    }
+
+    fn run_with(&self, bucket_type: BucketType) -> Result<(), String> {
+        let bucket = "b".parse::<BucketName>().expect("a name").with_type(bucket_type);
         let node = |number| (NodeId(number), Node::with(DirectoryId(number), Epoch(1)));
         let mut run = Run {
-            key: ObjectKey::new("b".parse().expect("a name"), "k").expect("a key"),
+            key: ObjectKey::new(bucket, "k").expect("a key"),
             epoch: Epoch(1),
             nodes: (1..=NODES).map(node).collect(),
             delayed: Vec::new(),
@@ -571,6 +582,9 @@ impl Run {
                 }
                 self.apply(id, |replica, batch| replica.collect(batch, &GcStep::Agree { standing, tombstone, expired }))
             }
+            Stage::Marking if skips_mark(&key, &tombstone) => {
+                has_promised && is_primary(id) && keys.contains(&key) && believes_gone(&tombstone, expired)
+            }
             Stage::Marking => {
                 let mark = GcStep::Mark { id: round.id, tombstone, expired };
                 !is_over && keys.contains(&key) && self.apply(id, |replica, batch| replica.collect(batch, &mark))
@@ -581,12 +595,17 @@ impl Run {
                 }
                 node.promise.take_if(|promise| promise.round.id == round.id);
                 node.ended = (round.id.epoch, round.id.number.max(ended));
-                let delete = GcStep::Delete { id: round.id };
+                // A real node knows the object only from its promise, which a repeated request no longer finds.
+                let delete = if has_promised && skips_mark(&key, &tombstone) {
+                    GcStep::DeleteUnchanged { tombstone }
+                } else {
+                    GcStep::Delete { id: round.id }
+                };
                 let collected = node.record.object.clone();
                 if keys.contains(&key) && self.apply(id, |replica, batch| replica.collect(batch, &delete)) {
                     self.collected.merge(collected.clock());
-                    self.collected_live =
-                        collected.siblings().iter().find(|sibling| sibling.is_live(self.now)).map(|s| s.dot);
+                    let live = collected.siblings().iter().find(|sibling| sibling.is_live(self.now)).map(|s| s.dot);
+                    self.collected_live = self.collected_live.or(live);
                 }
                 true
             }

@@ -5,13 +5,15 @@
 //! 1. [`Store::promise_gc`] makes the promise durable and shows it to the writers.
 //! 2. The step `Agree` looks at each key. [`Store::collect`] runs all steps on the writers, so no other change of the
 //!    record can interleave.
-//! 3. The step `Mark` marks what all members have agreed to delete.
+//! 3. The step `Mark` marks what all members have agreed to delete. Expired objects of the type `ordered`
+//!    [skip this step](starling_core::tombstone_gc::skips_mark).
 //!
 //! It ends in this order:
 //!
 //! 1. [`Store::note_round_over`] records durably that the round is over. From then on the writers refuse objects that
 //!    were read before the round ended.
-//! 2. The step `Delete` deletes what the round has marked.
+//! 2. The step `Delete` deletes what the round has marked. The step `DeleteUnchanged` deletes an object that has
+//!    skipped the mark, unless the key was written during the round.
 //! 3. [`Store::end_gc_promise`] ends the promise.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use starling_core::coordinate::{Coordinated, Mutation};
 use starling_core::ids::NodeId;
 use starling_core::kind::ValueKind;
-use starling_core::name::ObjectKey;
+use starling_core::name::{BucketType, ObjectKey};
 use starling_core::object::Object;
 use starling_core::replica::GcStep;
 use starling_core::report::{Refusal, Role};
@@ -14,13 +14,14 @@ use starling_core::ring::{Epoch, LogDecree};
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{ExpiryCutoff, GcFence, GcRole, Round, RoundId};
 use starling_core::wall::WallTime;
-use starling_storage::{Engine, Store, StoreError};
+use starling_storage::{Engine, Space, Store, StoreError};
 
 use crate::support::machine::{Machine, on_every_machine};
 use crate::support::{
     EPOCH, NONE_OVER, Peer, US, assert_hints_agree, assert_trees_agree, block_on, delete_after, foreign_keys, layout,
-    open, our_keys, put, put_after, put_until, raw_record, set, stored, values,
+    open, our_keys, primaries, put, put_after, put_until, raw_record, set, stored, values,
 };
+use crate::typed_buckets::bucket;
 
 on_every_machine![
     a_marked_tombstone_is_deleted_at_the_end_of_its_round,
@@ -40,6 +41,7 @@ on_every_machine![
     a_round_with_a_used_number_gets_no_promise,
     tombstones_are_listed_by_key,
     an_object_is_deleted_only_after_it_has_expired_by_the_clock_of_this_node,
+    an_expired_ordered_key_is_deleted_without_a_mark_unless_it_was_written_since,
     expiring_objects_are_listed_by_expiry_time,
     a_node_bound_by_an_expired_object_accepts_only_objects_that_cover_it,
     a_node_bound_by_an_expired_object_coordinates_only_writes_that_replace_it,
@@ -411,6 +413,43 @@ fn an_object_is_deleted_only_after_it_has_expired_by_the_clock_of_this_node(mach
     assert!(end(&store, &round, &key));
     assert!(raw_record(&*engine, &key).is_none());
     assert_trees_agree(&*engine, &layout());
+}
+
+fn an_expired_ordered_key_is_deleted_without_a_mark_unless_it_was_written_since(machine: &dyn Machine) {
+    const LEAF: u8 = 1;
+    const EXPIRY_ENTRY: u8 = 3;
+    const OUTLINE: u8 = 5;
+    let engine = machine.engine();
+    let store = open(engine.clone());
+    let key_in =
+        |group: u32, name: &str| ObjectKey::new(bucket(BucketType::Ordered), format!("g{group}/{name}")).unwrap();
+    let group = (0..100).find(|group| primaries(&key_in(*group, "any")).contains(&US)).unwrap();
+    let (unchanged, written) = (key_in(group, "unchanged"), key_in(group, "written"));
+    let tree_entries = |key: &ObjectKey| -> Vec<u8> {
+        let all = engine.scan(Space::Trees, &[], None, usize::MAX).unwrap();
+        all.into_iter().filter(|(at, _)| at.ends_with(key.key())).map(|(at, _)| at[0]).collect()
+    };
+    let (_, expiring) = expiring_elsewhere();
+    for key in [&unchanged, &written] {
+        receive(&store, NONE_OVER, key, &expiring).unwrap();
+        assert_eq!(tree_entries(key), [LEAF, EXPIRY_ENTRY, OUTLINE]);
+    }
+    let tombstones = [&unchanged, &written].map(|key| (key.clone(), expiring.outline()));
+    let round = Round { tombstones: tombstones.clone().into(), ..round(1, &unchanged, &expiring) };
+    store.promise_gc(&round).unwrap();
+    block_on(store.coordinate(EPOCH, written.clone(), put(7, "kept"), None)).unwrap();
+    store.note_round_over(round.id).unwrap();
+
+    let steps = tombstones.map(|(key, tombstone)| (key, GcStep::DeleteUnchanged { tombstone }));
+    assert_eq!(block_on(store.collect_many(EPOCH, steps.to_vec())), [Ok(true), Ok(false)]);
+    assert_eq!(block_on(store.collect_many(EPOCH, steps.to_vec())), [Ok(false), Ok(false)], "a repeated request");
+    store.end_gc_promise(round.id).unwrap();
+    assert_eq!(engine.scan(Space::Objects, &[], None, usize::MAX).unwrap().len(), 1);
+    assert_eq!(stored(&store, &unchanged), None);
+    assert!(tree_entries(&unchanged).is_empty());
+    assert_eq!(stored(&store, &written), Some(set(["kept"])));
+    assert_eq!(tree_entries(&written), [LEAF, OUTLINE]);
+    assert_eq!(store.verify(here(&written)).unwrap().flaws, []);
 }
 
 fn expiring_objects_are_listed_by_expiry_time(machine: &dyn Machine) {

@@ -75,8 +75,8 @@ const FAULTS_OF_OPERATOR: [Fault; 7] = [
     Fault::ShipAfterRollback,
 ];
 
-/// The deliberate faults that only ranges can reveal.
-const FAULTS_OF_RANGES: [Fault; 2] = [Fault::ShortRead, Fault::RangeFromOneCopy];
+/// The deliberate faults that only ordered buckets can reveal.
+const FAULTS_OF_RANGES: [Fault; 3] = [Fault::ShortRead, Fault::RangeFromOneCopy, Fault::DeleteChangedObject];
 
 /// The deliberate faults that only secondary indexes can reveal.
 const FAULTS_OF_INDEXES: [Fault; 3] = [Fault::CountUnbuiltIndex, Fault::UncheckedCandidate, Fault::DropReplacedEntries];

@@ -27,7 +27,7 @@ const FOUND_BY_OTHER_TESTS: [(Fault, &str); 13] = [
 ];
 
 /// Faults that often take dozens of seeds to find. `--quick` leaves them out.
-const SLOW_TO_FIND: [Fault; 12] = [
+const SLOW_TO_FIND: [Fault; 13] = [
     Fault::ReceiptWithoutProof,
     Fault::WithholdDueTombstone,
     Fault::NoOwnCounter,
@@ -36,6 +36,7 @@ const SLOW_TO_FIND: [Fault; 12] = [
     Fault::RebuildFromOne,
     Fault::GcWhilePrimaryLacks,
     Fault::ExpireByOneClock,
+    Fault::DeleteChangedObject,
     Fault::KeepSilentConnection,
     Fault::SettingsByArrival,
     Fault::LostDotMeansCopy,
