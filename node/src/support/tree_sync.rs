@@ -204,7 +204,8 @@ impl TreeSync {
         keys.truncate(KEYS_PER_FETCH);
         let bytes = self.cluster.store.pace.page_bytes_for_peer(bytes);
         let read = move |store: &Store| {
-            let Lookup { objects, looked_at, .. } = store.look_up(keys, bytes)?;
+            let Lookup { mut objects, looked_at, .. } = store.look_up(keys, bytes)?;
+            objects.retain(|(key, object)| !store.will_delete_unmarked(epoch, key, object));
             let (objects, checksum) = encode_page(&objects, capacity)?;
             Ok(Fetched { objects, checksum, looked_at })
         };

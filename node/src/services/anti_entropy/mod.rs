@@ -293,6 +293,7 @@ impl AntiEntropy {
             }
             held => held.map_err(store_failure)?,
         };
+        let held = held.filter(|(object, _)| !self.cluster.store.will_delete_unmarked(epoch, &key, object));
         let Some((object, _share)) = held.filter(|(object, _)| Some(Fingerprint::of(object.clock())) != theirs) else {
             return Ok(true);
         };

@@ -104,7 +104,7 @@ impl TombstoneGc {
         Ok(BTreeSet::from_iter(done))
     }
 
-    /// Deletes the tombstones that all members have marked. Without keys, the round is cancelled.
+    /// Deletes the keys that the leader has decided on. Without keys, the round is cancelled.
     async fn end(
         &self,
         ring: &Ring,

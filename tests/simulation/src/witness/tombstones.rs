@@ -45,9 +45,11 @@ impl Witness {
         let key = &record.place.key;
         let promised = self.unmarked.get(&(host.0, key.clone()))?;
         let (_, epoch) = promised.iter().rfind(|(clock, _)| clock == record.object.clock())?;
-        let is_primary =
-            self.ring_log.ring_at(Some(*epoch), host)?.primaries(key).contains(self.names.identity(host).node);
-        (is_primary && record.hints_for.is_empty()).then_some(*epoch)
+        let node = self.names.identity(host).node;
+        let is_primary_in =
+            |epoch| self.ring_log.ring_at(epoch, host).is_some_and(|ring| ring.primaries(key).contains(node));
+        let is_handed_off = !is_primary_in(None) && !record.hints_for.is_empty();
+        (is_primary_in(Some(*epoch)) && !is_handed_off).then_some(*epoch)
     }
 
     pub(super) fn check_removed_tombstone(&mut self, host: HostId, key: &ObjectKey, removed: &HeldRecord) {
