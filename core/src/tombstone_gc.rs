@@ -60,8 +60,9 @@
 //! A mark rewrites the record with its values, so a stream of expiring appends would write each value twice. The
 //! expired objects of the type `ordered` therefore get no mark ([`skips_mark`]). In the marking stage, a primary checks
 //! only its promise and its clock. At the end, the primary deletes the object if it is unchanged. That is as safe as a
-//! mark, because a write can also arrive just after a mark. The leader deletes last, and does not send these objects
-//! meanwhile. But anti-entropy can copy an expired object back from another slow primary. A later round then removes it.
+//! mark, because a write can also arrive just after a mark. The leader deletes last, and hides these objects from
+//! anti-entropy meanwhile. An expired object can still be copied back from another slow primary. A later round then
+//! removes the object.
 //!
 //! # Left out
 //!

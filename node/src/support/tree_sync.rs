@@ -108,7 +108,13 @@ impl TreeSync {
             return Err(PeerError::Internal("there is no such branch of a hash tree".to_owned()));
         }
         let answers = move |store: &Store| {
-            let answer = |compared: BranchSum| answer(&store.tree(compared.least)?, compared.branch, compared.sum);
+            let answer = |compared: BranchSum| {
+                let mut found = answer(&store.tree(compared.least)?, compared.branch, compared.sum)?;
+                if let Answer::Keys(keys) = &mut found {
+                    keys.retain(|key, held| !store.will_delete_unmarked(epoch, key, *held));
+                }
+                Ok(found)
+            };
             branches.into_iter().map(answer).collect::<Result<Vec<Answer>, StoreError>>()
         };
         self.read_trees(epoch, answers).await.map_err(unreadable)
@@ -204,8 +210,7 @@ impl TreeSync {
         keys.truncate(KEYS_PER_FETCH);
         let bytes = self.cluster.store.pace.page_bytes_for_peer(bytes);
         let read = move |store: &Store| {
-            let Lookup { mut objects, looked_at, .. } = store.look_up(keys, bytes)?;
-            objects.retain(|(key, object)| !store.will_delete_unmarked(epoch, key, object));
+            let Lookup { objects, looked_at, .. } = store.look_up(keys, bytes)?;
             let (objects, checksum) = encode_page(&objects, capacity)?;
             Ok(Fetched { objects, checksum, looked_at })
         };

@@ -26,6 +26,7 @@ use starling_core::report::Refusal;
 use starling_core::ring::Epoch;
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{GcFence, GcFences, GcPromise, Round, RoundId, skips_mark};
+use starling_core::tree::Fingerprint;
 use starling_core::wall::WallTime;
 use tokio::sync::watch;
 
@@ -142,8 +143,16 @@ impl Store {
 
     /// As [`Store::will_delete`], for objects that are still in the hash tree. Anti-entropy must not copy such an object
     /// to the members that have already deleted it.
-    pub fn will_delete_unmarked(&self, epoch: Epoch, key: &ObjectKey, held: &Object) -> bool {
-        skips_mark(key, held) && self.will_delete(epoch, key, held)
+    pub fn will_delete_unmarked(&self, epoch: Epoch, key: &ObjectKey, held: Fingerprint) -> bool {
+        let gc = self.shared.gc.load();
+        let Some(promise) = self.layout().and_then(|layout| gc.promises.get(&layout.partition_of(key))) else {
+            return false;
+        };
+        promise.round.tombstones.get(key).is_some_and(|object| {
+            skips_mark(key, object)
+                && Fingerprint::of(object.clock()) == held
+                && promise.will_delete(epoch, key, object)
+        })
     }
 
     /// A promise to an earlier round of the same partition and epoch, if this node still has one. A leader ends a round

@@ -293,8 +293,8 @@ impl AntiEntropy {
             }
             held => held.map_err(store_failure)?,
         };
-        let held = held.filter(|(object, _)| !self.cluster.store.will_delete_unmarked(epoch, &key, object));
-        let Some((object, _share)) = held.filter(|(object, _)| Some(Fingerprint::of(object.clock())) != theirs) else {
+        let is_needed = |own| Some(own) != theirs && !self.cluster.store.will_delete_unmarked(epoch, &key, own);
+        let Some((object, _share)) = held.filter(|(object, _)| is_needed(Fingerprint::of(object.clock()))) else {
             return Ok(true);
         };
         if !link.can_carry(&key, &object) {
