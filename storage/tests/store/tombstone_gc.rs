@@ -13,6 +13,7 @@ use starling_core::report::{Refusal, Role};
 use starling_core::ring::{Epoch, LogDecree};
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{ExpiryCutoff, GcFence, GcRole, Round, RoundId};
+use starling_core::tree::Fingerprint;
 use starling_core::wall::WallTime;
 use starling_storage::{Engine, Space, Store, StoreError};
 
@@ -438,6 +439,12 @@ fn an_expired_ordered_key_is_deleted_without_a_mark_unless_it_was_written_since(
     let round = Round { tombstones: tombstones.clone().into(), ..round(1, &unchanged, &expiring) };
     store.promise_gc(&round).unwrap();
     block_on(store.coordinate(EPOCH, written.clone(), put(7, "kept"), None)).unwrap();
+    let is_hidden = |key: &ObjectKey| {
+        store.will_delete_unmarked(EPOCH, key, Fingerprint::of(store.get(key).unwrap().unwrap().clock()))
+    };
+    assert!(!is_hidden(&unchanged), "the leader has not decided yet");
+    store.decide_ending(round.id, &round.tombstones.keys().cloned().collect()).unwrap();
+    assert_eq!([&unchanged, &written].map(is_hidden), [true, false]);
     store.note_round_over(round.id).unwrap();
 
     let steps = tombstones.map(|(key, tombstone)| (key, GcStep::DeleteUnchanged { tombstone }));
