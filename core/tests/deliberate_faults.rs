@@ -15,11 +15,12 @@ const SCENARIOS: u32 = 60_000;
 
 /// Where the search begins for faults that few scenarios reveal. A change of a model can outdate these numbers. The test
 /// then takes minutes. Run it with `--no-capture` to see the new numbers.
-const KNOWN_SCENARIOS: [(Fault, u32); 4] = [
+const KNOWN_SCENARIOS: [(Fault, u32); 5] = [
     (Fault::PullTooEarly, 3_504),
     (Fault::RebuildFromOne, 2_730),
     (Fault::ForgetBindingAnswer, 2_569),
     (Fault::ReviveDeparted, 45_380),
+    (Fault::DeleteChangedObject, 9_381),
 ];
 
 /// The violation that the model reports for the first scenario in which it notices the fault.
