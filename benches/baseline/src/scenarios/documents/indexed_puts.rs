@@ -4,17 +4,17 @@ use starling_load::Store as _;
 
 use super::appender::{Appender, GROUPS};
 use super::requests::{Access, Requests};
-use super::{Index, dataset, errors_of, expect_no_errors, ready_plain};
+use super::{GROUP_SIZE, Index, dataset, errors_of, expect_no_errors, ready_plain};
 use crate::args::RunArgs;
-use crate::dataset::Dataset;
+use crate::dataset::{Dataset, EMAIL};
 use crate::failed_parts::FailedParts;
 use crate::measure::{CLIENTS, PUTS};
 use crate::page::Section;
 use crate::report::{grouped, markdown, ratio};
 use crate::samples::{self, CPU, P99, RATE, Sample};
-use crate::systems::{NODES, StarlingCluster, System};
+use crate::systems::{DocumentSystem as _, NODES, StarlingCluster, System};
 
-const CLUSTERS: [&str; 2] = ["no index", "one index"];
+const CONDITIONS: [&str; 2] = ["no index", "one index"];
 const NEW_KEY: &str = "new key";
 const CHANGED_FIELD: &str = "changed field";
 const OTHER_BUCKET: &str = "other bucket";
@@ -27,20 +27,21 @@ pub async fn measure(args: &RunArgs, parts: &FailedParts) -> anyhow::Result<Sect
 
     let changes = [&plain, &indexed].map(|system| Requests { system, data: &data, access: Access::ChangeEmail });
     let inserts = [&plain, &indexed].map(|cluster| Appender::new(cluster, cluster.bucket.clone(), &args.load, None));
-    let others = [in_other_bucket(&plain, args).await?, in_other_bucket(&indexed, args).await?];
-    // The other bucket goes first, so that it does not pay for flushing the index entries of the other runs.
-    let mut samples = take_turns(&others, OTHER_BUCKET, GROUPS, args).await?;
-    samples.extend(take_turns(&changes, CHANGED_FIELD, data.keys, args).await?);
+    let mut samples = take_turns(&changes, CHANGED_FIELD, data.keys, args).await?;
     samples.extend(take_turns(&inserts, NEW_KEY, GROUPS, args).await?);
+    drop((plain, indexed));
+    samples.extend(in_other_bucket(args).await?);
     expect_no_errors(errors_of(&samples), parts);
 
     let text = format!(
         "Two clusters start with {} documents in a plain bucket, and one cluster has an index on that bucket. \
          {CLIENTS} clients overwrite documents with a *{CHANGED_FIELD}*, which moves the index entry, or write a \
-         *{NEW_KEY}*. The *{OTHER_BUCKET}* gets new keys, and has no index in either cluster. Each run lasts {} s, and \
-         its CPU time includes the compactions that follow it.\n\n{}\n{}",
+         *{NEW_KEY}*. Each run lasts {} s, and its CPU time includes the compactions that follow it. The \
+         *{OTHER_BUCKET}* has no index, and gets new keys in many short runs in a third cluster. Between these runs, an \
+         index on a neighbouring bucket of {} documents is created or dropped.\n\n{}\n{}",
         grouped(data.keys),
         args.load.total_duration().as_secs_f64(),
+        grouped(args.load.few_keys()),
         samples::table(&[RATE, P99, CPU], &samples),
         ratios(&samples),
     );
@@ -56,13 +57,29 @@ async fn check_index(system: &StarlingCluster, data: &Dataset) -> anyhow::Result
     Ok(())
 }
 
-async fn in_other_bucket(cluster: &StarlingCluster, args: &RunArgs) -> anyhow::Result<Appender> {
-    Ok(Appender::new(cluster, cluster.connect().await?.bucket("other")?, &args.load, None))
+/// Uses one cluster for both conditions. Two clusters flush and compact at different times, which would hide a small cost.
+async fn in_other_bucket(args: &RunArgs) -> anyhow::Result<Vec<Sample>> {
+    let data = Dataset::new(args.load.few_keys(), GROUP_SIZE, args.load.values());
+    let cluster = ready_plain(NODES, Index::None, &data).await?;
+    let other = Appender::new(&cluster, cluster.connect().await?.bucket("other")?, &args.load, None);
+    let (mut turns, mut samples) = ([(Index::None, CONDITIONS[0]), (Index::Email, CONDITIONS[1])], Vec::new());
+    for _ in 0..args.load.rounds * args.load.rounds {
+        turns.reverse();
+        for (index, name) in turns {
+            match index {
+                Index::Email => cluster.create_index().await?,
+                Index::None => _ = Box::pin(cluster.bucket.drop_index(EMAIL)).await?,
+            }
+            let condition = format!("{OTHER_BUCKET}, {name}");
+            samples.push(Sample::take_until_idle(&other, &condition, PUTS, GROUPS, args.load.duration).await?);
+        }
+    }
+    Ok(samples)
 }
 
 async fn take_turns<S: System>(systems: &[S; 2], put: &str, keys: u64, args: &RunArgs) -> anyhow::Result<Vec<Sample>> {
     let (duration, mut samples) = (args.load.total_duration(), Vec::new());
-    let mut turns: Vec<_> = systems.iter().zip(CLUSTERS).collect();
+    let mut turns: Vec<_> = systems.iter().zip(CONDITIONS).collect();
     for _ in 0..args.load.rounds {
         turns.reverse();
         for &(system, cluster) in &turns {
@@ -75,7 +92,7 @@ async fn take_turns<S: System>(systems: &[S; 2], put: &str, keys: u64, args: &Ru
 fn ratios(samples: &[Sample]) -> String {
     let mut rows = vec![["put", "CPU ÷ the CPU with no index"].map(str::to_owned).to_vec()];
     for put in [CHANGED_FIELD, NEW_KEY, OTHER_BUCKET] {
-        let [plain, indexed] = CLUSTERS.map(|cluster| format!("{put}, {cluster}"));
+        let [plain, indexed] = CONDITIONS.map(|cluster| format!("{put}, {cluster}"));
         rows.push(vec![put.to_owned(), ratio(samples::median_ratio(samples, CPU, &indexed, &plain))]);
     }
     markdown(&rows)
