@@ -105,6 +105,8 @@ pub struct Config {
     pub chaos: bool,
     /// The number of threads that serve requests. None if the node derives it from the number of CPUs.
     pub threads: Option<usize>,
+    /// The memory limit is tight, so background work takes smaller steps.
+    pub has_little_memory: bool,
     #[cfg(feature = "rocksdb")]
     pub rocks: RocksOptions,
 }
@@ -221,6 +223,7 @@ impl Config {
             has_automatic_reserve,
             chaos: read.one_of("chaos", &["false", "true"]) == Some(1),
             threads: read.bounded_or_auto("threads", MAX_THREADS),
+            has_little_memory: memory.is_tight,
             #[cfg(feature = "rocksdb")]
             rocks: RocksOptions {
                 block_cache: usize_of(read.size_or("block_cache", memory.block_cache)),

@@ -104,7 +104,7 @@ impl Indexes {
         let Turn { mut by_key, next } = self.cluster.store.read(read).await?;
         let entries: usize = by_key.values().map(Vec::len).sum();
         let is_backlog = next.is_some() || entries >= BACKLOG_ENTRIES;
-        let at_once = if is_backlog && !self.cluster.config.rocks.saves_memory {
+        let at_once = if is_backlog && !self.cluster.config.has_little_memory {
             backlog_reads_at_once(self.admission.in_flight())
         } else {
             READS_AT_ONCE

@@ -118,7 +118,7 @@ impl TombstoneGc {
     }
 
     fn max_promised_keys(&self) -> usize {
-        if self.cluster.config.rocks.saves_memory { MAX_PROMISED_KEYS_WITH_LITTLE_MEMORY } else { MAX_PROMISED_KEYS }
+        if self.cluster.config.has_little_memory { MAX_PROMISED_KEYS_WITH_LITTLE_MEMORY } else { MAX_PROMISED_KEYS }
     }
 }
 
