@@ -12,8 +12,8 @@
 //! 2. **Marking.** If all members agree, the primaries mark the tombstone, unless it has changed since. A marked
 //!    tombstone has no leaf in the hash tree, so anti-entropy does not see a difference between primaries that have
 //!    marked it and primaries that have not yet.
-//! 3. **Ending.** Every member deletes what all primaries have marked, and records that the round is over. If no key is
-//!    left, the round is only cancelled.
+//! 3. **Ending.** Every member records that the round is over. Each primary then deletes the keys that passed the
+//!    marking stage on all primaries. If no key is left, the round is only cancelled.
 //!
 //! # Fences
 //!
@@ -48,7 +48,7 @@
 //! # Expired objects
 //!
 //! An object whose last value expired some time ago is deleted in the same way ([`is_gone`]). A clock can be wrong, so
-//! each primary checks its own clock when it is asked, and again before it marks the object. A primary whose clock was
+//! each primary checks its own clock when it is asked, and again in the marking stage. A primary whose clock was
 //! set recently does not agree.
 //!
 //! A round carries these objects without their values, which could be large. So a member without a record cannot merge
@@ -57,12 +57,15 @@
 //!
 //! # Skipping the mark
 //!
-//! A mark rewrites the record with its values, so a stream of expiring appends would write each value twice. The
-//! expired objects of the type `ordered` therefore get no mark ([`skips_mark`]). In the marking stage, a primary checks
-//! only its promise and its clock. At the end, the primary deletes the object if it is unchanged. That is as safe as a
-//! mark, because a write can also arrive just after a mark. The leader deletes last, and hides these objects from
-//! anti-entropy meanwhile. An expired object can still be copied back from another slow primary. A later round then
-//! removes the object.
+//! A mark rewrites the record with its values, so a stream of expiring appends would write each value twice.
+//! Expired objects of the bucket type `ordered` therefore skip the mark ([`skips_mark`]). In the marking stage, a
+//! primary checks only that it still has its promise, and that the object is expired by its wall clock. In the ending
+//! stage, the primary deletes the object if it is unchanged and has no hints. So one primary may keep a newly written
+//! key that the other primaries delete. Marking has the same outcome if a write arrives just after the mark.
+//!
+//! An unmarked object stays in the hash tree until it is deleted. The leader deletes last, so it hides the object from
+//! anti-entropy once it has decided to delete it. Other primaries do not hide the object, so anti-entropy can copy it
+//! back from a primary that is slow to end the round. A later round then removes the object.
 //!
 //! # Left out
 //!

@@ -84,7 +84,9 @@ impl TombstoneGc {
         tokio::time::sleep_until(until.into()).await;
     }
 
-    /// Whether this node has the memory and the disk space for a round. Marking rewrites values before any is freed.
+    /// Whether this node has the memory and the disk space for a round. A round of up to `REGULAR_KEYS` keys always
+    /// fits. A larger round does not fit a full disk, because marking rewrites values before any space is freed. This
+    /// check applies even if all objects of the round skip the mark.
     pub(super) fn has_room_for(&self, round: &Round) -> bool {
         let keys = round.tombstones.len();
         if keys <= REGULAR_KEYS {

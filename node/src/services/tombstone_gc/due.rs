@@ -20,13 +20,15 @@ pub const REGULAR_KEYS: usize = 256;
 const REGULAR_BYTES: usize = 64 << 10;
 /// A larger round stays within this encoded size. The leader's promise holds the keys twice, and has to fit 4 MiB.
 const MAX_BYTES: usize = 2 << 20;
-/// A round grows beyond the regular size only while the values that marking rewrites are smaller than this.
+/// A round grows beyond the regular size only while its values stay within this size. This limits the bytes that each
+/// primary reads, and that marking rewrites. Objects that skip the mark are not rewritten, but count too.
 const MAX_VALUE_BYTES: usize = 32 << 20;
 /// A member could not read its stored promise again if the round had more than 4 MiB. So a key with more siblings stays until a
 /// write shrinks it. Only merges of many full sets or maps lead to such a key.
 const MAX_SIBLINGS: usize = (4 << 20) / SIBLING_OVERHEAD;
 /// Marking an expired object rewrites its values. So on a full disk, a round takes no further object once its values
-/// have this size. The round then ends and frees space before more space is needed.
+/// have this size. The round then ends and frees space before more space is needed. Objects that skip the mark are not
+/// rewritten, but count too.
 const FULL_DISK_VALUE_BYTES: usize = 1 << 20;
 /// Entries of the index that are read at once.
 const PAGE: usize = 1024;

@@ -14,9 +14,9 @@ use starling_storage::StoreError;
 
 use super::{PARALLEL_KEYS, TombstoneGc};
 
-/// A step with at most this many keys sends single jobs to the writer, because they overtake the bulks of an import.
+/// A step with at most this many keys sends one job per key, because single jobs overtake the bulks of an import.
 const MAX_SINGLE_KEYS: usize = 16;
-/// The most keys in one bulk. Only the large rounds of a backlog reach this limit.
+/// Maximum number of keys in one bulk. Only the large rounds of a backlog reach this limit.
 const MAX_BULK_KEYS: usize = 256;
 
 impl TombstoneGc {
@@ -104,7 +104,8 @@ impl TombstoneGc {
         Ok(BTreeSet::from_iter(done))
     }
 
-    /// Deletes the keys that the leader has decided on. Without keys, the round is cancelled.
+    /// Ends the round, and deletes the keys that the leader has chosen, unless they have changed or have hints. Without
+    /// keys, the round is cancelled.
     async fn end(
         &self,
         ring: &Ring,
