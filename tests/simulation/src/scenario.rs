@@ -53,7 +53,7 @@ pub struct Scenario {
     /// How many operations each client runs at most. Less than `operations` in a reduced run.
     pub active_operations: usize,
     /// The [single keys](Scenario::single_keys), followed by the [neighbours](workload::neighbours) of the first one,
-    /// and then by the short-lived, the typed and the strict keys, if the run has any.
+    /// and then by the short-lived or the expiring keys, the typed and the strict keys, if the run has any.
     pub keys: Vec<ObjectKey>,
     /// None if the run has no strict keys.
     pub strict: Option<StrictRun>,
@@ -299,7 +299,14 @@ impl Scenario {
     /// The keys of bulk operations. Scans use all plain keys.
     pub fn bulk_keys(&self) -> &[ObjectKey] {
         let short_lived = if self.region.is_some() { SHORT_LIVED_KEYS } else { 0 };
-        &self.keys[..self.plain_keys().len() - short_lived]
+        &self.keys[..self.plain_keys().len() - short_lived - self.expiring_keys().len()]
+    }
+
+    /// The keys that are rewritten during GC rounds. Only a single cluster with ordered buckets has these keys.
+    pub fn expiring_keys(&self) -> &[ObjectKey] {
+        let count = if workload::is_ordered() && self.region.is_none() { workload::EXPIRING_KEYS } else { 0 };
+        let plain = self.plain_keys();
+        &plain[plain.len() - count..]
     }
 
     pub fn plain_keys(&self) -> &[ObjectKey] {

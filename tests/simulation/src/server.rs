@@ -32,6 +32,8 @@ use crate::transcript::Transcript;
 pub const MAX_OBJECT_BYTES: usize = 64 << 10;
 /// The age at which a tombstone is due for GC.
 pub const REAP_AFTER: Duration = Duration::from_secs(1);
+/// GC removes a value no sooner than this long after its expiry.
+pub const EXPIRY_MARGIN: Duration = Duration::from_secs(2);
 /// Free space of a disk that is not full.
 const FREE_BYTES: u64 = 1 << 40;
 /// Free space of a full disk that still accepts deletes.
@@ -397,7 +399,7 @@ impl NodeProcess {
             ("anti_entropy_interval", "2s".to_owned()),
             ("replace_disk_after", "0s".to_owned()),
             ("reap_after", format!("{}s", REAP_AFTER.as_secs())),
-            ("expiry_margin", "2s".to_owned()),
+            ("expiry_margin", format!("{}s", EXPIRY_MARGIN.as_secs())),
             ("feed_retention", if has_short_logs { "4s" } else { "1day" }.to_owned()),
             ("max_siblings", max_siblings.to_string()),
             ("max_object_size", MAX_OBJECT_BYTES.to_string()),

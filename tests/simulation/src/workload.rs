@@ -56,6 +56,8 @@ pub const STRICT: &str = "strict";
 
 /// How many [`neighbours`] a run has.
 pub const NEIGHBOURS: usize = 3;
+/// How many [`expiring_keys`] a run with ordered buckets has.
+pub const EXPIRING_KEYS: usize = 4;
 /// How many single keys share the name of a group.
 const KEYS_PER_GROUP: usize = 4;
 
@@ -99,6 +101,12 @@ pub fn partition_of(key: &ObjectKey) -> Partition {
 pub fn neighbours(key: &ObjectKey) -> Vec<ObjectKey> {
     let numbered = |number| key_in_group(key.bucket().clone(), 0, format!("m{number:03}"));
     (0_u32..).map(numbered).filter(|other| partition_of(other) == partition_of(key)).take(NEIGHBOURS).collect()
+}
+
+/// Keys whose values all expire. They are in no group, so no range covers them.
+pub fn expiring_keys(bucket: &BucketName) -> Vec<ObjectKey> {
+    let key = |number: usize| ObjectKey::new(bucket.clone(), format!("e{number}")).expect("a valid key");
+    (0..EXPIRING_KEYS).map(key).collect()
 }
 
 /// Draws the bucket of the key with this number.
@@ -167,10 +175,11 @@ impl WorkloadClient {
     }
 
     pub async fn run(self) {
-        let short_lives = self.start_short_lives();
+        let mut tasks = self.start_short_lives();
+        tasks.extend(self.start_rewrites());
         self.run_operations().await;
         // The run reports a panic of a task.
-        futures::future::join_all(short_lives).await;
+        futures::future::join_all(tasks).await;
     }
 
     /// Carries out one operation after another until the load ends.

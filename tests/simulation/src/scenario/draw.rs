@@ -64,6 +64,9 @@ impl Scenario {
             faults: Vec::new(),
         };
         scenario.keys.extend(workload::neighbours(&scenario.keys[0]));
+        if workload::is_ordered() {
+            scenario.keys.extend(workload::expiring_keys(scenario.keys[0].bucket()));
+        }
         if has_early_faults {
             scenario.faults = (0..rng.random_range(1..=2)).map(|_| scenario.early_fault(&mut rng)).collect();
         }

@@ -7,14 +7,18 @@ use futures::future::join;
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use starling_core::name::ObjectKey;
+use tokio::task::JoinHandle;
 
 use super::range::{RangeReader, keys_in_group_of};
 use super::{Levels, MAJORITY, OperationKind, Parameters, RequestMode, WorkloadClient, draw_levels, scan};
-use crate::kernel::rng::SimRng;
+use crate::kernel::rng::{SimRng, rng_for};
 use crate::kernel::time;
+use crate::server::{EXPIRY_MARGIN, REAP_AFTER};
 
 /// This many ranges in a row usually last longer than a delete.
 const RANGES_PER_DELETE: usize = 4;
+/// The TTL of the expiring keys. A short TTL gives a run many GC rounds.
+const SHORT_TTL: Duration = Duration::from_millis(100);
 
 impl WorkloadClient {
     pub(super) async fn read_random_range(&mut self, rng: &mut SimRng) {
@@ -44,6 +48,33 @@ impl WorkloadClient {
             }
         };
         join(deleter.write_during_load(&front, None, None, rng), read).await;
+    }
+
+    /// The first client writes the expiring keys, beside its other operations.
+    pub(super) fn start_rewrites(&self) -> Vec<JoinHandle<()>> {
+        let keys = self.scenario.expiring_keys().iter().filter(|_| self.number == 0);
+        keys.map(|key| tokio::spawn(self.clone().rewrite_during_gc(key.clone()))).collect()
+    }
+
+    /// Writes the key again whenever its expired value is due for GC. Some writes then arrive between a primary's
+    /// agreement and the end of the round (R11). The other keys are written too often to become due during the load.
+    async fn rewrite_during_gc(mut self, key: ObjectKey) {
+        let gc_interval = REAP_AFTER / 4;
+        for number in 0..self.scenario.active_operations {
+            let name = format!("{}.{number}", key.key().escape_ascii());
+            let mut rng = rng_for(self.scenario.seed, &format!("rewrite {name}"));
+            let drawn = self.draw_parameters(&name, &mut rng);
+            let put =
+                Parameters { key: key.clone(), levels: MAJORITY, ttl: Some(SHORT_TTL), is_conditional: false, ..drawn };
+            let (value, context) = (Bytes::from(put.label.clone()), self.known_context(&key));
+            self.write_during_load(&put, Some(value), context, &mut rng).await;
+            let jitter = Duration::from_millis(rng.random_range(0..gc_interval.as_millis() as u64));
+            let pause = SHORT_TTL + EXPIRY_MARGIN + jitter;
+            if time::now() + pause >= self.scenario.load_end() {
+                return;
+            }
+            tokio::time::sleep(pause).await;
+        }
     }
 
     async fn put_at_majority(&mut self, key: &ObjectKey, number: String, rng: &mut SimRng) -> Parameters {
