@@ -48,6 +48,7 @@ struct Turn {
 
 impl Indexes {
     /// The retained entries that the latest pass over each index has read.
+    #[cfg(feature = "http")]
     pub(crate) fn retained_count(&self) -> usize {
         self.retained_count.load(Ordering::Relaxed)
     }
