@@ -12,6 +12,7 @@ use crate::dot_generator::{DotGenerator, OwnCounter};
 use crate::fault::{self, Fault};
 use crate::object::{CausalContext, Object, Sibling, Value};
 use crate::request::ValueHash;
+use crate::wall::WallTime;
 
 /// The siblings of a key while a write changes them.
 struct Draft<'a> {
@@ -53,7 +54,8 @@ pub(crate) fn apply(
     }
 
     let expiry = ExpiryPlan::new(object, typed, write.value.until());
-    let (entries, own) = (entries(object, expiry.drops_at), minter.mint(*own_counter, write.fresh_birth).0.history);
+    let (entries, own) =
+        (needed_entries(object, expiry.drops_at), minter.mint(*own_counter, write.fresh_birth).0.history);
     let mut draft =
         Draft { typed, own, hash, expiry, entries, resets: resets(object), extensions: Vec::new(), added: Vec::new() };
     draft.remove(&write.seen);
@@ -166,6 +168,19 @@ impl<'a> Draft<'a> {
         after.replace(|old| !kept.contains(&old.dot) && !time.doubts(old), added);
         (after, counter)
     }
+}
+
+/// The entries that were alive at `drops_at`, and the expired attempts of the same additions. A dropped attempt looks like a
+/// removed attempt, and would hide the attempt that is alive (R7).
+fn needed_entries<'a>(object: &'a Object, drops_at: WallTime) -> Vec<Visible<'a>> {
+    let (mut all, expired_up_to) = (entries(object, WallTime(0)), object.expired_up_to(drops_at));
+    let is_alive = |entry: &Visible| entry.sibling.is_live(expired_up_to);
+    if !all.iter().all(is_alive) {
+        let addition = |entry: &Visible<'a>| (entry.sibling.request, place_of(entry.field, entry.content));
+        let alive: BTreeSet<_> = all.iter().filter(|entry| is_alive(entry)).map(addition).collect();
+        all.retain(|entry| alive.contains(&addition(entry)));
+    }
+    all
 }
 
 fn place_of<'a>(field: &'a str, content: Content<'a>) -> Place<'a> {

@@ -100,6 +100,22 @@ fn a_plain_update_keeps_the_entries_of_a_key_whose_first_extension_it_has_missed
 }
 
 #[test]
+fn an_update_keeps_a_retried_addition_whose_first_attempt_has_expired() {
+    let [mut a, mut b] = nodes(DataType::Set);
+    let first = a.request(encoded(add("figs")).expiring_at(WallTime(1 + TTL)), Some(UpdateAttempt::Apply));
+    b.now = WallTime(250);
+    let mut retry = b.request(encoded(add("figs")).expiring_at(WallTime(250 + TTL)), Some(UpdateAttempt::Apply));
+    retry.request = first.request;
+    a.apply(first).unwrap();
+    b.apply(retry).unwrap();
+    b.learn(&a);
+    b.extend_at(300, add("milk"));
+    assert_eq!(b.shown(), r#"["figs","milk"]"#);
+    b.update(|update| update.remove_element(ONLY_FIELD, "figs")).unwrap();
+    assert_eq!((b.shown(), b.shown_at(1)), (r#"["milk"]"#.to_owned(), r#"["milk"]"#.to_owned()));
+}
+
+#[test]
 fn an_extension_neither_shortens_a_life_nor_outlives_a_delete() {
     let [mut a, mut permanent] = nodes(DataType::Set);
     a.update_at(at(1), 1000, true, add("figs"));
