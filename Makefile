@@ -152,6 +152,7 @@ soak: setup-test test-binaries ## The long variants of the simulation and of the
 	target/debug/starling-simulate campaign --ordered --indexes --strict --seeds 30
 	target/debug/starling-simulate campaign --ordered --indexes --regions --seeds 10
 	target/debug/starling-simulate scale --nodes 10,30,100
+	cargo nextest run --workspace --profile soak --run-ignored only -E 'test(/^transaction::model::/)' --no-capture
 	STARLING_SOAK=1 cargo nextest run --workspace --profile soak -E 'package(starling-tests)' --no-capture
 
 fuzz:            ## Random bytes for what reads bytes: SECONDS=60 each (a nightly compiler, and cargo-fuzz)

@@ -251,6 +251,32 @@ faults! {
     TrustAnyFingerprint = "trust-any-fingerprint",
     /// R38: a late receipt marks its write as superseded, without proof.
     ReceiptWithoutProof = "receipt-without-proof",
+    /// R43: a key that a transaction only checks gets no intent.
+    CheckWithoutIntent = "check-without-intent",
+    /// R43: a coordinator discards its intents while a delayed copy of its commit can still arrive.
+    ReleaseWithoutAbort = "release-without-abort",
+    /// R44: a commit also applies the intent that a delayed copy of a prepare has stored.
+    ApplyLatePrepare = "apply-late-prepare",
+    /// R45: an attempt commits although it is so old that its abort may have been removed.
+    CommitOldAttempt = "commit-old-attempt",
+    /// R45: tombstone GC removes the abort of an attempt that is young enough to commit.
+    CollectRecentAbort = "collect-recent-abort",
+    /// R46: a coordinator reports a failed condition without asking the home.
+    FailWithoutVerdict = "fail-without-verdict",
+    /// R47: a commit is closed although one of its intents may be unresolved.
+    CloseUnresolvedCommit = "close-unresolved-commit",
+    /// R47: tombstone GC removes a home with an open commit.
+    CollectOpenCommit = "collect-open-commit",
+    /// R47: tombstone GC removes a key with an intent.
+    CollectIntent = "collect-intent",
+    /// R47: a value expires although its key has an intent.
+    ExpireUnderIntent = "expire-under-intent",
+    /// R48: a reader that finds no decision returns the value of its first read.
+    TrustMissingDecision = "trust-missing-decision",
+    /// R49: a read of several keys compares only their values.
+    SnapshotByValues = "snapshot-by-values",
+    /// R49: a read of several keys assumes that a key without a record was never written.
+    SnapshotAcrossGc = "snapshot-across-gc",
 }
 
 impl fmt::Display for Fault {

@@ -23,7 +23,7 @@
 //!   of [`wall`];
 //! - whether a listing may lack acknowledged writes: [`completeness`];
 //! - ordered buckets: [`range`]; secondary indexes: [`index`];
-//! - linearizable keys and locks: [`strict`];
+//! - linearizable keys and locks: [`strict`]; changing several such keys together: [`transaction`];
 //! - the change feed: [`feed`]; replication between clusters: [`region`];
 //! - how messages and records gain fields: [`options`](mod@options);
 //! - settings of buckets: [`settings`]; the rate of background work: [`pacing`];
@@ -80,6 +80,7 @@ pub mod silence;
 pub mod strict;
 pub mod token;
 pub mod tombstone_gc;
+pub mod transaction;
 pub mod transition;
 pub mod tree;
 pub mod wall;

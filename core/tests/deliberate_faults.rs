@@ -97,6 +97,32 @@ fn the_models_notice_deliberate_faults() {
     println!("{fault}: {}", violation(fault, gc_model::scenarios(), gc_model::Scenario::run_ordered));
     the_model_of_strict_keys_notices_its_faults();
     the_model_of_regions_notices_its_faults();
+    the_model_of_transactions_notices_its_faults();
+}
+
+fn the_model_of_transactions_notices_its_faults() {
+    use support::transaction_model::scenarios;
+    let faults = [
+        (Fault::CheckWithoutIntent, scenarios::write_skew(), "false condition"),
+        (Fault::ReleaseWithoutAbort, scenarios::blocked_home(), "sweepers leave"),
+        (Fault::ApplyLatePrepare, scenarios::retried(2), "sweepers leave"),
+        (Fault::CommitOldAttempt, scenarios::removal(true), "sweepers leave"),
+        (Fault::CollectRecentAbort, scenarios::removal(false), "sweepers leave"),
+        (Fault::FailWithoutVerdict, scenarios::retried(1), "failure after a commit"),
+        (Fault::CloseUnresolvedCommit, scenarios::removal(false), "sweepers leave"),
+        (Fault::CollectOpenCommit, scenarios::removal(false), "sweepers leave"),
+        (Fault::CollectIntent, scenarios::removal(false), "sweepers leave"),
+        (Fault::ExpireUnderIntent, scenarios::expiry(), "false condition"),
+        (Fault::TrustMissingDecision, scenarios::single_read(), "fits no instant"),
+        (Fault::SnapshotByValues, scenarios::moving_value(), "fits no instant"),
+        (Fault::SnapshotAcrossGc, scenarios::moving_value(), "fits no instant"),
+    ];
+    for (fault, scenario, expected) in faults {
+        switch_on(fault);
+        let violation = scenario.check().expect_err(fault.name());
+        assert!(violation.contains(expected), "{fault}: {violation}");
+        println!("{fault}: {violation}");
+    }
 }
 
 fn the_model_of_strict_keys_notices_its_faults() {

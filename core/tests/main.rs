@@ -31,6 +31,7 @@ mod settings;
 mod strict;
 mod support;
 mod tombstone_gc;
+mod transaction;
 mod transition;
 mod tree;
 mod write_routing;

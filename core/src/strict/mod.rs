@@ -25,6 +25,7 @@ mod losses;
 mod proposer;
 mod receipts;
 mod register;
+mod steps;
 mod version;
 mod write;
 
@@ -33,7 +34,8 @@ pub use self::ballot::Ballot;
 pub use self::lock::{LeaseWatch, Lock, MAX_HOLDER_BYTES, MAX_LEASE, MIN_LEASE};
 pub use self::losses::Losses;
 pub use self::proposer::{Poll, Survey};
-pub use self::receipts::{MAX_RECEIPTS, retry_window};
+pub use self::receipts::{Claim, ClaimRefused, MAX_RECEIPTS, retry_window};
+pub(crate) use self::receipts::{MIN_RETRY_WINDOW, Receipts};
 pub use self::register::{Moment, Register};
 pub use self::version::{MAX_VERSIONS, Precondition, Version};
 pub use self::write::{Applied, Attempt, Change, InvalidOperation, Operation, Outcome, Write};

@@ -19,10 +19,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Attempt, Change, Moment, Outcome, Write};
-use crate::codec;
+use super::{Attempt, Moment};
 use crate::expiry::CLOCK_PRECISION;
 use crate::fault::{self, Fault};
+use crate::ids::RequestId;
 use crate::wall::WallTime;
 
 /// The most receipts of a key. Those with the earliest dates are dropped first. The receipts of retries are passed over, as
@@ -33,15 +33,36 @@ pub const MAX_RECEIPTS: usize = 512;
 /// limit plus the half that is kept for retries stays below [`MAX_RECEIPTS`].
 const MAX_POSTDATED: usize = MAX_RECEIPTS / 4;
 
+pub(crate) const MIN_RETRY_WINDOW: Duration = Duration::from_secs(10);
+
 /// How far the date of a request may be from the cluster's time.
 pub fn retry_window(reap_after: Duration) -> Duration {
-    reap_after.clamp(Duration::from_secs(10), Duration::from_secs(600))
+    reap_after.clamp(MIN_RETRY_WINDOW, Duration::from_secs(600))
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct Receipts {
+/// How a write or a transaction identifies itself to the receipts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claim {
+    pub request: RequestId,
+    pub date: WallTime,
+    pub attempt: Attempt,
+    /// A hash of what the request does.
+    pub digest: u64,
+}
+
+/// Why a request without a receipt must not be applied. See the same variants of [`super::Outcome`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ClaimRefused {
+    Reused,
+    Misdated,
+    Forgotten,
+}
+
+/// `O` is the outcome that a receipt stores.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Receipts<O> {
     /// Ascending by date.
-    kept: Vec<Receipt>,
+    kept: Vec<Receipt<O>>,
     /// The latest date of a dropped receipt.
     dropped: Option<WallTime>,
     /// The latest date of a dropped receipt that a retry has left.
@@ -49,37 +70,38 @@ pub(super) struct Receipts {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct Receipt {
+struct Receipt<O> {
     request_hash: u64,
     change_hash: u32,
     date: WallTime,
     is_retry: bool,
-    outcome: Outcome,
+    outcome: O,
 }
 
-impl Receipts {
+impl<O: Copy> Receipts<O> {
     /// The outcome of a write that must not be applied now. None if the write is new.
-    pub fn judge(&self, write: &Write, moment: &Moment) -> Option<Outcome> {
+    pub fn judge(&self, claim: &Claim, moment: &Moment) -> Option<Result<O, ClaimRefused>> {
         if fault::is_on(Fault::ForgetReceipts) {
             return None;
         }
-        let request_hash = request_hash(write);
+        let request_hash = claim.request_hash();
         if let Some(receipt) = self.kept.iter().find(|receipt| receipt.request_hash == request_hash) {
-            return Some(if receipt.change_hash == change_hash(write) { receipt.outcome } else { Outcome::Reused });
+            let is_same = receipt.change_hash == claim.change_hash();
+            return Some(if is_same { Ok(receipt.outcome) } else { Err(ClaimRefused::Reused) });
         }
-        let (dropped, refusal) = match write.attempt {
-            Attempt::First => (self.dropped_retry, Outcome::Misdated),
-            Attempt::Proposed | Attempt::Retry => (self.dropped, Outcome::Forgotten),
+        let (dropped, refusal) = match claim.attempt {
+            Attempt::First => (self.dropped_retry, ClaimRefused::Misdated),
+            Attempt::Proposed | Attempt::Retry => (self.dropped, ClaimRefused::Forgotten),
         };
         let window = moment.now.before(moment.retry_window)..=moment.now.after(moment.retry_window);
-        let is_new = Some(write.date) > dropped && window.contains(&write.date);
-        (!is_new || !self.has_room_for(write.date, moment)).then_some(refusal)
+        let is_new = Some(claim.date) > dropped && window.contains(&claim.date);
+        (!is_new || !self.has_room_for(claim.date, moment)).then_some(Err(refusal))
     }
 
-    pub fn add(&mut self, write: &Write, outcome: Outcome) {
-        let (date, is_retry) = (write.date, write.attempt == Attempt::Retry);
+    pub fn add(&mut self, claim: &Claim, outcome: O) {
+        let (date, is_retry) = (claim.date, claim.attempt == Attempt::Retry);
         let receipt =
-            Receipt { request_hash: request_hash(write), change_hash: change_hash(write), date, is_retry, outcome };
+            Receipt { request_hash: claim.request_hash(), change_hash: claim.change_hash(), date, is_retry, outcome };
         self.kept.insert(self.kept.partition_point(|kept| kept.date <= date), receipt);
     }
 
@@ -113,15 +135,18 @@ impl Receipts {
     }
 }
 
-fn request_hash(write: &Write) -> u64 {
-    xxh3_64(&write.request.0.to_le_bytes())
+impl<O> Default for Receipts<O> {
+    fn default() -> Self {
+        Receipts { kept: Vec::new(), dropped: None, dropped_retry: None }
+    }
 }
 
-/// Leaves out the expiry time, because each attempt gets a different one.
-fn change_hash(write: &Write) -> u32 {
-    let hash = match &write.change {
-        Change::Set(value) | Change::SetKeepingExpiry(value) => value.hash().0,
-        Change::Apply { operation, .. } => xxh3_64(&codec::encode_short(operation)),
-    };
-    (hash >> 32) as u32
+impl Claim {
+    fn request_hash(&self) -> u64 {
+        xxh3_64(&self.request.0.to_le_bytes())
+    }
+
+    fn change_hash(&self) -> u32 {
+        (self.digest >> 32) as u32
+    }
 }

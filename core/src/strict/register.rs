@@ -1,7 +1,8 @@
 //! The state of a strict key, and how writes change it.
 //!
 //! As an object, the state has two siblings, whose dots both count the ballot. The first sibling is the value or a tombstone.
-//! The second sibling has a format byte and the receipts, and is never live.
+//! The second sibling has a format byte and the receipts, and is never live. It also has the intent and the decisions of
+//! [transactions](crate::transaction), if there are any.
 
 use std::time::Duration;
 
@@ -12,14 +13,23 @@ use super::receipts::Receipts;
 use super::{Applied, Attempt, Ballot, Change, Lock, Operation, Outcome, Version, Write};
 use crate::clock::Dot;
 use crate::codec::{self, DecodeError};
+use crate::fault::{self, Fault};
 use crate::hlc::Hlc;
 use crate::ids::RequestId;
 use crate::metadata::Metadata;
 use crate::name::BucketType;
 use crate::object::{Object, Sibling, Value};
+use crate::transaction::{Decisions, Intent};
 use crate::wall::WallTime;
 
+/// The second sibling has only receipts.
 const RECEIPTS_FORMAT: u8 = 1;
+/// The second sibling has the whole [`Bookkeeping`], without an intent.
+const DECISIONS_FORMAT: u8 = 2;
+/// The same with an intent. So a reader of any other key decodes nothing.
+const INTENT_FORMAT: u8 = 3;
+
+type Bookkeeping = (Receipts<Outcome>, Option<Intent>, Decisions);
 
 /// What a proposer knows of the time when it applies writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,10 +46,12 @@ pub struct Moment {
 #[derive(Debug, Clone)]
 pub struct Register {
     bucket_type: BucketType,
-    moment: Moment,
-    current: Sibling,
-    receipts: Receipts,
-    has_changed: bool,
+    pub(super) moment: Moment,
+    pub(super) current: Sibling,
+    receipts: Receipts<Outcome>,
+    pub(super) intent: Option<Intent>,
+    pub(super) decisions: Decisions,
+    pub(super) has_changed: bool,
 }
 
 impl Register {
@@ -48,12 +60,12 @@ impl Register {
     /// # Errors
     /// The object is not a strict object that this build can read.
     pub fn open(bucket_type: BucketType, object: &Object, moment: Moment) -> Result<Register, DecodeError> {
-        let (current, receipts) = match object.siblings() {
-            [] => (tombstone(moment.now), Receipts::default()),
-            [current, receipts] => (current.clone(), decode_receipts(receipts)?),
+        let (current, (receipts, intent, decisions)) = match object.siblings() {
+            [] => (tombstone(moment.now), Bookkeeping::default()),
+            [current, second] => (current.clone(), decode_bookkeeping(second)?),
             _ => return Err(DecodeError::invalid("a strict key", "it does not have two siblings")),
         };
-        let mut register = Register { bucket_type, moment, current, receipts, has_changed: false };
+        let mut register = Register { bucket_type, moment, current, receipts, intent, decisions, has_changed: false };
         register.expire();
         Ok(register)
     }
@@ -69,9 +81,20 @@ impl Register {
         Register::value_of(object).is_some_and(|value| !value.is_live(now))
     }
 
+    pub(crate) fn intent_of(object: &Object) -> Result<Option<Intent>, DecodeError> {
+        let has_intent =
+            |second: &&Sibling| second.value.bytes().is_some_and(|bytes| bytes.starts_with(&[INTENT_FORMAT]));
+        let bookkeeping = object.siblings().get(1).filter(has_intent).map(decode_bookkeeping).transpose()?;
+        Ok(bookkeeping.and_then(|(_, intent, _)| intent))
+    }
+
     pub fn apply(&mut self, write: &Write) -> Applied {
-        if let Some(outcome) = self.receipts.judge(write, &self.moment) {
-            return Applied { outcome, repeated: true, until: self.current.value.until() };
+        let (claim, until) = (write.claim(), self.current.value.until());
+        if let Some(outcome) = self.receipts.judge(&claim, &self.moment) {
+            return Applied { outcome: outcome.unwrap_or_else(Outcome::from), repeated: true, until };
+        }
+        if self.intent.is_some() {
+            return Applied { outcome: Outcome::Blocked, repeated: false, until };
         }
         let outcome = match self.value_after(write) {
             Ok((value, number)) => {
@@ -83,7 +106,7 @@ impl Register {
         };
         // A refused write leaves a receipt if another attempt could still take effect. Otherwise the refusal is only a read.
         if matches!(outcome, Outcome::Done { .. }) || write.attempt != Attempt::First {
-            self.receipts.add(write, outcome);
+            self.receipts.add(&claim, outcome);
             self.has_changed = true;
         }
         let until = self.current.value.until();
@@ -96,21 +119,34 @@ impl Register {
         self.has_changed
     }
 
-    /// Whether tombstone GC may remove the object, provided that it is chosen (R27).
+    /// Whether tombstone GC may remove the object, provided that it is chosen (R27, R47).
     pub fn may_be_collected(&self) -> bool {
-        self.current.is_tombstone() && !self.has_changed && self.receipts.are_obsolete(&self.moment)
+        self.current.is_tombstone()
+            && !self.has_changed
+            && self.receipts.are_obsolete(&self.moment)
+            && (self.intent.is_none() || fault::is_on(Fault::CollectIntent))
+            && self.decisions.are_obsolete(&self.moment)
     }
 
     /// The object to propose under a ballot.
     pub fn into_object(mut self, ballot: Ballot) -> Object {
         self.receipts.trim(&self.moment);
+        self.decisions.trim(&self.moment);
         let dot = |history| Dot { history, counter: ballot.0 };
-        let encoded = Bytes::from(codec::encode(&(RECEIPTS_FORMAT, &self.receipts)));
-        let value = Value::live(encoded).expiring_at(Value::NEVER_LIVE);
+        let value = Value::live(self.encode_bookkeeping()).expiring_at(Value::NEVER_LIVE);
         let receipts = Sibling { dot: dot(RECEIPTS), value, ..tombstone(self.current.stamp.wall()) };
         let mut object = Object::default();
         object.replace(|_| false, [Sibling { dot: dot(VALUE), ..self.current }, receipts].into_iter());
         object
+    }
+
+    fn encode_bookkeeping(&self) -> Bytes {
+        let format = match self.intent {
+            Some(_) => INTENT_FORMAT,
+            None if self.decisions != Decisions::default() => DECISIONS_FORMAT,
+            None => return codec::encode(&(RECEIPTS_FORMAT, &self.receipts)).into(),
+        };
+        codec::encode(&(format, &self.receipts, &self.intent, &self.decisions)).into()
     }
 
     /// The tombstone of a lock is dated after the last token. So the next token is higher, even if a slower clock grants it.
@@ -122,7 +158,11 @@ impl Register {
         self.moment.now.max(self.current.stamp.wall()).max(Lock::of(&self.current).time_after_token())
     }
 
-    fn expire(&mut self) {
+    /// A value with an intent does not expire, because the transaction has checked that value (R47).
+    pub(super) fn expire(&mut self) {
+        if self.intent.is_some() && !fault::is_on(Fault::ExpireUnderIntent) {
+            return;
+        }
         if let Some(until) = self.current.value.until().filter(|until| *until <= self.moment.now) {
             (self.current, self.has_changed) = (tombstone(until), true);
         }
@@ -133,7 +173,11 @@ impl Register {
         if !write.precondition.allows(Version::of(&self.current)) {
             return Err(Outcome::ConditionNotMet);
         }
-        match &write.change {
+        self.changed_value(&write.change)
+    }
+
+    pub(super) fn changed_value(&self, change: &Change) -> Result<(Value, Option<i64>), Outcome> {
+        match change {
             Change::Set(_) if self.bucket_type.properties().holds_locks() && self.is_locked() => Err(Outcome::LockHeld),
             Change::Set(value) => Ok((value.clone(), None)),
             Change::SetKeepingExpiry(value) => {
@@ -178,7 +222,7 @@ impl Register {
 }
 
 /// The sibling gets its dot with the ballot.
-fn sibling(request: RequestId, value: Value, written: WallTime) -> Sibling {
+pub(super) fn sibling(request: RequestId, value: Value, written: WallTime) -> Sibling {
     let dot = Dot { history: VALUE, counter: 0 };
     Sibling { dot, stamp: Hlc::from_millis(written.0), request, value_hash: value.hash(), value }
 }
@@ -191,9 +235,11 @@ fn text_value(content_type: &str, text: String, until: Option<WallTime>) -> Valu
     Value::new(text.into(), until, Metadata::new([("content-type", content_type)]).expect("this metadata is valid"))
 }
 
-fn decode_receipts(sibling: &Sibling) -> Result<Receipts, DecodeError> {
+fn decode_bookkeeping(sibling: &Sibling) -> Result<Bookkeeping, DecodeError> {
+    const WHAT: &str = "the receipts of a strict key";
     match sibling.value.bytes().and_then(|bytes| bytes.split_first()) {
-        Some((&RECEIPTS_FORMAT, body)) => codec::decode(body, body.len(), "the receipts of a strict key"),
-        Some(_) | None => Err(DecodeError::invalid("the receipts of a strict key", "their format is unknown")),
+        Some((&RECEIPTS_FORMAT, body)) => Ok((codec::decode(body, body.len(), WHAT)?, None, Decisions::default())),
+        Some((&DECISIONS_FORMAT | &INTENT_FORMAT, body)) => codec::decode(body, body.len(), WHAT),
+        Some(_) | None => Err(DecodeError::invalid(WHAT, "their format is unknown")),
     }
 }

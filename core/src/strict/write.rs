@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
-use super::{MAX_HOLDER_BYTES, MAX_LEASE, MIN_LEASE, Precondition, Version};
+use super::{Claim, ClaimRefused, MAX_HOLDER_BYTES, MAX_LEASE, MIN_LEASE, Precondition, Version};
+use crate::codec;
 use crate::ids::RequestId;
 use crate::name::BucketType;
 use crate::object::Value;
@@ -96,6 +98,9 @@ pub enum Outcome {
     Misdated,
     /// An earlier attempt may have been applied, and its receipt would be gone.
     Forgotten,
+    /// The key has the intent of a transaction. The write has left no receipt, so it has certainly failed only as
+    /// [`Attempt::First`].
+    Blocked,
 }
 
 /// The answer to a write. It holds once the resulting state is chosen.
@@ -116,14 +121,40 @@ impl Write {
 
     /// Bytes of user data.
     pub fn size(&self) -> usize {
-        match &self.change {
-            Change::Set(value) | Change::SetKeepingExpiry(value) => value.size(),
-            Change::Apply { .. } => 0,
+        self.change.size()
+    }
+
+    pub(super) fn claim(&self) -> Claim {
+        Claim { request: self.request, date: self.date, attempt: self.attempt, digest: self.change.digest() }
+    }
+}
+
+impl From<ClaimRefused> for Outcome {
+    fn from(refused: ClaimRefused) -> Outcome {
+        match refused {
+            ClaimRefused::Reused => Outcome::Reused,
+            ClaimRefused::Misdated => Outcome::Misdated,
+            ClaimRefused::Forgotten => Outcome::Forgotten,
         }
     }
 }
 
 impl Change {
+    pub(crate) fn size(&self) -> usize {
+        match self {
+            Change::Set(value) | Change::SetKeepingExpiry(value) => value.size(),
+            Change::Apply { .. } => 0,
+        }
+    }
+
+    /// Leaves out the expiry time, because each attempt gets a different one.
+    pub(crate) fn digest(&self) -> u64 {
+        match self {
+            Change::Set(value) | Change::SetKeepingExpiry(value) => value.hash().0,
+            Change::Apply { operation, .. } => xxh3_64(&codec::encode_short(operation)),
+        }
+    }
+
     /// # Errors
     /// [`InvalidOperation`] if the change exceeds a limit, or does not fit the bucket type.
     pub fn check(&self, bucket_type: BucketType) -> Result<(), InvalidOperation> {

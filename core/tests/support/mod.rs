@@ -16,6 +16,7 @@ pub mod ring_model;
 pub mod rings;
 pub mod routing_model;
 pub mod strict_model;
+pub mod transaction_model;
 pub mod transcript;
 pub mod versions;
 

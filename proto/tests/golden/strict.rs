@@ -85,6 +85,7 @@ pub fn add_answers(table: &mut Table) {
         Reused => Outcome::Reused,
         Misdated => Outcome::Misdated,
         Forgotten => Outcome::Forgotten,
+        Blocked => Outcome::Blocked,
     });
     table.heading("strict: Declined");
     every!(table, Declined {

@@ -1,6 +1,7 @@
 //! Tests the simulator: it must find every deliberate fault. Prints how many seeds each fault takes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
@@ -25,6 +26,9 @@ const FOUND_BY_OTHER_TESTS: [(Fault, &str); 13] = [
     (Fault::SurveyOnce, "core/tests/deliberate_faults.rs"),
     (Fault::SurveyWithoutFence, "core/tests/deliberate_faults.rs"),
 ];
+
+/// The simulated clients send no transactions. `core/tests/deliberate_faults.rs` finds these faults.
+const FAULTS_OF_TRANSACTIONS: RangeInclusive<Fault> = Fault::CheckWithoutIntent..=Fault::SnapshotAcrossGc;
 
 /// Faults that often take dozens of seeds to find. `--quick` leaves them out.
 const SLOW_TO_FIND: [Fault; 13] = [
@@ -135,7 +139,7 @@ fn selected_faults(arguments: &Trial) -> Vec<Fault> {
     }
     let is_skipped = |fault: &Fault| {
         let is_too_rare = FOUND_BY_OTHER_TESTS.iter().any(|(other, _)| other == fault);
-        is_too_rare || (arguments.quick && SLOW_TO_FIND.contains(fault))
+        is_too_rare || FAULTS_OF_TRANSACTIONS.contains(fault) || (arguments.quick && SLOW_TO_FIND.contains(fault))
     };
     Fault::ALL.into_iter().filter(|fault| !is_skipped(fault)).collect()
 }

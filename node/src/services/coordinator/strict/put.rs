@@ -89,6 +89,7 @@ impl Coordinator {
             Outcome::NotANumber => refused(NOT_A_NUMBER, "the key's value is not a decimal integer of 64 bits"),
             Outcome::LockHeld => refused(LOCK_HELD, "the lock is held"),
             Outcome::LockLost => refused(LOCK_LOST, "this token does not hold the lock"),
+            Outcome::Blocked => RequestError::Internal("the key has the intent of a transaction".to_owned()),
             Outcome::Reused => invalid(WriteRefused::RequestReused(put.request_id)),
             Outcome::Misdated => refused(
                 REQUEST_MISDATED,

@@ -1,0 +1,79 @@
+//! Removes what an attempt has left behind. Its coordinator, blocked writers and sweepers may all do so at the same time.
+
+use serde::{Deserialize, Serialize};
+
+use super::{AttemptId, Call, Fate, OpenCommit, Owner, Reply, Step};
+use crate::fault::{self, Fault};
+use crate::name::ObjectKey;
+
+/// Unfinished work on a key.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Obstacle {
+    Intent(Owner),
+    Commit(OpenCommit),
+}
+
+/// Send the [calls](Cleanup::calls) in parallel, and pass their replies to [`Cleanup::advance`]. A cleanup ends early if a
+/// call fails. The remaining obstacles then need another cleanup.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Cleanup {
+    attempt: AttemptId,
+    home: ObjectKey,
+    stage: Stage,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum Stage {
+    /// Learning the fate of the intent on this key.
+    Aborting(ObjectKey),
+    /// `closes` says that these are all intents of an open commit.
+    Resolving {
+        fates: Vec<(ObjectKey, Fate)>,
+        closes: bool,
+    },
+    Closing,
+}
+
+impl Cleanup {
+    /// Removes an obstacle from a key. This aborts an undecided attempt, so give its coordinator some time first.
+    pub fn of(key: ObjectKey, obstacle: Obstacle) -> Cleanup {
+        match obstacle {
+            Obstacle::Intent(Owner { attempt, home }) => Cleanup { attempt, home, stage: Stage::Aborting(key) },
+            Obstacle::Commit(OpenCommit { attempt, intents }) => {
+                let fates = intents.into_iter().map(|(key, ballot)| (key, Fate::Apply(ballot)));
+                Cleanup::of_attempt(Owner { attempt, home: key }, fates.collect())
+            }
+        }
+    }
+
+    /// `fates` must include all intents that the attempt has committed.
+    pub(super) fn of_attempt(Owner { attempt, home }: Owner, fates: Vec<(ObjectKey, Fate)>) -> Cleanup {
+        let closes = fates.iter().any(|(_, fate)| *fate != Fate::Discard);
+        Cleanup { attempt, home, stage: Stage::Resolving { fates, closes } }
+    }
+
+    pub fn calls(&self) -> Vec<Call> {
+        let (attempt, call) = (self.attempt, |key: &ObjectKey, step| Call { key: key.clone(), step, may_wait: false });
+        match &self.stage {
+            Stage::Aborting(key) => vec![call(&self.home, Step::Abort { attempt, key: key.clone() })],
+            Stage::Resolving { fates, .. } => {
+                fates.iter().map(|(key, fate)| call(key, Step::Resolve { attempt, fate: *fate })).collect()
+            }
+            Stage::Closing => vec![call(&self.home, Step::Close(attempt))],
+        }
+    }
+
+    /// Takes a reply for each call, or none for a call that has failed. Returns none when the cleanup has ended.
+    pub fn advance(self, replies: &[Option<Reply>]) -> Option<Cleanup> {
+        let are_all_done =
+            replies.iter().all(|reply| *reply == Some(Reply::Done)) || fault::is_on(Fault::CloseUnresolvedCommit);
+        let stage = match (self.stage, replies) {
+            (Stage::Aborting(key), [Some(Reply::Fate(Some(fate)))]) => {
+                Stage::Resolving { fates: vec![(key, *fate)], closes: false }
+            }
+            (Stage::Resolving { closes: true, .. }, _) if are_all_done => Stage::Closing,
+            (Stage::Aborting(_) | Stage::Resolving { .. } | Stage::Closing, _) => return None,
+        };
+        Some(Cleanup { stage, ..self })
+    }
+}

@@ -1,0 +1,268 @@
+//! The coordinator of a transaction.
+//!
+//! The first attempt prepares its keys in parallel, and waits for no other transaction. After a conflict, the coordinator
+//! releases these keys. Later attempts prepare one key after the other, in the order of the keys, and wait at each key. The
+//! home comes last in that order, so waiting attempts cannot form a cycle.
+
+use std::sync::Arc;
+
+use super::request::Part;
+use super::{
+    Action, ActionFailure, AttemptId, Call, Cleanup, Decide, Fate, InvalidTransaction, OpenCommit, Owner, Proposal,
+    Reply, Step, Transaction, Verdict,
+};
+use crate::fault::{self, Fault};
+use crate::ids::RequestId;
+use crate::name::ObjectKey;
+use crate::object::Sibling;
+use crate::strict::{Attempt, Ballot, Claim, ClaimRefused};
+use crate::wall::WallTime;
+
+/// Send the [calls](Coordination::calls) in parallel, and pass their replies to [`Coordination::advance`]. The coordination
+/// retries without a limit, so [give up](Coordination::give_up) at the request's deadline.
+#[derive(Debug, Clone)]
+pub struct Coordination {
+    transaction: Arc<Transaction>,
+    /// None for a read.
+    claim: Option<Claim>,
+    attempt: AttemptId,
+    is_in_order: bool,
+    /// The replies to this attempt's prepares, in the order of the keys.
+    prepares: Vec<Option<Reply>>,
+    phase: Phase,
+}
+
+#[derive(Debug, Clone)]
+enum Phase {
+    Preparing,
+    /// Once a commit was sent, only the home's reply allows the coordinator to discard intents (R43).
+    Deciding(Box<Decide>),
+    Confirming,
+    /// The next attempt needs an id above this id.
+    Releasing(AttemptId),
+}
+
+#[derive(Debug, Clone)]
+pub struct Ending {
+    pub answer: Answer,
+    /// The client need not wait for this work.
+    pub cleanup: Option<Cleanup>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Answer {
+    /// `repeated` says that another coordinator has committed the request.
+    Committed {
+        repeated: bool,
+    },
+    /// No attempt of the request has committed, and none ever will.
+    Failed(ActionFailure),
+    /// The values of a read, in the client's order.
+    Values(Vec<Option<Sibling>>),
+    /// A transaction with other actions has used the name.
+    NameInUse {
+        has_committed: bool,
+    },
+    Refused(ClaimRefused),
+    /// This coordinator has given up, and has committed nothing.
+    NothingDone,
+    /// This coordinator has given up, and its commit may still take effect.
+    Unknown,
+}
+
+impl Coordination {
+    /// `sent_as` says whether the client has sent the request before. `first` has the present time and a random nonce.
+    pub fn write(transaction: Transaction, request: RequestId, sent_as: Attempt, first: AttemptId) -> Coordination {
+        let date = request.date().unwrap_or(first.date);
+        let claim = Claim { request, date, attempt: sent_as, digest: transaction.digest() };
+        Coordination::new(transaction, Some(claim), first)
+    }
+
+    /// Reads keys at one instant, while intents keep writers out. Try a [`super::Snapshot`] first, which writes nothing.
+    ///
+    /// # Errors
+    /// [`InvalidTransaction`].
+    pub fn read(keys: Vec<ObjectKey>, first: AttemptId) -> Result<Coordination, InvalidTransaction> {
+        let transaction = Transaction::new(keys.into_iter().map(|key| (key, Action::default())).collect())?;
+        Ok(Coordination::new(transaction, None, first))
+    }
+
+    /// Never empty.
+    pub fn calls(&self) -> Vec<Call> {
+        let at_home = |step| vec![Call { key: self.transaction.home().clone(), step, may_wait: true }];
+        match &self.phase {
+            Phase::Preparing => {
+                let unprepared = &self.transaction.other_parts()[self.prepares.len()..];
+                let next = if self.is_in_order { &unprepared[..1] } else { unprepared };
+                next.iter().map(|part| self.prepare(part)).collect()
+            }
+            Phase::Deciding(decide) => at_home(Step::Decide(decide.clone())),
+            Phase::Confirming => at_home(Step::Confirm(self.attempt)),
+            Phase::Releasing(_) => self.release().iter().flat_map(Cleanup::calls).collect(),
+        }
+    }
+
+    /// Takes a reply for each call, or none for a call that has failed. Returns none if there are further calls.
+    pub fn advance(&mut self, mut replies: Vec<Option<Reply>>, now: WallTime) -> Option<Ending> {
+        match &mut self.phase {
+            Phase::Preparing => {
+                self.prepares.append(&mut replies);
+                if let Some(failure) = self.failure().filter(|_| fault::is_on(Fault::FailWithoutVerdict)) {
+                    return Some(self.end(Answer::Failed(failure)));
+                }
+                self.continue_after_prepares(now);
+            }
+            Phase::Deciding(decide) => match replies.pop().flatten() {
+                Some(Reply::Decided(verdict)) => return Some(self.end_with_verdict(verdict)),
+                Some(Reply::NameInUse(verdict)) => {
+                    return Some(
+                        self.end(Answer::NameInUse { has_committed: matches!(verdict, Verdict::Committed(_)) }),
+                    );
+                }
+                Some(Reply::Aborted(up_to)) => self.abandon_attempt(up_to, now),
+                // A delayed copy of the blocked step could still commit, or may have committed since.
+                Some(Reply::Blocked(_)) if !fault::is_on(Fault::ReleaseWithoutAbort) => {
+                    (decide.proposal, decide.claim.attempt) = (Proposal::Withdraw, Attempt::Retry);
+                }
+                Some(Reply::Blocked(_)) => self.abandon_attempt(self.attempt, now),
+                Some(_) | None => decide.claim.attempt = Attempt::Retry,
+            },
+            Phase::Confirming => match replies.pop().flatten() {
+                Some(Reply::Value(of_home)) => return Some(self.end(Answer::Values(self.values(of_home)))),
+                Some(Reply::Aborted(up_to)) => self.abandon_attempt(up_to, now),
+                Some(_) | None => self.abandon_attempt(self.attempt, now),
+            },
+            &mut Phase::Releasing(above) => self.begin_attempt(above, now),
+        }
+        None
+    }
+
+    /// Ends the coordination early. Its current calls may have been sent.
+    pub fn give_up(mut self) -> Ending {
+        match &self.phase {
+            Phase::Deciding(decide) if !matches!(decide.proposal, Proposal::Fail(_)) => {
+                Ending { answer: Answer::Unknown, cleanup: None }
+            }
+            Phase::Preparing => {
+                self.prepares.extend(vec![None; self.calls().len()]);
+                self.end(Answer::NothingDone)
+            }
+            Phase::Deciding(_) | Phase::Confirming | Phase::Releasing(_) => self.end(Answer::NothingDone),
+        }
+    }
+
+    fn new(transaction: Transaction, claim: Option<Claim>, attempt: AttemptId) -> Coordination {
+        // A read gets here only after it has met writers.
+        let is_in_order = claim.is_none() || transaction.other_parts().len() == 1;
+        let transaction = Arc::new(transaction);
+        let mut new =
+            Coordination { transaction, claim, attempt, is_in_order, prepares: Vec::new(), phase: Phase::Preparing };
+        new.continue_after_prepares(attempt.date);
+        new
+    }
+
+    fn prepare(&self, Part { key, action, .. }: &Part) -> Call {
+        let step = match self.claim {
+            Some(claim) => Step::Prepare { owner: self.owner(), request: claim.request, action: action.clone() },
+            None => Step::Hold(self.owner()),
+        };
+        Call { key: key.clone(), step, may_wait: self.is_in_order }
+    }
+
+    fn continue_after_prepares(&mut self, now: WallTime) {
+        if let Some(failure) = self.failure() {
+            // The commit of another attempt may be the very reason for the failure, so the home has the last word (R46).
+            self.phase = self.at_home(Proposal::Fail(failure));
+        } else if !self.prepares.iter().all(|reply| matches!(reply, Some(Reply::Prepared(_) | Reply::Value(_)))) {
+            self.abandon_attempt(self.attempt, now);
+        } else if self.prepares.len() == self.transaction.other_parts().len() {
+            let own = self.transaction.home_part().map(|part| (part.position, part.action.clone()));
+            self.phase = self.at_home(Proposal::Commit { intents: self.writing_intents(), own });
+        }
+    }
+
+    fn at_home(&self, proposal: Proposal) -> Phase {
+        let name_holds_for = self.transaction.name.as_ref().map(|name| name.holds_for);
+        self.claim.map_or(Phase::Confirming, |claim| {
+            Phase::Deciding(Box::new(Decide { attempt: self.attempt, claim, name_holds_for, proposal }))
+        })
+    }
+
+    fn abandon_attempt(&mut self, above: AttemptId, now: WallTime) {
+        match self.release() {
+            Some(_) => self.phase = Phase::Releasing(above),
+            None => self.begin_attempt(above, now),
+        }
+    }
+
+    fn begin_attempt(&mut self, above: AttemptId, now: WallTime) {
+        self.attempt.date = now.max(WallTime(above.date.0 + 1));
+        (self.is_in_order, self.prepares, self.phase) = (true, Vec::new(), Phase::Preparing);
+        self.continue_after_prepares(now);
+    }
+
+    fn end_with_verdict(&self, verdict: Result<Verdict, ClaimRefused>) -> Ending {
+        match verdict {
+            Ok(Verdict::Committed(attempt)) if attempt == self.attempt => {
+                let commit = OpenCommit { attempt, intents: self.writing_intents() };
+                Ending {
+                    answer: Answer::Committed { repeated: false },
+                    cleanup: self.resolve(|key| commit.fate_of(key)),
+                }
+            }
+            Ok(Verdict::Committed(_)) => self.end(Answer::Committed { repeated: true }),
+            Ok(Verdict::Failed(failure)) => self.end(Answer::Failed(failure)),
+            Err(refused) => self.end(Answer::Refused(refused)),
+        }
+    }
+
+    fn end(&self, answer: Answer) -> Ending {
+        Ending { answer, cleanup: self.release() }
+    }
+
+    fn release(&self) -> Option<Cleanup> {
+        self.resolve(|_| Fate::Discard)
+    }
+
+    /// None if no key may have an intent.
+    fn resolve(&self, fate_of: impl Fn(&ObjectKey) -> Fate) -> Option<Cleanup> {
+        let held = self.asked().filter(|(_, reply)| !matches!(reply, Some(Reply::Failed(_) | Reply::Blocked(_))));
+        let fates: Vec<_> = held.map(|(part, _)| (part.key.clone(), fate_of(&part.key))).collect();
+        (!fates.is_empty()).then(|| Cleanup::of_attempt(self.owner(), fates))
+    }
+
+    fn failure(&self) -> Option<ActionFailure> {
+        let failures = self.asked().filter_map(|(part, reply)| {
+            let Some(Reply::Failed(reason)) = reply else { return None };
+            Some(ActionFailure { action: part.position, reason: *reason })
+        });
+        failures.min_by_key(|failure| failure.action)
+    }
+
+    fn writing_intents(&self) -> Vec<(ObjectKey, Ballot)> {
+        let intents = self.asked().filter_map(|(part, reply)| {
+            let Some(Reply::Prepared(ballot)) = reply else { return None };
+            part.action.change.is_some().then(|| (part.key.clone(), *ballot))
+        });
+        intents.collect()
+    }
+
+    fn values(&self, of_home: Option<Sibling>) -> Vec<Option<Sibling>> {
+        // Each place but the home's is overwritten.
+        let mut values = vec![of_home; self.transaction.parts.len()];
+        for (part, reply) in self.asked() {
+            if let Some(Reply::Value(value)) = reply {
+                values[part.position].clone_from(value);
+            }
+        }
+        values
+    }
+
+    fn asked(&self) -> impl Iterator<Item = (&Part, &Option<Reply>)> {
+        self.transaction.parts.iter().zip(&self.prepares)
+    }
+
+    fn owner(&self) -> Owner {
+        Owner { attempt: self.attempt, home: self.transaction.home().clone() }
+    }
+}

@@ -1,0 +1,52 @@
+//! What an attempt leaves on the keys that it has prepared.
+
+use serde::{Deserialize, Serialize};
+
+use crate::fault::{self, Fault};
+use crate::name::ObjectKey;
+use crate::object::Sibling;
+use crate::strict::Ballot;
+use crate::wall::WallTime;
+
+/// Identifies one attempt of one coordinator. Ids are ordered by date.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct AttemptId {
+    pub date: WallTime,
+    /// Random for each coordination.
+    pub nonce: u64,
+}
+
+/// The attempt that an intent belongs to, and the key that decides this attempt.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Owner {
+    pub attempt: AttemptId,
+    pub home: ObjectKey,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Intent {
+    pub owner: Owner,
+    /// The ballot of the round that has stored the intent.
+    pub ballot: Ballot,
+    /// The new value or tombstone. None for a check.
+    pub write: Option<Sibling>,
+}
+
+/// What a key has to do with the intent of an attempt that has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Fate {
+    /// The intent with this ballot is committed.
+    Apply(Ballot),
+    Discard,
+}
+
+impl Intent {
+    /// The key's new value, if the fate commits this intent. A delayed copy of a prepare can store a second intent after the
+    /// first intent was applied. The second intent has a higher ballot, and is never applied (R44).
+    pub fn committed_write(self, fate: Fate) -> Option<Sibling> {
+        match fate {
+            Fate::Apply(ballot) if ballot == self.ballot || fault::is_on(Fault::ApplyLatePrepare) => self.write,
+            Fate::Apply(_) | Fate::Discard => None,
+        }
+    }
+}

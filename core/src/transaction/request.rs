@@ -1,0 +1,152 @@
+//! What a client asks for, and its limits.
+
+use std::str::FromStr as _;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
+
+use crate::bucket_type::Values;
+use crate::codec;
+use crate::name::{BucketName, BucketType, ObjectKey};
+use crate::strict::{Change, InvalidOperation, MAX_VERSIONS, Precondition};
+
+pub const MAX_KEYS: usize = 100;
+/// For all keys and values together.
+pub const MAX_BYTES: usize = 4 << 20;
+pub const MAX_NAME_BYTES: usize = 256;
+
+/// The bucket with the homes of named transactions.
+const NAMES_BUCKET: &str = "$transactions";
+
+/// What a transaction does with one key. The default only keeps the key unchanged.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Action {
+    pub precondition: Precondition,
+    /// None for a check.
+    pub change: Option<Change>,
+}
+
+/// Actions on distinct strict keys, within all limits.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Transaction {
+    /// Sorted by key, and never empty.
+    pub(super) parts: Vec<Part>,
+    pub(super) name: Option<Name>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Part {
+    /// The position in the client's list, from 0.
+    pub position: usize,
+    pub key: ObjectKey,
+    pub action: Action,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Name {
+    pub home: ObjectKey,
+    pub holds_for: Duration,
+}
+
+/// The fields count actions from 0, and the messages count them from 1.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidTransaction {
+    #[error("a transaction needs 1 to {MAX_KEYS} keys, but this one has {0}")]
+    KeyCount(usize),
+    #[error("the keys and values of the transaction have {0} bytes, over the limit of {MAX_BYTES}")]
+    TooLarge(usize),
+    #[error("actions {} and {} have the same key: combine them into one action", .first + 1, .second + 1)]
+    RepeatedKey { first: usize, second: usize },
+    #[error("action {} needs a bucket of the type `strict` or `ordered-strict`", .action + 1)]
+    NotStrict { action: usize },
+    #[error("the condition of action {} names more than {MAX_VERSIONS} versions", .action + 1)]
+    TooManyVersions { action: usize },
+    #[error("action {} is invalid: {reason}", .action + 1)]
+    Operation { action: usize, reason: InvalidOperation },
+    #[error("the name of a transaction needs 1 to {MAX_NAME_BYTES} bytes")]
+    Name,
+}
+
+impl Transaction {
+    /// # Errors
+    /// [`InvalidTransaction`].
+    pub fn new(actions: Vec<(ObjectKey, Action)>) -> Result<Transaction, InvalidTransaction> {
+        if !(1..=MAX_KEYS).contains(&actions.len()) {
+            return Err(InvalidTransaction::KeyCount(actions.len()));
+        }
+        let mut parts: Vec<Part> =
+            actions.into_iter().enumerate().map(|(position, (key, action))| Part { position, key, action }).collect();
+        parts.iter().try_for_each(Part::check)?;
+        let bytes = parts.iter().map(Part::size).sum();
+        if bytes > MAX_BYTES {
+            return Err(InvalidTransaction::TooLarge(bytes));
+        }
+        parts.sort_by(|one, other| one.order().cmp(&other.order()));
+        match parts.windows(2).find(|pair| pair[0].key == pair[1].key) {
+            Some(pair) => Err(InvalidTransaction::RepeatedKey { first: pair[0].position, second: pair[1].position }),
+            None => Ok(Transaction { parts, name: None }),
+        }
+    }
+
+    /// All requests with this name share one verdict, which lasts for at least `holds_for`.
+    ///
+    /// # Errors
+    /// [`InvalidTransaction::Name`].
+    pub fn named(self, name: &str, holds_for: Duration) -> Result<Transaction, InvalidTransaction> {
+        if !(1..=MAX_NAME_BYTES).contains(&name.len()) {
+            return Err(InvalidTransaction::Name);
+        }
+        let bucket =
+            BucketName::from_str(NAMES_BUCKET).expect("the name is valid").with_type(BucketType::OrderedStrict);
+        // Without the hash, names such as `order/19` would all be in one group.
+        let home = ObjectKey::new(bucket, format!("{:032x}", xxh3_128(name.as_bytes()))).expect("the key is short");
+        Ok(Transaction { name: Some(Name { home, holds_for }), ..self })
+    }
+
+    /// The key that stores the decision.
+    pub fn home(&self) -> &ObjectKey {
+        self.name.as_ref().map_or(&self.parts[self.parts.len() - 1].key, |name| &name.home)
+    }
+
+    /// The action on the home itself.
+    pub(super) fn home_part(&self) -> Option<&Part> {
+        self.parts.last().filter(|_| self.name.is_none())
+    }
+
+    /// The actions that need an intent.
+    pub(super) fn other_parts(&self) -> &[Part] {
+        &self.parts[..self.parts.len() - usize::from(self.name.is_none())]
+    }
+
+    /// Tells a retry from another transaction with the same request id or name.
+    pub(super) fn digest(&self) -> u64 {
+        let parts = self.parts.iter().map(|Part { position, key, action }| {
+            (position, key, &action.precondition, action.change.as_ref().map(Change::digest))
+        });
+        xxh3_64(&codec::encode(&parts.collect::<Vec<_>>()))
+    }
+}
+
+impl Part {
+    fn check(&self) -> Result<(), InvalidTransaction> {
+        let (action, bucket_type) = (self.position, self.key.bucket().bucket_type());
+        if bucket_type.properties().values != Values::Register {
+            return Err(InvalidTransaction::NotStrict { action });
+        }
+        if self.action.precondition.versions() > MAX_VERSIONS {
+            return Err(InvalidTransaction::TooManyVersions { action });
+        }
+        let checked = self.action.change.as_ref().map_or(Ok(()), |change| change.check(bucket_type));
+        checked.map_err(|reason| InvalidTransaction::Operation { action, reason })
+    }
+
+    fn size(&self) -> usize {
+        self.key.key().len() + self.action.change.as_ref().map_or(0, Change::size)
+    }
+
+    /// This order must never change, because a retry has to find the same home through a node of any release.
+    fn order(&self) -> (&str, &[u8], &str) {
+        (self.key.bucket().as_str(), self.key.key(), self.key.bucket().properties().name)
+    }
+}

@@ -1,0 +1,105 @@
+//! The messages of transactions. Each step is atomic on one key. A step may be lost, repeated, or delayed for any time.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Action, ActionFailure, AttemptId, FailureReason, Fate, Obstacle, Owner, Verdict};
+use crate::ids::RequestId;
+use crate::name::ObjectKey;
+use crate::object::Sibling;
+use crate::strict::{Attempt, Ballot, Claim, ClaimRefused};
+
+/// A step for the proposer of a key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Call {
+    pub key: ObjectKey,
+    pub step: Step,
+    /// Whether the step may wait for an [`Obstacle`] to go. Its attempt then holds only earlier keys, so it cannot deadlock.
+    pub may_wait: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Step {
+    /// Checks the action, and stores its intent. The new value gets its version from `request`.
+    Prepare {
+        owner: Owner,
+        request: RequestId,
+        action: Action,
+    },
+    /// Stores an intent without a write, and returns the value.
+    Hold(Owner),
+    /// At the home.
+    Decide(Box<Decide>),
+    /// At the home of a read: returns the value, unless the attempt is aborted and may have lost its intents.
+    Confirm(AttemptId),
+    /// At the home: asks for the fate of the attempt's intent on `key`.
+    Inquire {
+        attempt: AttemptId,
+        key: ObjectKey,
+    },
+    /// Like [`Step::Inquire`], but first aborts the attempt if it is undecided.
+    Abort {
+        attempt: AttemptId,
+        key: ObjectKey,
+    },
+    Resolve {
+        attempt: AttemptId,
+        fate: Fate,
+    },
+    /// At the home, once all intents of the commit are resolved.
+    Close(AttemptId),
+}
+
+/// Asks the home for the verdict on a request. The proposal counts only if the request has no verdict yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Decide {
+    pub attempt: AttemptId,
+    pub claim: Claim,
+    /// None for an unnamed transaction.
+    pub name_holds_for: Option<Duration>,
+    pub proposal: Proposal,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Proposal {
+    /// `intents` are the intents that write. `own` is the home's action, with its position.
+    Commit {
+        intents: Vec<(ObjectKey, Ballot)>,
+        own: Option<(usize, Action)>,
+    },
+    Fail(ActionFailure),
+    /// Aborts the attempt, and leaves the request undecided.
+    Withdraw,
+}
+
+/// The answer to a step. It holds once the resulting state is chosen.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reply {
+    /// The ballot of the intent.
+    Prepared(Ballot),
+    Failed(FailureReason),
+    /// None if the key has no value.
+    Value(Option<Sibling>),
+    /// The step has done nothing.
+    Blocked(Obstacle),
+    /// The attempt has ended. It has committed only if the verdict names it.
+    Decided(Result<Verdict, ClaimRefused>),
+    /// The attempt has ended, because a transaction with other actions has the same name and this verdict.
+    NameInUse(Verdict),
+    /// The attempt can never commit. The next attempt needs an id above this id.
+    Aborted(AttemptId),
+    /// None if the attempt is undecided, or has ended and is forgotten.
+    Fate(Option<Fate>),
+    Done,
+}
+
+impl Step {
+    /// Notes that this step is sent again, or that a failed round may have applied it (R26). A step that was only
+    /// blocked in that round needs no note, and a hot key may refuse it with one.
+    pub fn note_attempt(&mut self, attempt: Attempt) {
+        if let Step::Decide(decide) = self {
+            decide.claim.attempt = decide.claim.attempt.max(attempt);
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Retries over long times and on hot keys, which the model is too small for.
+
+use std::time::Duration;
+
+use starling_core::ids::RequestId;
+use starling_core::strict::{Attempt, ClaimRefused, MAX_RECEIPTS};
+use starling_core::transaction::{Answer, AttemptId, Coordination, Transaction};
+
+use super::{finish, increments, run, transaction};
+use crate::support::ms;
+use crate::support::transaction_model::keys::{Keys, START, WINDOW};
+use crate::support::transaction_model::reference::Op;
+
+const TEN_MINUTES: Duration = Duration::from_secs(600);
+/// The place of the first name's home among the keys.
+const HOME: usize = 3;
+
+fn named(transaction: Transaction) -> Transaction {
+    transaction.named("order 19", TEN_MINUTES).unwrap()
+}
+
+/// Makes the key `b` drop its earlier verdicts.
+fn crowd(keys: &mut Keys) {
+    for id in (100..).take(MAX_RECEIPTS) {
+        keys.now = keys.now.after(ms(1));
+        assert_eq!(run(keys, id, transaction(&[(1, Op::Add(0))])), Answer::Committed { repeated: false });
+    }
+}
+
+#[test]
+fn a_hot_home_refuses_a_retry_that_it_may_have_forgotten() {
+    let keys = &mut Keys::new([None; 3], None);
+    run(keys, 1, increments());
+    crowd(keys);
+    let attempt = AttemptId { date: keys.now, nonce: 2 };
+    let retry = Coordination::write(increments(), RequestId::dated(START, 1), Attempt::Retry, attempt);
+    assert_eq!(finish(keys, retry), Answer::Refused(ClaimRefused::Forgotten));
+    assert_eq!(keys.clone().recover(), Ok([Some(1), Some(1), None]));
+}
+
+#[test]
+fn a_name_holds_for_its_time_however_busy_the_keys_are_and_outlasts_each_request_that_has_used_it() {
+    let keys = &mut Keys::new([None; 3], None);
+    let order = named(transaction(&[(0, Op::CheckAbsent), (1, Op::Add(1))]));
+    run(keys, 1, order.clone());
+    crowd(keys);
+    keys.now = START.after(TEN_MINUTES);
+    assert!(!keys.may_collect(HOME));
+    // The condition of the repeated request is false by now.
+    run(keys, 2, transaction(&[(0, Op::Put(5))]));
+    assert_eq!(run(keys, 3, order), Answer::Committed { repeated: true });
+    keys.now = keys.now.after(WINDOW);
+    assert!(!keys.may_collect(HOME));
+    keys.now = keys.now.after(WINDOW);
+    assert!(keys.may_collect(HOME));
+    assert_eq!(keys.values(), [Some(5), Some(1), None]);
+}
+
+#[test]
+fn another_transaction_with_the_same_name_changes_nothing_and_learns_the_verdict() {
+    for (check, has_committed) in [(Op::CheckAbsent, true), (Op::CheckPresent, false)] {
+        let keys = &mut Keys::new([None; 3], None);
+        run(keys, 1, named(transaction(&[(0, check)])));
+        assert_eq!(run(keys, 2, named(increments())), Answer::NameInUse { has_committed });
+        assert_eq!(keys.clone().recover(), Ok([None; 3]));
+    }
+}
+
+#[test]
+fn a_request_id_cannot_be_used_for_other_actions() {
+    let keys = &mut Keys::new([None; 3], None);
+    run(keys, 1, increments());
+    assert_eq!(run(keys, 1, transaction(&[(1, Op::Delete)])), Answer::Refused(ClaimRefused::Reused));
+}
