@@ -134,13 +134,13 @@ impl Router {
     /// Gets the layout from the first seed that has one.
     pub async fn connect(
         network: Arc<dyn Network>,
-        seeds: Vec<String>,
+        mut seeds: Vec<String>,
         timeout: Duration,
     ) -> Result<Router, ClientError> {
         let (pool, deadline) = (ConnectionPool::new(network), deadline_in(timeout));
         let ask = |seed: String| async {
             match pool.get(&seed, None).await {
-                Ok(_) => fetch_layout(&pool, seed, None, timeout).await,
+                Ok(_) => fetch_layout(&pool, seed.clone(), None, timeout).await.map(move |layout| (layout, seed)),
                 // The only seed may be a load balancer, whose next connection leads to another node.
                 Err(error @ HelloError::NotWelcome(HelloRefused::Stopping)) if seeds.len() == 1 => {
                     Err(NoAnswer::NotYet(error.to_string()))
@@ -148,7 +148,9 @@ impl Router {
                 Err(error) => Err(NoAnswer::of_dial(&error, &seed)),
             }
         };
-        let layout = first_answer(seeds.clone(), deadline, ask).await?;
+        let (layout, answered) = first_answer(seeds.clone(), deadline, ask).await?;
+        // A request that falls back to a seed has no time to wait for the silent seeds again.
+        seeds.sort_by_key(|seed| *seed != answered);
         Ok(Router::new(pool, seeds, layout))
     }
 

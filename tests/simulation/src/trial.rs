@@ -31,7 +31,7 @@ const FOUND_BY_OTHER_TESTS: [(Fault, &str); 13] = [
 const FAULTS_OF_TRANSACTIONS: RangeInclusive<Fault> = Fault::CheckWithoutIntent..=Fault::SnapshotAcrossGc;
 
 /// Faults that often take dozens of seeds to find. `--quick` leaves them out.
-const SLOW_TO_FIND: [Fault; 13] = [
+const SLOW_TO_FIND: [Fault; 12] = [
     Fault::ReceiptWithoutProof,
     Fault::WithholdDueTombstone,
     Fault::NoOwnCounter,
@@ -40,7 +40,6 @@ const SLOW_TO_FIND: [Fault; 13] = [
     Fault::RebuildFromOne,
     Fault::GcWhilePrimaryLacks,
     Fault::ExpireByOneClock,
-    Fault::DeleteChangedObject,
     Fault::KeepSilentConnection,
     Fault::SettingsByArrival,
     Fault::LostDotMeansCopy,

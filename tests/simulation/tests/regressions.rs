@@ -82,3 +82,8 @@ fn after_an_unanswered_call_a_client_tries_the_next_member_before_its_seed() {
 fn a_round_of_an_old_epoch_does_not_block_its_key_while_an_acceptor_is_silent() {
     assert!(passes(&["--strict", "--seed=158170"]));
 }
+
+#[test]
+fn a_new_client_falls_back_to_the_seed_that_has_answered_it() {
+    assert!(passes(&["--ordered", "--indexes", "--seed=169233"]));
+}
