@@ -149,7 +149,7 @@ impl Router {
             }
         };
         let (layout, answered) = first_answer(seeds.clone(), deadline, ask).await?;
-        // A request that falls back to a seed has no time to wait for the silent seeds again.
+        // Move the seed that answered to the front: a request has no time to wait for the silent seeds again.
         seeds.sort_by_key(|seed| *seed != answered);
         Ok(Router::new(pool, seeds, layout))
     }

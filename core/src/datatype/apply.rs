@@ -170,8 +170,8 @@ impl<'a> Draft<'a> {
     }
 }
 
-/// The entries that were alive at `drops_at`, and the expired attempts of the same additions. A dropped attempt looks like a
-/// removed attempt, and would hide the attempt that is alive (R7).
+/// The entries that were live at `drops_at`, and the expired attempts of the same additions. A dropped attempt looks
+/// like a removed attempt, and would hide the live attempt (R7).
 fn needed_entries<'a>(object: &'a Object, drops_at: WallTime) -> Vec<Visible<'a>> {
     let (mut all, expired_up_to) = (entries(object, WallTime(0)), object.expired_up_to(drops_at));
     let is_alive = |entry: &Visible| entry.sibling.is_live(expired_up_to);

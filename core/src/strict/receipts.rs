@@ -50,7 +50,7 @@ pub struct Claim {
     pub digest: u64,
 }
 
-/// Why a request without a receipt must not be applied. See the same variants of [`super::Outcome`].
+/// Why the receipts refuse a request. See the variants with the same names in [`super::Outcome`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClaimRefused {
     Reused,

@@ -26,7 +26,7 @@ use crate::wall::WallTime;
 const RECEIPTS_FORMAT: u8 = 1;
 /// The second sibling has the whole [`Bookkeeping`], without an intent.
 const DECISIONS_FORMAT: u8 = 2;
-/// The same with an intent. So a reader of any other key decodes nothing.
+/// Like [`DECISIONS_FORMAT`], but with an intent. The separate format lets readers skip decoding if there is no intent.
 const INTENT_FORMAT: u8 = 3;
 
 type Bookkeeping = (Receipts<Outcome>, Option<Intent>, Decisions);

@@ -98,8 +98,8 @@ pub enum Outcome {
     Misdated,
     /// An earlier attempt may have been applied, and its receipt would be gone.
     Forgotten,
-    /// The key has the intent of a transaction. The write has left no receipt, so it has certainly failed only as
-    /// [`Attempt::First`].
+    /// The key has the intent of a transaction. The write has left no receipt, so it has certainly failed only if it
+    /// was sent as [`Attempt::First`].
     Blocked,
 }
 

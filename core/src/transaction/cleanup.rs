@@ -1,4 +1,5 @@
-//! Removes what an attempt has left behind. Its coordinator, blocked writers and sweepers may all do so at the same time.
+//! Resolves the intents of an attempt, and closes its commit. The coordinator, blocked writers and sweepers may all
+//! clean up the same attempt concurrently.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,8 +14,8 @@ pub enum Obstacle {
     Commit(OpenCommit),
 }
 
-/// Send the [calls](Cleanup::calls) in parallel, and pass their replies to [`Cleanup::advance`]. A cleanup ends early if a
-/// call fails. The remaining obstacles then need another cleanup.
+/// Send the [calls](Cleanup::calls) in parallel, and pass their replies to [`Cleanup::advance`]. A cleanup ends early
+/// if a call fails. The remaining obstacles then need another cleanup.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Cleanup {
     attempt: AttemptId,
@@ -26,7 +27,7 @@ pub struct Cleanup {
 enum Stage {
     /// Learning the fate of the intent on this key.
     Aborting(ObjectKey),
-    /// `closes` says that these are all intents of an open commit.
+    /// `closes` says that `fates` lists all intents of an open commit.
     Resolving {
         fates: Vec<(ObjectKey, Fate)>,
         closes: bool,

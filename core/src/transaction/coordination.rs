@@ -1,8 +1,9 @@
 //! The coordinator of a transaction.
 //!
-//! The first attempt prepares its keys in parallel, and waits for no other transaction. After a conflict, the coordinator
-//! releases these keys. Later attempts prepare one key after the other, in the order of the keys, and wait at each key. The
-//! home comes last in that order, so waiting attempts cannot form a cycle.
+//! The first attempt prepares its keys in parallel, and these prepares wait for no other transaction. After a conflict,
+//! the coordinator releases these keys. Later attempts prepare one key after the other, in the order of the keys, and
+//! wait at each key. The home comes last in that order, so waiting attempts cannot form a cycle. A read, or a
+//! transaction with only one key to prepare, already waits in its first attempt.
 
 use std::sync::Arc;
 
@@ -18,8 +19,8 @@ use crate::object::Sibling;
 use crate::strict::{Attempt, Ballot, Claim, ClaimRefused};
 use crate::wall::WallTime;
 
-/// Send the [calls](Coordination::calls) in parallel, and pass their replies to [`Coordination::advance`]. The coordination
-/// retries without a limit, so [give up](Coordination::give_up) at the request's deadline.
+/// Send the [calls](Coordination::calls) in parallel, and pass their replies to [`Coordination::advance`]. The
+/// coordination retries without a limit, so [give up](Coordination::give_up) at the request's deadline.
 #[derive(Debug, Clone)]
 pub struct Coordination {
     transaction: Arc<Transaction>,
@@ -71,7 +72,7 @@ pub enum Answer {
 }
 
 impl Coordination {
-    /// `sent_as` says whether the client has sent the request before. `first` has the present time and a random nonce.
+    /// `sent_as` says whether the client has sent the request before. `first` has the current time and a random nonce.
     pub fn write(transaction: Transaction, request: RequestId, sent_as: Attempt, first: AttemptId) -> Coordination {
         let date = request.date().unwrap_or(first.date);
         let claim = Claim { request, date, attempt: sent_as, digest: transaction.digest() };
@@ -87,7 +88,7 @@ impl Coordination {
         Ok(Coordination::new(transaction, None, first))
     }
 
-    /// Never empty.
+    /// The calls to send next. The list is never empty.
     pub fn calls(&self) -> Vec<Call> {
         let at_home = |step| vec![Call { key: self.transaction.home().clone(), step, may_wait: true }];
         match &self.phase {
@@ -152,7 +153,7 @@ impl Coordination {
     }
 
     fn new(transaction: Transaction, claim: Option<Claim>, attempt: AttemptId) -> Coordination {
-        // A read gets here only after it has met writers.
+        // A read gets here only after it has conflicted with writers.
         let is_in_order = claim.is_none() || transaction.other_parts().len() == 1;
         let transaction = Arc::new(transaction);
         let mut new =
@@ -171,7 +172,7 @@ impl Coordination {
 
     fn continue_after_prepares(&mut self, now: WallTime) {
         if let Some(failure) = self.failure() {
-            // The commit of another attempt may be the very reason for the failure, so the home has the last word (R46).
+            // The commit of another attempt may have caused the failure, so the home decides the verdict (R46).
             self.phase = self.at_home(Proposal::Fail(failure));
         } else if !self.prepares.iter().all(|reply| matches!(reply, Some(Reply::Prepared(_) | Reply::Value(_)))) {
             self.abandon_attempt(self.attempt, now);
@@ -248,7 +249,7 @@ impl Coordination {
     }
 
     fn values(&self, of_home: Option<Sibling>) -> Vec<Option<Sibling>> {
-        // Each place but the home's is overwritten.
+        // Each position except the home's is overwritten.
         let mut values = vec![of_home; self.transaction.parts.len()];
         for (part, reply) in self.asked() {
             if let Some(Reply::Value(value)) = reply {

@@ -11,7 +11,7 @@ use crate::name::ObjectKey;
 use crate::strict::{Ballot, MIN_RETRY_WINDOW, Moment, Receipts};
 use crate::wall::WallTime;
 
-/// A home whose open commits list this many intents takes no further commit until one of them is closed.
+/// A home whose open commits list this many intents accepts no further commit until the count falls below this limit.
 pub const MAX_OPEN_INTENTS: usize = 256;
 
 /// An older attempt cannot commit. Its abort stays for the retry window, which is at least this long with any setting.
@@ -50,8 +50,8 @@ pub struct OpenCommit {
 pub(crate) struct Decisions {
     /// Oldest first.
     open: Vec<OpenCommit>,
-    /// No attempt up to this id can commit any more. So aborts need no list. An abort also hits the older attempts with this
-    /// home, which start again.
+    /// No attempt up to this id can commit any more. So the home needs no list of aborts. An abort also restarts the
+    /// older undecided attempts with this home.
     aborted_up_to: Option<AttemptId>,
     /// The verdicts of unnamed transactions.
     receipts: Receipts<Verdict>,
@@ -67,8 +67,8 @@ struct NamedVerdict {
 }
 
 impl Decisions {
-    /// The answer to a request that must not be decided now. None if the request is new. After an answer, the attempt cannot
-    /// commit any more, so its coordinator may discard its intents.
+    /// The answer to a request that must not be decided now. None if the request is new. Unless the answer is the
+    /// attempt's own commit, the attempt can never commit, so its coordinator may discard its intents.
     pub fn repeat_verdict(&mut self, decide: &Decide, moment: &Moment) -> Option<Reply> {
         let own_commit = Reply::Decided(Ok(Verdict::Committed(decide.attempt)));
         if self.open_commit(decide.attempt).is_some() {
@@ -144,7 +144,8 @@ impl Decisions {
         self.receipts.trim(moment);
     }
 
-    /// Whether a key without these decisions would be as safe. The clocks of two nodes can err in opposite directions.
+    /// Whether tombstone GC can safely remove these decisions. The margin is doubled, because the clocks of two nodes
+    /// can err in opposite directions.
     pub fn are_obsolete(&self, moment: &Moment) -> bool {
         let aborted = self.aborted_up_to.filter(|_| !fault::is_on(Fault::CollectRecentAbort));
         let needed_until = aborted.map(|attempt| attempt.date.after(moment.retry_window));
@@ -164,8 +165,8 @@ impl OpenCommit {
     }
 }
 
-/// After this time, a home without a verdict refuses the request because of its age. A date far in the future is capped, so
-/// that a wrong clock cannot keep a verdict for years.
+/// After this time, a home without a verdict refuses the request because of its age. A date far in the future is
+/// capped, so that a wrong clock cannot keep a verdict for years.
 fn end_of_retries(decide: &Decide, moment: &Moment) -> WallTime {
     decide.claim.date.min(moment.now.after(moment.retry_window)).after(moment.retry_window)
 }

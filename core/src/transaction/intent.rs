@@ -41,8 +41,8 @@ pub enum Fate {
 }
 
 impl Intent {
-    /// The key's new value, if the fate commits this intent. A delayed copy of a prepare can store a second intent after the
-    /// first intent was applied. The second intent has a higher ballot, and is never applied (R44).
+    /// The key's new value, if the fate commits this intent. A delayed copy of a prepare can store a second intent
+    /// after the first intent was applied. The second intent has a higher ballot, and is never applied (R44).
     pub fn committed_write(self, fate: Fate) -> Option<Sibling> {
         match fate {
             Fate::Apply(ballot) if ballot == self.ballot || fault::is_on(Fault::ApplyLatePrepare) => self.write,

@@ -1,21 +1,22 @@
 //! Transactions over strict keys: two-phase commit in which each [`Step`] is an ordinary write of a strict register.
 //!
-//! One request has all conditions and writes ([`Transaction`]). One key, its *home*, stores the decision. The home of an
-//! unnamed transaction is its last key. A named transaction has a key of its own as its home. Any node can coordinate an
-//! *attempt* of the request ([`Coordination`]):
+//! One request carries all conditions and writes ([`Transaction`]). One key, its *home*, stores the decision. The home
+//! of an unnamed transaction is its last key in sort order. A named transaction has a key of its own as its home. Any
+//! node can coordinate an *attempt* of the request ([`Coordination`]):
 //!
-//! 1. **Prepare** all keys but the home. Each key checks its condition, and stores an *intent* beside its value. The intent
-//!    has the new value, and keeps other writers out.
+//! 1. **Prepare** all keys but the home. Each key checks its condition, and stores an *intent* beside its value. The
+//!    intent holds the new value, and blocks other writers.
 //! 2. **Decide** at the home. In one write, the home checks and applies its own action, and stores the [`Verdict`] and an
 //!    [`OpenCommit`]. The transaction takes effect at this instant, and the client gets its answer.
 //! 3. **Resolve** the intents: each key applies or discards its intent ([`Cleanup`]).
 //! 4. **Close** the commit: the home forgets the list of intents. The verdict stays for retries.
 //!
-//! Whoever meets an intent asks the home for the intent's [`Fate`]. A reader never waits ([`KeyRead`]). A writer waits, and
-//! may abort the attempt at any time. So a dead coordinator blocks nothing, and a timeout cannot cause a wrong outcome.
+//! A request that finds an intent asks the home for the intent's [`Fate`]. A reader waits only if the intent keeps a
+//! value from expiring ([`KeyRead`]). A writer waits, and may abort the attempt at any time. So a dead coordinator
+//! cannot block a key permanently, and a timeout cannot cause a wrong outcome.
 //!
-//! [`Snapshot`] reads several keys at one instant. `decisions.rs` has the state of a home, and `strict/steps.rs` applies the
-//! steps to a register. `docs/internals/transactions.md` gives the reasons for the rules R43 to R49.
+//! [`Snapshot`] reads several keys at one instant. `decisions.rs` has the state of a home, and `strict/steps.rs`
+//! applies the steps to a register. `docs/internals/transactions.md` gives the reasons for the rules R43 to R49.
 
 mod cleanup;
 mod coordination;

@@ -10,7 +10,8 @@ use crate::strict::{Ballot, Register};
 use crate::tombstone_gc::GcFence;
 use crate::wall::WallTime;
 
-/// A [`Snapshot`] reads its keys at most this often. A third pass helps if an earlier transaction was still being resolved.
+/// A [`Snapshot`] reads its keys at most this often. A third pass helps if an earlier transaction was still being
+/// resolved.
 const MAX_PASSES: usize = 3;
 
 /// The result of a strict read.
@@ -19,7 +20,7 @@ pub struct Chosen {
     pub object: Object,
     /// The epoch, and the highest GC fence that an acceptor knew after it had read its record.
     pub fence: (Epoch, GcFence),
-    /// The time by which the read has expired the value. It has not done so if the key has an intent.
+    /// The time at which the read has checked the value's expiry. A value does not expire while its key has an intent.
     pub now: WallTime,
 }
 
@@ -47,7 +48,7 @@ pub struct Observation {
 enum Source {
     State(Ballot),
     Intent(Ballot),
-    /// A key can be created, deleted and collected between two reads. Only the GC fence shows that.
+    /// A key can be created, deleted and collected between two reads. Only the epoch and the GC fence reveal that change.
     NoRecord((Epoch, GcFence)),
 }
 
@@ -68,7 +69,7 @@ pub enum SnapshotProgress {
 
 impl KeyRead {
     /// # Errors
-    /// The object is damaged. The same holds for the other functions.
+    /// The object is damaged. The other functions of this type fail for the same reason.
     pub fn after_first_read(key: &ObjectKey, first: &Chosen) -> Result<KeyRead, DecodeError> {
         Ok(match Register::intent_of(&first.object)? {
             Some(Intent { owner, write: Some(_), .. }) => {
@@ -79,7 +80,8 @@ impl KeyRead {
         })
     }
 
-    /// If the home knows no commit, the intent may have been committed, resolved and forgotten since the first read (R48).
+    /// If the home knows no commit, the intent may have been committed, resolved and forgotten since the first read
+    /// (R48).
     pub fn after_inquiry(first: &Chosen, fate: Option<Fate>) -> Result<KeyRead, DecodeError> {
         let intent = Register::intent_of(&first.object)?;
         Ok(match intent.clone().zip(fate).and_then(|(intent, fate)| intent.committed_write(fate)) {
@@ -98,8 +100,9 @@ impl KeyRead {
         })
     }
 
-    /// The second read can ignore its intent. If this is still the first intent, it was not committed at the inquiry. Any other
-    /// intent was stored during this read. In both cases the key's own value was current at some instant of the read.
+    /// The second read can ignore any intent. If the first intent is still there, it was not committed at the inquiry.
+    /// Any other intent was stored during this read. In both cases the key's own value was current at some instant of
+    /// the read.
     pub fn after_second_read(second: &Chosen) -> Result<KeyRead, DecodeError> {
         Ok(KeyRead::end(second.without_intent(), Register::intent_of(&second.object)?, second.now))
     }
@@ -121,7 +124,8 @@ impl Chosen {
 }
 
 impl Snapshot {
-    /// Takes an observation of each key, always in the same order. A pass may begin only after the previous pass has ended.
+    /// Takes an observation of each key, always in the same order. A pass may begin only after the previous pass has
+    /// ended.
     pub fn after_pass(&mut self, pass: Vec<Observation>) -> SnapshotProgress {
         let is_same = |(now, before): (&Observation, &Observation)| {
             now.source == before.source || (fault::is_on(Fault::SnapshotByValues) && now.value == before.value)

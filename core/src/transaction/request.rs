@@ -12,7 +12,7 @@ use crate::name::{BucketName, BucketType, ObjectKey};
 use crate::strict::{Change, InvalidOperation, MAX_VERSIONS, Precondition};
 
 pub const MAX_KEYS: usize = 100;
-/// For all keys and values together.
+/// Maximum total size of a transaction's keys and values.
 pub const MAX_BYTES: usize = 4 << 20;
 pub const MAX_NAME_BYTES: usize = 256;
 
@@ -119,7 +119,7 @@ impl Transaction {
         &self.parts[..self.parts.len() - usize::from(self.name.is_none())]
     }
 
-    /// Tells a retry from another transaction with the same request id or name.
+    /// Distinguishes a retry from another transaction with the same request id or name.
     pub(super) fn digest(&self) -> u64 {
         let parts = self.parts.iter().map(|Part { position, key, action }| {
             (position, key, &action.precondition, action.change.as_ref().map(Change::digest))

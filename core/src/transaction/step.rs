@@ -15,7 +15,8 @@ use crate::strict::{Attempt, Ballot, Claim, ClaimRefused};
 pub struct Call {
     pub key: ObjectKey,
     pub step: Step,
-    /// Whether the step may wait for an [`Obstacle`] to go. Its attempt then holds only earlier keys, so it cannot deadlock.
+    /// Whether the step may wait for an [`Obstacle`] to be removed. A waiting attempt holds only earlier keys, so it
+    /// cannot deadlock.
     pub may_wait: bool,
 }
 
@@ -29,9 +30,10 @@ pub enum Step {
     },
     /// Stores an intent without a write, and returns the value.
     Hold(Owner),
-    /// At the home.
+    /// At the home: decides the request, or returns its existing verdict.
     Decide(Box<Decide>),
-    /// At the home of a read: returns the value, unless the attempt is aborted and may have lost its intents.
+    /// At the home of a read: returns the value, unless the attempt is aborted or too old, and so may have lost its
+    /// intents.
     Confirm(AttemptId),
     /// At the home: asks for the fate of the attempt's intent on `key`.
     Inquire {
@@ -47,7 +49,7 @@ pub enum Step {
         attempt: AttemptId,
         fate: Fate,
     },
-    /// At the home, once all intents of the commit are resolved.
+    /// At the home: drops the open commit. Send this step only after all intents of the commit are resolved.
     Close(AttemptId),
 }
 
@@ -96,7 +98,7 @@ pub enum Reply {
 
 impl Step {
     /// Notes that this step is sent again, or that a failed round may have applied it (R26). A step that was only
-    /// blocked in that round needs no note, and a hot key may refuse it with one.
+    /// blocked in that round needs no note. A hot key may refuse a noted step, because the key drops receipts early.
     pub fn note_attempt(&mut self, attempt: Attempt) {
         if let Step::Decide(decide) = self {
             decide.claim.attempt = decide.claim.attempt.max(attempt);

@@ -1,9 +1,10 @@
-//! An exhaustive model of transactions. It visits every interleaving of a few clients, delayed messages, sweepers, tombstone
-//! GC and a jump in time. Each step is atomic on its key; `strict_model.rs` checks that assumption.
+//! An exhaustive model of transactions. It visits every interleaving of a few clients, delayed messages, sweepers,
+//! tombstone GC and a jump in time. Each step is atomic on its key; `strict_model.rs` checks that assumption.
 //!
-//! The rules are the shipped ones: `Register`, `Coordination`, `Cleanup`, `KeyRead` and `Snapshot`. The model adds a plain
-//! array of values, the *reference*, to which it applies each request at the instant of its commit. The history is strictly
-//! serializable if all conditions hold at that instant, and if each answer fits the reference at some instant of its request.
+//! The model runs the production code: `Register`, `Coordination`, `Cleanup`, `KeyRead` and `Snapshot`. The model adds
+//! a plain array of values, the *reference*, to which it applies each request at the instant of its commit. The history
+//! is strictly serializable if all conditions hold at that instant, and if each answer fits the reference at some
+//! instant of its request.
 //!
 //! In every state, the model also lets all coordinators die. Sweepers must then bring the keys to the reference.
 
@@ -45,7 +46,7 @@ pub struct Scenario {
 /// How often each disturbance may happen.
 #[derive(Debug, Clone, Copy, Default, Hash)]
 struct Budget {
-    /// Delayed messages, and coordinators that give up.
+    /// Delayed or duplicated messages, and coordinators that give up.
     mishaps: u8,
     sweeps: u8,
     collections: u8,
@@ -57,7 +58,7 @@ struct World<'a> {
     scenario: &'a Scenario,
     keys: Keys,
     reference: Reference,
-    /// One for each request, and then the sweepers.
+    /// One client for each request, and then the sweepers.
     clients: Vec<Rc<Client>>,
     delayed: Vec<Rc<Call>>,
     budget: Budget,
@@ -165,7 +166,7 @@ impl World<'_> {
         !self.scenario.has_writers_in_sequence || earlier.all(|(request, client)| request.is_read() || client.is_done())
     }
 
-    /// Returns false if the event has to wait. The world is of no use then.
+    /// Returns false if the event has to wait. The caller must then discard this world.
     fn take(&mut self, event: Event) -> Result<bool, String> {
         match event {
             Event::Call { client, call, delivery } => {

@@ -1,4 +1,4 @@
-//! Retries over long times and on hot keys, which the model is too small for.
+//! Retries after long delays and on hot keys. The model is too small to cover these cases.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::support::transaction_model::keys::{Keys, START, WINDOW};
 use crate::support::transaction_model::reference::Op;
 
 const TEN_MINUTES: Duration = Duration::from_secs(600);
-/// The place of the first name's home among the keys.
+/// The index of the first name's home among the keys.
 const HOME: usize = 3;
 
 fn named(transaction: Transaction) -> Transaction {

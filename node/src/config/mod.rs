@@ -105,7 +105,7 @@ pub struct Config {
     pub chaos: bool,
     /// The number of threads that serve requests. None if the node derives it from the number of CPUs.
     pub threads: Option<usize>,
-    /// The memory limit is tight, so background work takes smaller steps.
+    /// Whether the memory limit is tight. Background work then uses smaller batches.
     pub has_little_memory: bool,
     #[cfg(feature = "rocksdb")]
     pub rocks: RocksOptions,

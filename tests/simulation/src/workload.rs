@@ -56,7 +56,7 @@ pub const STRICT: &str = "strict";
 
 /// How many [`neighbours`] a run has.
 pub const NEIGHBOURS: usize = 3;
-/// How many [`expiring_keys`] a run with ordered buckets has.
+/// How many [`expiring_keys`] a single-cluster run with ordered buckets has.
 pub const EXPIRING_KEYS: usize = 4;
 /// How many single keys share the name of a group.
 const KEYS_PER_GROUP: usize = 4;

@@ -1,4 +1,4 @@
-//! The clients of the model, each with its coordinator. They drive the state machines as a node does.
+//! The clients of the model, each with its coordinator. They drive the state machines in place of a node.
 
 use std::hash::{Hash, Hasher};
 use std::rc::Rc;
@@ -43,7 +43,8 @@ pub enum Delivery {
     Prompt,
     /// The sender gets no reply. The step arrives at any later time, or never.
     Delayed,
-    /// The step is delayed, and a second proposer answers a copy of the step. That proposer does not wait for an obstacle.
+    /// The step is delayed, and a second proposer answers a copy of the step. That proposer does not wait for an
+    /// obstacle.
     Duplicated,
 }
 
@@ -71,7 +72,7 @@ enum State {
 struct Reader {
     snapshot: Snapshot,
     pass: Vec<Observation>,
-    /// The first read of the present key, and what has to follow.
+    /// The first read of the current key, and the next step.
     open: Option<(Chosen, KeyRead)>,
 }
 
@@ -170,7 +171,7 @@ impl World<'_> {
         Ok(next.map(|next| self.clients[number] = Rc::new(next)).is_some())
     }
 
-    /// The open calls are on their way.
+    /// Makes the coordinator give up. Its open calls may still arrive.
     pub(super) fn give_up(&mut self, number: usize) -> Result<(), String> {
         let client = Rc::clone(&self.clients[number]);
         let State::Coordinating(coordination) = client.state.clone() else { unreachable!() };

@@ -1,4 +1,4 @@
-//! What one server would do that carries out one request after the other.
+//! The sequential specification: a single server that executes one request at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The configurations that the model checks. Of two keys, the later key is the home.
+//! The configurations that the model checks. The home of an unnamed transaction is its last key in sort order.
 
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ const C: usize = 2;
 const UNDISTURBED: Budget = Budget { mishaps: 0, sweeps: 0, collections: 0, jumps: 0 };
 const ONE_OF_EACH: Budget = Budget { mishaps: 1, sweeps: 1, collections: 1, jumps: 1 };
 
-/// Two transactions, a retry and a single writer, with each kind of disturbance. The second transaction deletes the home, so
-/// that tombstone GC can remove the decisions.
+/// Two transactions, a retry and a single writer, with each kind of disturbance. The second transaction deletes the
+/// home, so that tombstone GC can remove the decisions.
 pub fn everything() -> Scenario {
     let second = request(Kind::Transaction, 2, &[(A, Add(1)), (B, Delete)]);
     let requests = vec![transfer(1, A, B), retry(transfer(1, A, B)), second, single_write(3)];
@@ -81,7 +81,7 @@ pub fn expiry() -> Scenario {
     Scenario { initial: [Some(1), None, None], has_ttl: true, requests, budget: ONE_OF_EACH, ..Scenario::default() }
 }
 
-/// A get beside two transfers.
+/// A get that runs concurrently with two transfers.
 pub fn single_read() -> Scenario {
     let requests = vec![read(Kind::Snapshot, &[A]), transfer(1, A, B), transfer(2, A, B)];
     let budget = Budget { mishaps: 1, ..UNDISTURBED };

@@ -50,7 +50,7 @@ impl WorkloadClient {
         join(deleter.write_during_load(&front, None, None, rng), read).await;
     }
 
-    /// The first client writes the expiring keys, beside its other operations.
+    /// The first client writes the expiring keys, concurrently with its other operations.
     pub(super) fn start_rewrites(&self) -> Vec<JoinHandle<()>> {
         let keys = self.scenario.expiring_keys().iter().filter(|_| self.number == 0);
         keys.map(|key| tokio::spawn(self.clone().rewrite_during_gc(key.clone()))).collect()

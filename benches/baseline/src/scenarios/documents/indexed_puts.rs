@@ -57,7 +57,8 @@ async fn check_index(system: &StarlingCluster, data: &Dataset) -> anyhow::Result
     Ok(())
 }
 
-/// Uses one cluster for both conditions. Two clusters flush and compact at different times, which would hide a small cost.
+/// Uses one cluster for both conditions. Two clusters flush and compact at different times, which would hide a small
+/// cost.
 async fn in_other_bucket(args: &RunArgs) -> anyhow::Result<Vec<Sample>> {
     let data = Dataset::new(args.load.few_keys(), GROUP_SIZE, args.load.values());
     let cluster = ready_plain(NODES, Index::None, &data).await?;
