@@ -27,8 +27,8 @@ pub async fn measure(args: &RunArgs, parts: &FailedParts) -> anyhow::Result<Sect
 
     let changes = [&plain, &indexed].map(|system| Requests { system, data: &data, access: Access::ChangeEmail });
     let inserts = [&plain, &indexed].map(|cluster| Appender::new(cluster, cluster.bucket.clone(), &args.load, None));
-    let mut samples = take_turns(&changes, CHANGED_FIELD, data.keys, args).await?;
-    samples.extend(take_turns(&inserts, NEW_KEY, GROUPS, args).await?);
+    let mut samples = take_turns(&changes, CHANGED_FIELD, data.keys, data.keys.div_ceil(4), args).await?;
+    samples.extend(take_turns(&inserts, NEW_KEY, GROUPS, data.keys, args).await?);
     drop((plain, indexed));
     samples.extend(in_other_bucket(args).await?);
     expect_no_errors(errors_of(&samples), parts);
@@ -36,7 +36,8 @@ pub async fn measure(args: &RunArgs, parts: &FailedParts) -> anyhow::Result<Sect
     let text = format!(
         "Two clusters start with {} documents in a plain bucket, and one cluster has an index on that bucket. \
          {CLIENTS} clients overwrite documents with a *{CHANGED_FIELD}*, which moves the index entry, or write a \
-         *{NEW_KEY}*. Each run lasts {} s, and its CPU time includes the compactions that follow it. The \
+         *{NEW_KEY}*. The clusters take turns of {} s, until each has overwritten a quarter as many documents as it \
+         holds, and has then doubled its keys. The CPU time is the mean of all turns, and includes compactions. The \
          *{OTHER_BUCKET}* has no index, and gets new keys in many short runs in a third cluster. Between these runs, an \
          index on a neighbouring bucket of {} documents is created or dropped.\n\n{}\n{}",
         grouped(data.keys),
@@ -78,16 +79,32 @@ async fn in_other_bucket(args: &RunArgs) -> anyhow::Result<Vec<Sample>> {
     Ok(samples)
 }
 
-async fn take_turns<S: System>(systems: &[S; 2], put: &str, keys: u64, args: &RunArgs) -> anyhow::Result<Vec<Sample>> {
-    let (duration, mut samples) = (args.load.total_duration(), Vec::new());
-    let mut turns: Vec<_> = systems.iter().zip(CONDITIONS).collect();
-    for _ in 0..args.load.rounds {
-        turns.reverse();
-        for &(system, cluster) in &turns {
-            samples.push(Sample::take_until_idle(system, &format!("{put}, {cluster}"), PUTS, keys, duration).await?);
-        }
+/// Gives each run to the cluster that is behind, until both have taken `puts` puts. Each sample gets the mean CPU time of
+/// its cluster, because a median would either miss the rare large compactions or count them in every run.
+async fn take_turns<S: System>(
+    systems: &[S; 2],
+    put: &str,
+    keys: u64,
+    puts: u64,
+    args: &RunArgs,
+) -> anyhow::Result<Vec<Sample>> {
+    let (duration, mut samples) = (args.load.total_duration(), [Vec::new(), Vec::new()]);
+    let (mut done, mut cpu_micros) = ([0.0; 2], [0.0; 2]);
+    while done.iter().any(|done| *done < puts as f64) {
+        let at = usize::from(done[1] < done[0]);
+        let sample =
+            Sample::take_until_idle(&systems[at], &format!("{put}, {}", CONDITIONS[at]), PUTS, keys, duration).await?;
+        let count = sample.run.per_second * duration.as_secs_f64();
+        anyhow::ensure!(count > 0.0, "no put has succeeded");
+        done[at] += count;
+        cpu_micros[at] += count * sample.run.cpu_micros;
+        eprintln!("    {:.0} puts so far, with {:.0} µs of CPU each", done[at], cpu_micros[at] / done[at]);
+        samples[at].push(sample);
     }
-    Ok(samples)
+    for (at, of_cluster) in samples.iter_mut().enumerate() {
+        of_cluster.iter_mut().for_each(|sample| sample.run.cpu_micros = cpu_micros[at] / done[at]);
+    }
+    Ok(samples.into_iter().flatten().collect())
 }
 
 fn ratios(samples: &[Sample]) -> String {
