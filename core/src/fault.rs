@@ -277,6 +277,16 @@ faults! {
     SnapshotByValues = "snapshot-by-values",
     /// R49: a read of several keys assumes that a key without a record was never written.
     SnapshotAcrossGc = "snapshot-across-gc",
+    /// R50: a range shows a key's own value without asking whether its intent is committed.
+    RangeIgnoresIntent = "range-ignores-intent",
+    /// R50: an index lacks the terms of intents.
+    UnindexedIntent = "unindexed-intent",
+    /// R50: scans and the feed pass an unresolved intent.
+    FeedPassesIntent = "feed-passes-intent",
+    /// R51: a full disk refuses commits and resolves, like other new values.
+    FullDiskRefusesResolve = "full-disk-refuses-resolve",
+    /// R52: no node finishes the transactions that no request meets.
+    NeverSweep = "never-sweep",
 }
 
 impl fmt::Display for Fault {

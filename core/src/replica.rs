@@ -33,7 +33,7 @@ use crate::object::{GcReason, Object, Sibling, Value};
 use crate::options::Options as _;
 use crate::report::{Refusal, Role};
 use crate::ring::{Epoch, Ring};
-use crate::strict::{Ballot, Declined, Register, Version, Vote};
+use crate::strict::{Ballot, Declined, Involvement, Register, Vote};
 use crate::token::Partition;
 use crate::tombstone_gc::{
     ExpiryCutoff, GcFence, GcFences, GcRole, RoundId, agrees, can_write, holds_exactly, is_guarded, may_mark, takes_in,
@@ -83,6 +83,7 @@ impl Record {
             value_bytes: self.object.value_bytes() as u64,
             leaf: self.class.map(|class| (class, Fingerprint::of(self.object.clock()))),
             gc_reason: self.object.gc_reason(),
+            is_unfinished: Involvement::of(&self.object).is_unfinished(),
         }
     }
 }
@@ -234,6 +235,8 @@ pub struct IndexEntries {
     pub leaf: Option<(ReplicationClass, Fingerprint)>,
     /// When the record can be deleted for good.
     pub gc_reason: Option<GcReason>,
+    /// Whether the record has an intent or an open commit.
+    pub is_unfinished: bool,
 }
 
 /// The state of a record after a batch.
@@ -408,9 +411,7 @@ impl Replica {
         if vote.ballot < highest {
             return Ok(Err(Declined::Overtaken(highest)));
         }
-        // A full disk still takes a write-back of the value that it holds, because a read may need that round.
-        let version = |object: &Object| Register::value_of(object).map(Version::of);
-        let adds_value = version(proposal).is_some() && version(proposal) != version(&self.record.object);
+        let adds_value = batch.room == DiskRoom::ForDeletes && Register::adds_value(&self.record.object, proposal);
         self.store_unconfirmed(batch, proposal, || adds_value)?;
         (self.record.options.vote, self.has_changed) = (Some(vote), true);
         Ok(Ok(()))

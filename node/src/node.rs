@@ -6,6 +6,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use futures::FutureExt as _;
+use futures::future::join;
 use starling_gossip::{Gossip, View};
 use starling_proto::names::{NamedNetwork, Names};
 use starling_proto::network::Network;
@@ -42,6 +44,7 @@ use crate::services::ring_change::phases::Phases;
 use crate::services::ring_change::streaming::Streaming;
 use crate::services::stats::Stats;
 use crate::services::tombstone_gc::TombstoneGc;
+use crate::services::transactions::Transactions;
 use crate::support::admission::Admission;
 use crate::support::proposer::LayoutProposer;
 use crate::support::security::{Security, SecurityParts};
@@ -56,6 +59,7 @@ pub struct Node {
     pub replica: Replica,
     pub feed: Arc<Feed>,
     pub indexes: Arc<Indexes>,
+    pub transactions: Arc<Transactions>,
     pub regions: Arc<Regions>,
     pub handoff: Arc<HintedHandoff>,
     pub tree_sync: Arc<TreeSync>,
@@ -125,6 +129,7 @@ impl Node {
         let reservation: Arc<Reservation> = Arc::default();
         let disks = DiskReplacement::new(cluster.clone(), proposer.clone());
         let indexes = Indexes::new(cluster.clone(), coordinator.clone(), admission.clone(), security.clone());
+        let transactions = Transactions::new(cluster.clone(), coordinator.clone(), admission.clone(), counters.clone());
         let health = Health::new(cluster.clone(), coordinator.clone(), indexes.clone(), security.clone(), environment);
         let settings = SettingsSync::new(cluster.clone());
         let bucket_config = BucketConfig::new(cluster.clone(), proposer.clone());
@@ -145,6 +150,7 @@ impl Node {
             replica: Replica::new(&cluster.store, &counters, cluster.config.memory.replica_writes),
             feed: Feed::new(cluster.clone(), coordinator.clone(), admission.clone()),
             indexes,
+            transactions,
             regions: Regions::new(cluster.clone(), coordinator.clone(), proposer.clone(), security.clone()),
             repairs: Repairs::new(cluster.clone(), anti_entropy.clone()),
             disk_check: DiskCheck::new(cluster.clone(), admission.clone(), counters.clone()),
@@ -208,6 +214,6 @@ impl Node {
         tasks.spawn_until_stopped(Arc::clone(&self.tombstone_gc).announce_empty());
         tasks.spawn_until_stopped(Arc::clone(&self.feed).trim_log());
         tasks.spawn_until_stopped(Arc::clone(&self.regions).follow_links());
-        tasks.spawn(Arc::clone(&self.indexes).run());
+        tasks.spawn(join(Arc::clone(&self.indexes).run(), Arc::clone(&self.transactions).sweep()).map(drop));
     }
 }

@@ -34,6 +34,7 @@ use crate::index::{IndexReply, IndexRequest, QueryPage, QueryRequest};
 use crate::network::ByteStream;
 use crate::range::{RangePage, RangeRequest};
 use crate::scan::{ScanPage, ScanRequest};
+use crate::transaction::{SnapshotRequest, TransactOutcome, TransactRequest};
 
 /// Longest page of a listing, in keys or buckets.
 pub const MAX_PAGE: usize = 1000;
@@ -70,6 +71,10 @@ pub trait DataService {
     async fn query(request: QueryRequest) -> Result<QueryPage, RequestError>;
     /// Lists, creates or drops the indexes of a bucket.
     async fn indexes(request: IndexRequest) -> Result<IndexReply, RequestError>;
+    /// Applies all actions or none. After any error but an unknown outcome, this attempt has changed nothing.
+    async fn transact(request: TransactRequest) -> Result<WithOptions<TransactOutcome>, RequestError>;
+    /// The replies are in the order of the keys.
+    async fn snapshot(request: SnapshotRequest) -> Result<WithOptions<Vec<GetReply>>, RequestError>;
 }
 
 /// Makes the calls of this service.

@@ -55,6 +55,7 @@ pub mod scan;
 pub mod silence;
 pub mod strict;
 pub mod trace;
+pub mod transaction;
 mod transfer_clock;
 
 use std::sync::LazyLock;

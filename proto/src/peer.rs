@@ -25,6 +25,7 @@ use starling_core::rollback::{Watermark, WatermarkCheck};
 use starling_core::strict::{Declined, Held};
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{GcFence, GcRole, Round, RoundId};
+use starling_core::transaction::AttemptId;
 use starling_core::transition::Progress;
 use starling_core::tree::{Answer, Branch, Fingerprint, ReplicationClass, Sum};
 
@@ -118,6 +119,8 @@ pub trait PeerService {
     ) -> Reply<BTreeMap<IndexId, BuildProgress>>;
     /// A page of the node's catalog. An empty page marks the end.
     async fn read_catalog(request: WithOptions<ReadCatalog>) -> Reply<Vec<(BucketName, BucketIndexes)>>;
+    /// Whether the node still coordinates this attempt of a transaction.
+    async fn is_coordinating(request: WithOptions<AttemptId>) -> Reply<bool>;
 }
 
 /// The result of a call, followed by the options of the reply.

@@ -6,7 +6,8 @@ use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::report::ReplicaReport;
 use starling_core::ring::Epoch;
-use starling_core::strict::{Applied, Ballot, Prepare, Write};
+use starling_core::strict::{Applied, Attempt, Ballot, Prepare, Write};
+use starling_core::transaction::{AttemptId, Obstacle, Reply, Step, Turn};
 
 /// The sum would be outside its bounds, or outside the range of 64-bit integers.
 pub const OUT_OF_BOUNDS: &str = "out_of_bounds";
@@ -54,6 +55,13 @@ pub enum Command {
     /// A read that always runs a round. Its result has a higher ballot than every earlier proposal.
     WriteBack,
     Write(Box<Write>),
+    /// A read that is blocked while the key has an intent of this attempt.
+    ReadAfter(AttemptId),
+    /// See [`starling_core::transaction::Call`].
+    Step {
+        step: Box<Step>,
+        may_wait: bool,
+    },
 }
 
 /// The answer to a [`Command`].
@@ -67,13 +75,54 @@ pub struct Decided {
 pub enum Decision {
     Read(Object),
     Write(Applied),
+    Step(Reply),
+    /// A chosen state has blocked the command. If `was_proposed`, an earlier round with the command has failed, and may
+    /// still take effect.
+    Blocked {
+        obstacle: Box<Obstacle>,
+        was_proposed: bool,
+    },
 }
 
 impl Command {
     pub fn as_write(&self) -> Option<&Write> {
         match self {
             Command::Write(write) => Some(write),
-            Command::Read | Command::WriteBack => None,
+            Command::Read | Command::WriteBack | Command::ReadAfter(_) | Command::Step { .. } => None,
+        }
+    }
+
+    pub fn as_step(&self) -> Option<&Step> {
+        match self {
+            Command::Step { step, .. } => Some(step),
+            Command::Read | Command::WriteBack | Command::ReadAfter(_) | Command::Write(_) => None,
+        }
+    }
+
+    /// Bytes of user data.
+    pub fn size(&self) -> usize {
+        self.as_write().map_or(0, Write::size) + self.as_step().map_or(0, Step::size)
+    }
+
+    /// Whether a lost answer leaves the outcome unknown.
+    pub fn may_write(&self) -> bool {
+        self.as_write().is_some() || self.as_step().is_some_and(|step| !matches!(step, Step::Inquire { .. }))
+    }
+
+    pub fn may_wait(&self) -> bool {
+        !matches!(self, Command::Step { may_wait: false, .. })
+    }
+
+    pub fn turn(&self) -> Turn {
+        self.as_step().map_or(Turn::LeavesNoIntent, Step::turn)
+    }
+
+    /// Notes that the command is sent again, or that a failed round may have applied it (R26).
+    pub fn note_attempt(&mut self, attempt: Attempt) {
+        match self {
+            Command::Write(write) => write.note_attempt(attempt),
+            Command::Step { step, .. } => step.note_attempt(attempt),
+            Command::Read | Command::WriteBack | Command::ReadAfter(_) => {}
         }
     }
 }

@@ -5,6 +5,7 @@ use starling_core::codec::DecodeError;
 use starling_core::name::{BucketName, BucketType};
 use starling_core::replica::Record;
 use starling_core::ring::LogDecree;
+use starling_core::strict::Involvement;
 
 use crate::record::{Body, decode_body};
 
@@ -19,7 +20,7 @@ use crate::record::{Body, decode_body};
 /// | 1 | formats 1 to 5 | every release; a start raises it to 2 |
 /// | 2 | formats 1 to 6 | 5c3b54d and later |
 /// | 3 | formats 1 to 7; records, settings and GC promises may name typed buckets; the layout log may link regions | c5a66c9 and later |
-/// | 4 | also extensions of TTLs, receipts of retries, ordered buckets, and secondary indexes | releases after c5a66c9 |
+/// | 4 | also extensions of TTLs, receipts of retries, ordered buckets, secondary indexes, and transactions | releases after c5a66c9 |
 ///
 /// The table of bucket types says which format each type needs, and may add formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,6 +37,7 @@ impl StoreFormat {
     const WITH_OPTIONS: StoreFormat = StoreFormat(3);
     const WITH_TTL_EXTENSIONS: StoreFormat = StoreFormat(4);
     pub const WITH_INDEXES: StoreFormat = StoreFormat(4);
+    const WITH_TRANSACTIONS: StoreFormat = StoreFormat(4);
     const WITH_RECEIPTS: StoreFormat = StoreFormat(4);
 
     pub fn newest() -> StoreFormat {
@@ -51,6 +53,7 @@ impl StoreFormat {
     pub fn for_record(record: &Record) -> StoreFormat {
         match record.has_options() {
             _ if record.object.has_receipts() => StoreFormat::WITH_RECEIPTS,
+            _ if Involvement::of(&record.object) != Involvement::None => StoreFormat::WITH_TRANSACTIONS,
             true if record.object.has_extension() => StoreFormat::WITH_TTL_EXTENSIONS,
             true => StoreFormat::WITH_OPTIONS,
             false => StoreFormat::WITHOUT_OPTIONS,

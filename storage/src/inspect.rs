@@ -11,6 +11,7 @@ use starling_core::index::{IndexId, Term};
 use starling_core::name::ObjectKey;
 use starling_core::replica::Record;
 use starling_core::ring::{Epoch as LogEpoch, LogEntry};
+use starling_core::strict::Involvement;
 use starling_core::token::{Partition, PartitionCount};
 use starling_core::tombstone_gc::GcPromise;
 
@@ -26,6 +27,7 @@ use crate::outlines;
 use crate::record::{self, UnreadableRecord};
 use crate::store::Build;
 use crate::trees::{self, Leaf, TreeChanges};
+use crate::unfinished_index;
 
 /// Where a record is, as its key in [`Space::Objects`] says.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -160,6 +162,7 @@ pub fn trees_of<'a>(
         let at = RecordKey::new(*partition, key);
         trees.replace(&mut batch, &at, None, leaf);
         outlines::replace(&mut batch, key.bucket(), &at, Some(record));
+        unfinished_index::replace(&mut batch, &at, false, Involvement::of(&record.object).is_unfinished());
         gc_index::replace(&mut batch, &at, None, record.object.gc_reason());
     }
     let empty = MemoryEngine::open(MemoryDisk::default());

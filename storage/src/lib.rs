@@ -16,7 +16,7 @@
 //! | the path of a write | `store/requests.rs` (into the queue), `writer.rs` (group commit), `record_batch.rs` (one batch) |
 //! | what the node calls | [`store`], one file in `store/` for each subject |
 //! | the key-value store below | [`engine`], with `rocks.rs` for production and `memory.rs` for simulations |
-//! | formats on disk | `keys.rs`, `record.rs`, `hint_index.rs`, `trees.rs`, `gc_index.rs`, `index_entries.rs`, `meta.rs`, `change_log.rs`; older formats: `compat.rs` |
+//! | formats on disk | `keys.rs`, `record.rs`, `hint_index.rs`, `trees.rs`, `gc_index.rs`, `unfinished_index.rs`, `index_entries.rs`, `meta.rs`, `change_log.rs`; older formats: `compat.rs` |
 //! | files of a node | [`directory`] |
 //! | a full disk | `disk_space.rs`, `rocks/working_space.rs`, `rocks/reclaimer.rs` |
 //! | damage | `wal_check.rs`, `damage_detector.rs`, `salvage.rs`, `store/verify.rs` |
@@ -49,6 +49,7 @@ mod shared;
 mod stall_watch;
 pub mod store;
 mod trees;
+mod unfinished_index;
 #[cfg(feature = "rocksdb")]
 mod wal_check;
 mod writer;

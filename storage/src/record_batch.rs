@@ -30,6 +30,7 @@ use crate::record;
 use crate::shared::Shared;
 use crate::store::GcState;
 use crate::trees::{Leaf, TreeChanges};
+use crate::unfinished_index;
 
 pub(crate) struct RecordBatch<'a> {
     shared: &'a Shared,
@@ -236,6 +237,10 @@ impl<'a> RecordBatch<'a> {
                 linked_trees.change_sums(key.partition(), leaf(before).as_ref(), leaf(after).as_ref());
             }
             gc_index::replace(&mut batch, key, before.gc_reason, after.gc_reason);
+            unfinished_index::replace(&mut batch, key, before.is_unfinished, after.is_unfinished);
+            if after.is_unfinished {
+                self.shared.acceptor.has_seen_transactions.store(true, Ordering::Relaxed);
+            }
             hint_index::update(&mut batch, &mut hints, key, &change);
         }
         let logged = self.shared.change_log.append(&mut batch, &items);

@@ -14,6 +14,7 @@ use starling_core::layout::Layout;
 use starling_core::range::{after_prefix, next_after};
 use starling_core::replica::Record;
 use starling_core::ring::{Epoch, LogDecree, Ring};
+use starling_core::strict::Involvement;
 use starling_core::tree::ReplicationClass;
 
 use crate::directory::Identity;
@@ -26,6 +27,7 @@ use crate::outlines;
 use crate::record::{self, UnreadableRecord};
 use crate::store::{read_ring, rebuild_after};
 use crate::trees::{Leaf, TreeChanges};
+use crate::unfinished_index;
 
 /// The number of records that are in memory at once, with their values.
 const PAGE_RECORDS: usize = 64;
@@ -134,6 +136,7 @@ fn copy_record(batch: &mut Batch, trees: &mut TreeChanges, key: &RecordKey, reco
     for target in &record.hints_for {
         batch.put(Space::Hints, key.hint_for(*target), hint.clone());
     }
+    unfinished_index::replace(batch, key, false, Involvement::of(&record.object).is_unfinished());
     gc_index::replace(batch, key, None, record.object.gc_reason());
     let name = key.object();
     outlines::replace(batch, name.bucket(), key, Some(&record));

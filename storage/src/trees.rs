@@ -14,7 +14,7 @@
 //! ```
 //!
 //! Numbers are big-endian, and the values begin with a format byte. The other kinds of entries are in `gc_index.rs`,
-//! `index_entries.rs` and `outlines.rs`.
+//! `index_entries.rs`, `outlines.rs` and `unfinished_index.rs`.
 
 mod sum_cache;
 

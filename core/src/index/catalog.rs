@@ -61,8 +61,8 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Whether this is the bucket of the catalog's strict keys. Clients cannot write to it, and lists of buckets omit it.
-    pub fn is_stored_in(bucket: &BucketName) -> bool {
+    /// Whether this is the bucket of the catalog's strict keys.
+    pub(crate) fn is_stored_in(bucket: &BucketName) -> bool {
         bucket.bucket_type() == CATALOG_TYPE && bucket.as_str() == CATALOG_BUCKET
     }
 

@@ -12,6 +12,7 @@ use crate::metadata::{INDEX_PREFIX, Metadata};
 use crate::name::{BucketName, ObjectKey};
 use crate::object::{Object, Sibling, Value};
 use crate::range::group_of;
+use crate::strict::Register;
 
 pub const MAX_FIELDS: usize = 8;
 /// A JSON value with more terms is left out.
@@ -49,7 +50,9 @@ impl Source {
     /// know which siblings a reader will see.
     #[doc(hidden)]
     pub fn terms_of(&self, key: &ObjectKey, object: &Object) -> BTreeSet<Term> {
-        let values = object.siblings().iter().filter(|sibling| !sibling.is_removal());
+        // An intent may be committed before this node hears of the commit (R50).
+        let pending = Register::pending_write(object).filter(|_| !fault::is_on(Fault::UnindexedIntent));
+        let values = object.siblings().iter().chain(&pending).filter(|sibling| !sibling.is_removal());
         values.flat_map(|sibling| self.terms_of_value(key, &sibling.value)).collect()
     }
 

@@ -23,6 +23,12 @@ pub struct BucketName {
 }
 
 impl BucketName {
+    /// Whether nodes keep their own keys in this bucket. Clients cannot write to it, and lists of buckets omit it.
+    #[doc(hidden)]
+    pub fn is_internal(&self) -> bool {
+        crate::index::Catalog::is_stored_in(self) || crate::transaction::Transaction::names_are_stored_in(self)
+    }
+
     /// The name without the type.
     pub fn as_str(&self) -> &str {
         &self.name

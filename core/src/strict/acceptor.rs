@@ -110,6 +110,16 @@ impl Promises {
 }
 
 impl Prepare {
+    /// Asks for no promise. An acceptor without a record only confirms that it knows no later GC fence (R49).
+    pub fn without_promise(gc_fence: GcFence) -> Prepare {
+        Prepare { ballot: Ballot::default(), gc_fence }
+    }
+
+    /// The ballot to promise.
+    pub fn promise(self) -> Option<Ballot> {
+        Some(self.ballot).filter(|ballot| *ballot != Ballot::default())
+    }
+
     /// Whether the promise counts. `gc_fence` is the acceptor's fence after it has read its record.
     ///
     /// If GC has removed a tombstone during the round, another acceptor may already have replied with the deleted value. That
@@ -118,7 +128,7 @@ impl Prepare {
     /// # Errors
     /// [`Declined`].
     pub fn check(self, held: &Held, gc_fence: GcFence) -> Result<(), Declined> {
-        if held.ballot >= self.ballot {
+        if self.promise().is_some_and(|ballot| held.ballot >= ballot) {
             return Err(Declined::Overtaken(held.ballot));
         }
         if held.ballot == Ballot::default() && gc_fence > self.gc_fence && !fault::is_on(Fault::PrepareAcrossGc) {

@@ -20,6 +20,7 @@
 
 mod acceptor;
 mod ballot;
+mod involvement;
 mod lock;
 mod losses;
 mod proposer;
@@ -31,6 +32,7 @@ mod write;
 
 pub use self::acceptor::{Declined, Held, Prepare, Promises, Vote};
 pub use self::ballot::Ballot;
+pub use self::involvement::Involvement;
 pub use self::lock::{LeaseWatch, Lock, MAX_HOLDER_BYTES, MAX_LEASE, MIN_LEASE};
 pub use self::losses::Losses;
 pub use self::proposer::{Poll, Survey};

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::ballot::{RECEIPTS, VALUE};
 use super::receipts::Receipts;
-use super::{Applied, Attempt, Ballot, Change, Lock, Operation, Outcome, Version, Write};
+use super::{Applied, Attempt, Ballot, Change, Involvement, Lock, Operation, Outcome, Version, Write};
 use crate::clock::Dot;
 use crate::codec::{self, DecodeError};
 use crate::fault::{self, Fault};
@@ -24,10 +24,8 @@ use crate::wall::WallTime;
 
 /// The second sibling has only receipts.
 const RECEIPTS_FORMAT: u8 = 1;
-/// The second sibling has the whole [`Bookkeeping`], without an intent.
-const DECISIONS_FORMAT: u8 = 2;
-/// Like [`DECISIONS_FORMAT`], but with an intent. The separate format lets readers skip decoding if there is no intent.
-const INTENT_FORMAT: u8 = 3;
+/// The second sibling has the whole [`Bookkeeping`].
+const TRANSACTIONS_FORMAT: u8 = 2;
 
 type Bookkeeping = (Receipts<Outcome>, Option<Intent>, Decisions);
 
@@ -81,11 +79,13 @@ impl Register {
         Register::value_of(object).is_some_and(|value| !value.is_live(now))
     }
 
-    pub(crate) fn intent_of(object: &Object) -> Result<Option<Intent>, DecodeError> {
-        let has_intent =
-            |second: &&Sibling| second.value.bytes().is_some_and(|bytes| bytes.starts_with(&[INTENT_FORMAT]));
-        let bookkeeping = object.siblings().get(1).filter(has_intent).map(decode_bookkeeping).transpose()?;
-        Ok(bookkeeping.and_then(|(_, intent, _)| intent))
+    /// The object that a reader sees if `value` is the key's committed value. It must not be stored.
+    pub fn with_value(object: &Object, value: Option<Sibling>) -> Object {
+        let dot = Dot { history: VALUE, counter: Ballot::of(object).0.max(1) };
+        let first = Sibling { dot, ..value.unwrap_or_else(|| tombstone(WallTime(0))) };
+        let mut shown = Object::default();
+        shown.replace(|_| false, [first].into_iter().chain(object.siblings().get(1).cloned()));
+        shown
     }
 
     pub fn apply(&mut self, write: &Write) -> Applied {
@@ -133,20 +133,24 @@ impl Register {
         self.receipts.trim(&self.moment);
         self.decisions.trim(&self.moment);
         let dot = |history| Dot { history, counter: ballot.0 };
-        let value = Value::live(self.encode_bookkeeping()).expiring_at(Value::NEVER_LIVE);
-        let receipts = Sibling { dot: dot(RECEIPTS), value, ..tombstone(self.current.stamp.wall()) };
+        let involvement = self.involvement();
+        let value = Value::live(self.encode_bookkeeping(involvement)).expiring_at(Value::NEVER_LIVE);
+        let receipts = Sibling {
+            dot: dot(RECEIPTS),
+            value,
+            value_hash: involvement.mark(),
+            ..tombstone(self.current.stamp.wall())
+        };
         let mut object = Object::default();
         object.replace(|_| false, [Sibling { dot: dot(VALUE), ..self.current }, receipts].into_iter());
         object
     }
 
-    fn encode_bookkeeping(&self) -> Bytes {
-        let format = match self.intent {
-            Some(_) => INTENT_FORMAT,
-            None if self.decisions != Decisions::default() => DECISIONS_FORMAT,
-            None => return codec::encode(&(RECEIPTS_FORMAT, &self.receipts)).into(),
-        };
-        codec::encode(&(format, &self.receipts, &self.intent, &self.decisions)).into()
+    fn encode_bookkeeping(&self, involvement: Involvement) -> Bytes {
+        if involvement == Involvement::None {
+            return codec::encode(&(RECEIPTS_FORMAT, &self.receipts)).into();
+        }
+        codec::encode(&(TRANSACTIONS_FORMAT, &self.receipts, &self.intent, &self.decisions)).into()
     }
 
     /// The tombstone of a lock is dated after the last token. So the next token is higher, even if a slower clock grants it.
@@ -235,11 +239,11 @@ fn text_value(content_type: &str, text: String, until: Option<WallTime>) -> Valu
     Value::new(text.into(), until, Metadata::new([("content-type", content_type)]).expect("this metadata is valid"))
 }
 
-fn decode_bookkeeping(sibling: &Sibling) -> Result<Bookkeeping, DecodeError> {
+pub(super) fn decode_bookkeeping(sibling: &Sibling) -> Result<Bookkeeping, DecodeError> {
     const WHAT: &str = "the receipts of a strict key";
     match sibling.value.bytes().and_then(|bytes| bytes.split_first()) {
         Some((&RECEIPTS_FORMAT, body)) => Ok((codec::decode(body, body.len(), WHAT)?, None, Decisions::default())),
-        Some((&DECISIONS_FORMAT | &INTENT_FORMAT, body)) => codec::decode(body, body.len(), WHAT),
+        Some((&TRANSACTIONS_FORMAT, body)) => codec::decode(body, body.len(), WHAT),
         Some(_) | None => Err(DecodeError::invalid(WHAT, "their format is unknown")),
     }
 }

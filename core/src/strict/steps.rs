@@ -39,9 +39,8 @@ impl Register {
         reply
     }
 
-    /// All unfinished work on this key, beginning with the intent.
-    pub fn obstacles(&self) -> impl Iterator<Item = Obstacle> {
-        self.blocking_intent().into_iter().chain(self.decisions.open_commits().iter().cloned().map(Obstacle::Commit))
+    pub fn blocking_intent(&self) -> Option<Obstacle> {
+        self.intent.as_ref().map(|intent| Obstacle::Intent(intent.owner.clone()))
     }
 
     fn prepare(&mut self, owner: &Owner, request: RequestId, action: &Action, ballot: Ballot) -> Reply {
@@ -120,10 +119,6 @@ impl Register {
             // Only locks have further refusals, and a transaction has no locks.
             Some(Err(_)) => Err(FailureReason::NotANumber),
         }
-    }
-
-    fn blocking_intent(&self) -> Option<Obstacle> {
-        self.intent.as_ref().map(|intent| Obstacle::Intent(intent.owner.clone()))
     }
 
     fn value(&self) -> Reply {

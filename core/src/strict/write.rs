@@ -114,9 +114,9 @@ pub struct Applied {
 }
 
 impl Write {
-    /// Notes that a state with this write is sent to the acceptors.
-    pub fn note_proposed(&mut self) {
-        self.attempt = self.attempt.max(Attempt::Proposed);
+    /// Notes that this write is sent again, or that a state with this write is sent to the acceptors.
+    pub fn note_attempt(&mut self, attempt: Attempt) {
+        self.attempt = self.attempt.max(attempt);
     }
 
     /// Bytes of user data.

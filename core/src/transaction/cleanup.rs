@@ -35,20 +35,30 @@ enum Stage {
     Closing,
 }
 
+impl Obstacle {
+    pub fn attempt(&self) -> AttemptId {
+        match self {
+            Obstacle::Intent(owner) => owner.attempt,
+            Obstacle::Commit(commit) => commit.attempt,
+        }
+    }
+}
+
 impl Cleanup {
     /// Removes an obstacle from a key. This aborts an undecided attempt, so give its coordinator some time first.
+    /// The obstacle must come from a chosen state, because a commit in any other state may never take effect.
     pub fn of(key: ObjectKey, obstacle: Obstacle) -> Cleanup {
         match obstacle {
-            Obstacle::Intent(Owner { attempt, home }) => Cleanup { attempt, home, stage: Stage::Aborting(key) },
+            Obstacle::Intent(Owner { attempt, home, .. }) => Cleanup { attempt, home, stage: Stage::Aborting(key) },
             Obstacle::Commit(OpenCommit { attempt, intents }) => {
                 let fates = intents.into_iter().map(|(key, ballot)| (key, Fate::Apply(ballot)));
-                Cleanup::of_attempt(Owner { attempt, home: key }, fates.collect())
+                Cleanup::of_attempt(attempt, key, fates.collect())
             }
         }
     }
 
     /// `fates` must include all intents that the attempt has committed.
-    pub(super) fn of_attempt(Owner { attempt, home }: Owner, fates: Vec<(ObjectKey, Fate)>) -> Cleanup {
+    pub(super) fn of_attempt(attempt: AttemptId, home: ObjectKey, fates: Vec<(ObjectKey, Fate)>) -> Cleanup {
         let closes = fates.iter().any(|(_, fate)| *fate != Fate::Discard);
         Cleanup { attempt, home, stage: Stage::Resolving { fates, closes } }
     }

@@ -13,7 +13,7 @@ use super::{
     Reply, Step, Transaction, Verdict,
 };
 use crate::fault::{self, Fault};
-use crate::ids::RequestId;
+use crate::ids::{NodeId, RequestId};
 use crate::name::ObjectKey;
 use crate::object::Sibling;
 use crate::strict::{Attempt, Ballot, Claim, ClaimRefused};
@@ -26,7 +26,10 @@ pub struct Coordination {
     transaction: Arc<Transaction>,
     /// None for a read.
     claim: Option<Claim>,
+    node: NodeId,
     attempt: AttemptId,
+    /// Whether an earlier call may have committed this attempt, or may still commit it.
+    is_in_doubt: bool,
     is_in_order: bool,
     /// The replies to this attempt's prepares, in the order of the keys.
     prepares: Vec<Option<Reply>>,
@@ -73,19 +76,34 @@ pub enum Answer {
 
 impl Coordination {
     /// `sent_as` says whether the client has sent the request before. `first` has the current time and a random nonce.
-    pub fn write(transaction: Transaction, request: RequestId, sent_as: Attempt, first: AttemptId) -> Coordination {
+    pub fn write(
+        transaction: Transaction,
+        request: RequestId,
+        sent_as: Attempt,
+        node: NodeId,
+        first: AttemptId,
+    ) -> Coordination {
         let date = request.date().unwrap_or(first.date);
         let claim = Claim { request, date, attempt: sent_as, digest: transaction.digest() };
-        Coordination::new(transaction, Some(claim), first)
+        Coordination::new(transaction, Some(claim), node, first)
     }
 
     /// Reads keys at one instant, while intents keep writers out. Try a [`super::Snapshot`] first, which writes nothing.
     ///
     /// # Errors
     /// [`InvalidTransaction`].
-    pub fn read(keys: Vec<ObjectKey>, first: AttemptId) -> Result<Coordination, InvalidTransaction> {
+    pub fn read(keys: Vec<ObjectKey>, node: NodeId, first: AttemptId) -> Result<Coordination, InvalidTransaction> {
         let transaction = Transaction::new(keys.into_iter().map(|key| (key, Action::default())).collect())?;
-        Ok(Coordination::new(transaction, None, first))
+        Ok(Coordination::new(transaction, None, node, first))
+    }
+
+    pub fn attempt(&self) -> AttemptId {
+        self.attempt
+    }
+
+    /// Whether the outcome would be unknown if the coordinator gave up before its next calls.
+    pub fn is_in_doubt(&self) -> bool {
+        self.is_in_doubt && self.proposes_commit()
     }
 
     /// The calls to send next. The list is never empty.
@@ -105,6 +123,7 @@ impl Coordination {
 
     /// Takes a reply for each call, or none for a call that has failed. Returns none if there are further calls.
     pub fn advance(&mut self, mut replies: Vec<Option<Reply>>, now: WallTime) -> Option<Ending> {
+        self.is_in_doubt = self.proposes_commit();
         match &mut self.phase {
             Phase::Preparing => {
                 self.prepares.append(&mut replies);
@@ -141,9 +160,7 @@ impl Coordination {
     /// Ends the coordination early. Its current calls may have been sent.
     pub fn give_up(mut self) -> Ending {
         match &self.phase {
-            Phase::Deciding(decide) if !matches!(decide.proposal, Proposal::Fail(_)) => {
-                Ending { answer: Answer::Unknown, cleanup: None }
-            }
+            Phase::Deciding(_) if self.proposes_commit() => Ending { answer: Answer::Unknown, cleanup: None },
             Phase::Preparing => {
                 self.prepares.extend(vec![None; self.calls().len()]);
                 self.end(Answer::NothingDone)
@@ -152,12 +169,30 @@ impl Coordination {
         }
     }
 
-    fn new(transaction: Transaction, claim: Option<Claim>, attempt: AttemptId) -> Coordination {
+    /// Ends the coordination early, if its current calls were not sent or have certainly done nothing. So a home that
+    /// is known to be down does not block the other keys.
+    pub fn give_up_unsent(self) -> Ending {
+        if self.is_in_doubt() { self.give_up() } else { self.end(Answer::NothingDone) }
+    }
+
+    fn proposes_commit(&self) -> bool {
+        matches!(&self.phase, Phase::Deciding(decide) if !matches!(decide.proposal, Proposal::Fail(_)))
+    }
+
+    fn new(transaction: Transaction, claim: Option<Claim>, node: NodeId, attempt: AttemptId) -> Coordination {
         // A read gets here only after it has conflicted with writers.
         let is_in_order = claim.is_none() || transaction.other_parts().len() == 1;
         let transaction = Arc::new(transaction);
-        let mut new =
-            Coordination { transaction, claim, attempt, is_in_order, prepares: Vec::new(), phase: Phase::Preparing };
+        let mut new = Coordination {
+            transaction,
+            claim,
+            node,
+            attempt,
+            is_in_doubt: false,
+            is_in_order,
+            prepares: Vec::new(),
+            phase: Phase::Preparing,
+        };
         new.continue_after_prepares(attempt.date);
         new
     }
@@ -198,6 +233,7 @@ impl Coordination {
 
     fn begin_attempt(&mut self, above: AttemptId, now: WallTime) {
         self.attempt.date = now.max(WallTime(above.date.0 + 1));
+        self.is_in_doubt = false;
         (self.is_in_order, self.prepares, self.phase) = (true, Vec::new(), Phase::Preparing);
         self.continue_after_prepares(now);
     }
@@ -229,7 +265,7 @@ impl Coordination {
     fn resolve(&self, fate_of: impl Fn(&ObjectKey) -> Fate) -> Option<Cleanup> {
         let held = self.asked().filter(|(_, reply)| !matches!(reply, Some(Reply::Failed(_) | Reply::Blocked(_))));
         let fates: Vec<_> = held.map(|(part, _)| (part.key.clone(), fate_of(&part.key))).collect();
-        (!fates.is_empty()).then(|| Cleanup::of_attempt(self.owner(), fates))
+        (!fates.is_empty()).then(|| Cleanup::of_attempt(self.attempt, self.transaction.home().clone(), fates))
     }
 
     fn failure(&self) -> Option<ActionFailure> {
@@ -264,6 +300,6 @@ impl Coordination {
     }
 
     fn owner(&self) -> Owner {
-        Owner { attempt: self.attempt, home: self.transaction.home().clone() }
+        Owner { attempt: self.attempt, home: self.transaction.home().clone(), coordinator: self.node }
     }
 }

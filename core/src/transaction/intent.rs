@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{self, Fault};
+use crate::ids::NodeId;
 use crate::name::ObjectKey;
 use crate::object::Sibling;
 use crate::strict::Ballot;
@@ -21,6 +22,8 @@ pub struct AttemptId {
 pub struct Owner {
     pub attempt: AttemptId,
     pub home: ObjectKey,
+    /// A waiting request asks this node whether the attempt is still running.
+    pub coordinator: NodeId,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

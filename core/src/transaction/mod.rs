@@ -34,4 +34,4 @@ pub(crate) use self::intent::Intent;
 pub use self::intent::{AttemptId, Fate, Owner};
 pub use self::read::{Chosen, KeyRead, Observation, Snapshot, SnapshotProgress};
 pub use self::request::{Action, InvalidTransaction, MAX_BYTES, MAX_KEYS, MAX_NAME_BYTES, Transaction};
-pub use self::step::{Call, Decide, Proposal, Reply, Step};
+pub use self::step::{Call, Decide, Proposal, Reply, Step, Turn};

@@ -18,7 +18,7 @@ const MAX_PASSES: usize = 3;
 #[derive(Debug, Clone)]
 pub struct Chosen {
     pub object: Object,
-    /// The epoch, and the highest GC fence that an acceptor knew after it had read its record.
+    /// The epoch and a GC fence. No acceptor knew a later fence after it had found no record.
     pub fence: (Epoch, GcFence),
     /// The time at which the read has checked the value's expiry. A value does not expire while its key has an intent.
     pub now: WallTime,

@@ -60,6 +60,8 @@ pub enum InvalidTransaction {
     RepeatedKey { first: usize, second: usize },
     #[error("action {} needs a bucket of the type `strict` or `ordered-strict`", .action + 1)]
     NotStrict { action: usize },
+    #[error("action {} names a bucket that only nodes write to", .action + 1)]
+    InternalBucket { action: usize },
     #[error("the condition of action {} names more than {MAX_VERSIONS} versions", .action + 1)]
     TooManyVersions { action: usize },
     #[error("action {} is invalid: {reason}", .action + 1)]
@@ -104,6 +106,16 @@ impl Transaction {
         Ok(Transaction { name: Some(Name { home, holds_for }), ..self })
     }
 
+    /// Whether this is the bucket with the homes of named transactions.
+    pub fn names_are_stored_in(bucket: &BucketName) -> bool {
+        bucket.bucket_type() == BucketType::OrderedStrict && bucket.as_str() == NAMES_BUCKET
+    }
+
+    /// The bytes of all keys and values.
+    pub fn size(&self) -> usize {
+        self.parts.iter().map(Part::size).sum()
+    }
+
     /// The key that stores the decision.
     pub fn home(&self) -> &ObjectKey {
         self.name.as_ref().map_or(&self.parts[self.parts.len() - 1].key, |name| &name.home)
@@ -128,11 +140,20 @@ impl Transaction {
     }
 }
 
+impl Action {
+    pub(super) fn size(&self) -> usize {
+        self.change.as_ref().map_or(0, Change::size)
+    }
+}
+
 impl Part {
     fn check(&self) -> Result<(), InvalidTransaction> {
         let (action, bucket_type) = (self.position, self.key.bucket().bucket_type());
         if bucket_type.properties().values != Values::Register {
             return Err(InvalidTransaction::NotStrict { action });
+        }
+        if self.key.bucket().is_internal() {
+            return Err(InvalidTransaction::InternalBucket { action });
         }
         if self.action.precondition.versions() > MAX_VERSIONS {
             return Err(InvalidTransaction::TooManyVersions { action });
@@ -142,7 +163,7 @@ impl Part {
     }
 
     fn size(&self) -> usize {
-        self.key.key().len() + self.action.change.as_ref().map_or(0, Change::size)
+        self.key.key().len() + self.action.size()
     }
 
     /// This order must never change, because a retry has to find the same home through a node of any release.

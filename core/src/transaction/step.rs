@@ -96,7 +96,41 @@ pub enum Reply {
     Done,
 }
 
+/// The order of a key's requests within one round. So one round can resolve an intent, apply all writes that have waited
+/// for it, and store the intent of the oldest waiting attempt. Neither writes nor transactions starve.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Turn {
+    RemovesObstacle,
+    LeavesNoIntent,
+    StoresIntent(AttemptId),
+}
+
 impl Step {
+    pub fn turn(&self) -> Turn {
+        match self {
+            Step::Resolve { .. } | Step::Close(_) => Turn::RemovesObstacle,
+            Step::Decide(_) | Step::Confirm(_) | Step::Inquire { .. } | Step::Abort { .. } => Turn::LeavesNoIntent,
+            Step::Prepare { owner, .. } | Step::Hold(owner) => Turn::StoresIntent(owner.attempt),
+        }
+    }
+
+    /// Bytes of user data.
+    pub fn size(&self) -> usize {
+        match self {
+            Step::Prepare { action, .. } => action.size(),
+            Step::Decide(decide) => match &decide.proposal {
+                Proposal::Commit { own, .. } => own.as_ref().map_or(0, |(_, action)| action.size()),
+                Proposal::Fail(_) | Proposal::Withdraw => 0,
+            },
+            Step::Hold(_)
+            | Step::Confirm(_)
+            | Step::Inquire { .. }
+            | Step::Abort { .. }
+            | Step::Resolve { .. }
+            | Step::Close(_) => 0,
+        }
+    }
+
     /// Notes that this step is sent again, or that a failed round may have applied it (R26). A step that was only
     /// blocked in that round needs no note. A hot key may refuse a noted step, because the key drops receipts early.
     pub fn note_attempt(&mut self, attempt: Attempt) {

@@ -8,12 +8,12 @@ use super::{begin, decide, increments, run, transaction};
 use crate::support::transaction_model::keys::{Keys, NAMES, WINDOW};
 use crate::support::transaction_model::reference::Op;
 
-/// The key, and its second sibling in hexadecimal.
+/// The key, its second sibling in hexadecimal, and the mark in place of that sibling's hash.
 fn line(keys: &mut Keys, what: &str, key: &ObjectKey) -> String {
     let mut line = format!("{what}: {} ", key.key().escape_ascii());
     let object = keys.read(key).object;
     object.siblings()[1].value.bytes().unwrap().iter().for_each(|byte| write!(line, "{byte:02x}").unwrap());
-    line + "\n"
+    format!("{line} {:?}\n", object.siblings()[1].value_hash)
 }
 
 #[test]

@@ -8,7 +8,7 @@ mod model;
 mod retries;
 mod steps;
 
-use starling_core::ids::RequestId;
+use starling_core::ids::{NodeId, RequestId};
 use starling_core::strict::Attempt;
 use starling_core::transaction::{Answer, AttemptId, Coordination, Ending, Transaction};
 
@@ -27,7 +27,7 @@ fn increments() -> Transaction {
 /// The first attempt of a new request.
 fn begin(keys: &Keys, id: u64, transaction: Transaction) -> Coordination {
     let first = AttemptId { date: keys.now, nonce: id };
-    Coordination::write(transaction, RequestId::dated(keys.now, id), Attempt::First, first)
+    Coordination::write(transaction, RequestId::dated(keys.now, id), Attempt::First, NodeId(1), first)
 }
 
 fn advance(keys: &mut Keys, coordination: &mut Coordination) -> Option<Ending> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use starling_core::ids::RequestId;
+use starling_core::ids::{NodeId, RequestId};
 use starling_core::strict::{Attempt, ClaimRefused, MAX_RECEIPTS};
 use starling_core::transaction::{Answer, AttemptId, Coordination, Transaction};
 
@@ -33,7 +33,7 @@ fn a_hot_home_refuses_a_retry_that_it_may_have_forgotten() {
     run(keys, 1, increments());
     crowd(keys);
     let attempt = AttemptId { date: keys.now, nonce: 2 };
-    let retry = Coordination::write(increments(), RequestId::dated(START, 1), Attempt::Retry, attempt);
+    let retry = Coordination::write(increments(), RequestId::dated(START, 1), Attempt::Retry, NodeId(1), attempt);
     assert_eq!(finish(keys, retry), Answer::Refused(ClaimRefused::Forgotten));
     assert_eq!(keys.clone().recover(), Ok([Some(1), Some(1), None]));
 }

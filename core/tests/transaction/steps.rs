@@ -1,7 +1,7 @@
 //! Single transactions, step by step.
 
 use proptest::prelude::*;
-use starling_core::ids::RequestId;
+use starling_core::ids::{NodeId, RequestId};
 use starling_core::strict::{Attempt, Register, Version};
 use starling_core::transaction::{
     ActionFailure, Answer, AttemptId, Call, Cleanup, Coordination, FailureReason, KeyRead, MAX_OPEN_INTENTS, Reply,
@@ -88,7 +88,7 @@ fn the_abort_of_an_attempt_from_a_fast_clock_does_not_block_its_home() {
 fn an_attempt_that_has_taken_too_long_starts_again() {
     let keys = &mut Keys::new([None; 3], None);
     let old = AttemptId { date: START.before(2 * WINDOW), nonce: 1 };
-    let coordination = Coordination::write(increments(), RequestId::dated(START, 1), Attempt::First, old);
+    let coordination = Coordination::write(increments(), RequestId::dated(START, 1), Attempt::First, NodeId(1), old);
     assert_eq!((finish(keys, coordination), keys.values()), (COMMITTED, [Some(1), Some(1), None]));
 }
 

@@ -18,7 +18,7 @@ impl LocalStore {
         let StrictRead { epoch, key, prepare, known } = read;
         let (partition, token) = (ring.read().partition_of(&key), Token::of(&key));
         self.check_vote(partition)?;
-        if let Some(Prepare { ballot, .. }) = prepare {
+        if let Some(ballot) = prepare.and_then(Prepare::promise) {
             if ballot > self.ballot_ceiling() {
                 Box::pin(self.change(move |store| store.raise_ballot_ceiling(ballot))).await.map_err(store_failure)?;
             }

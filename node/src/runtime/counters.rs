@@ -101,6 +101,18 @@ counters! {
     strict_rounds_overtaken,
     /// Paxos rounds that changed nothing, and only made sure that a state is chosen.
     strict_write_backs,
+    /// Transactions that this node has coordinated and committed.
+    transactions_committed,
+    /// Transactions coordinated here that an action has failed.
+    transactions_failed,
+    /// Times that a transaction has blocked a request at this proposer. A request counts again after each 40 ms of waiting.
+    transaction_conflicts,
+    /// Times that a transaction coordinated here has released its keys and started again.
+    transaction_restarts,
+    /// Intents and commits that this node has finished in place of their coordinator.
+    transaction_recoveries,
+    /// Reads of several keys that had to block writers, because the keys kept changing.
+    snapshots_contended,
     /// Tombstones deleted here by tombstone GC.
     tombstones_reaped,
     /// Entries in the longest clock of any object that was read or written here.

@@ -27,6 +27,7 @@ use starling_proto::network::ByteStream;
 use starling_proto::range::{RangePage, RangeRequest};
 use starling_proto::scan::{ScanEntry, ScanPage, ScanRequest};
 use starling_proto::trace::Trace;
+use starling_proto::transaction::{SnapshotRequest, TransactOutcome, TransactRequest};
 use starling_proto::{CallContext, compat};
 use tarpc::ServerError;
 use tarpc::server::Serve as _;
@@ -72,6 +73,9 @@ impl Data {
             Request::Put { request } => self.put(context, request).map(|reply| Ok(Response::Put(reply))).boxed(),
             Request::Range { request } => self.range(context, request).map(|page| Ok(Response::Range(page))).boxed(),
             Request::Query { request } => self.query(context, request).map(|page| Ok(Response::Query(page))).boxed(),
+            Request::Transact { request } => {
+                self.transact(context, request).map(|reply| Ok(Response::Transact(reply))).boxed()
+            }
             Request::Feed { request } => self.feed_if_still_allowed(context, request).boxed(),
             other => self.serve().serve(context, other).boxed(),
         }
@@ -367,6 +371,47 @@ impl DataService for Data {
 
     async fn indexes(self, context: CallContext, asked: IndexRequest) -> Result<IndexReply, RequestError> {
         self.list(context, Verb::Indexes, |_, request| self.node.indexes.execute(request, &self.caller, asked)).await
+    }
+
+    async fn transact(
+        self,
+        context: CallContext,
+        asked: TransactRequest,
+    ) -> Result<WithOptions<TransactOutcome>, RequestError> {
+        let observation = self.observe(&context, Verb::Transact, Level::Default, None);
+        let contexts: Vec<_> =
+            asked.actions.iter().filter_map(|action| Some((action.context.clone()?, action.key.clone()))).collect();
+        let outcome = match self.node.coordinator.request(observation.trace(), context.deadline) {
+            Ok(request) => {
+                self.node.transactions.transact(request, asked).instrument(self.span("transact", &context)).await
+            }
+            Err(not_serving) => Err(not_serving.into()),
+        };
+        for (context, key) in contexts.iter().filter(|_| outcome.is_err()) {
+            self.node.security.audit_context(&self.caller, key, Some(context));
+        }
+        let outcome = self.end(observation, outcome, |outcome| match outcome {
+            TransactOutcome::Committed { .. } => (Outcome::Ok, &[]),
+            TransactOutcome::Failed(_) | TransactOutcome::NameInUse { .. } => (Outcome::ConditionNotMet, &[]),
+        });
+        outcome.map(WithOptions::from).map_err(|error| self.with_retry_time(without_read_results(error)))
+    }
+
+    async fn snapshot(
+        self,
+        context: CallContext,
+        SnapshotRequest { keys, .. }: SnapshotRequest,
+    ) -> Result<WithOptions<Vec<GetReply>>, RequestError> {
+        let found =
+            self.list(context, Verb::Snapshot, |_, request| self.node.transactions.snapshot(request, &keys)).await;
+        let time = self.node.cluster.expiry_time();
+        let replies = found.and_then(|found| {
+            let replies =
+                found.into_iter().zip(&keys).map(|(found, key)| found.into_reply(key, &time, MAX_LARGE_BYTES));
+            let replies = replies.collect::<Result<Vec<_>, _>>()?;
+            self.check_room_for(replies.iter().map(|reply| value_bytes(&reply.siblings)).sum()).map(|()| replies)
+        });
+        replies.map(WithOptions::from).map_err(|error| self.with_retry_time(error))
     }
 
     async fn feed(self, context: CallContext, feed: FeedRequest) -> Result<FeedPage, RequestError> {

@@ -128,6 +128,9 @@ impl Peer {
             Request::StrictPropose { request } => {
                 respond(Response::StrictPropose, self.strict_propose(context, request.body))
             }
+            Request::IsCoordinating { request } => {
+                respond(Response::IsCoordinating, ready(Ok(self.node.coordinator.is_coordinating(request.body))))
+            }
             Request::Abstains { request } => respond(Response::Abstains, self.abstains(request.body)),
             Request::LinkedSums { request } => respond(Response::LinkedSums, self.linked_sums(request.body)),
             Request::RaiseFence { request } => respond(Response::RaiseFence, self.raise_fence(request.body)),

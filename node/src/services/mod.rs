@@ -18,6 +18,7 @@ pub mod replica;
 pub mod ring_change;
 pub(crate) mod stats;
 pub(crate) mod tombstone_gc;
+pub(crate) mod transactions;
 
 use std::fmt::Display;
 

@@ -220,6 +220,9 @@ async fn call_translated(
         Request::Query { .. } | Request::Indexes { .. } => {
             return Err(refusal("an earlier release", "protocol 1 has no indexes").into());
         }
+        Request::Transact { .. } | Request::Snapshot { .. } => {
+            return Err(refusal("an earlier release", "protocol 1 has no transactions").into());
+        }
         Request::Range { .. } => return Err(refusal("an earlier release", "protocol 1 has no ranges").into()),
         Request::GetMany { .. } | Request::PutMany { .. } | Request::Scan { .. } => {
             return Err(refusal("an earlier release", "protocol 1 has no bulk calls and no scans").into());

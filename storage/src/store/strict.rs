@@ -18,8 +18,10 @@ use starling_core::transition::Pull;
 use super::Store;
 use crate::engine::{Engine, EngineError};
 use crate::error::StoreError;
+use crate::keys::RecordKey;
 use crate::meta;
 use crate::shared::lock;
+use crate::unfinished_index;
 use crate::writer::Change;
 
 /// The ceiling is raised this far above a ballot, so that about one promise in a million needs a sync.
@@ -33,6 +35,8 @@ pub(crate) struct AcceptorState {
     pub losses: Mutex<Losses>,
     /// Whether this run has declined a request because its partition is closed.
     has_declined: AtomicBool,
+    /// Whether a record may have had an intent or an open commit during this run.
+    pub has_seen_transactions: AtomicBool,
 }
 
 pub(crate) struct AcceptorShard {
@@ -50,6 +54,9 @@ impl AcceptorState {
             ceiling: AtomicU64::new(ceiling.0),
             losses: Mutex::new(meta::read_losses(engine)?),
             has_declined: AtomicBool::new(false),
+            has_seen_transactions: AtomicBool::new(
+                !unfinished_index::keys(engine, None, 1).is_ok_and(|keys| keys.is_empty()),
+            ),
         })
     }
 }
@@ -134,6 +141,21 @@ impl Store {
         vote: Vote,
     ) -> Result<Result<(), Declined>, StoreError> {
         self.submit(epoch, key, |reply| Change::Accept { object, vote, reply }).await
+    }
+
+    /// False only if [`Store::unfinished_keys`] would find nothing.
+    pub fn has_seen_transactions(&self) -> bool {
+        self.shared.acceptor.has_seen_transactions.load(Ordering::Relaxed)
+    }
+
+    /// Up to `limit` keys whose records have an intent or an open commit, in storage order. Blocks on the disk.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the store does not serve, or is damaged.
+    pub fn unfinished_keys(&self, after: Option<&ObjectKey>, limit: usize) -> Result<Vec<ObjectKey>, StoreError> {
+        let layout = self.serving_layout()?;
+        let last = after.map(|key| RecordKey::new(layout.partition_of(key), key));
+        Ok(unfinished_index::keys(&*self.shared.engine, last.as_ref(), limit)?)
     }
 
     pub fn closed_partitions(&self) -> BTreeSet<Partition> {

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use starling_core::layout::Layout;
 use starling_core::name::ObjectKey;
 use starling_core::replica::Record;
+use starling_core::strict::Involvement;
 use starling_core::token::Partition;
 use starling_core::tree::{Branch, Position};
 
@@ -22,6 +23,7 @@ use crate::keys::{self, RecordKey};
 use crate::outlines;
 use crate::record;
 use crate::trees::{self, Leaf};
+use crate::unfinished_index;
 
 /// How often the comparison of an entry is repeated while that entry keeps changing.
 const MAX_ATTEMPTS: usize = 100;
@@ -32,7 +34,7 @@ const MAX_FLAWS: usize = 1000;
 pub enum Flaw {
     /// A record cannot be read.
     Unreadable { key: ObjectKey, reason: String },
-    /// The record's leaf in the hash tree, its outline, or its entry in the index for tombstone GC, is missing or wrong.
+    /// The record's leaf in the hash tree, its outline, or its entry for tombstone GC or the sweeper, is missing or wrong.
     WrongLeaf(ObjectKey),
     /// A leaf, an outline, or an entry in the index for tombstone GC, has no record.
     LeafWithoutRecord(ObjectKey),
@@ -155,7 +157,9 @@ impl Check<'_> {
             record.class.and_then(|class| Leaf::of(key.clone(), &record.object, class, self.layout.partitions()));
         let has_outline =
             !key.bucket().properties().has_ranges() || self.outline(key)? == Some(outlines::encode(record));
-        Ok(has_gc_entry && has_outline && self.leaf(key)? == leaf)
+        let is_swept =
+            !Involvement::of(&record.object).is_unfinished() || unfinished_index::has_entry(self.engine, at)?;
+        Ok(has_gc_entry && is_swept && has_outline && self.leaf(key)? == leaf)
     }
 
     /// Only checks that a leaf or an outline has a record. [`Check::record`] compares the two.

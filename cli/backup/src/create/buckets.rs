@@ -8,7 +8,6 @@ use starling_client::proto::access::LoginMethod;
 use starling_client::proto::control::call;
 use starling_client::proto::feed::FEED_OFF;
 use starling_core::access::{BucketPattern, Need, Permission, Rights};
-use starling_core::index::Catalog;
 use starling_core::layout::Layout;
 use starling_core::name::BucketName;
 use starling_core::settings::{BucketSettings, Settings};
@@ -56,9 +55,7 @@ impl Backup {
         let with_settings = settings.buckets().map(|(bucket, _)| bucket).filter(has_settings);
         let existing = listed.iter().chain(with_settings).chain(layout.buckets().keys()).chain(indexes.keys());
         let mut names: BTreeSet<BucketName> = existing
-            .filter(|bucket| {
-                bucket.properties().is_backed_up && !Catalog::is_stored_in(bucket) && self.scope.includes(bucket)
-            })
+            .filter(|bucket| bucket.properties().is_backed_up && !bucket.is_internal() && self.scope.includes(bucket))
             .cloned()
             .collect();
         for bucket in &self.known_buckets - &names {

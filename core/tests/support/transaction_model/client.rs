@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use starling_core::codec;
-use starling_core::ids::RequestId;
+use starling_core::ids::{NodeId, RequestId};
 use starling_core::object::Sibling;
 use starling_core::strict::{Attempt, ClaimRefused, Outcome, Write};
 use starling_core::transaction::{
@@ -101,11 +101,17 @@ impl Client {
                 if let Some(name) = request.name {
                     transaction = transaction.named(&name.to_string(), WINDOW).unwrap();
                 }
-                State::Coordinating(Coordination::write(transaction, request.request_id(), request.sent_as, first))
+                State::Coordinating(Coordination::write(
+                    transaction,
+                    request.request_id(),
+                    request.sent_as,
+                    NodeId(1),
+                    first,
+                ))
             }
-            Kind::ReadWithIntents => {
-                State::Coordinating(Coordination::read(actions.map(|(key, _)| key).collect(), first).unwrap())
-            }
+            Kind::ReadWithIntents => State::Coordinating(
+                Coordination::read(actions.map(|(key, _)| key).collect(), NodeId(1), first).unwrap(),
+            ),
             Kind::SingleWrite => State::Writing,
             Kind::Snapshot => State::Reading(Box::default()),
         };

@@ -131,8 +131,9 @@ impl Keys {
         let ballot = before.ballot.plus(1);
         let result = apply(&mut register, ballot);
         if register.has_changed() {
-            let obstacles = register.obstacles().collect();
-            self.states[place] = KeyState::new(key, register.into_object(ballot), obstacles, ballot, before.fence);
+            let object = register.into_object(ballot);
+            let obstacles = Register::obstacles_of(&object).unwrap();
+            self.states[place] = KeyState::new(key, object, obstacles, ballot, before.fence);
             if Register::has_expired(&before.object, self.now) && self.states[place].is_tombstone() {
                 self.expired.push(place);
             }

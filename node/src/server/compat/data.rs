@@ -87,7 +87,9 @@ fn downgrade(response: Response, wrap: &Wrap) -> OldResponse {
             | Response::Feed(_)
             | Response::Range(_)
             | Response::Query(_)
-            | Response::Indexes(_),
+            | Response::Indexes(_)
+            | Response::Transact(_)
+            | Response::Snapshot(_),
             _,
         ) => {
             unreachable!("a response has the method of its request")

@@ -22,7 +22,7 @@ impl Coordinator {
         request: &Request,
         bucket: &BucketName,
     ) -> Result<Version, RequestError> {
-        if !bucket.properties().has_indexes() || Catalog::is_stored_in(bucket) {
+        if !bucket.properties().has_indexes() || bucket.is_internal() {
             return Err(invalid(InvalidIndex::BucketType));
         }
         if let Some(member) = self.cluster.member_without(Features::INDEXES) {

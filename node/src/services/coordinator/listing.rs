@@ -19,7 +19,6 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use starling_core::ids::NodeId;
-use starling_core::index::Catalog;
 use starling_core::kind::ValueKind;
 use starling_core::layout::Layout;
 use starling_core::name::BucketName;
@@ -165,7 +164,7 @@ impl Coordinator {
             async move { (source, this.buckets_at(source.node, &request).await) }
         });
         let listed = collect_answers(asked.collect(), holders, |nodes| covers_ring(layout, copies, nodes)).await?;
-        Ok(listed.into_iter().flatten().filter(|bucket| !Catalog::is_stored_in(bucket)).collect())
+        Ok(listed.into_iter().flatten().filter(|bucket| !bucket.is_internal()).collect())
     }
 
     /// For each member, the nodes that may hold hints for it. A holder counts only if it is not a primary of some

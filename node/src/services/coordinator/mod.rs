@@ -57,6 +57,7 @@ use starling_proto::lead_timer::LeadTimer;
 use starling_proto::trace::Trace;
 
 pub(crate) use self::listing::{covers, covers_ring};
+pub(crate) use self::strict::{Absence, key_busy, majority};
 use crate::cluster::Cluster;
 use crate::cluster::link::{CallTimes, Link, READ_SILENCE};
 use crate::cluster::standing::NotServing;
@@ -112,6 +113,11 @@ pub struct Request {
 }
 
 impl Request {
+    /// The GC rounds that had ended in the key's partition at the start.
+    fn gc_fence_of(&self, key: &ObjectKey) -> GcFence {
+        self.fences.over(self.ring.epoch(), self.ring.read().partition_of(key))
+    }
+
     pub fn time_left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
@@ -265,10 +271,8 @@ impl Task {
         self.request.ring.epoch()
     }
 
-    /// The GC rounds that had ended in the key's partition at the start.
     fn gc_rounds_over(&self) -> GcFence {
-        let partition = self.request.ring.read().partition_of(&self.key);
-        self.request.fences.over(self.epoch(), partition)
+        self.request.gc_fence_of(&self.key)
     }
 }
 
@@ -280,7 +284,7 @@ fn answer_by(deadline: Instant, now: Instant) -> Instant {
     now + left - (left / 10).min(MAX_MARGIN)
 }
 
-fn invalid(error: impl Display) -> RequestError {
+pub(crate) fn invalid(error: impl Display) -> RequestError {
     RequestError::Invalid(error.to_string())
 }
 
@@ -293,7 +297,7 @@ pub fn without_read_results(mut error: RequestError) -> RequestError {
 }
 
 /// Whether this node or a replica refused the request, or its repair, for that reason.
-fn is_refused_for(error: &RequestError, reason: Refusal) -> bool {
+pub(crate) fn is_refused_for(error: &RequestError, reason: Refusal) -> bool {
     let refused = Failure::Refused(reason);
     let has_refused = |replica: &ReplicaReport| {
         replica.outcome == Outcome::Failed(refused) || replica.repair == Repair::Failed(refused)

@@ -1,7 +1,6 @@
 //! The first step of a put: checks what a client has sent, and turns its TTL into an expiry time.
 
 use bytes::Bytes;
-use starling_core::index::Catalog;
 use starling_core::name::{BucketType, MAX_WRITTEN_BUCKET_BYTES};
 use starling_core::report::Refusal;
 use starling_core::wall::Lifetime;
@@ -18,8 +17,8 @@ impl Coordinator {
     /// [`RequestError::Invalid`], or [`Refusal::ClockDrift`] if this node's clock cannot set an expiry time.
     pub fn validate(&self, put: PutRequest) -> Result<PutRequest, RequestError> {
         self.check_served(put.key.bucket())?;
-        if Catalog::is_stored_in(put.key.bucket()) {
-            return Err(invalid("this bucket holds the definitions of indexes, and only nodes write to it"));
+        if put.key.bucket().is_internal() {
+            return Err(invalid("this bucket is internal, and only nodes write to it"));
         }
         self.check_regions(&put)?;
         check_ttl(&put)?;

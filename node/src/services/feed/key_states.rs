@@ -13,6 +13,7 @@ use starling_core::ids::DirectoryId;
 use starling_core::name::ObjectKey;
 use starling_core::options::NoOptions;
 use starling_core::quorum::Level;
+use starling_core::strict::{Involvement, Register};
 use starling_proto::bulk::MAX_BULK_BYTES;
 use starling_proto::connection::MAX_LARGE_BYTES;
 use starling_proto::data::{GetRequest, RequestError};
@@ -60,7 +61,18 @@ impl Feed {
         let gets = keys.iter().cloned().map(majority_get).collect();
         match Arc::clone(&self.coordinator).get_many(request.clone(), gets).await {
             Ok(found) => {
-                keys.into_iter().zip(found).for_each(|(key, found)| self.note_state(key, found, round, states))
+                let mut pending = Vec::new();
+                for (key, found) in keys.into_iter().zip(found) {
+                    if found.as_ref().is_ok_and(|found| Involvement::of(&found.answer.object) == Involvement::Intent) {
+                        pending.push(self.after_pending_write(request, key, found).boxed());
+                    } else {
+                        self.note_state(key, found, round, states);
+                    }
+                }
+                let mut reads = stream::iter(pending).buffer_unordered(FULL_READS_AT_ONCE);
+                while let Some((key, found)) = reads.next().await {
+                    self.note_state(key, found, round, states);
+                }
             }
             Err(error) => drop(states.failure.get_or_insert(error)),
         }
@@ -91,14 +103,14 @@ impl Feed {
     /// A full read asks every replica, and repairs the others. Even if its answer misses the write, the next round finds it.
     async fn read_fully(&self, request: &Request, keys: Vec<ObjectKey>, round: &mut Round<'_>, states: &mut KeyStates) {
         let read = |key: ObjectKey| {
-            let (coordinator, request) = (Arc::clone(&self.coordinator), request.clone());
+            let coordinator = Arc::clone(&self.coordinator);
             // The logged proposal of a strict key may never be chosen. A write-back gets past its ballot either way.
             let found = if key.bucket().properties().uses_paxos() {
-                coordinator.write_back(request, key.clone()).boxed()
+                coordinator.write_back(request.clone(), key.clone()).boxed()
             } else {
-                coordinator.read(request, majority_get(key.clone())).boxed()
+                coordinator.read(request.clone(), majority_get(key.clone())).boxed()
             };
-            found.map(|found| (key, found)).boxed()
+            found.then(move |found| self.after_pending_write(request, key, found)).boxed()
         };
         let (mut reads, mut bytes) = (stream::iter(keys).map(read).buffered(FULL_READS_AT_ONCE), 0);
         while bytes < MAX_BULK_BYTES
@@ -109,6 +121,20 @@ impl Feed {
         }
     }
 
+    async fn after_pending_write(
+        &self,
+        request: &Request,
+        key: ObjectKey,
+        found: Result<Found, RequestError>,
+    ) -> (ObjectKey, Result<Found, RequestError>) {
+        let Ok(mut found) = found else { return (key, found) };
+        match self.coordinator.after_pending_write(request, &key, found.answer.object).await {
+            Ok(later) => found.answer.object = later,
+            Err(error) => return (key, Err(error)),
+        }
+        (key, Ok(found))
+    }
+
     fn note_state(
         &self,
         key: ObjectKey,
@@ -116,9 +142,10 @@ impl Feed {
         round: &mut Round<'_>,
         states: &mut KeyStates,
     ) {
+        let passed = found.as_ref().map(|found| Register::resolved_clock(&found.answer.object)).unwrap_or_default();
         match found.and_then(|found| found.into_reply(&key, &self.cluster.expiry_time(), MAX_LARGE_BYTES)) {
             Ok(reply) => {
-                round.note_read(key.clone(), reply.clock.clone());
+                round.note_read(key.clone(), passed);
                 let entry = ScanEntry {
                     key: key.key().clone(),
                     deleted: reply.siblings.is_empty(),

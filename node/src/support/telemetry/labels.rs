@@ -38,6 +38,8 @@ label! {
         Range => "range",
         Query => "query",
         Indexes => "indexes",
+        Transact => "transact",
+        Snapshot => "snapshot",
         ListKeys => "list_keys",
         ListBuckets => "list_buckets",
     }

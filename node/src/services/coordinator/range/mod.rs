@@ -11,13 +11,14 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, stream};
+use starling_core::fault::{self, Fault};
 use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::quorum::{Level, Quorum};
 use starling_core::range::{Span, Step, compare};
 use starling_core::report::Refusal;
-use starling_core::strict::{Register, Survey};
+use starling_core::strict::{Involvement, Register, Survey};
 use starling_proto::data::{GetRequest, PAGE_TIME, RequestError};
 use starling_proto::range::{RangePage, RangeRequest, ReadRange};
 
@@ -120,6 +121,9 @@ impl<'a> RangeRead<'a> {
                 if agreed.as_ref().is_some_and(|object| Register::has_expired(object, time.now)) {
                     *agreed = self.survey.is_none().then(Object::default);
                 }
+                // An intent may already be committed (R50).
+                let needs_get = self.survey.is_some() && !fault::is_on(Fault::RangeIgnoresIntent);
+                agreed.take_if(|object| needs_get && Involvement::of(object) == Involvement::Intent);
             }
         }
         let open: Vec<Bytes> =

@@ -15,6 +15,7 @@ use starling_proto::hello::Class;
 use starling_proto::strict::{StrictAccept, StrictRead};
 use tokio::time::timeout;
 
+use super::get::Absence;
 use crate::cluster::link::time_to_send;
 use crate::runtime::latency::Latency;
 use crate::services::coordinator::{Coordinator, Request};
@@ -31,6 +32,8 @@ pub(super) struct Acceptors<'a> {
     key: &'a ObjectKey,
     primaries: Primaries,
     began: Instant,
+    /// What a read asks the acceptors to check.
+    fence_check: Option<Prepare>,
     /// This node's reply to a read, unless it is not a primary or its disk is slow.
     own: Option<Result<Held, Declined>>,
     /// This node's copy. Acceptors with the same ballot do not send their copies.
@@ -43,15 +46,36 @@ pub(super) struct Acceptors<'a> {
 
 impl<'a> Acceptors<'a> {
     /// Reads this node's copy.
-    pub async fn of(node: &'a Arc<Coordinator>, request: &'a Request, key: &'a ObjectKey) -> Acceptors<'a> {
+    pub async fn of(
+        node: &'a Arc<Coordinator>,
+        request: &'a Request,
+        key: &'a ObjectKey,
+        absence: Absence,
+    ) -> Acceptors<'a> {
+        let fence_check = (absence == Absence::Fenced).then(|| Prepare::without_promise(request.gc_fence_of(key)));
         let (primaries, began, mut own) = (request.ring.primaries(key), Instant::now(), None);
         if primaries.read().contains(&node.cluster.id()) {
-            let read =
-                StrictRead { epoch: request.ring.epoch(), key: key.clone(), prepare: None, known: Ballot::default() };
+            let read = StrictRead {
+                epoch: request.ring.epoch(),
+                key: key.clone(),
+                prepare: fence_check,
+                known: Ballot::default(),
+            };
             own = timeout(Latency::LEAST, node.cluster.store.strict_read(&request.ring, read)).await.ok();
         }
         let known = own.iter_mut().flatten().find_map(|held| held.object.take()).unwrap_or_default();
-        Acceptors { node, request, key, primaries, began, own, known, replicas: Vec::new(), declined: Vec::new() }
+        Acceptors {
+            node,
+            request,
+            key,
+            primaries,
+            began,
+            fence_check,
+            own,
+            known,
+            replicas: Vec::new(),
+            declined: Vec::new(),
+        }
     }
 
     /// The chosen state. None if only a round can tell.
@@ -60,19 +84,19 @@ impl<'a> Acceptors<'a> {
         if let Some(own) = self.own.take() {
             self.note_held(&mut survey, self.node.cluster.id(), own);
         }
-        self.survey(survey, self.primaries.read().to_vec(), None, Survey::chosen).await
+        self.survey(survey, self.primaries.read().to_vec(), self.fence_check, Survey::chosen).await
     }
 
     /// Gets a new ballot promised. Returns it with the state to build on, or none without a majority.
     pub async fn prepare(&mut self) -> Option<(Ballot, Object)> {
         self.begin_message();
-        let Request { ring, fences, .. } = self.request;
+        let ring = &self.request.ring;
         self.node.proposer.note_ballot(ring.epoch(), Ballot::of(&self.known));
         let Some(ballot) = self.node.proposer.next_ballot(ring.epoch()) else {
             self.declined.push(Failure::Refused(Refusal::OtherLayout).into());
             return None;
         };
-        let prepare = Prepare { ballot, gc_fence: fences.over(ring.epoch(), ring.read().partition_of(self.key)) };
+        let prepare = Prepare { ballot, gc_fence: self.request.gc_fence_of(self.key) };
         let survey = Poll::of_round(&self.primaries);
         Some((ballot, self.survey(survey, self.primaries.all(), Some(prepare), Survey::highest).await?))
     }

@@ -11,19 +11,27 @@ use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
 use starling_core::quorum::Level;
 use starling_core::report::ReplicaReport;
-use starling_core::strict::{Ballot, Register};
+use starling_core::strict::{Ballot, Involvement, Register};
 use starling_proto::data::{GetRequest, KeysPage, PAGE_TIME, RequestError};
-use starling_proto::strict::{Command, Decided, Decision, Propose};
+use starling_proto::strict::{Command, Decided, Decision};
 use starling_proto::trace::Trace;
 use starling_storage::store::scans::{ScanStep, Scanned};
 
 use super::acceptors::Acceptors;
-use super::{majority, tally};
+use super::{majority, tally, unexpected_decision};
 use crate::services::coordinator::get::Found;
 use crate::services::coordinator::{Coordinator, Request, invalid};
 
 /// The keys of a page that are read at the same time.
 const READS_AT_ONCE: usize = 16;
+
+/// What a read proves if it finds no record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Absence {
+    Unfenced,
+    /// Tombstone GC has not removed the key since the request began (R49).
+    Fenced,
+}
 
 impl Coordinator {
     /// # Errors
@@ -33,8 +41,13 @@ impl Coordinator {
         if matches!(get.r, Level::One | Level::Count(1)) {
             return Box::pin(self.stale_get(request, get.key)).await;
         }
-        let read = self.read_chosen(&request, &get.key).await?;
-        self.found_chosen(&request, &get.key, read)
+        let (mut object, replicas) = self.read_chosen(&request, &get.key, Absence::Unfenced).await?;
+        if Involvement::of(&object) == Involvement::Intent {
+            let (committed, state) =
+                Box::pin(self.committed_value(&request, &get.key, object, Absence::Unfenced)).await?;
+            object = Register::with_value(&state, committed.value);
+        }
+        self.found_chosen(&request, &get.key, (object, replicas))
     }
 
     /// A read whose result has a higher ballot than every earlier proposal, chosen or not.
@@ -77,9 +90,9 @@ impl Coordinator {
     pub(crate) async fn may_collect(self: &Arc<Self>, key: &ObjectKey, outline: &Object, deadline: Instant) -> bool {
         let Ok(request) = self.request(Trace::random(), deadline) else { return false };
         let chosen = if fault::is_on(Fault::CollectUnchosen) && Register::value_of(outline).is_none() {
-            Some(Acceptors::of(self, &request, key).await.known)
+            Some(Acceptors::of(self, &request, key, Absence::Unfenced).await.known)
         } else {
-            self.read_chosen(&request, key).await.ok().map(|(object, _)| object)
+            self.read_chosen(&request, key, Absence::Unfenced).await.ok().map(|(object, _)| object)
         };
         let chosen = chosen.filter(|chosen| Ballot::of(chosen) == Ballot::of(outline));
         chosen.is_some_and(|chosen| self.open_register(key, &chosen).is_ok_and(|register| register.may_be_collected()))
@@ -95,14 +108,16 @@ impl Coordinator {
         Ok(found)
     }
 
-    async fn read_chosen(
+    /// The chosen state, whose intent may already be committed.
+    pub(crate) async fn read_chosen(
         self: &Arc<Self>,
         request: &Request,
         key: &ObjectKey,
+        absence: Absence,
     ) -> Result<(Object, Vec<ReplicaReport>), RequestError> {
         let mut admitted = self.admission.admit(0)?;
         self.counters.reads_coordinated.add(1);
-        let mut acceptors = Acceptors::of(self, request, key).await;
+        let mut acceptors = Acceptors::of(self, request, key, absence).await;
         self.admission.enlarge(&mut admitted, acceptors.known.weight())?;
         let chosen = acceptors.read().await;
         let has_ttl = |object: &Object| Register::value_of(object).is_some_and(|live| live.value.until().is_some());
@@ -112,19 +127,24 @@ impl Coordinator {
             return Ok((object, acceptors.replicas));
         }
         drop((acceptors, admitted));
-        self.read_at_proposer(request, key, Command::Read).boxed().await
+        let read = self.read_at_proposer(request, key, Command::Read).boxed().await?;
+        if absence == Absence::Fenced && read.0.is_unwritten() {
+            // A proposer checks no fence, so the key gets a record.
+            return self.read_at_proposer(request, key, Command::WriteBack).boxed().await;
+        }
+        Ok(read)
     }
 
-    async fn read_at_proposer(
+    pub(super) async fn read_at_proposer(
         self: &Arc<Self>,
         request: &Request,
         key: &ObjectKey,
         command: Command,
     ) -> Result<(Object, Vec<ReplicaReport>), RequestError> {
-        let Decided { decision, replicas } = self.route_command(request, Propose { key: key.clone(), command }).await?;
+        let Decided { decision, replicas } = self.run_command(request, key.clone(), command).await?;
         match decision {
             Decision::Read(object) => Ok((object, replicas)),
-            Decision::Write(_) => Err(RequestError::Internal("a peer has answered a read like a write".to_owned())),
+            Decision::Write(_) | Decision::Step(_) | Decision::Blocked { .. } => Err(unexpected_decision()),
         }
     }
 
@@ -140,7 +160,8 @@ impl Coordinator {
             async move {
                 let _turn = self.admission.wait_for_turn(request.deadline).await;
                 let name = ObjectKey::new(bucket.clone(), key.clone()).map_err(invalid)?;
-                self.read_chosen(request, &name).await.map(|(object, _)| (key, keep(&object)))
+                let (chosen, _) = self.read_chosen(request, &name, Absence::Unfenced).await?;
+                self.after_pending_write(request, &name, chosen).await.map(|object| (key, keep(&object)))
             }
             .boxed()
         };
@@ -159,7 +180,7 @@ impl Coordinator {
         Ok(found)
     }
 
-    fn found_chosen(
+    pub(crate) fn found_chosen(
         &self,
         request: &Request,
         key: &ObjectKey,

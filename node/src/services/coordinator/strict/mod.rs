@@ -2,31 +2,41 @@
 //!
 //! 1. **Translate** (`put.rs`, `get.rs`) the request into a command. Most reads end here, after one round trip.
 //! 2. **Route** (`route.rs`) the command to the first primary that answers.
-//! 3. **Queue** (`queue.rs`) the command behind the key's current round. Repeat rounds that are overtaken.
+//! 3. **Queue** (`queue.rs`, `batch.rs`) the command behind the key's current round. Repeat rounds that are overtaken.
 //! 4. **Decide** (`round.rs`) all waiting commands in one round, with the key's primaries (`acceptors.rs`).
 //!
 //! Steps 2 and 3 only keep proposers from overtaking each other. Any number of nodes can safely propose at once.
+//!
+//! If a transaction holds the key, a write continues in `obstacles.rs`, and a read in `intents.rs`.
 
 mod acceptors;
+mod batch;
 mod get;
+mod intents;
+mod obstacles;
 mod put;
 mod queue;
 mod round;
 mod route;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use starling_core::codec::DecodeError;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::quorum::{Level, Quorum, Tally};
 use starling_core::report::{Outcome, ReplicaReport};
 use starling_core::ring::{Epoch, Ring};
 use starling_core::strict::{Ballot, LeaseWatch};
+use starling_core::transaction::AttemptId;
+use starling_proto::data::RequestError;
 
-use self::queue::Queues;
+use self::batch::Queues;
+pub(crate) use self::get::Absence;
+pub(crate) use self::obstacles::key_busy;
 use crate::runtime::lock;
 use crate::runtime::memory::ByteBudget;
 
@@ -39,6 +49,8 @@ pub struct Proposer {
     highest: AtomicU64,
     queues: Queues,
     leases: Mutex<LeaseWatch>,
+    /// The attempts of transactions that this node coordinates.
+    running: Mutex<BTreeSet<AttemptId>>,
     /// When each node was last late.
     late: Mutex<BTreeMap<NodeId, Instant>>,
     /// Limits the chosen states that are still on their way to a slow acceptor. Anti-entropy delivers those beyond the limit.
@@ -51,6 +63,7 @@ impl Proposer {
             highest: AtomicU64::default(),
             queues: Queues::default(),
             leases: Mutex::default(),
+            running: Mutex::default(),
             late: Mutex::default(),
             stragglers: ByteBudget::new(usize::try_from(max_request_bytes / 4).unwrap_or(usize::MAX)),
         }
@@ -82,7 +95,7 @@ impl Proposer {
 }
 
 /// The quorum that replies and errors show.
-fn majority(ring: &Ring, key: &ObjectKey) -> Quorum {
+pub(crate) fn majority(ring: &Ring, key: &ObjectKey) -> Quorum {
     let copies = ring.read().replicas_of(key.bucket());
     Quorum::of_write(Level::Quorum, Level::Quorum, copies).expect("a majority is always possible")
 }
@@ -90,4 +103,12 @@ fn majority(ring: &Ring, key: &ObjectKey) -> Quorum {
 fn tally(replicas: &[ReplicaReport]) -> Tally {
     let counts = |replica: &&ReplicaReport| !matches!(replica.outcome, Outcome::Pending | Outcome::Failed(_));
     Tally { primaries: replicas.iter().filter(counts).count(), fallbacks: 0 }
+}
+
+fn unexpected_decision() -> RequestError {
+    RequestError::Internal("a proposer has sent the answer to another kind of command".to_owned())
+}
+
+fn damaged(error: DecodeError) -> RequestError {
+    RequestError::Internal(error.to_string())
 }

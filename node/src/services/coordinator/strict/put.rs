@@ -5,16 +5,16 @@ use std::sync::Arc;
 use starling_core::condition::{Condition, ConditionNotMet};
 use starling_core::coordinate::WriteRefused;
 use starling_core::datatype::is_ttl_applied;
+use starling_core::ids::RequestId;
 use starling_core::strict::{
-    Applied, Attempt, Change, MAX_VERSIONS, Outcome, Precondition, Version, Write, retry_window,
+    Applied, Attempt, Change, ClaimRefused, MAX_VERSIONS, Outcome, Precondition, Version, Write, retry_window,
 };
 use starling_proto::data::{Effect, Expiry, PutReply, PutReplyOptions, PutRequest, RequestError, Ttl};
 use starling_proto::strict::{
-    Command, Decided, Decision, LOCK_HELD, LOCK_LOST, NOT_A_NUMBER, OUT_OF_BOUNDS, Propose, REQUEST_FORGOTTEN,
-    REQUEST_MISDATED,
+    Command, Decided, Decision, LOCK_HELD, LOCK_LOST, NOT_A_NUMBER, OUT_OF_BOUNDS, REQUEST_FORGOTTEN, REQUEST_MISDATED,
 };
 
-use super::{majority, tally};
+use super::{key_busy, majority, tally, unexpected_decision};
 use crate::services::coordinator::put::PresentExpiry;
 use crate::services::coordinator::response::{context_of, seen_by_writer};
 use crate::services::coordinator::{Coordinator, Request, invalid};
@@ -30,16 +30,13 @@ impl Coordinator {
     pub(crate) async fn strict_put(
         self: &Arc<Self>,
         request: Request,
-        mut put: PutRequest,
+        put: PutRequest,
     ) -> Result<PutReply, RequestError> {
-        if put.ttl == Ttl::Keep {
-            put = self.keep_expiry(put, PresentExpiry::NoValue)?;
-        }
-        let write = self.strict_write(&request, &put)?;
-        let propose = Propose { key: put.key.clone(), command: Command::Write(Box::new(write)) };
-        let Decided { decision, replicas } = self.route_command(&request, propose).await?;
+        let (put, write) = self.strict_write(&request, put)?;
+        let command = Command::Write(Box::new(write));
+        let Decided { decision, replicas } = self.run_command(&request, put.key.clone(), command).await?;
         let Decision::Write(Applied { outcome, repeated, until }) = decision else {
-            return Err(RequestError::Internal("a peer has answered a write like a read".to_owned()));
+            return Err(unexpected_decision());
         };
         let (version, number) = self.result_of(outcome, &put)?;
         let asks_for_ttl = put.options.operation.is_some() && matches!(put.ttl, Ttl::For(_) | Ttl::Never);
@@ -57,7 +54,15 @@ impl Coordinator {
         })
     }
 
-    fn strict_write(&self, request: &Request, put: &PutRequest) -> Result<Write, RequestError> {
+    /// Translates a validated put. Also returns the put, which now has its expiry time.
+    pub(crate) fn strict_write(
+        &self,
+        request: &Request,
+        mut put: PutRequest,
+    ) -> Result<(PutRequest, Write), RequestError> {
+        if put.ttl == Ttl::Keep {
+            put = self.keep_expiry(put, PresentExpiry::NoValue)?;
+        }
         let of_bucket =
             self.cluster.store.bucket_settings(&put.key).max_object_size.filter(|_| !put.options.exceeds_limits);
         let (bytes, limit) = (put.value.size(), of_bucket.unwrap_or(usize::MAX).min(MAX_VALUE_BYTES));
@@ -68,18 +73,13 @@ impl Coordinator {
             Some(date) => (date, if put.options.first_attempt { Attempt::First } else { Attempt::Retry }),
             None => (self.cluster.expiry_time().now, Attempt::First),
         };
-        Ok(Write {
-            request: put.request_id,
-            date,
-            attempt,
-            precondition: precondition(request, put)?,
-            change: change(put)?,
-        })
+        let (precondition, change) = (precondition(request, &put)?, change(&put)?);
+        let write = Write { request: put.request_id, date, attempt, precondition, change };
+        Ok((put, write))
     }
 
     fn result_of(&self, outcome: Outcome, put: &PutRequest) -> Result<(Version, Option<i64>), RequestError> {
         let refused = |kind, message: &str| RequestError::other(kind, Effect::NothingDone, message.to_owned());
-        let window = retry_window(self.cluster.config.reap_after).as_secs();
         Err(match outcome {
             Outcome::Done { version, number } => return Ok((version, number)),
             Outcome::ConditionNotMet => RequestError::ConditionNotMet(ConditionNotMet {
@@ -89,22 +89,32 @@ impl Coordinator {
             Outcome::NotANumber => refused(NOT_A_NUMBER, "the key's value is not a decimal integer of 64 bits"),
             Outcome::LockHeld => refused(LOCK_HELD, "the lock is held"),
             Outcome::LockLost => refused(LOCK_LOST, "this token does not hold the lock"),
-            Outcome::Blocked => RequestError::Internal("the key has the intent of a transaction".to_owned()),
-            Outcome::Reused => invalid(WriteRefused::RequestReused(put.request_id)),
-            Outcome::Misdated => refused(
+            Outcome::Blocked => key_busy(),
+            Outcome::Reused => self.claim_error(ClaimRefused::Reused, put.request_id),
+            Outcome::Misdated => self.claim_error(ClaimRefused::Misdated, put.request_id),
+            Outcome::Forgotten => self.claim_error(ClaimRefused::Forgotten, put.request_id),
+        })
+    }
+
+    pub(crate) fn claim_error(&self, refused: ClaimRefused, request: RequestId) -> RequestError {
+        let window = retry_window(self.cluster.config.reap_after).as_secs();
+        match refused {
+            ClaimRefused::Reused => invalid(WriteRefused::RequestReused(request)),
+            ClaimRefused::Misdated => RequestError::other(
                 REQUEST_MISDATED,
-                &format!(
+                Effect::NothingDone,
+                format!(
                     "the date in the request id is too far from the cluster's time (the limit is {window} s, and \
                      less for a key that is written often): check the client's clock"
                 ),
             ),
-            Outcome::Forgotten => RequestError::other(
+            ClaimRefused::Forgotten => RequestError::other(
                 REQUEST_FORGOTTEN,
                 Effect::OutcomeUnknown,
                 "the key does not remember whether an earlier attempt of this write was applied: read the key"
                     .to_owned(),
             ),
-        })
+        }
     }
 }
 

@@ -5,22 +5,31 @@ use std::sync::Arc;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::report::{Failure, Refusal, ReplicaReport};
-use starling_core::strict::{Applied, Declined, Moment, Register, Version, retry_window};
+use starling_core::strict::{Ballot, Declined, Moment, Outcome, Register, Version, retry_window};
 use starling_core::token::Token;
+use starling_core::transaction::{Obstacle, Reply};
 use starling_proto::data::{Effect, RequestError};
-use starling_proto::strict::{Command, PARTITION_CLOSED};
+use starling_proto::strict::{Command, Decision, PARTITION_CLOSED};
 
 use super::acceptors::Acceptors;
-use super::queue::Batch;
-use super::{majority, tally};
+use super::batch::Batch;
+use super::get::Absence;
+use super::{damaged, majority, tally};
 use crate::runtime::lock;
 use crate::services::coordinator::{Coordinator, Request};
 
 pub(super) struct Chosen {
     pub object: Object,
-    /// For each command of the batch; none for a read.
-    pub applied: Vec<Option<Applied>>,
+    /// For each command of the batch.
+    pub results: Vec<CommandResult>,
     pub replicas: Vec<ReplicaReport>,
+}
+
+pub(super) enum CommandResult {
+    /// The answer is the chosen state.
+    Read,
+    Decided(Decision),
+    Blocked(Obstacle),
 }
 
 pub(super) struct NotChosen {
@@ -43,14 +52,14 @@ impl Coordinator {
         key: &ObjectKey,
         batch: &mut Batch,
     ) -> Result<Chosen, NotChosen> {
-        let mut acceptors = Acceptors::of(self, request, key).await;
+        let mut acceptors = Acceptors::of(self, request, key, Absence::Unfenced).await;
         // This node's copy predicts whether the commands change anything. If they do not, a read can decide them.
         if self.apply_if_unchanged(key, &acceptors.known, batch).is_some()
             && let Some(object) = acceptors.read().await
-            && let Some(applied) = self.apply_if_unchanged(key, &object, batch)
+            && let Some(results) = self.apply_if_unchanged(key, &object, batch)
         {
             self.watch_lease(key, &object);
-            return Ok(Chosen { object, applied, replicas: acceptors.replicas });
+            return Ok(Chosen { object, results, replicas: acceptors.replicas });
         }
         self.counters.strict_rounds.add(1);
         let Some((ballot, highest)) = acceptors.prepare().await else {
@@ -60,15 +69,15 @@ impl Coordinator {
         let mut register = self.open_register(key, &highest)?;
         // Commands that have arrived during the prepare may join, because the state is chosen only after their arrival.
         batch.fill();
-        let applied = batch.commands().map(|command| command.as_write().map(|write| register.apply(write))).collect();
+        let results: Vec<_> = batch.commands().map(|command| apply(&mut register, command, ballot)).collect();
         self.counters.strict_write_backs.add(u64::from(!register.has_changed()));
         let object = register.into_object(ballot);
-        batch.note_proposed();
+        batch.note_proposed(&results);
         if !acceptors.accept(&object).await {
             return Err(not_chosen(request, key, acceptors));
         }
         self.watch_lease(key, &object);
-        Ok(Chosen { object, applied, replicas: acceptors.replicas })
+        Ok(Chosen { object, results, replicas: acceptors.replicas })
     }
 
     /// # Errors
@@ -80,18 +89,17 @@ impl Coordinator {
         }
         let retry_window = retry_window(self.cluster.config.reap_after);
         let moment = Moment { now: time.now, retry_window, lapsed: self.lapsed_lease(key) };
-        Register::open(key.bucket().bucket_type(), object, moment)
-            .map_err(|error| RequestError::Internal(error.to_string()))
+        Register::open(key.bucket().bucket_type(), object, moment).map_err(damaged)
     }
 
     /// The results of the commands on this state. None if the commands need a round.
-    fn apply_if_unchanged(&self, key: &ObjectKey, object: &Object, batch: &Batch) -> Option<Vec<Option<Applied>>> {
+    fn apply_if_unchanged(&self, key: &ObjectKey, object: &Object, batch: &Batch) -> Option<Vec<CommandResult>> {
         let mut register = self.open_register(key, object).ok()?;
-        let apply = |command: &Command| {
-            let applied = command.as_write().map(|write| register.apply(write));
-            (!register.has_changed() && *command != Command::WriteBack).then_some(applied)
+        let unchanging = |command: &Command| {
+            let result = apply(&mut register, command, Ballot::of(object));
+            (!register.has_changed() && *command != Command::WriteBack).then_some(result)
         };
-        batch.commands().map(apply).collect()
+        batch.commands().map(unchanging).collect()
     }
 
     fn watch_lease(&self, key: &ObjectKey, object: &Object) {
@@ -102,6 +110,25 @@ impl Coordinator {
 
     fn lapsed_lease(&self, key: &ObjectKey) -> Option<Version> {
         is_lock(key).then(|| lock(&self.proposer.leases).lapsed(Token::of(key), self.cluster.uptime()))?
+    }
+}
+
+fn apply(register: &mut Register, command: &Command, ballot: Ballot) -> CommandResult {
+    match command {
+        Command::Read | Command::WriteBack => CommandResult::Read,
+        Command::ReadAfter(attempt) => {
+            let awaited = register.blocking_intent().filter(|intent| intent.attempt() == *attempt);
+            awaited.map_or(CommandResult::Read, CommandResult::Blocked)
+        }
+        Command::Write(write) => {
+            let applied = register.apply(write);
+            let intent = register.blocking_intent().filter(|_| applied.outcome == Outcome::Blocked);
+            intent.map_or(CommandResult::Decided(Decision::Write(applied)), CommandResult::Blocked)
+        }
+        Command::Step { step, .. } => match register.take_step(step, ballot) {
+            Reply::Blocked(obstacle) => CommandResult::Blocked(obstacle),
+            reply => CommandResult::Decided(Decision::Step(reply)),
+        },
     }
 }
 

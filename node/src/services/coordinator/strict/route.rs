@@ -6,57 +6,87 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use starling_core::ids::NodeId;
+use starling_core::name::ObjectKey;
 use starling_core::strict::Attempt;
-use starling_core::write_routing::{Action, Answer, Coordinator as Target, Event, RoutingPlan, WriteRouting};
+use starling_core::write_routing::{Action, Coordinator as Target, Event, RoutingPlan, WriteRouting};
 use starling_proto::data::RequestError;
 use starling_proto::hello::Class;
 use starling_proto::peer::PeerClient;
 use starling_proto::strict::{Command, Decided, Propose};
 
+use super::batch::MAX_PARKED;
 use super::majority;
 use crate::cluster::link::time_to_send;
 use crate::services::coordinator::route::{Forwarded, attempt_of, attempt_of_primary, outcome_unknown};
 use crate::services::coordinator::{Coordinator, Request};
 
-const MIN_PATIENCE: Duration = Duration::from_millis(100);
+pub(super) const MIN_PATIENCE: Duration = Duration::from_millis(100);
 
 /// A forwarded command takes three round trips, and may wait for two more of an earlier round.
 const ROUND_TRIPS: u32 = 5;
 
+/// A command that may be sent several times.
+pub(super) struct Route {
+    pub propose: Propose,
+    /// Whether a copy that this node has sent may have taken effect, or may still take effect.
+    pub is_in_doubt: bool,
+    /// The client of a retried write has already waited for another primary.
+    skips_first_primary: bool,
+}
+
+impl Route {
+    pub fn new(key: ObjectKey, command: Command) -> Route {
+        let skips_first_primary = command.as_write().is_some_and(|write| write.attempt == Attempt::Retry);
+        Route { propose: Propose { key, command }, is_in_doubt: false, skips_first_primary }
+    }
+
+    /// The next copy goes to the first primary, where the other commands wait for the key.
+    pub fn note_blocked(&mut self, was_proposed: bool) {
+        self.skips_first_primary = false;
+        if was_proposed {
+            self.note_doubt(Attempt::Proposed);
+        }
+    }
+
+    fn note_doubt(&mut self, attempt: Attempt) {
+        self.propose.command.note_attempt(attempt);
+        self.is_in_doubt = self.propose.command.may_write();
+    }
+}
+
 impl Coordinator {
+    /// Has one proposer answer the command. The answer may be that the command is blocked.
     pub(super) async fn route_command(
         self: &Arc<Self>,
         request: &Request,
-        mut propose: Propose,
+        route: &mut Route,
     ) -> Result<Decided, RequestError> {
         let mut routing = WriteRouting::default();
-        let mut target = routing.begin(&self.proposer_plan(request, &propose), request.time_left());
+        let mut target = routing.begin(&self.proposer_plan(request, route), request.time_left());
         loop {
+            let propose = route.propose.clone();
             let (event, result) = match target {
-                Target::ThisNode => attempt_of(self.propose(request.clone(), propose.clone()).await),
-                Target::Primary { node, patience } => {
-                    Box::pin(self.propose_at(node, patience, request, propose.clone())).await
-                }
+                Target::ThisNode => attempt_of(self.propose(request.clone(), propose).await),
+                Target::Primary { node, patience } => Box::pin(self.propose_at(node, patience, request, propose)).await,
             };
-            match (routing.step(event, request.time_left()), &mut propose.command) {
-                (Action::Try(next), Command::Write(write)) if routing.may_be_done() => {
-                    (target, write.attempt) = (next, Attempt::Retry);
+            let action = routing.step(event, request.time_left());
+            if routing.may_be_done() {
+                route.note_doubt(Attempt::Retry);
+            }
+            match action {
+                Action::Try(next) => target = next,
+                Action::Answer(_) if route.is_in_doubt && matches!(event, Event::NothingDone | Event::Overloaded) => {
+                    return Err(outcome_unknown(majority(&request.ring, &route.propose.key)));
                 }
-                (Action::Try(next), _) => target = next,
-                (Action::Answer(Answer::Unknown), Command::Write(_)) => {
-                    return Err(outcome_unknown(majority(&request.ring, &propose.key)));
-                }
-                (Action::Answer(_), _) => return result,
+                Action::Answer(_) => return result,
             }
         }
     }
 
-    fn proposer_plan(&self, request: &Request, Propose { key, command }: &Propose) -> RoutingPlan {
-        let nodes = request.ring.read().primaries_of(key);
+    fn proposer_plan(&self, request: &Request, route: &Route) -> RoutingPlan {
+        let nodes = request.ring.read().primaries_of(&route.propose.key);
         let own_place = nodes.iter().position(|node| *node == self.cluster.id());
-        // The sender of a retry has already waited for another primary.
-        let is_retry = command.as_write().is_some_and(|write| write.attempt == Attempt::Retry);
-        if own_place.is_some_and(|place| place == 0 || is_retry) {
+        if own_place.is_some_and(|place| place == 0 || route.skips_first_primary) {
             return RoutingPlan::forwarded_here();
         }
         let mut primaries = self.other_primaries(&nodes);
@@ -71,14 +101,15 @@ impl Coordinator {
         request: &Request,
         propose: Propose,
     ) -> (Event, Result<Decided, RequestError>) {
-        let bytes = propose.command.as_write().map_or(0, |write| write.size());
-        let _admitted = match self.admission.admit(bytes) {
+        let bytes = propose.command.size();
+        let _admitted = match self.admit_command(&propose.command) {
             Ok(admitted) => admitted,
             Err(overloaded) => return (Event::NothingDone, Err(overloaded)),
         };
         let link = self.cluster.links.get(to, Class::Peer);
         let usual = link.map_or(Duration::ZERO, |link| link.slow_after() + ROUND_TRIPS * link.writes.latency.mean());
-        let patience = (usual.max(MIN_PATIENCE) + time_to_send(bytes)).min(longest);
+        let parked = propose.command.as_step().map_or(Duration::ZERO, |_| MAX_PARKED);
+        let patience = (usual.max(MIN_PATIENCE) + parked + time_to_send(bytes)).min(longest);
         let call =
             |client: Arc<PeerClient>, context| async move { client.strict_propose(context, propose.into()).await };
         match attempt_of_primary(to, self.call_primary(to, patience, request, Forwarded::One, call).await) {

@@ -1,0 +1,123 @@
+//! What a stored state shows of [transactions](crate::transaction), for code that takes no steps.
+
+use super::ballot::{RECEIPTS, VALUE};
+use super::register::decode_bookkeeping;
+use super::{Register, Version};
+use crate::clock::Clock;
+use crate::codec::DecodeError;
+use crate::fault::{self, Fault};
+use crate::object::{Object, Sibling};
+use crate::request::ValueHash;
+use crate::transaction::{Decisions, Intent, Obstacle, Owner};
+
+/// How far a key is involved in transactions. The second sibling stores this in place of its hash. So it can be read
+/// without decoding, and from an outline.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Involvement {
+    None,
+    /// The key only remembers verdicts or aborts.
+    Finished,
+    OpenCommits,
+    /// The key has an intent, and may have open commits too.
+    Intent,
+}
+
+impl Involvement {
+    /// Takes an object of any bucket type.
+    pub fn of(object: &Object) -> Involvement {
+        let Some(second) = object.siblings().get(1).filter(|second| second.dot.history == RECEIPTS) else {
+            return Involvement::None;
+        };
+        let marked = [Involvement::Finished, Involvement::OpenCommits, Involvement::Intent];
+        marked.into_iter().find(|known| known.mark() == second.value_hash).unwrap_or(Involvement::None)
+    }
+
+    pub fn is_unfinished(self) -> bool {
+        self > Involvement::Finished
+    }
+
+    pub(super) fn mark(self) -> ValueHash {
+        match self {
+            Involvement::None => ValueHash::of_tombstone(),
+            Involvement::Finished => ValueHash(2),
+            Involvement::OpenCommits => ValueHash(3),
+            Involvement::Intent => ValueHash(4),
+        }
+    }
+}
+
+impl Register {
+    /// All unfinished work in an object, beginning with the intent.
+    ///
+    /// # Errors
+    /// The object is damaged, or is only an outline.
+    pub fn obstacles_of(object: &Object) -> Result<Vec<Obstacle>, DecodeError> {
+        if !Involvement::of(object).is_unfinished() {
+            return Ok(Vec::new());
+        }
+        let (_, intent, decisions) = decode_bookkeeping(&object.siblings()[1])?;
+        let commits = decisions.open_commits().iter().cloned().map(Obstacle::Commit);
+        Ok(intent.map(|intent| Obstacle::Intent(intent.owner)).into_iter().chain(commits).collect())
+    }
+
+    /// The attempt whose intent may change the value.
+    pub fn pending_writer(object: &Object) -> Option<Owner> {
+        writing_intent(object).map(|intent| intent.owner)
+    }
+
+    /// The value or tombstone that the object's intent would write.
+    pub fn pending_write(object: &Object) -> Option<Sibling> {
+        writing_intent(object)?.write
+    }
+
+    /// The clock of the logged changes that a feed may pass after it has shown this object. A commit is not logged for
+    /// the keys with its intents, so the feed stops before an unresolved intent (R50).
+    pub fn resolved_clock(object: &Object) -> Clock {
+        match writing_intent(object).filter(|_| !fault::is_on(Fault::FeedPassesIntent)) {
+            Some(intent) => Clock::from_iter([VALUE, RECEIPTS].map(|history| (history, intent.ballot.0 - 1))),
+            None => object.clock().clone(),
+        }
+    }
+
+    /// Whether a full disk refuses a proposal that replaces the `held` object. It refuses new values and prepares. It takes
+    /// write-backs, commits and resolves, because reads and other keys wait for these (R51).
+    pub(crate) fn adds_value(held: &Object, proposal: &Object) -> bool {
+        let held_intent = writing_intent(held);
+        if writing_intent(proposal).is_some_and(|new| Some(new.ballot) != held_intent.as_ref().map(|old| old.ballot)) {
+            return true;
+        }
+        let Some(version) = Register::value_of(proposal).map(Version::of) else { return false };
+        let finishes_transaction = || {
+            held_intent.and_then(|intent| intent.write).is_some_and(|write| Version::of(&write) == version)
+                || has_new_commit(held, proposal)
+        };
+        Some(version) != Register::value_of(held).map(Version::of)
+            && (!finishes_transaction() || fault::is_on(Fault::FullDiskRefusesResolve))
+    }
+
+    pub(crate) fn intent_of(object: &Object) -> Result<Option<Intent>, DecodeError> {
+        if Involvement::of(object) != Involvement::Intent {
+            return Ok(None);
+        }
+        decode_bookkeeping(&object.siblings()[1]).map(|(_, intent, _)| intent)
+    }
+
+    pub(super) fn involvement(&self) -> Involvement {
+        match self.intent {
+            Some(_) => Involvement::Intent,
+            None if !self.decisions.open_commits().is_empty() => Involvement::OpenCommits,
+            None if self.decisions != Decisions::default() => Involvement::Finished,
+            None => Involvement::None,
+        }
+    }
+}
+
+/// None for a damaged object too. Every strict read of that object fails.
+fn writing_intent(object: &Object) -> Option<Intent> {
+    Register::intent_of(object).ok()?.filter(|intent| intent.write.is_some())
+}
+
+fn has_new_commit(held: &Object, proposal: &Object) -> bool {
+    let [held, proposed] = [held, proposal].map(|object| Register::obstacles_of(object).unwrap_or_default());
+    proposed.iter().any(|obstacle| matches!(obstacle, Obstacle::Commit(_)) && !held.contains(obstacle))
+}

@@ -1,0 +1,199 @@
+//! The commands that wait at a key's proposer.
+//!
+//! A command that a transaction blocks is *parked*, and joins the next rounds. So the round that resolves an intent also
+//! serves the commands that have waited for it.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use starling_core::name::ObjectKey;
+use starling_core::strict::{Attempt, MAX_RECEIPTS};
+use starling_core::transaction::Obstacle;
+use starling_proto::data::RequestError;
+use starling_proto::strict::{Command, Decided, Decision};
+use tokio::sync::oneshot;
+
+use super::round::{Chosen, CommandResult};
+use super::{majority, tally};
+use crate::runtime::lock;
+use crate::services::coordinator::Request;
+use crate::support::admission::Admitted;
+
+/// The receipts of a failed round have to survive a few rounds of other proposers.
+const MAX_BATCH: usize = MAX_RECEIPTS / 4;
+
+/// After this time, a parked command is answered as blocked. Its sender would otherwise take this node for silent, and
+/// the intent may have been resolved through another proposer.
+pub(super) const MAX_PARKED: Duration = Duration::from_millis(40);
+
+/// A key has a queue as long as a [`Batch`] serves that key.
+pub(super) type Queues = Arc<Mutex<HashMap<ObjectKey, Queue>>>;
+
+#[derive(Default)]
+pub(super) struct Queue {
+    waiters: VecDeque<Waiter>,
+    /// Dropping this wakes a batch that has only parked commands.
+    idle_batch: Option<oneshot::Sender<()>>,
+}
+
+pub(super) struct Waiter {
+    request: Request,
+    command: Command,
+    /// Whether this is a write that some acceptor may have accepted.
+    was_proposed: bool,
+    /// Set when the command is first blocked.
+    parked_until: Option<Instant>,
+    reply: oneshot::Sender<Result<Decided, RequestError>>,
+    _admitted: Option<Admitted>,
+}
+
+/// The commands of a key's current round.
+pub(super) struct Batch {
+    queues: Queues,
+    pub key: ObjectKey,
+    waiters: Vec<Waiter>,
+    parked: Vec<(Waiter, Obstacle)>,
+    /// Whether the last round has blocked a command. The parked commands then need no round before another one arrives.
+    is_blocked: bool,
+}
+
+impl Waiter {
+    pub fn new(
+        request: Request,
+        command: Command,
+        reply: oneshot::Sender<Result<Decided, RequestError>>,
+        admitted: Option<Admitted>,
+    ) -> Waiter {
+        Waiter { request, command, was_proposed: false, parked_until: None, reply, _admitted: admitted }
+    }
+}
+
+impl Batch {
+    /// Queues a command. Returns a batch if the caller has to serve the key.
+    pub fn join(queues: &Queues, key: ObjectKey, waiter: Waiter) -> Option<Batch> {
+        let mut all = lock(queues);
+        if let Some(queue) = all.get_mut(&key) {
+            queue.waiters.push_back(waiter);
+            queue.idle_batch = None;
+            return None;
+        }
+        all.insert(key.clone(), Queue::default());
+        Some(Batch { queues: Arc::clone(queues), key, waiters: vec![waiter], parked: Vec::new(), is_blocked: false })
+    }
+
+    /// In the order in which they have to be applied.
+    pub fn commands(&self) -> impl Iterator<Item = &Command> {
+        self.waiters.iter().map(|waiter| &waiter.command)
+    }
+
+    /// Fills the batch, and fails the commands that have no time left. Returns the request with the earliest deadline.
+    pub async fn most_urgent(&mut self, error: &RequestError) -> Option<Request> {
+        loop {
+            if self.waiters.is_empty() && !self.parked.is_empty() {
+                Box::pin(self.unpark()).await;
+            }
+            self.fill();
+            self.waiters.first()?;
+            self.fail_if(error, |waiter| waiter.request.time_left().is_zero() || waiter.reply.is_closed());
+            if let Some(urgent) = self.waiters.iter().min_by_key(|waiter| waiter.request.deadline) {
+                return Some(urgent.request.clone());
+            }
+        }
+    }
+
+    /// Takes commands from the queue. If the batch stays empty, the queue is removed, and the batch has ended.
+    pub fn fill(&mut self) {
+        let mut queues = lock(&self.queues);
+        if let Some(queue) = queues.get_mut(&self.key) {
+            let awaited = std::iter::from_fn(|| queue.waiters.pop_front()).filter(|waiter| !waiter.reply.is_closed());
+            self.waiters.extend(awaited.take(MAX_BATCH - self.waiters.len()));
+        }
+        if self.waiters.is_empty() {
+            queues.remove(&self.key);
+        }
+        drop(queues);
+        self.waiters.sort_by_key(|waiter| waiter.command.turn());
+    }
+
+    /// Notes that the state with these results is sent to the acceptors.
+    pub fn note_proposed(&mut self, results: &[CommandResult]) {
+        for (waiter, result) in self.waiters.iter_mut().zip(results) {
+            if waiter.command.may_write() && matches!(result, CommandResult::Decided(_)) {
+                waiter.command.note_attempt(Attempt::Proposed);
+                waiter.was_proposed = true;
+            }
+        }
+    }
+
+    /// Returns how many commands are blocked for the first time.
+    pub fn answer(&mut self, Chosen { object, results, replicas }: Chosen) -> u64 {
+        let mut newly_blocked = 0;
+        self.is_blocked = false;
+        for (mut waiter, result) in self.waiters.drain(..).zip(results) {
+            let decision = match result {
+                CommandResult::Read => Decision::Read(object.clone()),
+                CommandResult::Decided(decision) => decision,
+                CommandResult::Blocked(obstacle) => {
+                    let wait = if waiter.command.may_wait() { MAX_PARKED } else { Duration::ZERO };
+                    newly_blocked += u64::from(waiter.parked_until.is_none());
+                    waiter.parked_until.get_or_insert(Instant::now() + wait.min(waiter.request.time_left() / 2));
+                    self.parked.push((waiter, obstacle));
+                    self.is_blocked = true;
+                    continue;
+                }
+            };
+            drop(waiter.reply.send(Ok(Decided { decision, replicas: replicas.clone() })));
+        }
+        newly_blocked
+    }
+
+    pub fn fail_if(&mut self, error: &RequestError, fails: impl Fn(&Waiter) -> bool) {
+        for Waiter { request, was_proposed, reply, .. } in self.waiters.extract_if(.., |waiter| fails(waiter)) {
+            let (quorum, replicas) = (majority(&request.ring, &self.key), error.replicas().to_vec());
+            let unknown = RequestError::WriteOutcomeUnknown { quorum, acknowledged: tally(&replicas), replicas };
+            drop(reply.send(Err(if was_proposed { unknown } else { error.clone() })));
+        }
+    }
+
+    /// Waits until a round is worth trying, and moves the first parked commands into it. Half of the batch stays free for
+    /// new commands, which may remove the obstacle.
+    async fn unpark(&mut self) {
+        while let Some(until) = self.answer_overdue()
+            && let Some(arrival) = self.next_arrival()
+        {
+            drop(tokio::time::timeout_at(until.into(), arrival).await);
+        }
+        self.parked.sort_by_key(|(waiter, _)| (waiter.command.turn(), waiter.parked_until));
+        let first = self.parked.drain(..self.parked.len().min(MAX_BATCH / 2));
+        self.waiters.extend(first.map(|(waiter, _)| waiter));
+    }
+
+    /// Answers the commands that may stay parked no longer. Returns when the next command is due.
+    fn answer_overdue(&mut self) -> Option<Instant> {
+        let now = Some(Instant::now());
+        for (waiter, obstacle) in self.parked.extract_if(.., |(waiter, _)| waiter.parked_until <= now) {
+            let decision = Decision::Blocked { obstacle: Box::new(obstacle), was_proposed: waiter.was_proposed };
+            drop(waiter.reply.send(Ok(Decided { decision, replicas: Vec::new() })));
+        }
+        self.parked.iter().filter_map(|(waiter, _)| waiter.parked_until).min()
+    }
+
+    /// None if there is no need to wait.
+    fn next_arrival(&self) -> Option<oneshot::Receiver<()>> {
+        let mut queues = lock(&self.queues);
+        let queue = queues.get_mut(&self.key).filter(|queue| self.is_blocked && queue.waiters.is_empty())?;
+        let (wake, arrival) = oneshot::channel();
+        queue.idle_batch = Some(wake);
+        Some(arrival)
+    }
+}
+
+impl Drop for Batch {
+    /// A round that panics must not leave a queue that nobody serves.
+    fn drop(&mut self) {
+        if !self.waiters.is_empty() || !self.parked.is_empty() {
+            lock(&self.queues).remove(&self.key);
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Waits for the [transactions](starling_core::transaction) that block a command, and finishes abandoned ones.
+//!
+//! A proposer answers a blocked command after a short time, and this node sends the command again. If the same intent
+//! still blocks it, this node asks the intent's coordinator whether the attempt is running. So a slow transaction is not
+//! aborted, and a dead coordinator causes only a short wait.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _, stream};
+use starling_core::name::ObjectKey;
+use starling_core::transaction::{AttemptId, Call, Cleanup, Obstacle, Owner, Reply};
+use starling_proto::data::{Effect, RequestError};
+use starling_proto::hello::Class;
+use starling_proto::peer::PeerClient;
+use starling_proto::strict::{Command, Decided, Decision};
+use starling_proto::transaction::KEY_BUSY;
+
+use super::batch::MAX_PARKED;
+use super::route::{MIN_PATIENCE, Route};
+use super::{majority, unexpected_decision};
+use crate::runtime::lock;
+use crate::services::coordinator::route::outcome_unknown;
+use crate::services::coordinator::{Coordinator, Request};
+
+/// The steps of one transaction that are sent at the same time.
+const STEPS_AT_ONCE: usize = 32;
+
+/// A command stops waiting this long before its deadline, so that a transaction can still withdraw its commit.
+const RESERVE: Duration = MAX_PARKED.saturating_mul(2);
+
+/// Keeps other requests from aborting an attempt of this node, until it is dropped.
+pub struct Running<'a> {
+    node: &'a Coordinator,
+    pub attempt: AttemptId,
+}
+
+impl Coordinator {
+    pub(crate) fn note_running(&self, attempt: AttemptId) -> Running<'_> {
+        lock(&self.proposer.running).insert(attempt);
+        Running { node: self, attempt }
+    }
+
+    pub(crate) fn is_coordinating(&self, attempt: AttemptId) -> bool {
+        lock(&self.proposer.running).contains(&attempt)
+    }
+
+    /// Decides a single read or write. The decision is never [`Decision::Blocked`].
+    pub(super) async fn run_command(
+        self: &Arc<Self>,
+        request: &Request,
+        key: ObjectKey,
+        command: Command,
+    ) -> Result<Decided, RequestError> {
+        let mut route = Route::new(key, command);
+        match self.route_and_wait(request, &mut route).await? {
+            Decided { decision: Decision::Blocked { .. }, .. } if route.is_in_doubt => {
+                Err(outcome_unknown(majority(&request.ring, &route.propose.key)))
+            }
+            Decided { decision: Decision::Blocked { .. }, .. } => Err(key_busy()),
+            decided => Ok(decided),
+        }
+    }
+
+    /// Sends steps in parallel. A step that may wait is answered as blocked only when the time is nearly up. A step that
+    /// fails with any error but [`RequestError::WriteOutcomeUnknown`] has done nothing.
+    pub(crate) async fn take_steps(
+        self: &Arc<Self>,
+        request: &Request,
+        calls: Vec<Call>,
+    ) -> Vec<Result<Reply, RequestError>> {
+        stream::iter(calls).map(|call| self.take_step(request, call)).buffered(STEPS_AT_ONCE).collect().await
+    }
+
+    /// Boxed, because a step may wait for a cleanup, which takes steps. Those steps never wait.
+    pub(super) fn take_step<'a>(
+        self: &'a Arc<Self>,
+        request: &'a Request,
+        Call { key, step, may_wait }: Call,
+    ) -> BoxFuture<'a, Result<Reply, RequestError>> {
+        async move {
+            let mut route = Route::new(key, Command::Step { step: Box::new(step), may_wait });
+            match self.route_and_wait(request, &mut route).await?.decision {
+                Decision::Step(reply) => Ok(reply),
+                Decision::Blocked { obstacle, .. } => Ok(Reply::Blocked(*obstacle)),
+                Decision::Read(_) | Decision::Write(_) => Err(unexpected_decision()),
+            }
+        }
+        .boxed()
+    }
+
+    /// # Errors
+    /// The first step that has failed. A waiting request or a sweeper does the remaining work.
+    pub(crate) async fn clean_up(
+        self: &Arc<Self>,
+        request: &Request,
+        mut cleanup: Cleanup,
+    ) -> Result<(), RequestError> {
+        loop {
+            let results = self.take_steps(request, cleanup.calls()).await;
+            let replies: Vec<_> = results.iter().map(|result| result.as_ref().ok().cloned()).collect();
+            match cleanup.advance(&replies) {
+                Some(rest) => cleanup = rest,
+                None => return results.into_iter().try_for_each(|result| result.map(drop)),
+            }
+        }
+    }
+
+    /// Removes an obstacle of a chosen state, unless it is the intent of a running attempt.
+    ///
+    /// # Errors
+    /// As for [`Coordinator::clean_up`].
+    pub(crate) async fn remove_if_abandoned(
+        self: &Arc<Self>,
+        request: &Request,
+        key: &ObjectKey,
+        obstacle: Obstacle,
+    ) -> Result<(), RequestError> {
+        if let Obstacle::Intent(owner) = &obstacle
+            && self.is_running(request, owner).await
+        {
+            return Ok(());
+        }
+        self.clean_up(request, Cleanup::of(key.clone(), obstacle)).await?;
+        self.counters.transaction_recoveries.add(1);
+        Ok(())
+    }
+
+    async fn route_and_wait(self: &Arc<Self>, request: &Request, route: &mut Route) -> Result<Decided, RequestError> {
+        let mut last_blocker = None;
+        loop {
+            let decided = self.route_command(request, route).await?;
+            let Decision::Blocked { obstacle, was_proposed } = &decided.decision else { return Ok(decided) };
+            route.note_blocked(*was_proposed);
+            if route.propose.command.may_wait() && last_blocker.replace(obstacle.attempt()) == Some(obstacle.attempt())
+            {
+                // After a failure, the command stays blocked, and this loop tries again.
+                drop(Box::pin(self.remove_if_abandoned(request, &route.propose.key, (**obstacle).clone())).await);
+            }
+            if !route.propose.command.may_wait() || request.time_left() < RESERVE {
+                return Ok(decided);
+            }
+        }
+    }
+
+    /// False if the attempt's coordinator does not answer in time. Aborting a running attempt is safe.
+    async fn is_running(&self, request: &Request, &Owner { attempt, coordinator, .. }: &Owner) -> bool {
+        if coordinator == self.cluster.id() {
+            return self.is_coordinating(attempt);
+        }
+        let Some(link) = self.cluster.links.get(coordinator, Class::Peer) else { return false };
+        let patience = link.slow_after().max(MIN_PATIENCE);
+        if link.is_unanswered_for(patience) {
+            return false;
+        }
+        let ask =
+            |client: Arc<PeerClient>, context| async move { client.is_coordinating(context, attempt.into()).await };
+        matches!(link.call(request.trace, patience.min(request.time_left()), ask).await, Ok(Ok(true)))
+    }
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        lock(&self.node.proposer.running).remove(&self.attempt);
+    }
+}
+
+pub(crate) fn key_busy() -> RequestError {
+    let message =
+        "transactions have blocked a key until the deadline: try again, and run `starling doctor` if that fails too";
+    RequestError::other(KEY_BUSY, Effect::TryElsewhere, message.to_owned())
+}

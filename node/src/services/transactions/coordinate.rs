@@ -1,0 +1,126 @@
+//! Drives a [`Coordination`] until it has an answer, and then cleans up in the background.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures::FutureExt as _;
+use starling_core::quorum::Tally;
+use starling_core::report::Refusal;
+use starling_core::strict::Attempt;
+use starling_core::transaction::{Answer, AttemptId, Coordination, Ending, Reply};
+use starling_proto::data::RequestError;
+use starling_proto::transaction::{TransactOutcome, TransactRequest};
+use tokio::sync::oneshot;
+
+use super::Transactions;
+use crate::services::coordinator::{Request, is_refused_for, key_busy, majority};
+use crate::support::admission::Admitted;
+
+/// A coordinator gives up once its steps have failed this often. Each step has already tried all proposers.
+const MAX_FAILURES: usize = 2;
+
+impl Transactions {
+    /// Carries out a client's transaction. Call [`Transactions::authorize`] first.
+    ///
+    /// # Errors
+    /// Unless the error says that the outcome is unknown, this call has changed nothing.
+    pub async fn transact(
+        self: &Arc<Self>,
+        request: Request,
+        asked: TransactRequest,
+    ) -> Result<TransactOutcome, RequestError> {
+        let id = asked.request_id;
+        let sent_as = if asked.first_attempt || id.date().is_none() { Attempt::First } else { Attempt::Retry };
+        let transaction = self.validate(&request, asked)?;
+        let (admitted, quorum) =
+            (self.admission.admit(transaction.size())?, majority(&request.ring, transaction.home()));
+        let coordination = Coordination::write(transaction, id, sent_as, self.cluster.id(), self.first_attempt());
+        match self.coordinate(request, coordination, admitted).await {
+            (Answer::Committed { repeated }, _) => {
+                self.counters.transactions_committed.add(u64::from(!repeated));
+                Ok(TransactOutcome::Committed { repeated })
+            }
+            (Answer::Failed(failure), _) => {
+                self.counters.transactions_failed.add(1);
+                Ok(TransactOutcome::Failed(failure))
+            }
+            (Answer::NameInUse { has_committed }, _) => Ok(TransactOutcome::NameInUse { has_committed }),
+            (Answer::Refused(refused), _) => Err(self.coordinator.claim_error(refused, id)),
+            (Answer::NothingDone | Answer::Values(_), error) => Err(nothing_done(error)),
+            (Answer::Unknown, unknown @ RequestError::WriteOutcomeUnknown { .. }) => Err(unknown),
+            (Answer::Unknown, error) => Err(RequestError::WriteOutcomeUnknown {
+                quorum,
+                acknowledged: Tally::default(),
+                replicas: error.replicas().to_vec(),
+            }),
+        }
+    }
+
+    pub(super) fn first_attempt(&self) -> AttemptId {
+        AttemptId { date: self.cluster.expiry_time().now, nonce: rand::random() }
+    }
+
+    /// Returns the answer, and the error to report if the coordinator has given up. The work continues if the caller stops
+    /// waiting, because other requests would otherwise have to abort it.
+    pub(super) async fn coordinate(
+        self: &Arc<Self>,
+        request: Request,
+        coordination: Coordination,
+        admitted: Admitted,
+    ) -> (Answer, RequestError) {
+        let (this, (reply, answered)) = (Arc::clone(self), oneshot::channel());
+        let work = async move {
+            let (Ending { answer, cleanup }, error) = this.run_attempts(&request, coordination).await;
+            drop(reply.send((answer, error)));
+            let request = Request { deadline: Instant::now() + this.cluster.config.request_timeout, ..request };
+            if let Some(cleanup) = cleanup
+                && let Err(error) = this.coordinator.clean_up(&request, cleanup).await
+            {
+                tracing::debug!(%error, "a sweeper has to finish a transaction");
+            }
+            drop(admitted);
+        };
+        let answer = self.cluster.tasks.run_until_answered(work.boxed(), answered).await;
+        answer.unwrap_or((Answer::Unknown, RequestError::Refused(Refusal::Stopping)))
+    }
+
+    async fn run_attempts(&self, request: &Request, mut coordination: Coordination) -> (Ending, RequestError) {
+        let mut running = self.coordinator.note_running(coordination.attempt());
+        let (mut error, mut failures, mut is_out_of_time) = (RequestError::Refused(Refusal::DeadlinePassed), 0, false);
+        while !request.time_left().is_zero() && (!is_out_of_time || coordination.is_in_doubt()) {
+            let calls = coordination.calls();
+            let may_wait = calls[0].may_wait;
+            let results = self.coordinator.take_steps(request, calls).await;
+            if let Some(failure) = results.iter().find_map(|result| result.as_ref().err()) {
+                (error, failures) = (failure.clone(), failures + 1);
+                if results.len() == 1 && !matches!(error, RequestError::WriteOutcomeUnknown { .. }) {
+                    return (coordination.give_up_unsent(), error);
+                } else if failures == MAX_FAILURES {
+                    return (coordination.give_up(), error);
+                }
+            } else if may_wait && matches!(results[..], [Ok(Reply::Blocked(_))]) {
+                (error, is_out_of_time) = (key_busy(), true);
+            }
+            let replies = results.into_iter().map(Result::ok).collect();
+            if let Some(ending) = coordination.advance(replies, self.cluster.expiry_time().now) {
+                return (ending, error);
+            }
+            if coordination.attempt() != running.attempt {
+                self.counters.transaction_restarts.add(1);
+                running = self.coordinator.note_running(coordination.attempt());
+            }
+        }
+        (coordination.give_up_unsent(), error)
+    }
+}
+
+/// The error for a transaction that has not committed, although the outcome of one of its steps may be unknown.
+pub(super) fn nothing_done(error: RequestError) -> RequestError {
+    match error {
+        error if is_refused_for(&error, Refusal::DiskFull) => RequestError::Refused(Refusal::DiskFull),
+        RequestError::WriteOutcomeUnknown { quorum, acknowledged, replicas } => {
+            RequestError::ReadQuorumNotMet { quorum, counted: acknowledged, replicas }
+        }
+        error => error,
+    }
+}

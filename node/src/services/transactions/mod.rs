@@ -1,0 +1,41 @@
+//! Carries out [transactions](starling_core::transaction). Each step is a command for one strict key, which
+//! `coordinator/strict/` decides.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `request.rs` | checks the permissions and the limits of a request |
+//! | `coordinate.rs` | sends the steps of a transaction |
+//! | `snapshot.rs` | reads several keys at one instant |
+//! | `sweeper.rs` | finishes the transactions of dead coordinators |
+
+mod coordinate;
+mod request;
+mod snapshot;
+mod sweeper;
+
+use std::sync::{Arc, Mutex};
+
+pub use self::sweeper::Backlog;
+use crate::cluster::Cluster;
+use crate::runtime::counters::Counters;
+use crate::services::coordinator::Coordinator;
+use crate::support::admission::Admission;
+
+pub struct Transactions {
+    cluster: Arc<Cluster>,
+    coordinator: Arc<Coordinator>,
+    admission: Arc<Admission>,
+    counters: Arc<Counters>,
+    backlog: Mutex<Backlog>,
+}
+
+impl Transactions {
+    pub fn new(
+        cluster: Arc<Cluster>,
+        coordinator: Arc<Coordinator>,
+        admission: Arc<Admission>,
+        counters: Arc<Counters>,
+    ) -> Arc<Transactions> {
+        Arc::new(Transactions { cluster, coordinator, admission, counters, backlog: Mutex::default() })
+    }
+}

@@ -1,0 +1,81 @@
+//! Checks a client's transaction before anything is written. Each action has the rules of a single strict write.
+
+use starling_core::access::Need;
+use starling_core::ids::RequestId;
+use starling_core::name::ObjectKey;
+use starling_core::object::Value;
+use starling_core::strict::Operation;
+use starling_core::transaction::{Action, Transaction};
+use starling_proto::data::{Effect, PutRequest, RequestError, UPGRADE_NEEDED};
+use starling_proto::hello::Features;
+use starling_proto::login::Denied;
+use starling_proto::transaction::{ActionKind, ActionRequest, TransactRequest};
+
+use super::Transactions;
+use crate::services::coordinator::{Request, invalid};
+use crate::support::security::{Caller, Security};
+
+impl Transactions {
+    /// A condition or a sum reveals what the key holds, and so needs the permission to read.
+    ///
+    /// # Errors
+    /// The first permission that is missing.
+    pub fn authorize(security: &Security, caller: &Caller, actions: &[ActionRequest]) -> Result<(), Denied> {
+        for action in actions {
+            let bucket = action.key.bucket();
+            if action.kind != ActionKind::Check {
+                security.authorize(caller, &Need::Write(bucket.clone()), "write")?;
+            }
+            if action.has_condition() || !matches!(action.kind, ActionKind::Set(_)) {
+                security.authorize(caller, &Need::Read(bucket.clone()), "read")?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn validate(&self, request: &Request, asked: TransactRequest) -> Result<Transaction, RequestError> {
+        self.check_keys(asked.actions.iter().map(|action| &action.key))?;
+        let numbered = |(action, number)| {
+            self.validate_action(request, asked.request_id, action).map_err(|error| match error {
+                RequestError::Invalid(why) => invalid(format!("action {number} is invalid: {why}")),
+                error => error,
+            })
+        };
+        let actions = asked.actions.into_iter().zip(1_usize..).map(numbered).collect::<Result<_, _>>()?;
+        let transaction = Transaction::new(actions).map_err(invalid)?;
+        match &asked.name {
+            Some(name) => transaction.named(name, self.cluster.config.transaction_name_ttl).map_err(invalid),
+            None => Ok(transaction),
+        }
+    }
+
+    /// Checks that the cluster can serve a transaction on these keys.
+    pub(super) fn check_keys<'a>(&self, keys: impl Iterator<Item = &'a ObjectKey>) -> Result<(), RequestError> {
+        if let Some(member) = self.cluster.member_without(Features::TRANSACTIONS) {
+            let message = format!("{member} runs a release without transactions: upgrade all nodes first");
+            return Err(RequestError::other(UPGRADE_NEEDED, Effect::NothingDone, message));
+        }
+        Transaction::new(keys.map(|key| (key.clone(), Action::default())).collect()).map(drop).map_err(invalid)
+    }
+
+    fn validate_action(
+        &self,
+        request: &Request,
+        id: RequestId,
+        action: ActionRequest,
+    ) -> Result<(ObjectKey, Action), RequestError> {
+        let is_check = action.kind == ActionKind::Check;
+        if is_check && !action.has_condition() {
+            return Err(invalid("a check needs a condition"));
+        }
+        let (value, operation) = match action.kind {
+            ActionKind::Check => (Value::Tombstone, None),
+            ActionKind::Set(value) => (value, None),
+            ActionKind::Add { by, min, max } => (Value::live(""), Some(Box::new(Operation::Add { by, min, max }))),
+        };
+        let mut put = PutRequest { context: action.context, ttl: action.ttl, ..PutRequest::new(action.key, value, id) };
+        (put.options.operation, put.options.precondition) = (operation, Some(Box::new(action.precondition)));
+        let (put, write) = self.coordinator.strict_write(request, self.coordinator.validate(put)?)?;
+        Ok((put.key, Action { precondition: write.precondition, change: (!is_check).then_some(write.change) }))
+    }
+}

@@ -1,0 +1,137 @@
+//! Finishes the transactions that their coordinators have left behind, and that no request meets (R52).
+//!
+//! Each primary sweeps its own records, because the other primaries may be down or may lack the intent.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::{FutureExt as _, StreamExt as _, stream};
+use starling_core::fault::{self, Fault};
+use starling_core::name::ObjectKey;
+use starling_core::strict::{Ballot, Register};
+use starling_core::transaction::Obstacle;
+use starling_proto::data::RequestError;
+use starling_proto::trace::Trace;
+use starling_storage::{Store, StoreError};
+
+use super::Transactions;
+use crate::runtime::lock;
+use crate::services::coordinator::Absence;
+
+/// Younger attempts are left to their coordinators. This is also the shortest pause between two passes.
+const MIN_AGE: Duration = Duration::from_secs(2);
+const MAX_PAUSE: Duration = Duration::from_secs(20);
+/// Under load, a pass skips many deleted entries of the index. The next pause is this many times as long as those reads.
+const PAUSE_PER_READ: u32 = 100;
+const PAGE: usize = 256;
+const KEYS_AT_ONCE: usize = 16;
+
+/// The keys that the last pass has failed to finish.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Backlog {
+    pub keys: usize,
+    /// The age of their oldest attempt.
+    pub oldest: Duration,
+}
+
+/// This node's copy of a key with unfinished work.
+pub struct Unfinished {
+    pub key: ObjectKey,
+    ballot: Ballot,
+    /// Empty if the work has ended since the index was read.
+    pub obstacles: Vec<Obstacle>,
+}
+
+impl Transactions {
+    pub fn backlog(&self) -> Backlog {
+        *lock(&self.backlog)
+    }
+
+    /// Sweeps until the node stops.
+    pub async fn sweep(self: Arc<Self>) {
+        let passes = async {
+            let mut reading = Duration::ZERO;
+            loop {
+                tokio::time::sleep((PAUSE_PER_READ * reading).clamp(MIN_AGE, MAX_PAUSE)).await;
+                if self.cluster.store.has_seen_transactions() && !fault::is_on(Fault::NeverSweep) {
+                    reading = self
+                        .pass()
+                        .await
+                        .inspect_err(|error| tracing::debug!(%error, "cannot sweep"))
+                        .unwrap_or_default();
+                }
+            }
+        };
+        self.cluster.tasks.stopping.run_until_cancelled(Box::pin(passes)).await;
+    }
+
+    /// The next keys in storage order. An empty page marks the end.
+    ///
+    /// # Errors
+    /// The index cannot be read. A damaged record has no obstacles here, because its repair will replace it.
+    pub async fn unfinished(&self, after: Option<ObjectKey>) -> Result<Vec<Unfinished>, StoreError> {
+        let read = move |store: &Store| {
+            let copy = |key: ObjectKey| {
+                let object = store.get(&key).ok().flatten().unwrap_or_default();
+                Unfinished {
+                    key,
+                    ballot: Ballot::of(&object),
+                    obstacles: Register::obstacles_of(&object).unwrap_or_default(),
+                }
+            };
+            Ok(store.unfinished_keys(after.as_ref(), PAGE)?.into_iter().map(copy).collect())
+        };
+        self.cluster.store.read(read).await
+    }
+
+    /// Returns the time that it has spent on reading the index.
+    async fn pass(&self) -> Result<Duration, StoreError> {
+        let (mut backlog, mut reading, mut after) = (Backlog::default(), Duration::ZERO, None);
+        loop {
+            let began = Instant::now();
+            let page = self.unfinished(after).await?;
+            reading += began.elapsed();
+            after = page.get(PAGE - 1).map(|last| last.key.clone());
+            let mut sweeps = stream::iter(page).map(|copy| self.sweep_key(copy).boxed()).buffer_unordered(KEYS_AT_ONCE);
+            while let Some(stuck) = sweeps.next().await {
+                backlog.keys += usize::from(stuck.is_some());
+                backlog.oldest = backlog.oldest.max(stuck.unwrap_or_default());
+            }
+            if after.is_none() {
+                *lock(&self.backlog) = backlog;
+                return Ok(reading);
+            }
+        }
+    }
+
+    /// Returns the age of the key's oldest attempt if the work fails.
+    async fn sweep_key(&self, copy: Unfinished) -> Option<Duration> {
+        let age = copy.obstacles.iter().map(|obstacle| self.age_of(obstacle)).max().filter(|age| *age >= MIN_AGE)?;
+        // Handoff gives any other copy to the primaries.
+        self.cluster.store.ring().filter(|ring| ring.primaries(&copy.key).contains(self.cluster.id()))?;
+        let error = self.finish(&copy).await.err()?;
+        tracing::debug!(key = ?copy.key, %error, "cannot finish a transaction");
+        Some(age)
+    }
+
+    async fn finish(&self, Unfinished { key, ballot, .. }: &Unfinished) -> Result<(), RequestError> {
+        let request =
+            self.coordinator.request(Trace::random(), Instant::now() + self.cluster.config.request_timeout)?;
+        // This node's copy may hold a commit that is never chosen.
+        let (chosen, _) = self.coordinator.read_chosen(&request, key, Absence::Unfenced).await?;
+        let obstacles = Register::obstacles_of(&chosen).map_err(|error| RequestError::Internal(error.to_string()))?;
+        if obstacles.is_empty() && Ballot::of(&chosen) != *ballot {
+            return Arc::clone(&self.coordinator).write_back(request, key.clone()).await.map(drop);
+        }
+        let mut result = Ok(());
+        for obstacle in obstacles.into_iter().filter(|obstacle| self.age_of(obstacle) >= MIN_AGE) {
+            result = result.and(self.coordinator.remove_if_abandoned(&request, key, obstacle).await);
+        }
+        result
+    }
+
+    /// An attempt that a wrong clock has dated far ahead counts as old too.
+    fn age_of(&self, obstacle: &Obstacle) -> Duration {
+        Duration::from_millis(self.cluster.expiry_time().now.0.abs_diff(obstacle.attempt().date.0))
+    }
+}

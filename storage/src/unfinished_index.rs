@@ -1,0 +1,41 @@
+//! The index of records with an intent or an open commit. The sweeper of [transactions](starling_core::transaction) reads it.
+//!
+//! An entry changes in the same batch as its record, and is in [`Space::Trees`]:
+//!
+//! ```text
+//! key               value
+//! 6 | record key    nothing
+//! ```
+
+use bytes::Bytes;
+use starling_core::name::ObjectKey;
+
+use crate::engine::{Batch, Engine, EngineError, Space};
+use crate::key_range::KeyRange;
+use crate::keys::{self, RecordKey};
+
+const UNFINISHED: u8 = 6;
+
+pub(crate) fn replace(batch: &mut Batch, record: &RecordKey, had_entry: bool, has_entry: bool) {
+    match (had_entry, has_entry) {
+        (false, true) => batch.put(Space::Trees, entry_key(record), Bytes::new()),
+        (true, false) => batch.delete(Space::Trees, entry_key(record)),
+        (false, false) | (true, true) => {}
+    }
+}
+
+pub(crate) fn has_entry(engine: &dyn Engine, record: &RecordKey) -> Result<bool, EngineError> {
+    Ok(engine.get(Space::Trees, &entry_key(record))?.is_some())
+}
+
+/// Up to `limit` keys that come after `last`.
+pub(crate) fn keys(engine: &dyn Engine, last: Option<&RecordKey>, limit: usize) -> Result<Vec<ObjectKey>, EngineError> {
+    let found = KeyRange::with_prefix([UNFINISHED]).after(last.map(entry_key)).first(engine, Space::Trees, limit)?;
+    let unreadable =
+        || EngineError::Damaged("an entry of the index of unfinished transactions cannot be read".to_owned());
+    found.iter().map(|(key, _)| keys::object_of(&key[1..]).ok_or_else(unreadable)).collect()
+}
+
+fn entry_key(record: &RecordKey) -> Vec<u8> {
+    [&[UNFINISHED], record.as_bytes()].concat()
+}
