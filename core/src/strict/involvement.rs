@@ -81,7 +81,7 @@ impl Register {
 
     /// Whether a full disk refuses a proposal that replaces the `held` object. It refuses new values and prepares. It takes
     /// write-backs, commits and resolves, because reads and other keys wait for these (R51).
-    pub(crate) fn adds_value(held: &Object, proposal: &Object) -> bool {
+    pub fn adds_value(held: &Object, proposal: &Object) -> bool {
         let held_intent = writing_intent(held);
         if writing_intent(proposal).is_some_and(|new| Some(new.ballot) != held_intent.as_ref().map(|old| old.ballot)) {
             return true;

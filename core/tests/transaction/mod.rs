@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a helper fails as its test does")]
 
 mod formats;
+mod involvement;
 mod limits;
 mod model;
 mod retries;

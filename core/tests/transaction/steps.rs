@@ -77,6 +77,20 @@ fn a_coordinator_that_gives_up_releases_the_keys_that_have_not_answered() {
 }
 
 #[test]
+fn a_coordinator_releases_its_keys_only_if_no_commit_can_have_reached_the_home() {
+    let keys = &mut Keys::new([None; 3], None);
+    let mut coordination = begin(keys, 1, increments());
+    advance(keys, &mut coordination);
+    let ending = |coordination: &Coordination| {
+        let ending = coordination.clone().give_up_unsent();
+        (ending.answer, ending.cleanup.is_some())
+    };
+    assert_eq!(ending(&coordination), (Answer::NothingDone, true));
+    coordination.advance(vec![None], keys.now);
+    assert_eq!(ending(&coordination), (Answer::Unknown, false));
+}
+
+#[test]
 fn the_abort_of_an_attempt_from_a_fast_clock_does_not_block_its_home() {
     let keys = &mut Keys::new([None; 3], None);
     let step = Step::Abort { attempt: AttemptId { date: START.after(100 * WINDOW), nonce: 9 }, key: NAMES[0].clone() };

@@ -1,0 +1,50 @@
+//! What stores and feeds see of a transaction.
+
+use starling_core::object::Object;
+use starling_core::strict::{Involvement, Register};
+
+use super::{advance, begin, increments, run, transaction};
+use crate::support::transaction_model::keys::{Keys, NAMES};
+use crate::support::transaction_model::reference::Op;
+
+/// The objects of the other key and of the home: at the start, after the prepare, after the commit, and at the end.
+fn stages() -> [[Object; 2]; 4] {
+    let keys = &mut Keys::new([Some(1); 3], None);
+    let objects = |keys: &mut Keys| [0, 1].map(|key| keys.read(&NAMES[key]).object);
+    let (start, mut coordination) = (objects(keys), begin(keys, 1, increments()));
+    advance(keys, &mut coordination);
+    let prepared = objects(keys);
+    let ending = advance(keys, &mut coordination).unwrap();
+    let committed = objects(keys);
+    keys.clean_up(ending.cleanup);
+    [start, prepared, committed, objects(keys)]
+}
+
+#[test]
+fn an_outline_shows_the_unfinished_work() {
+    use Involvement::{Finished, Intent, None, OpenCommits};
+    let shown = stages().map(|stage| stage.map(|object| Involvement::of(&object.outline())));
+    assert_eq!(shown, [[None, None], [Intent, None], [Intent, OpenCommits], [None, Finished]]);
+}
+
+#[test]
+fn a_full_disk_refuses_only_the_prepare() {
+    let stages = stages();
+    let refused = [0, 1, 2].map(|at| [0, 1].map(|key| Register::adds_value(&stages[at][key], &stages[at + 1][key])));
+    assert_eq!(refused, [[true, false], [false, false], [false, false]]);
+}
+
+#[test]
+fn a_full_disk_refuses_a_put_that_needs_no_prepare() {
+    let keys = &mut Keys::new([Some(1); 3], None);
+    let before = keys.read(&NAMES[1]).object;
+    run(keys, 1, transaction(&[(0, Op::CheckPresent), (1, Op::Put(2))]));
+    assert!(Register::adds_value(&before, &keys.read(&NAMES[1]).object));
+}
+
+#[test]
+fn a_feed_passes_an_intent_only_once_it_is_resolved() {
+    let [start, prepared, _, resolved] = stages().map(|[other, _]| other);
+    let passes = |shown: &Object, logged: &Object| Register::resolved_clock(shown).covers_all(logged.clock());
+    assert_eq!([passes(&prepared, &start), passes(&prepared, &prepared), passes(&resolved, &prepared)], [true, false, true]);
+}
