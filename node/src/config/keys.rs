@@ -176,6 +176,8 @@ pub const KEYS: &[Key] = &[
         "How long ago a value must have expired, by the clock of each primary, before it is removed",
     )
     .with_details("Clocks may be wrong by this much without losing a value"),
+    key("transaction_name_ttl", "10min", "How long the outcome of a named transaction is kept, from 10s to 24h")
+        .with_details("Each name stores one small key for this time. Use the same value on all nodes"),
     key("feed_retention", "3days", "How long the change log keeps a change for the consumers of feeds")
         .with_details("A consumer that stays away for longer has to scan again"),
     key("feed_log_size", "1GiB", "The size at which the oldest changes leave the change log, whatever their age")

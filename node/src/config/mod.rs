@@ -85,6 +85,8 @@ pub struct Config {
     pub reap_after: Duration,
     /// How long a value has to be expired, by this node's clock, before the node agrees to remove it (R12).
     pub expiry_margin: Duration,
+    /// How long the outcome of a named transaction is kept, if this node coordinates the transaction.
+    pub transaction_name_ttl: Duration,
     /// How much of the change log is kept for the consumers of feeds.
     pub feed_retention: Retention,
     /// The budgets that are derived from `memory_limit`. Where a budget has its own setting, use the field of that
@@ -192,9 +194,11 @@ impl Config {
             anti_entropy_interval: read.duration("anti_entropy_interval"),
             scrub_interval: read.duration("scrub_interval"),
             replace_disk_after: read.any_duration("replace_disk_after"),
-            shutdown_delay: read.duration_up_to("shutdown_delay", Duration::from_secs(300)),
+            shutdown_delay: read.duration_in("shutdown_delay", Duration::ZERO..=Duration::from_secs(300)),
             reap_after: read.duration("reap_after"),
             expiry_margin: read.duration("expiry_margin"),
+            transaction_name_ttl: read
+                .duration_in("transaction_name_ttl", Duration::from_secs(10)..=Duration::from_secs(24 * 60 * 60)),
             feed_retention: Retention { age: read.duration("feed_retention"), bytes: read.size("feed_log_size") },
             memory,
             max_requests: read.bounded("max_requests", MAX_REQUESTS),
@@ -341,6 +345,15 @@ mod tests {
         let threads =
             |value| Config::from_settings(&settings(&[("name", "n1"), ("threads", value)])).map(|c| c.threads).ok();
         assert_eq!(["auto", "3", "0", "1025", "many"].map(threads), [Some(None), Some(Some(3)), None, None, None]);
+    }
+
+    #[test]
+    fn the_ttl_of_transaction_names_is_between_ten_seconds_and_a_day() {
+        let ttl = |value| {
+            let config = Config::from_settings(&settings(&[("name", "n1"), ("transaction_name_ttl", value)]));
+            config.map(|config| config.transaction_name_ttl.as_secs()).map_err(|mistakes| mistakes.0.len())
+        };
+        assert_eq!(["10s", "24h", "9s", "25h", "long"].map(ttl), [Ok(10), Ok(86_400), Err(1), Err(1), Err(1)]);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Reads the values of settings, and collects what is wrong with them.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -150,10 +151,12 @@ impl Reader<'_> {
         duration
     }
 
-    /// Allows zero.
-    pub fn duration_up_to(&mut self, key: &'static str, most: Duration) -> Duration {
-        let duration = self.any_duration(key);
-        if duration > most {
+    pub fn duration_in(&mut self, key: &'static str, allowed: RangeInclusive<Duration>) -> Duration {
+        let (least, most) = allowed.into_inner();
+        let duration = self.value::<humantime::Duration>(key, "a duration such as 500ms").map_or(least, Into::into);
+        if duration < least {
+            self.note(key, format!("must be at least {}", humantime::format_duration(least)));
+        } else if duration > most {
             self.note(key, format!("must be at most {}", humantime::format_duration(most)));
         }
         duration
