@@ -78,6 +78,7 @@
 //!   key's concurrent writes and unknown adds, so a workload must keep both below about ten.
 //!
 //! Ranges and index queries have a separate check, [`RangeHistory::check`], which `ranges/` explains.
+//! So do transactions: see [`transactions`].
 //!
 //! # Excuses
 //!
@@ -127,6 +128,7 @@ mod ranges;
 mod report;
 mod strict;
 mod timeline;
+pub mod transactions;
 mod verdict;
 
 pub use assertion::Assertion;
