@@ -37,6 +37,7 @@ pub mod status;
 pub mod survey;
 pub mod tombstones;
 pub mod top;
+pub mod transaction_json;
 pub mod transfers;
 pub mod units;
 

@@ -18,7 +18,7 @@ const RETRY: HeaderName = HeaderName::from_static("x-starling-retry");
 pub struct Attempt {
     pub id: RequestId,
     /// No node has seen the id before. Only the writes of strict keys say so.
-    is_first: bool,
+    pub is_first: bool,
     /// Another attempt with the id may still be under way.
     is_retry: bool,
 }
@@ -26,15 +26,24 @@ pub struct Attempt {
 impl Attempt {
     /// A strict write without an `Idempotency-Key` gets a dated id, with which the client can safely repeat the write.
     pub fn of(api: &Api, bucket: &BucketName, headers: &HeaderMap) -> Result<Attempt, HttpError> {
+        Attempt::parse(api, headers, bucket.properties().dates_requests())
+    }
+
+    /// A transaction has the ids of a strict write.
+    pub fn of_transaction(api: &Api, headers: &HeaderMap) -> Result<Attempt, HttpError> {
+        Attempt::parse(api, headers, true)
+    }
+
+    fn parse(api: &Api, headers: &HeaderMap, is_dated: bool) -> Result<Attempt, HttpError> {
         let is_first = single(headers, &FIRST_ATTEMPT)?.map_or(Ok(false), str::parse);
         let is_first = is_first.map_err(|_| HttpError::invalid("X-Starling-First-Attempt is true or false"))?;
         let is_retry = single(headers, &RETRY)?.map_or(Ok(false), str::parse);
         let is_retry = is_retry.map_err(|_| HttpError::invalid("X-Starling-Retry is true or false"))?;
-        if bucket.properties().dates_requests() && !headers.contains_key(IDEMPOTENCY_KEY) {
+        if is_dated && !headers.contains_key(IDEMPOTENCY_KEY) {
             let id = RequestId::dated(api.node.cluster.expiry_time().now, rand::random());
             return Ok(Attempt { id, is_first: true, is_retry });
         }
-        Ok(Attempt { id: request_id(headers)?, is_first: is_first && bucket.properties().dates_requests(), is_retry })
+        Ok(Attempt { id: request_id(headers)?, is_first: is_first && is_dated, is_retry })
     }
 
     /// An attempt that may repeat an earlier one.

@@ -118,11 +118,16 @@ impl Api {
 fn timed_out(verb: Verb, timeout: Duration) -> HttpError {
     let message = format!("request timed out after {} ms", timeout.as_millis());
     match verb {
-        Verb::Put | Verb::Delete | Verb::Update | Verb::PutMany | Verb::Indexes => {
+        Verb::Put | Verb::Delete | Verb::Update | Verb::PutMany | Verb::Indexes | Verb::Transact => {
             HttpError::new(StatusCode::SERVICE_UNAVAILABLE, Outcome::Unknown, message)
         }
-        Verb::Get | Verb::GetMany | Verb::Scan | Verb::Range | Verb::Query | Verb::ListKeys | Verb::ListBuckets => {
-            HttpError::unavailable(message)
-        }
+        Verb::Get
+        | Verb::GetMany
+        | Verb::Scan
+        | Verb::Range
+        | Verb::Query
+        | Verb::Snapshot
+        | Verb::ListKeys
+        | Verb::ListBuckets => HttpError::unavailable(message),
     }
 }

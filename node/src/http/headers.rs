@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use base64::{DecodeError, Engine as _};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::header::{ACCEPT, CONTENT_ENCODING, CONTENT_TYPE, HeaderName, HeaderValue, LINK};
 use hyper::{HeaderMap, StatusCode};
+use starling_admin::transaction_json::fields::{check_field, decode_context};
 use starling_core::ids::RequestId;
 use starling_core::metadata::{self, INDEX_PREFIX, InvalidMetadata, Metadata, USER_PREFIX};
 use starling_proto::trace::Trace;
@@ -60,12 +61,6 @@ pub fn context(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Bytes>, 
     let invalid =
         |_| HttpError::invalid(format!("the header {name} is not base64: copy it from the X-Riak-Vclock of a read"));
     decode_context(single(headers, name)?.unwrap_or_default()).map_err(invalid)
-}
-
-/// Accepts standard and URL-safe base64, so that contexts printed by the CLI work too. An empty text means no context.
-pub fn decode_context(text: &str) -> Result<Option<Bytes>, DecodeError> {
-    let bytes = STANDARD.decode(text).or_else(|_| URL_SAFE_NO_PAD.decode(text))?;
-    Ok((!bytes.is_empty()).then(|| bytes.into()))
 }
 
 pub fn context_value(context: &[u8]) -> HeaderValue {
@@ -161,26 +156,4 @@ fn without_link_to_bucket(links: &str) -> String {
         |link: &str| link.starts_with("</buckets/") && link.ends_with("rel=\"up\"") && !link.contains("/keys/");
     let others: Vec<&str> = links.split(',').filter(|link| !is_added(link.trim())).collect();
     others.join(",").trim().to_owned()
-}
-
-pub fn check_field(name: &str, value: &str) -> Result<(), String> {
-    let is_word =
-        |word: &str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_graphic() && !b"/,\"".contains(&byte));
-    let is_media_type = || {
-        let essence = value.split(';').next().unwrap_or_default().trim_end();
-        essence.split_once('/').is_some_and(|(kind, subtype)| is_word(kind) && is_word(subtype))
-    };
-    let are_integers = || value.split(',').all(|number| number.trim().parse::<i128>().is_ok());
-    match name.strip_prefix(INDEX_PREFIX) {
-        None if name == metadata::CONTENT_TYPE && !is_media_type() => {
-            Err("Content-Type is one media type, such as application/json".to_owned())
-        }
-        Some(index) if index.ends_with("_int") && !are_integers() => {
-            Err(format!("the index {index} takes integers, separated by commas"))
-        }
-        Some(index) if !index.ends_with("_int") && !index.ends_with("_bin") => {
-            Err(format!("the name of the index {index} has to end in _bin or _int"))
-        }
-        Some(_) | None => Ok(()),
-    }
 }

@@ -6,7 +6,8 @@
 //! permission → `write.rs` reads the request (`target.rs`, `parameters.rs`, `headers.rs`, `body.rs`) → `call.rs` hands
 //! it to the same coordinator as the native protocol. A get begins in `read.rs`, requests for many
 //! keys in `bulk/`, counters, sets and maps in `datatypes/`, adds and locks in `operations.rs`, and the change feed in
-//! `feed/`. Secondary indexes are in `indexes.rs`, `bulk/query.rs` and `riak_index/`.
+//! `feed/`. Secondary indexes are in `indexes.rs`, `bulk/query.rs` and `riak_index/`, and transactions in
+//! `transactions.rs`.
 //!
 //! Every failure is an `HttpError`: a status, a kind for programs, and a text for people.
 
@@ -45,6 +46,7 @@ mod representation;
 mod riak_index;
 mod routes;
 mod target;
+mod transactions;
 mod transport;
 mod watched_stream;
 mod write;

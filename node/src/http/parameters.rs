@@ -2,20 +2,18 @@
 
 use std::time::Duration;
 
+pub use starling_admin::transaction_json::fields::{TTL_SYNTAX, parse_lifetime, parse_ttl};
 use starling_core::index::IndexName;
 use starling_core::quorum::{Level, Quorum, ReplicaCount};
 use starling_core::region::MAX_REGIONS;
 use starling_core::settings::BucketSettings;
 use starling_core::token::Partition;
-use starling_core::wall::Lifetime;
 use starling_proto::data::Ttl;
 
 use crate::http::error::HttpError;
 use crate::http::target::Query;
 
 const KNOWN: &str = "r, pr, w, pw, dw, rw, regions, node_confirms, notfound_ok, basic_quorum, timeout, vtag, returnbody, asis and ttl; a put or a delete also takes receipt_only; an update of a counter, a set or a map also takes confirm and extend_ttl";
-pub const TTL_SYNTAX: &str =
-    "never, keep, default, a number of seconds, or a duration such as 30m, from 1ms to 100years";
 
 /// The query parameters of an object request. Every method accepts all of them, because Riak's clients send some that
 /// do not apply.
@@ -185,27 +183,6 @@ pub fn partition(query: &mut Query<'_>, name: &str) -> Result<Option<Partition>,
 
 pub fn index_name(query: &mut Query<'_>, name: &str) -> Result<IndexName, HttpError> {
     String::from_utf8_lossy(&query.required(name)?).parse::<IndexName>().map_err(HttpError::invalid)
-}
-
-pub fn parse_ttl(text: &str) -> Option<Ttl> {
-    match text {
-        "never" => Some(Ttl::Never),
-        "keep" => Some(Ttl::Keep),
-        "default" => Some(Ttl::BucketDefault),
-        _ => parse_lifetime(text).map(|lifetime| Ttl::For(lifetime.get())),
-    }
-}
-
-/// Parses a TTL: a number of seconds, or a duration with units.
-pub fn parse_lifetime(text: &str) -> Option<Lifetime> {
-    let duration = match text.parse::<f64>() {
-        Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
-        // humantime panics on some sums near 2^64 seconds. Such inputs are longer than 20 characters, so refuse long
-        // texts.
-        Err(_) if text.len() > 20 => None,
-        Err(_) => humantime::parse_duration(text).ok(),
-    };
-    Lifetime::try_from(duration?).ok()
 }
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ use crate::http::openapi::DOCUMENT;
 use crate::http::target::split_bucket_type;
 use crate::http::{
     Api, JSON, accounts, bulk, datatypes, feed, health, indexes, json, lists, metrics, operations, overwriting, page,
-    placement, props, read, reports, response, riak_index, write,
+    placement, props, read, reports, response, riak_index, transactions, write,
 };
 
 pub fn router(api: Arc<Api>) -> Router {
@@ -53,6 +53,9 @@ fn routes() -> Routes {
         .route(feed::PATH, get(List, feed::get))
         .route("/v1/get-many", post(Read, bulk::get_many))
         .route("/v1/put-many", post(Write, bulk::put_many))
+        // The body names the buckets, so these two handlers check the permissions themselves.
+        .route("/v1/transact", post(Login, transactions::transact))
+        .route("/v1/snapshot", post(Login, transactions::snapshot))
         .route("/v1/add", post(Write, operations::add))
         .route("/v1/lock/acquire", post(Write, operations::acquire))
         .route("/v1/lock/renew", post(Write, operations::renew))

@@ -13,7 +13,8 @@ mod write;
 
 use starling_core::name::{BucketName, ObjectKey};
 
-pub use self::output::{Entry, respond};
+pub use self::input::receive;
+pub use self::output::{Entry, Fetched, KeyResult, Results, respond};
 pub use self::query::get_query;
 pub use self::range::{delete_range, get_range};
 pub use self::read::get_many;

@@ -9,7 +9,7 @@ use serde::{Serialize, Serializer};
 use starling_admin::blob::Blob;
 use starling_admin::units::moment;
 use starling_core::clock::{Clock, Dot};
-use starling_proto::data::SiblingView;
+use starling_proto::data::{GetReply, SiblingView};
 use starling_proto::scan::ScanEntry;
 
 use crate::http::error::{ErrorFields, HttpError};
@@ -31,6 +31,14 @@ pub struct KeyResult<T> {
     error: Option<ErrorFields>,
     #[serde(skip)]
     outcome: Outcome,
+}
+
+/// The state of a key in a bulk read or a snapshot.
+#[derive(Serialize)]
+pub struct Fetched {
+    siblings: Vec<Sibling>,
+    context: Option<String>,
+    deleted: bool,
 }
 
 /// The state of a key in a scan, a range or the feed.
@@ -94,6 +102,16 @@ impl Entry {
             context: entry.context.map(context_text),
             clock: entry.clock.as_ref().map(dots_of),
             deleted: entry.deleted,
+        }
+    }
+}
+
+impl From<GetReply> for Fetched {
+    fn from(reply: GetReply) -> Fetched {
+        Fetched {
+            siblings: reply.siblings.into_iter().map(Sibling::from).collect(),
+            context: reply.context.map(context_text),
+            deleted: reply.deleted,
         }
     }
 }

@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use axum::extract::{self, State};
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
+use starling_admin::transaction_json::fields::{Capped, TextOrBlob, parse_body};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::quorum::{Level, Quorum};
 use starling_proto::connection::MAX_LARGE_BYTES;
 use starling_proto::data::{GetRequest, RequestError};
 
 use crate::http::bulk::any_key_of;
-use crate::http::bulk::input::{Capped, TextOrBlob, receive};
-use crate::http::bulk::output::{KeyResult, Results, Sibling, context_text, respond};
+use crate::http::bulk::input::{items_of, receive};
+use crate::http::bulk::output::{Fetched, KeyResult, Results, respond};
 use crate::http::call::Call;
 use crate::http::error::HttpError;
 use crate::http::parameters::Parameters;
@@ -23,6 +24,7 @@ use crate::services::coordinator::get::Found;
 use crate::support::telemetry::labels::Verb;
 
 const PARAMETERS: [&str; 8] = ["bucket", "type", "r", "pr", "node_confirms", "notfound_ok", "basic_quorum", "timeout"];
+const EXAMPLE: &str = r#"{"keys":["alice",{"base64":"/w=="}]}"#;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -30,20 +32,13 @@ struct Reads {
     keys: Capped<TextOrBlob>,
 }
 
-#[derive(Serialize)]
-struct Fetched {
-    siblings: Vec<Sibling>,
-    context: Option<String>,
-    deleted: bool,
-}
-
 pub async fn get_many(State(api): State<Arc<Api>>, request: extract::Request) -> Answer {
     let (head, body) = request.into_parts();
     let mut query = Query::of(&head.uri);
     query.allow_only(&PARAMETERS)?;
     let (bucket, parameters) = (query.bucket()?, Parameters::of(query)?);
-    let (Reads { keys }, _share) = receive(&api, body, r#"{"keys":["alice",{"base64":"/w=="}]}"#).await?;
-    let names: Vec<Bytes> = keys.of_request()?.into_iter().map(|key| key.0).collect();
+    let (Reads { keys }, _share) = receive(&api, body, |json| parse_body::<Reads>(json, EXAMPLE)).await?;
+    let names: Vec<Bytes> = items_of(keys)?.into_iter().map(|key| key.0).collect();
     let trace = api.trace(&head.headers);
     let call = Call { verb: Verb::GetMany, level: parameters.r, key: None, trace, timeout: parameters.timeout };
     let work = async |request| {
@@ -70,12 +65,7 @@ async fn read(
             Ok(key) => found.next()?.and_then(|found| found.into_reply(&key, &time, MAX_LARGE_BYTES)),
             Err(invalid) => Err(RequestError::Invalid(invalid.to_string())),
         };
-        let fetched = reply.map(|reply| Fetched {
-            siblings: reply.siblings.into_iter().map(Sibling::from).collect(),
-            context: reply.context.map(context_text),
-            deleted: reply.deleted,
-        });
-        Some(KeyResult::new(name, fetched.map_err(|error| api.error_in(bucket, error))))
+        Some(KeyResult::new(name, reply.map(Fetched::from).map_err(|error| api.error_in(bucket, error))))
     });
     Ok(Results { results: results.collect() })
 }

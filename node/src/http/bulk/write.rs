@@ -8,10 +8,10 @@ use axum::extract::{self, State};
 use bytes::Bytes;
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
+use starling_admin::transaction_json::fields::{Capped, Fields, TextOrBlob, decode_context, parse_body};
 use starling_admin::units::moment;
 use starling_core::access::Need;
 use starling_core::condition::Condition;
-use starling_core::metadata::{InvalidMetadata, Metadata};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Value;
 use starling_core::quorum::Level;
@@ -19,7 +19,7 @@ use starling_proto::data::{Expiry, PutReply, PutRequest, RequestError, Ttl};
 
 use crate::http::attempt::Attempt;
 use crate::http::bulk::any_key_of;
-use crate::http::bulk::input::{Capped, Fields, TextOrBlob, receive};
+use crate::http::bulk::input::{items_of, receive};
 use crate::http::bulk::output::{KeyResult, Results, context_text, respond};
 use crate::http::call::Call;
 use crate::http::conditions::has_strict_condition;
@@ -98,8 +98,8 @@ pub async fn put_many(
     let mut query = Query::of(&head.uri);
     query.allow_only(&PARAMETERS)?;
     let (bucket, parameters) = (query.bucket()?, Parameters::of(query)?);
-    let (Writes { writes }, _share) = receive(&api, body, EXAMPLE).await?;
-    let writes = writes.of_request()?;
+    let (Writes { writes }, _share) = receive(&api, body, |json| parse_body::<Writes>(json, EXAMPLE)).await?;
+    let writes = items_of(writes)?;
     if bucket.properties().has_versions() && has_strict_condition(&head.headers)? {
         return Err(HttpError::invalid(
             "a bulk write takes no condition or context in a header: put it into each write",
@@ -160,7 +160,8 @@ impl BulkWrite<'_> {
             (Some(value), false) => {
                 let ttl = write.ttl.as_deref().map_or(Some(self.parameters.ttl), parse_ttl);
                 let ttl = ttl.ok_or_else(|| HttpError::invalid(format!("a ttl is {TTL_SYNTAX}")))?;
-                (Value::new(value.0, None, metadata_of(write.metadata.unwrap_or_default())?), ttl, levels.of_put)
+                let metadata = write.metadata.unwrap_or_default().into_metadata().map_err(HttpError::invalid)?;
+                (Value::new(value.0, None, metadata), ttl, levels.of_put)
             }
             (None, true) if write.ttl.is_none() && write.metadata.is_none() => {
                 (Value::Tombstone, Ttl::BucketDefault, levels.of_delete)
@@ -170,7 +171,7 @@ impl BulkWrite<'_> {
                 return Err(HttpError::invalid(message));
             }
         };
-        let context = headers::decode_context(write.context.as_deref().unwrap_or_default())
+        let context = decode_context(write.context.as_deref().unwrap_or_default())
             .map_err(|_| HttpError::invalid("the context is not base64: copy it from the result of a read"))?;
         let is_empty = write.context.is_some() && context.is_none();
         if is_empty
@@ -204,10 +205,4 @@ impl BulkWrite<'_> {
         let error = self.api.error_in(&self.bucket, if self.may_read { error } else { without_read_results(error) });
         with_retry_advice(error, put.request_id)
     }
-}
-
-fn metadata_of(Fields(fields): Fields) -> Result<Metadata, HttpError> {
-    let fields = fields.all().map_err(|count| HttpError::invalid(InvalidMetadata::TooManyFields(count)))?;
-    fields.iter().try_for_each(|(name, value)| headers::check_field(name, value).map_err(HttpError::invalid))?;
-    Metadata::new(fields).map_err(HttpError::invalid)
 }

@@ -6,10 +6,10 @@ use std::fmt;
 
 use bytes::Bytes;
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+use starling_admin::transaction_json::fields::decode_context;
 use starling_core::datatype::{DataType, FieldType, InvalidUpdate, MAX_ENTRIES, MAX_FIELD_BYTES, ONLY_FIELD, Update};
 
 use crate::http::error::HttpError;
-use crate::http::headers::decode_context;
 
 /// Enough to replace all entries of a full key.
 const MAX_CHANGES: usize = 2 * MAX_ENTRIES;
