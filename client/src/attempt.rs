@@ -9,6 +9,7 @@ use starling_proto::index::INDEX_BUILDING;
 use starling_proto::login::{Denied, DeniedKind};
 use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
 use starling_proto::strict::PARTITION_CLOSED;
+use starling_proto::transaction::KEY_BUSY;
 
 use crate::denial::permission_denied;
 use crate::error::{Attempt, ClientError, Error, ErrorKind};
@@ -97,6 +98,10 @@ fn classify_other(OtherError { kind, message, effect, .. }: OtherError, address:
         Effect::TryElsewhere if kind == BUCKET_FILLING => {
             let tried = vec![Attempt { address: address.to_owned(), reason: message }];
             return AttemptError::Fault(Error::with_code(ClientError::Unavailable { tried }, kind));
+        }
+        // The node has waited as long as it could. A retry would wait for the same key, and might end with an unknown outcome.
+        Effect::TryElsewhere | Effect::NothingDone if kind == KEY_BUSY => {
+            ClientError::Unavailable { tried: vec![Attempt { address: address.to_owned(), reason: message }] }
         }
         Effect::TryElsewhere => return AttemptError::NotDone(message),
         Effect::NothingDone if kind == PARTITION_CLOSED || kind == INDEX_BUILDING => {

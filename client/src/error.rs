@@ -13,8 +13,12 @@ use starling_proto::feed::CURSOR_EXPIRED;
 use starling_proto::index::{INDEX_BUILDING, NO_SUCH_INDEX};
 use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
 use starling_proto::strict::{LOCK_HELD, LOCK_LOST, NOT_A_NUMBER, OUT_OF_BOUNDS, PARTITION_CLOSED, REQUEST_FORGOTTEN};
+use starling_proto::transaction::KEY_BUSY;
 
 use crate::failover::Health;
+use crate::transaction::FailedAction;
+
+pub(crate) const NAME_IN_USE: &str = "name_in_use";
 
 /// Why a request failed. Unlike [`ClientError`], this type can gain kinds and data in later releases.
 ///
@@ -29,13 +33,15 @@ use crate::failover::Health;
 /// # }
 /// ```
 #[derive(Debug, Clone, thiserror::Error)]
-#[error("{details}")]
+#[error("{}", message(.details, .failed_action.as_ref()))]
 pub struct Error {
     kind: ErrorKind,
     code: Option<String>,
     details: ClientError,
     /// The region's health, judged by its nodes' answers. After an unanswered attempt, `details` hides these answers.
     pub(crate) health: Option<Health>,
+    pub(crate) failed_action: Option<FailedAction>,
+    pub(crate) name_has_committed: Option<bool>,
 }
 
 /// What a program can do about an [`Error`]. Nothing was written, unless the kind says otherwise.
@@ -74,6 +80,8 @@ pub enum ErrorKind {
     IncrementNotReplicated,
     /// An update has found several values. Merge them with [`Bucket::update_siblings`](crate::Bucket::update_siblings).
     UnresolvedSiblings,
+    /// A transaction with other actions has used the name. [`Error::name_has_committed`] has its outcome.
+    NameInUse,
 }
 
 impl ErrorKind {
@@ -113,6 +121,8 @@ impl Error {
             ErrorKind::Unsupported => "nothing was done; upgrade the nodes",
             ErrorKind::IncrementUnknown => "the increment may have counted, and repeating it may count it twice",
             ErrorKind::IncrementNotReplicated => "the increment has counted in this region, so do not repeat it",
+            ErrorKind::NameInUse => "nothing was written; use another name, or repeat the same actions",
+            ErrorKind::OutOfBounds if self.failed_action.is_some() => "nothing was written; all keys keep their values",
             ErrorKind::OutOfBounds => "nothing was added; the key keeps its number",
             ErrorKind::LockHeld => "wait longer for the lock, or try again later",
             ErrorKind::LockLost => "stop the work that the lock protects, and acquire the lock again",
@@ -123,6 +133,7 @@ impl Error {
                 Some(REGIONS_NOT_MET) => {
                     "the write is durable in its own region; repeat it with the same request id to wait again"
                 }
+                Some(KEY_BUSY) => "nothing was done; try again, with fewer concurrent transactions on these keys",
                 Some(INDEX_BUILDING) => "nothing was read; repeat the query when the index is built",
                 Some(NO_SUCH_INDEX) => "create the index, or check its name and the type of the bucket",
                 Some(BUCKET_FILLING) => "nothing was done; use another region until this region has copied the bucket",
@@ -145,6 +156,7 @@ impl Error {
             OUT_OF_BOUNDS => ErrorKind::OutOfBounds,
             LOCK_HELD => ErrorKind::LockHeld,
             LOCK_LOST => ErrorKind::LockLost,
+            NAME_IN_USE => ErrorKind::NameInUse,
             _ => error.kind,
         };
         Error { kind, code: Some(code), ..error }
@@ -186,7 +198,7 @@ impl From<ClientError> for Error {
             ClientError::WriteQuorumNotMet { .. } | ClientError::OutcomeUnknown { .. } => ErrorKind::OutcomeUnknown,
             ClientError::Internal { .. } => ErrorKind::Internal,
         };
-        Error { kind, code: None, details, health: None }
+        Error { kind, code: None, details, health: None, failed_action: None, name_has_committed: None }
     }
 }
 
@@ -282,6 +294,11 @@ impl ClientError {
 
 pub(crate) fn invalid(error: impl std::fmt::Display) -> ClientError {
     ClientError::Invalid(error.to_string())
+}
+
+/// A [`ClientError`] has no room for the failed action of a transaction.
+fn message(details: &ClientError, failed_action: Option<&FailedAction>) -> String {
+    failed_action.map_or_else(|| details.to_string(), FailedAction::to_string)
 }
 
 fn list_if_any(tried: &[Attempt]) -> String {

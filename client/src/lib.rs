@@ -20,7 +20,8 @@
 //! time limits, and the [regions to fail over to](ClientBuilder::failover).
 //!
 //! The counters, sets and maps of [`datatype`] need no merge in the application. [`Client::strict`] offers linearizable
-//! keys, and [`Client::locks`] offers locks. [`tuple`](mod@tuple) makes keys from several parts.
+//! keys, a [`transaction`] writes several of them at once, and [`Client::locks`] offers locks.
+//! [`tuple`](mod@tuple) makes keys from several parts.
 //!
 //! `examples/shop.rs` is a complete program: a shopping cart that merges concurrent changes, and a stock in a
 //! strict bucket.
@@ -114,6 +115,7 @@ pub mod ring_change;
 mod router;
 pub mod scan;
 mod strict;
+pub mod transaction;
 pub mod tuple;
 mod update;
 pub mod watch;
@@ -145,6 +147,7 @@ pub use starling_proto::login::Login;
 pub use starling_proto::trace::Trace;
 pub use starling_security::{ClientFiles, ClientTls, LoginSource, SecurityError, read_secret};
 pub use strict::{Add, Added};
+pub use transaction::{Action, Committed, FailedAction, FailureReason, Snapshot, Transaction};
 
 /// Compiles the examples of the guide.
 #[cfg(doctest)]

@@ -6,6 +6,7 @@
 //! Requests that are safe to repeat leave a silent node early (`silent_nodes.rs`).
 //! `retry.rs` decides when another node is tried and when the request fails; `refresh.rs` keeps the map
 //! of the cluster up to date. `bulk/` does the same for many requests in one call, and `hedge.rs` for strict keys.
+//! A transaction stays with its node while the node answers pings (`waiting.rs`).
 //! While the members cannot be reached, requests go to the seeds (`seeds.rs`).
 //!
 //! An attempt has one timeout for both dialling and the answer; the transfer of long messages does not count. The call
@@ -23,6 +24,7 @@ mod refresh;
 mod seeds;
 mod silent_nodes;
 mod slow_nodes;
+mod waiting;
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};

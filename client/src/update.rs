@@ -11,7 +11,7 @@ use crate::error::invalid;
 use crate::{Bucket, ClientError, Error, ErrorKind, Fetched, Metadata, Stored};
 
 /// The pauses after the conflicts of an update.
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(4), Duration::from_millis(250));
+pub(crate) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(4), Duration::from_millis(250));
 
 impl Bucket {
     /// Replaces the value of a key with the result of `change`, and keeps its metadata and expiry time. If another

@@ -38,6 +38,14 @@ impl Latency {
     }
 }
 
+/// What makes a request go to a second node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Trigger {
+    LateAnswer,
+    /// See `waiting.rs`.
+    SilentNode,
+}
+
 /// An attempt that has ended.
 struct Ended<T> {
     address: String,
@@ -86,14 +94,46 @@ impl Router {
     where
         F: Future<Output = Result<Result<T, RequestError>, RpcError>>,
     {
+        self.call_with_trigger(request, bytes, Trigger::LateAnswer, call).await
+    }
+
+    /// Like [`Router::call_hedged`], for a request that may wait for other transactions.
+    pub async fn call_waiting<T, F>(
+        self: &Arc<Self>,
+        request: &RequestContext,
+        bytes: usize,
+        call: impl Fn(Connection, CallContext, bool) -> F,
+    ) -> Result<Reply<T>, Error>
+    where
+        F: Future<Output = Result<Result<T, RequestError>, RpcError>>,
+    {
+        self.call_with_trigger(request, bytes, Trigger::SilentNode, call).await
+    }
+
+    async fn call_with_trigger<T, F>(
+        self: &Arc<Self>,
+        request: &RequestContext,
+        bytes: usize,
+        trigger: Trigger,
+        call: impl Fn(Connection, CallContext, bool) -> F,
+    ) -> Result<Reply<T>, Error>
+    where
+        F: Future<Output = Result<Result<T, RequestError>, RpcError>>,
+    {
         let is_first = &AtomicBool::new(true);
         let call =
             &|node: Connection, context: CallContext| call(node, context, is_first.swap(false, Ordering::Relaxed));
         let attempt = |address: String, live_since: Option<Instant>, until: Instant| async move {
             let (began, may_be_first) = (Instant::now(), is_first.load(Ordering::Relaxed));
-            let result = self.attempt(request, &address, live_since, until, call).await;
+            let result = match trigger {
+                Trigger::LateAnswer => self.attempt(request, &address, live_since, until, call).await,
+                Trigger::SilentNode => {
+                    let attempt = Box::pin(self.attempt(request, &address, live_since, request.deadline, call));
+                    Box::pin(self.fail_on_silence(&address, until.saturating_duration_since(began), attempt)).await
+                }
+            };
             let ended = Ended { address, may_be_first, result };
-            if ended.is_decided() {
+            if ended.is_decided() && trigger == Trigger::LateAnswer {
                 lock(&self.strict_latency).note(began.elapsed());
             }
             ended
@@ -123,7 +163,12 @@ impl Router {
             }
             let delay = lock(&self.strict_latency).hedge_delay(request.patience, bytes);
             let mut first = pin!(attempt(address.clone(), live_since, until));
-            let early = tokio::time::timeout(delay, &mut first).await.ok();
+            let early = match trigger {
+                Trigger::LateAnswer => tokio::time::timeout(delay, &mut first).await.ok(),
+                Trigger::SilentNode => {
+                    Box::pin(self.answer_before_hedge(&address, delay, request.deadline, &mut first)).await
+                }
+            };
             let other = if early.is_none() && may_hedge { retry.take_next_node() } else { None };
             let Ended { address, result, .. } = match (early, other) {
                 (Some(ended), _) => ended,
@@ -131,7 +176,8 @@ impl Router {
                 (None, Some(other)) => {
                     may_hedge = false;
                     is_first.store(false, Ordering::Relaxed);
-                    let hedge = Box::pin(attempt(other, live_since, request.deadline.min(until + delay)));
+                    let waited = if trigger == Trigger::LateAnswer { delay } else { now.elapsed() };
+                    let hedge = Box::pin(attempt(other, live_since, request.deadline.min(until + waited)));
                     Box::pin(self.race(&address, first, hedge, delay, &mut retry)).await
                 }
             };

@@ -1,0 +1,134 @@
+//! What a transaction does with one key.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use starling_core::object::Value;
+use starling_core::strict::Version;
+use starling_proto::data::Ttl;
+use starling_proto::transaction::{ActionKind, ActionRequest};
+
+use crate::client::object_key;
+use crate::error::invalid;
+use crate::{Bucket, ClientError, Context, Metadata};
+
+/// An action on a key of a `strict` or `ordered-strict` bucket. All its conditions must hold. An invalid key, or an option
+/// that does not suit the action, is reported when the transaction is sent.
+#[derive(Clone)]
+#[must_use = "an action does nothing until it is added to a transaction"]
+pub struct Action(Result<ActionRequest, ClientError>);
+
+impl Action {
+    pub fn put(bucket: &Bucket, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Action {
+        Action::new(bucket, key.into(), ActionKind::Set(Value::live(value.into())))
+    }
+
+    pub fn delete(bucket: &Bucket, key: impl Into<Bytes>) -> Action {
+        Action::new(bucket, key.into(), ActionKind::Set(Value::Tombstone))
+    }
+
+    /// Like [`Bucket::add`], but a transaction does not return the sum.
+    pub fn add(bucket: &Bucket, key: impl Into<Bytes>, by: i64) -> Action {
+        Action::new(bucket, key.into(), ActionKind::Add { by, min: None, max: None })
+    }
+
+    /// Writes nothing, and needs a condition.
+    pub fn check(bucket: &Bucket, key: impl Into<Bytes>) -> Action {
+        Action::new(bucket, key.into(), ActionKind::Check)
+    }
+
+    /// The key must have no value: it was never written, was deleted, or has expired.
+    pub fn if_absent(self) -> Action {
+        self.with(|action| action.precondition.require(Version::ABSENT))
+    }
+
+    /// The key must have a value.
+    pub fn if_exists(self) -> Action {
+        self.with(|action| action.precondition.none_of.push(Version::ABSENT))
+    }
+
+    /// The key must be unchanged since the read with this context. Without a context, the key must have no value.
+    pub fn if_unchanged(self, context: impl Into<Option<Context>>) -> Action {
+        match context.into() {
+            Some(context) => self.with(|action| action.context = Some(context.as_bytes().clone())),
+            None => self.if_absent(),
+        }
+    }
+
+    /// The smallest sum that an addition allows.
+    pub fn min(mut self, bound: i64) -> Action {
+        let Some(ActionKind::Add { min, .. }) = self.kind() else { return self.refuse("`min` needs an addition") };
+        *min = Some(bound);
+        self
+    }
+
+    /// The largest sum that an addition allows.
+    pub fn max(mut self, bound: i64) -> Action {
+        let Some(ActionKind::Add { max, .. }) = self.kind() else { return self.refuse("`max` needs an addition") };
+        *max = Some(bound);
+        self
+    }
+
+    /// See [`Put::metadata`](crate::Put::metadata).
+    pub fn metadata(mut self, metadata: Metadata) -> Action {
+        let Some(ActionKind::Set(value @ Value::Live(_))) = self.kind() else {
+            return self.refuse("metadata needs a put");
+        };
+        *value = Value::new(value.bytes().cloned().unwrap_or_default(), None, metadata);
+        self
+    }
+
+    /// See [`Put::ttl`](crate::Put::ttl) and [`Add::ttl`](crate::Add::ttl).
+    pub fn ttl(self, ttl: Duration) -> Action {
+        self.with_ttl(Ttl::For(ttl))
+    }
+
+    /// Keeps the expiry time of the key's current value.
+    pub fn keep_ttl(self) -> Action {
+        self.with_ttl(Ttl::Keep)
+    }
+
+    /// Ignores the bucket's default TTL.
+    pub fn for_good(self) -> Action {
+        self.with_ttl(Ttl::Never)
+    }
+
+    pub(super) fn into_request(self) -> Result<ActionRequest, ClientError> {
+        self.0
+    }
+
+    fn new(bucket: &Bucket, key: Bytes, kind: ActionKind) -> Action {
+        Action(object_key(&bucket.name, key).map(|key| ActionRequest::new(key, kind)))
+    }
+
+    fn with_ttl(mut self, ttl: Ttl) -> Action {
+        if matches!(self.kind(), Some(ActionKind::Check | ActionKind::Set(Value::Tombstone))) {
+            return self.refuse("a TTL needs a put or an addition");
+        }
+        self.with(|action| action.ttl = ttl)
+    }
+
+    fn with(mut self, change: impl FnOnce(&mut ActionRequest)) -> Action {
+        if let Ok(action) = &mut self.0 {
+            change(action);
+        }
+        self
+    }
+
+    fn kind(&mut self) -> Option<&mut ActionKind> {
+        self.0.as_mut().ok().map(|action| &mut action.kind)
+    }
+
+    /// Keeps an earlier error.
+    fn refuse(self, reason: &str) -> Action {
+        Action(self.0.and(Err(invalid(reason))))
+    }
+}
+
+/// For Starling's own tools. The message type is not [stable](crate#stability).
+#[doc(hidden)]
+impl From<ActionRequest> for Action {
+    fn from(action: ActionRequest) -> Action {
+        Action(Ok(action))
+    }
+}
