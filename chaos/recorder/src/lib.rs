@@ -9,7 +9,7 @@
 //! operation, `final_state.rs` for how replicas are read at the end. [`DirectClient`] sends requests to one node, and
 //! never retries at another node. [`TypedChange`] and [`TypedRequest`] are the workload for counters, sets and maps, and
 //! [`StrictWorkload`] is the workload for strict keys and locks. The simulator uses both. [`RangeWorkload`] reads ranges and
-//! queries indexes.
+//! queries indexes. [`TransactionRecorder`] records transactions, and the single requests on their keys.
 //!
 //! Left out on purpose: injecting faults, and deciding what a history must have tested.
 
@@ -23,6 +23,7 @@ mod recovery;
 mod retry;
 mod session;
 mod strict;
+mod transactions;
 mod typed_change;
 mod typed_request;
 mod verdict;
@@ -35,6 +36,7 @@ pub use recovery::RecoveryCheck;
 pub use retry::retry_until;
 pub use session::Session;
 pub use strict::{StrictOptions, StrictSession, StrictStep, StrictWorkload};
+pub use transactions::{TransactionCall, TransactionRecorder, TransactionStep};
 pub use typed_change::{ContextChoice, TypedChange};
 pub use typed_request::{SessionLog, TypedRequest};
 pub use verdict::{Convergence, VerdictError};
