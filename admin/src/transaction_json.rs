@@ -176,7 +176,7 @@ mod tests {
         assert_eq!(add.precondition, Precondition { one_of: None, none_of: vec![Version::ABSENT] });
 
         let put = action(r#""put","type":"ordered-strict","value":{"base64":"YQ=="},"if_absent":true"#).unwrap();
-        assert_eq!(put.kind, ActionKind::Set(Value::live("a")));
+        assert_eq!(put.kind, ActionKind::Set(Value::live(Bytes::from_static(b"a"))));
         assert_eq!(put.key.bucket().bucket_type(), BucketType::OrderedStrict);
         assert_eq!(put.precondition, Precondition { one_of: Some(vec![Version::ABSENT]), none_of: Vec::new() });
 

@@ -40,7 +40,9 @@ BEYOND_SCHEMAS = [
     # In Riak's queries, the name of the field decides the type of the value.
     r"ends in _(bin|int)|term_regex is malformed|the parameter continuation is",
     # A bulk request may contain invalid base64, or name a key twice.
-    r"the body is wrong at .*\"(keys|writes)\"|the same key",
+    r"the body is wrong at .*\"(keys|writes|actions)\"|the same key",
+    # The fields of an action depend on its kind, and on each other.
+    r"is invalid: (an? (put|add|check) needs|only an? (put|add)|`if_absent` contradicts|a ttl is|.*metadata)",
     # Headers with a grammar of their own, or that exclude each other.
     r"If-Unmodified-Since is a date|cannot be combined|is not UTF-8|Content-Type is one media type",
     r"the parameter ttl is",
@@ -214,6 +216,19 @@ def test_answers_about_strict_keys_and_locks_fit_the_document(cluster: Cluster) 
         ask(node, "GET /v1/locate", 200, query=named | {"type": name})
 
 
+def test_answers_about_transactions_fit_the_document(cluster: Cluster) -> None:
+    node, key = cluster.urls[0], {"bucket": "filled", "key": "transacted"}
+    add = key | {"action": "add", "by": 1, "max": 1, "ttl": "1h"}
+    for path, status, body in [
+        ("transact", 200, {"name": "documented", "actions": [add]}),
+        ("transact", 409, {"name": "documented", "actions": [add | {"by": -1}]}),
+        ("transact", 409, {"actions": [add]}),
+        ("transact", 412, {"actions": [key | {"action": "check", "if_absent": True}]}),
+        ("snapshot", 200, {"keys": [key, key | {"type": "ordered-strict"}]}),
+    ]:
+        ask(node, f"POST /v1/{path}", status, body=body, media_type="application/json")
+
+
 @pytest.mark.parametrize("name", ["ordered", "ordered-strict"])
 def test_answers_about_ranges_fit_the_document(cluster: Cluster, name: str) -> None:
     node, bucket, named = cluster.urls[0], "/types/{type}/buckets/{bucket}", {"type": name, "bucket": "filled"}
@@ -322,8 +337,8 @@ def check(case: schemathesis.Case, response: schemathesis.Response) -> None:
     # So does the verdict of a strict key.
     if response.headers.get("x-starling-error") in (["out_of_bounds"], ["not_a_number"], ["lock_lost"], ["lock_held"]):
         excluded.append(checks.positive_data_acceptance)
-    # And so do the indexes of a bucket.
-    if response.headers.get("x-starling-error") in (["no_such_index"], ["index_exists"]):
+    # And so do the indexes of a bucket, and the names of transactions.
+    if response.headers.get("x-starling-error") in (["no_such_index"], ["index_exists"], ["name_in_use"]):
         excluded.append(checks.positive_data_acceptance)
     # The body is optional, which OpenAPI cannot say.
     if response.status_code == 201 and not response.content:

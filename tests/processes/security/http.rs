@@ -5,6 +5,7 @@ mod connections;
 mod disclosure;
 mod operations;
 mod passwords;
+mod transactions;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

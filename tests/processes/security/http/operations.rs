@@ -10,13 +10,16 @@ const DOCUMENT: &str = include_str!("../../../../docs/reference/openapi.json");
 
 const PUBLIC: [&str; 4] = ["GET /", "GET /livez", "GET /ping", "GET /readyz"];
 /// Operations that any user may call. They show nothing, or only what the user's permissions cover.
-const FOR_ANY_USER: [&str; 6] = [
+const FOR_ANY_USER: [&str; 8] = [
     "GET /buckets",
     "GET /types/{type}/buckets",
     "GET /types/{type}/props",
     "GET /v1/buckets",
     "GET /v1/openapi.json",
     "GET /v1/whoami",
+    // The body names the buckets. `transactions.rs` tests their permissions.
+    "POST /v1/snapshot",
+    "POST /v1/transact",
 ];
 
 /// Test users: the grants of each, and the permissions that these give on the bucket `carts`.
