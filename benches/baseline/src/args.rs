@@ -55,7 +55,10 @@ pub struct RunArgs {
     /// The length of the scenario appends, from 2s to 24h
     #[arg(long, value_name = "DURATION", default_value = "20m", value_parser = long_time)]
     pub appends: Duration,
-    /// A scenario fails if it runs longer than this. For steady and appends, the duration of their runs is added
+    /// The length of the scenario steady-transfers, from 2s to 24h
+    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = long_time)]
+    pub steady_transfers: Duration,
+    /// A scenario fails if it runs longer than this. For steady, steady-transfers and appends, their length is added
     #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = long_time)]
     pub time_limit: Duration,
     /// The cluster sizes of the scenarios faults and clients
@@ -89,6 +92,9 @@ pub struct BuildsArgs {
     /// Operations to measure
     #[arg(long, value_name = "OPERATION", value_delimiter = ',', default_value = "get,put", value_parser = operation)]
     pub only: Vec<Operation>,
+    /// Use a strict bucket: gets are linearizable, and puts are compare-and-set
+    #[arg(long)]
+    pub strict: bool,
 }
 
 #[derive(Debug, Args)]

@@ -6,7 +6,7 @@ use anyhow::ensure;
 use crate::args::BuildsArgs;
 use crate::measure::{Case, ready};
 use crate::samples::{self, CPU, P99, RATE, SWITCHES, Sample};
-use crate::systems::{Setup, StarlingCluster};
+use crate::systems::{BUCKET, Setup, StarlingCluster};
 
 pub async fn compare(args: &BuildsArgs) -> anyhow::Result<()> {
     let load = &args.load;
@@ -15,7 +15,11 @@ pub async fn compare(args: &BuildsArgs) -> anyhow::Result<()> {
     let mut builds = Vec::new();
     for (number, binary) in (1..).zip(&args.binaries) {
         let setup = Setup { program: Some(binary.as_path()), ..Setup::default() };
-        let cluster = ready(StarlingCluster::start(setup, load.keys, load.values()).await?, load.keys).await?;
+        let mut cluster = StarlingCluster::start(setup, load.keys, load.values()).await?;
+        if args.strict {
+            cluster.bucket = cluster.connect().await?.strict(BUCKET)?;
+        }
+        let cluster = ready(cluster, load.keys).await?;
         builds.push((format!("{number}: {}", binary.display()), cluster));
     }
     let mut samples = Vec::new();

@@ -45,6 +45,8 @@ pub struct Run {
     /// The average resident memory of a process of the system, at the end of the run.
     pub resident_bytes: u64,
     pub errors: u64,
+    /// The successful operations of the client that had the fewest.
+    pub fewest_per_client: u64,
 }
 
 /// Preloads the system with all keys, and waits until it is idle.
@@ -66,6 +68,12 @@ pub async fn ready_peer<P: Peer>(data: &Path, keys: u64, values: Values) -> anyh
     ready(P::start(&data.join(P::PROGRAM), values).await?, keys).await.map(Some)
 }
 
+/// An open loop without a warm-up.
+pub fn at_rate(workload: Workload, keys: u64, per_second: f64, duration: Duration) -> Load {
+    let pace = Pace::Open { per_second };
+    Load { workload, distribution: Distribution::Uniform, keys, pace, warm_up: Duration::ZERO, duration }
+}
+
 /// Counts the failed and unstarted requests of a run, and prints the reason of one of them.
 pub fn failures(measured: &Measured<()>) -> u64 {
     for error in measured.errors.values() {
@@ -80,9 +88,11 @@ pub async fn measure<S: System>(system: &S, case: Case, keys: u64, duration: Dur
     let pace = case.rate.map_or(Pace::Closed, |per_second| Pace::Open { per_second });
     let warm_up = WARM_UP.min(duration / 2);
     let load = Load { workload, distribution: Distribution::Uniform, keys, pace, warm_up, duration };
-    let running = load.start(system.clients(case.clients).await?);
+    let mut running = load.start(system.clients(case.clients).await?);
     running.warmed_up().await;
     let before = Usage::of(&pids)?;
+    running.wait().await?;
+    let fewest_per_client = running.fewest_succeeded();
     let measured = running.finish().await?;
     let after = Usage::of(&pids)?;
 
@@ -103,5 +113,6 @@ pub async fn measure<S: System>(system: &S, case: Case, keys: u64, duration: Dur
         context_switches: each(after.context_switches_since(&before)),
         resident_bytes: after.resident_bytes / pids.len() as u64,
         errors: failures(&measured),
+        fewest_per_client,
     })
 }

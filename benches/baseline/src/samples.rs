@@ -141,6 +141,7 @@ mod tests {
             context_switches: 3.0,
             resident_bytes: 64 << 20,
             errors,
+            fewest_per_client: 1,
         };
         Sample { condition: condition.to_owned(), run }
     }

@@ -117,6 +117,11 @@ impl<K: Ord + Clone> Running<K> {
         self.recorders.iter().map(|recorder| recorder.succeeded()).sum()
     }
 
+    /// Like [`Running::succeeded`], for the client with the fewest successes. More than 64 clients are counted in 64 groups.
+    pub fn fewest_succeeded(&self) -> u64 {
+        self.recorders.iter().map(|recorder| recorder.succeeded()).min().unwrap_or(0)
+    }
+
     /// Ends the run early. Operations in flight are finished, and the queue is drained.
     pub fn stop(&self) {
         self.schedule.stop();

@@ -6,10 +6,12 @@ mod faults;
 mod feed;
 mod growth;
 mod hedging;
+mod intervals;
 mod large;
 mod peers;
 mod steady;
 mod strict;
+mod transfers;
 
 use std::path::Path;
 use std::time::Duration;
@@ -40,6 +42,12 @@ pub enum Scenario {
     Growth,
     /// Requests to a strict bucket, and the pause after a node fails, beside etcd
     Strict,
+    /// Transactions between two of --keys accounts and two of ten accounts, beside MongoDB and etcd
+    Transfers,
+    /// The wait for a key after the coordinator of its transaction fails, beside etcd without a leader
+    TransferFaults,
+    /// Stored decisions, disk usage and memory under transactions, for the time of --steady-transfers
+    SteadyTransfers,
     /// Ten neighbouring keys out of --documents, in both directions, beside MongoDB
     Ranges,
     /// The last 20 keys of a group of --documents, beside a group of 100
@@ -87,6 +95,9 @@ impl Scenario {
             Scenario::Large => "Reading from disk",
             Scenario::Growth => "More nodes",
             Scenario::Strict => "Strict buckets",
+            Scenario::Transfers => "Transactions",
+            Scenario::TransferFaults => "Transactions with a failed coordinator",
+            Scenario::SteadyTransfers => "Sustained transactions",
             Scenario::Ranges => "Ranges",
             Scenario::LastKeys => "The last keys of a group",
             Scenario::Queries => "Index queries",
@@ -103,7 +114,8 @@ impl Scenario {
     pub fn time_limit(self, args: &RunArgs) -> Duration {
         let steady_loads = args.steady + args.steady_peers * steady::PEERS as u32;
         let appends = if self == Scenario::Appends { args.appends } else { Duration::ZERO };
-        args.time_limit + appends + if self == Scenario::Steady { steady_loads } else { Duration::ZERO }
+        let transfers = if self == Scenario::SteadyTransfers { args.steady_transfers } else { Duration::ZERO };
+        args.time_limit + appends + transfers + if self == Scenario::Steady { steady_loads } else { Duration::ZERO }
     }
 
     /// The scenario's files are created below `data`, and removed at its end.
@@ -121,6 +133,9 @@ impl Scenario {
             Scenario::Large => large::measure(load, data, parts).await,
             Scenario::Growth => growth::measure(load).await,
             Scenario::Strict => strict::measure(load, data).await,
+            Scenario::Transfers => Box::pin(transfers::rates::measure(load, data, parts)).await,
+            Scenario::TransferFaults => Box::pin(transfers::faults::measure(load, data, parts)).await,
+            Scenario::SteadyTransfers => Box::pin(transfers::steady::measure(args, parts)).await,
             Scenario::Ranges => documents::ranges::measure(args, data, parts).await,
             Scenario::LastKeys => documents::last_keys::measure(args, parts).await,
             Scenario::Queries => documents::queries::measure(args, data, parts).await,

@@ -15,6 +15,8 @@ const NULL: u8 = 0x0a;
 const INT32: u8 = 0x10;
 const TIMESTAMP: u8 = 0x11;
 const INT64: u8 = 0x12;
+/// A subtype of [`BINARY`].
+const UUID: u8 = 0x04;
 
 /// Builds a document. The elements keep their order, because the first one names the command.
 #[derive(Default)]
@@ -29,9 +31,17 @@ impl Document {
         self.element(INT32, name, &[&number.to_le_bytes()])
     }
 
+    pub fn long(self, name: &str, number: i64) -> Document {
+        self.element(INT64, name, &[&number.to_le_bytes()])
+    }
+
+    pub fn boolean(self, name: &str, value: bool) -> Document {
+        self.element(BOOLEAN, name, &[&[u8::from(value)]])
+    }
+
     /// Adds the value `true`.
     pub fn flag(self, name: &str) -> Document {
-        self.element(BOOLEAN, name, &[&[1]])
+        self.boolean(name, true)
     }
 
     pub fn text(self, name: &str, text: impl AsRef<[u8]>) -> Document {
@@ -41,6 +51,10 @@ impl Document {
 
     pub fn binary(self, name: &str, bytes: &[u8]) -> Document {
         self.element(BINARY, name, &[&(bytes.len() as u32).to_le_bytes(), &[0], bytes])
+    }
+
+    pub fn uuid(self, name: &str, bytes: [u8; 16]) -> Document {
+        self.element(BINARY, name, &[&16_u32.to_le_bytes(), &[UUID], &bytes])
     }
 
     pub fn document(self, name: &str, inner: Document) -> Document {
@@ -73,6 +87,10 @@ pub fn value_at<'a>(document: &'a [u8], path: &str) -> Option<&'a [u8]> {
 /// Whether the value at a path is `true`, or a number other than zero.
 pub fn is_set(document: &[u8], path: &str) -> bool {
     value_at(document, path).is_some_and(|value| value.iter().any(|byte| *byte != 0))
+}
+
+pub fn number_at(document: &[u8], path: &str) -> Option<i32> {
+    value_at(document, path)?.try_into().ok().map(i32::from_le_bytes)
 }
 
 pub fn text_at<'a>(document: &'a [u8], path: &str) -> Option<&'a str> {

@@ -1,4 +1,4 @@
-//! Unary gRPC calls and the wire format of Protocol Buffers, as far as the messages of `etcd.rs` need them.
+//! Unary gRPC calls and the wire format of Protocol Buffers, as far as the messages of `etcd/` need them.
 
 use std::io;
 use std::net::SocketAddr;
@@ -51,9 +51,9 @@ impl Channel {
         self.send(method, encode((1..).zip(fields))).await
     }
 
-    /// Like [`Channel::call`], for a message that repeats one field.
-    pub async fn call_repeated(&mut self, method: &str, number: u64, items: Vec<Vec<u8>>) -> io::Result<Bytes> {
-        self.send(method, encode(std::iter::repeat(number).zip(items))).await
+    /// Like [`Channel::call`], for fields with the given numbers, which may repeat.
+    pub async fn call_numbered(&mut self, method: &str, fields: Vec<(u64, Vec<u8>)>) -> io::Result<Bytes> {
+        self.send(method, encode(fields.into_iter())).await
     }
 
     async fn send(&mut self, method: &str, frame: Bytes) -> io::Result<Bytes> {
@@ -77,9 +77,21 @@ impl Channel {
 
 /// The first field with this number. None if there is no such field, or if the message is malformed.
 pub fn field(mut message: Bytes, number: u64) -> Option<Field> {
+    take_field(&mut message, number)
+}
+
+/// The messages in a repeated field, up to the first malformed field.
+pub fn messages(mut message: Bytes, number: u64) -> impl Iterator<Item = Bytes> {
+    std::iter::from_fn(move || match take_field(&mut message, number)? {
+        Field::Bytes(inner) => Some(inner),
+        Field::Number(_) => None,
+    })
+}
+
+fn take_field(message: &mut Bytes, number: u64) -> Option<Field> {
     loop {
-        let tag = take_varint(&mut message)?;
-        let field = match (tag & 7, take_varint(&mut message)?) {
+        let tag = take_varint(message)?;
+        let field = match (tag & 7, take_varint(message)?) {
             (VARINT, value) => Field::Number(value),
             (LENGTH_DELIMITED, length) if length <= message.len() as u64 => {
                 Field::Bytes(message.split_to(length as usize))
@@ -155,6 +167,12 @@ mod tests {
         assert_eq!(field(frame.slice(PREFIX_BYTES..), 3), None);
         assert_eq!(field(frame.slice(PREFIX_BYTES..100), 2), None);
         assert_eq!(field(Bytes::from_static(&[0x20, 0x96, 0x01]), 4), Some(Field::Number(150)));
+    }
+
+    #[test]
+    fn a_repeated_field_is_read_in_order() {
+        let frame = encode([(3, "a"), (1, "b"), (3, "c")].into_iter());
+        assert_eq!(messages(frame.slice(PREFIX_BYTES..), 3).collect::<Vec<_>>(), ["a", "c"]);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The systems that are measured. Each has its own processes, which are killed when the system is dropped.
 
+mod bank;
 mod bson;
 mod documents;
 mod etcd;
@@ -17,12 +18,14 @@ use std::path::Path;
 use bytes::Bytes;
 use starling_load::{Store, StoreError, Values};
 
+pub use bank::{Bank, OPENING_BALANCE, PAGE_ACCOUNTS, Teller};
 pub use documents::{DocumentClient, DocumentSystem, Outcome};
 pub use etcd::{Client as EtcdClient, Etcd};
 pub use mongodb::MongoDb;
 pub use preload::write_each;
 pub use starling::{
-    BUCKET, CACHE_BYTES, Client as StarlingClient, Fault, OverHttp, SLOW_SYNC, Setup, StarlingCluster, found_in,
+    BUCKET, CACHE_BYTES, Client as StarlingClient, Fault, OverHttp, SLOW_SYNC, Setup, StarlingBank, StarlingCluster,
+    TransferMethod, found_in,
 };
 pub use valkey::Valkey;
 

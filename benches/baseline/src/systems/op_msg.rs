@@ -8,7 +8,10 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::systems::bson::{Document, is_set, text_at};
+use crate::systems::bson::{Document, elements, is_set, text_at, text_bytes, value_at};
+
+/// The kind of an error after which a driver starts the transaction again.
+pub const TRANSIENT: io::ErrorKind = io::ErrorKind::ResourceBusy;
 
 const OP_MSG: u32 = 2013;
 /// The length, the request id, the id that is answered, the opcode and the flags, then one byte for the section's kind.
@@ -68,13 +71,27 @@ async fn connect(address: SocketAddr) -> io::Result<BufReader<TcpStream>> {
 fn check(reply: &[u8]) -> io::Result<()> {
     match ERROR_PATHS.iter().find_map(|path| text_at(reply, path)) {
         None if is_set(reply, "ok") => Ok(()),
+        Some(error) if is_transient(reply) => Err(io::Error::new(TRANSIENT, error)),
         error => Err(io::Error::other(error.unwrap_or("the reply is malformed"))),
     }
+}
+
+fn is_transient(reply: &[u8]) -> bool {
+    let labels = value_at(reply, "errorLabels").unwrap_or_default();
+    elements(labels).any(|(_, label)| text_bytes(label) == Some(b"TransientTransactionError".as_slice()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_error_with_the_label_is_transient() {
+        let conflict = || Document::new().text("errmsg", "write conflict");
+        let labelled = conflict().document("errorLabels", Document::new().text("0", "TransientTransactionError"));
+        let kinds = [labelled, conflict()].map(|reply| check(&reply.encode()).unwrap_err().kind());
+        assert_eq!(kinds, [TRANSIENT, io::ErrorKind::Other]);
+    }
 
     #[test]
     fn a_write_that_misses_its_majority_has_failed() {

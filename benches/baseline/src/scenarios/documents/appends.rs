@@ -1,40 +1,29 @@
 //! Appends with a short TTL, for a long time. Disk usage, memory and read latency level off only if tombstone GC and
 //! compactions keep up.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use starling_load::{Operation, Running, Workload};
 
 use super::appender::{Appender, GROUPS};
-use super::reads::at_rate;
 use super::{LAST, expect_no_errors};
 use crate::args::{LoadArgs, RunArgs};
 use crate::failed_parts::FailedParts;
-use crate::measure::{CLIENTS, Case, PUTS, failures};
+use crate::measure::{CLIENTS, Case, PUTS, at_rate, failures};
 use crate::page::Section;
-use crate::report::{grouped, markdown, number, ratio};
+use crate::report::{grouped, number};
 use crate::samples::Sample;
-use crate::systems::{BUCKET, NODES, Setup, StarlingCluster, System as _};
-use crate::usage::Usage;
+use crate::scenarios::intervals::{INTERVALS, Intervals, mean_sizes};
+use crate::systems::{BUCKET, Setup, StarlingCluster, System as _};
 
-const INTERVALS: u32 = 20;
-const SIZE_SAMPLES: u32 = 6;
 /// The last documents of a group must not expire before newer documents arrive.
 const MIN_TTL: Duration = Duration::from_secs(15);
 const READS_PER_SECOND: f64 = 100.0;
-const TITLES: [&str; 7] =
-    ["puts/s", "CPU, µs", "removed keys/s", "disk, MiB", "memory, MiB", "read p50, ms", "read p99, ms"];
 
 /// In puts per second.
 struct Peaks {
     before_gc: f64,
     during_gc: f64,
-}
-
-struct Interval {
-    ended_after: Duration,
-    figures: [f64; TITLES.len()],
-    failed_reads: u64,
 }
 
 pub async fn measure(args: &RunArgs, parts: &FailedParts) -> anyhow::Result<Section> {
@@ -49,10 +38,11 @@ pub async fn measure(args: &RunArgs, parts: &FailedParts) -> anyhow::Result<Sect
     }
     let load = at_rate(Workload::PUT, GROUPS, per_second, args.appends + args.time_limit);
     let writes = load.start(appender.clients(GROUPS as usize).await?);
-    let intervals = observe(&cluster, &appender, &writes, length).await.map_err(|error| cluster.with_logs(error))?;
+    let (table, failed_reads) =
+        observe(&cluster, &appender, &writes, length).await.map_err(|error| cluster.with_logs(error))?;
     writes.stop();
     let written = writes.finish().await?;
-    let (failed_puts, failed_reads) = (failures(&written), intervals.iter().map(|row| row.failed_reads).sum::<u64>());
+    let failed_puts = failures(&written);
     expect_no_errors(failed_puts + failed_reads, parts);
 
     let text = format!(
@@ -61,12 +51,11 @@ pub async fn measure(args: &RunArgs, parts: &FailedParts) -> anyhow::Result<Sect
          The TTL, `expiry_margin` and `reap_after` are {} s each. Other clients read and check the last {LAST} \
          documents of a group, {READS_PER_SECOND} times per second. Removed keys, disk usage and resident memory are \
          averages per node. *CPU* is per put, and includes the reads and tombstone GC. A figure has levelled off if \
-         its ratio in the last row is near 1.\n\n{}\n\
+         its ratio in the last row is near 1.\n\n{table}\n\
          The p99 of the puts was {} ms. {} puts and {} reads failed.",
         number(per_second),
         number(before_gc),
         ttl.as_secs(),
-        table(&intervals),
         number(written.micros_at(Operation::Put, 0.99) / 1e3),
         grouped(failed_puts),
         grouped(failed_reads),
@@ -90,65 +79,22 @@ async fn start(args: &LoadArgs, ttl: Duration) -> anyhow::Result<(StarlingCluste
     Ok((cluster, appender))
 }
 
-/// Reads during each interval, and prints the interval's figures at its end.
+/// Reads during each interval. Returns the table and the number of failed reads.
 async fn observe(
     cluster: &StarlingCluster,
     appender: &Appender,
     writes: &Running<()>,
     length: Duration,
-) -> anyhow::Result<Vec<Interval>> {
-    let (began, mut intervals) = (Instant::now(), Vec::new());
-    let (mut last_end, mut last_puts, mut last_removed) = (Duration::ZERO, 0, 0);
-    let (load, per_node) =
-        (at_rate(Workload::GET, GROUPS, READS_PER_SECOND, length), |sum: u64| sum as f64 / NODES as f64);
-    let mut last_usage = Usage::of(&cluster.pids())?;
-    eprintln!("{}", TITLES.join(" | "));
+) -> anyhow::Result<(String, u64)> {
+    let mut intervals = Intervals::start(cluster, writes, "puts/s", ["read p50, ms", "read p99, ms"]).await?;
+    let (load, mut failed_reads) = (at_rate(Workload::GET, GROUPS, READS_PER_SECOND, length), 0);
     for _ in 0..INTERVALS {
         let reads = load.start(appender.clients(CLIENTS).await?);
-        let (disk, memory) = mean_sizes(cluster, length).await?;
+        let sizes = mean_sizes(cluster, length).await?;
         let reads = reads.finish().await?;
-        let (ended_after, puts, removed) = (began.elapsed(), writes.succeeded(), cluster.reaped_records().await?);
-        let seconds = (ended_after - last_end).as_secs_f64();
-        let usage = Usage::of(&cluster.pids())?;
-        let figures = [
-            (puts - last_puts) as f64 / seconds,
-            usage.cpu_micros_since(&last_usage) as f64 / (puts - last_puts) as f64,
-            per_node(removed - last_removed) / seconds,
-            per_node(disk >> 20),
-            per_node(memory >> 20),
-            reads.micros_at(Operation::Get, 0.5) / 1e3,
-            reads.micros_at(Operation::Get, 0.99) / 1e3,
-        ];
-        eprintln!("{}  (after {ended_after:.0?})", figures.map(number).join(" | "));
-        intervals.push(Interval { ended_after, figures, failed_reads: failures(&reads) });
-        (last_end, last_puts, last_removed, last_usage) = (ended_after, puts, removed, usage);
+        let latencies = [0.5, 0.99].map(|quantile| reads.micros_at(Operation::Get, quantile) / 1e3);
+        intervals.end_interval(sizes, latencies).await?;
+        failed_reads += failures(&reads);
     }
-    Ok(intervals)
-}
-
-/// The mean disk usage and resident memory during `length`, in bytes. A single sample would depend on the last compaction.
-async fn mean_sizes(cluster: &StarlingCluster, length: Duration) -> anyhow::Result<(u64, u64)> {
-    let (mut disk, mut memory) = (0, 0);
-    let mut ticks = tokio::time::interval(length / SIZE_SAMPLES);
-    for _ in 0..SIZE_SAMPLES {
-        ticks.tick().await;
-        disk += cluster.disk_bytes()?;
-        memory += Usage::of(&cluster.pids())?.resident_bytes;
-    }
-    Ok((disk / u64::from(SIZE_SAMPLES), memory / u64::from(SIZE_SAMPLES)))
-}
-
-fn table(intervals: &[Interval]) -> String {
-    let row = |label: String, cells: [String; TITLES.len()]| [label].into_iter().chain(cells).collect::<Vec<_>>();
-    let mut rows = vec![row("after".to_owned(), TITLES.map(str::to_owned))];
-    for Interval { ended_after, figures, .. } in intervals {
-        rows.push(row(format!("{:.0} s", ended_after.as_secs_f64()), figures.map(number)));
-    }
-    // Whole quarters are compared, because disk usage and memory rise and fall with flushes and compactions.
-    let (third, last) = intervals[intervals.len() / 2..].split_at(intervals.len() / 4);
-    let sum =
-        |quarter: &[Interval], column: usize| quarter.iter().map(|interval| interval.figures[column]).sum::<f64>();
-    let growth = std::array::from_fn(|column| ratio(sum(last, column) / sum(third, column)));
-    rows.push(row("last quarter ÷ third quarter".to_owned(), growth));
-    markdown(&rows)
+    Ok((intervals.table(), failed_reads))
 }

@@ -1,17 +1,17 @@
 //! Measures each read with and without writes. A put costs the systems very different CPU times, so a comparison under
 //! writes alone would credit the reads of the system that has the cheaper puts.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::ensure;
-use starling_load::{Distribution, Load, Pace, Workload};
+use starling_load::Workload;
 
 use super::requests::{Access, Requests};
 use super::{errors_of, expect_no_errors};
 use crate::args::RunArgs;
 use crate::dataset::Dataset;
 use crate::failed_parts::FailedParts;
-use crate::measure::{CLIENTS, GETS, failures};
+use crate::measure::{CLIENTS, GETS, at_rate, failures};
 use crate::report::{markdown, number, ratio};
 use crate::samples::{self, CPU, Column, P50, P99, RATE, Sample};
 use crate::systems::{DocumentSystem, System as _};
@@ -82,10 +82,4 @@ impl<'a> Reads<'a> {
         ensure!(written > 0, "no put succeeded during the reads: raise --seconds");
         Ok(vec![with, without])
     }
-}
-
-/// An open loop without a warm-up.
-pub fn at_rate(workload: Workload, keys: u64, per_second: f64, duration: Duration) -> Load {
-    let pace = Pace::Open { per_second };
-    Load { workload, distribution: Distribution::Uniform, keys, pace, warm_up: Duration::ZERO, duration }
 }

@@ -1,6 +1,6 @@
 //! Strict buckets beside etcd: the rates of linearizable requests, and the pause after a node fails.
 
-mod pause;
+pub mod pause;
 mod requests;
 
 use std::path::Path;

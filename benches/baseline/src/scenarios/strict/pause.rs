@@ -15,15 +15,15 @@ use crate::process::send_signal;
 use crate::report::{markdown, number};
 use crate::systems::{Etcd, Peer as _, StarlingCluster, System as _};
 
-const FAULTS: [(&str, Signal); 2] = [("`kill -9`", Signal::KILL), ("SIGSTOP", Signal::STOP)];
+pub const FAULTS: [(&str, Signal); 2] = [("`kill -9`", Signal::KILL), ("SIGSTOP", Signal::STOP)];
 const TRIALS: usize = 2;
-const BEFORE_FAULT: Duration = Duration::from_secs(1);
-const AFTER_FAULT: Duration = Duration::from_secs(5);
+pub const BEFORE_FAULT: Duration = Duration::from_secs(1);
+pub const AFTER_FAULT: Duration = Duration::from_secs(5);
 /// The time between two writes of a client. The load is light, so that a pause is not a wait for the CPU.
 const INTERVAL: Duration = Duration::from_millis(50);
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// A longer pause ends the benchmark with an error.
-const PAUSE_LIMIT: Duration = Duration::from_secs(30);
+pub const PAUSE_LIMIT: Duration = Duration::from_secs(30);
 
 /// Each trial has a new cluster, so that no node and no client remembers an earlier fault.
 pub async fn measure(args: &LoadArgs, data: &Path) -> anyhow::Result<String> {
@@ -52,14 +52,19 @@ async fn starling_trial(node: usize, signal: Signal, args: &LoadArgs) -> anyhow:
 }
 
 /// The clients use only the followers, so they lose no time in finding a member that works.
-async fn etcd_trial(signal: Signal, args: &LoadArgs, dir: &Path) -> anyhow::Result<f64> {
+pub async fn etcd_trial(signal: Signal, args: &LoadArgs, dir: &Path) -> anyhow::Result<f64> {
     let etcd = Etcd::start(dir, args.values()).await?;
     let clients = etcd.followers().await?.into_iter().cycle().take(CLIENTS).collect();
     longest_pause(clients, Etcd::PATIENCE, etcd.leader_pid(), signal).await
 }
 
 /// Returns milliseconds. Each client has its own key, so the keys of healthy nodes cannot hide a pause.
-async fn longest_pause(clients: Vec<impl Store>, patience: Duration, pid: u32, signal: Signal) -> anyhow::Result<f64> {
+pub async fn longest_pause(
+    clients: Vec<impl Store>,
+    patience: Duration,
+    pid: u32,
+    signal: Signal,
+) -> anyhow::Result<f64> {
     let fault_at = Instant::now() + BEFORE_FAULT;
     let fault = async {
         sleep_until(fault_at).await;

@@ -49,7 +49,7 @@ fn within(Span { group, from, to, .. }: &Span) -> Document {
     Document::new().document("_id", Document::new().text("$gte", from).text("$lt", to))
 }
 
-fn batch(reply: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(super) fn batch(reply: &[u8]) -> impl Iterator<Item = &[u8]> {
     elements(value_at(reply, "cursor.firstBatch").unwrap_or_default()).map(|(_, document)| document)
 }
 

@@ -1,6 +1,7 @@
 //! A replica set of three MongoDB servers. A put waits until a majority has it in the journal. A get reads only the
 //! primary's copy, with the read concern `majority`.
 
+mod bank;
 mod documents;
 
 use std::net::SocketAddr;
@@ -110,6 +111,10 @@ fn find(filter: Document, limit: usize) -> Document {
     Document::new().text("find", BUCKET).document("filter", filter).number("limit", limit as i32).flag("singleBatch")
 }
 
+fn synced_by_majority() -> Document {
+    Document::new().text("w", "majority").flag("j")
+}
+
 impl Peer for MongoDb {
     const PROGRAM: &str = "mongod";
 
@@ -147,7 +152,7 @@ impl Client {
         let update = Document::new()
             .text("update", BUCKET)
             .array("updates", [replace.flag("upsert")])
-            .document("writeConcern", Document::new().text("w", "majority").flag("j"));
+            .document("writeConcern", synced_by_majority());
         self.connection.call(BENCHMARK, update).await.map(drop).map_err(failed)
     }
 }

@@ -1,5 +1,6 @@
 //! Nodes of `starling-node`, with default quorums: two of three replicas.
 
+mod bank;
 mod contexts;
 mod documents;
 mod faults;
@@ -25,6 +26,7 @@ use starling_local::{EphemeralCluster, Launch, Ports, Shape};
 use starling_proto::control::{Init, NodeStanding, SettingsChange};
 use starling_recorder::retry_until;
 
+pub use self::bank::{StarlingBank, TransferMethod};
 use self::contexts::{Contexts, LastWrite};
 pub use self::documents::found_in;
 use self::faults::ClientNetwork;
@@ -57,6 +59,8 @@ pub struct Setup<'a> {
     pub takes_faults: bool,
     /// Both `expiry_margin` and `reap_after`, in whole seconds. `None` keeps the defaults.
     pub gc_delay: Option<Duration>,
+    /// `transaction_name_ttl`, in whole seconds. `None` keeps the default.
+    pub name_ttl: Option<Duration>,
 }
 
 impl Default for Setup<'_> {
@@ -68,6 +72,7 @@ impl Default for Setup<'_> {
             cache_bytes: Some(CACHE_BYTES),
             takes_faults: false,
             gc_delay: None,
+            name_ttl: None,
         }
     }
 }
@@ -96,6 +101,12 @@ pub struct Client {
     values: Values,
 }
 
+/// The records of one node, and their total size.
+pub struct Verified {
+    pub records: u64,
+    pub bytes: u64,
+}
+
 impl StarlingCluster {
     pub async fn start(setup: Setup<'_>, keys: u64, values: Values) -> anyhow::Result<StarlingCluster> {
         let mut args = vec![format!("--chaos={}", setup.takes_faults)];
@@ -103,6 +114,7 @@ impl StarlingCluster {
         if let Some(delay) = setup.gc_delay {
             args.extend(["expiry-margin", "reap-after"].map(|flag| format!("--{flag}={}s", delay.as_secs())));
         }
+        args.extend(setup.name_ttl.map(|ttl| format!("--transaction-name-ttl={}s", ttl.as_secs())));
         let shape = Shape {
             nodes: setup.nodes + setup.spares,
             zones: setup.nodes,
@@ -142,12 +154,12 @@ impl StarlingCluster {
         Ok(self.nodes().view().status()?.iter().map(|node| node.data_bytes).sum())
     }
 
-    /// The records that tombstone GC has removed, summed over all nodes.
-    pub async fn reaped_records(&self) -> anyhow::Result<u64> {
+    /// The sum of a counter over some nodes, which are numbered from 1.
+    pub async fn counter(&self, name: &str, nodes: impl Iterator<Item = usize>) -> anyhow::Result<u64> {
         let mut sum = 0_u64;
-        for address in &self.addresses {
-            let status = ControlClient::connect(address).await?.status(CALL_LIMIT).await?;
-            sum += status.counters.get("tombstones_reaped").context("a node lacks the counter `tombstones_reaped`")?;
+        for node in nodes {
+            let status = ControlClient::connect(&self.addresses[node - 1]).await?.status(CALL_LIMIT).await?;
+            sum += status.counters.get(name).with_context(|| format!("n{node} lacks the counter `{name}`"))?;
         }
         Ok(sum)
     }
@@ -202,16 +214,20 @@ impl StarlingCluster {
         retry_until(Instant::now() + START_LIMIT, || check_serving(&self.addresses[node - 1], 0)).await
     }
 
-    /// Reads all records on the disk of one node, as `starling node verify` does. Fails if any record has a flaw.
     pub async fn count_records(&self, node: usize) -> anyhow::Result<u64> {
+        Ok(self.verify(node).await?.records)
+    }
+
+    /// Reads all records on the disk of one node, as `starling node verify` does. Fails if any record has a flaw.
+    pub async fn verify(&self, node: usize) -> anyhow::Result<Verified> {
         let control = ControlClient::connect(&self.address(node)).await?;
-        let (mut records, mut next) = (0, Some(Partition(0)));
+        let (mut records, mut bytes, mut next) = (0, 0, Some(Partition(0)));
         while let Some(from) = next {
             let page = control.verify(from, VERIFY_LIMIT).await?;
             ensure!(page.flaws.is_empty(), "the store of n{node} has a flaw: {:?}", page.flaws[0].kind);
-            (records, next) = (records + page.records, page.next);
+            (records, bytes, next) = (records + page.records, bytes + page.bytes, page.next);
         }
-        Ok(records)
+        Ok(Verified { records, bytes })
     }
 
     /// Adds the end of each node's log to an error, because the logs are removed with the cluster.

@@ -1,5 +1,7 @@
 //! Three members of etcd. Raft answers a put when two members have synced it, and a get is linearizable.
 
+mod bank;
+
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -17,6 +19,7 @@ use crate::systems::{NODES, Name, Peer, System, failed, found, key_name, preload
 const QUOTA_BYTES: u64 = 8 << 30;
 /// The default of etcd's `--max-txn-ops`.
 const MAX_BATCH_KEYS: usize = 128;
+const TXN: &str = "etcdserverpb.KV/Txn";
 
 /// Numbers of fields in etcd's `rpc.proto`. A `PutRequest` starts with key and value, and a `RangeRequest` with the key.
 const RESPONSE_HEADER: u64 = 1;
@@ -92,11 +95,8 @@ impl Client {
 
     /// Writes a random value if the key's last write has this revision, which is 0 for an absent key. Returns the new revision.
     pub async fn compare_and_set(&mut self, key: &[u8], revision: u64) -> Result<u64, StoreError<()>> {
-        let (mut compare, success) = (Vec::new(), self.put_operation(key));
-        put_number(&mut compare, COMPARE_TARGET, TARGET_MOD);
-        put_bytes(&mut compare, COMPARE_KEY, key);
-        put_number(&mut compare, COMPARE_MOD_REVISION, revision);
-        let reply = self.channel.call("etcdserverpb.KV/Txn", &[&compare, &success]).await.map_err(failed)?;
+        let (compare, success) = (has_revision(key, revision), put_operation(key, &self.values.random()));
+        let reply = self.channel.call(TXN, &[&compare, &success]).await.map_err(failed)?;
         if field(reply.clone(), TXN_SUCCEEDED) == Some(Field::Number(1))
             && let Some(Field::Bytes(header)) = field(reply, RESPONSE_HEADER)
             && let Some(Field::Number(revision)) = field(header, HEADER_REVISION)
@@ -105,15 +105,24 @@ impl Client {
         }
         Err(failed("the key has another revision"))
     }
+}
 
-    /// The part of a transaction that writes a random value.
-    fn put_operation(&self, key: &[u8]) -> Vec<u8> {
-        let (mut put, mut operation) = (Vec::new(), Vec::new());
-        put_bytes(&mut put, PUT_KEY, key);
-        put_bytes(&mut put, PUT_VALUE, &self.values.random());
-        put_bytes(&mut operation, REQUEST_PUT, &put);
-        operation
-    }
+/// The condition that the key's last write has this revision.
+fn has_revision(key: &[u8], revision: u64) -> Vec<u8> {
+    let mut compare = Vec::new();
+    put_number(&mut compare, COMPARE_TARGET, TARGET_MOD);
+    put_bytes(&mut compare, COMPARE_KEY, key);
+    put_number(&mut compare, COMPARE_MOD_REVISION, revision);
+    compare
+}
+
+/// The part of a transaction that writes a value.
+fn put_operation(key: &[u8], value: &[u8]) -> Vec<u8> {
+    let (mut put, mut operation) = (Vec::new(), Vec::new());
+    put_bytes(&mut put, PUT_KEY, key);
+    put_bytes(&mut put, PUT_VALUE, value);
+    put_bytes(&mut operation, REQUEST_PUT, &put);
+    operation
 }
 
 fn command(dir: &Path, member: usize, for_clients: SocketAddr, for_peers: &[SocketAddr]) -> Command {
@@ -155,8 +164,9 @@ impl System for Etcd {
     async fn preload(&self, keys: u64) -> anyhow::Result<()> {
         let mut client = self.client.clone();
         for batch in preload::batches(keys, &self.client.values, MAX_BATCH_KEYS) {
-            let puts = batch.clone().map(|key| client.put_operation(&key_name(key))).collect();
-            if client.channel.call_repeated("etcdserverpb.KV/Txn", TXN_ON_SUCCESS, puts).await.is_err() {
+            let put = |key| (TXN_ON_SUCCESS, put_operation(&key_name(key), &self.client.values.random()));
+            let puts = batch.clone().map(put).collect();
+            if client.channel.call_numbered(TXN, puts).await.is_err() {
                 preload::write_each(client.clone(), batch).await?;
             }
         }
