@@ -13,6 +13,7 @@ use starling_proto::control::{GcBlocker, Tombstones};
 use starling_storage::{Store, StoreError};
 
 use super::first_seen::FirstSeen;
+use super::names::{Cutoffs, Entry, NameSearch, is_name};
 
 /// Maximum number of tombstones in one round, unless the round drains a backlog.
 pub const REGULAR_KEYS: usize = 256;
@@ -66,6 +67,7 @@ pub struct Place {
     /// None at the beginning.
     cursor: Option<Cursor>,
     first_seen: FirstSeen,
+    names: NameSearch,
     /// The uptime before which no round begins.
     rests_until: Duration,
 }
@@ -84,10 +86,12 @@ impl Place {
 }
 
 /// The entry of the index after which a search continues; none before the first one. Tombstones are searched first, then
-/// expired values.
+/// expired values, and then the names of transactions.
 enum Cursor {
     Deleted(Option<ObjectKey>),
-    Expired(Option<(WallTime, ObjectKey)>),
+    Expired(Option<Entry>),
+    /// The search ends at a fixed time, so that a stream of new names cannot keep it from returning to the tombstones.
+    Names(Option<Entry>, WallTime),
 }
 
 impl Cursor {
@@ -109,6 +113,10 @@ impl Cursor {
                 let page = store.expired(partition, by, after.as_ref(), PAGE)?.into_iter();
                 Ok(page.map(|(at, key)| (Cursor::Expired(Some((at, key.clone()))), key, None)).collect())
             }
+            Cursor::Names(after, by) => {
+                let page = store.expired(partition, *by, after.as_ref(), PAGE)?.into_iter();
+                Ok(page.map(|(at, key)| (Cursor::Names(Some((at, key.clone())), *by), key, None)).collect())
+            }
         }
     }
 }
@@ -120,7 +128,7 @@ pub struct Due {
     /// Since the node started.
     pub uptime: Duration,
     pub reap_after: Duration,
-    pub expired: ExpiryCutoff,
+    pub expired: Cutoffs,
 }
 
 impl Due {
@@ -136,7 +144,11 @@ impl Due {
 
     /// The latest expiry time that is due. None if the clock is not reliable.
     fn expired_by(self) -> Option<WallTime> {
-        self.expired.by().map(|expired| expired.min(self.now.before(self.reap_after)))
+        self.expired.values.by().map(|expired| expired.min(self.now.before(self.reap_after)))
+    }
+
+    fn has_expired(self, (at, key): &Entry) -> bool {
+        Some(*at) <= if is_name(key) { self.expired.names_due_by() } else { self.expired_by() }
     }
 }
 
@@ -152,21 +164,31 @@ pub fn collect_due(
     let (mut tombstones, mut bytes, mut value_bytes) = (BTreeMap::new(), 0, 0);
     let max_bytes = REGULAR_BYTES / REGULAR_KEYS * max_keys;
     let value_budget = if store.disk_is_full() { FULL_DISK_VALUE_BYTES } else { usize::MAX };
-    let Place { cursor, first_seen, .. } = place;
+    let Place { cursor, first_seen, names, .. } = place;
+    let names_by = due.expired.names_due_by().filter(|by| Some(*by) > due.expired_by() && store.has_seen_strict_keys());
     for _ in 0..MAX_PAGES + max_keys / PAGE {
         let page = cursor.get_or_insert(Cursor::Deleted(None)).page(store, partition, due)?;
-        match cursor {
+        match (&mut *cursor, names_by) {
             _ if !page.is_empty() => {}
-            Some(Cursor::Deleted(_)) | None => *cursor = Some(Cursor::Expired(None)),
-            Some(Cursor::Expired(_)) => {
+            (Some(Cursor::Deleted(_)) | None, _) => *cursor = Some(Cursor::Expired(None)),
+            (Some(Cursor::Expired(last)), Some(by)) => *cursor = Some(Cursor::Names(names.begin(last.take()), by)),
+            (Some(Cursor::Expired(_) | Cursor::Names(..)), _) => {
                 *cursor = None;
                 first_seen.end_search();
                 return Ok(tombstones);
             }
         }
         for (behind, key, since) in page {
+            let is_due = match &behind {
+                Cursor::Deleted(_) => since.is_some_and(|since| due.is_old(&key, since, first_seen)),
+                Cursor::Expired(entry) => entry.as_ref().is_some_and(|entry| due.has_expired(entry)),
+                Cursor::Names(entry, _) => {
+                    entry.iter().for_each(|entry| names.note(entry));
+                    is_name(&key)
+                }
+            };
             let before = cursor.replace(behind);
-            if since.is_some_and(|since| !due.is_old(&key, since, first_seen)) {
+            if !is_due {
                 continue;
             }
             let object = match store.get(&key) {
@@ -174,12 +196,12 @@ pub fn collect_due(
                     tracing::error!(reason, "tombstone GC cannot read a tombstone");
                     continue;
                 }
-                object => object?.filter(|object| is_gone(object, due.expired)),
+                object => object?.filter(|object| is_gone(object, due.expired.of(&key))),
             };
             // The last write has to be old, too. An object that expired long ago may have been deleted just now, and the
             // client may still repeat the delete, which only the tombstone recognizes (R7).
             let since = object.as_ref().and_then(Object::greatest_stamp);
-            let is_old = since.is_some_and(|since| due.is_old(&key, since, first_seen));
+            let is_old = is_name(&key) || since.is_some_and(|since| due.is_old(&key, since, first_seen));
             let Some(object) = object.filter(|object| is_old && object.siblings().len() <= MAX_SIBLINGS) else {
                 continue;
             };
@@ -214,11 +236,10 @@ pub fn count(store: &Store, led: &[Partition], due: Due) -> Result<Tombstones, S
                 Some(_) | None => break,
             }
         }
-        let mut after: Option<(WallTime, ObjectKey)> = None;
+        let mut after: Option<Entry> = None;
         while !counted.is_full() {
             let page = store.expired(*partition, due.now, after.as_ref(), PAGE)?;
-            let is_due = |at: WallTime| due.expired_by().is_some_and(|by| at <= by);
-            page.iter().for_each(|(at, _)| counted.add(*at, is_due(*at)));
+            page.iter().for_each(|entry| counted.add(entry.0, due.has_expired(entry)));
             counted.have_expired |= !page.is_empty();
             match page.into_iter().last() {
                 Some(last) => after = Some(last),
@@ -234,7 +255,7 @@ pub fn count(store: &Store, led: &[Partition], due: Due) -> Result<Tombstones, S
         more: counted.is_full(),
         due: counted.due,
         oldest: counted.oldest.map(|since| since.until(due.now)),
-        held_up: (counted.have_expired && due.expired == ExpiryCutoff::Unknown).then_some(GcBlocker::Clock),
+        held_up: (counted.have_expired && due.expired.values == ExpiryCutoff::Unknown).then_some(GcBlocker::Clock),
         ..Tombstones::default()
     })
 }

@@ -78,7 +78,7 @@ impl TombstoneGc {
         let agree = |key: &ObjectKey| KeyStep::Agree {
             standing: self.cluster.store.gc_role(ring, key),
             tombstone: round.tombstones[key].clone(),
-            expired,
+            expired: expired.of(key),
         };
         self.apply(round.id.epoch, round.tombstones.keys().cloned().collect(), agree).await
     }
@@ -95,11 +95,11 @@ impl TombstoneGc {
         for key in self.own_keys(ring, keys) {
             match tombstones.get(&key) {
                 Some(tombstone) if !skips_mark(&key, tombstone) => to_mark.push(key),
-                Some(tombstone) if believes_gone(tombstone, expired) => done.push(key),
+                Some(tombstone) if believes_gone(tombstone, expired.of(&key)) => done.push(key),
                 Some(_) | None => {}
             }
         }
-        let mark = |key: &ObjectKey| KeyStep::Mark { id, tombstone: tombstones[key].clone(), expired };
+        let mark = |key: &ObjectKey| KeyStep::Mark { id, tombstone: tombstones[key].clone(), expired: expired.of(key) };
         done.extend(self.apply(id.epoch, to_mark, mark).await?);
         Ok(BTreeSet::from_iter(done))
     }

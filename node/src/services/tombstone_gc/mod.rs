@@ -14,6 +14,7 @@ mod backlog;
 mod due;
 mod first_seen;
 mod member;
+mod names;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -27,7 +28,7 @@ use starling_core::object::Object;
 use starling_core::report::Failure;
 use starling_core::ring::{Epoch, LogDecree, Phase, Ring};
 use starling_core::token::Partition;
-use starling_core::tombstone_gc::{ExpiryCutoff, GcLeader, GcPromise, Round, RoundId, Stage};
+use starling_core::tombstone_gc::{GcLeader, GcPromise, Round, RoundId, Stage};
 use starling_core::wall::{ClockStepDetector, WallTime};
 use starling_proto::control::{ControlError, GcBlocker, GcRound, Tombstones};
 use starling_proto::hello::Class;
@@ -37,6 +38,7 @@ use starling_storage::Store;
 
 use self::backlog::Backlogs;
 use self::due::{Due, Place, REGULAR_KEYS, Search, collect_due, count};
+use self::names::Cutoffs;
 use crate::cluster::Cluster;
 use crate::cluster::link::peer_failure;
 use crate::local_store::store_failure;
@@ -396,9 +398,8 @@ impl TombstoneGc {
     }
 
     /// The time up to which values have definitely expired by this node's clock (R12), if the clock is reliable.
-    fn expired(&self) -> ExpiryCutoff {
-        let wall = self.check_clock();
-        wall.map_or(ExpiryCutoff::Unknown, |wall| ExpiryCutoff::By(wall.before(self.cluster.config.expiry_margin)))
+    fn expired(&self) -> Cutoffs {
+        Cutoffs::new(self.check_clock(), &self.cluster.config)
     }
 
     /// The time of day, if the clock is reliable.
