@@ -487,3 +487,17 @@ tests:
           - { labels: '{alertname="StarlingLinkKeysSetAside", link="us"}', value: 1 }
           - { labels: '{alertname="StarlingLinkMismatch", link="us"}', value: 1 }
           - { labels: '{alertname="StarlingLinkClockSkew", link="us"}', value: 1 }
+
+  - name: transactions that stay stuck fire one alert, and a short delay fires none
+    interval: 1m
+    input_series:
+      - { series: 'starling_transaction_stuck_age_seconds{job="starling", instance="a"}', values: 0+60x15 }
+      - { series: 'starling_transaction_stuck_age_seconds{job="starling", instance="b"}', values: 40 100 0x13 }
+      - series: 'starling_problem{job="starling", instance="a", impact="warning", problem="transactions_stuck"}'
+        values: 1x15
+    promql_expr_test:
+      - { expr: *firing, eval_time: 2m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - { labels: '{alertname="StarlingTransactionsStuck", instance="a"}', value: 1 }

@@ -130,7 +130,14 @@ impl Node {
         let disks = DiskReplacement::new(cluster.clone(), proposer.clone());
         let indexes = Indexes::new(cluster.clone(), coordinator.clone(), admission.clone(), security.clone());
         let transactions = Transactions::new(cluster.clone(), coordinator.clone(), admission.clone(), counters.clone());
-        let health = Health::new(cluster.clone(), coordinator.clone(), indexes.clone(), security.clone(), environment);
+        let health = Health::new(
+            cluster.clone(),
+            coordinator.clone(),
+            indexes.clone(),
+            transactions.clone(),
+            security.clone(),
+            environment,
+        );
         let settings = SettingsSync::new(cluster.clone());
         let bucket_config = BucketConfig::new(cluster.clone(), proposer.clone());
         let stats = Stats {

@@ -18,6 +18,7 @@ mod requests;
 mod security;
 mod siblings;
 mod state;
+mod transactions;
 mod zones;
 
 use std::collections::BTreeMap;
@@ -54,7 +55,8 @@ pub struct DoctorReport {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Finding {
     /// `nodes`, `state`, `network`, `requests`, `siblings`, `gossip`, `clocks`, `disks`, `limits`, `restart`, `versions`,
-    /// `zones`, `backups` or `security`. A cluster with links also has `regions`, and `indexes` appears during a build.
+    /// `zones`, `backups` or `security`. A cluster with links also has `regions`, `indexes` appears during a build,
+    /// and `transactions` appears if many transactions conflict.
     pub check: &'static str,
     pub verdict: Verdict,
     /// What was found, for people. A key is named only to a user with the permission `list` on its bucket.
@@ -198,7 +200,8 @@ fn diagnose(examination: &Examination, viewer: Viewer<'_>) -> Vec<Finding> {
         checks[index].1.push(problem);
     }
     let found = checks.into_iter().flat_map(|(check, problems, fine)| findings(check, problems, fine));
-    found.chain(indexes::running_builds(probes)).chain(regions::link_findings(probes, layout, *now)).collect()
+    let remarks = indexes::running_builds(probes).into_iter().chain(transactions::frequent_conflicts(probes));
+    found.chain(remarks).chain(regions::link_findings(probes, layout, *now)).collect()
 }
 
 fn findings(check: &'static str, problems: Vec<Problem>, fine: String) -> Vec<Finding> {

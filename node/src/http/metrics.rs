@@ -48,6 +48,7 @@ pub async fn scrape(State(api): State<Arc<Api>>) -> Response {
     scrape.hints(node);
     scrape.store(node);
     scrape.indexes(node);
+    scrape.transactions(node);
     scrape.feed(node);
     scrape.links(&node.regions.status().links);
     scrape.backups(node);
@@ -219,6 +220,14 @@ impl Scrape {
         self.counter("starling_index_left_out_total", help, left_out as f64);
         let help = "Index entries of replaced strict values that wait for removal";
         self.gauge("starling_index_retained_entries", help, node.indexes.retained_count() as f64);
+    }
+
+    fn transactions(&mut self, node: &Node) {
+        let backlog = node.transactions.backlog();
+        let help = "Keys with an intent or an open commit that the last sweep has failed to finish";
+        self.gauge("starling_transaction_stuck_keys", help, backlog.keys as f64);
+        let help = "The age of the oldest transaction that the last sweep has failed to finish";
+        self.gauge("starling_transaction_stuck_age_seconds", help, backlog.oldest.as_secs_f64());
     }
 
     fn feed(&mut self, node: &Node) {

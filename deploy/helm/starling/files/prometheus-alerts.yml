@@ -44,11 +44,20 @@ groups:
             Run `starling doctor` for the cause and the next step.
 
       - alert: StarlingNodeWarning
-        expr: starling_problem{impact="warning", problem!="certificate_overdue"} == 1
+        expr: starling_problem{impact="warning", problem!~"certificate_overdue|transactions_stuck"} == 1
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} reports {{ $labels.problem }}. Run `starling doctor` for the next step."
+
+      - alert: StarlingTransactionsStuck
+        expr: starling_transaction_stuck_age_seconds >= 30
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            {{ $labels.instance }} cannot finish some transactions, so requests for their keys may fail. Run
+            `starling doctor`, and look for members that are down, full disks and closed partitions.
 
       - alert: StarlingIdentityConflict
         expr: max by (namespace, job) (starling_gossip_conflicts) > 0

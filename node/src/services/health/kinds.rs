@@ -50,6 +50,8 @@ kinds! {
         "run `starling cluster reopen-strict` to continue with the data that is left, and check or restore the strict buckets";
     IndexBuildStuck = "index_build_stuck", Store, Warning,
         "remove the cause, and the build continues by itself; `starling index list` shows all builds";
+    TransactionsStuck = "transactions_stuck", Requests, Warning,
+        "start the members that are down, and fix full disks and closed partitions: the transactions then finish by themselves";
     ClockSkew = "clock_skew", Clocks, Critical, "synchronise it (chrony, or systemd-timesyncd)";
     DescriptorsLow = "descriptors_low", Limits, Critical,
         "raise the limit (`ulimit -n`, or LimitNOFILE= of its systemd unit), or have fewer clients connect";

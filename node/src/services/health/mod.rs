@@ -28,17 +28,21 @@ use crate::runtime::environment::Environment;
 use crate::runtime::lock;
 use crate::services::coordinator::Coordinator;
 use crate::services::indexes::Indexes;
+use crate::services::transactions::{Backlog, Transactions};
 use crate::support::security::Security;
 
 /// The disk counts as hung if it takes longer than this to report its free space or to finish a commit.
 const DISK_PATIENCE: Duration = Duration::from_secs(10);
 /// No load balancer watches a node whose readiness was not probed for this long.
 const PROBE_WINDOW: Duration = Duration::from_secs(60);
+/// The sweeper normally finishes an abandoned transaction much sooner.
+const STUCK_TRANSACTION: Duration = Duration::from_secs(30);
 
 pub struct Health {
     cluster: Arc<Cluster>,
     coordinator: Arc<Coordinator>,
     indexes: Arc<Indexes>,
+    transactions: Arc<Transactions>,
     security: Arc<Security>,
     environment: Environment,
     /// When the node first served as a member. This is not the start time, because a new node may run for a long time
@@ -62,6 +66,7 @@ impl Health {
         cluster: Arc<Cluster>,
         coordinator: Arc<Coordinator>,
         indexes: Arc<Indexes>,
+        transactions: Arc<Transactions>,
         security: Arc<Security>,
         environment: Environment,
     ) -> Arc<Health> {
@@ -69,6 +74,7 @@ impl Health {
             cluster,
             coordinator,
             indexes,
+            transactions,
             security,
             environment,
             serving_since: OnceLock::new(),
@@ -91,6 +97,7 @@ impl Health {
                 .collect();
         problems.extend(self.too_old_members());
         problems.extend(self.indexes.stuck_build().map(|cause| Kind::IndexBuildStuck.because(cause)));
+        problems.extend(self.stuck_transactions());
         problems.extend(security::problems(&self.security, self.environment.wall.now()));
         problems.extend(lock(&self.inspected).iter().cloned());
         problems.extend(lock(&self.of_feed).iter().cloned());
@@ -188,6 +195,17 @@ impl Health {
         (closed > 0 && self.cluster.store.has_seen_strict_keys()).then(|| {
             Kind::PartitionsClosed.because(format!(
                 "it has closed {closed} partitions for strict keys, because a majority of their primaries has lost data"
+            ))
+        })
+    }
+
+    fn stuck_transactions(&self) -> Option<Problem> {
+        let Backlog { keys, oldest } = self.transactions.backlog();
+        (oldest >= STUCK_TRANSACTION).then(|| {
+            Kind::TransactionsStuck.because(format!(
+                "it cannot finish the transactions on {keys} of its keys, and the oldest began {} s ago: requests for keys \
+                 with their intents may fail",
+                oldest.as_secs()
             ))
         })
     }
