@@ -11,6 +11,7 @@ use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
 
 use crate::output::{Page, Report};
+use crate::report::partial_transactions::PartialTransactions;
 
 /// The advice after a command that can close partitions.
 pub const HOW_TO_REOPEN: &str =
@@ -70,6 +71,8 @@ pub struct ReopenReport {
     pub partitions: Vec<u16>,
     /// The members that have reopened partitions.
     pub nodes: Vec<String>,
+    /// The transactions that may be partial now.
+    pub transactions: PartialTransactions,
 }
 
 impl SumReport {
@@ -123,10 +126,11 @@ impl Report for LockReport {
 
 impl Report for ReopenReport {
     fn show(&self, page: &mut Page) {
-        match self.partitions.len() {
-            0 => page.line("no partition is closed"),
-            count => page.prose(format!("reopened {} on {}", plural(count, "partition"), self.nodes.join(", "))),
+        if self.partitions.is_empty() {
+            return page.line("no partition is closed");
         }
+        page.prose(format!("reopened {} on {}", plural(self.partitions.len(), "partition"), self.nodes.join(", ")));
+        self.transactions.show(page);
     }
 }
 
@@ -153,7 +157,8 @@ pub mod tests {
     }
 
     pub fn reopened() -> ReopenReport {
-        ReopenReport { partitions: vec![3, 17], nodes: vec!["n2".to_owned(), "n3".to_owned()] }
+        let transactions = crate::report::partial_transactions::tests::transfer();
+        ReopenReport { partitions: vec![3, 17], nodes: vec!["n2".to_owned(), "n3".to_owned()], transactions }
     }
 
     #[test]

@@ -32,7 +32,7 @@ use starling_proto::control::{
     DrainStatus, ForceRemove, ForceRemoved, Init, InjectedFaults, NodeMetrics, NodeStatus, OverwriteError, PeerHealth,
     PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress, RefusedWrites, Registration, RegistrationError,
     RepairProgress, RepairScope, Requirement, RestoreCopies, RestoredCopies, SettingsChange, SilencedConnections,
-    Tombstones, Transfers, Transition, VerifiedIndexes, VerifiedPage,
+    Tombstones, Transfers, Transition, UnfinishedTransactions, VerifiedIndexes, VerifiedPage,
 };
 use starling_proto::problems::NodeProblem;
 use starling_proto::region::{
@@ -454,6 +454,19 @@ impl ControlService for Control {
 
     async fn closed_partitions(self) -> Vec<Partition> {
         self.node.cluster.store.closed_partitions().into_iter().collect()
+    }
+
+    async fn unfinished_transactions(
+        self,
+        closed: BTreeSet<Partition>,
+    ) -> Result<UnfinishedTransactions, ControlError> {
+        let mut found =
+            closed_partitions::unfinished_transactions(&self.node.cluster, &self.node.transactions, &closed).await?;
+        let may_see = self.may_see_key();
+        for (_, key) in found.parts.iter_mut().flat_map(|part| &mut part.keys) {
+            *key = key.take().filter(&may_see);
+        }
+        Ok(found)
     }
 
     async fn reopen_partitions(self) -> Result<Vec<Partition>, ControlError> {

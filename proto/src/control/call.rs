@@ -180,6 +180,10 @@ calls! {
     17 => fn rebuild_progress() -> RebuildProgress { needs: Metrics }
     /// The partitions in which this node does not vote on strict keys, because they may have lost writes (R28).
     52 => fn closed_partitions() -> Vec<Partition> { needs: Metrics }
+    /// This node's intents and open commits that involve one of these partitions.
+    90 => fn unfinished_transactions(closed: BTreeSet<Partition>) -> Result<UnfinishedTransactions, ControlError> {
+        needs: Operate
+    }
     /// Reopens the closed partitions of this node, and returns them. Refused during a rebuild or a ring change.
     53 => fn reopen_partitions() -> Result<Vec<Partition>, ControlError> {
         needs: Operate, audit: "reopen partitions for strict keys"

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::layout::LayoutVersion;
-use starling_core::name::NodeName;
+use starling_core::name::{NodeName, ObjectKey};
+use starling_core::token::Partition;
+use starling_core::transaction::AttemptId;
 
 /// Asks the cluster to register a new data directory for a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,4 +76,22 @@ pub struct RestoredCopies {
     pub cluster: ClusterId,
     /// The members that run on a copy.
     pub members: Vec<NodeName>,
+}
+
+/// What one node knows of the unfinished transactions that involve closed partitions.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct UnfinishedTransactions {
+    /// One part for each intent and each open commit, so an attempt can appear several times.
+    pub parts: Vec<TransactionPart>,
+    /// The node has stopped its search at a limit.
+    pub more: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TransactionPart {
+    pub attempt: AttemptId,
+    pub is_commit: bool,
+    /// The keys that this part names, without the home of a named transaction. A key is none unless the caller may list
+    /// its bucket.
+    pub keys: Vec<(Partition, Option<ObjectKey>)>,
 }

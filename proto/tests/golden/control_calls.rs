@@ -10,18 +10,19 @@ use starling_core::layout::{BucketRules, LayoutChecksum, LayoutVersion};
 use starling_core::options::NoOptions;
 use starling_core::ring::{Epoch, Ring};
 use starling_core::token::Partition;
+use starling_core::transaction::AttemptId;
 use starling_core::wall::WallTime;
 use starling_proto::compat::control::{ControlServiceRequest, ControlServiceResponse, audit_name};
 use starling_proto::control::{
     BucketRefusals, Call, ControlRequest, ControlResponse, FlawedIndex, ForceRemove, KeyLimit, OverwriteError,
-    RepairScope, RestoreCopies, SettingsChange, VerifiedIndexes, call,
+    RepairScope, RestoreCopies, SettingsChange, TransactionPart, UnfinishedTransactions, VerifiedIndexes, call,
 };
 use starling_proto::login::{Denied, DeniedKind};
 use starling_proto::problems::{Impact, NodeProblem};
 use tarpc::RequestName as _;
 
 use crate::control::{change, changes, faults, init, registration, silenced};
-use crate::examples::{bucket, layout, text};
+use crate::examples::{bucket, key, layout, text};
 use crate::table::{Table, every};
 use crate::{access, region};
 
@@ -55,6 +56,10 @@ fn the_control_calls_have_not_changed() {
     crate::rollback::add_link_call(&mut calls);
     calls.add(&call::sync_bucket(bucket()), &Ok(Vec::new()));
     index_calls(&mut calls);
+    let (attempt, keys) = (AttemptId { date: WallTime(7), nonce: 8 }, vec![(Partition(3), Some(key()))]);
+    let unfinished =
+        UnfinishedTransactions { parts: vec![TransactionPart { attempt, is_commit: true, keys }], more: false };
+    calls.add(&call::unfinished_transactions([Partition(3)].into()), &Ok(unfinished));
 
     let mut table = calls.into_table();
     table.heading("Impact");

@@ -5,16 +5,17 @@ use std::collections::BTreeSet;
 use clap::Args;
 use starling_admin::survey::Replies;
 use starling_admin::units::plural;
-use starling_client::ControlClient;
 use starling_client::ring_change::COMMIT_TIMEOUT;
+use starling_client::{ControlClient, ErrorKind};
 use starling_core::ids::ClusterId;
 use starling_core::token::Partition;
-use starling_proto::control::call;
+use starling_proto::control::{UnfinishedTransactions, call};
 
 use crate::args::Global;
 use crate::commands::cluster::force::confirm;
 use crate::connect::admin::{AdminSession, require_answer};
 use crate::output::{Failure, Kind, Out};
+use crate::report::partial_transactions::PartialTransactions;
 use crate::report::strict::ReopenReport;
 
 const EXAMPLES: &str = "\
@@ -24,7 +25,9 @@ Examples:
 
 A partition is closed for strict keys and locks when most of its primaries have lost their data, also after `force-remove` and \
 `restore-copies`. Reopening it accepts that acknowledged writes may be lost. First stop all holders of locks. Every member has \
-to be up, and to have finished copying its data.";
+to be up, and to have finished copying its data.
+
+The command lists the unfinished transactions that may be partial. Keep this list, because it cannot be made again.";
 
 /// Serve strict keys and locks again after a majority of their replicas was lost
 #[derive(Debug, Args)]
@@ -43,6 +46,8 @@ pub async fn run(args: ReopenArgs, global: &Global, out: &Out) -> Result<ReopenR
     }
     let ask = |node: ControlClient| async move { node.ask(call::closed_partitions(), COMMIT_TIMEOUT).await };
     let closed = combine(session.call_each(session.members()?, ask).await, "nothing was done")?;
+    // After the reopening, the sweepers remove the evidence within seconds.
+    let transactions = partial_transactions(&session, &closed.partitions).await?;
     if args.cluster.is_none() {
         if closed.partitions.is_empty() {
             return Ok(closed);
@@ -52,10 +57,29 @@ pub async fn run(args: ReopenArgs, global: &Global, out: &Out) -> Result<ReopenR
             plural(closed.partitions.len(), "partition"),
             closed.nodes.join(", ")
         ));
+        out.note_report(&transactions);
         confirm(cluster, "starling cluster reopen-strict", out)?;
     }
     let reopen = |node: ControlClient| async move { node.try_ask(call::reopen_partitions(), COMMIT_TIMEOUT).await };
-    combine(session.call_each(session.members()?, reopen).await, "not all members have reopened their partitions")
+    let replies = session.call_each(session.members()?, reopen).await;
+    let reopened = combine(replies, "not all members have reopened their partitions")
+        .inspect_err(|_| out.note_report(&transactions))?;
+    Ok(ReopenReport { transactions, ..reopened })
+}
+
+/// A member that cannot list its transactions is reported, and does not prevent the reopening.
+async fn partial_transactions(session: &AdminSession, closed: &[u16]) -> Result<PartialTransactions, Failure> {
+    let closed = &BTreeSet::from_iter(closed.iter().copied().map(Partition));
+    let ask = |node: ControlClient| async move {
+        match node.try_ask(call::unfinished_transactions(closed.clone()), COMMIT_TIMEOUT).await {
+            // An older node has no transactions.
+            Err(error) if error.kind() == ErrorKind::Unsupported => Ok(UnfinishedTransactions::default()),
+            reply => reply,
+        }
+    };
+    let members = if closed.is_empty() { Vec::new() } else { session.members()? };
+    let Replies { answers, silent, .. } = session.call_each(members, ask).await;
+    Ok(PartialTransactions::new(answers.into_iter().map(|(_, answer)| answer).collect(), silent, closed))
 }
 
 /// Fails with the words `otherwise`, unless all members have answered.
@@ -76,5 +100,6 @@ fn combine(
     Ok(ReopenReport {
         partitions: Vec::from_iter(partitions),
         nodes: answers.into_iter().map(|(node, _)| node).collect(),
+        transactions: PartialTransactions::default(),
     })
 }
