@@ -2,6 +2,7 @@
 
 mod every_method;
 mod indexes;
+mod transactions;
 
 use std::collections::BTreeMap;
 

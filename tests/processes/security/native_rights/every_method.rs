@@ -26,6 +26,7 @@ use starling_proto::peer::{PeerServiceRequest as Peer, PeerServiceResponse};
 use starling_proto::range::RangeContents;
 use starling_proto::region::RegionError;
 use starling_proto::scan::ScanContents;
+use starling_proto::transaction::ActionKind;
 use starling_security::{NodeTls, PlainText};
 use starling_tests::{Admission, Cluster, eventually};
 use tarpc::RequestName;
@@ -116,7 +117,17 @@ impl Right {
             Data::Put { request } if reads(request) => Right::ReadAndWrite,
             Data::Put { .. } => Right::Write,
             Data::Keys { .. } => Right::List,
-            Data::GetMany { .. } => Right::Read,
+            Data::GetMany { .. } | Data::Snapshot { .. } => Right::Read,
+            Data::Transact { request } => {
+                let actions = || request.actions.iter();
+                if actions().all(|action| action.kind == ActionKind::Check) {
+                    Right::Read
+                } else if actions().all(|action| matches!(action.kind, ActionKind::Set(_)) && !action.has_condition()) {
+                    Right::Write
+                } else {
+                    Right::ReadAndWrite
+                }
+            }
             Data::PutMany { request } if request.body.iter().any(reads) => Right::ReadAndWrite,
             Data::PutMany { .. } => Right::Write,
             Data::Scan { request } if request.contents == ScanContents::default() => Right::List,
@@ -178,6 +189,7 @@ impl Right {
             | "start_as_new_node"
             | "restore_copies"
             | "change_link"
+            | "unfinished_transactions"
             | "reopen_partitions" => Right::Operate,
             "accounts" | "export_accounts" | "change_access" | "link_region" | "unlink_region" | "region_tail" => {
                 Right::Admin
