@@ -12,3 +12,4 @@ mod operator;
 mod ranges;
 mod strict_reads;
 mod support;
+mod transactions;

@@ -10,8 +10,8 @@ use starling_checker::transactions::{Action, Condition, Effect, Outcome, Transac
 use starling_checker::{Answer, Session};
 use starling_client::transaction::Action as ClientAction;
 use starling_client::{Add, Client, Context, Error, ErrorKind, Fetched};
+use starling_core::metadata::Metadata;
 use starling_core::name::ObjectKey;
-use starling_core::object::Metadata;
 use starling_proto::strict::NOT_A_NUMBER;
 
 use crate::session::is_nothing_done;
@@ -164,9 +164,7 @@ impl TransactionRecorder {
                 transaction.await.map(|_| Outcome::Committed)
             }
             TransactionCall::Snapshot(keys) => {
-                let buckets: Vec<_> = keys.iter().map(|key| client.bucket_named(key.bucket().clone())).collect();
-                let pairs: Vec<_> = buckets.iter().zip(keys.iter().map(|key| key.key().clone())).collect();
-                let found = client.snapshot(pairs).timeout(timeout).await?;
+                let found = client.snapshot_of(keys.clone()).timeout(timeout).await?;
                 Ok(self.note_reads(keys, &found))
             }
             TransactionCall::Single(action) => self.send_single(client, action, contexts.remove(0), timeout).await,
@@ -211,7 +209,11 @@ impl TransactionRecorder {
             }
             Effect::Put(value) => {
                 let put = bucket.put(key, value.to_string()).metadata((self.metadata)(value));
-                let put = if is_conditional { put.if_unchanged(context) } else { put };
+                let put = match action.condition {
+                    Condition::Always | Condition::Exists => put,
+                    Condition::Absent => put.if_absent(),
+                    Condition::Unchanged(_) => put.if_unchanged(context),
+                };
                 put.timeout(timeout).send().await.map(|_| Outcome::Committed)
             }
             Effect::Delete => {
@@ -249,6 +251,7 @@ fn outcome_of(error: &Error, is_read: bool) -> Outcome {
         ErrorKind::ConditionNotMet | ErrorKind::OutOfBounds => {
             Outcome::Rejected(error.failed_action().map_or(0, |failed| failed.index))
         }
+        ErrorKind::NameInUse => Outcome::Malformed,
         _ if error.code() == Some(NOT_A_NUMBER) => Outcome::Malformed,
         _ if is_read || is_nothing_done(error.details()) => Outcome::Failed,
         _ => Outcome::Unknown,

@@ -26,7 +26,9 @@ pub fn steps(operations: &[Transaction]) -> (State, Vec<Step<'_>>) {
             Effect::Add { .. } => true,
             Effect::Read | Effect::Delete => false,
         };
-        repeating.extend(may_repeat.then_some(key));
+        if may_repeat {
+            repeating.insert(key);
+        }
     }
     let may_have_returned =
         |action: &Action| matches!(action.condition, Condition::Unchanged(Some(_))) && repeating.contains(&action.key);
