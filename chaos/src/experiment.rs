@@ -141,7 +141,7 @@ pub enum InvalidExperiment {
     #[error("`{0}` does not apply to a whole region: with --regions, choose from kill, partition and wipe")]
     NotForRegions(Fault),
     #[error(
-        "quorums and clients stay within their region: with --regions, leave out --pr, --pw, --split-clients and --workload strict"
+        "quorums and clients stay within their region: with --regions, leave out --pr, --pw, --split-clients and --workload strict or bank"
     )]
     NotAcrossRegions,
     #[error("the workload `{0}` checks neither regions nor last-write-wins: leave out --regions and --last-write-wins")]
@@ -168,7 +168,7 @@ impl Experiment {
         {
             return Err(InvalidExperiment::NamedTwice(twice.1.clone()));
         }
-        if self.last_write_wins && self.workload == Workload::Strict {
+        if self.last_write_wins && self.workload.is_strict() {
             return Err(InvalidExperiment::StrictTakesNoOptions);
         }
         if self.last_write_wins && self.target != Target::Own {
@@ -300,10 +300,11 @@ pub enum Workload {
     Strict,
     Ordered,
     OrderedStrict,
+    Bank,
 }
 
 impl Workload {
-    pub const ALL: [Workload; 11] = [
+    pub const ALL: [Workload; 12] = [
         Workload::Set,
         Workload::Register,
         Workload::Counter,
@@ -315,6 +316,7 @@ impl Workload {
         Workload::Strict,
         Workload::Ordered,
         Workload::OrderedStrict,
+        Workload::Bank,
     ];
 
     pub fn name(self) -> &'static str {
@@ -330,6 +332,7 @@ impl Workload {
             Workload::Strict => "strict",
             Workload::Ordered => "ordered",
             Workload::OrderedStrict => "ordered-strict",
+            Workload::Bank => "bank",
         }
     }
 }
@@ -349,6 +352,7 @@ impl Workload {
             Workload::Strict => "compare-and-set, bounded adds and locks, all linearizable: user names",
             Workload::Ordered => "ranges and index queries, while keys change: leaderboards",
             Workload::OrderedStrict => "ranges and index queries on strict keys: orders",
+            Workload::Bank => "transactions move money, and snapshots check the total: accounts",
         }
     }
 
@@ -360,7 +364,7 @@ impl Workload {
             Workload::Counters => BucketType::Counters,
             Workload::Sets => BucketType::Sets,
             Workload::Maps => BucketType::Maps,
-            Workload::Strict => BucketType::Strict,
+            Workload::Strict | Workload::Bank => BucketType::Strict,
             Workload::Ordered => BucketType::Ordered,
             Workload::OrderedStrict => BucketType::OrderedStrict,
         }

@@ -9,6 +9,8 @@ use starling_checker::{
 };
 use starling_core::name::ObjectKey;
 
+use crate::bank::Audits;
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Judgement {
     pub passed: bool,
@@ -25,6 +27,9 @@ pub struct Judgement {
     /// The same for index queries.
     #[serde(default)]
     pub queries: u64,
+    /// Only for the workload `bank`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bank: Option<Audits>,
     pub assertions: Vec<AssertionResult>,
     pub violations: Vec<ViolationReport>,
 }
@@ -59,6 +64,8 @@ pub enum ViolationKind {
     Assertion(Assertion),
     /// A range or a query had a wrong result.
     Range(RangeAssertion),
+    /// A read of all accounts had a wrong total or an invalid balance.
+    WrongBalances,
     /// The cluster did not recover after all faults had ended.
     NotRecovered,
     /// A node exited on its own.
@@ -76,6 +83,7 @@ impl std::fmt::Display for ViolationKind {
         match self {
             ViolationKind::Assertion(assertion) => assertion.fmt(f),
             ViolationKind::Range(assertion) => f.pad(assertion.name()),
+            ViolationKind::WrongBalances => f.pad("wrong balances"),
             ViolationKind::NotRecovered => f.pad("not recovered"),
             ViolationKind::NodeExited => f.pad("ended"),
             ViolationKind::RegionsDiffer => f.pad("regions differ"),
@@ -95,6 +103,7 @@ impl From<String> for ViolationKind {
     fn from(name: String) -> ViolationKind {
         let checked = Assertion::ALL.map(ViolationKind::Assertion);
         let known = checked.into_iter().chain(RangeAssertion::ALL.map(ViolationKind::Range)).chain([
+            ViolationKind::WrongBalances,
             ViolationKind::NotRecovered,
             ViolationKind::NodeExited,
             ViolationKind::RegionsDiffer,
@@ -129,6 +138,7 @@ impl Judgement {
             missed: 0,
             ranges: 0,
             queries: 0,
+            bank: None,
             assertions: Vec::new(),
             violations: Vec::new(),
         }
@@ -191,7 +201,7 @@ impl Judgement {
         }
     }
 
-    fn add_violation(&mut self, assertion: ViolationKind, what: String) {
+    pub(crate) fn add_violation(&mut self, assertion: ViolationKind, what: String) {
         self.passed = false;
         let (timeline, operations) = (String::new(), Vec::new());
         self.violations.push(ViolationReport { assertion, key: None, what, timeline, operations });
@@ -232,6 +242,7 @@ impl From<&Verdict> for Judgement {
             missed: verdict.counts.missed,
             ranges: 0,
             queries: 0,
+            bank: None,
             assertions: verdict.tested.iter().map(AssertionResult::from).collect(),
             violations: without_duplicates(verdict.violations.iter().map(ViolationReport::from)),
         }

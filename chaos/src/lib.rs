@@ -18,6 +18,7 @@
 mod address_book;
 mod availability;
 mod backend;
+mod bank;
 mod chart;
 mod classify_error;
 mod colocated_network;

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
+use crate::bank::Bank;
 use crate::classify_error::classify_error;
 use crate::experiment::{Levels, Workload};
 use crate::metrics::{Metrics, RequestKind, RequestOutcome};
@@ -34,7 +35,7 @@ const TYPED_SLOTS: u32 = 36;
 /// Every ninth key uses strict quorums, unless the experiment sets `pr` or `pw` for all keys. Nine has no common factor
 /// with the number of workloads, so each workload has such keys.
 const STRICT_KEY_INTERVAL: u32 = 9;
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// For all pages of a range or a query. It is short, so that writes go on while a fault blocks all queries.
 const RANGE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -50,6 +51,7 @@ pub struct LoadOptions {
     /// is empty, every client reaches all nodes.
     pub colocated_with: Vec<NodeNumber>,
     pub ranges: Option<Arc<RangeWorkload>>,
+    pub bank: Option<Arc<Bank>>,
     pub metrics: Arc<Metrics>,
 }
 
@@ -145,10 +147,11 @@ impl Worker {
                 _ = rounds.tick() => {}
             }
             let started = Instant::now();
-            match (&mut strict, &self.typed) {
-                (Some(session), _) => self.call_strict_keys(session).await,
-                (None, Some(keys)) => self.read_and_write_typed(keys).await,
-                (None, None) => self.read_and_write().await,
+            match (&mut strict, &self.typed, &self.options.bank) {
+                (Some(session), _, _) => self.call_strict_keys(session).await,
+                (None, Some(keys), _) => self.read_and_write_typed(keys).await,
+                (None, None, Some(bank)) => bank.round(&self.client, &self.options.metrics).await,
+                (None, None, None) => self.read_and_write().await,
             }
             if let Some(ranges) = &self.options.ranges {
                 drop(self.measure(true, RequestKind::Read, ranges.step(&self.client, RANGE_TIMEOUT)).await);
@@ -189,7 +192,7 @@ impl Worker {
             Workload::Set | Workload::Register | Workload::Delete | Workload::Mixed | Workload::Ordered => {
                 put.context(read.context())
             }
-            Workload::Counters | Workload::Sets | Workload::Maps | Workload::Strict => {
+            Workload::Counters | Workload::Sets | Workload::Maps | Workload::Strict | Workload::Bank => {
                 unreachable!("these workloads have typed keys")
             }
         };
@@ -276,7 +279,7 @@ pub fn count_request(metrics: &Metrics, kind: RequestKind, started: Instant, err
     }
 }
 
-fn outcome_of(error: &ClientError) -> RequestOutcome {
+pub fn outcome_of(error: &ClientError) -> RequestOutcome {
     match error {
         // A normal answer: another client wrote first.
         ClientError::ConditionNotMet(_) => RequestOutcome::Answered,

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 pub use crate::availability::{AnsweredShare, Availability};
+pub use crate::bank::Audits;
 use crate::experiment::Experiment;
 use crate::fault::Fault;
 use crate::forecast::Forecast;
@@ -66,6 +67,7 @@ pub enum Finding {
     Broken,
     /// Too little was tested: no fault was injected as planned, no write was acknowledged, or no request was made during a fault.
     /// A workload with ranges also needs a range and a query that succeeded under load.
+    /// The workload `bank` needs a read of all accounts besides the final read.
     Nothing,
 }
 
@@ -78,6 +80,7 @@ impl Outcome {
             Judgement { ranges: 0, .. } | Judgement { queries: 0, .. } if self.experiment.workload.has_ranges() => {
                 Finding::Nothing
             }
+            Judgement { bank: Some(audits), .. } if audits.reads <= 1 => Finding::Nothing,
             _ if !self.availability().iter().any(Availability::tests_a_fault) => Finding::Nothing,
             _ => Finding::Kept,
         }

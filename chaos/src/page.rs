@@ -94,10 +94,12 @@ fn verdict(outcome: &Outcome) -> Markup {
                 @if !not_tried.is_empty() { "; not tried: " (not_tried.join(", ")) }
                 @if !judgement.has_recovered() { ". Then all faults ended, but the cluster did not recover." }
                 @else if judgement.keys == 0 { ". Then all faults ended, but the data could not be read." }
+                @else if judgement.bank.is_some() { "; " (plural(judgement.acknowledged, "transfer")) " committed." }
                 @else {
                     ". Then all faults ended, and every replica was compared with the answers that the clients had received: "
                     (count(judgement.acknowledged)) " acknowledged writes and deletes on " (count(judgement.keys)) " keys."
                 }
+                @if let Some(audits) = &judgement.bank { " " (audits.summary()) }
                 @if let Some(destruction) = &outcome.destruction { " " (destruction.summary()) }
                 @if lost > 0 {
                     " No promise covers the lost writes, because as many disks were lost as they had asked for. A higher " code { "--w" }

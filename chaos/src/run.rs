@@ -11,6 +11,7 @@ use starling_proto::build_id;
 use starling_recorder::{Convergence, RangeWorkload, Recorder, StrictWorkload, VerdictError, retry_until};
 use tokio::time::{MissedTickBehavior, interval, sleep_until};
 
+use crate::bank::Bank;
 use crate::experiment::{Experiment, Levels, Target, Workload};
 use crate::healing::HEALING_LIMIT;
 use crate::injection::InjectionLog;
@@ -150,6 +151,7 @@ struct Run<'a> {
     levels: Levels,
     recorder: Recorder,
     ranges: Option<Arc<RangeWorkload>>,
+    bank: Option<Arc<Bank>>,
     metrics: Arc<Metrics>,
     injection_log: InjectionLog,
     bucket: BucketName,
@@ -185,6 +187,12 @@ impl<'a> Run<'a> {
         } else {
             None
         };
+        let bank = if experiment.workload == Workload::Bank {
+            let client = cluster.client().await?;
+            Some(Arc::new(Box::pin(Bank::open(&client, bucket.clone())).await?))
+        } else {
+            None
+        };
         let started = Instant::now();
         Ok(Run {
             experiment,
@@ -196,6 +204,7 @@ impl<'a> Run<'a> {
             injection_log: InjectionLog::new(plan, started),
             bucket,
             ranges,
+            bank,
             started,
             started_at,
         })
@@ -216,15 +225,17 @@ impl<'a> Run<'a> {
             rate: self.experiment.rate,
             colocated_with: self.colocated_with(),
             ranges: self.ranges.clone(),
+            bank: self.bank.clone(),
             metrics: Arc::clone(&self.metrics),
         };
         Ok(Load::start(self.cluster, &self.recorder, options).await?)
     }
 
     async fn monitor(&self) -> Result<Monitor<'a>, ChaosError> {
-        let keys = match self.recorder.strict_workload() {
-            Some(strict) => strict.present_keys(),
-            None => keys(&self.bucket, self.experiment.workload),
+        let keys = match (self.recorder.strict_workload(), &self.bank) {
+            (Some(strict), _) => strict.present_keys(),
+            (None, Some(bank)) => bank.keys(),
+            (None, None) => keys(&self.bucket, self.experiment.workload),
         };
         Ok(Monitor::new(self.cluster, self.cluster.ring().await?, keys, self.levels, self.colocated_with()))
     }
@@ -285,6 +296,9 @@ impl<'a> Run<'a> {
         if let Some(ranges) = &self.ranges {
             judgement.add_ranges(&ranges.finish(&client).await?);
         }
+        if let Some(bank) = &self.bank {
+            bank.judge(&client, &mut judgement).await;
+        }
         Ok(judgement)
     }
 
@@ -306,7 +320,8 @@ impl<'a> Run<'a> {
             ranges.drop_indexes(&client).await.map_err(Error::into_details)?;
         }
         let recorder = self.ranges.as_deref().map_or(&self.recorder, RangeWorkload::recorder);
-        for key in recorder.keys().into_iter().chain(strict_keys) {
+        let accounts = self.bank.as_deref().map(Bank::keys).unwrap_or_default();
+        for key in recorder.keys().into_iter().chain(strict_keys).chain(accounts) {
             if key.bucket().properties().holds_locks() {
                 // Only a released lock can be deleted.
                 let guard = locks.lock(key.key().clone()).await.map_err(Error::into_details)?;

@@ -2,7 +2,9 @@
 
 use starling_chaos::experiment::Target;
 use starling_chaos::forecast::Forecast;
-use starling_chaos::outcome::{FORMAT, Injection, InjectionState, Judgement, TimelineOperation, ViolationReport};
+use starling_chaos::outcome::{
+    Audits, FORMAT, Injection, InjectionState, Judgement, TimelineOperation, ViolationReport,
+};
 use starling_chaos::plan::{Action, NodeNumber, RegionNumber, Step};
 use starling_chaos::{Experiment, Fault, FaultSchedule, Finding, Outcome, SecondStats, StrictRequests, Workload, page};
 use starling_checker::{RangeHistory, RangeRead, Row};
@@ -88,6 +90,15 @@ fn a_workload_with_ranges_needs_a_successful_range_and_a_successful_query() {
     outcome.experiment.workload = Workload::Ordered;
     for (ranges, queries, finding) in [(0, 1, Finding::Nothing), (1, 0, Finding::Nothing), (1, 1, Finding::Kept)] {
         (outcome.judgement.ranges, outcome.judgement.queries) = (ranges, queries);
+        assert_eq!(outcome.finding(), finding);
+    }
+}
+
+#[test]
+fn the_bank_needs_a_read_besides_the_final_read() {
+    let mut outcome = outcome();
+    for (reads, finding) in [(1, Finding::Nothing), (2, Finding::Kept)] {
+        outcome.judgement.bank = Some(Audits { accounts: 3, total: 30, reads, wrong_reads: 0 });
         assert_eq!(outcome.finding(), finding);
     }
 }

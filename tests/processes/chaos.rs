@@ -78,6 +78,30 @@ fn assert_ranges_were_checked(outcome: &Value) {
 }
 
 #[test]
+fn every_read_of_the_bank_has_the_same_total() {
+    assert_bank_keeps_its_total(&["--nodes", "3", "--duration", "6s", "--rate", "100", "--faults", "kill,partition"]);
+}
+
+#[test]
+#[ignore = "takes more than a minute; `make soak` runs it"]
+fn the_bank_keeps_its_total_under_all_faults() {
+    assert_bank_keeps_its_total(&["--split-clients"]);
+}
+
+fn assert_bank_keeps_its_total(options: &[&str]) {
+    let starling = Starling::without_cluster();
+    let report_dir = starling.home().join("report");
+    let report_dir = report_dir.to_str().unwrap();
+    let run = ["chaos", "run", "--seed", "3", "--workload", "bank", "--report", report_dir];
+    let outcome = starling.json(0, &[&run[..], options].concat());
+    let bank = &outcome["bank"];
+    assert!(outcome["finding"] == "kept" && bank["reads"].as_u64() > Some(1) && bank["wrong_reads"] == 0, "{outcome}");
+    let claim = "reads of all 20 accounts: every read had the same total, 20,000.";
+    assert!(fs::read_to_string(text(&outcome["page"])).unwrap().contains(claim));
+    assert!(starling.run(&["chaos", "report", report_dir]).text().contains(claim));
+}
+
+#[test]
 fn connections_that_die_silently_break_no_promise() {
     let run = ["chaos", "run", "--seed", "4", "--duration", "10s", "--rate", "100", "--faults", "silence"];
     let outcome = Starling::without_cluster().json(0, &run);
@@ -140,6 +164,7 @@ fn an_invalid_experiment_is_refused() {
     assert!(refused(&["--workload", "maps", "--last-write-wins"]).contains("maps merge concurrent updates"));
     assert!(refused(&["--workload", "strict", "--r", "one"]).contains("always use a majority"));
     assert!(refused(&["--workload", "ordered", "--regions", "2"]).contains("leave out --regions"));
+    assert!(refused(&["--workload", "bank", "--regions", "2"]).contains("strict or bank"));
     assert!(refused(&["--local", "/nowhere"]).contains("no cluster"));
 }
 

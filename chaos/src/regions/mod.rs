@@ -156,6 +156,7 @@ impl<'a> RegionsRun<'a> {
             rate: self.experiment.rate,
             colocated_with: Vec::new(),
             ranges: None,
+            bank: None,
             metrics: Arc::clone(&self.metrics),
         };
         Ok(Load::of_clients(&clients, &self.recorder, options))

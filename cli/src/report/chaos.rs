@@ -5,7 +5,9 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::units::{age, count, millis, plural};
-use starling_chaos::outcome::{AssertionResult, Availability, Destruction, LagTimeline, NodeTimeline, ViolationReport};
+use starling_chaos::outcome::{
+    AssertionResult, Audits, Availability, Destruction, LagTimeline, NodeTimeline, ViolationReport,
+};
 use starling_chaos::plan::Step;
 use starling_chaos::{Fault, FaultSchedule, Finding, Outcome, SecondStats, Workload};
 use starling_core::name::BucketType;
@@ -68,6 +70,9 @@ pub struct ChaosReport {
     /// With `--regions`: the acknowledged writes of the region that was destroyed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub destroyed: Option<DestroyedRegion>,
+    /// With `--workload bank`: the reads of all accounts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bank: Option<BankReads>,
     /// The promises that were tested.
     pub promises: Vec<TestedPromise>,
     /// The first violation of each kind.
@@ -159,6 +164,27 @@ pub struct DestroyedRegion {
     pub summary: String,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct BankReads {
+    /// The number of accounts.
+    pub accounts: usize,
+    /// The total that every read must have.
+    pub total: i64,
+    /// The successful reads of all accounts, including one after the faults have healed.
+    pub reads: u64,
+    /// The reads with another total, or with a negative or missing balance. Each breaks a promise.
+    pub wrong_reads: u64,
+    #[serde(skip)]
+    pub summary: String,
+}
+
+impl BankReads {
+    fn new(audits: Audits) -> BankReads {
+        let Audits { accounts, total, reads, wrong_reads } = audits;
+        BankReads { accounts, total, reads, wrong_reads, summary: audits.summary() }
+    }
+}
+
 impl RegionLag {
     fn new(LagTimeline { region, samples }: &LagTimeline) -> RegionLag {
         RegionLag {
@@ -239,6 +265,7 @@ impl ChaosReport {
             missed: judgement.missed,
             lags: outcome.lags.iter().map(RegionLag::new).collect(),
             destroyed: outcome.destruction.map(DestroyedRegion::new),
+            bank: judgement.bank.map(BankReads::new),
             promises: tested.map(promise).collect(),
             violations: judgement.violations.iter().map(violation).collect(),
             command: outcome.experiment.command(),
@@ -267,6 +294,9 @@ impl ChaosReport {
     }
 
     fn show_remarks(&self, page: &mut Page) {
+        if let Some(bank) = &self.bank {
+            page.prose(&bank.summary);
+        }
         if let Some(destroyed) = &self.destroyed {
             page.prose(&destroyed.summary);
         }
@@ -383,7 +413,7 @@ impl Report for ChaosReport {
         if self.left_behind.is_some() && self.bucket_type.properties().has_ranges() {
             page.next(LEFT_INDEXES);
         }
-        if let (Some(bucket), BucketType::Strict) = (&self.left_behind, self.bucket_type) {
+        if let (Some(bucket), BucketType::Strict, None) = (&self.left_behind, self.bucket_type, &self.bank) {
             page.next(format!("so are its locks: `starling keys {bucket} --type locks` lists them"));
         }
         page.blank();
@@ -527,6 +557,7 @@ pub mod tests {
             missed: 3,
             lags: Vec::new(),
             destroyed: None,
+            bank: None,
             promises: vec![TestedPromise {
                 promise: "what an acknowledged delete had in its context stays deleted".to_owned(),
                 tested: 1_200,

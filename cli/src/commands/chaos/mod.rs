@@ -99,7 +99,8 @@ struct RunArgs {
     #[arg(long, value_name = "FAULTS", value_delimiter = ',')]
     faults: Vec<Fault>,
     /// The workload of the clients: set, register, counter, delete or mixed for plain values; counters, sets or maps
-    /// for data types; strict for strict keys and locks; ordered or ordered-strict for ranges and indexes
+    /// for data types; strict for strict keys and locks; ordered or ordered-strict for ranges and indexes; bank for
+    /// transactions
     #[arg(long, value_name = "WORKLOAD", default_value = "mixed")]
     workload: Workload,
     /// Replicas that have to answer a read
