@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use starling_tests::{CommandOutput, Local, Starling, blocking, eventually, list, program, text};
+use starling_tests::{CommandOutput, Local, Starling, blocking, eventually, list, program, short_or_soak, text};
 
 #[test]
 fn an_experiment_ends_with_a_verdict_and_an_html_report() {
@@ -79,16 +79,8 @@ fn assert_ranges_were_checked(outcome: &Value) {
 
 #[test]
 fn every_read_of_the_bank_has_the_same_total() {
-    assert_bank_keeps_its_total(&["--nodes", "3", "--duration", "6s", "--rate", "100", "--faults", "kill,partition"]);
-}
-
-#[test]
-#[ignore = "takes more than a minute; `make soak` runs it"]
-fn the_bank_keeps_its_total_under_all_faults() {
-    assert_bank_keeps_its_total(&["--split-clients"]);
-}
-
-fn assert_bank_keeps_its_total(options: &[&str]) {
+    let short = ["--nodes", "3", "--duration", "6s", "--rate", "100", "--faults", "kill,partition"];
+    let options = short_or_soak(&short[..], &["--split-clients"][..]);
     let starling = Starling::without_cluster();
     let report_dir = starling.home().join("report");
     let report_dir = report_dir.to_str().unwrap();
