@@ -5,6 +5,7 @@
 
 mod config_file;
 pub mod login;
+pub mod ordered;
 mod seeds;
 pub mod time;
 

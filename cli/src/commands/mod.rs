@@ -34,5 +34,6 @@ pub mod strict;
 pub mod tombstones;
 mod top;
 mod trace;
+pub mod transaction;
 mod type_checks;
 pub mod watch;

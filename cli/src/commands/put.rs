@@ -105,7 +105,7 @@ pub struct ExpiryArgs {
     keep_ttl: bool,
 }
 
-fn parse_content_type(text: &str) -> Result<Metadata, String> {
+pub fn parse_content_type(text: &str) -> Result<Metadata, String> {
     let metadata = Metadata::new([(CONTENT_TYPE, text)]).ok().filter(|_| text.contains('/'));
     metadata.ok_or_else(|| "expected a media type such as application/json".to_owned())
 }
@@ -175,13 +175,13 @@ impl ExpiryArgs {
     }
 }
 
-fn read_file(path: &Path) -> Result<Bytes, Failure> {
+pub fn read_file(path: &Path) -> Result<Bytes, Failure> {
     let name = path.display().to_string();
     let file = File::open(path).map_err(|error| Failure::io(format_args!("read {name}"), &error))?;
     bounded(file, &name)
 }
 
-fn bounded(source: impl Read, name: &str) -> Result<Bytes, Failure> {
+pub fn bounded(source: impl Read, name: &str) -> Result<Bytes, Failure> {
     let mut value = Vec::new();
     let limit = MAX_PAYLOAD_BYTES as u64;
     source.take(limit + 1).read_to_end(&mut value).map_err(|error| Failure::io(format_args!("read {name}"), &error))?;

@@ -216,7 +216,7 @@ async fn add(args: AddArgs, global: &Global, out: &Out) -> Result<(), Failure> {
     out.print(&Traced { report, trace })
 }
 
-fn parse_context(text: &str) -> Result<Context, String> {
+pub fn parse_context(text: &str) -> Result<Context, String> {
     if text.is_empty() {
         return Err(EMPTY_CONTEXT.to_owned());
     }

@@ -7,7 +7,7 @@ use crate::dispatch::Cli;
 pub const MAX_WIDTH: usize = 100;
 
 const GROUPS: [(&str, &[&str]); 7] = [
-    ("Keys", &["get", "put", "delete", "counters", "sets", "maps", "strict", "lock"]),
+    ("Keys", &["get", "put", "delete", "counters", "sets", "maps", "strict", "transact", "snapshot", "lock"]),
     ("Buckets", &["buckets", "bucket", "keys", "range", "index", "query", "watch", "delete-all", "delete-range"]),
     ("Import and backup", &["import", "export", "backup", "restore"]),
     ("Cluster", &["status", "doctor", "cluster", "node", "region", "locate", "repair", "tombstones", "report"]),

@@ -16,7 +16,7 @@ use crate::args::Global;
 use crate::commands::datatype::{counters, maps, sets};
 use crate::commands::{
     access, backup, bench, bucket, buckets, certs, chaos, cluster, delete, delete_all, doctor, export, get, import,
-    index, keys, local, locate, lock, node, put, range, region, repair, report, strict, tombstones, watch,
+    index, keys, local, locate, lock, node, put, range, region, repair, report, strict, tombstones, transaction, watch,
 };
 use crate::output::{Failure, Out};
 
@@ -72,6 +72,8 @@ pub enum Command {
     Sets(sets::SetsArgs),
     Maps(maps::MapsArgs),
     Strict(strict::StrictArgs),
+    Transact(transaction::TransactArgs),
+    Snapshot(transaction::snapshot::SnapshotArgs),
     #[command(visible_alias = "locks")]
     Lock(lock::LockArgs),
     DeleteAll(delete_all::DeleteAllArgs),
@@ -155,6 +157,8 @@ pub async fn run(cli: Cli, out: &Out) -> Result<ExitCode, Failure> {
         Command::Sets(args) => sets::run(args, &global, out).await,
         Command::Maps(args) => maps::run(args, &global, out).await,
         Command::Strict(args) => strict::run(args, &global, out).await,
+        Command::Transact(args) => transaction::run(args, &global, out).await,
+        Command::Snapshot(args) => transaction::snapshot::run(args, &global, out).await,
         Command::Lock(args) => lock::run(args, &global, out).await,
         Command::DeleteAll(args) => delete_all::run(args, &global, out).await,
         Command::Keys(args) => keys::run(args, &global, out).await,

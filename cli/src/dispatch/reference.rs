@@ -81,14 +81,15 @@ fn row(argument: &Arg) -> String {
 
 /// For example `-n, --lines LINES` or `NODE...`.
 fn syntax(argument: &Arg) -> String {
-    let value = argument.get_value_names().filter(|_| argument.get_action().takes_values()).map(|names| &names[0]);
+    let names = argument.get_value_names().filter(|_| argument.get_action().takes_values());
+    let value = names.map(|names| names.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "));
     let is_optional = argument.get_num_args().is_some_and(|range| range.min_values() == 0);
     let is_repeated = matches!(argument.get_action(), clap::ArgAction::Append);
     let words = [
         argument.is_last_set().then(|| "--".to_owned()),
         argument.get_short().map(|short| format!("-{short},")),
         argument.get_long().map(|long| format!("--{long}")),
-        value.map(|value| if is_optional { format!("[{value}]") } else { value.to_string() }),
+        value.map(|value| if is_optional { format!("[{value}]") } else { value }),
     ];
     words.into_iter().flatten().collect::<Vec<_>>().join(" ") + if is_repeated { "..." } else { "" }
 }

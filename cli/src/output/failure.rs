@@ -16,6 +16,7 @@ use starling_import::ImportError;
 use starling_local::{InvalidShape, LocalError, PortBusy, PortHolder};
 use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
 use starling_proto::strict::{PARTITION_CLOSED, REQUEST_FORGOTTEN};
+use starling_proto::transaction::KEY_BUSY;
 use starling_security::SecurityError;
 
 use crate::output::explain::{self, ReplicaResult};
@@ -60,12 +61,16 @@ pub enum Kind {
     Unreachable,
     /// The changes after the cursor of `watch` are no longer known. Watch again from `start`.
     CursorExpired,
-    /// The sum of `strict add` would be outside its bounds, and nothing was added.
+    /// The sum of `strict add` or `transact --add` would be outside its bounds, and nothing was written.
     OutOfBounds,
     /// The lock has another holder.
     LockHeld,
     /// The token no longer holds the lock. `lock run` says whether it could stop its job.
     LockLost,
+    /// Transactions have blocked a key until the timeout, and nothing was done.
+    KeyBusy,
+    /// A transaction with other actions has used the name, and nothing was written.
+    NameInUse,
     /// The user has not confirmed the command.
     #[schemars(skip)]
     Declined,
@@ -78,14 +83,14 @@ impl Kind {
     pub fn code(self) -> u8 {
         match self {
             Kind::ReaderGone => 0,
-            Kind::Refused | Kind::Failed | Kind::Internal | Kind::Declined => FAILED,
+            Kind::Refused | Kind::Failed | Kind::Internal | Kind::NameInUse | Kind::Declined => FAILED,
             Kind::Usage => 2,
             Kind::QuorumNotMet
             | Kind::OutcomeUnknown
             | Kind::IncrementUnknown
             | Kind::IncrementNotReplicated
             | Kind::Incomplete => UNDECIDED,
-            Kind::NoCluster | Kind::Unreachable => 5,
+            Kind::NoCluster | Kind::Unreachable | Kind::KeyBusy => 5,
             Kind::ConditionNotMet | Kind::OutOfBounds | Kind::LockHeld => 6,
             Kind::Denied => 7,
             Kind::CursorExpired => 8,
@@ -95,7 +100,7 @@ impl Kind {
 
     /// Whether a retry may succeed.
     pub fn is_transient(self) -> bool {
-        matches!(self, Kind::Unreachable | Kind::QuorumNotMet | Kind::OutcomeUnknown)
+        matches!(self, Kind::Unreachable | Kind::KeyBusy | Kind::QuorumNotMet | Kind::OutcomeUnknown)
     }
 }
 
@@ -120,6 +125,12 @@ pub struct Failure {
     /// Only for a write with an unknown outcome: the id with which it can be repeated safely.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request: Option<String>,
+    /// Only if an action of a transaction has failed: its position, from 0. The message counts from 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub action: Option<u16>,
+    /// Only with `name_in_use`: whether the first transaction with that name has committed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub committed: Option<bool>,
 }
 
 /// What a request was meant to do. After a timeout, a read can simply be repeated; a write may have been applied.
@@ -131,7 +142,8 @@ pub enum Intent {
 
 impl Failure {
     pub fn new(kind: Kind, message: impl Into<String>) -> Failure {
-        Failure { kind, message: message.into(), hint: None, replicas: Vec::new(), request: None }
+        let message = message.into();
+        Failure { kind, message, hint: None, replicas: Vec::new(), request: None, action: None, committed: None }
     }
 
     pub fn usage(message: impl Into<String>) -> Failure {
@@ -200,6 +212,10 @@ impl Failure {
 
     /// Like [`Failure::from_client`], with the kinds that [`ClientError`] lacks.
     pub fn from_error(error: starling_client::Error, intent: Intent, names: &Names) -> Failure {
+        if error.code() == Some(KEY_BUSY) && matches!(error.details(), ClientError::Unavailable { .. }) {
+            return Failure::new(Kind::KeyBusy, "nothing was done: transactions have blocked a key until the timeout")
+                .hint("try again; if the key stays busy, `starling doctor` shows whether a transaction is stuck");
+        }
         let (kind, advice) = (error.kind(), error.advice());
         let region_hint = region_hint(&error, intent);
         let mut failure = Failure::from_client(error.into_details(), intent, names);

@@ -16,6 +16,7 @@ use tokio::runtime::Handle;
 
 use crate::args::Global;
 use crate::commands::access::accounts;
+use crate::commands::transaction::flags::KEY_FLAGS;
 use crate::connect::admin::connect;
 use crate::connect::session::Session;
 use crate::dispatch::mistakes::{WITH_KEYS, has_key_subcommands, type_of_command};
@@ -31,6 +32,8 @@ const WITH_BUCKETS: [&str; 7] = ["delete-all", "keys", "watch", "export", "impor
 const WITH_GROUPS: [&str; 2] = ["range", "delete-range"];
 /// Commands that begin with a bucket and an index, or whose subcommands do.
 const WITH_INDEXES: [&str; 2] = ["index", "query"];
+/// Commands that name strict keys with [`KEY_FLAGS`].
+const WITH_KEY_FLAGS: [&str; 2] = ["transact", "snapshot"];
 /// The names of arguments that take a node.
 const NODE_ARGUMENTS: [&str; 3] = ["NODE", "OLD", "NEW"];
 /// Commands of the shell itself.
@@ -243,6 +246,7 @@ fn wanted(before: &[String], word: &str) -> Wanted {
     match words[..] {
         _ if follows_bucket_flag => Wanted::Buckets,
         _ if is_type(others.len()) => Wanted::Names(types_of(command)),
+        _ if WITH_KEY_FLAGS.contains(&name) => wanted_after_key_flag(others),
         [] if has_key || has_index || WITH_BUCKETS.contains(&name) || WITH_GROUPS.contains(&name) => Wanted::Buckets,
         [bucket] if WITH_GROUPS.contains(&name) => Wanted::GroupsOf(bucket.clone()),
         [bucket] if has_index && name != "list" => Wanted::IndexesOf(bucket.clone()),
@@ -260,6 +264,15 @@ fn wanted(before: &[String], word: &str) -> Wanted {
     }
 }
 
+fn wanted_after_key_flag(before: &[String]) -> Wanted {
+    let names_key = |word: &str| word.strip_prefix("--").is_some_and(|name| KEY_FLAGS.contains(&name));
+    match before {
+        [.., flag] if names_key(flag) => Wanted::Buckets,
+        [.., flag, bucket] if names_key(flag) => Wanted::KeysOf(bucket.clone()),
+        _ => Wanted::Nothing,
+    }
+}
+
 /// The values that the command's `--type` takes.
 fn types_of(command: &clap::Command) -> Vec<String> {
     let flags = command.get_arguments().filter(|argument| argument.get_long() == Some("type"));
@@ -268,6 +281,10 @@ fn types_of(command: &clap::Command) -> Vec<String> {
 
 /// The bucket type that `--type` or the command names.
 fn type_among(words: &[String]) -> BucketType {
+    // In these commands, any `--type` so far belongs to an earlier key.
+    if words.first().is_some_and(|command| WITH_KEY_FLAGS.contains(&command.as_str())) {
+        return BucketType::Strict;
+    }
     let apart = words.iter().skip_while(|word| *word != "--type").nth(1).or(words.first()).map(String::as_str);
     let joined = words.iter().find_map(|word| word.strip_prefix("--type="));
     let has_groups = words.first().is_some_and(|command| WITH_GROUPS.contains(&command.as_str()));
@@ -325,6 +342,9 @@ mod tests {
             ("delete-range --type ordered-strict b ", Wanted::GroupsOf("b".to_owned()), BucketType::OrderedStrict),
             ("index create ", Wanted::Buckets, BucketType::Default),
             ("query --type strict b ", Wanted::IndexesOf("b".to_owned()), BucketType::Strict),
+            ("transact --delete b k --type ordered-strict --add views ", views(), BucketType::Strict),
+            ("transact --put views home ", Wanted::Nothing, BucketType::Strict),
+            ("snapshot --get b k --get ", Wanted::Buckets, BucketType::Strict),
             ("sets remove ", Wanted::Buckets, BucketType::Sets),
             ("counters add views ", views(), BucketType::Counters),
             ("keys --type maps ", Wanted::Buckets, BucketType::Maps),

@@ -35,6 +35,8 @@ const OPTIONS: [(&str, &[&str]); 5] = [
             "import",
             "export",
             "lock",
+            "transact",
+            "snapshot",
         ],
     ),
     ("w", &["put", "delete", "delete-all", "delete-range", "import"]),

@@ -24,7 +24,7 @@ use crate::report::get::GetReport;
 use crate::report::{
     access, apply, backup, bench, bucket, certs, chaos, cluster, datatype, delete_all, doctor, export, force, get,
     history, import, index, listing, local, locate, node, plan, query, range, region, region_tail, repair, restore,
-    strict, tombstones, top, trace, transfers, verify, watch, write,
+    strict, tombstones, top, trace, transaction, transfers, verify, watch, write,
 };
 
 const GENERATED: &str =
@@ -74,6 +74,8 @@ fn data() -> Vec<Section> {
         Section::of("put, delete", &write::tests::report(1)),
         Section::of("counters, sets, maps", &counter).and(&set).and(&map),
         Section::of("strict add", &strict::tests::sum()),
+        Section::of("transact", &transaction::tests::committed()),
+        Section::of("snapshot", &transaction::tests::snapshot()),
         Section::of("lock acquire, renew, release", &strict::tests::acquired()),
         Section::of("lock show", &strict::tests::held_by("pid 4711 on web-1")),
         Section::of("delete-all", &delete_all::tests::dry()).and(&delete_all::tests::done()),

@@ -1,0 +1,157 @@
+//! `starling transact`.
+
+pub mod flags;
+pub mod snapshot;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::Args;
+use starling_admin::blob::Blob;
+use starling_admin::bucket_names::NamedBucket;
+use starling_admin::names::Names;
+use starling_admin::transaction_json::{ParsedTransaction, parse_transaction};
+use starling_client::{Action, Error};
+use starling_core::ids::RequestId;
+
+use self::flags::ActionFlags;
+use crate::args::ordered::OrderedFlags;
+use crate::args::{Global, Timeout};
+use crate::commands::put::{bounded, read_file};
+use crate::commands::trace::traced;
+use crate::connect::session::Session;
+use crate::output::{Failure, Intent, Kind, Out};
+use crate::report::trace::Traced;
+use crate::report::transaction::CommitReport;
+
+const EXAMPLES: &str = "\
+Examples:
+  starling transact --add accounts alice -5 --min 0 --add accounts bob 5
+  starling transact --name order-19 \\
+      --add stock figs -2 --min 0 \\
+      --put orders alice/0019 '2 figs' --type ordered-strict --if-absent \\
+      --check users alice --if-exists
+  starling transact --file order.json
+
+A transaction has up to 100 actions on distinct keys. Options such as --min and --if-absent apply to the action before them. \
+Use --file for a key or a value that begins with `-` and is not a number.
+
+After exit code 6, a condition or a bound was not met, and nothing was written. If the outcome is unknown, the exit code is 4, \
+and the error says how to repeat the transaction safely.";
+
+/// Change several strict keys together: all actions apply, or none
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES, override_usage = "starling transact [OPTIONS] <ACTIONS|--file FILE>")]
+pub struct TransactArgs {
+    /// Read the actions from JSON as for POST /v1/transact; `-` is standard input
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// A name such as an order number; a repetition gets the first outcome, for 10 minutes by default
+    #[arg(long)]
+    name: Option<String>,
+    /// Retry a transaction whose outcome is unknown, with the id from its error; it is applied only once
+    #[arg(long, value_name = "ID")]
+    request: Option<RequestId>,
+    #[command(flatten)]
+    timeout: Timeout,
+    /// Print the steps of the request on all nodes, with their times
+    #[arg(long)]
+    trace: bool,
+    #[command(flatten)]
+    actions: OrderedFlags<ActionFlags>,
+}
+
+pub async fn run(args: TransactArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
+    let asked = args.transaction()?;
+    let session = Session::open(global, args.timeout.timeout).await?;
+    let (report, trace) =
+        traced(args.trace, &session, out, async |session| commit(&asked, args.request, session).await).await?;
+    out.print(&Traced { report, trace })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+impl TransactArgs {
+    fn transaction(&self) -> Result<ParsedTransaction, Failure> {
+        let Some(path) = &self.file else {
+            return Ok(ParsedTransaction { name: self.name.clone(), actions: flags::actions(&self.actions)? });
+        };
+        if let Some(flag) = self.actions.given.first() {
+            return Err(Failure::usage(format!("--{} cannot be used with --file", flag.name)));
+        }
+        let ParsedTransaction { name, actions } = parse_file(path)?;
+        if name.is_some() && self.name.is_some() && name != self.name {
+            return Err(Failure::usage("--name differs from the name in the file: leave one out"));
+        }
+        Ok(ParsedTransaction { name: name.or_else(|| self.name.clone()), actions })
+    }
+}
+
+fn parse_file(path: &Path) -> Result<ParsedTransaction, Failure> {
+    let is_stdin = path == Path::new("-");
+    let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
+    let bytes = if is_stdin { bounded(io::stdin().lock(), &name)? } else { read_file(path)? };
+    let parsed = match &bytes[..] {
+        // Windows tools write these byte order marks.
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Err("the text is UTF-16: save it as UTF-8".to_owned()),
+        [0xef, 0xbb, 0xbf, json @ ..] => parse_transaction(json),
+        json => parse_transaction(json),
+    };
+    parsed.map_err(|why| Failure::usage(format!("{name}: {why}")))
+}
+
+async fn commit(asked: &ParsedTransaction, id: Option<RequestId>, session: &Session) -> Result<CommitReport, Failure> {
+    let mut transaction = session.client().transaction().actions(asked.actions.iter().cloned().map(Action::from));
+    if let Some(name) = &asked.name {
+        transaction = transaction.name(name);
+    }
+    if let Some(id) = id {
+        transaction = transaction.request(id);
+    }
+    let id = transaction.request_id();
+    let committed = transaction.await.map_err(|error| explain(error, asked, id, &session.names))?;
+    Ok(CommitReport { actions: asked.actions.len(), repeated: committed.repeated, request: id.to_string() })
+}
+
+/// The failure of a single strict write, with the action and the advice for a transaction.
+fn explain(error: Error, asked: &ParsedTransaction, id: RequestId, names: &Names) -> Failure {
+    let (failed, committed, advice) = (error.failed_action(), error.name_has_committed(), error.advice());
+    let failure = Failure::from_strict(error, Intent::Write(Some(id)), names);
+    if let Some(failed) = failed
+        && let Some(action) = asked.actions.get(failed.index)
+    {
+        let (bucket, key) = (NamedBucket::of(action.key.bucket()), Blob(action.key.key().clone()).line());
+        let message = format!("{failed} for {bucket}/{key}");
+        let hint = match asked.name {
+            Some(_) => "nothing was written; the name keeps this outcome, so a new attempt needs another name",
+            None => "nothing was written: read the keys with `starling snapshot`, then decide",
+        };
+        Failure { message, action: u16::try_from(failed.index).ok(), ..failure }.hint(hint)
+    } else if committed.is_some() {
+        Failure { kind: Kind::NameInUse, committed, ..failure }.hint(advice)
+    } else if asked.name.is_some() {
+        let hint = "all actions were applied or none; the same command repeats them safely while the name holds, \
+                    which is 10 minutes by default";
+        failure.hint_for(Kind::OutcomeUnknown, hint)
+    } else {
+        failure
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use starling_client::ClientError;
+
+    use super::*;
+
+    #[test]
+    fn an_unknown_outcome_says_how_to_repeat_the_transaction() {
+        for (name, advice) in [(None, "--request 0000"), (Some("order-19".to_owned()), "while the name holds")] {
+            let error = ClientError::OutcomeUnknown { reason: "no answer".to_owned(), tried: Vec::new() };
+            let asked = ParsedTransaction { name, actions: Vec::new() };
+            let failure = explain(error.into(), &asked, RequestId(7), &Names::default());
+            assert_eq!((failure.kind, failure.action), (Kind::OutcomeUnknown, None));
+            assert!(failure.hint.unwrap().contains(advice));
+        }
+    }
+}

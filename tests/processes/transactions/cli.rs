@@ -1,0 +1,81 @@
+//! `starling transact` and `starling snapshot`.
+
+use std::fs::File;
+
+use serde_json::Value;
+use starling_tests::text;
+
+use crate::typed_commands::Cli;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cli_commits_all_actions_or_none_and_at_most_once() {
+    let (_cluster, cli) = Cli::with_nodes(1).await;
+    check_failures(&cli);
+    check_repetitions(&cli);
+    check_contexts(&cli);
+    check_files(&cli);
+}
+
+fn check_failures(cli: &Cli) {
+    assert_eq!(cli.text(0, "transact --add stock figs 5 --put stock tea many"), "committed 2 actions\n");
+    for (code, kind, action) in [
+        (6, "out_of_bounds", "--add stock figs -6 --min 0"),
+        (6, "condition_not_met", "--delete stock figs --if-absent"),
+        (6, "condition_not_met", "--check stock milk --if-exists"),
+        (1, "refused", "--add stock tea 1"),
+    ] {
+        let error = error_of(cli, code, &format!("transact --put orders bob/1 figs --type ordered-strict {action}"));
+        assert_eq!((text(&error["kind"]), error["action"].as_u64()), (kind, Some(1)), "{error}");
+        assert!(text(&error["message"]).starts_with("action 2 has failed"), "{error}");
+    }
+    cli.refuses(1, "transact --add stock figs 1 --delete stock figs", "actions 1 and 2 have the same key");
+    let read = cli.text(0, "snapshot --get stock figs --get orders bob/1 --type ordered-strict");
+    assert_eq!(read, "stock\tfigs\t5\norders\tbob/1\n");
+}
+
+fn check_repetitions(cli: &Cli) {
+    let transfer = "transact --add accounts alice -5 --add accounts bob 5";
+    let first = cli.json(0, transfer);
+    assert_eq!(cli.json(0, &format!("{transfer} --request {}", text(&first["request"])))["repeated"], true);
+    let named = format!("{transfer} --name rent");
+    cli.json(0, &named);
+    assert_eq!(cli.text(0, &named), "committed 2 actions in an earlier attempt\n");
+    let error = error_of(cli, 1, "transact --name rent --delete accounts bob");
+    assert_eq!((text(&error["kind"]), error["committed"].as_bool()), ("name_in_use", Some(true)));
+    let read = cli.text(0, "snapshot --get accounts bob --get accounts alice");
+    assert_eq!(read, "accounts\tbob\t10\naccounts\talice\t-10\n");
+}
+
+fn check_contexts(cli: &Cli) {
+    cli.json(0, "strict put names old alice");
+    let read = cli.json(0, "snapshot --get names old --get names new");
+    let [old, new] = [0_usize, 1].map(|index| text(&read["results"][index]["context"]));
+    let delete = format!("--delete names old --if-context={old}");
+    let put = format!("--put names new alice --if-context={new}");
+    cli.json(0, &format!("transact {delete} {put}"));
+    for stale in [delete, put] {
+        cli.refuses(6, &format!("transact {stale}"), "condition_not_met");
+    }
+    assert_eq!(cli.text(0, "snapshot --get names old --get names new"), "names\told\nnames\tnew\talice\n");
+}
+
+fn check_files(cli: &Cli) {
+    let add = r#"{"action":"add","bucket":"visits","key":"home","by":1,"max":9}"#;
+    let json = format!("\u{feff}{{\"name\":\"visit\",\"actions\":[\r\n{add}\r\n]}}\r\n");
+    let file = cli.0.file("visit.json", &json);
+    cli.json(0, &format!("transact --file {file}"));
+    let piped = cli.0.command(&["transact", "--file", "-"]).stdin(File::open(&file).unwrap()).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&piped.stdout), "committed 1 action in an earlier attempt\n", "{piped:?}");
+    cli.refuses(2, &format!("transact --file {file} --name other"), "--name differs");
+    cli.refuses(2, &format!("transact --file {file} --if-absent"), "cannot be used with --file");
+    let misspelt = cli.0.file("misspelt.json", &json.replace("max", "most"));
+    cli.refuses(2, &format!("transact --file {misspelt}"), "line 2, column");
+    let huge = cli.0.file("huge.json", "");
+    File::create(&huge).unwrap().set_len(32 << 20).unwrap();
+    cli.refuses(1, &format!("transact --file {huge}"), "the limit for a request");
+    assert_eq!(cli.text(0, "strict get visits home --raw"), "1");
+}
+
+fn error_of(cli: &Cli, code: i32, line: &str) -> Value {
+    cli.0.error(code, &line.split(' ').collect::<Vec<_>>())
+}
