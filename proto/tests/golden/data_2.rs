@@ -20,6 +20,7 @@ use starling_proto::data::{
 use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest, FeedStart};
 use starling_proto::range::RangePage;
 use starling_proto::scan::{ScanContents, ScanEntry, ScanPage, ScanPosition, ScanRequest};
+use starling_proto::transaction::TransactOutcome;
 
 use crate::data::location;
 use crate::examples::{bucket, bytes, clock, dot, key, layout, metadata, put, quorum, report, text, written};
@@ -36,6 +37,7 @@ fn the_data_service_has_not_changed() {
     add_data_types(&mut table);
     crate::range::add_enums(&mut table);
     crate::index::add_enums(&mut table);
+    crate::transaction::add_data_enums(&mut table);
     table.compare("data.golden");
 }
 
@@ -59,6 +61,8 @@ fn add_requests(table: &mut Table) {
         Range => DataServiceRequest::Range { request: crate::range::request() },
         Query => DataServiceRequest::Query { request: crate::index::query() },
         Indexes => DataServiceRequest::Indexes { request: crate::index::request() },
+        Transact => DataServiceRequest::Transact { request: crate::transaction::request() },
+        Snapshot => DataServiceRequest::Snapshot { request: crate::transaction::snapshot() },
     });
     table.heading("data: options");
     table.row("own_copy", &DataServiceRequest::Get { request: GetRequest::of_own_copy(key()) });
@@ -109,6 +113,8 @@ fn add_responses(table: &mut Table) {
         })),
         Query => DataServiceResponse::Query(Ok(crate::index::page())),
         Indexes => DataServiceResponse::Indexes(Ok(crate::index::reply())),
+        Transact => DataServiceResponse::Transact(Ok(TransactOutcome::Committed { repeated: false }.into())),
+        Snapshot => DataServiceResponse::Snapshot(Ok(vec![found()].into())),
     });
     let other =
         OtherError { kind: "kind".into(), message: text(), effect: Effect::TryElsewhere, options: NoOptions {} };

@@ -21,6 +21,7 @@ mod region;
 mod rollback;
 mod strict;
 mod table;
+mod transaction;
 
 use std::time::Instant;
 

@@ -135,11 +135,12 @@ fn the_peer_service_has_not_changed() {
     let round = RoundId { epoch: Epoch(1), partition: Partition(3), number: 4 };
     let of_gc = [(Request::AbandonRound { request: round.into() }, Response::AbandonRound(Ok(true).into()))];
     let (of_rollbacks, of_ranges) = (crate::rollback::peer_calls(), [crate::range::peer_call()]);
-    let of_indexes = crate::index::peer_calls();
+    let (of_indexes, of_transactions) = (crate::index::peer_calls(), [crate::transaction::peer_call()]);
     let methods: Vec<_> =
         [methods, &bulk, &feed, &of_strict_keys, &of_regions, &of_gc, &of_rollbacks, &of_ranges, &of_indexes]
             .into_iter()
             .flatten()
+            .chain(&of_transactions)
             .collect();
     let variants: Vec<_> = variants.iter().collect();
     for (heading, calls) in [("peer", &methods), ("peer, with a digest or a condition", &variants)] {
@@ -155,6 +156,8 @@ fn the_peer_service_has_not_changed() {
     table.heading("fingerprints in reads");
     table.row("ReadOptions", &starling_proto::peer::ReadOptions { takes_fingerprint: true });
     table.row("Content", &Content::Fingerprint(starling_core::tree::Fingerprint(7)));
+    crate::transaction::add_steps(&mut table);
+    crate::transaction::add_replies(&mut table);
     table.compare("peer.golden");
     let beyond = codec::decode::<Request>(&[u8::try_from(methods.len()).unwrap()], 1, "a request").unwrap_err();
     assert!(beyond.reason().to_string().contains("variant index"), "a method has no example: {beyond:?}");

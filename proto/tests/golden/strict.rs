@@ -13,6 +13,7 @@ use starling_core::strict::{
 };
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::GcFence;
+use starling_core::transaction::{Obstacle, Reply, Step};
 use starling_core::wall::WallTime;
 use starling_proto::data::{PutOptions, PutReplyOptions};
 use starling_proto::peer::{PeerServiceRequest as Request, PeerServiceResponse as Response};
@@ -20,6 +21,7 @@ use starling_proto::strict::{Command, Decided, Decision, Propose, StrictAccept, 
 
 use crate::examples::{bucket, bytes};
 use crate::table::{Table, every};
+use crate::transaction::{ATTEMPT, owner};
 
 const NOW: WallTime = WallTime(1_800_000_000_000);
 const BALLOT: Ballot = Ballot(1 << 44 | 5);
@@ -50,7 +52,13 @@ pub fn add_commands(table: &mut Table) {
     table.row("put", &PutOptions { operation, precondition, first_attempt: true, ..PutOptions::default() });
     table.row("reply", &PutReplyOptions { number: Some(-2), ..PutReplyOptions::default() });
     table.heading("strict: Command");
-    every!(table, Command { Read => Command::Read, WriteBack => Command::WriteBack, Write => Command::Write(Box::new(write())) });
+    every!(table, Command {
+        Read => Command::Read,
+        WriteBack => Command::WriteBack,
+        Write => Command::Write(Box::new(write())),
+        ReadAfter => Command::ReadAfter(ATTEMPT),
+        Step => Command::Step { step: Box::new(Step::Close(ATTEMPT)), may_wait: true },
+    });
     table.heading("strict: Attempt");
     every!(table, Attempt { First => Attempt::First, Proposed => Attempt::Proposed, Retry => Attempt::Retry });
     table.heading("strict: Change");
@@ -73,6 +81,8 @@ pub fn add_answers(table: &mut Table) {
     every!(table, Decision {
         Read => Decision::Read(Object::default()),
         Write => Decision::Write(Applied { outcome: Outcome::LockHeld, repeated: true, until: Some(NOW) }),
+        Step => Decision::Step(Reply::Done),
+        Blocked => Decision::Blocked { obstacle: Box::new(Obstacle::Intent(owner())), was_proposed: true },
     });
     table.heading("strict: Outcome");
     every!(table, Outcome {
