@@ -67,6 +67,7 @@ mod streaming;
 mod strict;
 mod tombstone_gc;
 mod traces;
+mod transactions;
 mod typed_commands;
 mod untrusted_input;
 mod upgrades;

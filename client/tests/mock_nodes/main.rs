@@ -14,4 +14,5 @@ mod stale_names;
 mod strict;
 #[cfg(target_os = "linux")]
 mod suspend;
+mod transactions;
 mod versions;

@@ -25,14 +25,16 @@ use starling_proto::index::{IndexReply, IndexRequest, QueryPage, QueryRequest};
 use starling_proto::login::Denied;
 use starling_proto::range::{RangePage, RangeRequest};
 use starling_proto::scan::{ScanPage, ScanRequest};
+use starling_proto::transaction::{SnapshotRequest, TransactOutcome, TransactRequest};
 use starling_proto::{CallContext, build_id, compat};
 use tarpc::RequestName;
 use tarpc::server::{Channel as _, Serve};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::bulk::{Call, Script};
 use crate::ring::MockRing;
+use crate::transactions::Received;
 
 /// How a node treats requests for data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,6 +64,8 @@ pub struct MockNode {
     pub guard: Guard,
     /// Answers gets and puts, in place of `behaviour`.
     pub script: Option<Script>,
+    /// Passes transactions to the test, which answers them.
+    pub transactions: Option<mpsc::Sender<Received>>,
     /// Connections that it has accepted.
     pub connections: Arc<AtomicUsize>,
 }
@@ -98,6 +102,7 @@ impl MockNode {
             forgotten: Arc::default(),
             guard: Arc::new(|_, _| None),
             script: None,
+            transactions: None,
             connections: Arc::default(),
         }
     }
@@ -264,6 +269,25 @@ impl DataService for MockNode {
             options: PutReplyOptions { number: Some(1), ..PutReplyOptions::default() },
         };
         Ok(results.into_iter().map(|result| result.map(reply)).collect::<Vec<_>>().into())
+    }
+
+    async fn transact(
+        self,
+        _: CallContext,
+        request: TransactRequest,
+    ) -> Result<WithOptions<TransactOutcome>, RequestError> {
+        let (reply, answered) = oneshot::channel();
+        self.transactions.unwrap().send(Received { request, reply, forgotten: self.forgotten }).await.unwrap();
+        let Ok(answer) = answered.await else { return std::future::pending().await };
+        answer.map(WithOptions::from)
+    }
+
+    async fn snapshot(
+        self,
+        _: CallContext,
+        request: SnapshotRequest,
+    ) -> Result<WithOptions<Vec<GetReply>>, RequestError> {
+        self.respond(vec![GetReply::default(); request.keys.len()].into()).await
     }
 
     async fn scan(self, _: CallContext, _: ScanRequest) -> Result<ScanPage, RequestError> {

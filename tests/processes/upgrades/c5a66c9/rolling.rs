@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use starling_client::Client;
 use starling_client::watch::{Event, Watch};
+use starling_client::{Action, Client, ErrorKind};
 use starling_core::layout::LayoutVersion;
 use starling_tests::{Cluster, eventually, previous_release, text, texts};
 
@@ -34,6 +34,7 @@ async fn all_types_a_consumer_and_a_link_continue_through_a_rolling_upgrade() {
     let mut writes = Writes { rounds: 0, token };
     eu.set_build(None);
     for index in 1..=3 {
+        assert_transactions_are_refused(&eu).await;
         eu.stop(index);
         writes.add_round(&eu, &us).await;
         eu.restart(index).await;
@@ -41,6 +42,13 @@ async fn all_types_a_consumer_and_a_link_continue_through_a_rolling_upgrade() {
         writes.check(&eu, &us).await;
         pass_cursor_around(&eu).await;
     }
+    // Strict keys stay in their region, so the old region is no obstacle.
+    let stock = client.strict("stock").unwrap();
+    eventually("transactions work, and the refused ones have written nothing", || async {
+        let actions = ["figs", "tea"].map(|key| Action::put(&stock, key, "1").if_absent());
+        client.transaction().actions(actions).name("first").await.map_err(|error| error.to_string())
+    })
+    .await;
     us.set_build(None);
     us.stop(1);
     us.restart(1).await;
@@ -56,6 +64,17 @@ async fn all_types_a_consumer_and_a_link_continue_through_a_rolling_upgrade() {
     })
     .await;
     consumer.abort();
+}
+
+/// An old node does not know the requests, and a new node knows of the old member.
+async fn assert_transactions_are_refused(cluster: &Cluster) {
+    let client = cluster.patient_client().await;
+    let stock = client.strict("stock").unwrap();
+    let written = client.transaction().actions(["figs", "tea"].map(|key| Action::put(&stock, key, "1"))).await;
+    let read = client.snapshot([(&stock, "figs"), (&stock, "tea")]).await;
+    for error in [written.unwrap_err(), read.unwrap_err()] {
+        assert!(error.kind() == ErrorKind::Unsupported && error.to_string().contains("upgrade"), "{error}");
+    }
 }
 
 /// Fails at a reset, because an upgrade must not cost a scan.
