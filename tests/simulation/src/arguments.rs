@@ -59,6 +59,9 @@ pub struct SingleRun {
     /// Create, drop and query secondary indexes [default: if the deliberate fault needs indexes]
     #[arg(long)]
     pub indexes: bool,
+    /// Run transactions on strict keys, often with ranges and indexes [default: if the deliberate fault needs transactions]
+    #[arg(long, conflicts_with = "regions")]
+    pub transactions: bool,
     /// Whether an operator rolls back, links, unlinks and changes sibling modes [default: if the deliberate fault needs that;
     /// without a fault, in one seed of five that has no strict keys]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -114,6 +117,9 @@ pub struct Campaign {
     /// Use secondary indexes in every seed
     #[arg(long)]
     pub indexes: bool,
+    /// Run transactions in every seed
+    #[arg(long, conflicts_with_all = ["regions", "operator"])]
+    pub transactions: bool,
     /// Let the operator roll back, link, unlink and change sibling modes in every seed
     #[arg(long, conflicts_with = "strict")]
     pub operator: bool,
@@ -136,6 +142,9 @@ pub struct Twice {
     /// Run two or three linked regions in every seed
     #[arg(long)]
     pub regions: bool,
+    /// Run transactions in every seed
+    #[arg(long, conflicts_with = "regions")]
+    pub transactions: bool,
 }
 
 #[derive(Args, Clone)]

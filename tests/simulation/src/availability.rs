@@ -56,6 +56,9 @@ const UNCONFIRMED: Excuse = Excuse("unknown write: a faulty node may have applie
 const MOVED: Excuse = Excuse("unknown conditional write or update: its key has moved to another first primary");
 const HALF_OPEN: Excuse = Excuse("unknown conditional write or update: sent on a connection from before a power cut");
 const CLOSED: Excuse = Excuse("failed strict request: its partition is closed after two lost disks");
+const CLOSED_HOME: Excuse = Excuse("failed request: a closed partition may hold another key of a transaction");
+const FAULTY_PAIR: Excuse = Excuse("failed request: a node is faulty, and the keys of transactions have two replicas");
+const HELD_BY_FAULTY: Excuse = Excuse("failed request: a faulty coordinator has held keys with its intents");
 const NOT_LINKED: Excuse = Excuse("failed write: its context has arrived before a late link");
 const FILLING: Excuse = Excuse("failed request: a new link still fills its bucket");
 
@@ -71,7 +74,7 @@ impl Circumstances<'_> {
         let faults = Faults::during(self.scenario, self.timeline, request);
         let client = self.scenario.client_host(request.session);
         let hosts: BTreeSet<HostId> = match request.access {
-            Access::Scan => (0..self.scenario.nodes).map(HostId).chain([client]).collect(),
+            Access::Scan | Access::WithIntents => (0..self.scenario.nodes).map(HostId).chain([client]).collect(),
             _ => placement.known_primaries.iter().copied().chain(request.direct).chain([client]).collect(),
         };
         // One retransmission fits into every deadline, unless a fault takes its time too.
@@ -83,6 +86,7 @@ impl Circumstances<'_> {
             .or_else(|| self.excuse_by_hints(request, &faults, &hosts))
             .or_else(|| self.excuse_by_join(request, placement, faults, &hosts))
             .or_else(|| self.excuse_by_power_cut(request, placement))
+            .or_else(|| self.excuse_by_intents(request))
             .or(has_lost_packets.then_some(LOST_PACKETS))
     }
 
@@ -141,6 +145,7 @@ impl Circumstances<'_> {
             (BAD_LINKS, faults.links.iter().any(|(from, to)| hosts.contains(from) && hosts.contains(to))),
             (NO_QUORUM, !has_quorum(request, placement, faults)),
             (SCAN, request.access == Access::Scan && is_faulty_pair),
+            (FAULTY_PAIR, request.access == Access::WithIntents && is_faulty_pair),
             (SEVERAL_FAILOVERS, faulty > 1 || (faulty == 1 && placement.known_primaries.iter().any(has_left))),
             (WRONG_CLOCKS, faults.wrong_clocks.len() > 1 && request.access != Access::Read),
             (STALLED, needs_first_primary && is_stalled),
@@ -188,6 +193,18 @@ impl Circumstances<'_> {
         (is_unconfirmed(request) && placement.known_primaries.iter().any(is_half_open)).then_some(HALF_OPEN)
     }
 
+    /// A slow coordinator that still answers keeps its keys until its deadline.
+    fn excuse_by_intents(&self, request: &Request) -> Option<Excuse> {
+        if request.access != Access::WithIntents {
+            return None;
+        }
+        let faulty = self.faulty_hosts(request);
+        first_of([
+            (CLOSED_HOME, self.timeline.is_any_closed(*request.during.end())),
+            (HELD_BY_FAULTY, faulty.iter().any(|node| self.timeline.may_hold_keys(*node, &request.during))),
+        ])
+    }
+
     fn has_sibling_limit(&self) -> bool {
         self.scenario.max_siblings < 100
     }
@@ -220,7 +237,7 @@ fn has_quorum(request: &Request, placement: &Placement, faults: &Faults) -> bool
         let can_write = quorum.is_met(healthy + usize::from(has_fallback), healthy);
         let default_read = QuorumSize::of(Level::Default, Level::Default, primaries.len());
         match request.access {
-            Access::Read | Access::Scan => quorum.is_met(healthy, healthy),
+            Access::Read | Access::Scan | Access::WithIntents => quorum.is_met(healthy, healthy),
             Access::Write | Access::AcrossRegions { reads: false, .. } => can_write,
             Access::ReadThenWrite | Access::AtFirstPrimary | Access::AcrossRegions { reads: true, .. } => {
                 can_write && default_read.is_met(healthy, healthy)

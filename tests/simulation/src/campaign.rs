@@ -30,6 +30,7 @@ pub fn run(arguments: &Campaign) -> anyhow::Result<bool> {
         regions: arguments.regions,
         ordered: arguments.ordered,
         indexes: arguments.indexes,
+        transactions: arguments.transactions,
         operator: arguments.operator.then_some(true),
         ..SingleRun::of(0, arguments.fault)
     };
@@ -44,6 +45,9 @@ pub fn run(arguments: &Campaign) -> anyhow::Result<bool> {
         println!("\nno seed has found the fault {fault}");
     }
     let is_required = |name: &str| {
+        if template.has_transactions() {
+            return name.contains("transaction");
+        }
         if template.has_regions() { name.contains("region") } else { !arguments.strict || name.contains("strict key") }
     };
     let untested = total_tests(&log.done).into_iter().find(|(name, count)| is_required(name) && !count.is_demanded());
@@ -64,7 +68,8 @@ pub fn run_twice(arguments: &Twice) -> anyhow::Result<bool> {
     let seeds: Vec<u64> = (arguments.first..arguments.first + arguments.seeds).collect();
     let twice: Vec<u64> = seeds.iter().flat_map(|seed| [*seed, *seed]).collect();
     let mut runs: BTreeMap<u64, Vec<Summary>> = BTreeMap::new();
-    let template = SingleRun { regions: arguments.regions, ..SingleRun::of(0, None) };
+    let template =
+        SingleRun { regions: arguments.regions, transactions: arguments.transactions, ..SingleRun::of(0, None) };
     for summary in run_seeds(&twice, &template, jobs(None), false, |_| Ok(()))? {
         runs.entry(summary.seed).or_default().push(summary);
     }
@@ -84,7 +89,8 @@ fn show_failure(failed: &Summary, template: SingleRun) -> anyhow::Result<()> {
     println!("looking for a smaller run that fails …");
     let shrunk = shrink(failed, &SingleRun { seed: failed.seed, ..template })?;
     let Summary { clients, operations, injected_faults, key, .. } = &shrunk.summary;
-    let SingleRun { seed, reduction, fault, strict, regions, ordered, indexes, operator, .. } = &shrunk.single;
+    let SingleRun { seed, reduction, fault, strict, regions, ordered, indexes, transactions, operator, .. } =
+        &shrunk.single;
     if *reduction == Reduction::default() {
         println!("no smaller run fails");
     } else {
@@ -100,6 +106,7 @@ fn show_failure(failed: &Summary, template: SingleRun) -> anyhow::Result<()> {
         .into_iter()
         .chain(ordered.then_some("--ordered"))
         .chain(indexes.then_some("--indexes"))
+        .chain(transactions.then_some("--transactions"))
         .chain(operator.map(|_| "--operator"))
         .map(str::to_owned)
         .chain(reduction.flags())

@@ -1,13 +1,14 @@
 //! Formats messages and disk changes for the transcript.
 
 mod indexes;
+mod transactions;
 
 use starling_core::condition::Condition;
 use starling_core::datatype::UpdateAttempt;
 use starling_core::name::ObjectKey;
 use starling_core::range::{RangeRecord, ReplicaPage};
 use starling_core::report::Role;
-use starling_core::strict::{Ballot, Declined};
+use starling_core::strict::{Ballot, Declined, Prepare};
 use starling_proto::data::{DataServiceRequest, DataServiceResponse, GetReply, PutReply, PutRequest, SiblingView, Ttl};
 use starling_proto::hello::{Hello, HelloRefused};
 use starling_proto::peer::{Content, GcStep, PeerError, PeerServiceRequest, PeerServiceResponse, Store};
@@ -88,8 +89,8 @@ impl MessageDescriber<'_> {
                 Some(format!("offers {}", hints.collect::<Vec<String>>().join(", ")))
             }
             PeerServiceRequest::Fetch { request } => Some(format!("fetches {}", list(&request.body.keys))),
-            PeerServiceRequest::StrictRead { request } => Some(match request.body.prepare {
-                Some(prepare) => format!("prepare {} for {}", self.keys(), names::ballot(prepare.ballot)),
+            PeerServiceRequest::StrictRead { request } => Some(match request.body.prepare.and_then(Prepare::promise) {
+                Some(ballot) => format!("prepare {} for {}", self.keys(), names::ballot(ballot)),
                 None => format!("read {}", self.keys()),
             }),
             PeerServiceRequest::StrictAccept { request } => {
@@ -98,6 +99,10 @@ impl MessageDescriber<'_> {
             PeerServiceRequest::StrictPropose { request } => Some(match &request.body.command {
                 Command::Read => format!("forwards: get {}", self.keys()),
                 Command::WriteBack => format!("forwards: write back {}", self.keys()),
+                Command::ReadAfter(attempt) => {
+                    format!("forwards: get {} after {}", self.keys(), names::attempt(*attempt))
+                }
+                Command::Step { step, .. } => format!("forwards for {}: {}", self.keys(), transactions::step(step)),
                 Command::Write(write) => {
                     format!("forwards: put {}, request {}", self.keys(), names::request(write.request))
                 }
@@ -112,6 +117,9 @@ impl MessageDescriber<'_> {
             }
             PeerServiceRequest::ReadIndex { request } => {
                 Some(format!("read up to {} index entries of {}", request.body.limit, self.keys()))
+            }
+            PeerServiceRequest::IsCoordinating { request } => {
+                Some(format!("asks whether {} is running", names::attempt(request.body)))
             }
             PeerServiceRequest::List { .. }
             | PeerServiceRequest::LearnIndexes { .. }
@@ -184,6 +192,8 @@ impl MessageDescriber<'_> {
             PeerServiceResponse::StrictAccept(reply) => self.vote(&reply.body, |()| format!("accepted {keys}")),
             PeerServiceResponse::StrictPropose(reply) => match reply.body.as_ref().map(|decided| &decided.decision) {
                 Ok(Decision::Read(object)) => format!("decided {keys} = {}", self.names.object(object)),
+                Ok(Decision::Step(reply)) => format!("decided {keys}: {reply:?}"),
+                Ok(Decision::Blocked { obstacle, .. }) => format!("{keys} is blocked by {}", names::obstacle(obstacle)),
                 Ok(Decision::Write(applied)) => format!("decided {keys}: {:?}", applied.outcome),
                 Err(error) => format!("{keys}: {error}"),
             },
@@ -199,6 +209,7 @@ impl MessageDescriber<'_> {
                 Ok(entries) => indexes::node_entries(&self.keys(), entries),
                 Err(error) => format!("cannot read the index of {keys}: {error}"),
             },
+            PeerServiceResponse::IsCoordinating(reply) => format!("the attempt is running: {:?}", reply.body),
             PeerServiceResponse::List(_)
             | PeerServiceResponse::LearnIndexes(_)
             | PeerServiceResponse::ReadCatalog(_)
@@ -262,7 +273,14 @@ impl MessageDescriber<'_> {
             DataServiceResponse::Query(Ok(page)) => {
                 Some(self.entries(&page.found.entries) + &indexes::page_end(&self.keys(), page))
             }
+            DataServiceResponse::Transact(Ok(outcome)) => Some(format!("{}: {:?}", self.keys(), outcome.body)),
+            DataServiceResponse::Snapshot(Ok(replies)) => {
+                let found: Vec<String> = replies.body.iter().map(|reply| values(&reply.siblings)).collect();
+                Some(format!("found {} = {}", self.keys(), found.join(", ")))
+            }
             DataServiceResponse::Get(Err(error))
+            | DataServiceResponse::Transact(Err(error))
+            | DataServiceResponse::Snapshot(Err(error))
             | DataServiceResponse::Put(Err(error))
             | DataServiceResponse::Range(Err(error))
             | DataServiceResponse::Query(Err(error))
@@ -355,6 +373,8 @@ fn client_request(request: &DataServiceRequest) -> Option<String> {
         DataServiceRequest::Range { request: RangeRequest { bucket, range, limit, r, pr, .. } } => {
             Some(format!("range of {bucket}, up to {limit} keys, r={r} pr={pr}: {range:?}"))
         }
+        DataServiceRequest::Transact { request } => Some(transactions::request(request)),
+        DataServiceRequest::Snapshot { request } => Some(format!("snapshot of {}", list(&request.keys))),
         DataServiceRequest::Keys { .. }
         | DataServiceRequest::Buckets { .. }
         | DataServiceRequest::Locate { .. }

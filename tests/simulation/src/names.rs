@@ -8,7 +8,8 @@ use starling_core::clock::{Clock, Dot, History};
 use starling_core::ids::{DirectoryId, NodeId, RequestId};
 use starling_core::name::ObjectKey;
 use starling_core::object::{Object, Sibling, TtlExtension, Value};
-use starling_core::strict::Ballot;
+use starling_core::strict::{Ballot, Register};
+use starling_core::transaction::{AttemptId, Obstacle};
 use starling_storage::Identity;
 
 use crate::kernel::network::HostId;
@@ -114,7 +115,10 @@ impl Names {
     /// Formats an object as its siblings followed by its clock: `[c1.4@n2/3f09:1] {n2/3f09:1}`.
     pub fn object(&self, object: &Object) -> String {
         if let (Some(_), [state, _receipts]) = (ballot_in(object.clock()), object.siblings()) {
-            return format!("[{}] {}", value(&state.value), self.clock(object.clock()));
+            let mut parts = vec![value(&state.value)];
+            parts.extend(Register::pending_write(object).map(|write| format!("then {}", value(&write.value))));
+            parts.extend(Register::obstacles_of(object).unwrap_or_default().iter().map(obstacle));
+            return format!("[{}] {}", parts.join("; "), self.clock(object.clock()));
         }
         let siblings: Vec<String> = object
             .siblings()
@@ -186,6 +190,18 @@ pub fn value(value: &Value) -> String {
 /// Eight random digits, which are enough to distinguish the requests of a run.
 pub fn request(request: RequestId) -> String {
     format!("{:08x}", if request.date().is_some() { request.0 & 0xffff_ffff } else { request.0 >> 96 })
+}
+
+/// Four random digits of the coordination, and the last digits of the attempt's date.
+pub fn attempt(AttemptId { date, nonce }: AttemptId) -> String {
+    format!("attempt {:04x}.{}", nonce >> 48, date.0 % 100_000)
+}
+
+pub fn obstacle(obstacle: &Obstacle) -> String {
+    match obstacle {
+        Obstacle::Intent(owner) => format!("the intent of {}", attempt(owner.attempt)),
+        Obstacle::Commit(commit) => format!("the open commit of {}", attempt(commit.attempt)),
+    }
 }
 
 pub fn key(key: &ObjectKey) -> String {

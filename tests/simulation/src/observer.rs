@@ -97,6 +97,10 @@ fn requested_keys(body: &Body) -> Option<Vec<String>> {
         Body::PeerRequest(PeerServiceRequest::Fetch { request }) => request.body.keys.iter().map(names::key).collect(),
         Body::ClientRequest(DataServiceRequest::Get { request }) => vec![names::key(&request.key)],
         Body::ClientRequest(DataServiceRequest::Put { request }) => vec![names::key(&request.key)],
+        Body::ClientRequest(DataServiceRequest::Transact { request }) => {
+            request.actions.iter().map(|action| names::key(&action.key)).collect()
+        }
+        Body::ClientRequest(DataServiceRequest::Snapshot { request }) => request.keys.iter().map(names::key).collect(),
         Body::ClientRequest(DataServiceRequest::Scan { request }) => vec![request.bucket.to_string()],
         Body::ClientRequest(DataServiceRequest::Range { request }) => vec![request.bucket.to_string()],
         Body::PeerRequest(PeerServiceRequest::ReadRange { request }) => vec![request.body.group.bucket().to_string()],

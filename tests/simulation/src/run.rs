@@ -18,6 +18,7 @@ mod settings_sync;
 mod strict;
 mod supervision;
 mod timeline;
+mod transactions;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -258,6 +259,7 @@ impl Simulation {
             .or_else(|| self.region_by_region(Simulation::run_final_checks))
             .or_else(|| self.wait_for_handoff())
             .or_else(|| self.check_consumers())
+            .or_else(|| self.abandon_commit())
             .or_else(|| self.restore_from_copies())
             .or_else(|| self.roll_back_to_staggered_snapshots());
         self.finish(failure)
@@ -417,6 +419,7 @@ impl Simulation {
     }
 
     fn shut_down(&mut self, failure: Option<String>) -> RunOutcome {
+        self.check_serializability();
         let (typed, strict) = (self.typed_log.take(), self.strict_log.take());
         for failure in failure.into_iter().chain(self.serves_from_lost_disk()) {
             lock(&self.witness).report_violation(Invariant::Liveness, failure);

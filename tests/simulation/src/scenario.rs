@@ -336,7 +336,8 @@ impl Scenario {
 
     /// The buckets that get an index. Empty in a run without indexes.
     pub fn indexed_buckets(&self) -> BTreeSet<BucketName> {
-        let buckets = self.keys.iter().map(|key| key.bucket().clone());
+        let keys = if workload::has_transactions() { self.strict_keys() } else { &self.keys };
+        let buckets = keys.iter().map(|key| key.bucket().clone());
         buckets.filter(|bucket| workload::has_indexes() && bucket.properties().has_indexes()).collect()
     }
 
@@ -344,7 +345,7 @@ impl Scenario {
     pub fn plain_clients(&self) -> usize {
         match self.strict {
             None => self.clients,
-            Some(StrictRun::Ordinary) => 1,
+            Some(StrictRun::Ordinary) => usize::from(!workload::has_transactions()),
             Some(StrictRun::TwoLostDisks | StrictRun::RestoredCopies) => 0,
         }
     }
@@ -376,7 +377,7 @@ impl Scenario {
     /// Whether the buckets have feeds. Some runs have none, because the reads of a feed repair replicas, and would hide bugs
     /// in handoff and anti-entropy.
     pub fn has_consumers(&self) -> bool {
-        let share = if self.strict.is_some() { 0.3 } else { 0.7 };
+        let share = if self.strict.is_some() && !workload::has_transactions() { 0.3 } else { 0.7 };
         let is_drawn = rng_for(self.seed, "consumers").random_bool(share) || has_turnover(self.seed);
         self.region.is_none() && (is_drawn || self.is_large())
     }

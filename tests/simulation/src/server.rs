@@ -27,6 +27,7 @@ use crate::kernel::time::{self, SimTime};
 use crate::name_service::NameService;
 use crate::scenario::Scenario;
 use crate::transcript::Transcript;
+use crate::workload::{self, NAME_TTL};
 
 /// The limit for all siblings of a key together.
 pub const MAX_OBJECT_BYTES: usize = 64 << 10;
@@ -229,6 +230,7 @@ impl Server {
             // small keys. Strict keys are larger, because of their receipts.
             handoff_rate: match (scenario.changes_ring() && !scenario.is_large(), scenario.strict) {
                 (true, None) => "1KiB",
+                (true, Some(_)) if workload::has_transactions() => "16KiB",
                 (true, Some(_)) => "4KiB",
                 (false, _) => "32MiB",
             },
@@ -404,7 +406,9 @@ impl NodeProcess {
             ("max_siblings", max_siblings.to_string()),
             ("max_object_size", MAX_OBJECT_BYTES.to_string()),
         ];
-        let flags = flags.into_iter().map(|(key, value)| (key.to_owned(), value));
+        let name_ttl =
+            workload::has_transactions().then(|| ("transaction_name_ttl", format!("{}s", NAME_TTL.as_secs())));
+        let flags = flags.into_iter().chain(name_ttl).map(|(key, value)| (key.to_owned(), value));
         Config::from_settings(&Settings::collect(None, std::iter::empty(), flags)).expect("the settings are valid")
     }
 }

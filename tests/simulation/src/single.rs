@@ -1,5 +1,6 @@
 //! Runs one seed. A process cannot switch back from simulated time, so each further run needs a process of its own.
 
+use std::ops::RangeInclusive;
 use std::process::{Command, Stdio};
 
 use anyhow::Context as _;
@@ -76,10 +77,15 @@ const FAULTS_OF_OPERATOR: [Fault; 7] = [
 ];
 
 /// The deliberate faults that only ordered buckets can reveal.
-const FAULTS_OF_RANGES: [Fault; 3] = [Fault::ShortRead, Fault::RangeFromOneCopy, Fault::DeleteChangedObject];
+const FAULTS_OF_RANGES: [Fault; 4] =
+    [Fault::ShortRead, Fault::RangeFromOneCopy, Fault::DeleteChangedObject, Fault::RangeIgnoresIntent];
 
 /// The deliberate faults that only secondary indexes can reveal.
-const FAULTS_OF_INDEXES: [Fault; 3] = [Fault::CountUnbuiltIndex, Fault::UncheckedCandidate, Fault::DropReplacedEntries];
+const FAULTS_OF_INDEXES: [Fault; 4] =
+    [Fault::CountUnbuiltIndex, Fault::UncheckedCandidate, Fault::DropReplacedEntries, Fault::UnindexedIntent];
+
+/// The deliberate faults that only transactions can reveal.
+const FAULTS_OF_TRANSACTIONS: RangeInclusive<Fault> = Fault::CheckWithoutIntent..=Fault::NeverSweep;
 
 /// Returns whether the run has passed.
 ///
@@ -91,6 +97,7 @@ pub fn run(arguments: &SingleRun) -> anyhow::Result<bool> {
     }
     workload::set_ordered(arguments.is_ordered());
     workload::set_indexes(arguments.has_indexes());
+    workload::set_transactions(arguments.has_transactions());
     let scenarios = scenarios(arguments);
     let transcript = Transcript::new(verbosity(arguments), key_filter(arguments, &scenarios[0])?);
     if !arguments.json {
@@ -186,6 +193,7 @@ impl SingleRun {
             regions: false,
             ordered: false,
             indexes: false,
+            transactions: false,
             operator: None,
             reduction: Reduction::default(),
             json: false,
@@ -197,14 +205,25 @@ impl SingleRun {
     }
 
     pub fn is_ordered(&self) -> bool {
-        self.ordered || self.fault.is_some_and(|fault| FAULTS_OF_RANGES.contains(&fault))
+        self.ordered
+            || self.fault.is_some_and(|fault| FAULTS_OF_RANGES.contains(&fault))
+            || (self.has_transactions() && rng_for(self.seed, "ranges of transactions").random_bool(0.7))
     }
 
     pub fn has_indexes(&self) -> bool {
-        self.indexes || self.fault.is_some_and(|fault| FAULTS_OF_INDEXES.contains(&fault))
+        self.indexes
+            || self.fault.is_some_and(|fault| FAULTS_OF_INDEXES.contains(&fault))
+            || (self.has_transactions() && rng_for(self.seed, "indexes of transactions").random_bool(0.5))
+    }
+
+    pub fn has_transactions(&self) -> bool {
+        self.transactions || self.fault.is_some_and(|fault| FAULTS_OF_TRANSACTIONS.contains(&fault))
     }
 
     pub fn is_strict(&self) -> bool {
+        if self.has_transactions() {
+            return true;
+        }
         if self.has_regions() || self.operator == Some(true) {
             return false;
         }
@@ -238,6 +257,7 @@ impl SingleRun {
         .chain(self.regions.then(|| "--regions".to_owned()))
         .chain(self.ordered.then(|| "--ordered".to_owned()))
         .chain(self.indexes.then(|| "--indexes".to_owned()))
+        .chain(self.transactions.then(|| "--transactions".to_owned()))
         .chain(fault);
         all.chain(self.reduction.flags()).collect()
     }

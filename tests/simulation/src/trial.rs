@@ -1,7 +1,6 @@
 //! Tests the simulator: it must find every deliberate fault. Prints how many seeds each fault takes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
@@ -11,7 +10,7 @@ use crate::arguments::{SingleRun, Trial};
 use crate::campaign::{jobs, run_on_threads, run_seeds};
 
 /// Deliberate faults that need coincidences too rare for the simulator, each with the test that finds it instead.
-const FOUND_BY_OTHER_TESTS: [(Fault, &str); 13] = [
+const FOUND_BY_OTHER_TESTS: [(Fault, &str); 22] = [
     (Fault::ForgetSilentForward, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetRoundsOver, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetfulAcceptor, "core/tests/deliberate_faults.rs"),
@@ -25,13 +24,19 @@ const FOUND_BY_OTHER_TESTS: [(Fault, &str); 13] = [
     (Fault::CopyDueTombstone, "core/tests/deliberate_faults.rs"),
     (Fault::SurveyOnce, "core/tests/deliberate_faults.rs"),
     (Fault::SurveyWithoutFence, "core/tests/deliberate_faults.rs"),
+    (Fault::ReleaseWithoutAbort, "core/tests/deliberate_faults.rs"),
+    (Fault::ApplyLatePrepare, "core/tests/deliberate_faults.rs"),
+    (Fault::CommitOldAttempt, "core/tests/deliberate_faults.rs"),
+    (Fault::CollectRecentAbort, "core/tests/deliberate_faults.rs"),
+    (Fault::CollectOpenCommit, "core/tests/deliberate_faults.rs"),
+    (Fault::ExpireUnderIntent, "core/tests/deliberate_faults.rs"),
+    (Fault::TrustMissingDecision, "core/tests/deliberate_faults.rs"),
+    (Fault::SnapshotByValues, "core/tests/deliberate_faults.rs"),
+    (Fault::SnapshotAcrossGc, "core/tests/deliberate_faults.rs"),
 ];
 
-/// The simulated clients send no transactions. `core/tests/deliberate_faults.rs` finds these faults.
-const FAULTS_OF_TRANSACTIONS: RangeInclusive<Fault> = Fault::CheckWithoutIntent..=Fault::SnapshotAcrossGc;
-
 /// Faults that often take dozens of seeds to find. `--quick` leaves them out.
-const SLOW_TO_FIND: [Fault; 12] = [
+const SLOW_TO_FIND: [Fault; 16] = [
     Fault::ReceiptWithoutProof,
     Fault::WithholdDueTombstone,
     Fault::NoOwnCounter,
@@ -44,6 +49,10 @@ const SLOW_TO_FIND: [Fault; 12] = [
     Fault::SettingsByArrival,
     Fault::LostDotMeansCopy,
     Fault::ContinueAfterRefusal,
+    Fault::CheckWithoutIntent,
+    Fault::FailWithoutVerdict,
+    Fault::CloseUnresolvedCommit,
+    Fault::CollectIntent,
 ];
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
@@ -138,7 +147,7 @@ fn selected_faults(arguments: &Trial) -> Vec<Fault> {
     }
     let is_skipped = |fault: &Fault| {
         let is_too_rare = FOUND_BY_OTHER_TESTS.iter().any(|(other, _)| other == fault);
-        is_too_rare || FAULTS_OF_TRANSACTIONS.contains(fault) || (arguments.quick && SLOW_TO_FIND.contains(fault))
+        is_too_rare || (arguments.quick && SLOW_TO_FIND.contains(fault))
     };
     Fault::ALL.into_iter().filter(|fault| !is_skipped(fault)).collect()
 }
@@ -218,6 +227,7 @@ impl CleanSeeds {
             regions: failed.has_regions(),
             ordered: failed.is_ordered(),
             indexes: failed.has_indexes(),
+            transactions: failed.has_transactions(),
             operator: Some(failed.has_operator()),
             ..SingleRun::of(seed, None)
         };

@@ -92,7 +92,10 @@ impl Verdict {
         add("final listings and refusals", u64::from(outcome.final_checks_passed));
         let of_regions = Invariant::OF_REGIONS.into_iter().filter(|_| scenario.region.is_some());
         let of_indexes = Invariant::OF_INDEXES.into_iter().filter(|_| workload::has_indexes());
-        for invariant in Invariant::CHECKED_BY_WITNESS.into_iter().chain(of_regions).chain(of_indexes) {
+        let of_transactions = Invariant::OF_TRANSACTIONS.into_iter().filter(|_| workload::has_transactions());
+        for invariant in
+            Invariant::CHECKED_BY_WITNESS.into_iter().chain(of_regions).chain(of_indexes).chain(of_transactions)
+        {
             let tested = witness.check_counts.get(&invariant).copied().unwrap_or_default();
             let violated = witness.violation_counts.get(&invariant).copied().unwrap_or_default();
             *self.tested.entry(invariant.claim()).or_default() += TestCount { tested, violated, excused: 0 };

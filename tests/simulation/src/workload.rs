@@ -13,6 +13,7 @@ mod regions;
 mod scan;
 mod strict;
 pub mod tags;
+mod transactions;
 mod typed;
 mod write;
 
@@ -42,6 +43,7 @@ pub use operation::{ClientOperation, Found, Levels, MAJORITY, OperationKind, Ope
 pub use range::group_of;
 pub use scan::ScanOrder;
 pub use strict::{LEASE, STRICT_TTL, StrictClient, StrictHistory, StrictLog, strict_keys};
+pub use transactions::{NAME_TTL, PageReader, TRANSACTION_BEAT, TRANSACTION_TIMEOUT};
 pub use typed::{TypedClient, TypedContexts, TypedLog, typed_keys};
 
 /// A bucket that keeps siblings.
@@ -65,6 +67,7 @@ const KEYS_PER_GROUP: usize = 4;
 static PARTITIONS: OnceLock<PartitionCount> = OnceLock::new();
 static ORDERED: OnceLock<bool> = OnceLock::new();
 static INDEXES: OnceLock<bool> = OnceLock::new();
+static TRANSACTIONS: OnceLock<bool> = OnceLock::new();
 
 pub fn partitions() -> PartitionCount {
     *PARTITIONS.get_or_init(|| PartitionCount::try_from(16).expect("a power of two"))
@@ -90,6 +93,15 @@ pub fn has_indexes() -> bool {
 
 pub fn set_indexes(has_indexes: bool) {
     INDEXES.set(has_indexes).expect("no value has been written yet");
+}
+
+/// Whether transactions replace the usual work on strict keys.
+pub fn has_transactions() -> bool {
+    *TRANSACTIONS.get_or_init(|| false)
+}
+
+pub fn set_transactions(has_transactions: bool) {
+    TRANSACTIONS.set(has_transactions).expect("no key has been drawn yet");
 }
 
 pub fn partition_of(key: &ObjectKey) -> Partition {

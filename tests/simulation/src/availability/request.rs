@@ -34,6 +34,8 @@ pub struct Request {
 pub enum Access {
     Read,
     Scan,
+    /// Any request in a run with transactions. It may meet an intent whose home is in any partition.
+    WithIntents,
     Write,
     /// A delete without a context.
     ReadThenWrite,
@@ -105,6 +107,7 @@ impl Request {
     pub fn requirement(&self) -> &'static str {
         let [read, write, scan, typed, strict] = Request::REQUIREMENTS;
         match self.access {
+            Access::WithIntents => "success of a request in a run with transactions",
             _ if self.key.bucket().properties().uses_paxos() => strict,
             _ if self.key.bucket().properties().has_entries() => typed,
             Access::Read => read,

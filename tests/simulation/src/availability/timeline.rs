@@ -35,6 +35,8 @@ pub struct Timeline {
     /// When tombstone GC or a lost disk first took a copy of each key.
     dropped: BTreeMap<ObjectKey, SimTime>,
     lost_packets: Vec<(SimTime, Link)>,
+    /// When a disk has synced an intent, with the coordinator of that intent.
+    intents: Vec<(SimTime, HostId)>,
 }
 
 /// Where a key was during a request.
@@ -96,6 +98,19 @@ impl Timeline {
 
     pub fn packet_lost(&mut self, link: Link, now: SimTime) {
         self.lost_packets.push((now, link));
+    }
+
+    pub fn intent_synced(&mut self, coordinator: HostId, now: SimTime) {
+        self.intents.push((now, coordinator));
+    }
+
+    pub(super) fn may_hold_keys(&self, coordinator: HostId, during: &RangeInclusive<u64>) -> bool {
+        let overlaps = |at: SimTime| at.0 <= *during.end() && *during.start() <= (at + workload::TRANSACTION_TIMEOUT).0;
+        self.intents.iter().any(|(at, node)| *node == coordinator && overlaps(*at))
+    }
+
+    pub(super) fn is_any_closed(&self, at: u64) -> bool {
+        self.closed.values().any(|since| since.0 <= at)
     }
 
     pub(super) fn incomplete_nodes(&self, during: &RangeInclusive<u64>) -> Vec<HostId> {

@@ -21,6 +21,7 @@ pub struct Log {
     regions: bool,
     ordered: bool,
     indexes: bool,
+    transactions: bool,
     operator: bool,
 }
 
@@ -33,6 +34,7 @@ struct Entry {
     regions: bool,
     ordered: bool,
     indexes: bool,
+    transactions: bool,
     operator: bool,
     summary: Summary,
 }
@@ -50,6 +52,7 @@ impl Log {
             regions: arguments.regions,
             ordered: arguments.ordered,
             indexes: arguments.indexes,
+            transactions: arguments.transactions,
             operator: arguments.operator,
         };
         let Some(path) = &arguments.log else { return Ok(log) };
@@ -58,7 +61,7 @@ impl Log {
         let entries = entries.filter(|entry| {
             entry.build == log.build
                 && entry.fault == log.fault
-                && (entry.ordered, entry.indexes) == (log.ordered, log.indexes)
+                && (entry.ordered, entry.indexes, entry.transactions) == (log.ordered, log.indexes, log.transactions)
                 && (entry.strict, entry.regions, entry.operator) == (log.strict, log.regions, log.operator)
         });
         let seeds = arguments.first..arguments.first + arguments.seeds;
@@ -81,6 +84,7 @@ impl Log {
                 regions: self.regions,
                 ordered: self.ordered,
                 indexes: self.indexes,
+                transactions: self.transactions,
                 operator: self.operator,
                 summary: summary.clone(),
             };

@@ -34,7 +34,13 @@ impl Simulation {
     pub(super) fn start_consumers(&mut self, process: &Process, network: &NetworkHandle) {
         let keys = if self.scenario.strict.is_some() { self.scenario.strict_keys() } else { &self.scenario.keys };
         for bucket in keys.iter().map(workload::bucket).collect::<BTreeSet<_>>() {
-            let consumer = Consumer::new(bucket, Arc::clone(&self.scenario), network.clone(), self.transcript.clone());
+            let consumer = Consumer::new(
+                bucket,
+                Arc::clone(&self.scenario),
+                network.clone(),
+                Arc::clone(&self.witness),
+                self.transcript.clone(),
+            );
             self.consumers.insert(bucket, consumer.copy.clone());
             process.spawn(consumer.run());
         }

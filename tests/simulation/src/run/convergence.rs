@@ -139,6 +139,7 @@ impl Simulation {
             .or_else(|| self.rebuilding_node())
             .or_else(|| self.pending_hint())
             .or_else(|| self.unfinished_leave())
+            .or_else(|| self.unfinished_transaction())
     }
 
     pub(super) fn wrong_standing(&self) -> Option<String> {
@@ -270,7 +271,7 @@ impl Simulation {
         true
     }
 
-    fn present_nodes(&self) -> impl Iterator<Item = usize> {
+    pub(super) fn present_nodes(&self) -> impl Iterator<Item = usize> {
         (0..self.servers.len()).filter(|index| !self.is_away(*index))
     }
 }

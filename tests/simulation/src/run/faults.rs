@@ -150,7 +150,7 @@ impl Simulation {
     }
 
     /// Sets network, disks and clocks to the combined effect of all active faults.
-    fn apply_conditions(&mut self) {
+    pub(super) fn apply_conditions(&mut self) {
         let scenario = Arc::clone(&self.scenario);
         let mut degraded: BTreeMap<Link, LinkQuality> = BTreeMap::new();
         let count = self.servers.len();

@@ -126,7 +126,7 @@ impl Simulation {
     }
 }
 
-async fn connect(network: NetworkHandle, seeds: Vec<String>) -> Result<Client, String> {
+pub(super) async fn connect(network: NetworkHandle, seeds: Vec<String>) -> Result<Client, String> {
     Client::connect_over(Arc::new(network), seeds, ClientOptions::default()).await.map_err(|error| error.to_string())
 }
 

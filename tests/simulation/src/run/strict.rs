@@ -46,11 +46,13 @@ impl Simulation {
         let closed: Vec<_> =
             self.servers.iter().filter_map(|server| Some(server.store()?.closed_partitions())).flatten().collect();
         let of_catalog: Vec<ObjectKey> = self.scenario.indexed_buckets().iter().map(Catalog::key_of).collect();
+        let homes = lock(&self.witness).named_homes();
         let keys = self
             .scenario
             .strict_keys()
             .iter()
             .chain(&of_catalog)
+            .chain(&homes)
             .filter(|key| closed.contains(&workload::partition_of(key)));
         keys.for_each(|key| lock(&self.witness).strict_key_reopened(key));
         self.injected.extend(closed.first().map(|_| "partitions closed after two lost disks"));
@@ -91,6 +93,9 @@ impl Simulation {
     }
 
     pub(super) fn use_strict_keys(&mut self) -> Option<String> {
+        if workload::has_transactions() {
+            return self.use_transaction_keys();
+        }
         let (scenario, log) = (Arc::clone(&self.scenario), self.strict_log.clone());
         self.run_operator("reads and writes all strict keys", |network| use_all_keys(network, scenario, log))
     }

@@ -8,7 +8,7 @@ use rand::seq::SliceRandom as _;
 use super::{InjectedFault, Scenario, ScheduledFault};
 use crate::kernel::network::HostId;
 use crate::kernel::rng::{SimRng, rng_for};
-use crate::workload;
+use crate::workload::{self, TRANSACTION_BEAT};
 
 /// What a run with strict keys asks of the operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +30,9 @@ impl Scenario {
         }
         if rng.random_bool(0.3) {
             self.add_short_crashes(rng);
+        }
+        if workload::has_transactions() {
+            self.add_faults_during_commits(rng);
         }
         let allows_damage =
             !self.faults.iter().any(|ScheduledFault { fault, .. }| fault.loses_data() || fault.is_permanent());
@@ -62,6 +65,29 @@ impl Scenario {
             let (node, duration) = (HostId(rng.random_range(0..self.members)), Duration::from_millis(20));
             self.add(self.any_start(duration, rng), duration, InjectedFault::Kill { node });
         }
+    }
+
+    /// Coordinators crash and disks fill up while transactions hold their intents.
+    fn add_faults_during_commits(&mut self, rng: &mut SimRng) {
+        if rng.random_bool(0.4) {
+            for _ in 0..rng.random_range(2..=4) {
+                let (node, duration) = (HostId(rng.random_range(0..self.members)), Duration::from_millis(500));
+                self.add(self.start_after_beat(duration, rng), duration, InjectedFault::Kill { node });
+            }
+        }
+        if rng.random_bool(0.2) {
+            let duration = Duration::from_secs(3);
+            let start = self.start_after_beat(duration, rng);
+            // The full disks of these nodes still take deletes.
+            for node in (0..self.members).step_by(2).map(HostId) {
+                self.add(start, duration, InjectedFault::FullDisk { node });
+            }
+        }
+    }
+
+    fn start_after_beat(&self, duration: Duration, rng: &mut SimRng) -> Duration {
+        let beat = (self.setup + self.any_start(duration, rng)).div_duration_f64(TRANSACTION_BEAT) as u32;
+        (TRANSACTION_BEAT * beat + Duration::from_millis(rng.random_range(5..40))).saturating_sub(self.setup)
     }
 
     /// The first three nodes are in different zones, so they share partitions. One of them misses some writes, and the other

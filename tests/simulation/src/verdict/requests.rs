@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Evidence, Verdict};
-use crate::availability::{self, Circumstances, Placement, Request};
+use crate::availability::{self, Access, Circumstances, Placement, Request};
 use crate::kernel::network::HostId;
 use crate::kernel::time::SimTime;
 use crate::names::Names;
@@ -65,7 +65,8 @@ impl Verdict {
         let (all, home) = (all.collect::<Vec<_>>(), region.scenario.region_number().unwrap_or(0));
         let (around, placement) = &all[home];
         let (excuse, faulty) = (availability::excuse(request, home, &all), around.faulty_hosts(request));
-        let has_faulty_primary = !faulty.is_disjoint(&placement.known_primaries);
+        let has_faulty_primary = !faulty.is_disjoint(&placement.known_primaries)
+            || (request.access == Access::WithIntents && !faulty.is_empty());
         let excuse =
             excuse.or_else(|| availability::excuse_by_budget(request, of_same_kind).filter(|_| has_faulty_primary));
         let is_violated = request.failure.is_some() && excuse.is_none();

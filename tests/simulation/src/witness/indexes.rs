@@ -122,7 +122,7 @@ impl Witness {
         for (key, copies) in &before.copies {
             let now = self.disk(host).record(key).map(|record| &record.object);
             let Some(object) = copies.get(&host.0).filter(|object| now == Some(*object)) else { continue };
-            for tag in tags::of(object.siblings()) {
+            for tag in tags::indexed(object) {
                 let entry = tags::term(tag).entry(key.key());
                 // A read of the index on `$group` covers none of these entries.
                 if !is_covered(&entry) {
@@ -200,7 +200,11 @@ impl Witness {
     /// The tags that the key has had since the call was sent, each with the reason why a query may miss it.
     fn required_tags(&self, key: &ObjectKey, before: &BucketState) -> Vec<(Tag, Option<Excuse>)> {
         if key.bucket().properties().uses_paxos() {
-            return before.chosen.get(key).map(|chosen| self.chosen_tags(key, *chosen)).unwrap_or_default();
+            return before
+                .chosen
+                .get(key)
+                .map(|chosen| self.chosen_tags(key, *chosen, before.sent))
+                .unwrap_or_default();
         }
         let mut merged = Object::default();
         self.disks.iter().filter_map(|disk| disk.record(key)).for_each(|record| merged.merge(&record.object));

@@ -31,6 +31,9 @@ pub enum Invariant {
     IndexEntriesKept,
     OnlyMatchesReturned,
     AllMatchesReturned,
+    CommittedValuesShown,
+    TransactionsFinished,
+    Serializable,
 }
 
 impl Invariant {
@@ -64,6 +67,10 @@ impl Invariant {
     pub const OF_INDEXES: [Invariant; 3] =
         [Invariant::IndexEntriesKept, Invariant::OnlyMatchesReturned, Invariant::AllMatchesReturned];
 
+    /// The invariants that only runs with transactions check.
+    pub const OF_TRANSACTIONS: [Invariant; 3] =
+        [Invariant::CommittedValuesShown, Invariant::TransactionsFinished, Invariant::Serializable];
+
     pub fn number(self) -> u8 {
         match self {
             Invariant::OneValuePerDot => 1,
@@ -91,6 +98,9 @@ impl Invariant {
             Invariant::IndexEntriesKept => 21,
             Invariant::OnlyMatchesReturned => 22,
             Invariant::AllMatchesReturned => 23,
+            Invariant::CommittedValuesShown => 24,
+            Invariant::TransactionsFinished => 25,
+            Invariant::Serializable => 26,
         }
     }
 
@@ -121,6 +131,9 @@ impl Invariant {
             Invariant::IndexEntriesKept => "a node keeps and sends the index entries that a query needs",
             Invariant::OnlyMatchesReturned => "a query returns only keys that match, in order",
             Invariant::AllMatchesReturned => "a query returns every key that has matched during the whole page",
+            Invariant::CommittedValuesShown => "pages show committed values, and backups all acknowledged transactions",
+            Invariant::TransactionsFinished => "an abandoned transaction is finished, and GC leaves its keys alone",
+            Invariant::Serializable => "transactions and single strict requests are strictly serializable",
             Invariant::Liveness => "every operation ends in time, and succeeds or is refused as it should",
         }
     }

@@ -7,6 +7,7 @@
 mod indexes;
 mod messages;
 mod rounds;
+mod transactions;
 
 use std::collections::BTreeMap;
 
@@ -23,6 +24,7 @@ use crate::message_decoder::CallId;
 use crate::names;
 use messages::StrictCall;
 use rounds::{Proposal, Rounds};
+use transactions::Acknowledgement;
 
 const REOPENED: Excuse = Excuse("strict key no longer checked: reopened without its last chosen state");
 const ROLLED_BACK: Excuse = Excuse("strict key no longer checked: its whole cluster was rolled back or replaced");
@@ -32,6 +34,8 @@ const OLD_COPY: Excuse = Excuse("strict key no longer checked: an undetected old
 pub struct StrictKeys {
     rounds: BTreeMap<ObjectKey, Rounds>,
     calls: BTreeMap<CallId, StrictCall>,
+    /// Empty in a run without transactions.
+    acknowledged: BTreeMap<ObjectKey, Vec<Acknowledgement>>,
     /// The highest ballot of each key that a node has promised, proposed or stored, and has lost with its disk.
     forgotten: BTreeMap<HostId, BTreeMap<ObjectKey, Ballot>>,
     /// The keys that may have lost a chosen state, and since when.
@@ -125,6 +129,7 @@ impl Witness {
     pub(super) fn strict_record_synced(&mut self, host: HostId, before: Option<&HeldRecord>, after: &HeldRecord) {
         let key = &after.place.key;
         self.check_strict_object(key, &after.object);
+        self.note_intent(&after.object);
         self.proposal(key, Ballot::of(&after.object)).holders.insert(host.0);
         let Some(ballot) = after.options.vote.map(|vote| vote.ballot) else { return };
         // A proposal that only its proposer has had, and only within one batch, is unknown and cannot be chosen.
@@ -149,6 +154,7 @@ impl Witness {
         rounds.collected = rounds.collected.max(ballot);
         rounds.raise_floor(host.0, ballot);
         self.check_chosen(host, "removes", key, ballot);
+        self.check_finished(host, key, tombstone);
     }
 
     /// `chosen` was chosen before the read that has returned `ballot` was sent.

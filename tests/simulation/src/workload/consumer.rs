@@ -24,6 +24,7 @@ use crate::kernel::rng::{SimRng, rng_for};
 use crate::kernel::time::{self, SimTime};
 use crate::scenario::{Scenario, has_turnover};
 use crate::transcript::Transcript;
+use crate::witness::Witness;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(200);
@@ -38,6 +39,8 @@ pub struct CopyState {
     /// The keys whose latest event is from a scan. A scan may show a write that only one disk has.
     scanned: BTreeSet<Bytes>,
     is_scanning: bool,
+    /// Whether a page of the last scan has said that it may be incomplete.
+    scan_may_be_incomplete: bool,
     /// Set by the simulation once the cluster has converged.
     pub must_finish: bool,
     /// Whether a page that was requested after `must_finish` has caught up.
@@ -72,6 +75,7 @@ pub struct Consumer {
     bucket: &'static str,
     scenario: Arc<Scenario>,
     network: NetworkHandle,
+    witness: Arc<Mutex<Witness>>,
     transcript: Transcript,
     rng: SimRng,
     pub copy: ConsumerCopy,
@@ -82,10 +86,11 @@ impl Consumer {
         bucket: &'static str,
         scenario: Arc<Scenario>,
         network: NetworkHandle,
+        witness: Arc<Mutex<Witness>>,
         transcript: Transcript,
     ) -> Consumer {
         let rng = rng_for(scenario.seed, &format!("consumer of {bucket}"));
-        Consumer { bucket, scenario, network, transcript, rng, copy: ConsumerCopy::default() }
+        Consumer { bucket, scenario, network, witness, transcript, rng, copy: ConsumerCopy::default() }
     }
 
     /// Runs until the simulation ends.
@@ -114,7 +119,11 @@ impl Consumer {
                     if cursor.is_none() || page.is_caught_up {
                         current_at = asked;
                     }
+                    let is_complete = page.is_caught_up && !page.may_be_incomplete;
                     cursor = Some(self.apply(page));
+                    if is_complete && super::has_transactions() {
+                        self.check_as_backup(asked);
+                    }
                     self.pause(habit).await;
                 }
                 Err(error) => {
@@ -164,12 +173,31 @@ impl Consumer {
         }
     }
 
-    fn apply(&self, Page { events, cursor, .. }: Page) -> Cursor {
+    fn apply(&self, Page { events, cursor, may_be_incomplete, .. }: Page) -> Cursor {
+        if events.contains(&Event::Reset) {
+            self.copy.lock().scan_may_be_incomplete = may_be_incomplete;
+        } else if self.copy.lock().is_scanning {
+            self.copy.lock().scan_may_be_incomplete |= may_be_incomplete;
+        }
         for event in events {
             self.note(&describe(self.bucket, &event));
             self.copy.lock().apply(event);
         }
         cursor
+    }
+
+    /// A backup is a scan followed by the feed. At a complete page, it claims to have every write that was acknowledged
+    /// before that page was requested.
+    fn check_as_backup(&self, asked: SimTime) {
+        let copy = self.copy.lock();
+        if copy.scan_may_be_incomplete {
+            return;
+        }
+        let mut witness = self.witness.lock().unwrap_or_else(PoisonError::into_inner);
+        for key in self.scenario.strict_keys() {
+            let value = copy.keys.get(key.key()).and_then(|entry| entry.values().next());
+            witness.check_backup(key, asked, value);
+        }
     }
 
     async fn pause(&mut self, habit: Habit) {

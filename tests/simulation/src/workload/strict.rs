@@ -15,10 +15,12 @@ use starling_checker::{Answer, Call, Expected, Session, StrictOperation};
 use starling_client::Client;
 use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
-use starling_recorder::{StrictOptions, StrictStep, StrictWorkload};
+use starling_recorder::{StrictOptions, StrictStep, StrictWorkload, TransactionRecorder};
 
 use super::range::RangeReader;
-use super::{Levels, RequestMode, STRICT, ScanOrder, connect, is_ordered, partition_of, tags};
+use super::{
+    Levels, RequestMode, STRICT, ScanOrder, connect, has_transactions, is_ordered, partition_of, tags, transactions,
+};
 use crate::availability::{Access, Failure, Request};
 use crate::kernel::network::NetworkHandle;
 use crate::kernel::rng::{SimRng, rng_for};
@@ -39,6 +41,7 @@ const BEAT: Duration = Duration::from_millis(200);
 pub struct StrictLog {
     /// Records the requests that go through the client library.
     pub workload: StrictWorkload,
+    pub transactions: TransactionRecorder,
     others: Arc<Mutex<StrictHistory>>,
 }
 
@@ -58,6 +61,9 @@ pub struct StrictClient {
 
 /// The strict keys at the start of a run. The counter may move to further keys.
 pub fn strict_keys() -> Vec<ObjectKey> {
+    if has_transactions() {
+        return transactions::keys();
+    }
     let workload = StrictLog::default().workload;
     workload.present_keys().into_iter().chain(quiet_keys(&workload)).collect()
 }
@@ -80,7 +86,11 @@ impl Default for StrictLog {
             metadata: tags::metadata,
             lease: LEASE,
         };
-        StrictLog { workload: StrictWorkload::new(options, || time::now().0), others: Arc::default() }
+        StrictLog {
+            workload: StrictWorkload::new(options, || time::now().0),
+            transactions: TransactionRecorder::new(|| time::now().0, tags::metadata),
+            others: Arc::default(),
+        }
     }
 }
 
@@ -101,7 +111,7 @@ impl StrictLog {
         history
     }
 
-    fn others(&self) -> MutexGuard<'_, StrictHistory> {
+    pub(super) fn others(&self) -> MutexGuard<'_, StrictHistory> {
         self.others.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -110,6 +120,9 @@ impl StrictClient {
     /// Works on all strict keys at once, until the load ends.
     pub async fn run(self) {
         let Some(client) = connect(&self.scenario, &self.network).await else { return };
+        if has_transactions() {
+            return Box::pin(self.run_transactions(&client)).await;
+        }
         let mut quiet = Vec::new();
         for key in quiet_keys(&self.log.workload) {
             quiet.push(self.use_quiet_key(&client, key));
@@ -196,13 +209,13 @@ impl StrictClient {
     }
 
     /// Returns whether the load is still running at that time.
-    async fn wait_until(&self, at: SimTime) -> bool {
+    pub(super) async fn wait_until(&self, at: SimTime) -> bool {
         let end = self.scenario.load_end();
         tokio::time::sleep(at.min(end).since_start().saturating_sub(time::now().since_start())).await;
         time::now() < end
     }
 
-    fn session(&self) -> Session {
+    pub(super) fn session(&self) -> Session {
         Session(u32::try_from(self.number + 1).unwrap_or(u32::MAX))
     }
 

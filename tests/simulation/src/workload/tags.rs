@@ -7,7 +7,8 @@ use std::ops::Range;
 use starling_core::index::{Scalar, Term};
 use starling_core::metadata::Metadata;
 use starling_core::name::ObjectKey;
-use starling_core::object::Sibling;
+use starling_core::object::{Object, Sibling};
+use starling_core::strict::Register;
 
 use super::{group_of, has_indexes};
 
@@ -40,6 +41,12 @@ pub fn in_metadata(metadata: &Metadata) -> BTreeSet<Tag> {
 
 pub fn of<'a>(siblings: impl IntoIterator<Item = &'a Sibling>) -> BTreeSet<Tag> {
     siblings.into_iter().filter_map(|sibling| sibling.value.metadata()).flat_map(in_metadata).collect()
+}
+
+/// The tags for which a node needs index entries. They include the tags of an intent (R50).
+pub fn indexed(object: &Object) -> BTreeSet<Tag> {
+    let pending = Register::pending_write(object);
+    of(object.siblings().iter().chain(&pending))
 }
 
 pub fn of_group(key: &ObjectKey) -> Option<Tag> {

@@ -9,7 +9,7 @@ use starling_storage::{Batch, Space, inspect};
 use super::rounds::Proposal;
 use crate::excuse::Excuse;
 use crate::kernel::network::HostId;
-use crate::kernel::time;
+use crate::kernel::time::{self, SimTime};
 use crate::names;
 use crate::witness::{Invariant, Witness};
 use crate::workload::tags::{self, Tag};
@@ -27,7 +27,7 @@ impl Witness {
         let entries = deletes.filter_map(|change| inspect::index_entry(&change.key));
         let deleted: BTreeSet<_> =
             entries.filter(|entry| !entry.is_marker && entry.key == *key.key()).map(|entry| entry.term).collect();
-        for tag in tags::of(before.object.siblings()) {
+        for tag in tags::indexed(&before.object) {
             self.require(Invariant::IndexEntriesKept, key, is_obsolete || !deleted.contains(&tags::term(tag)), || {
                 format!(
                     "{name} deletes the entry of the tag {tag}, but nothing after {} is chosen",
@@ -49,12 +49,20 @@ impl Witness {
     }
 
     /// The tags that `chosen` shares with every later chosen state, each with the reason why a query may miss it.
-    pub(in crate::witness) fn chosen_tags(&self, key: &ObjectKey, chosen: Ballot) -> Vec<(Tag, Option<Excuse>)> {
-        if self.strict.excused.contains_key(key) {
+    pub(in crate::witness) fn chosen_tags(
+        &self,
+        key: &ObjectKey,
+        chosen: Ballot,
+        sent: SimTime,
+    ) -> Vec<(Tag, Option<Excuse>)> {
+        if self.strict.excused.contains_key(key) || self.excuses_by_home(key) {
             return Vec::new();
         }
         let (rounds, latest) = (&self.strict.rounds[key], time::wall().after(self.expiry_error()));
-        let tags_of = |proposal: &Proposal| self.shown_tags(key, &proposal.object, latest);
+        let tags_of = |proposal: &Proposal| {
+            let views = self.views(key, &proposal.object, sent).into_iter();
+            views.map(|view| self.shown_tags(key, &view, latest)).reduce(|old, new| &old & &new).unwrap_or_default()
+        };
         let has_new_ring = self.ring().is_some_and(|ring| ring.epoch() > chosen.epoch());
         let gap = has_new_ring.then_some(TRANSFERRED);
         let required = tags_of(&rounds.proposals[&chosen]).into_iter().filter_map(|tag| {

@@ -3,18 +3,21 @@
 //! Replies can overtake each other. So a reply is compared with what was true when its request was sent.
 
 use starling_core::clock::Clock;
+use starling_core::ids::RequestId;
 use starling_core::name::{BucketName, ObjectKey};
-use starling_core::strict::{Ballot, Held};
+use starling_core::strict::{Ballot, Held, Prepare};
 use starling_proto::data::{DataServiceRequest as Data, DataServiceResponse as DataResponse, WithOptions};
 use starling_proto::feed::FeedEvent;
 use starling_proto::peer::{PeerServiceRequest as Peer, PeerServiceResponse as PeerResponse};
 use starling_proto::scan::ScanEntry;
 use starling_proto::strict::{StrictAccept, StrictRead};
+use starling_proto::transaction::TransactOutcome;
 
 use crate::kernel::network::HostId;
 use crate::message_decoder::{Body, Message};
 use crate::names;
 use crate::witness::{Invariant, Witness};
+use crate::workload;
 
 /// A request that has no reply yet.
 pub enum StrictCall {
@@ -26,6 +29,8 @@ pub enum StrictCall {
     },
     /// A page of a scan, a range, a query or the feed.
     Page(BucketName),
+    /// A transaction or a single write, in a run with transactions.
+    Write(RequestId, Vec<ObjectKey>),
 }
 
 pub struct AcceptorRead {
@@ -58,6 +63,12 @@ impl Witness {
             Body::ClientRequest(Data::Feed { request }) if request.bucket.properties().uses_paxos() => {
                 StrictCall::Page(request.bucket.clone())
             }
+            Body::ClientRequest(Data::Transact { request }) => {
+                StrictCall::Write(request.request_id, request.actions.iter().map(|action| action.key.clone()).collect())
+            }
+            Body::ClientRequest(Data::Put { request }) if workload::has_transactions() => {
+                StrictCall::Write(request.request_id, vec![request.key.clone()])
+            }
             Body::PeerResponse(_) | Body::ClientResponse(_) => {
                 if let Some(call) = self.strict.calls.remove(&id) {
                     self.check_reply(call, message);
@@ -88,7 +99,7 @@ impl Witness {
         let rounds = self.rounds(key);
         StrictCall::Read(AcceptorRead {
             key: key.clone(),
-            prepare: prepare.map(|prepare| prepare.ballot),
+            prepare: prepare.and_then(Prepare::promise),
             floor: rounds.floor(to.0),
             accepted: rounds.last_chosen(|proposal| must_know && proposal.acceptors.contains(&to.0)),
         })
@@ -121,6 +132,13 @@ impl Witness {
                 self.check_chosen(from, "returns", &key, ballot);
                 self.check_sees_chosen(&key, ballot, chosen);
             }
+            (
+                StrictCall::Write(request, keys),
+                Body::ClientResponse(
+                    DataResponse::Put(Ok(_))
+                    | DataResponse::Transact(Ok(WithOptions { body: TransactOutcome::Committed { .. }, .. })),
+                ),
+            ) => keys.into_iter().for_each(|key| self.note_acknowledged(key, request)),
             (StrictCall::Page(bucket), Body::ClientResponse(DataResponse::Scan(Ok(page)))) => {
                 page.entries.iter().for_each(|entry| self.check_entry(from, &bucket, entry));
             }
@@ -171,9 +189,13 @@ impl Witness {
         self.accepted(acceptor, key, ballot);
     }
 
-    fn check_entry(&mut self, host: HostId, bucket: &BucketName, ScanEntry { key, clock, .. }: &ScanEntry) {
+    fn check_entry(&mut self, host: HostId, bucket: &BucketName, ScanEntry { key, clock, siblings, .. }: &ScanEntry) {
         let key = ObjectKey::new(bucket.clone(), key.clone()).expect("nodes store valid keys");
-        self.check_chosen(host, "shows", &key, clock.as_ref().map(ballot_in).unwrap_or_default());
+        let ballot = clock.as_ref().map(ballot_in).unwrap_or_default();
+        self.check_chosen(host, "shows", &key, ballot);
+        if let Some(shown) = siblings.first().filter(|_| workload::has_transactions()) {
+            self.check_committed(host, &key, ballot, &shown.value);
+        }
     }
 }
 
