@@ -57,6 +57,12 @@ async def use_indexes(client: starling.Client, other: starling.AsyncClient) -> l
     client.counters("views").query(name)  # type: ignore[attr-defined]
     return [match.term[1] async for match in other.ordered("orders").query(name, None, from_=1.5, to=...)]
 
+async def use_transactions(client: starling.Client, other: starling.AsyncClient) -> bool:
+    with client.transaction("order-19") as t:
+        t.add(client.ordered_strict("stock"), "k", -1, min=0)
+        t.put(client.bucket("carts"), "k", "v")  # type: ignore[arg-type]
+    return t.repeated or await other.transact_with([(other.strict("stock"), "k")], lambda values, _: values[0].exists)
+
 async def use_strict(client: starling.Client, other: starling.AsyncClient) -> int:
     with client.locks().lock("job") as lock:
         client.strict("stock").add("k", lock.token, min="0")  # type: ignore[arg-type]

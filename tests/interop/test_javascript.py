@@ -74,10 +74,10 @@ def test_the_client_has_counters_sets_maps_and_overwriting_buckets():
         run("node", "--test", "--test-reporter=spec", "test/data-types.test.js", env=env)
 
 
-def test_the_client_has_strict_buckets_and_locks():
+def test_the_client_has_strict_buckets_transactions_and_locks():
     with Cluster(3) as cluster:
         env = cluster.env | {"TEST_CLUSTER_URLS": ",".join(cluster.urls)}
-        run("node", "--test", "--test-reporter=spec", "test/strict.test.js", env=env)
+        run("node", "--test", "--test-reporter=spec", "test/strict.test.js", "test/transactions.test.js", env=env)
 
 
 @pytest.mark.skipif(not shutil.which("tsc"), reason="tsc is not installed (Debian: node-typescript)")

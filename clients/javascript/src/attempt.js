@@ -4,11 +4,11 @@
 import { CHECK, Misunderstood, checkOf, verifyBody, verifyHeaders } from "./check.js";
 import { decompress } from "./compression.js";
 import { InvalidRequest } from "./errors.js";
-import { BAD_ENCODING, CONTEXT, headersOf } from "./objects.js";
+import { BAD_ENCODING, CONTEXT, headersOf, jsonOf } from "./objects.js";
 import { refusalOf } from "./security.js";
 
 /** The kinds of errors by which a key has judged a write. */
-export const VERDICTS = ["condition_not_met", "out_of_bounds", "not_a_number", "lock_held", "lock_lost"];
+export const VERDICTS = ["condition_not_met", "out_of_bounds", "not_a_number", "lock_held", "lock_lost", "name_in_use"];
 
 const ERROR_KIND = "x-starling-error";
 /** These statuses mean the same from a node and from a proxy. */
@@ -27,6 +27,7 @@ const KINDS_OF_STATUSES = new Map([
  * @property {number} [status]
  * @property {number} [retryAfter] Milliseconds.
  * @property {boolean} [isUnsent] The attempt ended before it had a connection.
+ * @property {object} [details] The fields that the error of a failed transaction gets.
  * @typedef {object} Verified An answer as the node has sent it.
  * @property {number} status
  * @property {Record<string, string>} headers
@@ -34,6 +35,7 @@ const KINDS_OF_STATUSES = new Map([
  * @property {string | undefined} encoding The stored encoding, if the body still has it.
  * @typedef {object} Traits
  * @property {boolean} [hasIncrement]
+ * @property {boolean} [hasJsonVerdict] The body of a verdict is JSON, and not text.
  * @property {boolean} [isProbe] The request fails instead of backing off for a retry.
  * @property {boolean} [isRetry] An attempt in another region may still be under way.
  * @property {() => void} [onQueued] Called if the request times out while it waits for a slot.
@@ -58,7 +60,7 @@ export class FailedAttempt extends Error {
  * @returns {Promise<{ result: T } | { failure: Failure }>}
  */
 export async function attempt(transport, url, { interpret, hasIncrement, feature, ...request }, watchdog) {
-  const { method, headers } = request;
+  const { method, headers, hasJsonVerdict } = request;
   const check = checkOf(url, headers);
   let isUnsent = true;
   const noteConnected = () => {
@@ -79,7 +81,10 @@ export async function attempt(transport, url, { interpret, hasIncrement, feature
     const kind = answer.headers.get(ERROR_KIND);
     const isResult = kind ? kind === "not_found" && answer.status === 404 : isSuccess(answer.status);
     if (isResult) return { result: await interpret(await verified(check, answer)) };
-    if (kind && VERDICTS.includes(kind)) verifyHeaders(check, answer.headers);
+    if (kind && VERDICTS.includes(kind)) {
+      if (hasJsonVerdict) return { failure: failureOfVerdict(kind, await verified(check, answer)) };
+      verifyHeaders(check, answer.headers);
+    }
     if (kind === "invalid" && answer.status === 404 && feature) {
       return { failure: { kind, reason: `the node does not offer ${feature}: check the URL, or upgrade all nodes` } };
     }
@@ -118,6 +123,18 @@ async function verified(check, { status, headers, body, isDecoded }) {
 function guessEncodings(status, headers) {
   const encoding = headers.get("content-encoding") ?? "";
   return status === 200 && headers.has(CONTEXT) ? { stored: encoding, added: "" } : { stored: "", added: encoding };
+}
+
+/**
+ * @param {string} kind
+ * @param {Verified} answer
+ * @returns {Failure}
+ */
+function failureOfVerdict(kind, answer) {
+  // `jsonOf` accepts only a success.
+  const { message, action, committed } = jsonOf({ ...answer, status: 200 }) ?? {};
+  if (typeof message !== "string") throw new Misunderstood("the answer is not the outcome of a transaction");
+  return { kind, reason: message, status: answer.status, details: kind === "name_in_use" ? { committed } : { action } };
 }
 
 /**

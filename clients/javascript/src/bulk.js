@@ -168,15 +168,8 @@ function itemOf(bucket, write, shared, isStrict) {
   const { value, ifAbsent, ttl, contentType, contentEncoding, metadata, ...unknown } = rest;
   refuse(unknown);
   if (ifAbsent && ifUnchanged) throw new InvalidRequest("a put takes ifAbsent or ifUnchanged, not both");
-  const headers = Object.entries({ ...valueHeaders(value, contentType, metadata), "content-encoding": contentEncoding });
-  const json = JSON.stringify({
-    ...fields,
-    condition: ifAbsent ? "absent" : condition,
-    value: blobOf(bytesOf(value)),
-    ttl: secondsOf(ttl)?.toString(),
-    metadata: Object.fromEntries(headers.map(([header, text]) => [header.replace(/^x-riak-/, ""), text])),
-  });
   const ofValue = { ifAbsent, ttl, contentType, contentEncoding, metadata };
+  const json = JSON.stringify({ ...fields, condition: ifAbsent ? "absent" : condition, ...valueFields(value, rest) });
   return { ...item, json, interpret: writtenOf, sendAlone: () => bucket.put(key, value, { ...options, ...ofValue }) };
 }
 
@@ -187,7 +180,20 @@ function writtenOf(result) {
   return { context: result.context ?? undefined, siblingCount: result.sibling_count ?? 1, expiresAt };
 }
 
+/**
+ * @param {string | Uint8Array} value
+ * @param {Options} options
+ */
+export function valueFields(value, { ttl, contentType, contentEncoding, metadata }) {
+  const headers = Object.entries({ ...valueHeaders(value, contentType, metadata), "content-encoding": contentEncoding });
+  return {
+    value: blobOf(bytesOf(value)),
+    ttl: secondsOf(ttl)?.toString(),
+    metadata: Object.fromEntries(headers.map(([header, text]) => [header.replace(/^x-riak-/, ""), text])),
+  };
+}
+
 /** @param {Uint8Array} bytes */
-function blobOf(bytes) {
+export function blobOf(bytes) {
   return { base64: Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("base64") };
 }

@@ -2,6 +2,8 @@
 
 export class StarlingError extends Error {
   name = "StarlingError";
+  /** @type {number | undefined} */
+  action;
 }
 
 export class InvalidRequest extends StarlingError {
@@ -26,6 +28,10 @@ export class ConditionNotMet extends StarlingError {
 
 export class OutOfBounds extends StarlingError {
   name = "OutOfBounds";
+}
+
+export class NameInUse extends StarlingError {
+  name = "NameInUse";
 }
 
 export class LockHeld extends StarlingError {
@@ -54,6 +60,10 @@ export class QuorumNotMet extends Unavailable {
 
 export class UnexpectedAnswer extends Unavailable {
   name = "UnexpectedAnswer";
+}
+
+export class KeyBusy extends Unavailable {
+  name = "KeyBusy";
 }
 
 export class IndexBuilding extends Unavailable {

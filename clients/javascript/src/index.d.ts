@@ -41,6 +41,21 @@ export class Client {
   locks(name?: string): Locks;
   /** The names of all buckets of one type that have keys. */
   buckets(options?: { type?: BucketType }): Promise<string[] & Completeness>;
+  /** Begins a transaction. Nothing is sent before {@link Transaction.commit}. */
+  transaction(options?: TransactionOptions): Transaction;
+  /** Reads 1 to 100 distinct keys at one instant. The results are in the order of the keys. */
+  snapshot(keys: Iterable<readonly [StrictBucket, Key]>, options?: { timeout?: number }): Promise<Fetched[]>;
+  /**
+   * Calls `decide` with a snapshot, and commits its actions if all `keys` are still unchanged.
+   *
+   * Otherwise it begins again, so `decide` may be called several times. Returns the result of the last call. `timeout`
+   * is for all rounds together. Shortly before that deadline, a conflict throws {@link ConditionNotMet}.
+   */
+  transactWith<T>(
+    keys: Iterable<readonly [StrictBucket, Key]>,
+    decide: (values: Fetched[], actions: Actions) => T | Promise<T>,
+    options?: { timeout?: number },
+  ): Promise<T>;
 }
 
 /**
@@ -196,6 +211,46 @@ export interface StrictBucket extends Omit<Bucket, "ensureOverwriting"> {
   /** Like {@link add}, and also reports a TTL that was not applied. */
   addDetailed(key: Key, by?: number, options?: SumOptions<number>): Promise<Added<number>>;
   addDetailed(key: Key, by: bigint, options?: SumOptions<number | bigint>): Promise<Added<bigint>>;
+}
+
+/** Collects up to 100 actions on distinct keys, in strict buckets of the same client. These methods send nothing. */
+export interface Actions {
+  put(bucket: StrictBucket, key: Key, value: Value, options?: PutActionOptions): this;
+  delete(bucket: StrictBucket, key: Key, conditions?: Conditions): this;
+  /** Like {@link StrictBucket.add}, but returns no sum. So the sum may use all 64 bits, even if `by` is a number. */
+  add(bucket: StrictBucket, key: Key, by?: number | bigint, options?: AddActionOptions): this;
+  /** Requires a condition of a key, and leaves the key unchanged. */
+  check(bucket: StrictBucket, key: Key, conditions: Conditions): this;
+}
+
+export interface Conditions {
+  /** Requires that the key is unchanged since the read of this context. */
+  context?: string | undefined;
+  /** Requires that the key has no value. */
+  ifAbsent?: boolean;
+  /** Requires that the key has a value. */
+  ifExists?: boolean;
+}
+
+export type PutActionOptions = Conditions & ValueOptions & Pick<PutOptions, "contentEncoding">;
+export type AddActionOptions = Conditions & Pick<SumOptions<number | bigint>, "min" | "max" | "ttl">;
+
+export interface Transaction extends Actions {
+  /** Applies all actions, or none. A second call throws {@link InvalidRequest}, even after a failure. */
+  commit(): Promise<Committed>;
+}
+
+export interface TransactionOptions extends OperationOptions {
+  /**
+   * 1 to 256 bytes, unique in the cluster. For `transaction_name_ttl`, the same name with the same actions gets the
+   * first outcome again, even a failure. Other actions throw {@link NameInUse}.
+   */
+  name?: string | undefined;
+}
+
+export interface Committed {
+  /** Whether an earlier attempt, or an earlier transaction with this name, had committed. */
+  readonly repeated: boolean;
 }
 
 export interface OrderedBucket extends Bucket, Indexed {
@@ -652,7 +707,10 @@ export interface Written {
  * The base of all errors. Nothing was written, unless it is an {@link OutcomeUnknown}, {@link IncrementUnknown} or
  * {@link IncrementNotReplicated}.
  */
-export class StarlingError extends Error {}
+export class StarlingError extends Error {
+  /** The action that has failed a transaction, counted from 0. */
+  readonly action?: number | undefined;
+}
 /** The request is invalid. Change it, because a retry would fail again. */
 export class InvalidRequest extends StarlingError {}
 /** The bucket has no index of this name. Each bucket type and each region has its own indexes. */
@@ -665,6 +723,11 @@ export class Denied extends StarlingError {}
 export class ConditionNotMet extends StarlingError {}
 /** The sum of an add would pass a bound, so nothing was added. */
 export class OutOfBounds extends StarlingError {}
+/** A transaction with other actions has used this name. */
+export class NameInUse extends StarlingError {
+  /** Whether that other transaction has committed. */
+  readonly committed: boolean;
+}
 /** Another holder has the lock. Try again later. */
 export class LockHeld extends StarlingError {}
 /** The lock is no longer held. Stop the work that it protects. */
@@ -679,6 +742,8 @@ export class Unavailable extends StarlingError {}
 export class QuorumNotMet extends Unavailable {}
 /** A proxy has altered the answer to a read, or the URL is not that of a node. Fix the proxy or the URL. */
 export class UnexpectedAnswer extends Unavailable {}
+/** Transactions have blocked a key until the deadline. Try again later. */
+export class KeyBusy extends Unavailable {}
 /** Too few nodes have built the index, or its build makes no progress. The nodes keep building. */
 export class IndexBuilding extends Unavailable {}
 /** A write may have been applied. Repeating it with `idempotencyKey` is safe. */

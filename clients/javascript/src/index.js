@@ -20,6 +20,7 @@ import { Range } from "./range.js";
 import { Router, conflictPause, repeatableChange } from "./retry.js";
 import { Security } from "./security.js";
 import { add } from "./strict.js";
+import { Transaction, snapshot, strictTargets, transactWith } from "./transactions.js";
 import { Counters, Maps, Sets } from "./typed-buckets.js";
 import { watch } from "./watch.js";
 
@@ -90,6 +91,18 @@ export class Client {
     const path = type === "default" ? "/buckets" : `/types/${type}/buckets`;
     const request = { method: "GET", path, query: { buckets: "true" } };
     return this.#router.send(request, this.#router.deadline(), bucketsOf);
+  }
+
+  transaction(options = {}) {
+    return new Transaction(this.#router, options);
+  }
+
+  async snapshot(keys, options = {}) {
+    return snapshot(this.#router, keys, options);
+  }
+
+  async transactWith(keys, decide, options = {}) {
+    return transactWith(this.#router, keys, decide, options);
   }
 
   #target(type, name) {
@@ -278,6 +291,7 @@ class StrictBucket extends Bucket {
   constructor(router, name, { type }) {
     super(router, name, { type });
     this.#target = { router, type, name: nameBytes(name) };
+    strictTargets.set(this, this.#target);
   }
 
   async add(key, by = 1, options = {}) {

@@ -21,7 +21,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { VERDICTS, attempt } from "./attempt.js";
 import { ConditionNotMet, CursorExpired, Denied, InvalidRequest, OutcomeUnknown } from "./errors.js";
 import { IncrementNotReplicated, IncrementUnknown, QuorumNotMet, Unavailable, UnexpectedAnswer } from "./errors.js";
-import { IndexBuilding, IndexExists, NoSuchIndex } from "./errors.js";
+import { IndexBuilding, IndexExists, KeyBusy, NameInUse, NoSuchIndex } from "./errors.js";
 import { LockHeld, LockLost, OutOfBounds, RegionsNotMet, RequestForgotten } from "./errors.js";
 import { mayHedge, probe, race } from "./hedging.js";
 import { bytesOf } from "./objects.js";
@@ -61,6 +61,8 @@ const REFUSALS = [
   ["not_a_number", InvalidRequest],
   ["lock_held", LockHeld],
   ["lock_lost", LockLost],
+  ["name_in_use", NameInUse],
+  ["key_busy", KeyBusy],
   ["partition_closed", Unavailable],
   ["request_misdated", InvalidRequest],
   ["no_such_index", NoSuchIndex],
@@ -356,7 +358,7 @@ export function errorOf(failures, write) {
     return new OutcomeUnknown(`outcome unknown: the write may have been applied. ${advice}${lines}`, idempotencyKey);
   }
   if (!last) return new Unavailable("the deadline passed before any attempt. Nothing was done: raise the timeout.");
-  if (FINAL_ERRORS.has(last.kind)) return new (FINAL_ERRORS.get(last.kind))(last.reason);
+  if (FINAL_ERRORS.has(last.kind)) return Object.assign(new (FINAL_ERRORS.get(last.kind))(last.reason), last.details);
   if (failures.every(({ kind }) => kind === "untrusted")) {
     return new Denied(`TLS failed with every node. Nothing was done.${lines}`);
   }

@@ -98,6 +98,16 @@ export async function useIndexes(): Promise<boolean> {
   return query.mayBeIncomplete;
 }
 
+export async function useTransactions(): Promise<string | undefined> {
+  const stock = client.orderedStrict("stock");
+  await client.transaction({ name: "order-19" }).add(stock, "figs", -2n, { min: 0 }).delete(stock, "tea").commit();
+  // @ts-expect-error Only strict buckets have transactions.
+  client.transaction().put(bucket, "k", "v");
+  // @ts-expect-error The client commits these actions.
+  await client.transactWith([[stock, "figs"]], (_, actions) => actions.commit());
+  return client.transactWith([[stock, "figs"]], async ([figs]) => figs.text);
+}
+
 export const parts: [string, Date, number] = splitKey(makeKey("ann", new Date(), 9), "string", "date", "number");
 // @ts-expect-error A boolean is not a part of a key.
 keyPrefix("ann", true);

@@ -5,7 +5,7 @@ which `Client` and `AsyncClient` carry out. The client does not know the ring, b
 `_connections` speaks HTTP, and `_integrity` and `_objects` decide whether an answer can be used.
 The `_typed` modules add counters, sets and maps. `_strict_operations`, `_lease` and `_locks` add exact sums and locks.
 `_range` and `_ordered_buckets` add ranges, and `_indexes` and the `_query` modules add secondary indexes.
-`_failover` chooses among regions.
+`_transaction_operations` and `_transactions` add transactions and snapshots. `_failover` chooses among regions.
 """
 
 from starling._buckets import AsyncBucket, AsyncStrictBucket, Bucket, StrictBucket
@@ -20,8 +20,10 @@ from starling._errors import (
     IndexBuilding,
     IndexExists,
     InvalidRequest,
+    KeyBusy,
     LockHeld,
     LockLost,
+    NameInUse,
     NoSuchIndex,
     OutcomeUnknown,
     OutOfBounds,
@@ -51,12 +53,15 @@ from starling._query_pages import Match, QueryPage, Scalar
 from starling._range import Deleted
 from starling._scan import Scanned
 from starling._strict_operations import Added, LockState
+from starling._transaction_operations import Actions
+from starling._transactions import AsyncTransaction, Transaction
 from starling._tuple_keys import KeyPart, key_prefix, make_key, sort_key, sort_key_prefix, split_key
 from starling._typed_buckets import AsyncCounters, AsyncMaps, AsyncSets, Counters, Maps, Sets
 from starling._typed_values import Map, TypedChange, TypedFeedPage, TypedFetched, TypedScanned, Updated
 from starling._watch import Change, FeedPage, ScanBoundary
 
 __all__ = [
+    "Actions",
     "Added",
     "AsyncBucket",
     "AsyncClient",
@@ -71,6 +76,7 @@ __all__ = [
     "AsyncRange",
     "AsyncSets",
     "AsyncStrictBucket",
+    "AsyncTransaction",
     "Bucket",
     "BucketNames",
     "Change",
@@ -90,6 +96,7 @@ __all__ = [
     "IndexBuilding",
     "IndexExists",
     "InvalidRequest",
+    "KeyBusy",
     "KeyPart",
     "Listing",
     "LockGuard",
@@ -100,6 +107,7 @@ __all__ = [
     "Map",
     "Maps",
     "Match",
+    "NameInUse",
     "NoSuchIndex",
     "OrderedBucket",
     "OrderedStrictBucket",
@@ -120,6 +128,7 @@ __all__ = [
     "Sibling",
     "StarlingError",
     "StrictBucket",
+    "Transaction",
     "TypedChange",
     "TypedFeedPage",
     "TypedFetched",

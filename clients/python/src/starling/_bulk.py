@@ -84,7 +84,7 @@ def get_many(
         return Fetched(json_siblings_of(result["siblings"]), result["context"], operations.resolve)
 
     items = [
-        _Item(key, _json(_blob(key)), parse, partial(operations.get, key, r=r, pr=pr, timeout=timeout))
+        _Item(key, json_of(blob_of(key)), parse, partial(operations.get, key, r=r, pr=pr, timeout=timeout))
         for key in map(key_bytes, keys)
     ]
     return (yield from _run(operations, "/v1/get-many", "keys", {"r": r, "pr": pr}, items, timeout))
@@ -271,7 +271,7 @@ def _item_of(operations: Operations, write: Put | Delete, shared: Mapping[str, A
     identity = uuid.uuid4().hex if write.idempotency_key is None and not operations.is_strict else write.idempotency_key
     arguments: dict[str, Any] = vars(write) | {"idempotency_key": identity, **shared}
     condition = "unchanged" if write.if_unchanged else None
-    fields = {"key": _blob(key), "context": write.context, "condition": condition, "idempotency_key": identity}
+    fields = {"key": blob_of(key), "context": write.context, "condition": condition, "idempotency_key": identity}
     if isinstance(write, Delete):
         if not write.context:
             raise InvalidRequest("a Delete needs the context of a read, or of a scan with `clocks`")
@@ -280,19 +280,16 @@ def _item_of(operations: Operations, write: Put | Delete, shared: Mapping[str, A
             yield from operations.delete(**arguments)
             return DELETED
 
-        return _Item(key, _json(fields | {"delete": True}), lambda _: DELETED, delete, identity, operations.is_strict)
+        return _Item(key, json_of(fields | {"delete": True}), lambda _: DELETED, delete, identity, operations.is_strict)
 
     if write.if_absent:
         if write.if_unchanged:
             raise InvalidRequest("a put takes if_absent or if_unchanged, not both")
         fields["condition"] = "absent"
-    headers = value_headers(write.value, write.content_type, write.metadata)
-    metadata = {name.removeprefix("x-riak-"): text for name, text in headers.items()}
-    if write.content_encoding:
-        metadata["content-encoding"] = write.content_encoding
-    ttl = None if write.ttl is None else str(seconds_of(write.ttl))
-    fields |= {"value": _blob(bytes_of(write.value)), "ttl": ttl, "metadata": metadata}
-    return _Item(key, _json(fields), _written_of, partial(operations.put, **arguments), identity, operations.is_strict)
+    fields |= value_fields(write.value, write.ttl, write.content_type, write.content_encoding, write.metadata)
+    return _Item(
+        key, json_of(fields), _written_of, partial(operations.put, **arguments), identity, operations.is_strict
+    )
 
 
 def _written_of(result: Any) -> Written:
@@ -303,9 +300,22 @@ def _failure_of(error: Any) -> Failure:
     return Failure(error["kind"], "; ".join(str.splitlines(error["message"])), error.get("retry_after", 0.0))
 
 
-def _blob(content: bytes) -> dict[str, str]:
+def value_fields(
+    value: bytes | str,
+    ttl: Ttl | None,
+    content_type: str | None,
+    content_encoding: str | None,
+    metadata: Mapping[str, str] | None,
+) -> dict[str, Any]:
+    stored = {name.removeprefix("x-riak-"): text for name, text in value_headers(value, content_type, metadata).items()}
+    if content_encoding:
+        stored["content-encoding"] = content_encoding
+    return {"value": blob_of(bytes_of(value)), "ttl": None if ttl is None else str(seconds_of(ttl)), "metadata": stored}
+
+
+def blob_of(content: bytes) -> dict[str, str]:
     return {"base64": base64.b64encode(content).decode()}
 
 
-def _json(part: object) -> bytes:
+def json_of(part: object) -> bytes:
     return json.dumps(part, separators=(",", ":")).encode()

@@ -4,7 +4,7 @@ import asyncio
 import inspect
 import time
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar, cast
+from typing import TypeVar, cast, overload
 
 import httpx
 
@@ -16,13 +16,15 @@ from starling._failover import Failover
 from starling._files import File
 from starling._listing import BucketNames
 from starling._locks import AsyncLocks, Locks
-from starling._objects import Resolve
+from starling._objects import Fetched, Resolve
 from starling._operations import Operations, list_buckets
 from starling._ordered_buckets import AsyncOrderedBucket, AsyncOrderedStrictBucket, OrderedBucket, OrderedStrictBucket
 from starling._own_http import AsyncHttp, BlockingHttp
 from starling._retry import Router
 from starling._security import Security
 from starling._steps import AwaitToken, Failure, Response, Send, Sleep, Steps
+from starling._transaction_operations import Actions, Keys, ReadAndRetry, snapshot
+from starling._transactions import AsyncTransaction, Transaction
 from starling._typed_buckets import AsyncCounters, AsyncMaps, AsyncSets, Counters, Maps, Sets
 from starling._waiting import SlotsOfNodes, run_async, run_blocking, within
 
@@ -128,6 +130,41 @@ class Client:
     def buckets(self, type: BucketType = "default") -> BucketNames:
         """The names of all buckets of this type that have keys."""
         return self._run(list_buckets(self._router, type))
+
+    def transaction(
+        self, name: str | None = None, *, idempotency_key: str | None = None, timeout: float | None = None
+    ) -> Transaction:
+        """Returns a transaction for `with`. The end of the block applies all its actions, or none.
+
+        Args:
+            name: 1 to 256 bytes, unique in the cluster. For `transaction_name_ttl`, the same name with the same actions
+                gets the first outcome again, even a failure. Other actions raise `NameInUse`.
+            idempotency_key: That of an `OutcomeUnknown`, to repeat the same actions.
+            timeout: The seconds for the commit.
+        """
+        return Transaction(self, name, idempotency_key, timeout)
+
+    def snapshot(self, keys: Keys, *, timeout: float | None = None) -> list[Fetched]:
+        """Reads 1 to 100 distinct pairs of a strict bucket and a key at one instant. The results are in order."""
+        return self._run(snapshot(self._router, keys, timeout))
+
+    def transact_with(
+        self, keys: Keys, function: Callable[[list[Fetched], Actions], T], *, timeout: float | None = None
+    ) -> T:
+        """Calls `function(values, t)` with a snapshot, and commits its actions if all `keys` are still unchanged.
+
+        Otherwise it begins again, so `function` may be called several times. Returns the result of the last call.
+        `timeout` is for all rounds together. Shortly before that deadline, a conflict raises `ConditionNotMet`.
+        """
+        rounds = ReadAndRetry(self._router, keys, timeout)
+        while True:
+            actions = Actions(self._router)
+            result = function(self._run(rounds.read()), actions)
+            if inspect.iscoroutine(result):
+                result.close()
+                raise TypeError("`Client` cannot await the function: use a plain one, or `AsyncClient`")
+            if self._run(rounds.commit(actions)):
+                return result
 
     def close(self) -> None:
         self._pool.close()
@@ -239,6 +276,39 @@ class AsyncClient:
     async def buckets(self, type: BucketType = "default") -> BucketNames:
         """The names of all buckets of this type that have keys."""
         return await self._run(list_buckets(self._router, type))
+
+    def transaction(
+        self, name: str | None = None, *, idempotency_key: str | None = None, timeout: float | None = None
+    ) -> AsyncTransaction:
+        """Returns a transaction for `async with`. See `Client.transaction`."""
+        return AsyncTransaction(self, name, idempotency_key, timeout)
+
+    async def snapshot(self, keys: Keys, *, timeout: float | None = None) -> list[Fetched]:
+        """See `Client.snapshot`."""
+        return await self._run(snapshot(self._router, keys, timeout))
+
+    @overload
+    async def transact_with(
+        self, keys: Keys, function: Callable[[list[Fetched], Actions], Awaitable[T]], *, timeout: float | None = None
+    ) -> T: ...
+
+    @overload
+    async def transact_with(
+        self, keys: Keys, function: Callable[[list[Fetched], Actions], T], *, timeout: float | None = None
+    ) -> T: ...
+
+    async def transact_with(
+        self, keys: Keys, function: Callable[[list[Fetched], Actions], object], *, timeout: float | None = None
+    ) -> object:
+        """See `Client.transact_with`. `function` may be an async function."""
+        rounds = ReadAndRetry(self._router, keys, timeout)
+        while True:
+            actions = Actions(self._router)
+            result = function(await self._run(rounds.read()), actions)
+            if inspect.isawaitable(result):
+                result = await result
+            if await self._run(rounds.commit(actions)):
+                return result
 
     async def aclose(self) -> None:
         self._pool.close()

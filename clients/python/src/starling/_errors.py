@@ -7,6 +7,9 @@ class StarlingError(Exception):
     Nothing was written, unless it is an `OutcomeUnknown`, an `IncrementUnknown` or an `IncrementNotReplicated`.
     """
 
+    action: int | None = None
+    """The action that has failed a transaction, counted from 0."""
+
 
 class InvalidRequest(StarlingError):
     """The request is invalid. Change it, because a retry would fail again."""
@@ -30,6 +33,13 @@ class ConditionNotMet(StarlingError):
 
 class OutOfBounds(StarlingError):
     """The sum of an add would pass a bound, so nothing was added."""
+
+
+class NameInUse(StarlingError):
+    """A transaction with other actions has used this name."""
+
+    committed: bool = False
+    """Whether that other transaction has committed."""
 
 
 class LockHeld(StarlingError):
@@ -58,6 +68,10 @@ class QuorumNotMet(Unavailable):
 
 class UnexpectedAnswer(Unavailable):
     """The answer to a read was changed on its way, or is not from a node. Check the address, and any proxy."""
+
+
+class KeyBusy(Unavailable):
+    """Transactions have blocked a key until the deadline. Try again later."""
 
 
 class IndexBuilding(Unavailable):

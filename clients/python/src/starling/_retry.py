@@ -17,6 +17,7 @@
 """
 
 import itertools
+import json
 import random
 import re
 import time
@@ -39,8 +40,10 @@ from starling._errors import (
     IndexBuilding,
     IndexExists,
     InvalidRequest,
+    KeyBusy,
     LockHeld,
     LockLost,
+    NameInUse,
     NoSuchIndex,
     OutcomeUnknown,
     OutOfBounds,
@@ -79,6 +82,7 @@ PROBE_KEY = "starling-probe"
 OBJECT_PATH = "/v1/object"
 RANGE_PATH = "/v1/range"
 QUERY_PATH = "/v1/query"
+TRANSACT_PATH = "/v1/transact"
 CONDITIONS = {"if-match", "if-none-match", "x-riak-if-not-modified"}
 IDEMPOTENCY_KEY = "idempotency-key"
 # Each strict write has this header. It is true until an attempt can have reached a node.
@@ -92,11 +96,13 @@ VERDICTS: dict[str, type[StarlingError]] = {
     "not_a_number": InvalidRequest,
     "lock_held": LockHeld,
     "lock_lost": LockLost,
+    "name_in_use": NameInUse,
 }
 FINAL_ERRORS: dict[str, type[StarlingError]] = {
     **VERDICTS,
     "invalid": InvalidRequest,
     "partition_closed": Unavailable,
+    "key_busy": KeyBusy,
     "regions_not_met": RegionsNotMet,
     "request_forgotten": RequestForgotten,
     "request_misdated": InvalidRequest,
@@ -112,6 +118,7 @@ FINAL_ERRORS: dict[str, type[StarlingError]] = {
 REFUSALS = {
     "invalid",
     "partition_closed",
+    "key_busy",
     "bucket_filling",
     "request_misdated",
     "denied",
@@ -432,7 +439,11 @@ def _outcome_of(response: Response, request: Request, attempt_id: str, parse: Ca
         if (status, kind) == (404, "not_found") or (kind is None and (200 <= status <= 300 or status == 304)):
             return parse(verified(response, attempt_id, is_value=status == 200 and request.path == OBJECT_PATH))
         if kind in VERDICTS:
-            verified(response, attempt_id, is_value=False)
+            body = verified(response, attempt_id, is_value=False).body
+            if request.path == TRANSACT_PATH:
+                verdict = json.loads(body)
+                details = {name: verdict[name] for name in ("action", "committed") if name in verdict}
+                return Failure(kind, verdict["message"], status=status, details=details)
         if (status, kind) == (404, "invalid") and request.feature:
             return Failure("invalid", f"the node does not offer {request.feature}: check the URL, or upgrade all nodes")
         return _failure_of(response)
@@ -496,7 +507,7 @@ def error_of(
         return RegionsNotMet(f"the write is durable in its own region, but not yet in enough others.{lines}", key or "")
     if is_strict and key and failures:
         if failures[-1].kind in VERDICTS and re.fullmatch(DATED + "[0-9a-f]{24}", key):
-            return VERDICTS[failures[-1].kind](failures[-1].reason)
+            return _final_error(failures[-1])
         if failures[-1].kind == "request_forgotten":
             return RequestForgotten(f"outcome unknown: the write may have been applied. Read the key.{lines}", key)
     if key is not None and may_be_applied(tried):
@@ -505,12 +516,18 @@ def error_of(
     if not failures:
         return Unavailable("the deadline passed before any attempt. Nothing was done: raise the timeout.")
     if failures[-1].kind in FINAL_ERRORS:
-        return FINAL_ERRORS[failures[-1].kind](failures[-1].reason)
+        return _final_error(failures[-1])
     if all(failure.kind == "untrusted" for failure in failures):
         return Denied(f"TLS failed with every node. Nothing was done.{lines}")
     if any(failure.kind == "quorum_not_met" for failure in failures):
         return QuorumNotMet(f"quorum not met. Nothing was done: try again when more nodes are up.{lines}")
     return Unavailable(f"no node served the request. Nothing was done: check the nodes, and try again.{lines}")
+
+
+def _final_error(failure: Failure) -> StarlingError:
+    error = FINAL_ERRORS[failure.kind](failure.reason)
+    vars(error).update(failure.details)
+    return error
 
 
 def _port_advice(tried: list[tuple[str, Failure]]) -> str:

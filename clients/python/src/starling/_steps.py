@@ -68,6 +68,8 @@ class Failure:
     reason: str
     retry_after: float = 0.0
     status: int | None = None
+    details: Mapping[str, object] = field(default_factory=dict)
+    """The attributes that the error of a failed transaction gets."""
 
 
 BUSY = Failure("busy", "not asked, because this client has too many requests at once: send fewer, or raise the timeout")
