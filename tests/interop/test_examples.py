@@ -8,8 +8,10 @@ import subprocess
 import sys
 import threading
 import time
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 
 import httpx
 import pytest
@@ -94,7 +96,9 @@ def while_killing(cluster, node, request):
     return results
 
 
-@pytest.mark.parametrize("name", ["sessions.py", "rate-limiter.mjs", "cart.rs", "job.py", "telemetry.py"])
+@pytest.mark.parametrize(
+    "name", ["sessions.py", "rate-limiter.mjs", "cart.rs", "job.py", "telemetry.py", "checkout.py"]
+)
 def test_an_example_has_fewer_than_80_lines(name):
     assert len((ROOT / "examples" / name).read_text().splitlines()) < 80
 
@@ -223,3 +227,64 @@ def test_telemetry_from_mosquitto_is_stored_once_and_charted(cluster, client, tm
 
     stored = [sibling for entry in client.ordered("readings").scan() for sibling in entry.siblings]
     assert len(stored) == last + 1 and all(sibling.expires_at for sibling in stored)
+
+
+def test_stock_and_orders_agree_although_the_shop_and_a_node_are_killed(cluster, client, tmp_path):
+    kills, first_stock = 6, Counter(figs=10**6, tea=10**6, saffron=5)
+    carts = [{"figs": 2, "tea": 1}, {"tea": 3, "saffron": 2, "figs": 1}]
+    stock, orders = client.strict("stock"), client.ordered_strict("orders")
+    numbers, sent, statuses = [0] * WORKERS, {}, {}
+    # Only the saffron sells out, however long the test takes.
+    for article in ["figs", "tea"]:
+        stock.put(article, str(first_stock[article]))
+
+    def shop():
+        return serving(cluster, tmp_path / "log", sys.executable, "examples/checkout.py")
+
+    def is_answered(http, key):
+        status = http.put(f"/orders/{key}", json=sent[key]).status_code
+        assert status in {200, 409, 503}
+        return status != 503 and statuses.setdefault(key, status)
+
+    def buy_until_killed(url, customer):
+        """Begins with the order that the previous kill has interrupted."""
+        with suppress(httpx.TransportError), httpx.Client(base_url=url, timeout=WAIT_LIMIT) as http:
+            while True:
+                key = f"{customer}/{numbers[customer]}"
+                sent[key] = carts[numbers[customer] % len(carts)]
+                numbers[customer] += bool(is_answered(http, key))
+                # The pause is short, so that most kills interrupt an order.
+                time.sleep(PACE / 5)
+
+    def wait_for_orders():
+        goal = len(statuses) + WORKERS
+        eventually("orders are answered", lambda: len(statuses) >= goal or any(buyer.done() for buyer in buyers))
+
+    for kill in range(kills):
+        with ThreadPoolExecutor(WORKERS) as pool, shop() as http:
+            buyers = [pool.submit(buy_until_killed, http.base_url, customer) for customer in range(WORKERS)]
+            wait_for_orders()
+            if kill == kills // 2:
+                cluster.kill(first_primary(cluster, "stock", "figs", "--type", "strict"))
+                wait_for_orders()
+        for buyer in buyers:
+            buyer.result()
+
+    # The interrupted orders can still commit, so they are read at the same instant as the stock.
+    interrupted = [key for key in sent if key not in statuses]
+    placed = {key: sent[key] for key, status in statuses.items() if status == 200}
+    values = client.snapshot([*((stock, article) for article in first_stock), *((orders, key) for key in interrupted)])
+    left = Counter({article: int(values.pop(0).text) for article in first_stock})
+    sold = [*placed.values(), *(json.loads(read.text) for read in values if read.exists)]
+    assert sum(map(Counter, sold), left) == first_stock
+
+    with shop() as http:
+        for key in interrupted:
+            eventually("the order is answered", partial(is_answered, http, key))
+        assert http.put("/orders/0/0", json=carts[0]).status_code == 200
+        assert http.put("/orders/0/0", json={"tea": 1}).status_code == 422
+        assert http.put("/orders/0/last", json=carts[1]).json() == {"sold_out": "saffron"}
+        left = Counter(http.get("/stock").json())
+    stored = {entry.key: json.loads(entry.text) for entry in orders.scan()}
+    assert stored == {key: sent[key] for key in sent if statuses[key] == 200}
+    assert sum(map(Counter, stored.values()), left) == first_stock and left["saffron"] == 1
