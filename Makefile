@@ -170,7 +170,7 @@ mutants: setup   ## Which small changes of the code does no test notice? [FILES=
 	cargo run --quiet --locked --manifest-path tests/mutants/Cargo.toml --target-dir target/mutants/tool -- \
 		--seeds $(SEEDS) $(if $(AGAIN),--again) $(FILES)
 
-bench: setup     ## Starling beside etcd, Valkey and MongoDB: about two hours, writes docs/reference/performance.md; ARGS=ranges runs one scenario
+bench: setup     ## Starling beside etcd, Valkey and MongoDB: about 2.5 hours, writes docs/reference/performance.md; ARGS=ranges runs one scenario
 	$(OPTIMISED) --release --package starling-baseline
 	target/release/starling-baseline run $(ARGS) --write docs/reference/performance.md
 

@@ -13,12 +13,10 @@ use starling_proto::feed::CURSOR_EXPIRED;
 use starling_proto::index::{INDEX_BUILDING, NO_SUCH_INDEX};
 use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
 use starling_proto::strict::{LOCK_HELD, LOCK_LOST, NOT_A_NUMBER, OUT_OF_BOUNDS, PARTITION_CLOSED, REQUEST_FORGOTTEN};
-use starling_proto::transaction::KEY_BUSY;
+use starling_proto::transaction::{KEY_BUSY, NAME_IN_USE};
 
 use crate::failover::Health;
 use crate::transaction::FailedAction;
-
-pub(crate) const NAME_IN_USE: &str = "name_in_use";
 
 /// Why a request failed. Unlike [`ClientError`], this type can gain kinds and data in later releases.
 ///

@@ -129,7 +129,13 @@ impl Node {
         let reservation: Arc<Reservation> = Arc::default();
         let disks = DiskReplacement::new(cluster.clone(), proposer.clone());
         let indexes = Indexes::new(cluster.clone(), coordinator.clone(), admission.clone(), security.clone());
-        let transactions = Transactions::new(cluster.clone(), coordinator.clone(), admission.clone(), counters.clone());
+        let transactions = Transactions::new(
+            cluster.clone(),
+            coordinator.clone(),
+            admission.clone(),
+            counters.clone(),
+            telemetry.clone(),
+        );
         let health = Health::new(
             cluster.clone(),
             coordinator.clone(),

@@ -14,6 +14,8 @@ use crate::data::Ttl;
 /// The [kind](crate::data::OtherError::kind) of the error for a request that transactions have blocked until its deadline.
 /// Single strict requests get this error too.
 pub const KEY_BUSY: &str = "key_busy";
+/// The code under which clients report [`TransactOutcome::NameInUse`].
+pub const NAME_IN_USE: &str = "name_in_use";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactRequest {

@@ -39,3 +39,18 @@ pub(crate) fn keys(engine: &dyn Engine, last: Option<&RecordKey>, limit: usize) 
 fn entry_key(record: &RecordKey) -> Vec<u8> {
     [&[UNFINISHED], record.as_bytes()].concat()
 }
+
+#[cfg(test)]
+mod tests {
+    use starling_core::name::{BucketName, BucketType};
+    use starling_core::token::Partition;
+
+    use super::*;
+
+    /// Stores keep these bytes. If the test fails, fix the code and not the test.
+    #[test]
+    fn the_key_of_an_entry_is_frozen() {
+        let key = ObjectKey::new("b".parse::<BucketName>().unwrap().with_type(BucketType::Strict), "k").unwrap();
+        assert_eq!(entry_key(&RecordKey::new(Partition(0x0102), &key)), b"\x06\x01\x02strict\0b\0k");
+    }
+}

@@ -70,7 +70,10 @@ def test_the_lines_of_the_stock_are_those_of_the_shop() -> None:
 
 
 @pytest.mark.skipif(not shutil.which("jq"), reason="jq is not installed")
-@pytest.mark.parametrize(("page", "start"), [("tutorial.md", "starling strict"), ("strict.md", "")])
+@pytest.mark.parametrize(
+    ("page", "start"),
+    [("tutorial.md", "starling strict"), ("strict.md", ""), ("transactions.md", "(?:starling |context=)")],
+)
 def test_the_strict_commands_have_the_exit_codes_of_their_comments(
     cluster: Cluster, tmp_path: Path, page: str, start: str
 ) -> None:

@@ -6,9 +6,9 @@ use starling_core::condition::{Condition, ConditionNotMet};
 use starling_core::strict::Version;
 use starling_core::transaction::{self as wire, ActionFailure};
 use starling_proto::strict::{NOT_A_NUMBER, OUT_OF_BOUNDS};
-use starling_proto::transaction::ActionRequest;
+use starling_proto::transaction::{ActionRequest, NAME_IN_USE};
 
-use crate::error::{NAME_IN_USE, invalid};
+use crate::error::invalid;
 use crate::{ClientError, Error};
 
 /// The action that has kept a transaction from committing. If several actions would fail, this is any one of them.

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use super::request::Part;
 use super::{
-    Action, ActionFailure, AttemptId, Call, Cleanup, Decide, Fate, InvalidTransaction, OpenCommit, Owner, Proposal,
-    Reply, Step, Transaction, Verdict,
+    ActionFailure, AttemptId, Call, Cleanup, Decide, Fate, InvalidTransaction, OpenCommit, Owner, Proposal, Reply,
+    Step, Transaction, Verdict,
 };
 use crate::fault::{self, Fault};
 use crate::ids::{NodeId, RequestId};
@@ -93,7 +93,7 @@ impl Coordination {
     /// # Errors
     /// [`InvalidTransaction`].
     pub fn read(keys: Vec<ObjectKey>, node: NodeId, first: AttemptId) -> Result<Coordination, InvalidTransaction> {
-        let transaction = Transaction::new(keys.into_iter().map(|key| (key, Action::default())).collect())?;
+        let transaction = Transaction::of_reads(keys)?;
         Ok(Coordination::new(transaction, None, node, first))
     }
 

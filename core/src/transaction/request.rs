@@ -52,7 +52,7 @@ pub(super) struct Name {
 /// The fields count actions from 0, and the messages count them from 1.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidTransaction {
-    #[error("a transaction needs 1 to {MAX_KEYS} keys, but this one has {0}")]
+    #[error("a transaction or a snapshot needs 1 to {MAX_KEYS} keys, but this one has {0}")]
     KeyCount(usize),
     #[error("the keys and values of the transaction have {0} bytes, over the limit of {MAX_BYTES}")]
     TooLarge(usize),
@@ -68,6 +68,24 @@ pub enum InvalidTransaction {
     Operation { action: usize, reason: InvalidOperation },
     #[error("the name of a transaction needs 1 to {MAX_NAME_BYTES} bytes")]
     Name,
+}
+
+impl InvalidTransaction {
+    /// The message for a snapshot, which has keys and no actions.
+    pub fn for_snapshot(&self) -> String {
+        match self {
+            Self::RepeatedKey { first, second } => format!("keys {} and {} are the same key", first + 1, second + 1),
+            Self::NotStrict { action } => {
+                format!("key {} needs a bucket of the type `strict` or `ordered-strict`", action + 1)
+            }
+            Self::InternalBucket { action } => format!("key {} is in a bucket that only nodes write to", action + 1),
+            Self::KeyCount(_)
+            | Self::TooLarge(_)
+            | Self::TooManyVersions { .. }
+            | Self::Operation { .. }
+            | Self::Name => self.to_string(),
+        }
+    }
 }
 
 impl Transaction {
@@ -89,6 +107,14 @@ impl Transaction {
             Some(pair) => Err(InvalidTransaction::RepeatedKey { first: pair[0].position, second: pair[1].position }),
             None => Ok(Transaction { parts, name: None }),
         }
+    }
+
+    /// A transaction that only keeps these keys unchanged.
+    ///
+    /// # Errors
+    /// [`InvalidTransaction`].
+    pub fn of_reads(keys: impl IntoIterator<Item = ObjectKey>) -> Result<Transaction, InvalidTransaction> {
+        Transaction::new(keys.into_iter().map(|key| (key, Action::default())).collect())
     }
 
     /// All requests with this name share one verdict, which lasts for at least `holds_for`.

@@ -46,5 +46,8 @@ fn a_full_disk_refuses_a_put_that_needs_no_prepare() {
 fn a_feed_passes_an_intent_only_once_it_is_resolved() {
     let [start, prepared, _, resolved] = stages().map(|[other, _]| other);
     let passes = |shown: &Object, logged: &Object| Register::resolved_clock(shown).covers_all(logged.clock());
-    assert_eq!([passes(&prepared, &start), passes(&prepared, &prepared), passes(&resolved, &prepared)], [true, false, true]);
+    assert_eq!(
+        [passes(&prepared, &start), passes(&prepared, &prepared), passes(&resolved, &prepared)],
+        [true, false, true]
+    );
 }

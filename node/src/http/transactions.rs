@@ -20,7 +20,7 @@ use starling_core::transaction::{ActionFailure, FailureReason};
 use starling_proto::connection::MAX_LARGE_BYTES;
 use starling_proto::data::RequestError;
 use starling_proto::strict::{NOT_A_NUMBER, OUT_OF_BOUNDS};
-use starling_proto::transaction::{TransactOutcome, TransactRequest};
+use starling_proto::transaction::{NAME_IN_USE, TransactOutcome, TransactRequest};
 
 use crate::http::attempt::Attempt;
 use crate::http::bulk::{Fetched, KeyResult, Results, receive, respond};
@@ -36,13 +36,12 @@ use crate::services::coordinator::{self, without_read_results};
 use crate::services::transactions::Transactions;
 use crate::support::telemetry::labels::{Outcome, Verb};
 
-const NAME_IN_USE: &str = "name_in_use";
-
 pub async fn transact(State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>, request: Request) -> Answer {
     let (head, body) = request.into_parts();
     let call = call_of(&api, Verb::Transact, &head)?;
     let (ParsedTransaction { name, actions }, _share) = receive(&api, body, parse_transaction).await?;
-    Transactions::authorize(&api.node.security, &who.caller, &actions).map_err(|denied| who.refusal(denied))?;
+    Transactions::authorize(&api.node.security, &who.caller, &actions, name.as_deref())
+        .map_err(|denied| who.refusal(denied))?;
     if has_strict_condition(&head.headers)? {
         return Err(HttpError::invalid(
             "a transaction takes no condition or context in a header: put it into an action",

@@ -49,7 +49,9 @@ pub fn authorize_data(security: &Security, caller: &Caller, request: &Data) -> R
         // Even the keys of a query tell what their values contain.
         Data::Query { request } => list(&request.bucket).and_then(|()| read(&request.bucket)),
         Data::Indexes { request } => Indexes::authorize(security, caller, request),
-        Data::Transact { request } => Transactions::authorize(security, caller, &request.actions),
+        Data::Transact { request } => {
+            Transactions::authorize(security, caller, &request.actions, request.name.as_deref())
+        }
         Data::Snapshot { request } => request.keys.iter().try_for_each(|key| read(key.bucket())),
         Data::Feed { request } => authorize_feed(security, caller, &request.bucket),
         // Any user may make these calls, because the answers are filtered by the user's permissions.

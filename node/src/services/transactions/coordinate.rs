@@ -13,7 +13,7 @@ use starling_proto::transaction::{TransactOutcome, TransactRequest};
 use tokio::sync::oneshot;
 
 use super::Transactions;
-use crate::services::coordinator::{Request, is_refused_for, key_busy, majority};
+use crate::services::coordinator::{Request, is_refused_for, key_busy, majority, without_read_results};
 use crate::support::admission::Admitted;
 
 /// A coordinator gives up once its steps have failed this often. Each step has already tried all proposers.
@@ -51,7 +51,7 @@ impl Transactions {
             (Answer::Unknown, error) => Err(RequestError::WriteOutcomeUnknown {
                 quorum,
                 acknowledged: Tally::default(),
-                replicas: error.replicas().to_vec(),
+                replicas: without_read_results(error).replicas().to_vec(),
             }),
         }
     }

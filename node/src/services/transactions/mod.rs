@@ -20,12 +20,14 @@ use crate::cluster::Cluster;
 use crate::runtime::counters::Counters;
 use crate::services::coordinator::Coordinator;
 use crate::support::admission::Admission;
+use crate::support::telemetry::Telemetry;
 
 pub struct Transactions {
     cluster: Arc<Cluster>,
     coordinator: Arc<Coordinator>,
     admission: Arc<Admission>,
     counters: Arc<Counters>,
+    telemetry: Arc<Telemetry>,
     backlog: Mutex<Backlog>,
 }
 
@@ -35,7 +37,8 @@ impl Transactions {
         coordinator: Arc<Coordinator>,
         admission: Arc<Admission>,
         counters: Arc<Counters>,
+        telemetry: Arc<Telemetry>,
     ) -> Arc<Transactions> {
-        Arc::new(Transactions { cluster, coordinator, admission, counters, backlog: Mutex::default() })
+        Arc::new(Transactions { cluster, coordinator, admission, counters, telemetry, backlog: Mutex::default() })
     }
 }

@@ -1,10 +1,13 @@
 //! Checks a client's transaction before anything is written. Each action has the rules of a single strict write.
 
+use std::time::Instant;
+
+use bytes::Bytes;
 use starling_core::access::Need;
 use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Value;
-use starling_core::strict::Operation;
+use starling_core::strict::{ClaimRefused, Operation, retry_window};
 use starling_core::transaction::{Action, Transaction};
 use starling_proto::data::{Effect, PutRequest, RequestError, UPGRADE_NEEDED};
 use starling_proto::hello::Features;
@@ -20,10 +23,17 @@ impl Transactions {
     ///
     /// # Errors
     /// The first permission that is missing.
-    pub fn authorize(security: &Security, caller: &Caller, actions: &[ActionRequest]) -> Result<(), Denied> {
+    pub fn authorize(
+        security: &Security,
+        caller: &Caller,
+        actions: &[ActionRequest],
+        name: Option<&str>,
+    ) -> Result<(), Denied> {
+        // Otherwise a user who may only read could use up names.
+        let checks_need_write = name.is_some() && actions.iter().all(|action| action.kind == ActionKind::Check);
         for action in actions {
             let bucket = action.key.bucket();
-            if action.kind != ActionKind::Check {
+            if action.kind != ActionKind::Check || checks_need_write {
                 security.authorize(caller, &Need::Write(bucket.clone()), "write")?;
             }
             if action.has_condition() || !matches!(action.kind, ActionKind::Set(_)) {
@@ -34,7 +44,9 @@ impl Transactions {
     }
 
     pub(super) fn validate(&self, request: &Request, asked: TransactRequest) -> Result<Transaction, RequestError> {
-        self.check_keys(asked.actions.iter().map(|action| &action.key))?;
+        self.check_members()?;
+        Transaction::of_reads(asked.actions.iter().map(|action| action.key.clone())).map_err(invalid)?;
+        self.check_date(&asked)?;
         let numbered = |(action, number)| {
             self.validate_action(request, asked.request_id, action).map_err(|error| match error {
                 RequestError::Invalid(why) => invalid(format!("action {number} is invalid: {why}")),
@@ -49,13 +61,23 @@ impl Transactions {
         }
     }
 
-    /// Checks that the cluster can serve a transaction on these keys.
-    pub(super) fn check_keys<'a>(&self, keys: impl Iterator<Item = &'a ObjectKey>) -> Result<(), RequestError> {
+    pub(super) fn check_members(&self) -> Result<(), RequestError> {
         if let Some(member) = self.cluster.member_without(Features::TRANSACTIONS) {
             let message = format!("{member} runs a release without transactions: upgrade all nodes first");
             return Err(RequestError::other(UPGRADE_NEEDED, Effect::NothingDone, message));
         }
-        Transaction::new(keys.map(|key| (key.clone(), Action::default())).collect()).map(drop).map_err(invalid)
+        Ok(())
+    }
+
+    /// The home would refuse this request too. But if this node's clock is years ahead, the home would then keep the abort
+    /// for years.
+    fn check_date(&self, asked: &TransactRequest) -> Result<(), RequestError> {
+        let earliest = self.cluster.expiry_time().now.before(retry_window(self.cluster.config.reap_after));
+        if asked.request_id.date().is_none_or(|date| date >= earliest) {
+            return Ok(());
+        }
+        let refused = if asked.first_attempt { ClaimRefused::Misdated } else { ClaimRefused::Forgotten };
+        Err(self.coordinator.claim_error(refused, asked.request_id))
     }
 
     fn validate_action(
@@ -71,11 +93,14 @@ impl Transactions {
         let (value, operation) = match action.kind {
             ActionKind::Check => (Value::Tombstone, None),
             ActionKind::Set(value) => (value, None),
-            ActionKind::Add { by, min, max } => (Value::live(""), Some(Box::new(Operation::Add { by, min, max }))),
+            ActionKind::Add { by, min, max } => {
+                (Value::live(Bytes::new()), Some(Box::new(Operation::Add { by, min, max })))
+            }
         };
         let mut put = PutRequest { context: action.context, ttl: action.ttl, ..PutRequest::new(action.key, value, id) };
         (put.options.operation, put.options.precondition) = (operation, Some(Box::new(action.precondition)));
         let (put, write) = self.coordinator.strict_write(request, self.coordinator.validate(put)?)?;
+        self.telemetry.keys.note(&put.key, !is_check, Instant::now());
         Ok((put.key, Action { precondition: write.precondition, change: (!is_check).then_some(write.change) }))
     }
 }

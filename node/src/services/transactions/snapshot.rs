@@ -1,12 +1,15 @@
 //! Reads several keys at one instant.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use futures::{FutureExt as _, StreamExt as _, stream};
 use starling_core::name::ObjectKey;
 use starling_core::object::{Object, Sibling};
 use starling_core::strict::Register;
-use starling_core::transaction::{Answer, Coordination, MAX_BYTES, Observation, Snapshot, SnapshotProgress};
+use starling_core::transaction::{
+    Answer, Coordination, MAX_BYTES, Observation, Snapshot, SnapshotProgress, Transaction,
+};
 use starling_proto::data::RequestError;
 
 use super::Transactions;
@@ -23,7 +26,9 @@ impl Transactions {
     /// # Errors
     /// As for a get, and [`RequestError::Invalid`] beyond the limits of a transaction.
     pub async fn snapshot(self: &Arc<Self>, request: Request, keys: &[ObjectKey]) -> Result<Vec<Found>, RequestError> {
-        self.check_keys(keys.iter())?;
+        self.check_members()?;
+        Transaction::of_reads(keys.iter().cloned()).map_err(|why| invalid(why.for_snapshot()))?;
+        keys.iter().for_each(|key| self.telemetry.keys.note(key, false, Instant::now()));
         let (mut snapshot, mut admitted) = (Snapshot::default(), self.admission.admit(0)?);
         let values = loop {
             match snapshot.after_pass(self.read_pass(&request, keys, &mut admitted).await?) {

@@ -14,7 +14,7 @@ use starling_core::transaction::{AttemptId, Call, Cleanup, Obstacle, Owner, Repl
 use starling_proto::data::{Effect, RequestError};
 use starling_proto::hello::Class;
 use starling_proto::peer::PeerClient;
-use starling_proto::strict::{Command, Decided, Decision};
+use starling_proto::strict::{Command, Decided, Decision, PARTITION_CLOSED};
 use starling_proto::transaction::KEY_BUSY;
 
 use super::batch::MAX_PARKED;
@@ -135,8 +135,13 @@ impl Coordinator {
             route.note_blocked(*was_proposed);
             if route.propose.command.may_wait() && last_blocker.replace(obstacle.attempt()) == Some(obstacle.attempt())
             {
-                // After a failure, the command stays blocked, and this loop tries again.
-                drop(Box::pin(self.remove_if_abandoned(request, &route.propose.key, (**obstacle).clone())).await);
+                match Box::pin(self.remove_if_abandoned(request, &route.propose.key, (**obstacle).clone())).await {
+                    // Waiting would not help, because only an operator can reopen the partition of the intent's home.
+                    Err(RequestError::Other(error)) if error.kind == PARTITION_CLOSED && !route.is_in_doubt => {
+                        return Err(RequestError::Other(error));
+                    }
+                    Ok(()) | Err(_) => {}
+                }
             }
             if !route.propose.command.may_wait() || request.time_left() < RESERVE {
                 return Ok(decided);
