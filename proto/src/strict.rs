@@ -109,6 +109,11 @@ impl Command {
         self.as_write().is_some() || self.as_step().is_some_and(|step| !matches!(step, Step::Inquire { .. }))
     }
 
+    /// Whether this is a step after the prepares.
+    pub fn ends_transaction(&self) -> bool {
+        self.as_step().is_some_and(|step| !matches!(step.turn(), Turn::StoresIntent(_)))
+    }
+
     pub fn may_wait(&self) -> bool {
         !matches!(self, Command::Step { may_wait: false, .. })
     }

@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
+use starling_core::condition::{Condition, ConditionNotMet};
 use starling_core::name::ObjectKey;
 use starling_core::strict::Version;
 use starling_proto::deadline_in;
@@ -10,7 +11,7 @@ use starling_proto::transaction::{ActionKind, ActionRequest};
 
 use super::{Action, FailureReason, Snapshot};
 use crate::update::BACKOFF;
-use crate::{Bucket, Client, Error, Fetched};
+use crate::{Bucket, Client, ClientError, Error, Fetched};
 
 impl Client {
     /// Reads the keys at one instant, and calls `decide` with their values and an empty list of actions. Commits the actions
@@ -34,7 +35,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// The errors of `decide`, of a snapshot and of a transaction. An action's own condition or bound is not retried.
+    /// The errors of `decide`, of a snapshot and of a transaction. A failed action is an error only if the keys are
+    /// unchanged.
     /// [`ErrorKind::ConditionNotMet`](crate::ErrorKind::ConditionNotMet) without a [failed action](Error::failed_action)
     /// says that other writers were faster until the client's timeout.
     pub fn transact_with<'a, K: Into<Bytes>, T>(
@@ -63,16 +65,21 @@ async fn read_and_retry<T>(
         require_unchanged(&mut actions, &keys, &read);
         let transaction = client.transaction().actions(actions.iter().cloned().map(Action::from));
         let Err(error) = transaction.await else { return Ok(result) };
-        let Some((action, position)) = failed_read(&error, &actions, &keys) else { return Err(error) };
+        if error.failed_action().is_none() {
+            return Err(error);
+        }
         tokio::time::sleep(backoff.advance().mul_f64(rand::random())).await;
         let earlier = std::mem::replace(&mut read, client.snapshot_of(keys.clone()).await?);
         // Comparing versions is not enough: a key that was created and deleted again has its old version.
-        if !is_known_to_accept(action, &earlier[position]) && version(&earlier[position]) == version(&read[position]) {
+        let is_conflict =
+            failed_read(&error, &actions, &keys).is_some_and(|(action, at)| is_known_to_accept(action, &earlier[at]));
+        // Any other action may have failed only because it was computed from an outdated value.
+        if !is_conflict && earlier.iter().map(version).eq(read.iter().map(version)) {
             return Err(error);
         }
         if Instant::now() >= retry_until {
             // The failed action may be a check that the caller has never seen.
-            return Err(error.into_details().into());
+            return Err(ClientError::ConditionNotMet(ConditionNotMet { condition: Condition::Unchanged }).into());
         }
     }
 }

@@ -5,7 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { checkStrictContext, nameBytes, optionsOf, refuse, secondsOf, strictIdentity } from "./arguments.js";
 import { blobOf, valueFields } from "./bulk.js";
 import { Misunderstood } from "./check.js";
-import { ConditionNotMet, InvalidRequest } from "./errors.js";
+import { ConditionNotMet, InvalidRequest, StarlingError } from "./errors.js";
 import { bytesOf, fetchedOfJson, jsonOf } from "./objects.js";
 import { conflictPause } from "./retry.js";
 
@@ -127,7 +127,12 @@ export async function transactWith(router, keys, decide, options) {
       await commit(router, actions, deadline, {});
       return result;
     } catch (error) {
-      if (!isConflict(error, actions, reads)) throw error;
+      if (!(error instanceof StarlingError) || error.action === undefined) throw error;
+      if (!isConflict(error, actions, reads)) {
+        // Any action may have failed only because it was computed from an outdated value.
+        const latest = await read(router, addresses, deadline);
+        if (latest.every(({ context }, index) => context === values[index].context)) throw error;
+      }
     }
     const pause = conflictPause(conflicts, performance.now() - began, deadline);
     // A commit that begins just before the deadline would end with an unknown outcome.

@@ -163,11 +163,23 @@ def test_transact_with_begins_again_if_any_read_key_has_changed(client, stock):
     assert texts(client, stock, "figs") == ["60"]
 
 
+def test_transact_with_begins_again_if_an_action_has_failed_because_of_an_outdated_value(client, stock):
+    rivals = [{"tea": "8", "order-7": "taken"}, {}]
+    write(client, stock, tea="7")
+
+    def order(values, t):
+        write(client, stock, **rivals.pop(0))
+        t.put(stock, f"order-{values[0].text}", "mine", if_absent=True)
+        return values[0].text
+
+    assert client.transact_with([(stock, "tea")], order) == "8"
+
+
 def test_transact_with_does_not_retry_the_callers_own_failure(client, stock, proxy):
     for error, requests, function in [
-        (ConditionNotMet, 2, lambda _, t: t.put(stock, "figs", "0", if_absent=True)),
-        (ConditionNotMet, 2, lambda _, t: t.check(stock, "rye", if_exists=True)),
-        (OutOfBounds, 2, lambda _, t: t.add(stock, "figs", max=5)),
+        (ConditionNotMet, 3, lambda _, t: t.put(stock, "figs", "0", if_absent=True)),
+        (ConditionNotMet, 3, lambda _, t: t.check(stock, "rye", if_exists=True)),
+        (OutOfBounds, 3, lambda _, t: t.add(stock, "figs", max=5)),
         (InvalidRequest, 1, lambda _, t: t.delete(stock, "figs", context="AA==")),
         (TypeError, 1, lambda _, t: asyncio.sleep(0)),
     ]:

@@ -74,6 +74,20 @@ pub enum Answer {
     Unknown,
 }
 
+impl Answer {
+    /// None unless the home's reply has a verdict.
+    pub fn of_earlier_request(reply: &Reply) -> Option<Answer> {
+        if let Reply::NameInUse(verdict) = reply {
+            return Some(Answer::NameInUse { has_committed: matches!(verdict, Verdict::Committed(_)) });
+        }
+        let Reply::Decided(Ok(verdict)) = reply else { return None };
+        Some(match verdict {
+            Verdict::Committed(_) => Answer::Committed { repeated: true },
+            Verdict::Failed(failure) => Answer::Failed(*failure),
+        })
+    }
+}
+
 impl Coordination {
     /// `sent_as` says whether the client has sent the request before. `first` has the current time and a random nonce.
     pub fn write(
@@ -173,6 +187,13 @@ impl Coordination {
     /// is known to be down does not block the other keys.
     pub fn give_up_unsent(self) -> Ending {
         if self.is_in_doubt() { self.give_up() } else { self.end(Answer::NothingDone) }
+    }
+
+    /// The call that asks for the verdict of an earlier request with this name or id. Send it after [`Answer::NothingDone`],
+    /// and pass the reply to [`Answer::of_earlier_request`]. So a client can learn its outcome while no key can be prepared.
+    pub fn question_for_home(&self) -> Option<Call> {
+        self.claim.filter(|claim| claim.attempt == Attempt::Retry || self.transaction.name.is_some())?;
+        Coordination { phase: self.at_home(Proposal::Withdraw), ..self.clone() }.calls().pop()
     }
 
     fn proposes_commit(&self) -> bool {

@@ -72,3 +72,16 @@ fn a_request_id_cannot_be_used_for_other_actions() {
     run(keys, 1, increments());
     assert_eq!(run(keys, 1, transaction(&[(1, Op::Delete)])), Answer::Refused(ClaimRefused::Reused));
 }
+
+#[test]
+fn a_repetition_that_cannot_prepare_learns_its_outcome_from_the_home() {
+    let keys = &mut Keys::new([None; 3], None);
+    let order = increments().named("order 19", WINDOW).unwrap();
+    let ask = |keys: &mut Keys, id| {
+        let question = begin(keys, id, order.clone()).question_for_home().unwrap();
+        Answer::of_earlier_request(&keys.call(&question))
+    };
+    assert_eq!(ask(keys, 1), None);
+    assert_eq!(run(keys, 2, order.clone()), Answer::Committed { repeated: false });
+    assert_eq!(ask(keys, 3), Some(Answer::Committed { repeated: true }));
+}

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from starling._buckets import AsyncStrictBucket, StrictBucket
 from starling._bulk import blob_of, json_of, value_fields
-from starling._errors import ConditionNotMet, InvalidRequest
+from starling._errors import ConditionNotMet, InvalidRequest, StarlingError
 from starling._failover import Failover
 from starling._integrity import Unexpected
 from starling._objects import Fetched, expect_status, json_siblings_of, key_bytes
@@ -148,8 +148,11 @@ class ReadAndRetry:
         try:
             yield from commit(self._router, actions, self._deadline)
             return True
-        except ConditionNotMet as error:
-            if error.action is None or not self._has_changed(*list(actions.items())[error.action]):
+        except StarlingError as error:
+            if error.action is None:
+                raise
+            is_conflict = isinstance(error, ConditionNotMet) and self._has_changed(*list(actions.items())[error.action])
+            if not is_conflict and not (yield from self._is_outdated()):
                 raise
         self._conflicts += 1
         pause = conflict_pause(self._conflicts, time.monotonic() - self._began, self._deadline)
@@ -158,6 +161,11 @@ class ReadAndRetry:
             raise ConditionNotMet("other writers have changed the keys in every round. Nothing was done: try again.")
         yield Sleep(pause)
         return False
+
+    def _is_outdated(self) -> Steps[bool]:
+        """Any action may have failed only because it was computed from an outdated value."""
+        values = yield from _read(self._router, self._addresses, self._deadline)
+        return [value.context for value in values] != [read.context for read in self._reads.values()]
 
     def _has_changed(self, address: _Address, failed: Mapping[str, object]) -> bool:
         """If the snapshot met the application's own condition, only a change of the key can have failed the action."""

@@ -35,7 +35,14 @@ impl Transactions {
         let (admitted, quorum) =
             (self.admission.admit(transaction.size())?, majority(&request.ring, transaction.home()));
         let coordination = Coordination::write(transaction, id, sent_as, self.cluster.id(), self.first_attempt());
-        match self.coordinate(request, coordination, admitted).await {
+        let question = coordination.question_for_home();
+        let (mut answer, error) = self.coordinate(request.clone(), coordination, admitted).await;
+        if let Some(question) = question.filter(|_| answer == Answer::NothingDone)
+            && let Ok(reply) = self.coordinator.take_step(&request, question).await
+        {
+            answer = Answer::of_earlier_request(&reply).unwrap_or(answer);
+        }
+        match (answer, error) {
             (Answer::Committed { repeated }, _) => {
                 self.counters.transactions_committed.add(u64::from(!repeated));
                 Ok(TransactOutcome::Committed { repeated })

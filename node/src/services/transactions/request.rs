@@ -55,7 +55,9 @@ impl Transactions {
         };
         let actions = asked.actions.into_iter().zip(1_usize..).map(numbered).collect::<Result<_, _>>()?;
         let transaction = Transaction::new(actions).map_err(invalid)?;
-        match &asked.name {
+        // A hot home can tell a retry from a new request only by the date in its id.
+        let of_undated_id = asked.request_id.date().is_none().then(|| format!("$request {}", asked.request_id));
+        match &asked.name.or(of_undated_id) {
             Some(name) => transaction.named(name, self.cluster.config.transaction_name_ttl).map_err(invalid),
             None => Ok(transaction),
         }

@@ -39,7 +39,7 @@ pub(super) struct Queue {
 
 pub(super) struct Waiter {
     request: Request,
-    command: Command,
+    pub command: Command,
     /// Whether this is a write that some acceptor may have accepted.
     was_proposed: bool,
     /// Set when the command is first blocked.

@@ -74,7 +74,7 @@ impl Coordinator {
     }
 
     /// Boxed, because a step may wait for a cleanup, which takes steps. Those steps never wait.
-    pub(super) fn take_step<'a>(
+    pub(crate) fn take_step<'a>(
         self: &'a Arc<Self>,
         request: &'a Request,
         Call { key, step, may_wait }: Call,
@@ -135,7 +135,9 @@ impl Coordinator {
             route.note_blocked(*was_proposed);
             if route.propose.command.may_wait() && last_blocker.replace(obstacle.attempt()) == Some(obstacle.attempt())
             {
-                match Box::pin(self.remove_if_abandoned(request, &route.propose.key, (**obstacle).clone())).await {
+                let shorter =
+                    Request { deadline: request.deadline - RESERVE.min(request.time_left()), ..request.clone() };
+                match Box::pin(self.remove_if_abandoned(&shorter, &route.propose.key, (**obstacle).clone())).await {
                     // Waiting would not help, because only an operator can reopen the partition of the intent's home.
                     Err(RequestError::Other(error)) if error.kind == PARTITION_CLOSED && !route.is_in_doubt => {
                         return Err(RequestError::Other(error));

@@ -16,7 +16,7 @@ use super::batch::{Batch, Waiter};
 use super::majority;
 use super::round::NotChosen;
 use crate::services::coordinator::route::outcome_unknown;
-use crate::services::coordinator::{Coordinator, Request};
+use crate::services::coordinator::{Coordinator, Request, is_refused_for};
 use crate::support::admission::Admitted;
 
 /// The longest pause before an overtaken round is repeated, unless that round took even longer.
@@ -75,8 +75,13 @@ impl Coordinator {
                 }
                 Err(NotChosen { error, .. }) => {
                     self.counters.quorums_missed.add(1);
-                    // If the most urgent command has cut the round short, the other commands get another round.
-                    batch.fail_if(&error, |_| !request.time_left().is_zero());
+                    if is_refused_for(&error, Refusal::DiskFull) && !batch.commands().all(Command::ends_transaction) {
+                        // A full disk may take the other commands in a round of their own (R51).
+                        batch.fail_if(&error, |waiter| !waiter.command.ends_transaction());
+                    } else {
+                        // If the most urgent command has cut the round short, the other commands get another round.
+                        batch.fail_if(&error, |_| !request.time_left().is_zero());
+                    }
                     last_error = error;
                 }
             }
