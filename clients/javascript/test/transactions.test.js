@@ -105,9 +105,9 @@ test("transactWith begins again if any read key has changed", async (t) => {
 test("transactWith does not retry a failure of the caller", async (t) => {
   const { client, stock, sent } = await shop(t);
   for (const [error, requests, decide] of [
-    [ConditionNotMet, 2, (_, actions) => actions.put(stock, "figs", "0", { ifAbsent: true })],
-    [ConditionNotMet, 2, (_, actions) => actions.check(stock, "rye", { ifExists: true })],
-    [OutOfBounds, 2, (_, actions) => actions.add(stock, "figs", 1, { max: 5 })],
+    [ConditionNotMet, 3, (_, actions) => actions.put(stock, "figs", "0", { ifAbsent: true })],
+    [ConditionNotMet, 3, (_, actions) => actions.check(stock, "rye", { ifExists: true })],
+    [OutOfBounds, 3, (_, actions) => actions.add(stock, "figs", 1, { max: 5 })],
     [InvalidRequest, 1, (_, actions) => actions.delete(stock, "figs", { context: "AA==" })],
     [TypeError, 1, (_, actions) => actions.delete(stock, "figs").commit()],
   ]) {

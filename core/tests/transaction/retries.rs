@@ -6,7 +6,7 @@ use starling_core::ids::{NodeId, RequestId};
 use starling_core::strict::{Attempt, ClaimRefused, MAX_RECEIPTS};
 use starling_core::transaction::{Answer, AttemptId, Coordination, Transaction};
 
-use super::{finish, increments, run, transaction};
+use super::{begin, finish, increments, run, transaction};
 use crate::support::ms;
 use crate::support::transaction_model::keys::{Keys, START, WINDOW};
 use crate::support::transaction_model::reference::Op;
