@@ -180,7 +180,7 @@ fn accounts() -> Vec<String> {
     (0..ACCOUNTS).map(|number| format!("account-{number}")).collect()
 }
 
-/// Names hold for the whole cluster, so they must differ from the names of earlier experiments too.
+/// Names are cluster-wide, so they must differ from the names of earlier experiments too.
 fn unique_name() -> String {
     format!("chaos-{:032x}", rand::random::<u128>())
 }

@@ -59,7 +59,7 @@ impl ClientBuilder {
     ///
     /// A single get, or an unconditional write of a plain key, also goes to a second node when the first node has answered
     /// nothing for 1/25 of the patience. A single request for a strict key does so after 2/15 of the patience. Both delays
-    /// grow if answers are slow. For a transaction or a snapshot, only the time counts in which its node answers no ping.
+    /// grow if answers are slow. For a transaction or a snapshot, the delay runs only while the node answers no pings.
     /// Such a request also goes to a second node after half of its timeout.
     pub fn patience(self, patience: Duration) -> ClientBuilder {
         ClientBuilder { patience, ..self }

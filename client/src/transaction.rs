@@ -93,7 +93,7 @@ impl Transaction {
         self
     }
 
-    /// Names the transaction, so that any client can repeat it safely. A name has 1 to [`MAX_NAME_BYTES`] bytes, and holds in
+    /// Names the transaction, so that any client can repeat it safely. A name has 1 to [`MAX_NAME_BYTES`] bytes, and is kept in
     /// the whole cluster for the nodes' `transaction_name_ttl`, which is ten minutes by default.
     ///
     /// The same name with the same actions gets the first outcome again, even if that was a failed action. With other

@@ -88,7 +88,7 @@ impl Features {
     pub const ORDERED: Features = Features::of_type(BucketType::Ordered);
     /// The node has secondary indexes. Their catalog is an ordered bucket, and both features came in one release.
     pub const INDEXES: Features = Features::ORDERED;
-    /// The node has transactions. Their names are in an ordered bucket, and both features came in one release.
+    /// The node supports transactions. Every release with ordered buckets does, so both features share one flag.
     pub const TRANSACTIONS: Features = Features::ORDERED;
     /// All features of this build.
     pub const ALL: Features = Features(Features::OTHER_THAN_TYPES.0 | BucketType::FEATURES);

@@ -1,4 +1,4 @@
-//! The messages of clients for [transactions](starling_core::transaction).
+//! The client messages for [transactions](starling_core::transaction).
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

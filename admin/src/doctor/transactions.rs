@@ -4,7 +4,7 @@ use crate::doctor::probe::{NodeProbe, answers};
 use crate::doctor::{Finding, Verdict};
 use crate::units::{count, plural};
 
-/// A single dead coordinator can cause fewer conflicts than this.
+/// Fewer conflicts are not reported, because a single dead coordinator could have caused them.
 const MIN_CONFLICTS: u64 = 1000;
 
 /// The verdict is `ok`, because conflicts only cost time, and the counters may show contention that has ended. A node

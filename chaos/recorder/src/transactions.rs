@@ -102,7 +102,7 @@ impl TransactionRecorder {
     }
 
     /// Records what a range, a scan or a query has shown for one key, as a read from `invoked` until now. Take `invoked` from
-    /// [`now`](Self::now) before the request. No values mean that the key was absent.
+    /// [`now`](Self::now) before the request. Empty `values` mean that the key was absent.
     pub fn observe(
         &self,
         session: Session,

@@ -33,8 +33,8 @@ impl Report for CommitReport {
     }
 }
 
-/// Tabs separate the fields, as in a range. A script could mistake the words for a missing key for a value, so only a
-/// terminal gets them.
+/// Tabs separate the fields, as in a range. A script could mistake the placeholder of a missing key for a value, so only a
+/// terminal gets the placeholder.
 impl Report for SnapshotReport {
     fn show(&self, page: &mut Page) {
         for GetReport { bucket, key, siblings, .. } in &self.results {

@@ -42,7 +42,7 @@ impl fmt::Display for FailedAction {
 }
 
 impl Error {
-    /// The action that has failed a transaction. The kind and the code are those of the same failure of a single write.
+    /// The failed action of a transaction. The error has the same kind and code as for a single write.
     pub fn failed_action(&self) -> Option<FailedAction> {
         self.failed_action
     }

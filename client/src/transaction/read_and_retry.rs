@@ -38,7 +38,7 @@ impl Client {
     /// The errors of `decide`, of a snapshot and of a transaction. A failed action is an error only if the keys are
     /// unchanged.
     /// [`ErrorKind::ConditionNotMet`](crate::ErrorKind::ConditionNotMet) without a [failed action](Error::failed_action)
-    /// says that other writers were faster until the client's timeout.
+    /// says that other writers kept changing the keys until the client's timeout.
     pub fn transact_with<'a, K: Into<Bytes>, T>(
         &self,
         keys: impl IntoIterator<Item = (&'a Bucket, K)>,
@@ -73,7 +73,7 @@ async fn read_and_retry<T>(
         // Comparing versions is not enough: a key that was created and deleted again has its old version.
         let is_conflict =
             failed_read(&error, &actions, &keys).is_some_and(|(action, at)| is_known_to_accept(action, &earlier[at]));
-        // Any other action may have failed only because it was computed from an outdated value.
+        // If any key has changed, the failed action may have been computed from an outdated value.
         if !is_conflict && earlier.iter().map(version).eq(read.iter().map(version)) {
             return Err(error);
         }

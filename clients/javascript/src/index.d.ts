@@ -219,7 +219,7 @@ export interface Actions {
   delete(bucket: StrictBucket, key: Key, conditions?: Conditions): this;
   /** Like {@link StrictBucket.add}, but returns no sum. So the sum may use all 64 bits, even if `by` is a number. */
   add(bucket: StrictBucket, key: Key, by?: number | bigint, options?: AddActionOptions): this;
-  /** Requires a condition of a key, and leaves the key unchanged. */
+  /** Checks a condition on a key, and leaves the key unchanged. */
   check(bucket: StrictBucket, key: Key, conditions: Conditions): this;
 }
 
@@ -708,7 +708,7 @@ export interface Written {
  * {@link IncrementNotReplicated}.
  */
 export class StarlingError extends Error {
-  /** The action that has failed a transaction, counted from 0. */
+  /** The position of a transaction's failed action, from 0. */
   readonly action?: number | undefined;
 }
 /** The request is invalid. Change it, because a retry would fail again. */

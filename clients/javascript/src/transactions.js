@@ -129,7 +129,7 @@ export async function transactWith(router, keys, decide, options) {
     } catch (error) {
       if (!(error instanceof StarlingError) || error.action === undefined) throw error;
       if (!isConflict(error, actions, reads)) {
-        // Any action may have failed only because it was computed from an outdated value.
+        // The failed action may have been computed from an outdated value.
         const latest = await read(router, addresses, deadline);
         if (latest.every(({ context }, index) => context === values[index].context)) throw error;
       }

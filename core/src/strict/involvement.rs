@@ -1,4 +1,4 @@
-//! What a stored state shows of [transactions](crate::transaction), for code that takes no steps.
+//! Inspects the [transaction](crate::transaction) state of a stored object, for stores, indexes and feeds.
 
 use super::ballot::{RECEIPTS, VALUE};
 use super::register::decode_bookkeeping;
@@ -112,7 +112,7 @@ impl Register {
     }
 }
 
-/// None for a damaged object too. Every strict read of that object fails.
+/// Also returns none for a damaged object, because every strict read of that object fails anyway.
 fn writing_intent(object: &Object) -> Option<Intent> {
     Register::intent_of(object).ok()?.filter(|intent| intent.write.is_some())
 }

@@ -190,7 +190,7 @@ impl Coordination {
     }
 
     /// The call that asks for the verdict of an earlier request with this name or id. Send it after [`Answer::NothingDone`],
-    /// and pass the reply to [`Answer::of_earlier_request`]. So a client can learn its outcome while no key can be prepared.
+    /// and pass the reply to [`Answer::of_earlier_request`]. So a client can learn its outcome even if no key can be prepared.
     pub fn question_for_home(&self) -> Option<Call> {
         self.claim.filter(|claim| claim.attempt == Attempt::Retry || self.transaction.name.is_some())?;
         Coordination { phase: self.at_home(Proposal::Withdraw), ..self.clone() }.calls().pop()

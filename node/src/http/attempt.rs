@@ -29,7 +29,7 @@ impl Attempt {
         Attempt::parse(api, headers, bucket.properties().dates_requests())
     }
 
-    /// A transaction has the ids of a strict write.
+    /// A transaction uses dated request ids, as a strict write does.
     pub fn of_transaction(api: &Api, headers: &HeaderMap) -> Result<Attempt, HttpError> {
         Attempt::parse(api, headers, true)
     }

@@ -1,6 +1,6 @@
 //! `POST /v1/transact` and `POST /v1/snapshot`. [`starling_admin::transaction_json`] parses their bodies.
 //!
-//! The final outcome of a transaction is JSON, also if the transaction has failed. All other errors are text, as for a
+//! The final outcome of a transaction is JSON, even if the transaction has failed. All other errors are text, as for a
 //! single strict write.
 
 use std::sync::Arc;
@@ -55,7 +55,7 @@ pub async fn transact(State(api): State<Arc<Api>>, Extension(who): Extension<Aut
     let work = |request| async move {
         match node.transactions.transact(request, asked).await {
             Ok(outcome) => Ok((outcome, Vec::new())),
-            // The error can concern any key, also one that the caller may not read.
+            // The error can concern any key, including a key that the caller may not read.
             Err(error) => Err(HttpError::of_strict(node, without_read_results(error))),
         }
     };

@@ -14,7 +14,7 @@ use crate::cluster::Cluster;
 use crate::services::internal;
 use crate::services::transactions::Transactions;
 
-/// A list of unfinished transactions takes no further part once it names this many keys.
+/// A list of unfinished transactions stops growing once it names this many keys.
 const MAX_LISTED_KEYS: usize = 1000;
 /// The search for these transactions stops after this many records.
 const MAX_SEARCHED_KEYS: usize = 100_000;

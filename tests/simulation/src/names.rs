@@ -192,7 +192,7 @@ pub fn request(request: RequestId) -> String {
     format!("{:08x}", if request.date().is_some() { request.0 & 0xffff_ffff } else { request.0 >> 96 })
 }
 
-/// Four random digits of the coordination, and the last digits of the attempt's date.
+/// Four hexadecimal digits of the attempt's nonce, and the last digits of the attempt's date.
 pub fn attempt(AttemptId { date, nonce }: AttemptId) -> String {
     format!("attempt {:04x}.{}", nonce >> 48, date.0 % 100_000)
 }

@@ -20,7 +20,7 @@ use self::search::{Failure, find_order};
 use crate::operation::OperationNumber;
 use crate::timeline::{Line, Timeline};
 
-/// The most moves, comparisons and stored values of a search. This bounds its memory to a few hundred MB.
+/// The limit on a search's moves, comparisons and stored values. This bounds its memory to a few hundred MB.
 const MAX_EFFORT: usize = 20_000_000;
 /// A timeline shows this many earlier operations on the culprit's keys, and as many unknown writes.
 const EARLIER_OPERATIONS: usize = 15;

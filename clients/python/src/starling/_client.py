@@ -139,13 +139,13 @@ class Client:
         Args:
             name: 1 to 256 bytes, unique in the cluster. For `transaction_name_ttl`, the same name with the same actions
                 gets the first outcome again, even a failure. Other actions raise `NameInUse`.
-            idempotency_key: That of an `OutcomeUnknown`, to repeat the same actions.
-            timeout: The seconds for the commit.
+            idempotency_key: The `idempotency_key` of an `OutcomeUnknown`, to repeat the same actions.
+            timeout: The time limit of the commit, in seconds.
         """
         return Transaction(self, name, idempotency_key, timeout)
 
     def snapshot(self, keys: Keys, *, timeout: float | None = None) -> list[Fetched]:
-        """Reads 1 to 100 distinct pairs of a strict bucket and a key at one instant. The results are in order."""
+        """Reads 1 to 100 distinct strict keys, given as `(bucket, key)`, at one instant. The results are in order."""
         return self._run(snapshot(self._router, keys, timeout))
 
     def transact_with(

@@ -8,7 +8,7 @@ class StarlingError(Exception):
     """
 
     action: int | None = None
-    """The action that has failed a transaction, counted from 0."""
+    """The position of a transaction's failed action, from 0."""
 
 
 class InvalidRequest(StarlingError):

@@ -102,7 +102,7 @@ class Actions:
         if_absent: bool = False,
         if_exists: bool = False,
     ) -> None:
-        """Requires a condition of a key, and leaves the key unchanged."""
+        """Checks a condition on a key, and leaves the key unchanged."""
         self._push("check", bucket, key, _conditions(context, if_absent, if_exists))
 
     def _push(self, action: str, bucket: AnyStrictBucket, key: Key, fields: Mapping[str, object]) -> None:
@@ -163,7 +163,7 @@ class ReadAndRetry:
         return False
 
     def _is_outdated(self) -> Steps[bool]:
-        """Any action may have failed only because it was computed from an outdated value."""
+        """The failed action may have been computed from an outdated value."""
         values = yield from _read(self._router, self._addresses, self._deadline)
         return [value.context for value in values] != [read.context for read in self._reads.values()]
 

@@ -18,7 +18,7 @@ pub async fn receive<T>(api: &Api, body: Body, parse: fn(&[u8]) -> Result<T, Str
     Ok((parse(&body).map_err(HttpError::invalid)?, share))
 }
 
-/// The items of a request, of which each names a key.
+/// The items of a request. Each item names a key.
 pub fn items_of<T>(list: Capped<T>) -> Result<Vec<T>, HttpError> {
     list.all().map_err(|count| {
         HttpError::invalid(format!("the request has {count} keys, over the limit of {MAX_BULK_KEYS}: split it"))

@@ -14,7 +14,8 @@ use starling_core::wall::WallTime;
 
 use crate::config::Config;
 
-/// The leader waits this much longer than the members. A register adds twice the precision to the TTL of its name.
+/// The leader waits this much longer than the members. A home keeps its name for twice [`CLOCK_PRECISION`] beyond the
+/// name's TTL.
 const LEADER_DELAY: Duration = CLOCK_PRECISION.saturating_mul(3);
 
 /// An entry of the index of expired values.

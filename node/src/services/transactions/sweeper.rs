@@ -21,7 +21,8 @@ use crate::services::coordinator::Absence;
 /// Younger attempts are left to their coordinators. This is also the shortest pause between two passes.
 const MIN_AGE: Duration = Duration::from_secs(2);
 const MAX_PAUSE: Duration = Duration::from_secs(20);
-/// Under load, a pass skips many deleted entries of the index. The next pause is this many times as long as those reads.
+/// The pause after a pass, as a multiple of the time spent reading the index. Under load, those reads are slow, because
+/// they skip many deleted entries.
 const PAUSE_PER_READ: u32 = 100;
 const PAGE: usize = 256;
 const KEYS_AT_ONCE: usize = 16;
@@ -84,7 +85,7 @@ impl Transactions {
         self.cluster.store.read(read).await
     }
 
-    /// Returns the time that it has spent on reading the index.
+    /// Returns the time spent reading the index.
     async fn pass(&self) -> Result<Duration, StoreError> {
         let (mut backlog, mut reading, mut after) = (Backlog::default(), Duration::ZERO, None);
         loop {

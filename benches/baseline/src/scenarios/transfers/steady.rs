@@ -14,7 +14,7 @@ use crate::samples::Sample;
 use crate::scenarios::intervals::{INTERVALS, Intervals, mean_sizes};
 use crate::systems::{Setup, StarlingBank, StarlingCluster, System as _, TransferMethod};
 
-/// Nodes keep a decision for this long with any setting.
+/// Nodes keep a decision for at least this long, whatever the settings.
 const MIN_WINDOW: Duration = Duration::from_secs(10);
 /// The records are small, so a larger cache would still be filling at the end of the run.
 const CACHE_MIB: usize = 64;

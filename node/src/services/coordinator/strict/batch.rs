@@ -23,7 +23,7 @@ use crate::support::admission::Admitted;
 /// The receipts of a failed round have to survive a few rounds of other proposers.
 const MAX_BATCH: usize = MAX_RECEIPTS / 4;
 
-/// After this time, a parked command is answered as blocked. Its sender would otherwise take this node for silent, and
+/// After this time, a parked command is answered as blocked. Its sender would otherwise consider this node down, and
 /// the intent may have been resolved through another proposer.
 pub(super) const MAX_PARKED: Duration = Duration::from_millis(40);
 
@@ -54,7 +54,7 @@ pub(super) struct Batch {
     pub key: ObjectKey,
     waiters: Vec<Waiter>,
     parked: Vec<(Waiter, Obstacle)>,
-    /// Whether the last round has blocked a command. The parked commands then need no round before another one arrives.
+    /// Whether the last round has blocked a command. If so, the next round waits until a new command arrives.
     is_blocked: bool,
 }
 
@@ -169,7 +169,7 @@ impl Batch {
         self.waiters.extend(first.map(|(waiter, _)| waiter));
     }
 
-    /// Answers the commands that may stay parked no longer. Returns when the next command is due.
+    /// Answers the parked commands whose wait has expired. Returns the time at which the next wait expires.
     fn answer_overdue(&mut self) -> Option<Instant> {
         let now = Some(Instant::now());
         for (waiter, obstacle) in self.parked.extract_if(.., |(waiter, _)| waiter.parked_until <= now) {

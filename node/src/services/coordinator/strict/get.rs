@@ -129,7 +129,7 @@ impl Coordinator {
         drop((acceptors, admitted));
         let read = self.read_at_proposer(request, key, Command::Read).boxed().await?;
         if absence == Absence::Fenced && read.0.is_unwritten() {
-            // A proposer checks no fence, so the key gets a record.
+            // A read at the proposer does not check the GC fence, so a write-back gives the key a record instead.
             return self.read_at_proposer(request, key, Command::WriteBack).boxed().await;
         }
         Ok(read)

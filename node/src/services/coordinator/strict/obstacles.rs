@@ -24,13 +24,13 @@ use crate::runtime::lock;
 use crate::services::coordinator::route::outcome_unknown;
 use crate::services::coordinator::{Coordinator, Request};
 
-/// The steps of one transaction that are sent at the same time.
+/// The maximum number of concurrent steps of one transaction.
 const STEPS_AT_ONCE: usize = 32;
 
 /// A command stops waiting this long before its deadline, so that a transaction can still withdraw its commit.
 const RESERVE: Duration = MAX_PARKED.saturating_mul(2);
 
-/// Keeps other requests from aborting an attempt of this node, until it is dropped.
+/// Keeps other requests from aborting an attempt of this node, until this guard is dropped.
 pub struct Running<'a> {
     node: &'a Coordinator,
     pub attempt: AttemptId,

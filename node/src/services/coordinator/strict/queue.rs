@@ -76,7 +76,7 @@ impl Coordinator {
                 Err(NotChosen { error, .. }) => {
                     self.counters.quorums_missed.add(1);
                     if is_refused_for(&error, Refusal::DiskFull) && !batch.commands().all(Command::ends_transaction) {
-                        // A full disk may take the other commands in a round of their own (R51).
+                        // Keep the steps that end transactions: a full disk may accept them in a separate round (R51).
                         batch.fail_if(&error, |waiter| !waiter.command.ends_transaction());
                     } else {
                         // If the most urgent command has cut the round short, the other commands get another round.

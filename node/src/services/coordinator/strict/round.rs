@@ -20,7 +20,7 @@ use crate::services::coordinator::{Coordinator, Request};
 
 pub(super) struct Chosen {
     pub object: Object,
-    /// For each command of the batch.
+    /// One result for each command of the batch.
     pub results: Vec<CommandResult>,
     pub replicas: Vec<ReplicaReport>,
 }

@@ -30,7 +30,7 @@ pub(super) struct Route {
     pub propose: Propose,
     /// Whether a copy that this node has sent may have taken effect, or may still take effect.
     pub is_in_doubt: bool,
-    /// The client of a retried write has already waited for another primary.
+    /// Set for a retried write, because its client has already waited for another primary.
     skips_first_primary: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Ranges, scans and queries over the keys of transactions. A page is no snapshot, so it counts as a separate read of
+//! Ranges, scans and queries over the keys of transactions. A page is not a snapshot, so it counts as a separate read of
 //! each key that it covers.
 
 use starling_checker::Session;
