@@ -103,7 +103,7 @@ counters! {
     strict_write_backs,
     /// Transactions that this node has coordinated and committed.
     transactions_committed,
-    /// Transactions coordinated here that an action has failed.
+    /// Transactions coordinated here in which an action has failed.
     transactions_failed,
     /// Times that a transaction has blocked a request at this proposer. A request counts again after each 40 ms of waiting.
     transaction_conflicts,
