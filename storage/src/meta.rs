@@ -14,6 +14,7 @@
 //! | `filling/` + partition | the rebuild of a partition, and with which primaries it was compared |
 //! | `bound/`, `rounds-over/`, `last-round/` + partition | tombstone GC |
 //! | `ballot-ceiling`, `losses` | strict keys: the upper limit of all promises, and the closed partitions |
+//! | `transactions` | present once a record has had the state of a transaction |
 //! | `settings/` + bucket | the settings of a bucket; the name of a typed bucket follows its type and a zero byte |
 //! | `indexes/` + type + `/` + bucket, `build/` + index id | the index catalog, and the state of each index (`store/catalog.rs`) |
 //! | `feeds`, `change-ledger`, `change/` + position | the change log (`change_log.rs`) |
@@ -79,6 +80,7 @@ const ROUNDS_OVER: &[u8] = b"rounds-over/";
 const ENDED_ROUND: &[u8] = b"last-round/";
 const BALLOT_CEILING: &[u8] = b"ballot-ceiling";
 const LOSSES: &[u8] = b"losses";
+const TRANSACTIONS: &[u8] = b"transactions";
 const SETTINGS: &[u8] = b"settings/";
 const INDEXES: &[u8] = b"indexes/";
 const BUILD: &[u8] = b"build/";
@@ -401,6 +403,14 @@ pub(crate) fn read_losses(engine: &dyn Engine) -> Result<Losses, EngineError> {
 
 pub(crate) fn write_losses(batch: &mut Batch, losses: &Losses) {
     write(batch, LOSSES, losses);
+}
+
+pub(crate) fn read_seen_transactions(engine: &dyn Engine) -> Result<bool, EngineError> {
+    Ok(engine.get(Space::Meta, TRANSACTIONS)?.is_some())
+}
+
+pub(crate) fn write_seen_transactions(batch: &mut Batch) {
+    write(batch, TRANSACTIONS, &());
 }
 
 pub(crate) fn read_settings(engine: &dyn Engine) -> Result<Settings, EngineError> {

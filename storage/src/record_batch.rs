@@ -15,6 +15,7 @@ use starling_core::region::author_of;
 use starling_core::replica::{BatchContext, DiskRoom, Finished, IndexEntries, Ownership, Rejected, Replica};
 use starling_core::report::Refusal;
 use starling_core::ring::Ring;
+use starling_core::strict::Involvement;
 use starling_core::tree::Position;
 
 use crate::change_log::{Feeds, Reserved};
@@ -25,6 +26,7 @@ use crate::gc_index;
 use crate::hint_index::{self, HintsChange};
 use crate::index_entries::{IndexWork, IndexedRecord};
 use crate::keys::RecordKey;
+use crate::meta;
 use crate::outlines;
 use crate::record;
 use crate::shared::Shared;
@@ -238,8 +240,10 @@ impl<'a> RecordBatch<'a> {
             }
             gc_index::replace(&mut batch, key, before.gc_reason, after.gc_reason);
             unfinished_index::replace(&mut batch, key, before.is_unfinished, after.is_unfinished);
-            if after.is_unfinished {
-                self.shared.acceptor.has_seen_transactions.store(true, Ordering::Relaxed);
+            if record.as_ref().is_some_and(|record| Involvement::of(&record.object) != Involvement::None)
+                && !self.shared.acceptor.has_seen_transactions.swap(true, Ordering::Relaxed)
+            {
+                meta::write_seen_transactions(&mut batch);
             }
             hint_index::update(&mut batch, &mut hints, key, &change);
         }

@@ -186,12 +186,18 @@ impl Cluster {
     /// Stricter than [`Cluster::member_without`]: a member that is down counts with its last known features, and an unknown
     /// member lacks them. Use this before writing a new format that the user has not asked for, such as receipts.
     pub fn all_members_have(&self, features: Features) -> bool {
+        self.member_not_known_with(features).is_none()
+    }
+
+    /// A member that makes [`Cluster::all_members_have`] false.
+    pub fn member_not_known_with(&self, features: Features) -> Option<NodeName> {
         let view = self.view();
         let gossiped = |node| view.peer(node).map(|peer| Features(peer.announcement.features));
         let has_them = |link: &Arc<Link>| {
             link.known_features().or_else(|| gossiped(link.node)).is_some_and(|known| known.include(features))
         };
-        self.links.all(Class::Peer).iter().all(has_them) && self.member_without(features).is_none()
+        let doubtful = self.links.all(Class::Peer).into_iter().find(|link| !has_them(link));
+        doubtful.map(|link| link.name.clone()).or_else(|| self.member_without(features))
     }
 
     /// Whether this node keeps the receipts of retries (R38) that other regions send.

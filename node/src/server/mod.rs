@@ -78,6 +78,7 @@ struct Accepted {
     class: Class,
     protocol: u16,
     types: KnownTypes,
+    features: Features,
     slot: Slot,
     /// The node at the other end, unless it is a client.
     node: Option<NodeId>,
@@ -150,7 +151,7 @@ impl Server {
     }
 
     async fn serve_calls(&self, accepted: Accepted) {
-        let Accepted { stream, caller, class, protocol, types, slot, node, cluster } = accepted;
+        let Accepted { stream, caller, class, protocol, types, features, slot, node, cluster } = accepted;
         match (class, slot) {
             (Class::Data, Slot::Client(slot)) => {
                 let evicted = slot.evicted.clone();
@@ -163,7 +164,8 @@ impl Server {
             }
             (Class::Peer | Class::Bulk, _slot) => {
                 let (Some(node), Some(cluster)) = (node, cluster) else { return };
-                let service = Peer::new(&self.node, node, cluster, Capacity::of(class), self.peer_budget.unsent());
+                let service =
+                    Peer::new(&self.node, node, features, cluster, Capacity::of(class), self.peer_budget.unsent());
                 tokio::select! {
                     () = service.serve_connection(stream, class, &self.peer_budget) => {}
                     () = self.node.cluster.cluster_id_changed(cluster) => {}
@@ -240,9 +242,19 @@ impl Server {
         };
         let welcome = if is_unrecorded { welcome.with_unrecorded_run() } else { welcome };
         hello::answer(&mut stream, &Ok(welcome)).await?;
-        let types = KnownTypes::of(&hello);
+        let (types, features) = (KnownTypes::of(&hello), hello.features);
         let Hello { class, cluster, from, .. } = hello;
-        Ok(Some(Accepted { stream, caller, class, protocol, types, slot, node: from.map(|from| from.node), cluster }))
+        Ok(Some(Accepted {
+            stream,
+            caller,
+            class,
+            protocol,
+            types,
+            features,
+            slot,
+            node: from.map(|from| from.node),
+            cluster,
+        }))
     }
 
     fn slot_for(&self, hello: &Hello, caller: &Caller) -> Option<Slot> {

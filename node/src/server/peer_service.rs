@@ -31,7 +31,7 @@ use starling_proto::connection::{ReceiveBudget, UnsentAnswers};
 use starling_proto::control::NodeStanding;
 use starling_proto::data::{PutReply, PutRequest, RequestError, WithOptions};
 use starling_proto::feed::{LogEnd, LogEndReply, ReadLog};
-use starling_proto::hello::Class;
+use starling_proto::hello::{Class, Features};
 use starling_proto::index::{BuildProgress, NodeEntries, ReadIndex};
 use starling_proto::network::BoxedStream;
 use starling_proto::peer::{
@@ -59,6 +59,8 @@ pub struct Peer {
     node: Arc<Node>,
     /// The node at the other end.
     from: NodeId,
+    /// What that node has announced in its hello.
+    features: Features,
     /// The id of the cluster when the connection was made. If the id has changed since, the peer may have another layout
     /// log of the same length.
     cluster: ClusterId,
@@ -70,11 +72,12 @@ impl Peer {
     pub fn new(
         node: &Arc<Node>,
         from: NodeId,
+        features: Features,
         cluster: ClusterId,
         capacity: Capacity,
         unsent: Arc<UnsentAnswers>,
     ) -> Peer {
-        Peer { node: Arc::clone(node), from, cluster, capacity, unsent }
+        Peer { node: Arc::clone(node), from, features, cluster, capacity, unsent }
     }
 
     /// Answers the calls of a connection until it closes.
@@ -387,6 +390,10 @@ impl Peer {
     async fn strict_read(self, read: StrictRead) -> Result<Result<Held, Declined>, PeerError> {
         let ring = self.ring(read.epoch).await?;
         let held = self.node.cluster.store.strict_read(&ring, read).await;
+        // An older node can join after the first transaction. It would ignore an intent, and return an outdated value.
+        if !self.features.include(Features::TRANSACTIONS) && self.node.cluster.store.has_seen_transactions() {
+            return Err(PeerError::Internal("this cluster uses transactions: upgrade this node".to_owned()));
+        }
         self.check_room(0, held.iter().flat_map(|held| &held.object).map(Object::weight).sum()).map(|()| held)
     }
 

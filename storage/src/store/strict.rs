@@ -35,7 +35,7 @@ pub(crate) struct AcceptorState {
     pub losses: Mutex<Losses>,
     /// Whether this run has declined a request because its partition is closed.
     has_declined: AtomicBool,
-    /// Whether a record may have had an intent or an open commit during this run.
+    /// See [`Store::has_seen_transactions`].
     pub has_seen_transactions: AtomicBool,
 }
 
@@ -54,8 +54,10 @@ impl AcceptorState {
             ceiling: AtomicU64::new(ceiling.0),
             losses: Mutex::new(meta::read_losses(engine)?),
             has_declined: AtomicBool::new(false),
+            // A salvaged store has only the index.
             has_seen_transactions: AtomicBool::new(
-                !unfinished_index::keys(engine, None, 1).is_ok_and(|keys| keys.is_empty()),
+                meta::read_seen_transactions(engine)?
+                    || !unfinished_index::keys(engine, None, 1).is_ok_and(|keys| keys.is_empty()),
             ),
         })
     }
@@ -143,7 +145,7 @@ impl Store {
         self.submit(epoch, key, |reply| Change::Accept { object, vote, reply }).await
     }
 
-    /// False only if [`Store::unfinished_keys`] would find nothing.
+    /// Whether a record has ever had the state of a transaction. If not, [`Store::unfinished_keys`] finds nothing.
     pub fn has_seen_transactions(&self) -> bool {
         self.shared.acceptor.has_seen_transactions.load(Ordering::Relaxed)
     }

@@ -12,6 +12,7 @@ use starling_core::strict::{
 };
 use starling_core::token::Token;
 use starling_core::tombstone_gc::{ExpiryCutoff, Round};
+use starling_core::transaction::{AttemptId, Step};
 use starling_core::transition::Pull;
 use starling_storage::{Engine, MemoryDisk, MemoryEngine, Space, Store, StoreError, inspect};
 
@@ -75,6 +76,22 @@ fn a_promise_leaves_no_record_and_survives_a_restart() {
     let store = open_as_it_is(&machine);
     assert!(matches!(block_on(accept(&store, BALLOT)), Ok(Err(Declined::Overtaken(_)))));
     assert!(store.is_empty().unwrap());
+}
+
+#[test]
+fn a_store_remembers_its_first_transaction_after_a_restart() {
+    let machine = MemoryMachine::default();
+    let engine = machine.engine();
+    let store = open(engine.clone());
+    assert_eq!((block_on(accept(&store, BALLOT)), store.has_seen_transactions()), (Ok(Ok(())), false));
+    let (mut home, ballot) = (Register::open(BucketType::Locks, &Object::default(), MOMENT).unwrap(), BALLOT.plus(1));
+    home.take_step(&Step::Abort { attempt: AttemptId { date: NOW, nonce: 1 }, key: our_lock() }, ballot);
+    block_on(store.accept_proposal(EPOCH, our_lock(), home.into_object(ballot), Vote { ballot, needed: 2 }))
+        .unwrap()
+        .unwrap();
+    assert_eq!(engine.get(Space::Meta, b"transactions").unwrap().as_deref(), Some(&[1][..]), "the stored format");
+    drop((store, engine));
+    assert!(open_as_it_is(&machine).has_seen_transactions());
 }
 
 #[test]

@@ -63,10 +63,19 @@ impl Transactions {
         }
     }
 
+    /// An older node ignores intents, so the first transaction needs to know the release of every member. A stored
+    /// transaction shows that this check has passed before. A member may then be down and unknown.
     pub(super) fn check_members(&self) -> Result<(), RequestError> {
         if let Some(member) = self.cluster.member_without(Features::TRANSACTIONS) {
             let message = format!("{member} runs a release without transactions: upgrade all nodes first");
             return Err(RequestError::other(UPGRADE_NEEDED, Effect::NothingDone, message));
+        }
+        if !self.cluster.store.has_seen_transactions()
+            && let Some(member) = self.cluster.member_not_known_with(Features::TRANSACTIONS)
+        {
+            let message =
+                format!("{member} is down, and may run a release without transactions: start it, or remove it first");
+            return Err(RequestError::other(UPGRADE_NEEDED, Effect::TryElsewhere, message));
         }
         Ok(())
     }
