@@ -79,11 +79,12 @@ impl Register {
         }
     }
 
-    /// Whether a full disk refuses a proposal that replaces the `held` object. It refuses new values and prepares. It takes
-    /// write-backs, commits and resolves, because reads and other keys wait for these (R51).
+    /// Whether a full disk refuses a proposal that replaces the `held` object. It refuses new values, and the prepares of
+    /// transactions that add values. It takes write-backs, commits and resolves, because other requests wait for these (R51).
     pub fn adds_value(held: &Object, proposal: &Object) -> bool {
         let held_intent = writing_intent(held);
-        if writing_intent(proposal).is_some_and(|new| Some(new.ballot) != held_intent.as_ref().map(|old| old.ballot)) {
+        let is_new = |intent: &Intent| Some(intent.ballot) != held_intent.as_ref().map(|old| old.ballot);
+        if writing_intent(proposal).is_some_and(|intent| intent.owner.adds_values && is_new(&intent)) {
             return true;
         }
         let Some(version) = Register::value_of(proposal).map(Version::of) else { return false };

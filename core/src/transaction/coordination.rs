@@ -321,6 +321,11 @@ impl Coordination {
     }
 
     fn owner(&self) -> Owner {
-        Owner { attempt: self.attempt, home: self.transaction.home().clone(), coordinator: self.node }
+        Owner {
+            attempt: self.attempt,
+            home: self.transaction.home().clone(),
+            coordinator: self.node,
+            adds_values: self.transaction.adds_values(),
+        }
     }
 }

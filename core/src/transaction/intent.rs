@@ -24,6 +24,8 @@ pub struct Owner {
     pub home: ObjectKey,
     /// A waiting request asks this node whether the attempt is still running.
     pub coordinator: NodeId,
+    /// Whether any action of the transaction is a put or an addition. A full disk then refuses the intent (R51).
+    pub adds_values: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

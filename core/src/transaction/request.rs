@@ -9,6 +9,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 use crate::bucket_type::Values;
 use crate::codec;
 use crate::name::{BucketName, BucketType, ObjectKey};
+use crate::object::Value;
+use crate::request::ValueHash;
 use crate::strict::{Change, InvalidOperation, MAX_VERSIONS, Precondition};
 
 pub const MAX_KEYS: usize = 100;
@@ -157,10 +159,21 @@ impl Transaction {
         &self.parts[..self.parts.len() - usize::from(self.name.is_none())]
     }
 
-    /// Distinguishes a retry from another transaction with the same request id or name.
+    pub(super) fn adds_values(&self) -> bool {
+        self.parts.iter().any(|part| !matches!(part.action.change, None | Some(Change::Set(Value::Tombstone))))
+    }
+
+    /// Distinguishes a retry from another transaction with the same request id or name. Metadata is left out, because
+    /// clients differ in their default content types.
     pub(super) fn digest(&self) -> u64 {
+        let digest = |change: &Change| match change {
+            Change::Set(value) | Change::SetKeepingExpiry(value) => {
+                value.bytes().map(|bytes| ValueHash::of_live(bytes).0)
+            }
+            Change::Apply { .. } => Some(change.digest()),
+        };
         let parts = self.parts.iter().map(|Part { position, key, action }| {
-            (position, key, &action.precondition, action.change.as_ref().map(Change::digest))
+            (position, key, &action.precondition, action.change.as_ref().map(digest))
         });
         xxh3_64(&codec::encode(&parts.collect::<Vec<_>>()))
     }

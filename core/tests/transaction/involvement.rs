@@ -43,6 +43,17 @@ fn a_full_disk_refuses_a_put_that_needs_no_prepare() {
 }
 
 #[test]
+fn a_full_disk_takes_the_prepare_of_a_delete_unless_another_action_adds_a_value() {
+    for (other, is_refused) in [(Op::Delete, false), (Op::CheckPresent, false), (Op::Put(2), true)] {
+        let keys = &mut Keys::new([Some(1); 3], None);
+        let before = keys.read(&NAMES[0]).object;
+        let mut coordination = begin(keys, 1, transaction(&[(0, Op::Delete), (1, other)]));
+        advance(keys, &mut coordination);
+        assert_eq!(Register::adds_value(&before, &keys.read(&NAMES[0]).object), is_refused);
+    }
+}
+
+#[test]
 fn a_feed_passes_an_intent_only_once_it_is_resolved() {
     let [start, prepared, _, resolved] = stages().map(|[other, _]| other);
     let passes = |shown: &Object, logged: &Object| Register::resolved_clock(shown).covers_all(logged.clock());

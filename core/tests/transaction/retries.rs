@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use starling_core::ids::{NodeId, RequestId};
-use starling_core::strict::{Attempt, ClaimRefused, MAX_RECEIPTS};
-use starling_core::transaction::{Answer, AttemptId, Coordination, Transaction};
+use starling_core::metadata::Metadata;
+use starling_core::object::Value;
+use starling_core::strict::{Attempt, Change, ClaimRefused, MAX_RECEIPTS};
+use starling_core::transaction::{Action, Answer, AttemptId, Coordination, Transaction};
 
 use super::{begin, finish, increments, run, transaction};
 use crate::support::ms;
-use crate::support::transaction_model::keys::{Keys, START, WINDOW};
+use crate::support::transaction_model::keys::{Keys, NAMES, START, WINDOW};
 use crate::support::transaction_model::reference::Op;
 
 const TEN_MINUTES: Duration = Duration::from_secs(600);
@@ -63,6 +65,17 @@ fn another_transaction_with_the_same_name_changes_nothing_and_learns_the_verdict
         run(keys, 1, named(transaction(&[(0, check)])));
         assert_eq!(run(keys, 2, named(increments())), Answer::NameInUse { has_committed });
         assert_eq!(keys.clone().recover(), Ok([None; 3]));
+    }
+}
+
+#[test]
+fn a_repetition_may_have_another_content_type() {
+    let keys = &mut Keys::new([None; 3], None);
+    for (request, content_type, repeated) in [(1, "text/plain", false), (2, "application/json", true)] {
+        let value = Value::new("1".into(), None, Metadata::new([("content-type", content_type)]).unwrap());
+        let put = Action { change: Some(Change::Set(value)), ..Action::default() };
+        let order = named(Transaction::new(vec![(NAMES[0].clone(), put)]).unwrap());
+        assert_eq!(run(keys, request, order), Answer::Committed { repeated });
     }
 }
 

@@ -123,7 +123,7 @@ pub fn add_replies(table: &mut Table) {
 }
 
 pub fn owner() -> Owner {
-    Owner { attempt: ATTEMPT, home: key(), coordinator: NodeId(4) }
+    Owner { attempt: ATTEMPT, home: key(), coordinator: NodeId(4), adds_values: true }
 }
 
 fn action() -> Action {
