@@ -97,6 +97,10 @@ impl Transactions {
             while let Some(stuck) = sweeps.next().await {
                 backlog.keys += usize::from(stuck.is_some());
                 backlog.oldest = backlog.oldest.max(stuck.unwrap_or_default());
+                // Each stuck key can take a whole timeout, so a growing backlog is reported before the pass ends.
+                if backlog.keys > self.backlog().keys {
+                    *lock(&self.backlog) = backlog;
+                }
             }
             if after.is_none() {
                 *lock(&self.backlog) = backlog;
