@@ -119,7 +119,13 @@ impl Error {
             ErrorKind::Unsupported => "nothing was done; upgrade the nodes",
             ErrorKind::IncrementUnknown => "the increment may have counted, and repeating it may count it twice",
             ErrorKind::IncrementNotReplicated => "the increment has counted in this region, so do not repeat it",
-            ErrorKind::NameInUse => "nothing was written; use another name, or repeat the same actions",
+            ErrorKind::NameInUse if self.name_has_committed == Some(false) => {
+                "neither transaction has written anything; a new attempt needs another name"
+            }
+            ErrorKind::NameInUse => {
+                "this request wrote nothing; check what the first transaction wrote, because a new name could apply the \
+                 same change twice"
+            }
             ErrorKind::OutOfBounds if self.failed_action.is_some() => "nothing was written; all keys keep their values",
             ErrorKind::OutOfBounds => "nothing was added; the key keeps its number",
             ErrorKind::LockHeld => "wait longer for the lock, or try again later",

@@ -114,6 +114,9 @@ impl Transaction {
     }
 
     /// Repeats a transaction whose outcome is unknown. Hot keys forget an id soon, so prefer a [name](Transaction::name).
+    ///
+    /// Repeat exactly the same actions. An id identifies a transaction only together with its keys, so the same id with
+    /// other keys may commit as a separate transaction. Only a name is cluster-wide.
     pub fn request(self, id: RequestId) -> Transaction {
         Transaction { request: id.into(), is_repetition: true, ..self }
     }

@@ -18,6 +18,7 @@ impl Client {
     /// if none of these keys has changed, and otherwise starts again. Returns the result of the last call of `decide`.
     ///
     /// Nothing is written if `decide` fails or adds no action. The keys that were read count towards the limit of keys.
+    /// The client's timeout is for all rounds together, but cannot interrupt `decide`.
     ///
     /// ```no_run
     /// # async fn example(client: starling_client::Client) -> Result<(), starling_client::Error> {
@@ -38,7 +39,7 @@ impl Client {
     /// The errors of `decide`, of a snapshot and of a transaction. A failed action is an error only if the keys are
     /// unchanged.
     /// [`ErrorKind::ConditionNotMet`](crate::ErrorKind::ConditionNotMet) without a [failed action](Error::failed_action)
-    /// says that other writers kept changing the keys until the client's timeout.
+    /// says that other writers kept changing the keys until shortly before the timeout.
     pub fn transact_with<'a, K: Into<Bytes>, T>(
         &self,
         keys: impl IntoIterator<Item = (&'a Bucket, K)>,
@@ -53,9 +54,13 @@ async fn read_and_retry<T>(
     Snapshot { client, keys }: Snapshot,
     mut decide: impl FnMut(&[Fetched], &mut Vec<Action>) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    let (keys, retry_until, mut backoff) = (keys?, deadline_in(client.timeout), BACKOFF);
-    let mut read = client.snapshot_of(keys.clone()).await?;
+    let (keys, deadline, mut backoff) = (keys?, deadline_in(client.timeout), BACKOFF);
+    let time_left = || deadline.saturating_duration_since(Instant::now());
+    let snapshot = || client.snapshot_of(keys.clone()).timeout(time_left());
+    // A round needs this much time. A commit that begins just before the deadline would end with an unknown outcome.
+    let reserve = client.patience.min(client.timeout / 3);
     loop {
+        let read = snapshot().await?;
         let mut actions = Vec::new();
         let result = decide(&read, &mut actions)?;
         if actions.is_empty() {
@@ -64,23 +69,26 @@ async fn read_and_retry<T>(
         let mut actions = actions.into_iter().map(Action::into_request).collect::<Result<Vec<_>, _>>()?;
         require_unchanged(&mut actions, &keys, &read);
         let transaction = client.transaction().actions(actions.iter().cloned().map(Action::from));
-        let Err(error) = transaction.await else { return Ok(result) };
+        let Err(error) = transaction.timeout(time_left()).await else { return Ok(result) };
         if error.failed_action().is_none() {
             return Err(error);
         }
-        tokio::time::sleep(backoff.advance().mul_f64(rand::random())).await;
-        let earlier = std::mem::replace(&mut read, client.snapshot_of(keys.clone()).await?);
         // Comparing versions is not enough: a key that was created and deleted again has its old version.
         let is_conflict =
-            failed_read(&error, &actions, &keys).is_some_and(|(action, at)| is_known_to_accept(action, &earlier[at]));
-        // If any key has changed, the failed action may have been computed from an outdated value.
-        if !is_conflict && earlier.iter().map(version).eq(read.iter().map(version)) {
-            return Err(error);
+            failed_read(&error, &actions, &keys).is_some_and(|(action, at)| is_known_to_accept(action, &read[at]));
+        if !is_conflict {
+            // If any key has changed, the failed action may have been computed from an outdated value.
+            let latest = snapshot().await?;
+            if latest.iter().map(version).eq(read.iter().map(version)) {
+                return Err(error);
+            }
         }
-        if Instant::now() >= retry_until {
+        let pause = backoff.advance().mul_f64(rand::random());
+        if pause + reserve >= time_left() {
             // The failed action may be a check that the caller has never seen.
             return Err(ClientError::ConditionNotMet(ConditionNotMet { condition: Condition::Unchanged }).into());
         }
+        tokio::time::sleep(pause).await;
     }
 }
 

@@ -3,11 +3,14 @@
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use futures::FutureExt as _;
-use starling_core::ids::{ClusterId, DirectoryId, NodeId, Run};
+use starling_core::clock::{Dot, History};
+use starling_core::hlc::Hlc;
+use starling_core::ids::{Birth, ClusterId, DirectoryId, NodeId, Run};
 use starling_core::layout::{FirstLayout, Layout, Member};
+use starling_core::metadata::Metadata;
 use starling_core::name::BucketName;
 use starling_core::options::NoOptions;
 use starling_core::quorum::{Level, Quorum, ReplicaCount, Tally};
@@ -17,7 +20,7 @@ use starling_proto::connection::{MAX_MESSAGE_BYTES, ReceiveBudget, channel, driv
 use starling_proto::control::ClusterView;
 use starling_proto::data::{
     BucketsRequest, DataService, Expiry, GetReply, GetRequest, KeysPage, KeysRequest, Listed, LocateRequest, Location,
-    PutReply, PutReplyOptions, PutRequest, RequestError, WithOptions,
+    PutReply, PutReplyOptions, PutRequest, RequestError, SiblingView, WithOptions,
 };
 use starling_proto::feed::{FeedPage, FeedRequest};
 use starling_proto::hello::{self, Class, Features, NodeIdentity, ServerHello};
@@ -66,6 +69,8 @@ pub struct MockNode {
     pub script: Option<Script>,
     /// Passes transactions to the test, which answers them.
     pub transactions: Option<mpsc::Sender<Received>>,
+    /// The version and the value of every key in a snapshot. At 0, the keys are missing.
+    pub version: Arc<AtomicU64>,
     /// Connections that it has accepted.
     pub connections: Arc<AtomicUsize>,
 }
@@ -103,6 +108,7 @@ impl MockNode {
             guard: Arc::new(|_, _| None),
             script: None,
             transactions: None,
+            version: Arc::default(),
             connections: Arc::default(),
         }
     }
@@ -287,7 +293,17 @@ impl DataService for MockNode {
         _: CallContext,
         request: SnapshotRequest,
     ) -> Result<WithOptions<Vec<GetReply>>, RequestError> {
-        self.respond(vec![GetReply::default(); request.keys.len()].into()).await
+        let counter = self.version.load(Ordering::Relaxed);
+        let sibling = SiblingView {
+            value: counter.to_string().into(),
+            dot: Dot { history: History { directory: DirectoryId(1), birth: Birth(1) }, counter },
+            stamp: Hlc::default(),
+            expires: None,
+            metadata: Metadata::default(),
+            options: NoOptions {},
+        };
+        let siblings = if counter == 0 { Vec::new() } else { vec![sibling] };
+        self.respond(vec![GetReply { siblings, ..GetReply::default() }; request.keys.len()].into()).await
     }
 
     async fn scan(self, _: CallContext, _: ScanRequest) -> Result<ScanPage, RequestError> {
