@@ -240,6 +240,7 @@ export interface Transaction extends Actions {
   commit(): Promise<Committed>;
 }
 
+/** Unlike a name, an `idempotencyKey` identifies a transaction only together with the transaction's keys. */
 export interface TransactionOptions extends OperationOptions {
   /**
    * 1 to 256 bytes, unique in the cluster. For `transaction_name_ttl`, the same name with the same actions gets the
@@ -725,7 +726,7 @@ export class ConditionNotMet extends StarlingError {}
 export class OutOfBounds extends StarlingError {}
 /** A transaction with other actions has used this name. */
 export class NameInUse extends StarlingError {
-  /** Whether that other transaction has committed. */
+  /** Whether that other transaction has committed. If so, a new name could apply the same change twice. */
   readonly committed: boolean;
 }
 /** Another holder has the lock. Try again later. */

@@ -127,7 +127,8 @@ export class Router {
     if (query.regions > 1) request.waitsForRegions = true;
     const [failures, pauses] = [[], backOff()];
     const isStrict = headers?.[FIRST_ATTEMPT] !== undefined;
-    const write = { idempotencyKey: headers?.[IDEMPOTENCY_KEY], hasIncrement: traits.hasIncrement, isStrict };
+    const [idempotencyKey, isTransaction] = [headers?.[IDEMPOTENCY_KEY], path === "/v1/transact"];
+    const write = { idempotencyKey, hasIncrement: traits.hasIncrement, isStrict, isTransaction };
     let authorization = await this.#security.authorization(deadline);
     this.#probe(query.bucket, authorization);
     const isHedged = this.#nodes.length > 1 && mayHedge({ method, path, query, headers, body });
@@ -331,11 +332,15 @@ function pauseAfter(failures, nodes, pauses) {
   return Math.max(pauses.next().value, asked.length > 0 ? Math.min(...asked) * (1 + Math.random()) : 0);
 }
 
-/** `write` has the `idempotencyKey` of a write, and says whether the write `hasIncrement` or `isStrict`. */
+/** `write` has the `idempotencyKey` of a write, and says whether it `hasIncrement`, `isStrict` or `isTransaction`. */
 export function errorOf(failures, write) {
-  const { idempotencyKey, hasIncrement, isStrict } = write;
+  const { idempotencyKey, hasIncrement, isStrict, isTransaction } = write;
   const reasons = new Set(failures.map(({ node, reason }) => `\n  ${node}: ${reason}`));
-  const lines = [...reasons].join("") + portAdvice(failures);
+  let lines = [...reasons].join("") + portAdvice(failures);
+  if (idempotencyKey !== undefined && failures.some(mayBeApplied)) {
+    // A node speaks only for its own attempt. Following its advice to try again could apply the write twice.
+    lines = lines.replaceAll(/Nothing was (done|written): [^.\n]*/g, "this attempt did nothing");
+  }
   const last = failures.at(-1);
   if (hasIncrement && last?.kind === "regions_not_met") {
     return new IncrementNotReplicated(`the increment has counted in this region, so do not repeat it.${lines}`);
@@ -354,7 +359,10 @@ export function errorOf(failures, write) {
   }
   const isDefinite = isStrict && VERDICTS.includes(last?.kind) && DATED_ID.test(idempotencyKey);
   if (idempotencyKey !== undefined && !isDefinite && failures.some(mayBeApplied)) {
-    const advice = `Read the key, or repeat the same write with the idempotencyKey "${idempotencyKey}".`;
+    const advice = isTransaction
+      ? `Repeat the same actions under the same name, or with the idempotencyKey "${idempotencyKey}" if there is no ` +
+        "name. After transactWith, read the keys instead."
+      : `Read the key, or repeat the same write with the idempotencyKey "${idempotencyKey}".`;
     return new OutcomeUnknown(`outcome unknown: the write may have been applied. ${advice}${lines}`, idempotencyKey);
   }
   if (!last) return new Unavailable("the deadline passed before any attempt. Nothing was done: raise the timeout.");

@@ -25,6 +25,10 @@ function scripted(script, { urls = ["a:1", "b:1", "c:1"], ...options } = {}) {
     if (answer === "throttled") {
       return new Response("", { status: 429, headers: { "x-starling-error": "denied", "retry-after": "1" } });
     }
+    if (answer === "no majority") {
+      const refusal = { status: 503, headers: { "x-starling-error": "quorum_not_met" } };
+      return new Response("no majority\nNothing was done: try again.", refusal);
+    }
     if (answer === "older") return new Response("", { status: 404, headers: { "x-starling-error": "invalid" } });
     if (answer === "silent") throw await once(signal, "abort");
     if (typeof answer === "number") return new Response(answer === 204 ? null : "secret", { status: answer });
@@ -257,4 +261,23 @@ test("an increment has not counted if the TLS handshake never ends", async (t) =
 test("a failure to ensure overwriting says what to do", async () => {
   await assert.rejects(scripted(["internal"]).bucket.ensureOverwriting(), /change is not confirmed. It is safe to/);
   await assert.rejects(scripted(["older"]).bucket.ensureOverwriting(), /upgrade all nodes/);
+});
+
+test("an unknown outcome of a transaction does not say that nothing was done", async () => {
+  const { client } = scripted(["resets", "no majority"]);
+  const error = await client.transaction().add(client.strict("b"), "k").commit().catch((thrown) => thrown);
+  assert.match(error.message, /^outcome unknown.*same actions under the same name.*this attempt did nothing/s);
+  assert.doesNotMatch(error.message, /Nothing was done/);
+});
+
+test("transactWith sends no commit after its timeout", async (t) => {
+  const { client, requests } = scripted([{ results: [{ siblings: [], context: "AA==" }] }]);
+  const bucket = client.strict("b");
+  const slow = (_, actions) => {
+    const later = performance.now() + 60_000;
+    t.mock.method(performance, "now", () => later);
+    actions.add(bucket, "k");
+  };
+  await assert.rejects(client.transactWith([[bucket, "k"]], slow), { name: "Unavailable" });
+  assert.equal(requests.length, 1);
 });

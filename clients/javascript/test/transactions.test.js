@@ -102,6 +102,18 @@ test("transactWith begins again if any read key has changed", async (t) => {
   assert.deepEqual(await texts("figs"), ["60"]);
 });
 
+test("transactWith begins again if an action has failed because of an outdated value", async (t) => {
+  const { client, stock, texts } = await shop(t);
+  const order = async ([{ text }], actions) => {
+    if (text === "1") await client.transaction().put(stock, "tea", "2").put(stock, "order-1", "taken").commit();
+    // This key sorts before "tea", so its condition fails before the node checks "tea".
+    actions.put(stock, `order-${text}`, "mine", { ifAbsent: true });
+    return text;
+  };
+  assert.equal(await client.transactWith([[stock, "tea"]], order), "2");
+  assert.deepEqual(await texts("order-1", "order-2"), ["taken", "mine"]);
+});
+
 test("transactWith does not retry a failure of the caller", async (t) => {
   const { client, stock, sent } = await shop(t);
   for (const [error, requests, decide] of [

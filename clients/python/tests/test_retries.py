@@ -76,6 +76,8 @@ class Nodes:
             case "advises":
                 text = "n2 timed out\nTo ask whether it has counted, add confirm=true and Idempotency-Key: 1f\n"
                 return answer(503, {"x-starling-error": "increment_unknown"}, text)
+            case "no majority":
+                return answer(503, {"x-starling-error": "quorum_not_met"}, "no majority\nNothing was done: try again.")
             case "older":
                 return answer(404, {"x-starling-error": "invalid"})
             case "throttled":
@@ -382,3 +384,24 @@ def test_a_watch_refuses_a_wrong_option_before_any_request(nodes, options):
 def test_a_wrong_address_is_refused_at_once(urls):
     with pytest.raises(InvalidRequest, match="such as http://127.0.0.1:7480$"):
         Client(urls)
+
+
+def test_an_unknown_outcome_of_a_transaction_does_not_say_that_nothing_was_done(nodes):
+    client = nodes.client("resets", "no majority")
+    with pytest.raises(OutcomeUnknown, match="same actions under the same name") as failed, client.transaction() as t:
+        t.add(client.strict("b"), "k")
+    assert "no majority; this attempt did nothing." in str(failed.value)
+    assert "Nothing was done" not in str(failed.value)
+
+
+def test_the_commit_of_transact_with_gets_only_the_remaining_time(nodes):
+    client = nodes.client({"results": [{"siblings": [], "context": "AA=="}]}, "silent")
+    bucket = client.strict("b")
+
+    def slow(_, t):
+        nodes.sleep(3)
+        t.add(bucket, "k")
+
+    with pytest.raises(OutcomeUnknown):
+        client.transact_with([(bucket, "k")], slow, timeout=5)
+    assert nodes.now <= 5

@@ -104,6 +104,8 @@ def test_a_failed_empty_or_misused_block_sends_nothing(client, stock, proxy):
     with pytest.raises(InvalidRequest, match="earlier action"), client.transaction() as t:
         t.add(stock, "figs")
         t.delete(stock, b"figs")
+    with pytest.raises(TypeError, match="if_exist"), client.transaction() as t:
+        t.delete(stock, "figs", if_exist=True)
     with client.transaction():
         pass
     with pytest.raises(TypeError, match="only one block"), done:

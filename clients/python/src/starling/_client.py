@@ -139,7 +139,8 @@ class Client:
         Args:
             name: 1 to 256 bytes, unique in the cluster. For `transaction_name_ttl`, the same name with the same actions
                 gets the first outcome again, even a failure. Other actions raise `NameInUse`.
-            idempotency_key: The `idempotency_key` of an `OutcomeUnknown`, to repeat the same actions.
+            idempotency_key: The `idempotency_key` of an `OutcomeUnknown`, to repeat the same actions. Unlike a name,
+                it identifies a transaction only together with the transaction's keys.
             timeout: The time limit of the commit, in seconds.
         """
         return Transaction(self, name, idempotency_key, timeout)

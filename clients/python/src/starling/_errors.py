@@ -39,7 +39,7 @@ class NameInUse(StarlingError):
     """A transaction with other actions has used this name."""
 
     committed: bool = False
-    """Whether that other transaction has committed."""
+    """Whether that other transaction has committed. If so, a new name could apply the same change twice."""
 
 
 class LockHeld(StarlingError):

@@ -297,7 +297,8 @@ class Router:
                 break
             if pause:
                 yield Sleep(pause)
-        raise error_of(request.headers.get(IDEMPOTENCY_KEY), tried, request.has_increment, request.is_strict)
+        key, is_transaction = request.headers.get(IDEMPOTENCY_KEY), request.path == TRANSACT_PATH
+        raise error_of(key, tried, request.has_increment, request.is_strict, is_transaction)
 
     def _choose(self, tried: list[tuple[str, Failure]]) -> str:
         """Takes turns among the nodes that this request has tried least, and prefers those that have not failed."""
@@ -492,11 +493,18 @@ def _pause_after(failures: list[Failure], nodes: int, pauses: Iterator[float]) -
 
 
 def error_of(
-    key: str | None, tried: list[tuple[str, Failure]], has_increment: bool = False, is_strict: bool = False
+    key: str | None,
+    tried: list[tuple[str, Failure]],
+    has_increment: bool = False,
+    is_strict: bool = False,
+    is_transaction: bool = False,
 ) -> StarlingError:
     """The error after these attempts. `key` is the idempotency key of a write, and None for a read."""
     failures = [failure for _, failure in tried]
     lines = "".join(dict.fromkeys(f"\n  {node}: {failure.reason}" for node, failure in tried)) + _port_advice(tried)
+    if key is not None and may_be_applied(tried):
+        # A node speaks only for its own attempt. Following its advice to try again could apply the write twice.
+        lines = re.sub(r"Nothing was (done|written): [^.\n]*", "this attempt did nothing", lines)
     if has_increment and may_be_applied(tried):
         if failures[-1].kind == "regions_not_met":
             return IncrementNotReplicated(f"the increment has counted in this region, so do not repeat it.{lines}")
@@ -512,6 +520,11 @@ def error_of(
             return RequestForgotten(f"outcome unknown: the write may have been applied. Read the key.{lines}", key)
     if key is not None and may_be_applied(tried):
         advice = f"Read the key, or repeat the same write with idempotency_key={key!r}."
+        if is_transaction:
+            advice = (
+                f"Repeat the same actions under the same name, or with idempotency_key={key!r} if there is no name. "
+                "After transact_with, read the keys instead."
+            )
         return OutcomeUnknown(f"outcome unknown: the write may have been applied. {advice}{lines}", key)
     if not failures:
         return Unavailable("the deadline passed before any attempt. Nothing was done: raise the timeout.")

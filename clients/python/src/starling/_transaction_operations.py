@@ -3,7 +3,7 @@
 import json
 import time
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 
 from starling._buckets import AsyncStrictBucket, StrictBucket
 from starling._bulk import blob_of, json_of, value_fields
@@ -14,6 +14,10 @@ from starling._objects import Fetched, expect_status, json_siblings_of, key_byte
 from starling._operations import JSON_CONTENT, Key, Ttl, check_strict_context, seconds_of, strict_identity
 from starling._retry import TRANSACT_PATH, Deadline, Request, Router, conflict_pause
 from starling._steps import Response, Sleep, Steps
+
+if TYPE_CHECKING:
+    # Python 3.10 lacks `typing.Unpack`. Type checkers know this module even if it is not installed.
+    from typing_extensions import Unpack
 
 FEATURE = "transactions"
 
@@ -33,6 +37,12 @@ class _Address(NamedTuple):
 FieldsOfActions = dict[_Address, dict[str, Any]]
 
 
+class _Conditions(TypedDict, total=False):
+    context: str | None
+    if_absent: bool
+    if_exists: bool
+
+
 class Actions:
     """Collects up to 100 actions on distinct keys. Its methods send nothing.
 
@@ -50,29 +60,19 @@ class Actions:
         key: Key,
         value: bytes | str,
         *,
-        context: str | None = None,
-        if_absent: bool = False,
-        if_exists: bool = False,
         ttl: Ttl | None = None,
         content_type: str | None = None,
         content_encoding: str | None = None,
         metadata: Mapping[str, str] | None = None,
+        **conditions: "Unpack[_Conditions]",
     ) -> None:
         """Replaces the key's value. The options of the value are those of `Bucket.put`."""
         fields = value_fields(value, ttl, content_type, content_encoding, metadata)
-        self._push("put", bucket, key, fields | _conditions(context, if_absent, if_exists))
+        self._push("put", bucket, key, fields | _conditions(**conditions))
 
-    def delete(
-        self,
-        bucket: AnyStrictBucket,
-        key: Key,
-        *,
-        context: str | None = None,
-        if_absent: bool = False,
-        if_exists: bool = False,
-    ) -> None:
+    def delete(self, bucket: AnyStrictBucket, key: Key, **conditions: "Unpack[_Conditions]") -> None:
         """Deletes the key's value, if it has one."""
-        self._push("delete", bucket, key, _conditions(context, if_absent, if_exists))
+        self._push("delete", bucket, key, _conditions(**conditions))
 
     def add(
         self,
@@ -82,28 +82,18 @@ class Actions:
         *,
         min: int | None = None,
         max: int | None = None,
-        context: str | None = None,
-        if_absent: bool = False,
-        if_exists: bool = False,
         ttl: Ttl | None = None,
+        **conditions: "Unpack[_Conditions]",
     ) -> None:
         """Like `StrictBucket.add`, but returns no sum. The commit raises `OutOfBounds` if the sum passes a bound."""
         if not isinstance(by, int):
             raise TypeError(f"an amount is an int, not {type(by).__name__}")
         fields = {"by": by, "min": min, "max": max, "ttl": None if ttl is None else str(seconds_of(ttl))}
-        self._push("add", bucket, key, fields | _conditions(context, if_absent, if_exists))
+        self._push("add", bucket, key, fields | _conditions(**conditions))
 
-    def check(
-        self,
-        bucket: AnyStrictBucket,
-        key: Key,
-        *,
-        context: str | None = None,
-        if_absent: bool = False,
-        if_exists: bool = False,
-    ) -> None:
+    def check(self, bucket: AnyStrictBucket, key: Key, **conditions: "Unpack[_Conditions]") -> None:
         """Checks a condition on a key, and leaves the key unchanged."""
-        self._push("check", bucket, key, _conditions(context, if_absent, if_exists))
+        self._push("check", bucket, key, _conditions(**conditions))
 
     def _push(self, action: str, bucket: AnyStrictBucket, key: Key, fields: Mapping[str, object]) -> None:
         self._check_open()
@@ -220,7 +210,7 @@ def _address_of(router: Router | Failover, bucket: AnyStrictBucket, key: Key) ->
     return _Address(bucket._operations.type, bucket._operations.bucket, key_bytes(key))
 
 
-def _conditions(context: str | None, if_absent: bool, if_exists: bool) -> dict[str, object]:
+def _conditions(context: str | None = None, if_absent: bool = False, if_exists: bool = False) -> dict[str, object]:
     check_strict_context(context)
     return {"context": context, "if_absent": if_absent or None, "if_exists": if_exists or None}
 
