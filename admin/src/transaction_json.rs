@@ -3,6 +3,7 @@
 //! An unknown or misplaced field is an error, because an ignored condition would make a write unconditional. The node
 //! checks the rules that all protocols share, such as distinct keys and the total size.
 
+mod expect;
 pub mod fields;
 
 use bytes::Bytes;
@@ -16,7 +17,8 @@ use starling_proto::transaction::{ActionKind, ActionRequest};
 
 use self::fields::{Capped, Fields, TTL_SYNTAX, TextOrBlob, decode_context, parse_body, parse_ttl};
 
-const TRANSACTION_EXAMPLE: &str = r#"{"name":"order-19","actions":[{"action":"put","bucket":"orders","key":"19","value":"figs","if_absent":true}]}. An action is put, delete, add or check. Its other fields are type, context and ttl (strings), by, min and max (integers), if_exists and metadata"#;
+const TRANSACTION_EXAMPLE: &str =
+    r#"{"name":"order-19","actions":[{"action":"put","bucket":"orders","key":"19","value":"figs","if_absent":true}]}"#;
 const SNAPSHOT_EXAMPLE: &str = r#"{"keys":[{"type":"strict","bucket":"stock","key":"figs"}]}"#;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,32 +28,42 @@ pub struct ParsedTransaction {
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "an object")]
 struct TransactionJson {
+    #[serde(default, deserialize_with = "expect::name")]
     name: Option<String>,
     actions: Capped<ActionJson>,
 }
 
 /// One struct serves all actions, because serde buffers the whole input of a tagged enum or a flattened field.
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "an object")]
 struct ActionJson {
+    #[serde(deserialize_with = "expect::action")]
     action: ActionName,
-    #[serde(rename = "type")]
+    #[serde(rename = "type", default, deserialize_with = "expect::bucket_type")]
     bucket_type: Option<BucketType>,
+    #[serde(deserialize_with = "expect::bucket")]
     bucket: String,
+    #[serde(deserialize_with = "expect::key")]
     key: TextOrBlob,
+    #[serde(default, deserialize_with = "expect::value")]
     value: Option<TextOrBlob>,
+    #[serde(default, deserialize_with = "expect::metadata")]
     metadata: Option<Fields>,
+    #[serde(default, deserialize_with = "expect::ttl")]
     ttl: Option<String>,
+    #[serde(default, deserialize_with = "expect::by")]
     by: Option<i64>,
+    #[serde(default, deserialize_with = "expect::min")]
     min: Option<i64>,
+    #[serde(default, deserialize_with = "expect::max")]
     max: Option<i64>,
     #[serde(default, deserialize_with = "null_as_empty")]
     context: Option<String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "expect::condition")]
     if_absent: bool,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "expect::condition")]
     if_exists: bool,
 }
 
@@ -65,17 +77,19 @@ enum ActionName {
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "an object")]
 struct SnapshotJson {
     keys: Capped<KeyJson>,
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "an object")]
 struct KeyJson {
-    #[serde(rename = "type")]
+    #[serde(rename = "type", default, deserialize_with = "expect::bucket_type")]
     bucket_type: Option<BucketType>,
+    #[serde(deserialize_with = "expect::bucket")]
     bucket: String,
+    #[serde(deserialize_with = "expect::key")]
     key: TextOrBlob,
 }
 
@@ -154,7 +168,8 @@ fn context_of(text: &str) -> Result<Bytes, &'static str> {
 }
 
 fn null_as_empty<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    Ok(Some(Option::<String>::deserialize(deserializer)?.unwrap_or_default()))
+    let context: Option<String> = expect::context(deserializer)?;
+    Ok(Some(context.unwrap_or_default()))
 }
 
 #[cfg(test)]
@@ -181,7 +196,7 @@ mod tests {
         assert_eq!(put.precondition, Precondition { one_of: Some(vec![Version::ABSENT]), none_of: Vec::new() });
 
         assert_eq!(action(r#""check","context":"YQ==""#).unwrap().context, Some(Bytes::from_static(b"a")));
-        assert!(!action(r#""delete","if_exists":false"#).unwrap().has_condition());
+        assert!(!action(r#""delete""#).unwrap().has_condition());
     }
 
     #[test]
@@ -204,6 +219,33 @@ mod tests {
         ] {
             let error = action(fields).unwrap_err();
             assert!(error.contains(reason) && !error.contains("secret"), "{fields}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_false_condition_is_refused() {
+        for field in ["if_exists", "if_absent"] {
+            let error = action(&format!(r#""delete","{field}":false"#)).unwrap_err();
+            assert!(error.contains("must be true"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_json_error_names_its_cause() {
+        for (fields, cause) in [
+            (r#""secret""#, "`action` must be put"),
+            (r#""add","by":"secret""#, "`by` must be an integer"),
+            (r#""put","value":["secret"]"#, "`value` must be a string"),
+            (r#""put","ttl":30"#, "`ttl` must be a string"),
+            (r#""put","type":"secret""#, "`type` must be"),
+            (r#""put","a, expected secret":1"#, "unknown field, expected one of `action`"),
+            (r#""put","key":"secret""#, "duplicate field `key`"),
+            (r#""delete"},{"action":"delete""#, "missing field `bucket`"),
+            (r#""delete"},"a, expected secret",{"#, "expected an object"),
+            (r#""put","value":"secret"#, "EOF while parsing a string"),
+        ] {
+            let error = action(fields).unwrap_err();
+            assert!(error.contains(cause) && !error.contains("secret"), "{fields}: {error}");
         }
     }
 }

@@ -37,12 +37,29 @@ pub struct Capped<T> {
 #[derive(Default)]
 pub struct Fields(Capped<(String, String)>);
 
-/// The error leaves out the parser's message, because that message can quote a value.
+/// The error has the position and the cause, and quotes nothing from the body.
 pub fn parse_body<T: DeserializeOwned>(body: &[u8], example: &str) -> Result<T, String> {
     serde_json::from_slice(body).map_err(|error| {
+        // The deserializer of a field reports a syntax error as a wrong type, so check the syntax separately.
+        let error =
+            if error.is_data() { serde_json::from_slice::<IgnoredAny>(body).err().unwrap_or(error) } else { error };
         let (line, column) = (error.line(), error.column());
-        format!("the body is wrong at line {line}, column {column}: send JSON such as {example}")
+        let cause = cause_of(&error).unwrap_or_else(|| "invalid value".to_owned());
+        format!("the body is wrong at line {line}, column {column}: {cause}; send JSON such as {example}")
     })
+}
+
+/// The parts of serde's message that cannot quote the body. serde offers the cause only as text.
+fn cause_of(error: &serde_json::Error) -> Option<String> {
+    let text = error.to_string();
+    let message = text.strip_suffix(&format!(" at line {} column {}", error.line(), error.column()))?;
+    if !error.is_data() || ["`", "missing field", "duplicate field"].into_iter().any(|start| message.starts_with(start))
+    {
+        return Some(message.to_owned());
+    }
+    let kind = ["unknown field", "invalid type"].into_iter().find(|kind| message.starts_with(*kind))?;
+    let (_, expected) = message.rsplit_once(", expected ")?;
+    Some(format!("{kind}, expected {expected}"))
 }
 
 pub fn parse_ttl(text: &str) -> Option<Ttl> {

@@ -50,6 +50,7 @@ pub async fn transact(State(api): State<Arc<Api>>, Extension(who): Extension<Aut
     let Attempt { id, is_first, .. } = Attempt::of_transaction(&api, &head.headers)?;
     let contexts: Vec<_> =
         actions.iter().filter_map(|action| Some((action.context.clone()?, action.key.clone()))).collect();
+    let is_named = name.is_some();
     let asked = TransactRequest { actions, request_id: id, first_attempt: is_first, name, options: NoOptions {} };
     let node = &api.node;
     let work = |request| async move {
@@ -60,7 +61,7 @@ pub async fn transact(State(api): State<Arc<Api>>, Extension(who): Extension<Aut
         }
     };
     let outcome = api.call_with_outcome(call, work, label_of).await;
-    outcome.map(response_to).map_err(|error| {
+    outcome.map(|outcome| response_to(outcome, is_named)).map_err(|error| {
         for (context, key) in &contexts {
             node.security.audit_context(&who.caller, key, Some(context));
         }
@@ -95,18 +96,20 @@ fn label_of(outcome: &TransactOutcome) -> Outcome {
     }
 }
 
-fn response_to(outcome: TransactOutcome) -> Response {
+fn response_to(outcome: TransactOutcome, is_named: bool) -> Response {
     let (status, kind, body) = match outcome {
         TransactOutcome::Committed { repeated } => return json(&json!({ "committed": true, "repeated": repeated })),
         TransactOutcome::Failed(ActionFailure { action, reason }) => {
             let (status, kind, why) = describe(reason);
-            let message = format!("action {} has failed, so nothing was written: {why}", action + 1);
+            let note = if is_named { "; the name is now used up, and a repetition gets this same answer" } else { "" };
+            let message = format!("action {} has failed, so nothing was written: {why}{note}", action + 1);
             (status, kind, json!({ "kind": kind, "message": message, "action": action }))
         }
         TransactOutcome::NameInUse { has_committed } => {
             let ended = if has_committed { "committed" } else { "failed" };
+            let label = if is_named { "name" } else { "Idempotency-Key" };
             let message =
-                format!("a transaction with other actions has {ended} under this name, so nothing was written");
+                format!("a transaction with other actions has {ended} under this {label}, so nothing was written");
             let body = json!({ "kind": NAME_IN_USE, "message": message, "committed": has_committed });
             (StatusCode::CONFLICT, NAME_IN_USE, body)
         }
@@ -137,7 +140,7 @@ async fn read(
     let (time, mut results) = (api.node.cluster.expiry_time(), Vec::new());
     for (key, found) in keys.iter().zip(found) {
         let reply = found.into_reply(key, &time, MAX_LARGE_BYTES)?;
-        results.push(KeyResult::new(key.key().clone(), Ok(Fetched::from(reply))));
+        results.push(KeyResult::new(key.key().clone(), Ok(Fetched::of_snapshot(reply))));
     }
     Ok(Results { results })
 }

@@ -54,6 +54,7 @@ async fn all_actions_apply_or_the_failed_one_is_named(http: Http) {
     assert!(after[0]["siblings"][0]["expires_at"].is_string());
     assert_eq!(after[1]["siblings"][0]["value"]["utf8"], "3");
     assert!(list(&after[2]["siblings"]).is_empty());
+    assert_eq!(after[2].get("deleted"), None);
 }
 
 async fn a_repeated_id_or_name_applies_once(http: Http, other: Http) {
@@ -68,7 +69,7 @@ async fn a_repeated_id_or_name_applies_once(http: Http, other: Http) {
 
     assert_eq!(transact(http, &[], body(Some("delivery"), 10)).await.json(), committed(false));
     assert_eq!(transact(other, &[], body(Some("delivery"), 10)).await.json(), committed(true));
-    transact(http, &[], body(Some("sale"), -100)).await.expect(409);
+    transact(http, &[], body(Some("sale"), -100)).await.expect_saying(409, "the name is now used up");
     for (name, has_committed) in [("delivery", true), ("sale", false)] {
         let refused = transact(http, &[], body(Some(name), 100)).await.expect(409);
         assert_eq!(refused.header(KIND), "name_in_use");
@@ -81,6 +82,7 @@ async fn a_wrong_request_writes_nothing(http: Http) {
     let valid = add("rye", 1);
     for (wrong, reason) in [
         (action("delete", "oats", json!({ "if_exist": true })), "the body is wrong"),
+        (action("delete", "oats", json!({ "if_exists": false })), "must be true"),
         (action("delete", "oats", json!({ "type": "default" })), "`strict`"),
         (action("check", "oats", json!({})), "needs a condition"),
         (add("rye", 1), "the same key"),

@@ -38,7 +38,8 @@ pub struct KeyResult<T> {
 pub struct Fetched {
     siblings: Vec<Sibling>,
     context: Option<String>,
-    deleted: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deleted: Option<bool>,
 }
 
 /// The state of a key in a scan, a range or the feed.
@@ -106,12 +107,19 @@ impl Entry {
     }
 }
 
+impl Fetched {
+    /// A snapshot cannot tell a deleted key from a key that was never written.
+    pub fn of_snapshot(reply: GetReply) -> Fetched {
+        Fetched { deleted: None, ..Fetched::from(reply) }
+    }
+}
+
 impl From<GetReply> for Fetched {
     fn from(reply: GetReply) -> Fetched {
         Fetched {
             siblings: reply.siblings.into_iter().map(Sibling::from).collect(),
             context: reply.context.map(context_text),
-            deleted: reply.deleted,
+            deleted: Some(reply.deleted),
         }
     }
 }
