@@ -46,7 +46,8 @@ pub struct RestoredReport {
     pub expired: u64,
     /// For people: the secondary indexes that the restore has created, each with its bucket.
     pub indexes: Vec<String>,
-    /// For people: the buckets that come from an older time, and the settings and users that are left out.
+    /// For people: the buckets that come from an older time, the settings and users that are left out, and the
+    /// effect on transactions.
     pub notes: Vec<String>,
 }
 

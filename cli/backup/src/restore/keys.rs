@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use starling_admin::clock::ClusterClock;
 use starling_client::{Bucket, ClientError, Context, Delete, Error, ErrorKind, Fetched, Many, Put};
+use starling_core::bucket_type::Values;
 use starling_core::codec;
 use starling_core::ids::RequestId;
 use starling_core::name::BucketName;
@@ -86,6 +87,9 @@ impl KeyWriter<'_> {
         };
         let mut tally = first_tally.expect("an attempt has succeeded");
         tally.counts.expired = expired;
+        if self.saved_name.properties().values == Values::Register {
+            tally.counts.replaced_strict = tally.counts.changed + tally.counts.deleted;
+        }
         Ok(Tally { refused: refused.len() as u64, refusal: refused.into_iter().next(), written, ..tally })
     }
 

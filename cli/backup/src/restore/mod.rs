@@ -14,6 +14,7 @@ mod resume;
 mod settings;
 mod slice;
 mod tally;
+mod transactions;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

@@ -24,6 +24,8 @@ pub struct Counts {
     pub kept: u64,
     /// Values that have expired while they lay in the backup, and are left out.
     pub expired: u64,
+    /// The strict keys among `changed` and `deleted`.
+    pub replaced_strict: u64,
 }
 
 /// Why a restore is no success, although the backup is intact and the cluster answers.
@@ -177,5 +179,6 @@ impl AddAssign for Counts {
         self.unchanged += other.unchanged;
         self.kept += other.kept;
         self.expired += other.expired;
+        self.replaced_strict += other.replaced_strict;
     }
 }

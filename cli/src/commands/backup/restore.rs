@@ -103,7 +103,7 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCo
         ));
     }
     let indexes = if args.no_indexes { Vec::new() } else { restore.missing_indexes().await? };
-    let (counts, notes) = if args.dry_run {
+    let (counts, mut notes) = if args.dry_run {
         let mut notes = restore.restore_settings(true).await?;
         notes.extend(restore.replaces_settings().then(|| RESTORES_SETTINGS.to_owned()));
         let (counts, left_out) = with_bar(restore.count(), &progress, out).await?;
@@ -123,6 +123,7 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCo
         // A failed restore has no report that would show the notes.
         (written.inspect_err(|_| notes.iter().for_each(|note| out.warn(note))).map_err(ended_early)?, notes)
     };
+    notes.extend(restore.note_on_transactions(counts).await);
     let report = report(&args, &restore, &indexes, counts, notes);
     out.print(&report)?;
     if !report.missing.is_empty() {
@@ -241,7 +242,7 @@ fn report(
     counts: Counts,
     mut notes: Vec<String>,
 ) -> RestoredReport {
-    let Counts { created, changed, deleted, unchanged, kept, expired } = counts;
+    let Counts { created, changed, deleted, unchanged, kept, expired, .. } = counts;
     if !args.users && args.job.buckets().is_none() && restore.users().is_some() {
         notes.push("the users and roles in the backup are not restored; `--users` adds them".to_owned());
     }

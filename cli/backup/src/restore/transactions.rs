@@ -1,0 +1,43 @@
+//! Warns that a restore undoes the writes of transactions, but does not free their names.
+
+use std::time::Duration;
+
+use futures::TryStreamExt as _;
+use starling_core::bucket_type::Values;
+
+use super::{Counts, Restore};
+
+/// After this time, the cluster is assumed to have names.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
+
+const NOTE: &str = "the names of transactions that a restore undoes stay used, for 10 minutes by default: a replay \
+                    under the old name answers `repeated` and writes nothing, so replay under a new name. A restore \
+                    point can also hold a part of a transaction, so check your application's invariants";
+
+impl Restore {
+    /// A note for the user if the restore changes or deletes strict keys, unless the cluster is known to have no names.
+    pub async fn note_on_transactions(&self, counts: Counts) -> Option<String> {
+        // The counts lack the keys that an interrupted run has replaced.
+        let may_have_replaced = self.is_resumed()
+            && self.options.replaces
+            && self.buckets().iter().any(|(bucket, _)| bucket.properties().values == Values::Register);
+        if counts.replaced_strict == 0 && !may_have_replaced {
+            return None;
+        }
+        let has_no_names = tokio::time::timeout(SEARCH_TIMEOUT, self.has_no_names()).await.unwrap_or(false);
+        (!has_no_names).then(|| NOTE.to_owned())
+    }
+
+    /// False after any error. A name is a key without a value, so only a scan with tombstones shows it.
+    async fn has_no_names(&self) -> bool {
+        let Ok(names) = self.client.ordered_strict("$transactions") else { return false };
+        let mut pages = names.scan().tombstones().limit(1).pages();
+        loop {
+            match pages.try_next().await {
+                Ok(None) => return true,
+                Ok(Some(page)) if page.entries.is_empty() && !page.may_be_incomplete => {}
+                Ok(Some(_)) | Err(_) => return false,
+            }
+        }
+    }
+}
