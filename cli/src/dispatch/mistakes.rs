@@ -66,6 +66,11 @@ fn explain(mut error: clap::Error, words: &[String]) -> clap::Error {
         let tip = StyledStr::from(format!("did you mean `starling {command}`?"));
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip]));
     }
+    if matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::WrongNumberOfValues) && has_dash_in_action(words)
+    {
+        let tip = StyledStr::from("use --file for a key or a value that begins with `-`");
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip]));
+    }
     for kind in [ContextKind::InvalidValue, ContextKind::InvalidArg, ContextKind::InvalidSubcommand] {
         if let Some(ContextValue::String(text)) = error.get(kind) {
             let text = shortened(text);
@@ -110,6 +115,19 @@ fn separate_bucket_and_key(words: &[String]) -> Option<String> {
     Some(format!("{} {bucket} {key}{value}", words[first..=at].join(" ")))
 }
 
+/// Whether a key or a value in an action of `transact` looks like a flag.
+fn has_dash_in_action(words: &[String]) -> bool {
+    let looks_like_flag = |word: &String| word.starts_with('-') && word.parse::<f64>().is_err();
+    words.iter().enumerate().skip_while(|(_, word)| *word != "transact").any(|(at, word)| {
+        let count = match word.as_str() {
+            "--put" => 3,
+            "--add" | "--delete" | "--check" => 2,
+            _ => 0,
+        };
+        words[at + 1..].iter().take(count).any(looks_like_flag)
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
@@ -147,5 +165,13 @@ mod tests {
         let put = explained("put carts/bob hunter2");
         assert!(put.contains("did you mean `starling put carts bob VALUE`?") && !put.contains("hunter2"), "{put}");
         assert!(!explained("get carts").contains("tip"));
+    }
+
+    #[test]
+    fn an_action_with_a_leading_dash_suggests_a_file() {
+        for line in ["transact --put b k -x", "transact --delete b -x"] {
+            assert!(explained(line).contains("tip: use --file"), "{}", explained(line));
+        }
+        assert!(!explained("transact --put b k -5 --if-absnet").contains("use --file"));
     }
 }

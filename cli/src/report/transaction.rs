@@ -3,10 +3,11 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::blob::Blob;
+use starling_admin::bucket_names::NamedBucket;
 use starling_admin::units::plural;
 
 use crate::output::{Page, Report, Tone};
-use crate::report::get::GetReport;
+use crate::report::get::{GetReport, Sibling};
 
 /// The transaction has committed. Any other outcome is a failure.
 #[derive(Serialize, JsonSchema)]
@@ -23,7 +24,28 @@ pub struct CommitReport {
 #[derive(Serialize, JsonSchema)]
 pub struct SnapshotReport {
     /// In the order of the arguments. A missing key has a context too.
-    pub results: Vec<GetReport>,
+    pub results: Vec<SnapshotEntry>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct SnapshotEntry {
+    #[serde(flatten)]
+    bucket: NamedBucket,
+    key: Blob,
+    /// The key has a value. A snapshot cannot tell a deleted key from a key that was never written.
+    found: bool,
+    /// The value, if the key has one.
+    siblings: Vec<Sibling>,
+    /// For `transact --if-context`.
+    context: Option<String>,
+    /// The `host:port` of the node that served the request.
+    via: String,
+}
+
+impl From<GetReport> for SnapshotEntry {
+    fn from(GetReport { bucket, key, found, siblings, context, via, .. }: GetReport) -> SnapshotEntry {
+        SnapshotEntry { bucket, key, found, siblings, context, via }
+    }
 }
 
 impl Report for CommitReport {
@@ -33,15 +55,15 @@ impl Report for CommitReport {
     }
 }
 
-/// Tabs separate the fields, as in a range. A script could mistake the placeholder of a missing key for a value, so only a
-/// terminal gets the placeholder.
+/// Tabs separate the fields, as in a range. A script could mistake the placeholder of a missing key for a value, so the
+/// placeholder has a field of its own.
 impl Report for SnapshotReport {
     fn show(&self, page: &mut Page) {
-        for GetReport { bucket, key, siblings, .. } in &self.results {
+        for SnapshotEntry { bucket, key, siblings, .. } in &self.results {
             let mut fields = vec![Blob::of_text(&bucket.name).line(), key.line()];
             fields.extend(siblings.iter().map(|sibling| sibling.value.line()));
-            if siblings.is_empty() && page.is_on_terminal() {
-                fields.push(page.paint("(not found)", Tone::Faint));
+            if siblings.is_empty() {
+                fields.extend([String::new(), page.paint("(not found)", Tone::Faint)]);
             }
             page.line(fields.join("\t"));
         }
@@ -62,15 +84,15 @@ pub mod tests {
     }
 
     pub fn snapshot() -> SnapshotReport {
-        let missing = GetReport { key: Blob("bob".into()), deleted: false, ..report(&[]) };
-        let mut results = vec![report(&["figs\ntea"]), missing];
+        let missing = GetReport { key: Blob("bob".into()), ..report(&[]) };
+        let mut results = vec![SnapshotEntry::from(report(&["figs\ntea"])), missing.into()];
         results.iter_mut().for_each(|result| result.bucket.bucket_type = Some(BucketType::Strict));
         SnapshotReport { results }
     }
 
     #[test]
     fn a_snapshot_has_one_line_for_each_key() {
-        assert_eq!(snapshot().text(), "carts\talice\tfigs\\ntea\ncarts\tbob\n");
+        assert_eq!(snapshot().text(), "carts\talice\tfigs\\ntea\ncarts\tbob\t\t(not found)\n");
         assert!(snapshot().human(Terminal::coloured(80)).contains("(not found)"));
     }
 }

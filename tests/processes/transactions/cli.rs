@@ -11,26 +11,54 @@ use crate::typed_commands::Cli;
 async fn the_cli_commits_all_actions_or_none_and_at_most_once() {
     let (_cluster, cli) = Cli::with_nodes(1).await;
     check_failures(&cli);
+    check_wrong_arguments(&cli);
     check_repetitions(&cli);
+    check_used_names(&cli);
     check_contexts(&cli);
     check_files(&cli);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_that_replaces_strict_keys_warns_that_names_stay_used() {
+    let (_cluster, cli) = Cli::with_nodes(1).await;
+    let target = cli.0.home().join("backups").display().to_string();
+    let warns = || cli.json(0, &format!("restore {target} --replace -y"))["notes"].to_string().contains("stay used");
+    cli.json(0, "transact --add stock figs 5");
+    cli.json(0, &format!("backup create {target}"));
+    cli.json(0, "transact --add stock figs 1");
+    assert!(!warns(), "the cluster has no names");
+    let sale = "transact --name sale --add stock figs -2";
+    cli.json(0, sale);
+    assert!(warns());
+    assert_eq!(cli.json(0, sale)["repeated"], true);
+    assert_eq!(cli.text(0, "strict get stock figs --raw"), "5");
+    assert!(!warns(), "no key was replaced");
+}
+
 fn check_failures(cli: &Cli) {
     assert_eq!(cli.text(0, "transact --add stock figs 5 --put stock tea many"), "committed 2 actions\n");
-    for (code, kind, action) in [
-        (6, "out_of_bounds", "--add stock figs -6 --min 0"),
-        (6, "condition_not_met", "--delete stock figs --if-absent"),
-        (6, "condition_not_met", "--check stock milk --if-exists"),
-        (1, "refused", "--add stock tea 1"),
+    for (code, kind, action, cause) in [
+        (6, "out_of_bounds", "--add stock figs -6 --min 0", "figs: the sum would be out of bounds (--min 0)"),
+        (6, "condition_not_met", "--delete stock figs --if-absent", "figs: the key has a value"),
+        (6, "condition_not_met", "--check stock milk --if-exists", "milk: the key has no value"),
+        (1, "refused", "--add stock tea 1", "tea: the key's value is not"),
     ] {
         let error = error_of(cli, code, &format!("transact --put orders bob/1 figs --type ordered-strict {action}"));
         assert_eq!((text(&error["kind"]), error["action"].as_u64()), (kind, Some(1)), "{error}");
         assert!(text(&error["message"]).starts_with("action 2 has failed"), "{error}");
+        assert!(text(&error["message"]).contains(cause), "{error}");
     }
-    cli.refuses(1, "transact --add stock figs 1 --delete stock figs", "actions 1 and 2 have the same key");
     let read = cli.text(0, "snapshot --get stock figs --get orders bob/1 --type ordered-strict");
-    assert_eq!(read, "stock\tfigs\t5\norders\tbob/1\n");
+    assert_eq!(read, "stock\tfigs\t5\norders\tbob/1\t\t(not found)\n");
+}
+
+fn check_wrong_arguments(cli: &Cli) {
+    cli.refuses(2, "transact --add stock figs 1 --delete stock figs", "actions 1 and 2 have the same key");
+    cli.refuses(2, "transact --add stock figs 1 --min 5 --max 2", "lower bound");
+    cli.refuses(2, "transact --add stock figs 1 --name=", "needs 1 to 256 bytes");
+    cli.refuses(2, "snapshot --get stock figs --get stock figs", "keys 1 and 2 are the same key");
+    let file = cli.0.file("check.json", r#"{"actions":[{"action":"check","bucket":"stock","key":"figs"}]}"#);
+    cli.refuses(2, &format!("transact --file {file}"), "needs a condition");
 }
 
 fn check_repetitions(cli: &Cli) {
@@ -42,8 +70,17 @@ fn check_repetitions(cli: &Cli) {
     assert_eq!(cli.text(0, &named), "committed 2 actions in an earlier attempt\n");
     let error = error_of(cli, 1, "transact --name rent --delete accounts bob");
     assert_eq!((text(&error["kind"]), error["committed"].as_bool()), ("name_in_use", Some(true)));
+    assert!(text(&error["hint"]).contains("applied twice"), "{error}");
     let read = cli.text(0, "snapshot --get accounts bob --get accounts alice");
     assert_eq!(read, "accounts\tbob\t10\naccounts\talice\t-10\n");
+}
+
+fn check_used_names(cli: &Cli) {
+    cli.refuses(6, "transact --name loan --add loans bob -1 --min 0", "the name is now used up");
+    cli.refuses(1, "transact --name loan --add loans bob 1", "try again with a new name");
+    let undated = "transact --request 00000000000000000000000000000007 --add loans bob";
+    cli.json(0, &format!("{undated} 1"));
+    cli.refuses(1, &format!("{undated} 2"), "has committed under this request id");
 }
 
 fn check_contexts(cli: &Cli) {
@@ -55,8 +92,13 @@ fn check_contexts(cli: &Cli) {
     cli.json(0, &format!("transact {delete} {put}"));
     for stale in [delete, put] {
         cli.refuses(6, &format!("transact {stale}"), "condition_not_met");
+        cli.refuses(6, &format!("transact {stale}"), "has changed since the read");
     }
-    assert_eq!(cli.text(0, "snapshot --get names old --get names new"), "names\told\nnames\tnew\talice\n");
+    assert_eq!(cli.json(0, "snapshot --get names old")["results"][0].get("deleted"), None);
+    assert_eq!(
+        cli.text(0, "snapshot --get names old --get names new"),
+        "names\told\t\t(not found)\nnames\tnew\talice\n"
+    );
 }
 
 fn check_files(cli: &Cli) {

@@ -8,7 +8,7 @@ use clap::Arg;
 use starling_core::bucket_type::Values;
 use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::object::Value;
-use starling_core::strict::{Operation, Version};
+use starling_core::strict::Version;
 use starling_proto::data::Ttl;
 use starling_proto::transaction::{ActionKind, ActionRequest};
 
@@ -96,6 +96,9 @@ fn check_distinct(flags: &[Flag]) -> Result<(), String> {
     }
     for (position, flag) in flags.iter().enumerate() {
         if let Some(earlier) = flags[..position].iter().find(|earlier| subject(earlier) == subject(flag)) {
+            if earlier.name == flag.name {
+                return Err(format!("--{} is given twice", flag.name));
+            }
             return Err(format!("it already has --{}, so leave out --{}", earlier.name, flag.name));
         }
     }
@@ -116,15 +119,15 @@ fn parse_action(flag: &Flag, options: &[Flag]) -> Result<ActionRequest, String> 
         "put" if flag.values[2] == "-" => return Err("--put cannot read standard input: use --file".to_owned()),
         "put" => ActionKind::Set(Value::live(flag.values[2].clone())),
         "delete" => ActionKind::Set(Value::Tombstone),
-        "add" => ActionKind::Add { by: integer(&flag.values[2])?, min: None, max: None },
+        "add" => {
+            let by = integer(&flag.values[2]).map_err(|why| format!("the NUMBER of --add: {why}"))?;
+            ActionKind::Add { by, min: None, max: None }
+        }
         _ => ActionKind::Check,
     };
     let mut action = ActionRequest::new(parse_key(flag, options)?, kind);
     for option in options {
         apply(option, &mut action).map_err(|why| format!("--{} after --{}: {why}", option.name, flag.name))?;
-    }
-    if let ActionKind::Add { by, min, max } = action.kind {
-        Operation::Add { by, min, max }.check(action.key.bucket().bucket_type()).map_err(|error| error.to_string())?;
     }
     if action.kind == ActionKind::Check && !action.has_condition() {
         return Err("--check needs --if-exists, --if-absent or --if-context after it".to_owned());
@@ -161,7 +164,7 @@ fn text(word: &Bytes) -> Result<&str, String> {
 }
 
 fn integer(word: &Bytes) -> Result<i64, String> {
-    text(word)?.parse().map_err(|_| "expected an integer of 64 bits".to_owned())
+    text(word)?.parse().map_err(|_| "expected an integer of 64 bits, such as 5 or -2".to_owned())
 }
 
 #[cfg(test)]
@@ -212,7 +215,8 @@ mod tests {
             ("--put b k secret --if-context=", "the context is empty"),
             ("--put b k secret --type locks", "strict, ordered-strict"),
             ("--add b k secret", "an integer"),
-            ("--add b k 1 --min 5 --max 2", "lower bound"),
+            ("--add b k 1.5", "the NUMBER of --add: expected an integer"),
+            ("--add b k 1 --min 0 --min 1", "--min is given twice"),
             ("--check b k", "--check needs"),
         ] {
             let message = parse(line).unwrap_err().message;

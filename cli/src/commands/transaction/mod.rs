@@ -6,14 +6,19 @@ pub mod snapshot;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Args;
 use starling_admin::blob::Blob;
 use starling_admin::bucket_names::NamedBucket;
 use starling_admin::names::Names;
 use starling_admin::transaction_json::{ParsedTransaction, parse_transaction};
-use starling_client::{Action, Error};
+use starling_client::{Action, Error, FailureReason};
 use starling_core::ids::RequestId;
+use starling_core::strict::Operation;
+use starling_core::transaction::Transaction;
+use starling_proto::strict::REQUEST_FORGOTTEN;
+use starling_proto::transaction::{ActionKind, ActionRequest};
 
 use self::flags::ActionFlags;
 use crate::args::ordered::OrderedFlags;
@@ -50,7 +55,8 @@ pub struct TransactArgs {
     /// A name such as an order number; a repetition gets the first outcome, for 10 minutes by default
     #[arg(long)]
     name: Option<String>,
-    /// Retry a transaction whose outcome is unknown, with the id from its error; it is applied only once
+    /// Retry a transaction whose outcome is unknown, with the id from its error and the same actions; an id identifies a
+    /// transaction only together with its keys, and only a name is cluster-wide
     #[arg(long, value_name = "ID")]
     request: Option<RequestId>,
     #[command(flatten)]
@@ -64,6 +70,7 @@ pub struct TransactArgs {
 
 pub async fn run(args: TransactArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let asked = args.transaction()?;
+    validate(&asked).map_err(Failure::usage)?;
     let session = Session::open(global, args.timeout.timeout).await?;
     let (report, trace) =
         traced(args.trace, &session, out, async |session| commit(&asked, args.request, session).await).await?;
@@ -100,6 +107,25 @@ fn parse_file(path: &Path) -> Result<ParsedTransaction, Failure> {
     parsed.map_err(|why| Failure::usage(format!("{name}: {why}")))
 }
 
+/// The node checks these rules too, but its refusal would not have the exit code of wrong arguments.
+fn validate(asked: &ParsedTransaction) -> Result<(), String> {
+    let keys = asked.actions.iter().map(|action| action.key.clone());
+    let transaction = Transaction::of_reads(keys).map_err(|error| error.to_string())?;
+    if let Some(name) = &asked.name {
+        transaction.named(name, Duration::ZERO).map_err(|error| error.to_string())?;
+    }
+    for (action, number) in asked.actions.iter().zip(1_usize..) {
+        if let ActionKind::Add { by, min, max } = action.kind {
+            let checked = Operation::Add { by, min, max }.check(action.key.bucket().bucket_type());
+            checked.map_err(|why| format!("action {number} is invalid: {why}"))?;
+        }
+        if action.kind == ActionKind::Check && !action.has_condition() {
+            return Err(format!("action {number} is invalid: a check needs a condition"));
+        }
+    }
+    Ok(())
+}
+
 async fn commit(asked: &ParsedTransaction, id: Option<RequestId>, session: &Session) -> Result<CommitReport, Failure> {
     let mut transaction = session.client().transaction().actions(asked.actions.iter().cloned().map(Action::from));
     if let Some(name) = &asked.name {
@@ -115,27 +141,66 @@ async fn commit(asked: &ParsedTransaction, id: Option<RequestId>, session: &Sess
 
 /// The failure of a single strict write, with the action and the advice for a transaction.
 fn explain(error: Error, asked: &ParsedTransaction, id: RequestId, names: &Names) -> Failure {
-    let (failed, committed, advice) = (error.failed_action(), error.name_has_committed(), error.advice());
+    let (failed, committed) = (error.failed_action(), error.name_has_committed());
+    let is_forgotten = error.code() == Some(REQUEST_FORGOTTEN);
     let failure = Failure::from_strict(error, Intent::Write(Some(id)), names);
     if let Some(failed) = failed
         && let Some(action) = asked.actions.get(failed.index)
     {
         let (bucket, key) = (NamedBucket::of(action.key.bucket()), Blob(action.key.key().clone()).line());
-        let message = format!("{failed} for {bucket}/{key}");
+        let message =
+            format!("action {} has failed for {bucket}/{key}: {}", failed.index + 1, cause(failed.reason, action));
         let hint = match asked.name {
-            Some(_) => "nothing was written; the name keeps this outcome, so a new attempt needs another name",
+            Some(_) => {
+                "nothing was written; the name is now used up, and a repetition gets this same answer, so a \
+                        new attempt needs a new name"
+            }
             None => "nothing was written: read the keys with `starling snapshot`, then decide",
         };
         Failure { message, action: u16::try_from(failed.index).ok(), ..failure }.hint(hint)
-    } else if committed.is_some() {
-        Failure { kind: Kind::NameInUse, committed, ..failure }.hint(advice)
-    } else if asked.name.is_some() {
+    } else if let Some(has_committed) = committed {
+        // An undated request id acts as a name.
+        name_in_use(if asked.name.is_some() { "name" } else { "request id" }, has_committed)
+    } else if asked.name.is_some() && !is_forgotten {
         let hint = "all actions were applied or none; the same command repeats them safely while the name holds, \
                     which is 10 minutes by default";
         failure.hint_for(Kind::OutcomeUnknown, hint)
     } else {
         failure
     }
+}
+
+fn cause(reason: FailureReason, action: &ActionRequest) -> String {
+    match (reason, &action.kind) {
+        (FailureReason::ConditionNotMet, _) => {
+            // An action from a file can have two conditions, and the node does not say which has failed.
+            let causes = [
+                action.precondition.one_of.is_some().then_some("the key has a value (--if-absent)"),
+                (!action.precondition.none_of.is_empty()).then_some("the key has no value (--if-exists)"),
+                action.context.is_some().then_some("the key has changed since the read (--if-context)"),
+            ];
+            causes.into_iter().flatten().collect::<Vec<_>>().join(", or ")
+        }
+        (FailureReason::OutOfBounds, ActionKind::Add { min: None, max: None, .. }) => {
+            "the sum would not fit into 64 bits".to_owned()
+        }
+        (FailureReason::OutOfBounds, ActionKind::Add { min, max, .. }) => {
+            let bounds = [min.map(|min| format!("--min {min}")), max.map(|max| format!("--max {max}"))];
+            format!("the sum would be out of bounds ({})", bounds.into_iter().flatten().collect::<Vec<_>>().join(" "))
+        }
+        (FailureReason::NotANumber, _) => "the key's value is not a decimal integer of 64 bits".to_owned(),
+        _ => "the node has refused the action".to_owned(),
+    }
+}
+
+fn name_in_use(label: &str, has_committed: bool) -> Failure {
+    let (outcome, hint) = if has_committed {
+        ("committed", format!("read the keys first: under a new {label}, the same work could be applied twice"))
+    } else {
+        ("failed", format!("the first transaction wrote nothing either, so try again with a new {label}"))
+    };
+    let message = format!("nothing was written: a transaction with other actions has {outcome} under this {label}");
+    Failure { committed: Some(has_committed), ..Failure::new(Kind::NameInUse, message) }.hint(hint)
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use starling_core::transaction::Transaction;
 
 use super::flags::{self, ReadFlags};
 use crate::args::ordered::OrderedFlags;
@@ -18,8 +19,9 @@ Examples:
   starling snapshot --get stock figs --get orders bob/7 --type ordered-strict
   starling snapshot --get stock figs -o json | jq -r '.results[0].context'
 
-Each line has the bucket, the key and the value, separated by tabs. A missing key has no value, and is no error. The JSON also \
-has the contexts, for `starling transact --if-context`. To save the data of a cluster, use `starling backup`.";
+Each line has the bucket, the key and the value, separated by tabs. A missing key is no error: its value is empty, \
+and a fourth field says `(not found)`. The JSON also has the contexts, for `starling transact --if-context`. \
+To save the data of a cluster, use `starling backup`.";
 
 /// Read up to 100 strict keys at one instant
 #[derive(Debug, Args)]
@@ -33,10 +35,12 @@ pub struct SnapshotArgs {
 
 pub async fn run(args: SnapshotArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let keys = flags::keys(&args.keys)?;
+    Transaction::of_reads(keys.clone()).map_err(|error| Failure::usage(error.for_snapshot()))?;
     let session = Session::open(global, args.timeout.timeout).await?;
     let read = session.client().snapshot_of(keys.clone()).await;
     let values = read.map_err(|error| Failure::from_strict(error, Intent::Read, &session.names))?;
-    let results = keys.iter().zip(&values).map(|(key, fetched)| GetReport::new(key, fetched, None, None)).collect();
+    let results =
+        keys.iter().zip(&values).map(|(key, fetched)| GetReport::new(key, fetched, None, None).into()).collect();
     out.print(&SnapshotReport { results })?;
     Ok(ExitCode::SUCCESS)
 }
