@@ -3,6 +3,7 @@
 
 mod data_protocols;
 mod paused_clock;
+mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

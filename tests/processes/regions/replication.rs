@@ -1,5 +1,6 @@
 //! What a link carries, and which regions can be linked.
 
+use starling_client::Action;
 use starling_core::kind::SiblingMode;
 use starling_core::layout::BucketRules;
 use starling_core::metadata::Metadata;
@@ -43,6 +44,20 @@ async fn metadata_and_the_expiry_time_travel_with_a_value() {
     drained(&eu).await;
     let read = in_us.bucket("carts").unwrap().get("alice").await.unwrap();
     assert_eq!((read.metadata(0), read.expires(0)), (metadata, Some(expires)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn transactions_and_their_names_stay_in_their_region_although_all_buckets_are_linked() {
+    let (eu, us) = tokio::join!(region(1, &[]), region(1, &[]));
+    try_link_buckets(&eu, "us", &us, "*").await.unwrap();
+    try_link_buckets(&us, "eu", &eu, "*").await.unwrap();
+    for cluster in [&eu, &us] {
+        tokio::join!(drained(&eu), drained(&us));
+        let client = cluster.patient_client().await;
+        let buckets = [client.strict("carts").unwrap(), client.ordered_strict("carts").unwrap()];
+        let puts = buckets.iter().map(|bucket| Action::put(bucket, "alice/1", "figs").if_absent());
+        assert!(!client.transaction().name("order").actions(puts).await.unwrap().repeated);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

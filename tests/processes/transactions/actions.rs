@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use starling_client::transaction::{MAX_BYTES, MAX_KEYS, MAX_NAME_BYTES};
 use starling_client::{Action, BucketType, Client, ErrorKind, FailureReason, Metadata};
-use starling_tests::{eventually, texts};
+use starling_core::ids::RequestId;
+use starling_tests::{Cluster, Starling, eventually, texts};
 
 use super::{add_to_all, balances, start, transfer};
 
@@ -12,11 +13,13 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_applies_all_its_actions_once_or_none_of_them() {
-    let (_cluster, client) = start().await;
+    let (cluster, client) = start().await;
     all_kinds_of_actions_commit_together(&client).await;
     a_failure_names_its_action_and_changes_nothing(&client).await;
     an_id_or_a_name_keeps_its_first_outcome(&client).await;
+    an_undated_id_acts_as_a_name(&client).await;
     values_expire_as_after_single_writes(&client).await;
+    the_default_ttl_of_a_bucket_applies(&cluster, &client).await;
     invalid_actions_are_refused(&client).await;
     the_limits_are_exact(&client).await;
     let listed = client.buckets_of(BucketType::OrderedStrict).await.unwrap();
@@ -88,6 +91,18 @@ async fn an_id_or_a_name_keeps_its_first_outcome(client: &Client) {
     assert_eq!(balances(client, &bank, 2).await.unwrap(), [-2, 2]);
 }
 
+async fn an_undated_id_acts_as_a_name(client: &Client) {
+    let (bank, id) = (client.strict("undated").unwrap(), RequestId(7));
+    for repeated in [false, true] {
+        assert_eq!(transfer(client, &bank, 0, 1).request(id).await.unwrap().repeated, repeated);
+    }
+    // These keys have no receipt of the id.
+    let error = transfer(client, &bank, 2, 3).request(id).await.unwrap_err();
+    assert_eq!((error.kind(), error.name_has_committed()), (ErrorKind::NameInUse, Some(true)));
+    assert!(!transfer(client, &bank, 0, 1).request(RequestId(8)).await.unwrap().repeated);
+    assert_eq!(balances(client, &bank, 4).await.unwrap(), [-2, 2, 0, 0]);
+}
+
 async fn values_expire_as_after_single_writes(client: &Client) {
     let bucket = client.strict("ttl").unwrap();
     let put = |key: &'static str| Action::put(&bucket, key, "1");
@@ -109,6 +124,15 @@ async fn values_expire_as_after_single_writes(client: &Client) {
         client.transaction().actions([put("brief").if_absent(), put("z")]).await.map_err(|error| error.to_string())
     })
     .await;
+}
+
+async fn the_default_ttl_of_a_bucket_applies(cluster: &Cluster, client: &Client) {
+    Starling::of(cluster).json(0, &["bucket", "set", "sessions", "--type", "strict", "--ttl", "1h"]);
+    let [sessions, users] = ["sessions", "users"].map(|name| client.strict(name).unwrap());
+    let actions = [Action::put(&sessions, "a", "1"), Action::add(&sessions, "b", 1), Action::put(&users, "a", "1")];
+    client.transaction().actions(actions).await.unwrap();
+    let read = client.snapshot([(&sessions, "a"), (&sessions, "b"), (&users, "a")]).await.unwrap();
+    assert_eq!(Vec::from_iter(read.iter().map(|read| read.expires(0).is_some())), [true, true, false]);
 }
 
 async fn invalid_actions_are_refused(client: &Client) {

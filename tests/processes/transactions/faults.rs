@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use futures::future::join_all;
-use starling_client::{Bucket, Client};
+use starling_client::{Action, Bucket, Client};
 use starling_core::change::Change;
 use starling_core::token::Partition;
 use starling_proto::control::call;
@@ -100,7 +100,7 @@ async fn each_transfer_counts_once_while_the_ring_changes_and_coordinators_freez
 
 /// A reserve larger than any disk makes the disk full.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_refuses_a_transaction_and_leaves_its_keys_and_its_name_free() {
+async fn a_full_disk_takes_transactions_that_only_delete_and_leaves_the_keys_and_names_of_others_free() {
     let mut cluster = Cluster::builder(1).partitions(PARTITIONS.into()).flags(&PATIENT_NODES).start().await;
     let client = cluster.patient_client().await;
     let bank = client.strict("bank").unwrap();
@@ -117,9 +117,16 @@ async fn a_full_disk_refuses_a_transaction_and_leaves_its_keys_and_its_name_free
     .await;
     wait_until_finished(&cluster).await;
     bank.delete("0").await.unwrap();
+    let delete = |keys: [&'static str; 2]| client.transaction().actions(keys.map(|key| Action::delete(&bank, key)));
+    delete(["2", "3"]).await.unwrap();
+    delete(["4", "5"]).action(Action::check(&bank, "1").if_exists()).name("deletes").await.unwrap();
+    // The disk would take the home's new value with the commit, so it has to refuse the prepares of the deletes.
+    let mixed = delete(["6", "7"]).action(Action::put(&bank, "8", "9"));
+    mixed.timeout(Duration::from_millis(200)).await.unwrap_err();
+    wait_until_finished(&cluster).await;
 
     restart_with(&mut cluster, &[]).await;
-    assert_eq!(balances(&client, &bank, 2).await.unwrap(), [0, 5]);
+    assert_eq!(balances(&client, &bank, 9).await.unwrap(), [0, 5, 0, 0, 0, 0, 5, 5, 5]);
     assert!(!transfer(&client, &bank, 0, 1).name("t").await.unwrap().repeated);
 }
 

@@ -6,6 +6,7 @@ mod contention;
 mod faults;
 mod http;
 mod operations;
+mod timeouts;
 mod visibility;
 
 use starling_client::{Action, Bucket, Client, Fetched, Transaction};

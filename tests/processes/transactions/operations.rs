@@ -80,10 +80,16 @@ async fn an_intent_whose_home_is_closed_is_reported_until_the_reopening_lists_an
 }
 
 /// Stands in for a coordinator that died two minutes ago, after its first step. A kill cannot be timed that exactly.
-async fn abandon_intent(cluster: &Cluster, coordinator: usize, proposer: usize, key: ObjectKey, home: ObjectKey) {
+pub(super) async fn abandon_intent(
+    cluster: &Cluster,
+    coordinator: usize,
+    proposer: usize,
+    key: ObjectKey,
+    home: ObjectKey,
+) {
     let status = cluster.status(coordinator).await.unwrap();
     let attempt = AttemptId { date: wall_time().before(Duration::from_secs(120)), nonce: 1 };
-    let step = Box::new(Step::Hold(Owner { attempt, home, coordinator: status.node }));
+    let step = Box::new(Step::Hold(Owner { attempt, home, coordinator: status.node, adds_values: false }));
     let propose = Propose { key, command: Command::Step { step, may_wait: false } };
     let from = Some(NodeIdentity { node: status.node, name: status.name, run: status.run });
     let hello = Hello { from, ..Hello::of_client(Class::Peer, status.cluster) };

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use starling_client::scan::Entry;
 use starling_client::watch::{Event, Watch};
-use starling_client::{Action, Bucket};
+use starling_client::{Action, Bucket, Client};
 use starling_tests::{Starling, eventually, short_or_soak};
 
-use super::start;
+use super::{balances, start, transfer};
 use crate::ranges::cli::Cli;
 
 type Contents = BTreeMap<Bytes, Bytes>;
@@ -36,10 +36,22 @@ async fn all_reads_the_feed_and_a_backup_show_acknowledged_transactions_and_no_f
             tokio::join!(client.transaction().actions(failing).send(), assert_reads_show(&bucket, &expected, round));
         assert_eq!(failed.unwrap_err().failed_action().unwrap().index, 1);
     }
-    cli.run(0, "backup create ~/backups");
+    let point = cli.json("backup create ~/backups");
+    assert_eq!(point["buckets"], serde_json::json!(["b (ordered-strict)"]), "`$transactions` is left out");
     wait_until_feed_shows(&feed, &expected).await;
     cli.run(0, "restore ~/backups --bucket b --into copy");
     assert_eq!(contents(client.ordered_strict("copy").unwrap().range("g").await.unwrap().entries), expected);
+    a_name_outlasts_the_restore_that_undoes_its_transaction(&cli, &client, &bucket).await;
+}
+
+async fn a_name_outlasts_the_restore_that_undoes_its_transaction(cli: &Cli, client: &Client, bucket: &Bucket) {
+    let pay = |name: &str| transfer(client, bucket, 0, 1).name(name);
+    pay("undone").await.unwrap();
+    cli.run(0, "restore ~/backups --replace -y");
+    assert!(pay("undone").await.unwrap().repeated);
+    assert_eq!(balances(client, bucket, 2).await.unwrap(), [0, 0]);
+    assert!(!pay("replayed").await.unwrap().repeated);
+    assert_eq!(balances(client, bucket, 2).await.unwrap(), [-1, 1]);
 }
 
 /// The reads run at once, so that each of them can meet the intents.

@@ -26,6 +26,12 @@ async fn a_transaction_with_one_denied_action_writes_nothing_and_leaves_its_name
     denial(alice.snapshot([(&carts, "k"), (&log, "k")]).await.map_err(|error| error.into_details()));
     assert!(texts(&carts.get("k").await.unwrap()).is_empty());
 
+    // A name needs the permission to write, or a reader could use up names.
+    let check = || alice.transaction().action(Action::check(&prices, "k").if_absent());
+    check().await.unwrap();
+    let message = denial(check().name("order").await.map_err(|error| error.into_details()));
+    assert!(message.contains("write `prices"), "{message}");
+
     let allowed = order().action(Action::check(&prices, "k").if_absent()).action(Action::put(&log, "k", "v"));
     assert!(!allowed.await.unwrap().repeated);
     assert_eq!(texts(&carts.get("k").await.unwrap()), ["figs"]);

@@ -6,6 +6,7 @@ mod extended_ttl;
 mod program;
 mod rolling;
 mod stored;
+mod transactions;
 
 use starling_tests::{Cluster, previous_release};
 
