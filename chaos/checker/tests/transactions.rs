@@ -81,6 +81,26 @@ fn a_stale_read_is_rejected_unless_it_is_excused() {
 }
 
 #[test]
+fn a_history_without_a_lost_key_still_judges_the_other_keys() {
+    let passes = |outcome, b| {
+        history(&[transfer(5, outcome), snapshot(30, 7, b)]).without_keys(&[key("a")].into()).check().is_ok()
+    };
+    assert_eq!([100, 105].map(|b| passes(Committed, b)), [false, true]);
+    assert_eq!([100, 105].map(|b| passes(Rejected(0), b)), [true, false]);
+    assert_eq!([100, 105, 110].map(|b| passes(Unknown, b)), [true, true, false]);
+    assert!(!passes(Rejected(1), 100));
+}
+
+#[test]
+fn a_valid_history_stays_valid_without_some_keys() {
+    let whole = TransactionHistory { operations: generate(&mut Random(0)), excused_from: None };
+    for count in 1..=KEYS.len() {
+        let rest = whole.without_keys(&KEYS[..count].iter().copied().map(key).collect());
+        assert_eq!(rest.check().err().map(|error| error.to_string()), None, "without {count} keys");
+    }
+}
+
+#[test]
 fn a_transaction_that_applies_twice_is_rejected() {
     for outcome in [Committed, Unknown] {
         assert!(!is_valid(&[transfer(5, outcome), snapshot(30, 95, 105), snapshot(40, 90, 110)]));

@@ -12,7 +12,10 @@ mod model;
 mod operation;
 mod search;
 
+use std::collections::BTreeSet;
 use std::fmt;
+
+use starling_core::name::ObjectKey;
 
 pub use operation::{Action, Condition, Effect, Outcome, Transaction};
 
@@ -68,6 +71,13 @@ impl TransactionHistory {
         };
         let culprit = operations[at].clone();
         Err(Box::new(Unexplained { is_undecided, timeline: self.timeline(&culprit), culprit }))
+    }
+
+    /// The history of all other keys. An order that explains the whole history explains this part too.
+    #[must_use]
+    pub fn without_keys(&self, keys: &BTreeSet<ObjectKey>) -> TransactionHistory {
+        let operations = self.operations.iter().filter_map(|operation| operation.without_keys(keys)).collect();
+        TransactionHistory { operations, excused_from: self.excused_from }
     }
 
     /// Shows only the operations that share a key with the culprit.

@@ -1,5 +1,6 @@
 //! Operations on one or several strict keys, and their sequential specification.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use starling_core::name::ObjectKey;
@@ -64,6 +65,20 @@ pub enum Outcome {
 }
 
 impl Transaction {
+    /// None if the operation says nothing about any other key.
+    pub(super) fn without_keys(&self, keys: &BTreeSet<ObjectKey>) -> Option<Transaction> {
+        let kept: Vec<usize> = (0..self.actions.len()).filter(|at| !keys.contains(&self.actions[*at].key)).collect();
+        let outcome = match &self.outcome {
+            Outcome::Values(values) => Outcome::Values(kept.iter().filter_map(|at| values.get(*at).copied()).collect()),
+            Outcome::Rejected(rejected) => Outcome::Rejected(kept.iter().position(|at| at == rejected)?),
+            // The cause may be the home of a name, which is in no action.
+            Outcome::Malformed => Outcome::Unknown,
+            Outcome::Committed | Outcome::Failed | Outcome::Unknown => self.outcome.clone(),
+        };
+        let actions = kept.iter().map(|at| self.actions[*at].clone()).collect();
+        (!kept.is_empty()).then_some(Transaction { actions, outcome, ..*self })
+    }
+
     pub(super) fn may_write(&self) -> bool {
         matches!(self.outcome, Outcome::Committed | Outcome::Values(_) | Outcome::Unknown)
             && self.actions.iter().any(|action| action.effect != Effect::Read)
