@@ -59,6 +59,7 @@ const CLOSED: Excuse = Excuse("failed strict request: its partition is closed af
 const CLOSED_HOME: Excuse = Excuse("failed request: a closed partition may hold another key of a transaction");
 const FAULTY_PAIR: Excuse = Excuse("failed request: a node is faulty, and the keys of transactions have two replicas");
 const HELD_BY_FAULTY: Excuse = Excuse("failed request: a faulty coordinator has held keys with its intents");
+const UNKNOWN_RELEASE: Excuse = Excuse("failed request: `upgrade_needed` while a member is faulty or new");
 const NOT_LINKED: Excuse = Excuse("failed write: its context has arrived before a late link");
 const FILLING: Excuse = Excuse("failed request: a new link still fills its bucket");
 
@@ -87,6 +88,7 @@ impl Circumstances<'_> {
             .or_else(|| self.excuse_by_join(request, placement, faults, &hosts))
             .or_else(|| self.excuse_by_power_cut(request, placement))
             .or_else(|| self.excuse_by_intents(request))
+            .or_else(|| self.excuse_by_release(request, placement))
             .or(has_lost_packets.then_some(LOST_PACKETS))
     }
 
@@ -202,6 +204,25 @@ impl Circumstances<'_> {
         first_of([
             (CLOSED_HOME, self.timeline.is_any_closed(*request.during.end())),
             (HELD_BY_FAULTY, faulty.iter().any(|node| self.timeline.may_hold_keys(*node, &request.during))),
+        ])
+    }
+
+    /// A node refuses its first transaction while it does not know the release of a member. Each refusal costs a retry.
+    fn excuse_by_release(&self, request: &Request, placement: &Placement) -> Option<Excuse> {
+        let (began, ended) = (*request.during.start(), *request.during.end());
+        let client = self.scenario.client_host(request.session);
+        let recently = began.saturating_sub(retry_budget::WITHIN.as_nanos() as u64)..=ended;
+        let refusals = self.timeline.upgrade_refusals(client, &recently);
+        if refusals == 0 {
+            return None;
+        }
+        let may_lack_member = placement.is_changing
+            || is_disturbed(self.scenario, request.session, &request.during)
+            || !self.faulty_hosts(request).is_empty();
+        let has_given_up = request.failure.is_some() && Duration::from_nanos(ended - began) < FAILOVER;
+        first_of([
+            (UNKNOWN_RELEASE, may_lack_member && self.timeline.upgrade_refusals(client, &request.during) > 0),
+            (retry_budget::NO_RETRY, may_lack_member && has_given_up && refusals >= retry_budget::FAILURES),
         ])
     }
 

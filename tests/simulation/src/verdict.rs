@@ -90,6 +90,9 @@ impl Verdict {
             add(loss.detection.name(), 1);
         }
         add("final listings and refusals", u64::from(outcome.final_checks_passed));
+        if workload::has_transactions() {
+            add("a backup that begins during transactions", witness.strict.checked_backups);
+        }
         let of_regions = Invariant::OF_REGIONS.into_iter().filter(|_| scenario.region.is_some());
         let of_indexes = Invariant::OF_INDEXES.into_iter().filter(|_| workload::has_indexes());
         let of_transactions = Invariant::OF_TRANSACTIONS.into_iter().filter(|_| workload::has_transactions());

@@ -124,6 +124,17 @@ fn a_faulty_node_with_hints_excuses_only_a_read_that_has_used_up_a_short_timeout
 }
 
 #[test]
+fn upgrade_needed_excuses_only_the_refused_request_and_only_during_a_fault() {
+    let (scenario, mut timeline) = (scenario([pause(10, 20, 4)]), Timeline::default());
+    for at in [5, 11] {
+        timeline.upgrade_needed(scenario.client_host(0), SimTime(at * SECOND));
+    }
+    let requests = [5, 11, 15].map(|at| Request { access: Access::WithIntents, ..read(at) });
+    let excuses = requests.map(|request| excuse_in(&scenario, &timeline, &[&[1, 2, 3]], &request));
+    assert_eq!(excuses, [None, Some(UNKNOWN_RELEASE), None]);
+}
+
+#[test]
 fn a_limit_of_siblings_excuses_only_its_own_refusal() {
     let limited = Scenario { max_siblings: 3, ..scenario([]) };
     let refused = Request { failure: Some(Failure::TooManySiblings), ..write(5) };

@@ -37,6 +37,8 @@ pub struct Timeline {
     lost_packets: Vec<(SimTime, Link)>,
     /// When a disk has synced an intent, with the coordinator of that intent.
     intents: Vec<(SimTime, HostId)>,
+    /// When a node has answered `upgrade_needed`, with the client.
+    upgrade_refusals: Vec<(SimTime, HostId)>,
 }
 
 /// Where a key was during a request.
@@ -102,6 +104,14 @@ impl Timeline {
 
     pub fn intent_synced(&mut self, coordinator: HostId, now: SimTime) {
         self.intents.push((now, coordinator));
+    }
+
+    pub fn upgrade_needed(&mut self, client: HostId, now: SimTime) {
+        self.upgrade_refusals.push((now, client));
+    }
+
+    pub(super) fn upgrade_refusals(&self, client: HostId, during: &RangeInclusive<u64>) -> usize {
+        self.upgrade_refusals.iter().filter(|(at, to)| *to == client && during.contains(&at.0)).count()
     }
 
     pub(super) fn may_hold_keys(&self, coordinator: HostId, during: &RangeInclusive<u64>) -> bool {

@@ -42,6 +42,9 @@ impl Simulation {
                 self.transcript.clone(),
             );
             self.consumers.insert(bucket, consumer.copy.clone());
+            if workload::has_transactions() {
+                process.spawn(consumer.for_backups().run_backups());
+            }
             process.spawn(consumer.run());
         }
     }

@@ -46,13 +46,14 @@ impl Simulation {
         let closed: Vec<_> =
             self.servers.iter().filter_map(|server| Some(server.store()?.closed_partitions())).flatten().collect();
         let of_catalog: Vec<ObjectKey> = self.scenario.indexed_buckets().iter().map(Catalog::key_of).collect();
-        let homes = lock(&self.witness).named_homes();
+        let (homes, in_second_bucket) = (lock(&self.witness).named_homes(), self.scenario.key_in_second_bucket());
         let keys = self
             .scenario
             .strict_keys()
             .iter()
             .chain(&of_catalog)
             .chain(&homes)
+            .chain(&in_second_bucket)
             .filter(|key| closed.contains(&workload::partition_of(key)));
         keys.for_each(|key| lock(&self.witness).strict_key_reopened(key));
         self.injected.extend(closed.first().map(|_| "partitions closed after two lost disks"));

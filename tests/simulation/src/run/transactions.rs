@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rand::RngExt as _;
 use starling_checker::Session;
-use starling_checker::transactions::{Action, Effect};
+use starling_checker::transactions::{Action, Effect, TransactionHistory};
 use starling_core::name::ObjectKey;
 use starling_core::replica::DiskRoom;
 use starling_core::strict::Register;
@@ -25,7 +25,10 @@ const ATTEMPTS: usize = 4;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const OPERATOR: Session = Session(0);
 
-const LOST_STATE: Excuse = Excuse("order of later transactions not checked: a key or a home may have lost a state");
+/// A run counts at most one of these two excuses.
+const SOME_KEYS_LOST: Excuse = Excuse("order of transactions after a lost state: checked only on the unaffected keys");
+const ALL_KEYS_LOST: Excuse = Excuse("order of transactions after a lost state: not checked, all keys are affected");
+const STARTING: Excuse = Excuse("failed range or scan of an abandoned commit: a primary is starting");
 
 impl Simulation {
     /// Finds an intent or an open commit on a primary. Other copies have to be handed off anyway.
@@ -46,7 +49,7 @@ impl Simulation {
     }
 
     pub(super) fn use_transaction_keys(&mut self) -> Option<String> {
-        let keys = self.scenario.strict_keys().to_vec();
+        let keys = self.scenario.transaction_keys();
         let (write, read) = (self.put_all(&keys), TransactionCall::Snapshot(keys));
         self.insist_on("reads all strict keys", read.clone())
             .or_else(|| self.insist_on("writes all strict keys", write))
@@ -72,15 +75,24 @@ impl Simulation {
             .or_else(|| self.insist_on("reads the two keys", TransactionCall::Snapshot(keys)))
     }
 
+    /// Judges all keys until a state may be lost. The keys that no loss can affect are judged until the end.
     pub(super) fn check_serializability(&self) {
         if !workload::has_transactions() {
             return;
         }
-        let (mut history, mut witness) = (self.strict_log.transactions.history(), lock(&self.witness));
-        let homes = witness.named_homes();
-        let lost = self.scenario.strict_keys().iter().chain(&homes).filter_map(|key| witness.strict.excused.get(key));
-        history.excused_from = lost.map(|since| since.0).min();
-        LOST_STATE.count_if(history.excused_from.is_some());
+        let (history, keys) = (self.strict_log.transactions.history(), self.scenario.transaction_keys());
+        let excused_from = lock(&self.witness).first_loss(&keys).map(|since| since.0);
+        if excused_from.is_some() {
+            let affected = lock(&self.witness).affected_by_losses(&keys);
+            let excuse = if affected.len() == keys.len() { ALL_KEYS_LOST } else { SOME_KEYS_LOST };
+            excuse.count();
+            self.check_order(&history.without_keys(&affected));
+        }
+        self.check_order(&TransactionHistory { excused_from, ..history });
+    }
+
+    fn check_order(&self, history: &TransactionHistory) {
+        let mut witness = lock(&self.witness);
         match history.check() {
             Ok(answers) => *witness.check_counts.entry(Invariant::Serializable).or_default() += answers as u64,
             Err(wrong) => {
@@ -113,13 +125,13 @@ impl Simulation {
             let client = connect(network, seeds).await?;
             let reader = PageReader { client: &client, recorder: &recorder, session: OPERATOR, keys: &keys };
             if workload::is_ordered() {
-                drop(reader.range_from(&keys[0]).await);
+                STARTING.count_if(reader.range_from(&keys[0]).await.is_err());
             }
             if workload::has_indexes() {
                 reader.query().await;
             }
             if scans {
-                drop(reader.scan_around(&keys[0]).await);
+                STARTING.count_if(reader.scan_around(&keys[0]).await.is_err());
             }
             Ok(())
         })

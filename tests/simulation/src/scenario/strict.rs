@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
+use starling_core::name::{BucketName, BucketType, ObjectKey};
 
 use super::{InjectedFault, Scenario, ScheduledFault};
 use crate::kernel::network::HostId;
@@ -21,6 +22,24 @@ pub enum StrictRun {
 }
 
 impl Scenario {
+    /// The keys that the clients use in a run with transactions.
+    pub fn transaction_keys(&self) -> Vec<ObjectKey> {
+        self.strict_keys().iter().cloned().chain(self.key_in_second_bucket()).collect()
+    }
+
+    /// Half of the runs with transactions have one key in a bucket of the other strict type. No page or feed covers that
+    /// key, so it is not in [`Scenario::keys`].
+    pub fn key_in_second_bucket(&self) -> Option<ObjectKey> {
+        let mut rng = rng_for(self.seed, "second bucket");
+        (workload::has_transactions() && rng.random_bool(0.5)).then(|| {
+            // The name decides whether the key sorts first and gets intents, or sorts last and is the home.
+            let name = if rng.random_bool(0.5) { "accounts" } else { "wallets" };
+            let bucket_type = if workload::is_ordered() { BucketType::Strict } else { BucketType::OrderedStrict };
+            let bucket = name.parse::<BucketName>().expect("a valid name").with_type(bucket_type);
+            ObjectKey::new(bucket, "other").expect("a valid key")
+        })
+    }
+
     pub(super) fn make_strict(&mut self) {
         let rng = &mut rng_for(self.seed, "strict faults");
         self.keys.extend(workload::strict_keys());

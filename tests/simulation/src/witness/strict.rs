@@ -40,6 +40,8 @@ pub struct StrictKeys {
     forgotten: BTreeMap<HostId, BTreeMap<ObjectKey, Ballot>>,
     /// The keys that may have lost a chosen state, and since when.
     pub excused: BTreeMap<ObjectKey, SimTime>,
+    /// How many backups have begun during the load, and were checked.
+    pub checked_backups: u64,
 }
 
 impl StrictKeys {

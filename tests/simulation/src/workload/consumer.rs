@@ -2,6 +2,8 @@
 //!
 //! A consumer turns the feed on while the clients write. It then loses answers, changes nodes and pauses at random.
 
+mod backups;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -102,7 +104,7 @@ impl Consumer {
         if self.rng.random_bool(0.4) && !self.scenario.is_large() {
             tokio::time::sleep(self.scenario.load.mul_f64(self.rng.random_range(0.0..1.0))).await;
         }
-        let bucket = self.connect().await;
+        let bucket = self.connect().await.bucket_named(super::bucket_name(self.bucket));
         let (mut watch, mut cursor) = (self.watch(&bucket), None::<Cursor>);
         let mut current_at = time::now();
         while !self.copy.lock().has_finished {
@@ -119,10 +121,10 @@ impl Consumer {
                     if cursor.is_none() || page.is_caught_up {
                         current_at = asked;
                     }
-                    let is_complete = page.is_caught_up && !page.may_be_incomplete;
+                    let Page { is_caught_up, may_be_incomplete, .. } = page;
                     cursor = Some(self.apply(page));
-                    if is_complete && super::has_transactions() {
-                        self.check_as_backup(asked);
+                    if is_caught_up && super::has_transactions() {
+                        self.check_as_backup(asked, may_be_incomplete);
                     }
                     self.pause(habit).await;
                 }
@@ -145,11 +147,11 @@ impl Consumer {
         }
     }
 
-    async fn connect(&self) -> Bucket {
+    async fn connect(&self) -> Client {
         let options = ClientOptions { timeout: TIMEOUT, ..ClientOptions::default() };
         loop {
             match Client::connect_over(Arc::new(self.network.clone()), self.scenario.seed_addresses(), options).await {
-                Ok(client) => return client.bucket_named(super::bucket_name(self.bucket)),
+                Ok(client) => return client,
                 Err(_) => tokio::time::sleep(PAUSE).await,
             }
         }
@@ -184,20 +186,6 @@ impl Consumer {
             self.copy.lock().apply(event);
         }
         cursor
-    }
-
-    /// A backup is a scan followed by the feed. At a complete page, it claims to have every write that was acknowledged
-    /// before that page was requested.
-    fn check_as_backup(&self, asked: SimTime) {
-        let copy = self.copy.lock();
-        if copy.scan_may_be_incomplete {
-            return;
-        }
-        let mut witness = self.witness.lock().unwrap_or_else(PoisonError::into_inner);
-        for key in self.scenario.strict_keys() {
-            let value = copy.keys.get(key.key()).and_then(|entry| entry.values().next());
-            witness.check_backup(key, asked, value);
-        }
     }
 
     async fn pause(&mut self, habit: Habit) {

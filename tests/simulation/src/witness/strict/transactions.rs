@@ -3,6 +3,8 @@
 //! A commit changes no key but its home. So one state of a key can have two *views*: its own value before the commit,
 //! and the value of its intent afterwards.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
@@ -30,6 +32,25 @@ pub struct Acknowledgement {
 impl Witness {
     pub fn named_homes(&self) -> Vec<ObjectKey> {
         self.strict.rounds.keys().filter(|key| Transaction::names_are_stored_in(key.bucket())).cloned().collect()
+    }
+
+    /// When one of these keys, or the home of a name, may first have lost a chosen state.
+    pub fn first_loss(&self, keys: &[ObjectKey]) -> Option<SimTime> {
+        let homes = self.named_homes();
+        keys.iter().chain(&homes).filter_map(|key| self.strict.excused.get(key).copied()).min()
+    }
+
+    /// The keys that may have lost a state, or have had an intent whose home may have lost a state. Even a resolved intent
+    /// counts, because a retry can get a second verdict. A loss spreads no further: a key with a wrong value still keeps
+    /// its own verdicts.
+    pub fn affected_by_losses(&self, keys: &[ObjectKey]) -> BTreeSet<ObjectKey> {
+        let lost = &self.strict.excused;
+        let has_lost_home = |key: &ObjectKey| {
+            let proposals = self.strict.rounds.get(key).into_iter().flat_map(|rounds| rounds.proposals.values());
+            let mut obstacles = proposals.flat_map(|proposal| obstacles_of(&proposal.object));
+            obstacles.any(|obstacle| matches!(obstacle, Obstacle::Intent(owner) if lost.contains_key(&owner.home)))
+        };
+        keys.iter().filter(|&key| lost.contains_key(key) || has_lost_home(key)).cloned().collect()
     }
 
     /// Checks what a backup holds of a key. The value must be committed, and no older than any write that was
@@ -103,9 +124,12 @@ impl Witness {
 
     /// A home that has lost its chosen state can leave a transaction half done. Counts the excuse.
     pub(super) fn excuses_by_home(&self, key: &ObjectKey) -> bool {
-        let mut owners = self.chosen_since(key, Ballot::default()).into_iter().filter_map(Register::pending_writer);
         let lost = &self.strict.excused;
-        LOST_HOME.count_if(!lost.is_empty() && owners.any(|owner| lost.contains_key(&owner.home)))
+        if lost.is_empty() {
+            return false;
+        }
+        let mut owners = self.chosen_since(key, Ballot::default()).into_iter().filter_map(Register::pending_writer);
+        LOST_HOME.count_if(owners.any(|owner| lost.contains_key(&owner.home)))
     }
 
     /// The write of the state's intent, if a chosen state of its home has committed that intent.
