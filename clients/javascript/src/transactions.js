@@ -72,7 +72,7 @@ class Actions {
     if (actions.has(address)) {
       throw new InvalidRequest(`action ${actions.size + 1} has the key of an earlier action: combine the two`);
     }
-    actions.set(address, { ...fields, context, if_absent: Boolean(ifAbsent), if_exists: Boolean(ifExists) });
+    actions.set(address, { ...fields, context, if_absent: ifAbsent || undefined, if_exists: ifExists || undefined });
     return this;
   }
 }
