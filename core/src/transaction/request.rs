@@ -19,7 +19,7 @@ pub const MAX_BYTES: usize = 4 << 20;
 pub const MAX_NAME_BYTES: usize = 256;
 
 /// The bucket with the homes of named transactions.
-const NAMES_BUCKET: &str = "$transactions";
+pub const NAMES_BUCKET: &str = "$transactions";
 
 /// What a transaction does with one key. The default only keeps the key unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

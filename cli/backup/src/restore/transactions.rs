@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::TryStreamExt as _;
 use starling_core::bucket_type::Values;
+use starling_core::transaction::NAMES_BUCKET;
 
 use super::{Counts, Restore};
 
@@ -30,7 +31,7 @@ impl Restore {
 
     /// False after any error. A name is a key without a value, so only a scan with tombstones shows it.
     async fn has_no_names(&self) -> bool {
-        let Ok(names) = self.client.ordered_strict("$transactions") else { return false };
+        let Ok(names) = self.client.ordered_strict(NAMES_BUCKET) else { return false };
         let mut pages = names.scan().tombstones().limit(1).pages();
         loop {
             match pages.try_next().await {
