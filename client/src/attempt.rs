@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use starling_core::report::{Outcome, Refusal, ReplicaReport, Role};
-use starling_proto::data::{Effect, OtherError, RequestError};
+use starling_proto::data::{Effect, OtherError, RequestError, UPGRADE_NEEDED};
 use starling_proto::feed::NO_MAJORITY;
 use starling_proto::index::INDEX_BUILDING;
 use starling_proto::login::{Denied, DeniedKind};
@@ -98,6 +98,10 @@ fn classify_other(OtherError { kind, message, effect, .. }: OtherError, address:
         Effect::TryElsewhere if kind == BUCKET_FILLING => {
             let tried = vec![Attempt { address: address.to_owned(), reason: message }];
             return AttemptError::Fault(Error::with_code(ClientError::Unavailable { tried }, kind));
+        }
+        // Another node may know the release of a member that is down.
+        Effect::TryElsewhere if kind == UPGRADE_NEEDED => {
+            return AttemptError::Fault(Error::with_code(ClientError::Invalid(message), kind));
         }
         // The node has waited as long as it could. A retry would wait for the same key, and might end with an unknown outcome.
         Effect::TryElsewhere | Effect::NothingDone if kind == KEY_BUSY => {

@@ -202,7 +202,7 @@ impl<'a> RecordBatch<'a> {
 
     pub fn finish(self) -> Changes {
         let Changes { mut batch, mut trees, mut linked_trees, mut hints, .. } = Changes::default();
-        let mut items = Vec::new();
+        let (mut items, mut has_transactions) = (Vec::new(), false);
         for Loaded { key, name, bytes, replica, logged, indexed } in self.records {
             let is_linked = self.ring.mesh().buckets.include(name.bucket());
             items.extend(logged.map(|(before, clock)| {
@@ -240,12 +240,14 @@ impl<'a> RecordBatch<'a> {
             }
             gc_index::replace(&mut batch, key, before.gc_reason, after.gc_reason);
             unfinished_index::replace(&mut batch, key, before.is_unfinished, after.is_unfinished);
-            if record.as_ref().is_some_and(|record| Involvement::of(&record.object) != Involvement::None)
-                && !self.shared.acceptor.has_seen_transactions.swap(true, Ordering::Relaxed)
-            {
-                meta::write_seen_transactions(&mut batch);
-            }
+            has_transactions |=
+                record.as_ref().is_some_and(|record| Involvement::of(&record.object) != Involvement::None);
             hint_index::update(&mut batch, &mut hints, key, &change);
+        }
+        if has_transactions {
+            self.shared.acceptor.has_seen_transactions.store(true, Ordering::Relaxed);
+            // Each batch repeats the note, because the engine may have refused the earlier batches.
+            meta::write_seen_transactions(&mut batch);
         }
         let logged = self.shared.change_log.append(&mut batch, &items);
         Changes { batch, trees, linked_trees, hints, logged }

@@ -29,7 +29,7 @@ use starling_proto::bulk::{MAX_BULK_KEYS, Results};
 use starling_proto::calls::server::serve;
 use starling_proto::connection::{ReceiveBudget, UnsentAnswers};
 use starling_proto::control::NodeStanding;
-use starling_proto::data::{PutReply, PutRequest, RequestError, WithOptions};
+use starling_proto::data::{Effect, PutReply, PutRequest, RequestError, UPGRADE_NEEDED, WithOptions};
 use starling_proto::feed::{LogEnd, LogEndReply, ReadLog};
 use starling_proto::hello::{Class, Features};
 use starling_proto::index::{BuildProgress, NodeEntries, ReadIndex};
@@ -390,10 +390,7 @@ impl Peer {
     async fn strict_read(self, read: StrictRead) -> Result<Result<Held, Declined>, PeerError> {
         let ring = self.ring(read.epoch).await?;
         let held = self.node.cluster.store.strict_read(&ring, read).await;
-        // An older node can join after the first transaction. It would ignore an intent, and return an outdated value.
-        if !self.features.include(Features::TRANSACTIONS) && self.node.cluster.store.has_seen_transactions() {
-            return Err(PeerError::Internal("this cluster uses transactions: upgrade this node".to_owned()));
-        }
+        self.check_knows_intents().map_err(PeerError::Internal)?;
         self.check_room(0, held.iter().flat_map(|held| &held.object).map(Object::weight).sum()).map(|()| held)
     }
 
@@ -405,11 +402,20 @@ impl Peer {
 
     async fn strict_propose(self, context: CallContext, propose: Propose) -> Result<Decided, RequestError> {
         self.check_cluster().map_err(RequestError::Refused)?;
+        self.check_knows_intents().map_err(|why| RequestError::other(UPGRADE_NEEDED, Effect::TryElsewhere, why))?;
         let step = self.step("coordinate", &context);
         let request = self.node.coordinator.request(step.trace(), context.deadline)?;
         let decided = self.node.coordinator.propose(request, propose).instrument(self.span("propose", &context)).await;
         step.end_with(&decided);
         decided
+    }
+
+    /// An older node can join after the first transaction. It would ignore an intent, and return an outdated value.
+    fn check_knows_intents(&self) -> Result<(), String> {
+        if self.features.include(Features::TRANSACTIONS) || !self.node.cluster.store.has_seen_transactions() {
+            return Ok(());
+        }
+        Err("the cluster uses transactions, so this node needs an upgrade to serve strict keys".to_owned())
     }
 
     async fn abstains(self, (epoch, partition): (Epoch, Partition)) -> Result<bool, PeerError> {

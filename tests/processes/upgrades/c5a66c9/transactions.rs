@@ -5,9 +5,9 @@ use starling_proto::data::UPGRADE_NEEDED;
 use starling_tests::{Cluster, eventually, previous_release};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_old_member_that_is_down_and_unknown_to_gossip_prevents_transactions() {
+async fn an_old_member_prevents_the_first_transaction_even_while_down_and_serves_no_strict_key_afterwards() {
     let Some(previous_release) = previous_release() else { return };
-    let mut cluster = Cluster::builder(3).partitions(8).program(previous_release).start().await;
+    let mut cluster = Cluster::builder(3).partitions(8).program(previous_release.clone()).start().await;
     cluster.kill_all();
     cluster.set_build(None);
     cluster.launch(1);
@@ -26,8 +26,17 @@ async fn an_old_member_that_is_down_and_unknown_to_gossip_prevents_transactions(
     assert!(error.code() == Some(UPGRADE_NEEDED) && error.to_string().contains("n3"), "{error}");
 
     cluster.restart(3).await;
+    cluster.wait_noticed_alive(3).await;
+    cluster.kill(3);
     eventually("transactions work, and the refused ones have written nothing", || async {
         deliver().name("first").await.map_err(|error| error.to_string())
     })
     .await;
+
+    // n3 has stored no transaction, so the old release still opens its directory.
+    cluster.set_build(Some(previous_release));
+    cluster.restart(3).await;
+    cluster.wait_noticed_alive(3).await;
+    let read = cluster.http(3).send("GET", "/types/strict/buckets/stock/keys/figs", &[], "").await;
+    assert!(matches!(read.status, 409 | 503), "an old node has answered with {}", read.status);
 }
