@@ -125,9 +125,10 @@ impl ClockStepDetector {
     ///
     /// A clock that was set is trusted again after `margin`, which leaves time to notice a mistake. A clock that was
     /// never set is trusted at once if the clocks of peers are known. Otherwise it also has to wait for `margin`.
-    pub fn is_steady(&self, passed: Duration, others: Option<ClockSkew>, most: Duration) -> bool {
+    /// A caller that measures a shorter `age` waits only for that time.
+    pub fn is_steady(&self, age: Duration, passed: Duration, others: Option<ClockSkew>, most: Duration) -> bool {
         let Some(since) = self.watched_since else { return false };
-        let is_watched = passed.saturating_sub(since) >= self.margin;
+        let is_watched = passed.saturating_sub(since) >= self.margin.min(age);
         match others {
             Some(others) => others.ahead <= most && (is_watched || !self.was_set),
             None => is_watched,
@@ -157,20 +158,20 @@ mod tests {
         let (mut watch, noon) = (ClockStepDetector::new(DAY), WallTime(43_200_000));
         watch.look(Duration::ZERO, noon);
         watch.look(HOUR, noon.after(HOUR));
-        assert!(watch.is_steady(HOUR, NO_SKEW, MOST));
-        assert!(!watch.is_steady(HOUR, None, MOST), "the machine may have started with a wrong clock");
-        assert!(watch.is_steady(DAY, None, MOST));
+        assert!(watch.is_steady(DAY, HOUR, NO_SKEW, MOST));
+        assert!(!watch.is_steady(DAY, HOUR, None, MOST), "the machine may have started with a wrong clock");
+        assert!(watch.is_steady(DAY, DAY, None, MOST) && watch.is_steady(HOUR, HOUR, None, MOST));
         let ahead = Some(ClockSkew { ahead: HOUR, behind: Duration::ZERO });
-        assert!(!watch.is_steady(DAY, ahead, MOST), "however long it was watched");
-        assert!(watch.is_steady(DAY, ahead, HOUR), "this much is allowed");
+        assert!(!watch.is_steady(DAY, DAY, ahead, MOST), "however long it was watched");
+        assert!(watch.is_steady(DAY, DAY, ahead, HOUR), "this much is allowed");
 
         watch.look(HOUR * 2, noon.after(HOUR * 2 + DAY * 365));
-        assert!(!watch.is_steady(HOUR * 2, NO_SKEW, MOST));
+        assert!(!watch.is_steady(DAY, HOUR * 2, NO_SKEW, MOST));
         // The clock is corrected. It was wrong until now.
         watch.look(HOUR * 20, noon.after(HOUR * 20));
-        assert!(!watch.is_steady(HOUR * 26, NO_SKEW, MOST));
+        assert!(!watch.is_steady(DAY, HOUR * 26, NO_SKEW, MOST));
         watch.look(HOUR * 44, noon.after(HOUR * 44));
-        assert!(watch.is_steady(HOUR * 44, NO_SKEW, MOST));
+        assert!(watch.is_steady(DAY, HOUR * 44, NO_SKEW, MOST));
     }
 
     #[test]
@@ -179,7 +180,7 @@ mod tests {
         for hour in 0..1000 {
             let passed = HOUR * hour;
             watch.look(passed, noon.after(passed + Duration::from_secs(u64::from(hour % 60))));
-            assert!(watch.is_steady(passed, NO_SKEW, MOST));
+            assert!(watch.is_steady(DAY, passed, NO_SKEW, MOST));
         }
     }
 
@@ -189,7 +190,7 @@ mod tests {
             let mut watch = ClockStepDetector::new(DAY);
             watch.look(Duration::ZERO, WallTime(0));
             watch.look(HOUR, WallTime(0).after(HOUR + jump));
-            watch.is_steady(HOUR, NO_SKEW, MOST)
+            watch.is_steady(DAY, HOUR, NO_SKEW, MOST)
         };
         assert!(is_steady_after(HOUR));
         assert!(!is_steady_after(HOUR + Duration::from_millis(1)));

@@ -21,15 +21,20 @@ const WITHIN: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_name_is_removed_after_its_ttl_while_a_deleted_key_waits_for_the_expiry_margin() {
+    // A single node cannot compare its clock with the clock of a peer.
+    tokio::join!(remove_a_name(1), remove_a_name(2));
+}
+
+async fn remove_a_name(nodes: usize) {
     let flags = ["--transaction-name-ttl", "10s", "--reap-after", "4s", "--anti-entropy-interval", "1s"];
-    let cluster = Cluster::builder(2).partitions(16).flags(&flags).start().await;
+    let cluster = Cluster::builder(nodes).partitions(16).flags(&flags).start().await;
     let client = cluster.patient_client().await;
     let stock = client.strict("stock").unwrap();
     stock.add("tea", 1).await.unwrap();
     stock.delete("tea").await.unwrap();
     let deliver = || client.transaction().name("delivery").action(Action::add(&stock, "figs", 1));
     deliver().await.unwrap();
-    for index in 1..=2 {
+    for index in 1..=nodes {
         wait_for_metric(&cluster, index, "starling_tombstones_reaped_total", 1.0).await;
     }
     deliver().await.unwrap();

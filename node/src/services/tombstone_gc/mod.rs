@@ -29,7 +29,7 @@ use starling_core::report::Failure;
 use starling_core::ring::{Epoch, LogDecree, Phase, Ring};
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{GcLeader, GcPromise, Round, RoundId, Stage};
-use starling_core::wall::{ClockStepDetector, WallTime};
+use starling_core::wall::ClockStepDetector;
 use starling_proto::control::{ControlError, GcBlocker, GcRound, Tombstones};
 use starling_proto::hello::Class;
 use starling_proto::peer::{GcStep, PeerClient};
@@ -155,7 +155,8 @@ impl TombstoneGc {
         let (mut search, mut backlogs) = (Search::default(), Backlogs::default());
         loop {
             self.drain_for_interval(&mut search, &mut backlogs).await;
-            self.check_clock();
+            // The clock has to be watched even while no round runs.
+            self.expired();
             let Ok(ring) = self.cluster.serving_ring() else { continue };
             self.release_outdated(&ring).await;
             self.rounds.lock().retain(|_, round| round.leader.id().epoch == ring.epoch());
@@ -399,11 +400,6 @@ impl TombstoneGc {
 
     /// The time up to which values have definitely expired by this node's clock (R12), if the clock is reliable.
     fn expired(&self) -> Cutoffs {
-        Cutoffs::new(self.check_clock(), &self.cluster.config)
-    }
-
-    /// The time of day, if the clock is reliable.
-    fn check_clock(&self) -> Option<WallTime> {
         let mut watch = lock(&self.wall_watch);
         let before = self.started.elapsed();
         let wall = self.cluster.store.wall();
@@ -413,8 +409,8 @@ impl TombstoneGc {
         if is_sure {
             watch.look(passed, wall);
         }
-        let is_steady = watch.is_steady(passed, self.cluster.clock_skew(), self.cluster.config.max_clock_drift);
-        Some(wall).filter(|_| is_sure && is_steady)
+        let (skew, config) = (self.cluster.clock_skew(), &self.cluster.config);
+        Cutoffs::new(wall, |age| is_sure && watch.is_steady(age, passed, skew, config.max_clock_drift), config)
     }
 }
 

@@ -29,9 +29,9 @@ pub struct Cutoffs {
 }
 
 impl Cutoffs {
-    /// `wall` is none if the clock is not reliable.
-    pub fn new(wall: Option<WallTime>, config: &Config) -> Cutoffs {
-        let cutoff = |age| wall.map_or(ExpiryCutoff::Unknown, |wall| ExpiryCutoff::By(wall.before(age)));
+    /// `can_measure` says whether the clock has been reliable for long enough to measure an age.
+    pub fn new(wall: WallTime, can_measure: impl Fn(Duration) -> bool, config: &Config) -> Cutoffs {
+        let cutoff = |age| if can_measure(age) { ExpiryCutoff::By(wall.before(age)) } else { ExpiryCutoff::Unknown };
         let name_age = config.transaction_name_ttl.max(retry_window(config.reap_after));
         Cutoffs { values: cutoff(config.expiry_margin), names: cutoff(name_age) }
     }
@@ -89,9 +89,9 @@ mod tests {
         let flags = std::iter::once(("name".to_owned(), "n1".to_owned()));
         let config = Config::from_settings(&Settings::collect(None, std::iter::empty(), flags)).unwrap();
         let now = WallTime(1 << 40);
-        let age = |bucket| Cutoffs::new(Some(now), &config).of(&key_in(bucket)).by().unwrap().until(now).as_secs();
+        let age = |bucket| Cutoffs::new(now, |_| true, &config).of(&key_in(bucket)).by().unwrap().until(now).as_secs();
         assert_eq!(["$transactions", "orders"].map(age), [600, 86_400]);
-        assert_eq!(Cutoffs::new(None, &config).names_due_by(), None);
+        assert_eq!(Cutoffs::new(now, |_| false, &config).names_due_by(), None);
     }
 
     #[test]
