@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use super::request::Part;
 use super::{
-    ActionFailure, AttemptId, Call, Cleanup, Decide, Fate, InvalidTransaction, OpenCommit, Owner, Proposal, Reply,
-    Step, Transaction, Verdict,
+    ActionFailure, AttemptId, Call, Cleanup, Decide, Fate, InvalidTransaction, Obstacle, OpenCommit, Owner, Proposal,
+    Reply, Step, Transaction, Verdict,
 };
 use crate::fault::{self, Fault};
 use crate::ids::{NodeId, RequestId};
@@ -133,6 +133,15 @@ impl Coordination {
             Phase::Confirming => at_home(Step::Confirm(self.attempt)),
             Phase::Releasing(_) => self.release().iter().flat_map(Cleanup::calls).collect(),
         }
+    }
+
+    /// What these replies to the current calls report as blocked, with the keys.
+    pub fn obstacles_in(&self, replies: &[Option<Reply>]) -> Vec<(ObjectKey, Obstacle)> {
+        let obstacles = self.calls().into_iter().zip(replies).filter_map(|(call, reply)| {
+            let Some(Reply::Blocked(obstacle)) = reply else { return None };
+            Some((call.key, obstacle.clone()))
+        });
+        obstacles.collect()
     }
 
     /// Takes a reply for each call, or none for a call that has failed. Returns none if there are further calls.

@@ -19,6 +19,10 @@ use crate::support::admission::Admitted;
 /// A coordinator gives up once its steps have failed this often. Each step has already tried all proposers.
 const MAX_FAILURES: usize = 2;
 
+/// An attempt that prepares in order waits about 80 ms at each abandoned intent. So if more keys than this are blocked, the
+/// coordinator first looks for abandoned intents on all of them at once.
+const MAX_SERIAL_RECOVERIES: usize = 2;
+
 impl Transactions {
     /// Carries out a client's transaction. Call [`Transactions::authorize`] first.
     ///
@@ -108,7 +112,10 @@ impl Transactions {
             } else if may_wait && matches!(results[..], [Ok(Reply::Blocked(_))]) {
                 (error, is_out_of_time) = (key_busy(), true);
             }
-            let replies = results.into_iter().map(Result::ok).collect();
+            let replies: Vec<_> = results.into_iter().map(Result::ok).collect();
+            if replies.iter().filter(|reply| matches!(reply, Some(Reply::Blocked(_)))).count() > MAX_SERIAL_RECOVERIES {
+                self.coordinator.remove_all_abandoned(request, coordination.obstacles_in(&replies)).boxed().await;
+            }
             if let Some(ending) = coordination.advance(replies, self.cluster.expiry_time().now) {
                 return (ending, error);
             }

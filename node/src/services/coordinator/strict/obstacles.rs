@@ -127,6 +127,20 @@ impl Coordinator {
         Ok(())
     }
 
+    /// Like [`Coordinator::remove_if_abandoned`], in parallel, and in half of the remaining time. Failures are ignored,
+    /// because the caller then waits at each key.
+    pub(crate) async fn remove_all_abandoned(
+        self: &Arc<Self>,
+        request: &Request,
+        obstacles: Vec<(ObjectKey, Obstacle)>,
+    ) {
+        let shorter = &Request { deadline: request.deadline - request.time_left() / 2, ..request.clone() };
+        let remove = |(key, obstacle): (ObjectKey, Obstacle)| {
+            async move { drop(self.remove_if_abandoned(shorter, &key, obstacle).await) }.boxed()
+        };
+        stream::iter(obstacles).for_each_concurrent(STEPS_AT_ONCE, remove).await;
+    }
+
     async fn route_and_wait(self: &Arc<Self>, request: &Request, route: &mut Route) -> Result<Decided, RequestError> {
         let mut last_blocker = None;
         loop {
