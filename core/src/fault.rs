@@ -283,7 +283,7 @@ faults! {
     UnindexedIntent = "unindexed-intent",
     /// R50: scans and the feed pass an unresolved intent.
     FeedPassesIntent = "feed-passes-intent",
-    /// R51: a full disk refuses commits and resolves, like other new values.
+    /// R51: a full disk refuses resolves and the write-backs of commits, like other new values.
     FullDiskRefusesResolve = "full-disk-refuses-resolve",
     /// R52: no node finishes the transactions that no request meets.
     NeverSweep = "never-sweep",

@@ -109,9 +109,9 @@ impl Command {
         self.as_write().is_some() || self.as_step().is_some_and(|step| !matches!(step, Step::Inquire { .. }))
     }
 
-    /// Whether this is a step after the prepares.
+    /// Whether this is a step after the prepares that adds no value.
     pub fn ends_transaction(&self) -> bool {
-        self.as_step().is_some_and(|step| !matches!(step.turn(), Turn::StoresIntent(_)))
+        self.as_step().is_some_and(Step::needs_no_room)
     }
 
     pub fn may_wait(&self) -> bool {

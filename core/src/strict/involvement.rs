@@ -80,7 +80,8 @@ impl Register {
     }
 
     /// Whether a full disk refuses a proposal that replaces the `held` object. It refuses new values, and the prepares of
-    /// transactions that add values. It takes write-backs, commits and resolves, because other requests wait for these (R51).
+    /// transactions that add values. It takes resolves and the write-backs of open commits, because other keys wait for
+    /// these (R51).
     pub fn adds_value(held: &Object, proposal: &Object) -> bool {
         let held_intent = writing_intent(held);
         let is_new = |intent: &Intent| Some(intent.ballot) != held_intent.as_ref().map(|old| old.ballot);
@@ -90,7 +91,7 @@ impl Register {
         let Some(version) = Register::value_of(proposal).map(Version::of) else { return false };
         let finishes_transaction = || {
             held_intent.and_then(|intent| intent.write).is_some_and(|write| Version::of(&write) == version)
-                || has_new_commit(held, proposal)
+                || writes_back_commit(held, proposal)
         };
         Some(version) != Register::value_of(held).map(Version::of)
             && (!finishes_transaction() || fault::is_on(Fault::FullDiskRefusesResolve))
@@ -118,7 +119,9 @@ fn writing_intent(object: &Object) -> Option<Intent> {
     Register::intent_of(object).ok()?.filter(|intent| intent.write.is_some())
 }
 
-fn has_new_commit(held: &Object, proposal: &Object) -> bool {
-    let [held, proposed] = [held, proposal].map(|object| Register::obstacles_of(object).unwrap_or_default());
-    proposed.iter().any(|obstacle| matches!(obstacle, Obstacle::Commit(_)) && !held.contains(obstacle))
+/// Whether the proposal has an open commit that another acceptor has accepted in an earlier round, and that `held` lacks.
+fn writes_back_commit(held: &Object, proposal: &Object) -> bool {
+    let decisions = |object: &Object| Some(decode_bookkeeping(object.siblings().get(1)?).ok()?.2);
+    let [held, proposed] = [held, proposal].map(|object| decisions(object).unwrap_or_default());
+    !proposed.has_just_committed && proposed.open_commits().iter().any(|commit| !held.open_commits().contains(commit))
 }

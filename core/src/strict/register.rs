@@ -64,6 +64,7 @@ impl Register {
             _ => return Err(DecodeError::invalid("a strict key", "it does not have two siblings")),
         };
         let mut register = Register { bucket_type, moment, current, receipts, intent, decisions, has_changed: false };
+        register.decisions.has_just_committed = false;
         register.expire();
         Ok(register)
     }

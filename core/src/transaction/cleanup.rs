@@ -46,7 +46,7 @@ impl Obstacle {
 
 impl Cleanup {
     /// Removes an obstacle from a key. This aborts an undecided attempt, so give its coordinator some time first.
-    /// The obstacle must come from a chosen state, because a commit in any other state may never take effect.
+    /// A commit must come from a chosen state, because a commit in any other state may never take effect.
     pub fn of(key: ObjectKey, obstacle: Obstacle) -> Cleanup {
         match obstacle {
             Obstacle::Intent(Owner { attempt, home, .. }) => Cleanup { attempt, home, stage: Stage::Aborting(key) },

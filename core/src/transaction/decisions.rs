@@ -56,6 +56,8 @@ pub(crate) struct Decisions {
     /// The verdicts of unnamed transactions.
     receipts: Receipts<Verdict>,
     named: Option<NamedVerdict>,
+    /// Whether the round that has proposed this state has opened a commit. A full disk needs to know that (R51).
+    pub has_just_committed: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -132,6 +134,7 @@ impl Decisions {
     pub fn open(&mut self, commit: OpenCommit) {
         if !commit.intents.is_empty() {
             self.open.push(commit);
+            self.has_just_committed = true;
         }
     }
 

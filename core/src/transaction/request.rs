@@ -160,7 +160,7 @@ impl Transaction {
     }
 
     pub(super) fn adds_values(&self) -> bool {
-        self.parts.iter().any(|part| !matches!(part.action.change, None | Some(Change::Set(Value::Tombstone))))
+        self.parts.iter().any(|part| part.action.adds_value())
     }
 
     /// Distinguishes a retry from another transaction with the same request id or name. Metadata is left out, because
@@ -180,6 +180,10 @@ impl Transaction {
 }
 
 impl Action {
+    pub(super) fn adds_value(&self) -> bool {
+        !matches!(self.change, None | Some(Change::Set(Value::Tombstone)))
+    }
+
     pub(super) fn size(&self) -> usize {
         self.change.as_ref().map_or(0, Change::size)
     }

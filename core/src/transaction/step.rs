@@ -116,18 +116,27 @@ impl Step {
 
     /// Bytes of user data.
     pub fn size(&self) -> usize {
+        self.action().map_or(0, Action::size)
+    }
+
+    /// Whether this step only helps to finish a transaction, so that a full disk takes it (R51).
+    pub fn needs_no_room(&self) -> bool {
+        !matches!(self.turn(), Turn::StoresIntent(_)) && !self.action().is_some_and(Action::adds_value)
+    }
+
+    fn action(&self) -> Option<&Action> {
         match self {
-            Step::Prepare { action, .. } => action.size(),
+            Step::Prepare { action, .. } => Some(action),
             Step::Decide(decide) => match &decide.proposal {
-                Proposal::Commit { own, .. } => own.as_ref().map_or(0, |(_, action)| action.size()),
-                Proposal::Fail(_) | Proposal::Withdraw => 0,
+                Proposal::Commit { own, .. } => own.as_ref().map(|(_, action)| action),
+                Proposal::Fail(_) | Proposal::Withdraw => None,
             },
             Step::Hold(_)
             | Step::Confirm(_)
             | Step::Inquire { .. }
             | Step::Abort { .. }
             | Step::Resolve { .. }
-            | Step::Close(_) => 0,
+            | Step::Close(_) => None,
         }
     }
 

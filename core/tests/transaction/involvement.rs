@@ -1,10 +1,11 @@
 //! What stores and feeds see of a transaction.
 
+use starling_core::name::BucketType;
 use starling_core::object::Object;
-use starling_core::strict::{Involvement, Register};
+use starling_core::strict::{Ballot, Involvement, Moment, Register};
 
 use super::{advance, begin, increments, run, transaction};
-use crate::support::transaction_model::keys::{Keys, NAMES};
+use crate::support::transaction_model::keys::{Keys, NAMES, START, WINDOW};
 use crate::support::transaction_model::reference::Op;
 
 /// The objects of the other key and of the home: at the start, after the prepare, after the commit, and at the end.
@@ -28,10 +29,18 @@ fn an_outline_shows_the_unfinished_work() {
 }
 
 #[test]
-fn a_full_disk_refuses_only_the_prepare() {
+fn a_full_disk_refuses_the_prepare_and_the_write_of_the_home_but_takes_the_cleanup() {
     let stages = stages();
     let refused = [0, 1, 2].map(|at| [0, 1].map(|key| Register::adds_value(&stages[at][key], &stages[at + 1][key])));
-    assert_eq!(refused, [[true, false], [false, false], [false, false]]);
+    assert_eq!(refused, [[true, false], [false, true], [false, false]]);
+}
+
+#[test]
+fn a_full_disk_takes_a_commit_that_another_replica_has_accepted() {
+    let [_, before, committed, _] = stages().map(|[_, home]| home);
+    let moment = Moment { now: START, retry_window: WINDOW, lapsed: None };
+    let register = Register::open(BucketType::Strict, &committed, moment).unwrap();
+    assert!(!Register::adds_value(&before, &register.into_object(Ballot::of(&committed).plus(1))));
 }
 
 #[test]

@@ -99,6 +99,34 @@ async fn a_commit_that_is_blocked_at_its_home_until_the_deadline_is_withdrawn_an
     assert_eq!(value_of(&cluster, &keys[0]).await, "1");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_transaction_removes_a_hundred_abandoned_intents_within_its_timeout() {
+    let (_clock, cluster) = (PausedClock::install(), TestCluster::default());
+    let members = start(&cluster, &[(); 2].map(|()| MemoryDisk::default())).await;
+    let (keys, peer) = (Vec::from_iter((0..100).map(|number| key(&number.to_string()))), connect_as_n2(&cluster).await);
+    for held in &keys {
+        take_step(&peer, held, Step::Hold(owner(key("home")))).await;
+    }
+    assert_eq!(add_one(&members[0], &keys).await, Ok(COMMITTED));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_sweeper_removes_an_intent_that_a_full_disk_has_refused() {
+    let (_clock, cluster) = (PausedClock::install(), TestCluster::default());
+    let disks = [(); 2].map(|()| MemoryDisk::default());
+    let members = start(&cluster, &disks).await;
+    disks[1].set_free_bytes(StoreLimits::default().disk_reserve - 1);
+    let attempt = AttemptId { date: NOON.before(Duration::from_secs(5)), ..ATTEMPT };
+    let action = Action { change: Some(Change::Set(Value::live("refused".into()))), ..Action::default() };
+    let step = Box::new(Step::Prepare { owner: Owner { attempt, ..owner(key("home")) }, request: new_id(), action });
+    let propose = Propose { key: key("held"), command: Command::Step { step, may_wait: false } };
+    connect_as_n2(&cluster).await.strict_propose(call_within(TIMEOUT), propose.into()).await.unwrap().body.unwrap_err();
+    for intents in [1, 0] {
+        let has_them = |member: &Started| member.node.cluster.store.unfinished_keys(None, 1).unwrap().len() == intents;
+        wait_for_all(&members[..1], has_them).await;
+    }
+}
+
 async fn start(cluster: &TestCluster, disks: &[MemoryDisk]) -> Vec<Started> {
     let members = join_all((1..).zip(disks).map(|(number, disk)| cluster.start(number, disk))).await;
     timeout(TIMEOUT, cluster.init(disks.len().try_into().unwrap(), &members)).await.unwrap();

@@ -120,7 +120,6 @@ async fn a_full_disk_takes_transactions_that_only_delete_and_leaves_the_keys_and
     let delete = |keys: [&'static str; 2]| client.transaction().actions(keys.map(|key| Action::delete(&bank, key)));
     delete(["2", "3"]).await.unwrap();
     delete(["4", "5"]).action(Action::check(&bank, "1").if_exists()).name("deletes").await.unwrap();
-    // The disk would take the home's new value with the commit, so it has to refuse the prepares of the deletes.
     let mixed = delete(["6", "7"]).action(Action::put(&bank, "8", "9"));
     mixed.timeout(Duration::from_millis(200)).await.unwrap_err();
     wait_until_finished(&cluster).await;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use futures::{FutureExt as _, StreamExt as _, stream};
 use starling_core::fault::{self, Fault};
 use starling_core::name::ObjectKey;
+use starling_core::report::Refusal;
 use starling_core::strict::{Ballot, Register};
 use starling_core::transaction::Obstacle;
 use starling_proto::data::RequestError;
@@ -16,7 +17,7 @@ use starling_storage::{Store, StoreError};
 
 use super::Transactions;
 use crate::runtime::lock;
-use crate::services::coordinator::Absence;
+use crate::services::coordinator::{Absence, is_refused_for};
 
 /// Younger attempts are left to their coordinators. This is also the shortest pause between two passes.
 const MIN_AGE: Duration = Duration::from_secs(2);
@@ -119,11 +120,18 @@ impl Transactions {
         Some(age)
     }
 
-    async fn finish(&self, Unfinished { key, ballot, .. }: &Unfinished) -> Result<(), RequestError> {
+    async fn finish(&self, Unfinished { key, ballot, obstacles }: &Unfinished) -> Result<(), RequestError> {
         let request =
             self.coordinator.request(Trace::random(), Instant::now() + self.cluster.config.request_timeout)?;
         // This node's copy may hold a commit that is never chosen.
-        let (chosen, _) = self.coordinator.read_chosen(&request, key, Absence::Unfenced).await?;
+        let read = self.coordinator.read_chosen(&request, key, Absence::Unfenced).await;
+        // Full disks refuse the write-back of an intent that only this node has. Even such an intent is safe to abort.
+        if let (Err(error), Some(intent @ Obstacle::Intent(_))) = (&read, obstacles.first())
+            && is_refused_for(error, Refusal::DiskFull)
+        {
+            return self.coordinator.remove_if_abandoned(&request, key, intent.clone()).await;
+        }
+        let (chosen, _) = read?;
         let obstacles = Register::obstacles_of(&chosen).map_err(|error| RequestError::Internal(error.to_string()))?;
         if obstacles.is_empty() && Ballot::of(&chosen) != *ballot {
             return Arc::clone(&self.coordinator).write_back(request, key.clone()).await.map(drop);
