@@ -169,6 +169,7 @@ fn availability(outcome: &Outcome) -> Markup {
             "Predicted is the share of keys for which enough replicas were connected. More requests can be answered, because fallbacks "
             "replace missing replicas, and fewer, because some were in flight when a fault began. Faults of different kinds overlap, so "
             "each row also shows the effect of the others. Requests with strict quorums are excluded, unless all use them."
+            @if outcome.judgement.bank.is_some() { " The prediction is for a single key: a transfer or a snapshot needs all of its keys." }
         }
         @if !outcome.unanswered.is_empty() { (failure_reasons(outcome)) }
     }

@@ -281,15 +281,22 @@ impl ChaosReport {
             0 => String::new(),
             all => format!(", and {} of {} others with strict quorums", count(self.strict_answered), count(all)),
         };
+        let writes = if self.bank.is_some() {
+            format!("{} committed", plural(self.acknowledged, "transfer"))
+        } else {
+            format!(
+                "{} acknowledged writes and deletes on {} keys were checked",
+                count(self.acknowledged),
+                count(self.keys)
+            )
+        };
         format!(
-            "{} in {}{}; {} of {} requests were answered{strict}. {} acknowledged writes and deletes on {} keys were checked.",
+            "{} in {}{}; {} of {} requests were answered{strict}. {writes}.",
             plural(self.faults, "fault"),
             age(Duration::from_secs(self.elapsed_s)),
             if self.interrupted { ", interrupted" } else { "" },
             count(self.answered),
             count(self.answered + self.refused + self.unknown),
-            count(self.acknowledged),
-            count(self.keys),
         )
     }
 
@@ -342,6 +349,9 @@ impl ChaosReport {
             "predicted from quorums and all faults at that time: fallbacks can answer more, and requests in flight at the \
              start of a fault can fail",
         );
+        if self.bank.is_some() {
+            page.prose("the prediction is for a single key: a transfer or a snapshot needs all of its keys");
+        }
         for Unanswered { why, reads, writes } in self.unanswered.iter().take(REASONS) {
             page.labelled(&format!("{} not answered:", plural(reads + writes, "request")), Tone::Faint, why);
         }
@@ -575,6 +585,14 @@ pub mod tests {
             left_behind: None,
             bucket_type: BucketType::Default,
         }
+    }
+
+    #[test]
+    fn the_bank_report_claims_no_check_of_single_writes() {
+        let audits = Audits { accounts: 20, total: 20_000, reads: 30, wrong_reads: 0 };
+        let text = ChaosReport { bank: Some(BankReads::new(audits)), ..done() }.text();
+        assert!(text.contains("14,000 transfers committed.") && !text.contains("were checked"), "{text}");
+        assert!(text.contains("the prediction is for a single key"), "{text}");
     }
 
     #[test]
