@@ -7,6 +7,7 @@ mod expect;
 pub mod fields;
 
 use bytes::Bytes;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::object::Value;
@@ -96,15 +97,23 @@ struct KeyJson {
 /// # Errors
 /// A message that names the position or the action, and quotes no key or value.
 pub fn parse_transaction(json: &[u8]) -> Result<ParsedTransaction, String> {
-    let TransactionJson { name, actions } = parse_body(json, TRANSACTION_EXAMPLE)?;
+    let TransactionJson { name, actions } = parse_object(json, TRANSACTION_EXAMPLE)?;
     Ok(ParsedTransaction { name, actions: convert_each(actions, "action", ActionJson::into_request)? })
 }
 
 /// # Errors
 /// As for [`parse_transaction`].
 pub fn parse_snapshot(json: &[u8]) -> Result<Vec<ObjectKey>, String> {
-    let SnapshotJson { keys } = parse_body(json, SNAPSHOT_EXAMPLE)?;
+    let SnapshotJson { keys } = parse_object(json, SNAPSHOT_EXAMPLE)?;
     convert_each(keys, "key", KeyJson::into_key)
+}
+
+/// serde would read an array as the fields of the struct, in their order.
+fn parse_object<T: DeserializeOwned>(json: &[u8], example: &str) -> Result<T, String> {
+    if json.trim_ascii_start().starts_with(b"[") {
+        return Err(format!("the body must be an object, not an array; send JSON such as {example}"));
+    }
+    parse_body(json, example)
 }
 
 fn convert_each<T, U>(list: Capped<T>, noun: &str, convert: fn(T) -> Result<U, String>) -> Result<Vec<U>, String> {
@@ -227,6 +236,23 @@ mod tests {
         for field in ["if_exists", "if_absent"] {
             let error = action(&format!(r#""delete","{field}":false"#)).unwrap_err();
             assert!(error.contains("must be true"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_null_bound_or_name_is_refused() {
+        for field in ["min", "max"] {
+            let error = action(&format!(r#""add","by":1,"{field}":null"#)).unwrap_err();
+            assert!(error.contains(&format!("`{field}` must be an integer")), "{error}");
+        }
+        let error = parse_transaction(br#"{"name":null,"actions":[]}"#).unwrap_err();
+        assert!(error.contains("`name` must be a string"), "{error}");
+    }
+
+    #[test]
+    fn an_array_is_refused_as_the_body() {
+        for error in [parse_transaction(b"\n [{}]").unwrap_err(), parse_snapshot(b"[[]]").unwrap_err()] {
+            assert!(error.contains("the body must be an object"), "{error}");
         }
     }
 

@@ -55,7 +55,9 @@ class Actions {
     if (![by, min ?? 0, max ?? 0].every((integer) => Number.isSafeInteger(integer) || typeof integer === "bigint")) {
       throw new TypeError("an amount and its bounds are safe integers or bigints");
     }
-    return this.#push(bucket, key, { action: "add", by, min, max, ttl: secondsOf(ttl)?.toString() }, conditions);
+    // The node refuses a null bound.
+    const bounds = { min: min ?? undefined, max: max ?? undefined };
+    return this.#push(bucket, key, { action: "add", by, ...bounds, ttl: secondsOf(ttl)?.toString() }, conditions);
   }
 
   /** @type {(bucket: object, key: Key, conditions?: Options) => this} */
@@ -167,7 +169,7 @@ function isConflict(error, actions, reads) {
 async function commit(router, actions, deadline, { name, idempotencyKey }) {
   if (actions.size === 0) return { repeated: false };
   const list = Array.from(actions, ([address, fields]) => `{${address},${membersOf(fields)}}`);
-  const json = `{${[...membersOf({ name }), `"actions":[${list}]`]}}`;
+  const json = `{${[...membersOf({ name: name ?? undefined }), `"actions":[${list}]`]}}`;
   return router.send(requestOf("/v1/transact", json, strictIdentity(idempotencyKey)), deadline, committedOf);
 }
 

@@ -60,12 +60,20 @@ test("an empty or misused transaction sends nothing", async (t) => {
   assert.throws(() => once.add(stock, "tea"), /has ended/);
   assert.throws(() => takeFigs(1).delete(stock, "figs"), /earlier action/);
   assert.throws(() => takeFigs(1).delete(stock, "tea", { ifExist: true }), /no option ifExist/);
+  assert.throws(() => takeFigs(1).add(stock, "tea", -1, { minimum: 0 }), /no option minimum/);
+  assert.throws(() => takeFigs(1).put(stock, "tea", "1", { if_absent: true }), /no option if_absent/);
   assert.throws(() => takeFigs(1).add(stock, "tea", -1, { min: NaN }), /safe integers/);
   for (const bucket of ["stock", client.bucket("stock"), new Client(urls).strict("stock")]) {
     await assert.rejects(client.snapshot([[bucket, "figs"]]), /same client/);
   }
   await client.transaction().commit();
   assert.equal(sent.length, 1);
+});
+
+test("a null bound or name is left out of the request", async (t) => {
+  const { client, stock, texts } = await shop(t);
+  await client.transaction({ name: null }).add(stock, "figs", 1, { min: null, max: null }).commit();
+  assert.deepEqual(await texts("figs"), ["6"]);
 });
 
 test("a name keeps its first outcome", async ({ name }) => {

@@ -60,7 +60,13 @@ async fn all_actions_apply_or_the_failed_one_is_named(http: Http) {
 async fn a_repeated_id_or_name_applies_once(http: Http, other: Http) {
     let id = format!("57a1d0c5{:012x}000000000001", SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis());
     let first = [(ID, id.as_str()), ("X-Starling-First-Attempt", "true")];
-    let body = |name: Option<&str>, by: i64| json!({ "name": name, "actions": [add("tea", by), add("milk", by)] });
+    let body = |name: Option<&str>, by: i64| {
+        let mut fields = json!({ "actions": [add("tea", by), add("milk", by)] });
+        if let Some(name) = name {
+            fields["name"] = json!(name);
+        }
+        fields
+    };
     let committed = |repeated: bool| json!({ "committed": true, "repeated": repeated });
     assert_eq!(transact(http, &first, body(None, 1)).await.json(), committed(false));
     assert_eq!(transact(other, &first[..1], body(None, 1)).await.json(), committed(true));
@@ -83,6 +89,7 @@ async fn a_wrong_request_writes_nothing(http: Http) {
     for (wrong, reason) in [
         (action("delete", "oats", json!({ "if_exist": true })), "the body is wrong"),
         (action("delete", "oats", json!({ "if_exists": false })), "must be true"),
+        (action("add", "oats", json!({ "by": -1, "min": null })), "`min` must be an integer"),
         (action("delete", "oats", json!({ "type": "default" })), "`strict`"),
         (action("check", "oats", json!({})), "needs a condition"),
         (add("rye", 1), "the same key"),
