@@ -41,6 +41,8 @@ fn check_failures(cli: &Cli) {
         (6, "out_of_bounds", "--add stock figs -6 --min 0", "figs: the sum would be out of bounds (--min 0)"),
         (6, "condition_not_met", "--delete stock figs --if-absent", "figs: the key has a value"),
         (6, "condition_not_met", "--check stock milk --if-exists", "milk: the key has no value"),
+        (6, "out_of_bounds", "--add stock fgis -1 --min 0", "fgis: the sum would be out of bounds"),
+        (6, "condition_not_met", "--add stock fgis -1 --min 0 --if-exists", "fgis: the key has no value"),
         (1, "refused", "--add stock tea 1", "tea: the key's value is not"),
     ] {
         let error = error_of(cli, code, &format!("transact --put orders bob/1 figs --type ordered-strict {action}"));
@@ -77,6 +79,8 @@ fn check_repetitions(cli: &Cli) {
 
 fn check_used_names(cli: &Cli) {
     cli.refuses(6, "transact --name loan --add loans bob -1 --min 0", "the name is now used up");
+    cli.json(0, "transact --add loans bob 1");
+    cli.refuses(6, "transact --name loan --add loans bob -1 --min 0", "the stored answer of an earlier request");
     cli.refuses(1, "transact --name loan --add loans bob 1", "try again with a new name");
     let undated = "transact --request 00000000000000000000000000000007 --add loans bob";
     cli.json(0, &format!("{undated} 1"));

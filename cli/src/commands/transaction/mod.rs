@@ -152,8 +152,8 @@ fn explain(error: Error, asked: &ParsedTransaction, id: RequestId, names: &Names
             format!("action {} has failed for {bucket}/{key}: {}", failed.index + 1, cause(failed.reason, action));
         let hint = match asked.name {
             Some(_) => {
-                "nothing was written; the name is now used up, and a repetition gets this same answer, so a \
-                        new attempt needs a new name"
+                "nothing was written; this may be the stored answer of an earlier request with this name, and the \
+                 keys may have changed since; the name is now used up, so a new attempt needs a new name"
             }
             None => "nothing was written: read the keys with `starling snapshot`, then decide",
         };
