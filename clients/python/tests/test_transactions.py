@@ -121,6 +121,14 @@ def test_a_failed_empty_or_misused_block_sends_nothing(client, stock, proxy):
     assert proxy.methods == []
 
 
+def test_keys_that_are_not_pairs_get_a_clear_error(client, stock):
+    for keys in [(stock, "l"), ["figs"], [(stock, "figs", "tea")]]:
+        with pytest.raises(TypeError, match="pairs: for one key"):
+            client.snapshot(keys)
+        with pytest.raises(TypeError, match="pairs: for one key"):
+            client.transact_with(keys, lambda *_: None)
+
+
 def test_a_name_keeps_its_first_outcome(client, stock, name):
     assert [take_figs(client, stock, 2, name=name) for _ in range(2)] == [False, True]
     with pytest.raises(NameInUse) as failed:

@@ -117,7 +117,7 @@ class ReadAndRetry:
 
     def __init__(self, router: Router | Failover, keys: Keys, timeout: float | None) -> None:
         self._router, self._deadline = router, router.deadline(timeout)
-        self._addresses = [_address_of(router, *pair) for pair in keys]
+        self._addresses = _addresses_of(router, keys)
         self._reads: dict[_Address, Fetched] = {}
         self._conflicts, self._began = 0, 0.0
 
@@ -180,7 +180,7 @@ def commit(
 
 
 def snapshot(router: Router | Failover, keys: Keys, timeout: float | None) -> Steps[list[Fetched]]:
-    return _read(router, [_address_of(router, *pair) for pair in keys], router.deadline(timeout))
+    return _read(router, _addresses_of(router, keys), router.deadline(timeout))
 
 
 def _read(router: Router | Failover, addresses: Sequence[_Address], deadline: Deadline) -> Steps[list[Fetched]]:
@@ -201,6 +201,13 @@ def _is_repeated(response: Response) -> bool:
         case {"committed": True, "repeated": bool(repeated)}:
             return repeated
     raise Unexpected("the answer is not the outcome of a transaction")
+
+
+def _addresses_of(router: Router | Failover, keys: Keys) -> list[_Address]:
+    pairs = list(keys)
+    if not all(isinstance(pair, tuple | list) and len(pair) == 2 for pair in pairs):
+        raise TypeError("the keys are a list of (bucket, key) pairs: for one key, pass [(bucket, key)]")
+    return [_address_of(router, *pair) for pair in pairs]
 
 
 def _address_of(router: Router | Failover, bucket: AnyStrictBucket, key: Key) -> _Address:
