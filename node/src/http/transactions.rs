@@ -101,7 +101,7 @@ fn response_to(outcome: TransactOutcome, is_named: bool) -> Response {
         TransactOutcome::Committed { repeated } => return json(&json!({ "committed": true, "repeated": repeated })),
         TransactOutcome::Failed(ActionFailure { action, reason }) => {
             let (status, kind, why) = describe(reason);
-            let note = if is_named { "; the name is now used up, and a repetition gets this same answer" } else { "" };
+            let note = if is_named { "; the name is now used up, and this may be its stored answer" } else { "" };
             let message = format!("action {} has failed, so nothing was written: {why}{note}", action + 1);
             (status, kind, json!({ "kind": kind, "message": message, "action": action }))
         }
