@@ -47,7 +47,8 @@ pub async fn measure(args: &LoadArgs, data: &Path, parts: &FailedParts) -> anyho
     let text = format!(
         "{CLIENTS} clients move money between two random accounts. Each system answers when two of its three servers \
          have synced the commit. MongoDB runs a multi-document transaction, and etcd a read followed by a transaction. \
-         Latency and CPU time include the retries after conflicts. *Max* is the slowest transfer of all runs. *Fewest* \
+         Latency and CPU time include the retries after conflicts. Starling's clients give up within their timeout of \
+         5 s, and the other clients after 120 s. *Max* is the slowest transfer of all runs. *Fewest* \
          is the lowest number of transfers that any client made in a run of {} s. The benchmark checks the total and \
          the balances of each system at the end.\n\n{}\n{} {}",
         args.duration.as_secs_f64(),
