@@ -125,7 +125,7 @@ impl ClockStepDetector {
     ///
     /// A clock that was set is trusted again after `margin`, which leaves time to notice a mistake. A clock that was
     /// never set is trusted at once if the clocks of peers are known. Otherwise it also has to wait for `margin`.
-    /// A caller that measures a shorter `age` waits only for that time.
+    /// `age` is the duration that the caller measures. If it is shorter than `margin`, it replaces `margin` here.
     pub fn is_steady(&self, age: Duration, passed: Duration, others: Option<ClockSkew>, most: Duration) -> bool {
         let Some(since) = self.watched_since else { return false };
         let is_watched = passed.saturating_sub(since) >= self.margin.min(age);

@@ -56,7 +56,8 @@ pub(crate) struct Decisions {
     /// The verdicts of unnamed transactions.
     receipts: Receipts<Verdict>,
     named: Option<NamedVerdict>,
-    /// Whether the round that has proposed this state has opened a commit. A full disk needs to know that (R51).
+    /// True only in the round that opens a commit. A full disk refuses that round's new value, but accepts a later
+    /// write-back (R51).
     pub has_just_committed: bool,
 }
 

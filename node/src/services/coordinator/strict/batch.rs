@@ -137,7 +137,7 @@ impl Batch {
                 CommandResult::Blocked(obstacle) => {
                     let wait = if waiter.command.may_wait() { MAX_PARKED } else { Duration::ZERO };
                     newly_blocked += u64::from(waiter.parked_until.is_none());
-                    // The sender waits for only half of the remaining time.
+                    // The answer has to arrive before the sender gives up, after half of the remaining time.
                     waiter.parked_until.get_or_insert(Instant::now() + wait.min(waiter.request.time_left() / 4));
                     self.parked.push((waiter, obstacle));
                     self.is_blocked = true;
