@@ -19,6 +19,9 @@ use crate::object::Sibling;
 use crate::strict::{Attempt, Ballot, Claim, ClaimRefused};
 use crate::wall::WallTime;
 
+/// A coordinator gives up once its calls have failed this often. Each call has already tried all proposers.
+const MAX_FAILURES: usize = 2;
+
 /// Send the [calls](Coordination::calls) in parallel, and pass their replies to [`Coordination::advance`]. The
 /// coordination retries without a limit, so [give up](Coordination::give_up) at the request's deadline.
 #[derive(Debug, Clone)]
@@ -178,6 +181,15 @@ impl Coordination {
             &mut Phase::Releasing(above) => self.begin_attempt(above, now),
         }
         None
+    }
+
+    /// Decides whether to give up, after one of the current calls has failed. `failures` includes this failure, and
+    /// `is_unknown` says whether the failed call may have taken effect.
+    pub fn after_failure(&self, failures: usize, is_unknown: bool) -> Option<Ending> {
+        if self.calls().len() == 1 && !is_unknown {
+            return Some(self.clone().give_up_unsent());
+        }
+        (failures >= MAX_FAILURES).then(|| self.clone().give_up())
     }
 
     /// Ends the coordination early. Its current calls may have been sent.

@@ -16,9 +16,6 @@ use super::Transactions;
 use crate::services::coordinator::{Request, is_refused_for, key_busy, majority, without_read_results};
 use crate::support::admission::Admitted;
 
-/// A coordinator gives up once its steps have failed this often. Each step has already tried all proposers.
-const MAX_FAILURES: usize = 2;
-
 /// An attempt that prepares in order waits about 80 ms at each abandoned intent. So if more keys than this are blocked, the
 /// coordinator first looks for abandoned intents on all of them at once.
 const MAX_SERIAL_RECOVERIES: usize = 2;
@@ -104,10 +101,9 @@ impl Transactions {
             let results = self.coordinator.take_steps(request, calls).await;
             if let Some(failure) = results.iter().find_map(|result| result.as_ref().err()) {
                 (error, failures) = (failure.clone(), failures + 1);
-                if results.len() == 1 && !matches!(error, RequestError::WriteOutcomeUnknown { .. }) {
-                    return (coordination.give_up_unsent(), error);
-                } else if failures == MAX_FAILURES {
-                    return (coordination.give_up(), error);
+                let is_unknown = matches!(error, RequestError::WriteOutcomeUnknown { .. });
+                if let Some(ending) = coordination.after_failure(failures, is_unknown) {
+                    return (ending, error);
                 }
             } else if may_wait && matches!(results[..], [Ok(Reply::Blocked(_))]) {
                 (error, is_out_of_time) = (key_busy(), true);
