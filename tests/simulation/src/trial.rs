@@ -57,7 +57,7 @@ const SLOW_TO_FIND: [Fault; 16] = [
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 49] = [
+const KNOWN_SEEDS: [(Fault, u64); 50] = [
     (Fault::ReadBeforeSync, 45),
     (Fault::MintAfterRestore, 35),
     (Fault::BatchFromOneBase, 80),
@@ -107,6 +107,7 @@ const KNOWN_SEEDS: [(Fault, u64); 49] = [
     (Fault::ForgetRetries, 5),
     (Fault::TrustAnyFingerprint, 63),
     (Fault::FeedFromOneLog, 2),
+    (Fault::RangeIgnoresIntent, 6),
 ];
 
 /// The distance between the first seeds of two searches.
