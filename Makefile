@@ -11,7 +11,7 @@ PROGRAMS = --workspace --bin starling --bin starling-node
 # the debug build that CI runs.
 SIMULATOR = --profile simulation --package starling-simulation
 # Optimised binaries report the last commit that changed their sources, so other commits cause no rebuild.
-SOURCES = Cargo.toml Cargo.lock .cargo admin benches/load chaos cli client core gossip node proto security storage \
+SOURCES = Cargo.toml Cargo.lock .cargo admin benches/load chaos cli client core dynamodb gossip node proto security storage \
 	clients/javascript/src/check.js ':!*.md' ':!*/tests/*' ':!*/examples/*'
 STARLING_COMMIT ?= $(shell git log -1 --abbrev=12 --format=%h -- $(SOURCES) 2>/dev/null)
 OPTIMISED = STARLING_COMMIT=$(STARLING_COMMIT) cargo build --package starling-cli --package starling-node

@@ -287,6 +287,10 @@ faults! {
     FullDiskRefusesResolve = "full-disk-refuses-resolve",
     /// R52: no node finishes the transactions that no request meets.
     NeverSweep = "never-sweep",
+    /// R53: a retry without a date counts as new if the key has dropped no receipt since the retry's arrival.
+    DateRetryOnArrival = "date-retry-on-arrival",
+    /// R54: a node answers from a table's definition after its lease has ended.
+    IgnoreTableLease = "ignore-table-lease",
 }
 
 impl fmt::Display for Fault {

@@ -1,6 +1,7 @@
 //! The messages between nodes for [strict keys](starling_core::strict), and the [kinds](crate::data::OtherError::kind) of their
 //! errors. Clients use the ordinary get and put.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
@@ -82,6 +83,8 @@ pub enum Decision {
         obstacle: Box<Obstacle>,
         was_proposed: bool,
     },
+    /// A write whose program has an output.
+    Output(Applied, Bytes),
 }
 
 impl Command {

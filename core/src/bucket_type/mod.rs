@@ -47,6 +47,8 @@ pub enum Values {
     Register,
     /// A register that holds a lease, and is changed by the operations of locks.
     Lock,
+    /// A register that holds an item of a table. Each write is checked against the table's definition.
+    Item,
 }
 
 /// How a write reaches the replicas.
@@ -94,7 +96,7 @@ impl TypeProperties {
         }
     }
 
-    /// Whether buckets can have [secondary indexes](crate::index). Other types store no whole values.
+    /// Whether buckets can have [secondary indexes](crate::index) that clients define.
     pub fn has_indexes(&self) -> bool {
         self.has_opaque_values()
     }
@@ -108,14 +110,14 @@ impl TypeProperties {
     pub fn has_siblings(&self) -> bool {
         match self.values {
             Values::Siblings => true,
-            Values::Merged(_) | Values::Register | Values::Lock => false,
+            Values::Merged(_) | Values::Register | Values::Lock | Values::Item => false,
         }
     }
 
     pub fn data_type(&self) -> Option<DataType> {
         match self.values {
             Values::Merged(data_type) => Some(data_type),
-            Values::Siblings | Values::Register | Values::Lock => None,
+            Values::Siblings | Values::Register | Values::Lock | Values::Item => None,
         }
     }
 
@@ -135,7 +137,7 @@ impl TypeProperties {
     /// Whether each state of a key has a [`Version`](crate::strict::Version), which exact conditions can name.
     pub fn has_versions(&self) -> bool {
         match self.values {
-            Values::Register | Values::Lock => true,
+            Values::Register | Values::Lock | Values::Item => true,
             Values::Siblings | Values::Merged(_) => false,
         }
     }
@@ -151,11 +153,11 @@ impl TypeProperties {
         (has_context && self.context_is_condition()).then_some(Condition::Unchanged)
     }
 
-    /// Whether applications put arbitrary bytes. The values of other types change only through operations.
+    /// Whether applications put arbitrary bytes. The values of other types have a format that nodes check.
     pub fn has_opaque_values(&self) -> bool {
         match self.values {
             Values::Siblings | Values::Register => true,
-            Values::Merged(_) | Values::Lock => false,
+            Values::Merged(_) | Values::Lock | Values::Item => false,
         }
     }
 
@@ -163,12 +165,17 @@ impl TypeProperties {
         self.values == Values::Lock
     }
 
+    pub fn holds_items(&self) -> bool {
+        self.values == Values::Item
+    }
+
     /// Why a setting has no effect on this type. None if the setting applies. An ignored setting is still accepted and
     /// stored, for compatibility with earlier releases.
     pub fn why_ignored(&self, setting: Setting) -> Option<&'static str> {
         match setting {
+            Setting::Ttl if self.holds_items() => Some("an item expires by its table's TTL attribute"),
             Setting::Ttl => self.holds_locks().then_some("a lock ends with its lease"),
-            Setting::MaxObjectSize => None,
+            Setting::MaxObjectSize => self.holds_items().then_some("an item has at most 400 KB"),
             Setting::MaxSiblings => (!self.has_siblings()).then_some("keys of this type have no siblings"),
             Setting::R
             | Setting::W

@@ -23,6 +23,8 @@ pub enum BucketType {
     Sets,
     /// Linearizable keys.
     Strict,
+    /// The items of tables, as DynamoDB's API serves them.
+    Tables,
 }
 
 impl BucketType {
@@ -36,6 +38,7 @@ impl BucketType {
         BucketType::Locks,
         BucketType::Ordered,
         BucketType::OrderedStrict,
+        BucketType::Tables,
     ];
 
     /// The row of this type. It is not part of the client's API.
@@ -140,6 +143,19 @@ impl BucketType {
                 noun: "strict value",
                 command: None,
                 values: Values::Register,
+                replication: Replication::Paxos,
+                placement: KeyPlacement::Group,
+                rules: RulesSource::Cluster,
+                is_linked: false,
+                is_backed_up: true,
+                feature: 1 << 31,
+                store_format: 4,
+            },
+            BucketType::Tables => &TypeProperties {
+                name: "tables",
+                noun: "item",
+                command: None,
+                values: Values::Item,
                 replication: Replication::Paxos,
                 placement: KeyPlacement::Group,
                 rules: RulesSource::Cluster,

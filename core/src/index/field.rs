@@ -85,9 +85,8 @@ fn split_path(path: &str) -> Option<Vec<String>> {
 /// JSON members outside the path are validated, but not decoded. Arrays are streamed, because they can have millions of
 /// elements.
 fn follow(path: &[String], object: &str, found: &mut dyn FnMut(Scalar)) -> Option<()> {
-    let ((name, rest), mut parser) = (path.split_first()?, serde_json::Deserializer::from_str(object));
-    let member = parser.deserialize_map(FindMember(name)).ok()??;
-    parser.end().ok()?;
+    let (name, rest) = path.split_first()?;
+    let member = member_of(object, name)?;
     let mut descend = |value: &RawValue| match rest {
         [] => Scalar::of(value).map(&mut *found),
         _ => follow(rest, value.get(), found),
@@ -96,6 +95,11 @@ fn follow(path: &[String], object: &str, found: &mut dyn FnMut(Scalar)) -> Optio
         return descend(member);
     }
     serde_json::Deserializer::from_str(member.get()).deserialize_seq(EachElement(descend)).ok()
+}
+
+pub(super) fn member_of<'a>(object: &'a str, name: &str) -> Option<&'a RawValue> {
+    let mut parser = serde_json::Deserializer::from_str(object);
+    parser.deserialize_map(FindMember(name)).ok()?.filter(|_| parser.end().is_ok())
 }
 
 struct EachElement<F>(F);

@@ -14,6 +14,7 @@
 //!
 //! `docs/internals/indexes.md` gives the reasons.
 
+mod attributes;
 mod catalog;
 mod cursor;
 mod entries;
@@ -24,6 +25,7 @@ mod scalar;
 mod source;
 mod term;
 
+pub use self::attributes::{Attribute, Attributes, ScalarKind};
 pub use self::catalog::{
     BucketIndexes, Catalog, Definition, IndexId, IndexName, MAX_BUCKET_INDEXES, MAX_INDEXED_BUCKETS, MAX_INDEXES,
     MAX_NAME_BYTES,

@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::term::encode;
-use super::{Field, InvalidIndex, MAX_TERM_BYTES, Scalar, Term};
+use super::{Attributes, Field, InvalidIndex, MAX_TERM_BYTES, Scalar, Term};
 use crate::fault::{self, Fault};
 use crate::metadata::{INDEX_PREFIX, Metadata};
 use crate::name::{BucketName, ObjectKey};
@@ -29,6 +29,9 @@ pub enum Source {
     /// The metadata `X-Riak-Index-*`. Each term is the name of a field in lower case, such as `age_int`, and one of
     /// its values.
     Riak,
+    /// Attributes of items. Only the definition of a table creates such an index.
+    #[doc(hidden)]
+    Attributes(Box<Attributes>),
 }
 
 impl Source {
@@ -42,7 +45,7 @@ impl Source {
     pub fn fields(&self) -> &[Field] {
         match self {
             Source::Fields(fields) => fields,
-            Source::Riak => &[],
+            Source::Riak | Source::Attributes(_) => &[],
         }
     }
 
@@ -69,6 +72,7 @@ impl Source {
         let terms = match self {
             Source::Fields(fields) => json_terms(fields, key, bytes),
             Source::Riak => Some(value.metadata().map(riak_terms).unwrap_or_default()),
+            Source::Attributes(attributes) => Some(Vec::from_iter(attributes.term_of(key.key(), bytes))),
         };
         terms.filter(|terms| entry_bytes(key, terms) <= MAX_ENTRY_BYTES).unwrap_or_else(|| vec![Term::LEFT_OUT])
     }
@@ -76,7 +80,11 @@ impl Source {
     /// Estimates the bytes that the value's entries add to a batch. JSON without arrays has one entry, so it is not
     /// parsed.
     pub(super) fn weight_of(&self, key: &ObjectKey, value: &Value) -> usize {
-        let may_have_many = *self == Source::Riak || value.bytes().is_some_and(|bytes| bytes.contains(&b'['));
+        let may_have_many = match self {
+            Source::Fields(_) => value.bytes().is_some_and(|bytes| bytes.contains(&b'[')),
+            Source::Riak => true,
+            Source::Attributes(_) => false,
+        };
         if may_have_many { entry_bytes(key, &self.terms_of_value(key, value)) } else { key.key().len() }
     }
 
@@ -85,6 +93,7 @@ impl Source {
         match self {
             Source::Fields(fields) => fields.len(),
             Source::Riak => 2,
+            Source::Attributes(attributes) => 1 + attributes.ordered.len(),
         }
     }
 
@@ -94,7 +103,7 @@ impl Source {
 
     pub(super) fn check(&self, bucket: &BucketName) -> Result<(), InvalidIndex> {
         let (fields, properties) = (self.fields(), bucket.properties());
-        if !properties.has_indexes() {
+        if !properties.has_indexes() || matches!(self, Source::Attributes(_)) {
             return Err(InvalidIndex::BucketType);
         }
         if !(1..=MAX_FIELDS).contains(&self.width()) || BTreeSet::from_iter(fields).len() < fields.len() {
@@ -110,6 +119,7 @@ impl fmt::Display for Source {
         match self {
             Source::Fields(fields) => f.write_str(&fields.iter().map(Field::as_str).collect::<Vec<_>>().join(", ")),
             Source::Riak => f.write_str("X-Riak-Index-*"),
+            Source::Attributes(_) => f.write_str("attributes of items"),
         }
     }
 }

@@ -73,7 +73,7 @@ impl ValueKind {
         match values {
             Values::Siblings => mode.into(),
             Values::Merged(data_type) => ValueKind::Typed(data_type),
-            Values::Register | Values::Lock => ValueKind::Strict,
+            Values::Register | Values::Lock | Values::Item => ValueKind::Strict,
         }
     }
 

@@ -11,6 +11,7 @@ use crate::bucket_type::{BucketType, RulesSource, TypeProperties};
 
 /// Follows the type in an encoded name. No name contains it.
 const END_OF_TYPE: char = '\0';
+const TABLE_CATALOG: &str = "$tables";
 
 /// A namespace of keys with common settings. Buckets of different types are different buckets, even if they have the same name.
 ///
@@ -26,7 +27,20 @@ impl BucketName {
     /// Whether nodes keep their own keys in this bucket. Clients cannot write to it, and lists of buckets omit it.
     #[doc(hidden)]
     pub fn is_internal(&self) -> bool {
-        crate::index::Catalog::is_stored_in(self) || crate::transaction::Transaction::names_are_stored_in(self)
+        crate::index::Catalog::is_stored_in(self)
+            || crate::transaction::Transaction::names_are_stored_in(self)
+            || self.is_table_catalog()
+    }
+
+    /// The internal bucket with the definitions of tables.
+    #[doc(hidden)]
+    pub fn table_catalog() -> BucketName {
+        BucketName { bucket_type: BucketType::OrderedStrict, name: TABLE_CATALOG.into() }
+    }
+
+    #[doc(hidden)]
+    pub fn is_table_catalog(&self) -> bool {
+        self.bucket_type == BucketType::OrderedStrict && self.as_str() == TABLE_CATALOG
     }
 
     /// The name without the type.

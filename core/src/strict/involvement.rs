@@ -55,7 +55,7 @@ impl Register {
         if !Involvement::of(object).is_unfinished() {
             return Ok(Vec::new());
         }
-        let (_, intent, decisions) = decode_bookkeeping(&object.siblings()[1])?;
+        let (_, intent, decisions, _) = decode_bookkeeping(&object.siblings()[1])?;
         let commits = decisions.open_commits().iter().cloned().map(Obstacle::Commit);
         Ok(intent.map(|intent| Obstacle::Intent(intent.owner)).into_iter().chain(commits).collect())
     }
@@ -101,7 +101,7 @@ impl Register {
         if Involvement::of(object) != Involvement::Intent {
             return Ok(None);
         }
-        decode_bookkeeping(&object.siblings()[1]).map(|(_, intent, _)| intent)
+        decode_bookkeeping(&object.siblings()[1]).map(|(_, intent, ..)| intent)
     }
 
     pub(super) fn involvement(&self) -> Involvement {

@@ -11,6 +11,9 @@
 //! If a key dropped a receipt with a future date, it would refuse the clients whose clocks are right. So a key takes only
 //! `MAX_POSTDATED` receipts that are dated more than a second ahead, and never has to drop them for lack of room.
 //!
+//! If a request id has no date, its first attempt may have any date within the retry window. So its retry is new only if
+//! the key has dropped no receipt within that window (R53).
+//!
 //! Tombstone GC removes all this memory. So a request must be younger than the [`retry_window`], and a tombstone stays until
 //! its requests are older than that window.
 
@@ -91,18 +94,24 @@ impl<O: Copy> Receipts<O> {
         }
         let (dropped, refusal) = match claim.attempt {
             Attempt::First => (self.dropped_retry, ClaimRefused::Misdated),
-            Attempt::Proposed | Attempt::Retry => (self.dropped, ClaimRefused::Forgotten),
+            Attempt::Proposed | Attempt::Retry | Attempt::UndatedRetry => (self.dropped, ClaimRefused::Forgotten),
         };
         let window = moment.now.before(moment.retry_window)..=moment.now.after(moment.retry_window);
-        let is_new = Some(claim.date) > dropped && window.contains(&claim.date);
+        let is_undated = claim.attempt == Attempt::UndatedRetry && !fault::is_on(Fault::DateRetryOnArrival);
+        let earliest_attempt = if is_undated { *window.start() } else { claim.date };
+        let is_new = Some(earliest_attempt) > dropped && window.contains(&claim.date);
         (!is_new || !self.has_room_for(claim.date, moment)).then_some(Err(refusal))
     }
 
     pub fn add(&mut self, claim: &Claim, outcome: O) {
-        let (date, is_retry) = (claim.date, claim.attempt == Attempt::Retry);
+        let (date, is_retry) = (claim.date, claim.attempt >= Attempt::Retry);
         let receipt =
             Receipt { request_hash: claim.request_hash(), change_hash: claim.change_hash(), date, is_retry, outcome };
         self.kept.insert(self.kept.partition_point(|kept| kept.date <= date), receipt);
+    }
+
+    pub fn has(&self, request_hash: u64) -> bool {
+        self.kept.iter().any(|receipt| receipt.request_hash == request_hash)
     }
 
     /// Drops the receipts that have left the retry window, and those above [`MAX_RECEIPTS`].
@@ -142,7 +151,7 @@ impl<O> Default for Receipts<O> {
 }
 
 impl Claim {
-    fn request_hash(&self) -> u64 {
+    pub(super) fn request_hash(&self) -> u64 {
         xxh3_64(&self.request.0.to_le_bytes())
     }
 

@@ -2,15 +2,18 @@
 //!
 //! As an object, the state has two siblings, whose dots both count the ballot. The first sibling is the value or a tombstone.
 //! The second sibling has a format byte and the receipts, and is never live. It also has the intent and the decisions of
-//! [transactions](crate::transaction), if there are any.
+//! [transactions](crate::transaction), and the outputs of [programs](super::Program), if there are any.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::ballot::{RECEIPTS, VALUE};
+use super::program::{Outputs, refuse_all};
 use super::receipts::Receipts;
-use super::{Applied, Attempt, Ballot, Change, Involvement, Lock, Operation, Outcome, Version, Write};
+use super::{
+    Applied, Attempt, Ballot, Change, Evaluation, Interpreter, Involvement, Lock, Operation, Outcome, Version, Write,
+};
 use crate::clock::Dot;
 use crate::codec::{self, DecodeError};
 use crate::fault::{self, Fault};
@@ -25,9 +28,12 @@ use crate::wall::WallTime;
 /// The second sibling has only receipts.
 const RECEIPTS_FORMAT: u8 = 1;
 /// The second sibling has the whole [`Bookkeeping`].
-const TRANSACTIONS_FORMAT: u8 = 2;
+const FULL_FORMAT: u8 = 2;
 
-type Bookkeeping = (Receipts<Outcome>, Option<Intent>, Decisions);
+type Bookkeeping = (Receipts<Outcome>, Option<Intent>, Decisions, Outputs);
+
+/// The new value, unless a program keeps the old one, and the number for the reply.
+type Changed = (Option<Value>, Option<i64>);
 
 /// What a proposer knows of the time when it applies writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,6 +53,8 @@ pub struct Register {
     pub(super) moment: Moment,
     pub(super) current: Sibling,
     receipts: Receipts<Outcome>,
+    outputs: Outputs,
+    interpreter: Interpreter,
     pub(super) intent: Option<Intent>,
     pub(super) decisions: Decisions,
     pub(super) has_changed: bool,
@@ -58,15 +66,30 @@ impl Register {
     /// # Errors
     /// The object is not a strict object that this build can read.
     pub fn open(bucket_type: BucketType, object: &Object, moment: Moment) -> Result<Register, DecodeError> {
-        let (current, (receipts, intent, decisions)) = match object.siblings() {
+        let (current, (receipts, intent, decisions, outputs)) = match object.siblings() {
             [] => (tombstone(moment.now), Bookkeeping::default()),
             [current, second] => (current.clone(), decode_bookkeeping(second)?),
             _ => return Err(DecodeError::invalid("a strict key", "it does not have two siblings")),
         };
-        let mut register = Register { bucket_type, moment, current, receipts, intent, decisions, has_changed: false };
+        let mut register = Register {
+            bucket_type,
+            moment,
+            current,
+            receipts,
+            outputs,
+            interpreter: refuse_all,
+            intent,
+            decisions,
+            has_changed: false,
+        };
         register.decisions.has_just_committed = false;
         register.expire();
         Ok(register)
+    }
+
+    /// Lets the register run [programs](super::Program).
+    pub fn with_interpreter(self, interpreter: Interpreter) -> Register {
+        Register { interpreter, ..self }
     }
 
     /// The value of a strict object, even if its expiry time has passed.
@@ -90,17 +113,26 @@ impl Register {
     }
 
     pub fn apply(&mut self, write: &Write) -> Applied {
+        self.apply_with_output(write).0
+    }
+
+    /// Also returns the output of a program. For a repeated write, the output is empty if the key has not kept it.
+    pub fn apply_with_output(&mut self, write: &Write) -> (Applied, Bytes) {
         let (claim, until) = (write.claim(), self.current.value.until());
         if let Some(outcome) = self.receipts.judge(&claim, &self.moment) {
-            return Applied { outcome: outcome.unwrap_or_else(Outcome::from), repeated: true, until };
+            let applied = Applied { outcome: outcome.unwrap_or_else(Outcome::from), repeated: true, until };
+            return (applied, self.outputs.of(claim.request_hash()));
         }
         if self.intent.is_some() {
-            return Applied { outcome: Outcome::Blocked, repeated: false, until };
+            return (Applied { outcome: Outcome::Blocked, repeated: false, until }, Bytes::new());
         }
-        let outcome = match self.value_after(write) {
+        let mut output = Bytes::new();
+        let outcome = match self.value_after(write, &mut output) {
             Ok((value, number)) => {
-                let written = self.time_of(&value);
-                self.current = sibling(write.request, value, written);
+                if let Some(value) = value {
+                    let written = self.time_of(&value);
+                    self.current = sibling(write.request, value, written);
+                }
                 Outcome::Done { version: Version::of(&self.current), number }
             }
             Err(refusal) => refusal,
@@ -108,11 +140,12 @@ impl Register {
         // A refused write leaves a receipt if another attempt could still take effect. Otherwise the refusal is only a read.
         if matches!(outcome, Outcome::Done { .. }) || write.attempt != Attempt::First {
             self.receipts.add(&claim, outcome);
+            self.outputs.add(claim.request_hash(), &output);
             self.has_changed = true;
         }
         let until = self.current.value.until();
         self.expire();
-        Applied { outcome, repeated: false, until }
+        (Applied { outcome, repeated: false, until }, output)
     }
 
     /// Whether the state differs from the object that it was opened from.
@@ -132,6 +165,7 @@ impl Register {
     /// The object to propose under a ballot.
     pub fn into_object(mut self, ballot: Ballot) -> Object {
         self.receipts.trim(&self.moment);
+        self.outputs.trim(|request_hash| self.receipts.has(request_hash));
         self.decisions.trim(&self.moment);
         let dot = |history| Dot { history, counter: ballot.0 };
         let involvement = self.involvement();
@@ -148,10 +182,10 @@ impl Register {
     }
 
     fn encode_bookkeeping(&self, involvement: Involvement) -> Bytes {
-        if involvement == Involvement::None {
+        if involvement == Involvement::None && self.outputs.is_empty() {
             return codec::encode(&(RECEIPTS_FORMAT, &self.receipts)).into();
         }
-        codec::encode(&(TRANSACTIONS_FORMAT, &self.receipts, &self.intent, &self.decisions)).into()
+        codec::encode(&(FULL_FORMAT, &self.receipts, &self.intent, &self.decisions, &self.outputs)).into()
     }
 
     /// The tombstone of a lock is dated after the last token. So the next token is higher, even if a slower clock grants it.
@@ -173,24 +207,31 @@ impl Register {
         }
     }
 
-    /// The new value and the number for the reply, or the reason to refuse the write.
-    fn value_after(&self, write: &Write) -> Result<(Value, Option<i64>), Outcome> {
+    fn value_after(&self, write: &Write, output: &mut Bytes) -> Result<Changed, Outcome> {
         if !write.precondition.allows(Version::of(&self.current)) {
             return Err(Outcome::ConditionNotMet);
         }
-        self.changed_value(&write.change)
+        self.changed_value(&write.change, output)
     }
 
-    pub(super) fn changed_value(&self, change: &Change) -> Result<(Value, Option<i64>), Outcome> {
+    /// The error is the reason to refuse the change. A program sets `output`, even if it is refused.
+    pub(super) fn changed_value(&self, change: &Change, output: &mut Bytes) -> Result<Changed, Outcome> {
         match change {
             Change::Set(_) if self.bucket_type.properties().holds_locks() && self.is_locked() => Err(Outcome::LockHeld),
-            Change::Set(value) => Ok((value.clone(), None)),
+            Change::Set(value) => Ok((Some(value.clone()), None)),
             Change::SetKeepingExpiry(value) => {
                 let (bytes, metadata) = (value.bytes().cloned(), value.metadata().cloned());
                 let until = self.expiry_or(value.until());
-                Ok((Value::new(bytes.unwrap_or_default(), until, metadata.unwrap_or_default()), None))
+                Ok((Some(Value::new(bytes.unwrap_or_default(), until, metadata.unwrap_or_default())), None))
             }
-            Change::Apply { operation, until } => self.operate(operation, *until),
+            Change::Apply { operation, until } => {
+                self.operate(operation, *until).map(|(value, number)| (Some(value), number))
+            }
+            Change::Run(program) => {
+                let result;
+                Evaluation { result, output: *output } = (self.interpreter)(&program.code, self.current.value.bytes());
+                result.map(|value| (value, None))
+            }
         }
     }
 
@@ -243,8 +284,10 @@ fn text_value(content_type: &str, text: String, until: Option<WallTime>) -> Valu
 pub(super) fn decode_bookkeeping(sibling: &Sibling) -> Result<Bookkeeping, DecodeError> {
     const WHAT: &str = "the receipts of a strict key";
     match sibling.value.bytes().and_then(|bytes| bytes.split_first()) {
-        Some((&RECEIPTS_FORMAT, body)) => Ok((codec::decode(body, body.len(), WHAT)?, None, Decisions::default())),
-        Some((&TRANSACTIONS_FORMAT, body)) => codec::decode(body, body.len(), WHAT),
+        Some((&RECEIPTS_FORMAT, body)) => {
+            Ok((codec::decode(body, body.len(), WHAT)?, None, Decisions::default(), Outputs::default()))
+        }
+        Some((&FULL_FORMAT, body)) => codec::decode(body, body.len(), WHAT),
         Some(_) | None => Err(DecodeError::invalid(WHAT, "their format is unknown")),
     }
 }

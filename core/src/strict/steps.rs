@@ -1,5 +1,7 @@
 //! How the steps of [transactions](crate::transaction) change a register.
 
+use bytes::Bytes;
+
 use super::register::sibling;
 use super::{Ballot, Outcome, Register, Version};
 use crate::fault::{self, Fault};
@@ -112,11 +114,12 @@ impl Register {
         if !action.precondition.allows(Version::of(&self.current)) {
             return Err(FailureReason::ConditionNotMet);
         }
-        match action.change.as_ref().map(|change| self.changed_value(change)) {
+        match action.change.as_ref().map(|change| self.changed_value(change, &mut Bytes::new())) {
             None => Ok(None),
-            Some(Ok((value, _))) => Ok(Some(sibling(request, value, self.moment.now))),
+            Some(Ok((value, _))) => Ok(value.map(|value| sibling(request, value, self.moment.now))),
+            Some(Err(Outcome::ConditionNotMet)) => Err(FailureReason::ConditionNotMet),
             Some(Err(Outcome::OutOfBounds)) => Err(FailureReason::OutOfBounds),
-            // Only locks have further refusals, and a transaction has no locks.
+            // A transaction has no locks, so the value does not fit an addition or a program.
             Some(Err(_)) => Err(FailureReason::NotANumber),
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Claim, ClaimRefused, MAX_HOLDER_BYTES, MAX_LEASE, MIN_LEASE, Precondition, Version};
+use super::{Claim, ClaimRefused, MAX_HOLDER_BYTES, MAX_LEASE, MIN_LEASE, Precondition, Program, Version};
 use crate::codec;
 use crate::ids::RequestId;
 use crate::name::BucketType;
@@ -31,6 +31,8 @@ pub enum Attempt {
     Proposed,
     /// An earlier attempt may have been applied, or may still be on its way.
     Retry,
+    /// A retry whose request id has no date, so each attempt has another date (R53).
+    UndatedRetry,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,7 +42,11 @@ pub enum Change {
     /// A put whose own expiry time counts only if the key has no value.
     SetKeepingExpiry(Value),
     /// `until` is the expiry time of a sum, if the key has no value.
-    Apply { operation: Operation, until: Option<WallTime> },
+    Apply {
+        operation: Operation,
+        until: Option<WallTime>,
+    },
+    Run(Program),
 }
 
 /// A change that depends on the key's value.
@@ -101,6 +107,8 @@ pub enum Outcome {
     /// The key has the intent of a transaction. The write has left no receipt, so it has certainly failed only if it
     /// was sent as [`Attempt::First`].
     Blocked,
+    /// A [`Program`] does not fit the key's value.
+    Inapplicable,
 }
 
 /// The answer to a write. It holds once the resulting state is chosen.
@@ -140,18 +148,20 @@ impl From<ClaimRefused> for Outcome {
 }
 
 impl Change {
-    pub(crate) fn size(&self) -> usize {
+    pub fn size(&self) -> usize {
         match self {
             Change::Set(value) | Change::SetKeepingExpiry(value) => value.size(),
             Change::Apply { .. } => 0,
+            Change::Run(program) => program.code.len(),
         }
     }
 
     /// Leaves out the expiry time, because each attempt gets a different one.
-    pub(crate) fn digest(&self) -> u64 {
+    pub fn digest(&self) -> u64 {
         match self {
             Change::Set(value) | Change::SetKeepingExpiry(value) => value.hash().0,
             Change::Apply { operation, .. } => xxh3_64(&codec::encode_short(operation)),
+            Change::Run(program) => program.digest,
         }
     }
 
@@ -160,7 +170,10 @@ impl Change {
     pub fn check(&self, bucket_type: BucketType) -> Result<(), InvalidOperation> {
         match self {
             Change::Apply { operation, .. } => operation.check(bucket_type),
-            Change::Set(Value::Tombstone) => Ok(()),
+            Change::Run(_) if !bucket_type.properties().holds_items() => {
+                Err(InvalidOperation::BucketType(BucketType::Tables))
+            }
+            Change::Set(Value::Tombstone) | Change::Run(_) => Ok(()),
             Change::Set(_) | Change::SetKeepingExpiry(_) if bucket_type.properties().holds_locks() => {
                 Err(InvalidOperation::PutOfLock)
             }

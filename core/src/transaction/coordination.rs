@@ -260,7 +260,9 @@ impl Coordination {
     }
 
     fn at_home(&self, proposal: Proposal) -> Phase {
-        let name_holds_for = self.transaction.name.as_ref().map(|name| name.holds_for);
+        let is_failure = matches!(proposal, Proposal::Fail(_));
+        let name = self.transaction.name.as_ref().filter(|name| name.binds_failures || !is_failure);
+        let name_holds_for = name.map(|name| name.holds_for);
         self.claim.map_or(Phase::Confirming, |claim| {
             Phase::Deciding(Box::new(Decide { attempt: self.attempt, claim, name_holds_for, proposal }))
         })

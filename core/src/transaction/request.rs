@@ -11,7 +11,7 @@ use crate::codec;
 use crate::name::{BucketName, BucketType, ObjectKey};
 use crate::object::Value;
 use crate::request::ValueHash;
-use crate::strict::{Change, InvalidOperation, MAX_VERSIONS, Precondition};
+use crate::strict::{Change, InvalidOperation, MAX_VERSIONS, Precondition, Program};
 
 pub const MAX_KEYS: usize = 100;
 /// Maximum total size of a transaction's keys and values.
@@ -49,6 +49,8 @@ pub(super) struct Part {
 pub(super) struct Name {
     pub home: ObjectKey,
     pub holds_for: Duration,
+    /// If not, a failure is final only for its own request id.
+    pub binds_failures: bool,
 }
 
 /// The fields count actions from 0, and the messages count them from 1.
@@ -100,7 +102,8 @@ impl Transaction {
         let mut parts: Vec<Part> =
             actions.into_iter().enumerate().map(|(position, (key, action))| Part { position, key, action }).collect();
         parts.iter().try_for_each(Part::check)?;
-        let bytes = parts.iter().map(Part::size).sum();
+        // Tables have the same limit, but they count the size of items in their own way.
+        let bytes = parts.iter().filter(|part| !part.key.bucket().properties().holds_items()).map(Part::size).sum();
         if bytes > MAX_BYTES {
             return Err(InvalidTransaction::TooLarge(bytes));
         }
@@ -131,7 +134,12 @@ impl Transaction {
             BucketName::from_str(NAMES_BUCKET).expect("the name is valid").with_type(BucketType::OrderedStrict);
         // Without the hash, names such as `order/19` would all be in one group.
         let home = ObjectKey::new(bucket, format!("{:032x}", xxh3_128(name.as_bytes()))).expect("the key is short");
-        Ok(Transaction { name: Some(Name { home, holds_for }), ..self })
+        Ok(Transaction { name: Some(Name { home, holds_for, binds_failures: true }), ..self })
+    }
+
+    /// After a failure, a request with another id may use the name again.
+    pub fn with_reusable_name(self) -> Transaction {
+        Transaction { name: self.name.map(|name| Name { binds_failures: false, ..name }), ..self }
     }
 
     /// Whether this is the bucket with the homes of named transactions.
@@ -170,7 +178,7 @@ impl Transaction {
             Change::Set(value) | Change::SetKeepingExpiry(value) => {
                 value.bytes().map(|bytes| ValueHash::of_live(bytes).0)
             }
-            Change::Apply { .. } => Some(change.digest()),
+            Change::Apply { .. } | Change::Run(_) => Some(change.digest()),
         };
         let parts = self.parts.iter().map(|Part { position, key, action }| {
             (position, key, &action.precondition, action.change.as_ref().map(digest))
@@ -181,7 +189,10 @@ impl Transaction {
 
 impl Action {
     pub(super) fn adds_value(&self) -> bool {
-        !matches!(self.change, None | Some(Change::Set(Value::Tombstone)))
+        !matches!(
+            self.change,
+            None | Some(Change::Set(Value::Tombstone) | Change::Run(Program { adds_value: false, .. }))
+        )
     }
 
     pub(super) fn size(&self) -> usize {
@@ -192,7 +203,7 @@ impl Action {
 impl Part {
     fn check(&self) -> Result<(), InvalidTransaction> {
         let (action, bucket_type) = (self.position, self.key.bucket().bucket_type());
-        if bucket_type.properties().values != Values::Register {
+        if !matches!(bucket_type.properties().values, Values::Register | Values::Item) {
             return Err(InvalidTransaction::NotStrict { action });
         }
         if self.key.bucket().is_internal() {

@@ -58,7 +58,7 @@ pub enum Step {
 pub struct Decide {
     pub attempt: AttemptId,
     pub claim: Claim,
-    /// None for an unnamed transaction.
+    /// None if the verdict holds only for the request id.
     pub name_holds_for: Option<Duration>,
     pub proposal: Proposal,
 }
