@@ -183,6 +183,10 @@ fn what_does_not_apply_to_a_bucket_type_is_refused_before_a_request() {
         ("range b g --type default", "ordered, ordered-strict"),
         ("strict add b k --type ordered", "strict, ordered-strict"),
         ("bucket set b --type ordered --replicas 2", "leave out --type"),
+        ("put b k v --type tables", "import TABLE FILE"),
+        ("range b g --type tables --from 7", "`aws dynamodb query`"),
+        ("import b f --type tables --ttl 1h", "--ttl does not apply"),
+        ("export b --type tables", "`--compress gzip`"),
         ("get b k --type lists", "default, counters"),
         ("counters delete b k --type sets", "'--type'"),
     ] {

@@ -8,6 +8,7 @@ use crate::export::totals;
 use crate::fingerprint::{Fingerprint, Snapshot};
 use crate::form::{self, Form};
 use crate::input::Input;
+use crate::items::manifest;
 use crate::json::selection::Selection;
 use crate::options::{ReadOptions, RecordFormat};
 use crate::scan::Scan;
@@ -88,6 +89,12 @@ impl ImportFile {
     /// Whether the file is an export that was made while unreachable members could have acknowledged writes.
     pub fn may_be_incomplete(&self) -> bool {
         self.format() == RecordFormat::Export && totals(&self.scan.excerpt.end).is_some_and(|end| end.may_be_incomplete)
+    }
+
+    /// # Errors
+    /// This data file of a DynamoDB export has another number of items than its manifest says.
+    pub fn check_item_count(&self, expected: u64) -> Result<(), ImportError> {
+        manifest::check_count(&self.name, self.scan.filled_lines, expected)
     }
 
     /// The key of the last row of a CSV file, if that row looks like the total of a spreadsheet.

@@ -4,6 +4,7 @@ use serde::de::IgnoredAny;
 
 use crate::error::ImportError;
 use crate::export::Line;
+use crate::items;
 use crate::json::dynamodb;
 use crate::options::{ReadOptions, RecordFormat};
 use crate::scan::Excerpt;
@@ -34,6 +35,9 @@ impl Form {
 /// # Errors
 /// The file can be read in several ways, or not at all. The hint names the option that decides.
 pub fn find(excerpt: &Excerpt, options: ReadOptions) -> Result<Form, ImportError> {
+    if options.key_schema.is_some() {
+        return items::form(excerpt, options.file);
+    }
     if is_markup(&excerpt.start) {
         return Err(ImportError::content(
             format!("{} is HTML or XML", options.file),

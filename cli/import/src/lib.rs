@@ -3,6 +3,7 @@
 //! [`ImportFile::open`] reads the whole input once, to check that it is text (`scan.rs`), and detects how the records are written
 //! (`form.rs`). [`ImportFile::records`] then reads one record after another, with the reader for that format: `table/` for CSV,
 //! `json/`, or `entries.rs` for exports. [`Records`] joins the records of several files, and counts repeated keys.
+//! `items/` turns JSON records into the items of a table, and reads the manifests of DynamoDB's exports.
 //!
 //! A file that can be read in several ways is refused with an [`ImportError`], whose hint names the option of `starling import`
 //! that decides. A malformed record does not end the reading: its [`Record`] has the reason, which never quotes the data.
@@ -18,6 +19,7 @@ mod file;
 mod fingerprint;
 mod form;
 mod input;
+mod items;
 mod json;
 mod lines;
 mod options;
@@ -38,6 +40,8 @@ pub use self::duplicates::{Duplicates, REMEMBERED_KEYS};
 pub use self::error::ImportError;
 pub use self::file::ImportFile;
 pub use self::fingerprint::Fingerprint;
+pub use self::items::manifest::DataFile;
+pub use self::items::write_item;
 pub use self::options::{Escape, ReadOptions, RecordFormat};
 pub use self::record::{Content, Expiry, Record};
 pub use self::records::Records;

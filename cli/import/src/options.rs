@@ -1,6 +1,7 @@
 //! The user's options for reading a file. Options that are not given are detected.
 
 use encoding_rs::Encoding;
+use starling_dynamodb::table::KeySchema;
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ReadOptions<'a> {
@@ -20,6 +21,8 @@ pub struct ReadOptions<'a> {
     pub header: Option<u64>,
     /// The names of the columns, if there is no header.
     pub columns: Option<&'a [String]>,
+    /// The records are items of a table with this key. Only `file` and `encoding` then apply.
+    pub key_schema: Option<&'a KeySchema>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -88,13 +88,14 @@ impl DeleteRangeArgs {
     }
 }
 
-/// The command that changes a key, if the type has operations instead of whole values.
+/// The command that changes a key, if the type takes no arbitrary values.
 fn instead_of_put(bucket_type: BucketType) -> Option<&'static str> {
     match bucket_type.properties().values {
         Values::Merged(DataType::Counter) => Some("counters add BUCKET KEY NUMBER"),
         Values::Merged(DataType::Set) => Some("sets add BUCKET KEY ELEMENT"),
         Values::Merged(DataType::Map) => Some("maps update BUCKET KEY --set FIELD=TEXT"),
         Values::Lock => Some("lock acquire NAME --bucket BUCKET"),
+        Values::Item => Some("import TABLE FILE --type tables"),
         Values::Siblings | Values::Register => None,
     }
 }
@@ -118,7 +119,7 @@ fn is_set(level: Level) -> bool {
 }
 
 /// Refuses the first of these flags that was given.
-fn refuse(bucket_type: BucketType, flags: &[(&str, bool)], hint: &str) -> Result<(), Failure> {
+pub fn refuse(bucket_type: BucketType, flags: &[(&str, bool)], hint: &str) -> Result<(), Failure> {
     match flags.iter().find(|(_, is_given)| *is_given) {
         Some((flag, _)) => Err(Failure::usage(format!("--{flag} does not apply to --type {bucket_type}")).hint(hint)),
         None => Ok(()),

@@ -9,4 +9,5 @@ mod identity;
 pub mod login;
 pub mod member;
 pub mod session;
+pub mod table;
 pub mod unreachable;

@@ -213,6 +213,8 @@ fn show_http(LocalNodes { nodes, certs_dir, .. }: &LocalNodes, page: &mut Page) 
     let ports: Vec<String> = nodes.iter().filter_map(|node| Some(node.http?.port().to_string())).collect();
     let ports = ports.join(", ");
     page.blank();
+    let scheme = if certs_dir.is_some() { "https" } else { "http" };
+    page.line(format!("the endpoint for DynamoDB clients is {scheme}://{http}"));
     let Some(dir) = certs_dir.as_ref().map(|dir| dir.to_string_lossy()) else {
         return page.prose(format!("the dashboard is at http://{http}/, and HTTP on the ports {ports}"));
     };

@@ -34,7 +34,7 @@ impl Report for LocateReport {
         let conflicts = match of_type.values {
             Values::Siblings => self.mode.replace('_', " "),
             Values::Merged(data_type) => format!("merged as a {}", data_type.as_str()),
-            Values::Register | Values::Lock => "none, because a majority orders the writes".to_owned(),
+            Values::Register | Values::Lock | Values::Item => "none, because a majority orders the writes".to_owned(),
         };
         page.facts(&[
             ("key", format!("{}/{}", self.bucket, self.key.line())),

@@ -2,19 +2,21 @@
 
 use schemars::JsonSchema;
 use serde::Serialize;
+use serde_json::{Map, Value};
 use starling_admin::blob::Blob;
 use starling_admin::bucket_names::NamedBucket;
 use starling_client::scan::Entry;
 use starling_client::watch::{self, Event};
 use starling_core::name::BucketName;
+use starling_dynamodb::table::KeySchema;
 
-use crate::output::{Page, Report, Tone};
+use crate::output::{Page, Report, Tone, json_line};
 use crate::report::get::Sibling;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum FeedLine {
-    Change(ChangeLine),
+    Change(Box<ChangeLine>),
     Marker(MarkerLine),
 }
 
@@ -36,6 +38,13 @@ pub struct ChangeLine {
     siblings: Vec<Sibling>,
     /// For the next write of the key, with `--context`; `null` if tombstone GC has removed the key.
     context: Option<String>,
+    /// Only for a table: the key attributes of the item, in DynamoDB JSON. Absent for a deleted item whose partition key is
+    /// so long that `key` has only its hash.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_attributes: Option<Map<String, Value>>,
+    /// Only for a table: the item in DynamoDB JSON, unless it was deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    item: Option<Map<String, Value>>,
 }
 
 /// These lines mark scans, and the end of each page of events.
@@ -64,10 +73,10 @@ enum Marker {
 }
 
 impl FeedLine {
-    /// A line for each event, and then the cursor.
-    pub fn of_page(bucket: &BucketName, page: &watch::Page) -> Vec<FeedLine> {
+    /// A line for each event, and then the cursor. Only a table has a `key_schema`.
+    pub fn of_page(bucket: &BucketName, key_schema: Option<&KeySchema>, page: &watch::Page) -> Vec<FeedLine> {
         let line = |event: &Event| match event {
-            Event::Change(entry) => Some(FeedLine::Change(ChangeLine::new(bucket, entry))),
+            Event::Change(entry) => Some(FeedLine::Change(Box::new(ChangeLine::new(bucket, key_schema, entry)))),
             Event::Reset => Some(FeedLine::Marker(MarkerLine::of_scan(Marker::Reset))),
             Event::Scanned => Some(FeedLine::Marker(MarkerLine::of_scan(Marker::Scanned))),
             _ => None,
@@ -78,7 +87,9 @@ impl FeedLine {
 }
 
 impl ChangeLine {
-    fn new(bucket: &BucketName, entry: &Entry) -> ChangeLine {
+    fn new(bucket: &BucketName, key_schema: Option<&KeySchema>, entry: &Entry) -> ChangeLine {
+        let stored = key_schema.and(entry.siblings().first());
+        let item: Option<Map<String, Value>> = stored.and_then(|stored| serde_json::from_slice(&stored.value).ok());
         ChangeLine {
             kind: "change",
             bucket: NamedBucket::of(bucket),
@@ -87,8 +98,16 @@ impl ChangeLine {
             deleted: entry.is_deleted(),
             siblings: Sibling::all_of(entry),
             context: entry.context().map(|context| context.to_string()),
+            key_attributes: key_schema.and_then(|schema| key_attributes(schema, entry.key(), item.as_ref())),
+            item,
         }
     }
+}
+
+fn key_attributes(schema: &KeySchema, key: &[u8], item: Option<&Map<String, Value>>) -> Option<Map<String, Value>> {
+    let Some(item) = item else { return serde_json::from_slice(&schema.attributes_of(key)?.to_json()).ok() };
+    let of_key = item.iter().filter(|(name, _)| schema.attributes().any(|attribute| attribute.name == **name));
+    Some(of_key.map(|(name, value)| (name.clone(), value.clone())).collect())
 }
 
 impl MarkerLine {
@@ -105,7 +124,9 @@ impl MarkerLine {
 impl Report for FeedLine {
     fn show(&self, page: &mut Page) {
         match self {
-            FeedLine::Change(ChangeLine { key, found, siblings, .. }) => {
+            FeedLine::Change(change) => {
+                let ChangeLine { key, found, siblings, key_attributes, .. } = change.as_ref();
+                let key = key_attributes.as_ref().map_or_else(|| key.clone(), |key| Blob(json_line(key).into()));
                 let word = if *found { page.paint("changed", Tone::Good) } else { page.paint("deleted", Tone::Bad) };
                 let values = siblings.iter().map(|sibling| sibling.value.line());
                 page.line([word, key.line()].into_iter().chain(values).collect::<Vec<_>>().join("\t"));
@@ -122,13 +143,12 @@ impl Report for FeedLine {
 #[cfg(test)]
 pub mod tests {
     use super::*;
-    use crate::output::json_line;
     use crate::report::get::GetReport;
     use crate::report::get::tests::report;
 
     pub fn change(values: &[&'static str]) -> ChangeLine {
         let GetReport { bucket, key, found, deleted, siblings, context, .. } = report(values);
-        ChangeLine { kind: "change", bucket, key, found, deleted, siblings, context }
+        ChangeLine { kind: "change", bucket, key, found, deleted, siblings, context, key_attributes: None, item: None }
     }
 
     pub fn markers() -> [MarkerLine; 3] {
@@ -138,8 +158,8 @@ pub mod tests {
     #[test]
     fn each_event_is_one_line_without_control_characters_of_its_own() {
         let odd = ChangeLine { key: Blob("a\tb".into()), ..change(&["3\napples", "\x1b[2J"]) };
-        assert_eq!(FeedLine::Change(odd).text(), "changed\ta\\tb\t3\\napples\t\\u{1b}[2J\n");
-        assert_eq!(FeedLine::Change(change(&[])).text(), "deleted\talice\n");
+        assert_eq!(FeedLine::Change(odd.into()).text(), "changed\ta\\tb\t3\\napples\t\\u{1b}[2J\n");
+        assert_eq!(FeedLine::Change(change(&[]).into()).text(), "deleted\talice\n");
     }
 
     #[test]

@@ -91,7 +91,7 @@ impl WriteReport {
 
 impl Report for WriteReport {
     fn show(&self, page: &mut Page) {
-        let is_register = self.bucket.properties().values == Values::Register;
+        let is_register = matches!(self.bucket.properties().values, Values::Register | Values::Item);
         let verb = match (self.done, self.repeated) {
             // "Deleted" alone would imply that the strict key had a value. The reply does not say whether it did.
             ("delete", false) if is_register => "deleted or already missing",

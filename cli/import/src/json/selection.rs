@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 use serde_json::value::RawValue;
+use starling_dynamodb::table::KeySchema;
 
 use crate::error::ImportError;
+use crate::items;
 use crate::json::objects::compact;
 use crate::json::{field, mistakes};
 use crate::options::ReadOptions;
@@ -12,6 +14,8 @@ use crate::record::{Content, joined_key};
 /// The paths that `--key` and `--value` name.
 #[derive(Clone)]
 pub struct Selection {
+    /// The key of a table, whose records are whole items.
+    key_schema: Option<KeySchema>,
     keys: Vec<String>,
     value: Option<String>,
 }
@@ -19,6 +23,7 @@ pub struct Selection {
 impl Selection {
     pub fn new(options: ReadOptions) -> Selection {
         Selection {
+            key_schema: options.key_schema.cloned(),
             keys: [&[options.key.to_owned()], options.more_keys].concat(),
             value: options.value.map(str::to_owned),
         }
@@ -26,6 +31,9 @@ impl Selection {
 
     /// Fails if the text is an object that lacks a selected field.
     pub fn check(&self, text: &[u8]) -> Result<(), ImportError> {
+        if self.key_schema.is_some() {
+            return Ok(());
+        }
         let fields = || serde_json::from_slice(text).map(field::children).unwrap_or_default();
         let is_missing = |path: &&String| matches!(field::at_path(text, path), Ok(None));
         if let Some(key) = self.keys.iter().find(is_missing) {
@@ -38,11 +46,17 @@ impl Selection {
     }
 
     pub fn line_record(&self, text: Vec<u8>) -> Result<Content, String> {
+        if let Some(schema) = &self.key_schema {
+            return items::line_record(schema, &text);
+        }
         Ok(Content::plain(self.key(&text)?, self.value(text)?))
     }
 
     /// The formatting of an array is not part of its records, so whitespace is removed from the value.
     pub fn element_record(&self, text: &[u8]) -> Result<Content, String> {
+        if let Some(schema) = &self.key_schema {
+            return items::record(schema, text);
+        }
         Ok(Content::plain(self.key(text)?, self.value(compact(text))?))
     }
 

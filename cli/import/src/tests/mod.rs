@@ -3,4 +3,5 @@
 mod databases;
 mod detection;
 mod headerless;
+mod items;
 mod records;

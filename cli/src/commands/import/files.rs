@@ -1,12 +1,14 @@
 //! Opens and checks all files of an import, before anything is written.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use starling_admin::units::{count, plural};
 use starling_core::name::{BucketName, BucketType};
-use starling_import::{Fingerprint, ImportError, ImportFile, ReadOptions, RecordFormat, Records, RepeatedHeader};
+use starling_dynamodb::table::KeySchema;
+use starling_import::{
+    DataFile, Fingerprint, ImportError, ImportFile, ReadOptions, RecordFormat, Records, RepeatedHeader,
+};
 
 use crate::commands::import::ImportArgs;
 use crate::output::{Failure, Out};
@@ -19,8 +21,9 @@ const MAX_FILES: usize = 10_000;
 pub struct Files(Arc<[ImportFile]>);
 
 impl Files {
-    pub fn open(args: &ImportArgs) -> Result<Files, Failure> {
-        let all = args.files.len();
+    pub fn open(args: &ImportArgs, key_schema: Option<&KeySchema>) -> Result<Files, Failure> {
+        let listed = list(args)?;
+        let all = listed.len();
         if all > MAX_FILES {
             return Err(Failure::usage(format!(
                 "an import reads at most {} files, not {}",
@@ -32,10 +35,10 @@ impl Files {
         // The usual soft limit is 1,024. If the limit stays too low, opening a file reports that.
         let maximum = getrlimit(Resource::Nofile).maximum;
         let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
-        let files = args.files.iter().zip(1..).map(|(path, number)| {
-            open(path, args).map_err(|mut failure| {
+        let files = listed.iter().zip(1..).map(|(file, number)| {
+            open(file, args, key_schema).map_err(|mut failure| {
                 if all > 1 {
-                    failure.message = format!("file {number} of {all} ({}): {}", path.display(), failure.message);
+                    failure.message = format!("file {number} of {all} ({}): {}", file.path.display(), failure.message);
                 }
                 failure
             })
@@ -81,7 +84,7 @@ impl Files {
 }
 
 pub fn warn_about_groups(without_group: u64, bucket: &BucketName, out: &Out) {
-    if without_group > 0 && bucket.properties().has_ranges() {
+    if without_group > 0 && bucket.properties().has_ranges() && !bucket.properties().holds_items() {
         out.warn(format!(
             "found {} without a `/` in the key. Such a key has no group, so no range finds it. For CSV and JSON, name the \
              group and the sort key, as in `--key device --key time`",
@@ -90,7 +93,24 @@ pub fn warn_about_groups(without_group: u64, bucket: &BucketName, out: &Out) {
     }
 }
 
-fn open(path: &Path, args: &ImportArgs) -> Result<ImportFile, Failure> {
+/// For a table, a directory stands for the data files of the DynamoDB export in it.
+fn list(args: &ImportArgs) -> Result<Vec<DataFile>, ImportError> {
+    let mut files = Vec::new();
+    for path in &args.files {
+        if args.bucket.name().properties().holds_items() && path.is_dir() {
+            files.extend(DataFile::of_export(path)?);
+        } else {
+            files.push(DataFile { path: path.clone(), items: None });
+        }
+    }
+    Ok(files)
+}
+
+fn open(
+    DataFile { path, items }: &DataFile,
+    args: &ImportArgs,
+    key_schema: Option<&KeySchema>,
+) -> Result<ImportFile, Failure> {
     let file = path.display().to_string();
     let (key, more_keys) = args.key.split_first().expect("--key has a default");
     let options = ReadOptions {
@@ -104,7 +124,15 @@ fn open(path: &Path, args: &ImportArgs) -> Result<ImportFile, Failure> {
         separator: args.separator,
         header: args.header,
         columns: args.columns.as_deref(),
+        key_schema,
     };
+    if key_schema.is_some() {
+        let input = ImportFile::open(path, options)?;
+        if let Some(expected) = *items {
+            input.check_item_count(expected)?;
+        }
+        return Ok(input);
+    }
     let bucket = args.bucket.name();
     let expects_export = !bucket.properties().has_opaque_values() && args.format.is_none();
     let input = match ImportFile::open(path, options) {

@@ -37,12 +37,15 @@ use starling_client::DEFAULT_BULK_CONCURRENCY;
 use starling_core::object::SiblingMode;
 use starling_core::quorum::Level;
 use starling_core::wall::Lifetime;
+use starling_dynamodb::table::KeySchema;
 use starling_import::{Encoding, Escape, RecordFormat, parse_encoding};
 
 use crate::args::{BucketArg, Global, Ttl, WriteQuorum, parse_duration, parse_ttl};
 use crate::commands::import::files::Files;
 use crate::commands::import::pipeline::Import;
+use crate::commands::type_checks::refuse;
 use crate::connect::session::Session;
+use crate::connect::table::describe;
 use crate::output::{Failure, Out};
 
 const EXAMPLES: &str = "\
@@ -58,6 +61,7 @@ Examples:
   starling import readings readings.csv --type ordered --key device --key at
   starling import names users.jsonl --key user.id --value user.name --ttl 30d
   starling import orders data/*.json.gz --key Item.pk --value Item
+  starling import orders AWSDynamoDB/01693685827463-2d8752fd --type tables
   xzcat people.csv.xz | starling import people - --key email
 
 Each line of a jsonl file is a JSON object, and is stored as it is. The elements of a JSON array are stored without the spaces \
@@ -87,6 +91,9 @@ An export of counters, sets or maps needs its --type. A key that has another val
 
 --type ordered takes the same files as a plain bucket, and --type ordered-strict the same as a strict bucket, including \
 their exports. The first --key is the group, and the others make the sort key.
+
+--type tables takes the directory of a DynamoDB export, its data files, or the output of `aws dynamodb scan`. The table must \
+exist, even for --dry-run. An item that exists is kept, unless you pass --replace.
 
 If the key of a record exists, the record becomes a sibling; --replace overwrites the old values instead. Importing the same \
 record again changes nothing, up to 8 later writes that replace values of its key. But a record that was deleted since is \
@@ -171,7 +178,8 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
         let of_type = bucket.bucket_type();
         return Err(Failure::usage(format!("{of_type} cannot be imported, because an old state must never come back")));
     }
-    let files = Files::open(&args)?;
+    let key_schema = key_schema(&args, global).await?;
+    let files = Files::open(&args, key_schema.as_ref())?;
     files.warn(out);
     if Path::new(bucket.as_str()).is_file() {
         out.warn(format!("{} is taken as the bucket, and the file of that name is not imported", bucket.label()));
@@ -207,6 +215,31 @@ fn check_read_levels(args: &ImportArgs) -> Result<(), Failure> {
         return Err(Failure::usage("--r and --pr are for reads, which only --replace and --verify make"));
     }
     Ok(())
+}
+
+/// None unless the bucket is a table.
+async fn key_schema(args: &ImportArgs, global: &Global) -> Result<Option<KeySchema>, Failure> {
+    let bucket = args.bucket.name();
+    if !bucket.properties().holds_items() {
+        return Ok(None);
+    }
+    let flags = [
+        ("format", args.format.is_some_and(|format| format != RecordFormat::Jsonl)),
+        ("key", args.key != ["key"]),
+        ("value", args.value.is_some()),
+        ("ttl", args.ttl.is_some()),
+        ("separator", args.separator.is_some()),
+        ("header", args.header.is_some()),
+        ("columns", args.columns.is_some()),
+        ("escape", args.escape.is_some()),
+    ];
+    refuse(
+        bucket.bucket_type(),
+        &flags,
+        "a table imports whole items in DynamoDB JSON, and defines their key and TTL",
+    )?;
+    let session = Session::open(global, args.timeout).await?;
+    Ok(Some(describe(&bucket, &session, args.timeout).await?.key))
 }
 
 fn format_parser() -> impl TypedValueParser<Value = RecordFormat> {

@@ -14,6 +14,7 @@ use starling_core::range::GroupRange;
 use crate::args::{Global, ReadQuorum, bytes_parser, parse_duration, type_parser_where};
 use crate::commands::other_types;
 use crate::commands::paging::note_cursor;
+use crate::commands::type_checks::refuse;
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Out};
 
@@ -59,6 +60,10 @@ impl Selection {
     /// Refuses an impossible range before it connects.
     pub async fn open(&self, cursor: Option<Cursor>, global: &Global) -> Result<Selected, Failure> {
         let (bucket, bounds) = (self.bucket(), self.bounds(cursor.clone()));
+        if bucket.properties().holds_items() {
+            let flags = [("from", self.from.is_some()), ("to", self.to.is_some()), ("prefix", self.prefix.is_some())];
+            refuse(self.bucket_type, &flags, "the sort keys of a table are encoded: use `aws dynamodb query`")?;
+        }
         let (group_key, _) = bounds.resolve(&bucket).map_err(|error| Failure::usage(error.to_string()))?;
         let session = Session::open(global, self.timeout).await?;
         session.check_read(&bucket, self.read.r, self.read.pr)?;

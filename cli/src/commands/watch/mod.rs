@@ -24,6 +24,7 @@ use starling_client::{Bucket, Error, ErrorKind};
 use self::cursor_file::{CursorFile, parse_cursor};
 use crate::args::{BucketArg, Global, bytes_parser, parse_duration, parse_partitions};
 use crate::connect::session::Session;
+use crate::connect::table::describe;
 use crate::output::{Failure, Format, Intent, Kind, Out};
 use crate::report::watch::FeedLine;
 
@@ -34,6 +35,7 @@ Examples:
   starling watch carts --from start        the present keys, then changes
   starling watch carts --cursor-file carts.cursor -o json --exec ./consumer
   starling watch carts --partitions 0-31   one of several consumers
+  starling watch orders --type tables      keys and items in DynamoDB JSON
 
 Each line of text is one event, with tabs between its fields: `changed` with the key and its values, `deleted` with the key, \
 `reset` before a scan, or `scanned` after a scan. Keys that get no event during a scan do not exist. Events may repeat, and \
@@ -96,12 +98,18 @@ pub async fn run(args: WatchArgs, global: &Global, out: &Out) -> Result<ExitCode
     let mut watch = args.watch(&session.bucket(&args.bucket.name()), &start);
     // The first request does not wait for a change, so that the "watching" note appears immediately.
     let mut page = next_page(watch.clone().wait(Duration::ZERO), &args, &session, out).await?;
+    let bucket = args.bucket.name();
+    let key_schema = if bucket.properties().holds_items() {
+        Some(describe(&bucket, &session, args.timeout).await?.key)
+    } else {
+        None
+    };
     out.note(args.beginning(&start));
     if file.is_some() && args.exec.is_none() {
         warn_if_piped(out);
     }
     loop {
-        let lines = FeedLine::of_page(&args.bucket.name(), &page);
+        let lines = FeedLine::of_page(&bucket, key_schema.as_ref(), &page);
         match &args.exec {
             Some(_) if page.events.is_empty() => {}
             Some(command) => consumer::deliver(command, &lines, out.format()).await?,

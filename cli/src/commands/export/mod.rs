@@ -10,6 +10,10 @@
 //! The empty file `FILE.partial.incomplete` tells a resumed export that the earlier part may be incomplete.
 //!
 //! The partial file is always plain text, because a compressed stream cannot be resumed. `--compress` converts it at the end.
+//!
+//! Tables have DynamoDB's format instead (`table.rs`).
+
+mod table;
 
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Seek as _, SeekFrom, Write};
@@ -51,6 +55,7 @@ Examples:
   starling export views views.jsonl --type counters
   starling export carts carts.jsonl.gz --compress gzip
   starling export carts --compress zstd >carts.jsonl.zst
+  starling export orders orders.json.gz --type tables --compress gzip
   starling import carts carts.jsonl        restore it, with all siblings
 
 Each line has a value, its key, its metadata, and its time of expiry. The export is no snapshot: it has each key as it was when it \
@@ -62,7 +67,9 @@ each key is read by a get, which is slower.
 Until the export is complete, its data is in FILE.partial. The same command continues it within an hour of an interruption, and \
 starts again after that. The earlier data then stays in FILE.partial.old until the new export is complete.
 
-FILE.partial is not compressed, so --compress needs room for both files. An export to standard output needs no such room.";
+FILE.partial is not compressed, so --compress needs room for both files. An export to standard output needs no such room.
+
+A table is written in DynamoDB JSON, with one item on each line. Its export cannot resume, and needs a file or --compress.";
 
 /// An export that was interrupted longer ago than this is not resumed.
 const RESUME_WITHIN: Duration = Duration::from_hours(1);
@@ -100,10 +107,13 @@ pub struct ExportArgs {
 
 pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let (began, bucket) = (Instant::now(), args.bucket.name());
+    if bucket.properties().holds_items() {
+        return table::run(&args, global, out).await;
+    }
     let session = Session::open(global, args.timeout).await?;
     session.check_read(&bucket, args.read.r, args.read.pr)?;
     let header = Header::new(session.layout().cluster().to_string(), &bucket, args.prefix.clone());
-    let Some(path) = args.file.as_deref().filter(|path| *path != Path::new("-")) else {
+    let Some(path) = args.path() else {
         let totals = export_to_stdout(&args, &session, &header).await?;
         warn_if_incomplete(totals.may_be_incomplete, "the export", out);
         other_types::note_unexported(&bucket, &session, out).await;
@@ -111,9 +121,7 @@ pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCod
     };
     let partial = PartialFile::open(path, header, args.restart)?;
     let writing = |error: &io::Error| Failure::io(format_args!("write {}", partial.path.display()), error);
-    if let (None, Some(named)) = (args.compress, Compression::of_name(path)) {
-        out.warn(format!("{} will be plain text: `--compress {}` compresses it", path.display(), named.name()));
-    }
+    warn_if_plain(&args, path, out);
     if let Some(idle) = partial.discarded {
         out.warn(format!(
             "an export that was interrupted {} ago is not continued: this one starts with the first key. Until it is \
@@ -151,6 +159,27 @@ pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCod
     Ok(ExitCode::SUCCESS)
 }
 
+impl ExportArgs {
+    /// None for standard output.
+    fn path(&self) -> Option<&Path> {
+        self.file.as_deref().filter(|path| *path != Path::new("-"))
+    }
+}
+
+fn warn_if_plain(args: &ExportArgs, path: &Path, out: &Out) {
+    if let (None, Some(named)) = (args.compress, Compression::of_name(path)) {
+        out.warn(format!("{} will be plain text: `--compress {}` compresses it", path.display(), named.name()));
+    }
+}
+
+fn refuse_terminal(args: &ExportArgs) -> Result<(), Failure> {
+    if args.compress.is_some() && io::stdout().is_terminal() {
+        return Err(Failure::usage("a compressed export is not written to a terminal")
+            .hint("name a file, or redirect the output"));
+    }
+    Ok(())
+}
+
 fn compression_parser() -> impl TypedValueParser<Value = Compression> {
     PossibleValuesParser::new(["gzip", "zstd"])
         .map(|name| if name == "gzip" { Compression::Gzip } else { Compression::Zstd })
@@ -158,10 +187,7 @@ fn compression_parser() -> impl TypedValueParser<Value = Compression> {
 
 async fn export_to_stdout(args: &ExportArgs, session: &Session, header: &Header) -> Result<Totals, Failure> {
     let (mut stdout, writing) = (io::stdout(), |error: io::Error| Failure::output(&error));
-    if args.compress.is_some() && stdout.is_terminal() {
-        return Err(Failure::usage("a compressed export is not written to a terminal")
-            .hint("name a file, or redirect the output"));
-    }
+    refuse_terminal(args)?;
     let mut compressor = args.compress.map(|format| format.compressor(io::stdout())).transpose().map_err(writing)?;
     let to: &mut (dyn Write + Send) = match &mut compressor {
         Some(compressor) => compressor,

@@ -1,0 +1,98 @@
+//! The CLI imports, exports and watches tables.
+
+use std::fs;
+
+use serde_json::{Value, json};
+use starling_tests::{Cluster, Starling, text};
+
+use super::{call, create_table, items, put_item};
+
+const KEY: [(&str, &str); 2] = [("user", "S"), ("number", "N")];
+
+fn key(number: i32) -> Value {
+    json!({ "user": { "S": "a/b" }, "number": { "N": number.to_string() } })
+}
+
+fn order(number: i32, fruit: &str) -> Value {
+    let mut item = key(number);
+    item["fruit"] = json!({ "S": fruit });
+    item
+}
+
+fn lines(items: &[Value]) -> String {
+    items.iter().map(|item| json!({ "Item": item }).to_string() + "\n").collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_exported_table_is_imported_only_if_its_manifest_counts_the_same_items() {
+    let cluster = Cluster::start(3).await;
+    let (client, starling) = (cluster.client().await, Starling::of(&cluster));
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path().to_str().unwrap();
+    fs::create_dir(format!("{dir}/data")).unwrap();
+    let (full, empty) = (format!("{dir}/data/full.json.gz"), format!("{dir}/data/empty.json.gz"));
+    starling.error(1, &["export", "orders", &full, "--type=tables"]);
+    assert_eq!(fs::read_dir(format!("{dir}/data")).unwrap().count(), 0, "a failed export leaves no file");
+
+    create_table(&client, "orders", &KEY).await;
+    create_table(&client, "copy", &KEY).await;
+    for number in -1..2 {
+        put_item(&client, "orders", order(number, "figs\n")).await;
+    }
+    assert_eq!(starling.json(0, &["export", "orders", &full, "--type=tables", "--compress=gzip"])["keys"], 3);
+    assert_eq!(starling.json(0, &["export", "copy", &empty, "--type=tables", "--compress=gzip"])["keys"], 0);
+    let write_manifests = |count: u64| {
+        let summary = json!({ "itemCount": count, "outputFormat": "DYNAMODB_JSON" });
+        let files = [(0, &empty), (count, &full)]
+            .map(|(count, file)| json!({ "itemCount": count, "dataFileS3Key": file }).to_string());
+        fs::write(format!("{dir}/manifest-summary.json"), summary.to_string()).unwrap();
+        fs::write(format!("{dir}/manifest-files.json"), files.join("\n")).unwrap();
+    };
+    write_manifests(4);
+    let refused = starling.error(1, &["import", "copy", dir, "--type=tables"]);
+    assert!(text(&refused["message"]).contains("counts 4 items"), "{refused}");
+    assert!(items(&client, "copy").await.is_empty());
+
+    write_manifests(3);
+    starling.json(0, &["import", "copy", dir, "--type=tables"]);
+    starling.json(0, &["import", "copy", dir, "--type=tables", "--verify"]);
+    assert_eq!(items(&client, "copy").await, items(&client, "orders").await);
+    starling.json(0, &["delete-all", "copy", "--type=tables", "-y"]);
+    assert!(items(&client, "copy").await.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_reports_malformed_items_and_replaces_items_only_on_request() {
+    let cluster = Cluster::start(3).await;
+    let (client, starling) = (cluster.client().await, Starling::of(&cluster));
+    create_table(&client, "orders", &KEY).await;
+    let first = starling.file("first.json", &lines(&[order(1, "figs"), json!({ "user": { "S": "no sort key" } })]));
+    assert_eq!(starling.json(1, &["import", "orders", &first, "--type=tables"])["failures"][0]["line"], 2);
+
+    let second = starling.file("second.json", &lines(&[order(1, "plums")]));
+    assert_eq!(starling.json(0, &["import", "orders", &second, "--type=tables"])["kept"], 1);
+    assert_eq!(items(&client, "orders").await, [order(1, "figs")]);
+    starling.json(0, &["import", "orders", &second, "--type=tables", "--replace"]);
+    assert_eq!(items(&client, "orders").await, [order(1, "plums")]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_prints_items_and_the_key_attributes_of_deleted_items() {
+    let cluster = Cluster::start(3).await;
+    let (client, starling) = (cluster.client().await, Starling::of(&cluster));
+    create_table(&client, "orders", &KEY).await;
+    starling.json(0, &["bucket", "set", "orders", "--type=tables", "--feed=on"]);
+    let dir = tempfile::tempdir().unwrap();
+    let cursor = format!("--cursor-file={}/cursor", dir.path().display());
+    let last_change = || {
+        let watch = ["watch", "orders", "--type=tables", "--from=start", "--until-caught-up", "-o", "json", &cursor];
+        let printed = String::from_utf8(starling.run(&watch).stdout).unwrap();
+        let mut events = printed.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        events.rfind(|event| event["type"] == "change").unwrap()
+    };
+    put_item(&client, "orders", order(7, "figs")).await;
+    assert_eq!(last_change()["item"], order(7, "figs"));
+    call(&client, "DeleteItem", json!({ "TableName": "orders", "Key": key(7) })).await;
+    let deleted = last_change();
+    assert_eq!((&deleted["key_attributes"], deleted.get("item")), (&key(7), None));
+}
