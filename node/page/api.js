@@ -67,6 +67,17 @@ export async function report(target, signal, timeout) {
   }
 }
 
+/** Calls DynamoDB's API with the browser's login. That API has its own format for errors. */
+export async function dynamodb(operation, parameters, cancel) {
+  const signal = AbortSignal.any([AbortSignal.timeout(TIMEOUT_MS), cancel]);
+  const headers = { "content-type": "application/x-amz-json-1.0", "x-amz-target": `DynamoDB_20120810.${operation}` };
+  const body = JSON.stringify(parameters);
+  const response = await received(fetch("./", { method: "POST", headers, body, signal, redirect: "manual" }));
+  const answer = parse(new Uint8Array(await received(response.arrayBuffer())));
+  if (response.ok) return answer;
+  throw new Refused(answer.__type, answer.message ?? `status ${response.status}`);
+}
+
 /** The error for an answer that the node has not sent in this form. */
 export const misunderstood = (finding) => new Refused(null, new Misunderstood(finding).message);
 

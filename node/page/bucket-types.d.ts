@@ -4,7 +4,7 @@ export const TYPES: {
   name: string;
   /** What one key holds. */
   noun: string;
-  values: "siblings" | "merged" | "register" | "lock";
+  values: "siblings" | "merged" | "register" | "lock" | "item";
   /** The rules of the plain bucket with the same name apply. */
   hasRules: boolean;
   hasRanges: boolean;

@@ -16,6 +16,9 @@ export const propertiesOf = ({ type }) => TYPES.find(({ name }) => name === (typ
 /** @param {{type?: string | null}} bucket */
 export const holdsLocks = (bucket) => propertiesOf(bucket)?.values === "lock";
 
+/** @param {{type?: string | null}} bucket */
+export const holdsItems = (bucket) => propertiesOf(bucket)?.values === "item";
+
 /**
  * Whether the bucket holds counters, sets or maps.
  * @param {{type?: string | null}} bucket

@@ -12,6 +12,7 @@ import { may, mayWriteAny, namedBuckets } from "./login.js";
 import * as objectView from "./object-view.js";
 import { asKeyPage, enteredRange, isRange, rangeUrl, showRangeForm } from "./range.js";
 import { dataLink } from "./route.js";
+import * as tableDefinition from "./table-definition.js";
 import { empty, notice } from "./widgets.js";
 
 const PAGE_SIZE = 50;
@@ -29,7 +30,7 @@ let [requestedListing, shownListing] = [0, 0];
 
 for (const { name, noun, values, hasRanges } of TYPES) {
   const label = hasRanges ? `ordered ${noun}` : noun;
-  if (values !== "lock") byId("new-key").querySelector("select").add(new Option(label, name));
+  if (values !== "lock" && values !== "item") byId("new-key").querySelector("select").add(new Option(label, name));
 }
 byId("bucket").addEventListener("change", ({ target }) => (location.hash = dataLink(bucketOfId(target.value))));
 byId("prefix").addEventListener("input", ({ target }) => {
@@ -55,7 +56,7 @@ byId("new-key").addEventListener("submit", (event) => {
 byId("new-key-title").addEventListener("click", () => {
   const { type, bucket, key } = byId("new-key").querySelector("form").elements;
   [type.value, bucket.value, key.value] = [route.type ?? "default", route.bucket ?? "", ""];
-  // The form does not offer locks.
+  // The form does not offer locks and items.
   type.value ||= "default";
 });
 
@@ -67,6 +68,7 @@ export function show(next) {
   if (typing === undefined && byId("prefix").value !== prefix) byId("prefix").value = prefix;
   showRangeForm(route);
   indexes.show(route);
+  tableDefinition.show(route);
   render(byId("prefix-label"), isRange(route) ? "Sort key prefix" : "Key prefix");
   document.title = `${route.bucket ? bucketLabel(route) : "Data"} · Starling`;
   objectView.show(route.bucket && route.key ? { type: route.type, bucket: route.bucket, key: route.key } : null);
@@ -85,6 +87,7 @@ export async function refresh(round, signal, isPaused) {
   if (!route.bucket && knownBuckets().length > 0) location.replace(dataLink({ ...route, ...knownBuckets()[0] }));
   draw();
   await indexes.refresh(signal);
+  await tableDefinition.refresh(signal);
 }
 
 async function loadBuckets(signal) {

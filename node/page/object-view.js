@@ -5,7 +5,7 @@
 // the user has not seen. Updates of counters, sets and maps merge, so these values stay live while the user types.
 
 import { LoggedOut, Refused, Unreachable, report, url } from "./api.js";
-import { bucketLabel, holdsLocks, isMergeable, propertiesOf } from "./buckets.js";
+import { bucketLabel, holdsItems, holdsLocks, isMergeable, propertiesOf } from "./buckets.js";
 import { printable } from "./bytes.js";
 import { byId, html, render } from "./dom.js";
 import { deletes, drawEditor, openDraft, rebaseDraft, valueOf } from "./editor.js";
@@ -196,7 +196,7 @@ function body({ target, object, error, draft }) {
 
 function drawControls() {
   const { target, object, draft, isWriting = false } = shown ?? {};
-  const isWritable = Boolean(object) && may("write", target.bucket);
+  const isWritable = Boolean(object) && may("write", target.bucket) && !holdsItems(target);
   const siblings = isWritable || draft ? object.siblings : [];
   const [isLock, hasUpdates] = [holdsLocks(target ?? {}), isMergeable(target ?? {})];
   const obstacle = siblings.length === 1 && !isLock && !hasUpdates && whyNotEditable(siblings[0]);

@@ -361,6 +361,31 @@ def test_a_strict_key_is_created_edited_and_deleted_but_no_unseen_value_is_lost(
     assert key.read().status_code == 404
 
 
+def test_a_table_shows_its_definition_and_its_items(page: Page, cluster: Cluster) -> None:
+    def call(operation: str, **request: object) -> None:
+        headers = {"x-amz-target": f"DynamoDB_20120810.{operation}", "content-type": "application/x-amz-json-1.0"}
+        httpx.post(cluster.urls[0], headers=headers, json={"TableName": "orders", **request}).raise_for_status()
+
+    key, by_shop = ([{"AttributeName": name, "KeyType": "HASH"}] for name in ["id", "shop"])
+    call(
+        "CreateTable",
+        KeySchema=key,
+        AttributeDefinitions=[{"AttributeName": name, "AttributeType": "S"} for name in ["id", "shop"]],
+        GlobalSecondaryIndexes=[{"IndexName": "shops", "KeySchema": by_shop, "Projection": {"ProjectionType": "ALL"}}],
+        BillingMode="PAY_PER_REQUEST",
+    )
+    call("UpdateTimeToLive", TimeToLiveSpecification={"Enabled": True, "AttributeName": "expires"})
+    call("PutItem", Item={"id": {"S": "alice"}, "shop": {"S": "north"}})
+
+    page.goto(f"{cluster.urls[0]}/#/data")
+    page.get_by_label("Bucket", exact=True).select_option(label="orders (tables)")
+    for text in ["id (S)", "expires", "shops", "shop (S)"]:
+        expect(page.locator("#table-definition")).to_contain_text(text)
+    page.locator("#keys").get_by_role("link", name="alice").click()
+    expect(sibling(page, "north")).to_be_visible()
+    expect(page.locator("#actions")).to_be_hidden()
+
+
 def test_a_range_of_an_ordered_bucket_is_browsed_page_by_page(page: Page, cluster: Cluster) -> None:
     # These characters put `-` and `_` into the cursor.
     group = '<img src=x onerror="window.ran=1">&+???>>>'

@@ -55,6 +55,7 @@ const FILES: &[(&str, &str)] = files![
     "ring.js",
     "route.js",
     "siblings.js",
+    "table-definition.js",
     "totals.js",
     "transfers.js",
     "typed-value.js",
@@ -109,13 +110,15 @@ fn describe_type(bucket_type: &BucketType) -> Value {
         Values::Merged(_) => "merged",
         Values::Register => "register",
         Values::Lock => "lock",
+        Values::Item => "item",
     };
     json!({
         "name": row.name,
         "noun": row.noun,
         "values": values,
         "hasRules": row.rules != RulesSource::Cluster,
-        "hasRanges": row.has_ranges(),
+        // The sort keys of a table are encoded, so a user cannot type the bounds of a range.
+        "hasRanges": row.has_ranges() && !row.holds_items(),
         "hasIndexes": row.has_indexes(),
     })
 }

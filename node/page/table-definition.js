@@ -1,0 +1,54 @@
+// The keys, the indexes and the TTL attribute of a table, from DynamoDB's API.
+
+import { Refused, dynamodb } from "./api.js";
+import { holdsItems } from "./buckets.js";
+import { byId, html, render } from "./dom.js";
+import { facts, heading, notice, scroller, table } from "./widgets.js";
+
+/** The name of the table. Undefined for other buckets. */
+let shown;
+
+export function show(route) {
+  const name = holdsItems(route) ? route.bucket : undefined;
+  if (name !== shown) byId("table-definition").hidden = true;
+  shown = name;
+}
+
+export async function refresh(signal) {
+  const name = shown;
+  if (!name) return;
+  const call = (operation) => dynamodb(operation, { TableName: name }, signal);
+  const content = await Promise.all(["DescribeTable", "DescribeTimeToLive"].map(call)).then(definition, (error) =>
+    error instanceof Refused ? [notice("warn", error.message)] : Promise.reject(error),
+  );
+  if (name !== shown) return;
+  render(byId("table-definition"), [heading("Table", name), ...content]);
+  byId("table-definition").hidden = false;
+}
+
+function definition([{ Table: described }, { TimeToLiveDescription: ttl }]) {
+  const types = new Map(described.AttributeDefinitions.map((it) => [it.AttributeName, it.AttributeType]));
+  const keyOf = ({ KeySchema: schema }, role) =>
+    schema
+      .filter(({ KeyType }) => KeyType === role)
+      .map(({ AttributeName: name }) => `${name} (${types.get(name)})`)
+      .join(", ") || "none";
+  const row = (scope) => (index) => {
+    const { IndexName: name, IndexStatus: status = "ACTIVE", Projection: projection } = index;
+    const cells = [scope, keyOf(index, "HASH"), keyOf(index, "RANGE"), projection.ProjectionType, status];
+    return html("tr", html("th", { scope: "row" }, name), ...cells.map((cell) => html("td", cell)));
+  };
+  const rows = [
+    ...(described.LocalSecondaryIndexes ?? []).map(row("local")),
+    ...(described.GlobalSecondaryIndexes ?? []).map(row("global")),
+  ];
+  const titles = ["Index", "Scope", "Partition key", "Sort key", "Projection", "Status"];
+  return [
+    facts([
+      ["Partition key", keyOf(described, "HASH")],
+      ["Sort key", keyOf(described, "RANGE")],
+      ["TTL attribute", ttl.AttributeName ?? "none"],
+    ]),
+    rows.length > 0 && scroller("Secondary indexes", table("Secondary indexes", titles, rows)),
+  ];
+}
