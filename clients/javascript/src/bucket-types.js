@@ -1,6 +1,16 @@
 // The bucket types, and which of them behave alike.
 
-export const BUCKET_TYPES = ["default", "counters", "sets", "maps", "strict", "locks", "ordered", "ordered-strict"];
+export const BUCKET_TYPES = [
+  "default",
+  "counters",
+  "sets",
+  "maps",
+  "strict",
+  "locks",
+  "ordered",
+  "ordered-strict",
+  "tables",
+];
 
 /** @param {string | undefined} type A request for the default type names no type. */
 export function isPlainType(type) {
@@ -9,7 +19,7 @@ export function isPlainType(type) {
 
 /** @param {string | undefined} type */
 export function isStrictType(type) {
-  return type === "strict" || type === "locks" || type === "ordered-strict";
+  return type === "strict" || type === "locks" || type === "ordered-strict" || type === "tables";
 }
 
 /** @param {string | undefined} type */

@@ -7,7 +7,16 @@ export type Quorum = number | "one" | "quorum" | "all";
 export type Ttl = number | "never" | "keep" | "default";
 /** Merges two or more siblings. The result should not depend on their order. */
 export type Resolve = (siblings: readonly Sibling[]) => Value;
-export type BucketType = "default" | "counters" | "sets" | "maps" | "strict" | "locks" | "ordered" | "ordered-strict";
+export type BucketType =
+  | "default"
+  | "counters"
+  | "sets"
+  | "maps"
+  | "strict"
+  | "locks"
+  | "ordered"
+  | "ordered-strict"
+  | "tables";
 /** One string, or several. */
 export type Strings = string | Iterable<string>;
 
@@ -37,6 +46,8 @@ export class Client {
   ordered(name: string, options?: { resolve?: Resolve }): OrderedBucket;
   /** Returns a bucket that behaves like a strict bucket, and also has ranges. */
   orderedStrict(name: string): OrderedStrictBucket;
+  /** Returns a table of DynamoDB's API, to scan or watch it. Each value is an item in DynamoDB JSON. */
+  table(name: string): Pick<Bucket, "get" | "keys" | "scan" | "watch">;
   /** Returns a bucket of locks, which need not be created first. The default name is `locks`. */
   locks(name?: string): Locks;
   /** The names of all buckets of one type that have keys. */

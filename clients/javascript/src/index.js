@@ -80,6 +80,10 @@ export class Client {
     return new StrictBucket(this.#router, name, { type: "ordered-strict" });
   }
 
+  table(name) {
+    return new Bucket(this.#router, name, { type: "tables" });
+  }
+
   locks(name = "locks") {
     return new Locks(this.#target("locks", name));
   }

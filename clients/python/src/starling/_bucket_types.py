@@ -2,8 +2,8 @@
 
 from typing import Literal
 
-BucketType = Literal["default", "counters", "sets", "maps", "strict", "locks", "ordered", "ordered-strict"]
+BucketType = Literal["default", "counters", "sets", "maps", "strict", "locks", "ordered", "ordered-strict", "tables"]
 
 # A request for the default type names no type.
 PLAIN_TYPES = {None, "ordered"}
-STRICT_TYPES = {"strict", "locks", "ordered-strict"}
+STRICT_TYPES = {"strict", "locks", "ordered-strict", "tables"}

@@ -123,6 +123,10 @@ class Client:
         """Returns a bucket that behaves like a strict bucket, and also has ranges."""
         return OrderedStrictBucket(self, Operations(self._router, name, type="ordered-strict"))
 
+    def table(self, name: str) -> Bucket:
+        """Returns a table of DynamoDB's API, to scan or watch it. Each value is an item in DynamoDB JSON."""
+        return Bucket(self, Operations(self._router, name, type="tables"))
+
     def locks(self, name: str = "locks") -> Locks:
         """Returns a bucket of locks, which need not be created first."""
         return Locks(self, Operations(self._router, name, type="locks"))
@@ -269,6 +273,10 @@ class AsyncClient:
     def ordered_strict(self, name: str) -> AsyncOrderedStrictBucket:
         """Returns a bucket that behaves like a strict bucket, and also has ranges."""
         return AsyncOrderedStrictBucket(self, Operations(self._router, name, type="ordered-strict"))
+
+    def table(self, name: str) -> AsyncBucket:
+        """Returns a table of DynamoDB's API, to scan or watch it. Each value is an item in DynamoDB JSON."""
+        return AsyncBucket(self, Operations(self._router, name, type="tables"))
 
     def locks(self, name: str = "locks") -> AsyncLocks:
         """Returns a bucket of locks, which need not be created first."""
