@@ -141,11 +141,13 @@ pub enum InvalidExperiment {
     #[error("`{0}` does not apply to a whole region: with --regions, choose from kill, partition and wipe")]
     NotForRegions(Fault),
     #[error(
-        "quorums and clients stay within their region: with --regions, leave out --pr, --pw, --split-clients and --workload strict or bank"
+        "quorums and clients stay within their region: with --regions, leave out --pr, --pw, --split-clients and --workload tables, strict or bank"
     )]
     NotAcrossRegions,
     #[error("the workload `{0}` checks neither regions nor last-write-wins: leave out --regions and --last-write-wins")]
     NotForRanges(Workload),
+    #[error("the workload `tables` does not know the HTTP ports of containers: use --local, or leave out --containers")]
+    TablesInContainers,
 }
 
 impl Experiment {
@@ -154,6 +156,9 @@ impl Experiment {
     pub fn check(&self) -> Result<(), InvalidExperiment> {
         if self.workload.has_ranges() && (self.regions.is_some() || self.last_write_wins) {
             return Err(InvalidExperiment::NotForRanges(self.workload));
+        }
+        if self.workload == Workload::Tables && matches!(self.target, Target::Containers(_)) {
+            return Err(InvalidExperiment::TablesInContainers);
         }
         self.check_regions()?;
         if let Some(fault) = self.faults.iter().find(|fault| !self.target.allows(**fault)) {
@@ -301,10 +306,11 @@ pub enum Workload {
     Ordered,
     OrderedStrict,
     Bank,
+    Tables,
 }
 
 impl Workload {
-    pub const ALL: [Workload; 12] = [
+    pub const ALL: [Workload; 13] = [
         Workload::Set,
         Workload::Register,
         Workload::Counter,
@@ -317,6 +323,7 @@ impl Workload {
         Workload::Ordered,
         Workload::OrderedStrict,
         Workload::Bank,
+        Workload::Tables,
     ];
 
     pub fn name(self) -> &'static str {
@@ -333,6 +340,7 @@ impl Workload {
             Workload::Ordered => "ordered",
             Workload::OrderedStrict => "ordered-strict",
             Workload::Bank => "bank",
+            Workload::Tables => "tables",
         }
     }
 }
@@ -353,6 +361,7 @@ impl Workload {
             Workload::Ordered => "ranges and index queries, while keys change: leaderboards",
             Workload::OrderedStrict => "ranges and index queries on strict keys: orders",
             Workload::Bank => "transactions move money, and snapshots check the total: accounts",
+            Workload::Tables => "DynamoDB's API over HTTP, with the retries of an SDK: items",
         }
     }
 
@@ -367,12 +376,13 @@ impl Workload {
             Workload::Strict | Workload::Bank => BucketType::Strict,
             Workload::Ordered => BucketType::Ordered,
             Workload::OrderedStrict => BucketType::OrderedStrict,
+            Workload::Tables => BucketType::Tables,
         }
     }
 
     /// Whether the clients read ranges and query indexes.
     pub fn has_ranges(self) -> bool {
-        self.bucket_type().properties().has_ranges()
+        matches!(self, Workload::Ordered | Workload::OrderedStrict)
     }
 
     pub(crate) fn is_strict(self) -> bool {

@@ -30,6 +30,9 @@ pub struct Judgement {
     /// Only for the workload `bank`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bank: Option<Audits>,
+    /// The operations of the workload `tables` that never succeeded under load.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub untested: Vec<String>,
     pub assertions: Vec<AssertionResult>,
     pub violations: Vec<ViolationReport>,
 }
@@ -139,6 +142,7 @@ impl Judgement {
             ranges: 0,
             queries: 0,
             bank: None,
+            untested: Vec::new(),
             assertions: Vec::new(),
             violations: Vec::new(),
         }
@@ -243,6 +247,7 @@ impl From<&Verdict> for Judgement {
             ranges: 0,
             queries: 0,
             bank: None,
+            untested: Vec::new(),
             assertions: verdict.tested.iter().map(AssertionResult::from).collect(),
             violations: without_duplicates(verdict.violations.iter().map(ViolationReport::from)),
         }

@@ -11,7 +11,7 @@
 //! Where to read next: [`plan`], `run.rs`, and `nemesis.rs` for how faults are injected. `test_cluster.rs` controls the nodes,
 //! `backend.rs` their processes or containers, and `load.rs` the clients. [`forecast`] predicts from quorums which requests can
 //! succeed. `starling-recorder` records the history, and `starling-checker` checks it.
-//! `regions/` runs an experiment on several clusters, which [`links`] joins.
+//! `regions/` runs an experiment on several clusters, which [`links`] joins. `tables/` has the clients of DynamoDB's API.
 //!
 //! Left out on purpose: faults that no promise covers, such as the loss of two disks at the same time.
 
@@ -29,6 +29,7 @@ pub mod fault;
 mod fault_sync;
 pub mod forecast;
 mod healing;
+pub mod http;
 mod injection;
 mod judgement;
 pub mod links;
@@ -44,6 +45,7 @@ mod preflight;
 mod regions;
 mod ring_control;
 mod run;
+mod tables;
 mod test_cluster;
 mod typed_keys;
 

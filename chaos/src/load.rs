@@ -20,6 +20,7 @@ use crate::classify_error::classify_error;
 use crate::experiment::{Levels, Workload};
 use crate::metrics::{Metrics, RequestKind, RequestOutcome};
 use crate::plan::NodeNumber;
+use crate::tables::{TableSession, TableWorkload};
 use crate::test_cluster::TestCluster;
 use crate::typed_keys::TypedKeys;
 
@@ -52,6 +53,7 @@ pub struct LoadOptions {
     pub colocated_with: Vec<NodeNumber>,
     pub ranges: Option<Arc<RangeWorkload>>,
     pub bank: Option<Arc<Bank>>,
+    pub tables: Option<Arc<TableWorkload>>,
     pub metrics: Arc<Metrics>,
 }
 
@@ -86,6 +88,7 @@ impl Load {
             None => (recorder, 2),
         };
         let mut workers = JoinSet::new();
+        let mut homes = options.colocated_with.iter().copied().cycle();
         for (client, _) in clients.iter().cycle().zip(0..count) {
             let worker = Worker {
                 client: client.clone(),
@@ -95,7 +98,11 @@ impl Load {
                 written: Arc::clone(&written),
             };
             let interval = Duration::from_secs(requests_per_round) * count / options.rate;
-            workers.spawn(worker.run(recorder.strict_session(), interval, stopped.clone()));
+            let session = match &options.tables {
+                Some(tables) => Some(LinearizableSession::Table(Box::new(tables.session(homes.next())))),
+                None => recorder.strict_session().map(LinearizableSession::Native),
+            };
+            workers.spawn(worker.run(session, interval, stopped.clone()));
         }
         Load { stop, workers }
     }
@@ -126,6 +133,11 @@ fn key(workload: Workload, number: u32) -> String {
     if workload.has_ranges() { RangeWorkload::key(number) } else { format!("{}-{number}", workload.of_key(number)) }
 }
 
+enum LinearizableSession {
+    Native(StrictSession),
+    Table(Box<TableSession>),
+}
+
 struct Worker {
     client: Client,
     session: Session,
@@ -137,7 +149,12 @@ struct Worker {
 }
 
 impl Worker {
-    async fn run(self, mut strict: Option<StrictSession>, interval: Duration, mut stopped: watch::Receiver<bool>) {
+    async fn run(
+        self,
+        mut strict: Option<LinearizableSession>,
+        interval: Duration,
+        mut stopped: watch::Receiver<bool>,
+    ) {
         let mut rounds = tokio::time::interval(interval);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         tokio::time::sleep(interval.mul_f64(rand::random())).await;
@@ -148,7 +165,8 @@ impl Worker {
             }
             let started = Instant::now();
             match (&mut strict, &self.typed, &self.options.bank) {
-                (Some(session), _, _) => self.call_strict_keys(session).await,
+                (Some(LinearizableSession::Table(session)), _, _) => session.round(&self.options.metrics).await,
+                (Some(LinearizableSession::Native(session)), _, _) => self.call_strict_keys(session).await,
                 (None, Some(keys), _) => self.read_and_write_typed(keys).await,
                 (None, None, Some(bank)) => bank.round(&self.client, &self.options.metrics).await,
                 (None, None, None) => self.read_and_write().await,
@@ -192,7 +210,12 @@ impl Worker {
             Workload::Set | Workload::Register | Workload::Delete | Workload::Mixed | Workload::Ordered => {
                 put.context(read.context())
             }
-            Workload::Counters | Workload::Sets | Workload::Maps | Workload::Strict | Workload::Bank => {
+            Workload::Counters
+            | Workload::Sets
+            | Workload::Maps
+            | Workload::Strict
+            | Workload::Bank
+            | Workload::Tables => {
                 unreachable!("these workloads have typed keys")
             }
         };

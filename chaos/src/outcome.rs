@@ -68,6 +68,7 @@ pub enum Finding {
     /// Too little was tested: no fault was injected as planned, no write was acknowledged, or no request was made during a fault.
     /// A workload with ranges also needs a range and a query that succeeded under load.
     /// The workload `bank` needs a read of all accounts besides the final read.
+    /// The workload `tables` needs a success of each of its operations.
     Nothing,
 }
 
@@ -81,6 +82,7 @@ impl Outcome {
                 Finding::Nothing
             }
             Judgement { bank: Some(audits), .. } if audits.reads <= 1 => Finding::Nothing,
+            judgement if !judgement.untested.is_empty() => Finding::Nothing,
             _ if !self.availability().iter().any(Availability::tests_a_fault) => Finding::Nothing,
             _ => Finding::Kept,
         }
@@ -123,6 +125,7 @@ impl Outcome {
     }
 
     /// The faults that were not injected as planned, with the reason. Faults that never started are grouped by reason.
+    /// The list ends with the operations that never succeeded.
     pub fn problems(&self) -> Vec<String> {
         let describe = |injection: &Injection| self.plan.steps[injection.step].action.to_string();
         let mut problems = Vec::new();
@@ -140,6 +143,7 @@ impl Outcome {
             [fault] => format!("left out, {fault}: {problem}"),
             faults => format!("{} faults were left out: {problem}", faults.len()),
         }));
+        problems.extend(self.judgement.untested.iter().map(|operation| format!("no {operation} succeeded under load")));
         problems
     }
 }

@@ -21,6 +21,7 @@ use crate::monitor::Monitor;
 use crate::nemesis::Nemesis;
 use crate::outcome::{FORMAT, Judgement, Outcome, Sample};
 use crate::plan::{FaultSchedule, NodeNumber};
+use crate::tables::TableWorkload;
 use crate::test_cluster::{BUCKET, TestCluster};
 use crate::{ChaosError, preflight};
 
@@ -152,6 +153,7 @@ struct Run<'a> {
     recorder: Recorder,
     ranges: Option<Arc<RangeWorkload>>,
     bank: Option<Arc<Bank>>,
+    tables: Option<Arc<TableWorkload>>,
     metrics: Arc<Metrics>,
     injection_log: InjectionLog,
     bucket: BucketName,
@@ -164,7 +166,7 @@ impl<'a> Run<'a> {
     async fn new(
         experiment: &'a Experiment,
         plan: &'a FaultSchedule,
-        cluster: &'a TestCluster,
+        cluster: &'a Arc<TestCluster>,
     ) -> Result<Run<'a>, ChaosError> {
         let recorder = Recorder::default();
         let started_at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
@@ -193,6 +195,12 @@ impl<'a> Run<'a> {
         } else {
             None
         };
+        let tables = if experiment.workload == Workload::Tables {
+            let create = TableWorkload::create(Arc::clone(cluster), recorder.clone(), bucket.as_str().to_owned());
+            Some(Arc::new(Box::pin(create).await?))
+        } else {
+            None
+        };
         let started = Instant::now();
         Ok(Run {
             experiment,
@@ -205,6 +213,7 @@ impl<'a> Run<'a> {
             bucket,
             ranges,
             bank,
+            tables,
             started,
             started_at,
         })
@@ -226,6 +235,7 @@ impl<'a> Run<'a> {
             colocated_with: self.colocated_with(),
             ranges: self.ranges.clone(),
             bank: self.bank.clone(),
+            tables: self.tables.clone(),
             metrics: Arc::clone(&self.metrics),
         };
         Ok(Load::start(self.cluster, &self.recorder, options).await?)
@@ -233,9 +243,10 @@ impl<'a> Run<'a> {
 
     async fn monitor(&self) -> Result<Monitor<'a>, ChaosError> {
         let keys = match (self.recorder.strict_workload(), &self.bank) {
-            (Some(strict), _) => strict.present_keys(),
-            (None, Some(bank)) => bank.keys(),
-            (None, None) => keys(&self.bucket, self.experiment.workload),
+            // Only nodes know the partition of an item, so the forecast for a table uses a sample of the ring.
+            (Some(strict), _) if self.tables.is_none() => strict.present_keys(),
+            (_, Some(bank)) => bank.keys(),
+            (_, None) => keys(&self.bucket, self.experiment.workload),
         };
         Ok(Monitor::new(self.cluster, self.cluster.ring().await?, keys, self.levels, self.colocated_with()))
     }
@@ -290,9 +301,13 @@ impl<'a> Run<'a> {
         let members = retry_until(Instant::now() + HEALING_LIMIT, || self.cluster.members()).await;
         let (client, members) =
             members.map_err(|error| ChaosError::TimedOut(format!("a node returned the members ({error})")))?;
+        if let Some(tables) = &self.tables {
+            Box::pin(tables.read_all_items()).await?;
+        }
         let deadline = Instant::now() + HEALING_LIMIT;
         let verdict = self.recorder.verdict(&client, &members, Convergence::Unaided, deadline).await?;
         let mut judgement = Judgement::from(&verdict);
+        judgement.untested = self.tables.as_deref().map(TableWorkload::untested).unwrap_or_default();
         if let Some(ranges) = &self.ranges {
             judgement.add_ranges(&ranges.finish(&client).await?);
         }
@@ -313,6 +328,9 @@ impl<'a> Run<'a> {
     }
 
     async fn delete_all_keys(&self) -> Result<(), ChaosError> {
+        if let Some(tables) = &self.tables {
+            return Box::pin(tables.delete()).await;
+        }
         let client = self.cluster.client().await?;
         let (locks, strict) = (client.locks(self.bucket.as_str())?, self.recorder.strict_workload());
         let strict_keys: Vec<ObjectKey> = strict.iter().flat_map(StrictWorkload::keys).collect();

@@ -95,6 +95,16 @@ fn a_workload_with_ranges_needs_a_successful_range_and_a_successful_query() {
 }
 
 #[test]
+fn a_table_needs_a_success_of_each_operation() {
+    let mut outcome = outcome();
+    outcome.experiment.workload = Workload::Tables;
+    assert_eq!(outcome.finding(), Finding::Kept);
+    outcome.judgement.untested.push("UpdateItem".to_owned());
+    assert_eq!(outcome.finding(), Finding::Nothing);
+    assert_eq!(outcome.problems(), ["no UpdateItem succeeded under load"]);
+}
+
+#[test]
 fn the_bank_needs_a_read_besides_the_final_read() {
     let mut outcome = outcome();
     for (reads, finding) in [(1, Finding::Nothing), (2, Finding::Kept)] {

@@ -65,6 +65,17 @@ fn strict_keys_and_locks_are_linearizable() {
 }
 
 #[test]
+fn items_are_linearizable_through_the_dynamodb_api_while_nodes_are_killed() {
+    let short = ["--nodes", "3", "--duration", "6s", "--rate", "200", "--faults", "kill"];
+    let options = short_or_soak(&short[..], &["--split-clients"][..]);
+    let run = ["chaos", "run", "--seed", "3", "--workload", "tables"];
+    let outcome = Starling::without_cluster().json(0, &[&run[..], options].concat());
+    assert!(outcome["finding"] == "kept" && outcome["acknowledged"].as_u64() > Some(30), "{outcome}");
+    let is_checked = |it: &Value| text(&it["promise"]).contains("linearizable") && it["excused"] == 0;
+    assert!(list(&outcome["promises"]).iter().any(is_checked), "{outcome}");
+}
+
+#[test]
 fn ranges_and_queries_of_strict_keys_keep_their_promises_while_a_node_is_killed() {
     let run = ["chaos", "run", "--seed", "3", "--nodes", "3", "--duration", "6s", "--rate", "100", "--faults", "kill"];
     let outcome = Starling::without_cluster().json(0, &[&run[..], &["--workload", "ordered-strict"]].concat());
@@ -157,6 +168,7 @@ fn an_invalid_experiment_is_refused() {
     assert!(refused(&["--workload", "strict", "--r", "one"]).contains("always use a majority"));
     assert!(refused(&["--workload", "ordered", "--regions", "2"]).contains("leave out --regions"));
     assert!(refused(&["--workload", "bank", "--regions", "2"]).contains("strict or bank"));
+    assert!(refused(&["--workload", "tables", "--containers", "n1,n2,n3"]).contains("HTTP ports"));
     assert!(refused(&["--local", "/nowhere"]).contains("no cluster"));
 }
 

@@ -35,7 +35,7 @@ pub use recorder::Recorder;
 pub use recovery::RecoveryCheck;
 pub use retry::retry_until;
 pub use session::Session;
-pub use strict::{StrictOptions, StrictSession, StrictStep, StrictWorkload};
+pub use strict::{PendingCall, StrictOptions, StrictSession, StrictStep, StrictWorkload};
 pub use transactions::{TransactionCall, TransactionRecorder, TransactionStep};
 pub use typed_change::{ContextChoice, TypedChange};
 pub use typed_request::{SessionLog, TypedRequest};

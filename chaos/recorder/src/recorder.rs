@@ -9,7 +9,7 @@ use bytes::Bytes;
 use starling_checker::{DiskFate, LostDisk, Operation, Recovery, Session as SessionNumber, ValueId};
 use starling_client::Client;
 use starling_core::ids::{NodeId, RequestId};
-use starling_core::name::ObjectKey;
+use starling_core::name::{BucketType, ObjectKey};
 
 use crate::session::Session;
 use crate::strict::{StrictOptions, StrictSession, StrictWorkload};
@@ -60,6 +60,14 @@ impl Recorder {
     pub fn add_strict_workload(&self, options: StrictOptions) {
         let started = self.0.started;
         self.update(|records| records.strict = Some(StrictWorkload::new(options, move || nanos_since(started))));
+    }
+
+    /// Like [`Recorder::add_strict_workload`], for the items of a table. The caller sends all calls, including the final
+    /// reads: see [`StrictSession::begin`].
+    pub fn add_table_workload(&self, options: StrictOptions) {
+        let started = self.0.started;
+        let workload = StrictWorkload::of_type(BucketType::Tables, options, Box::new(move || nanos_since(started)));
+        self.update(|records| records.strict = Some(workload));
     }
 
     pub fn strict_workload(&self) -> Option<StrictWorkload> {

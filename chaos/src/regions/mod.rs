@@ -157,6 +157,7 @@ impl<'a> RegionsRun<'a> {
             colocated_with: Vec::new(),
             ranges: None,
             bank: None,
+            tables: None,
             metrics: Arc::clone(&self.metrics),
         };
         Ok(Load::of_clients(&clients, &self.recorder, options))

@@ -18,6 +18,7 @@ use crate::output::{Cell, Page, Report, Table, Tone};
 const REASONS: usize = 3;
 /// The hint for an experiment with indexes that has not cleaned up.
 pub const LEFT_INDEXES: &str = "its indexes may be left too: see `starling index list` and `starling index drop`";
+pub const LEFT_TABLE: &str = "its table is left too: the DynamoDB call `DeleteTable` removes it";
 
 #[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
 pub struct ChaosReport {
@@ -421,7 +422,7 @@ impl Report for ChaosReport {
             page.next(format!("its keys are still there: `starling delete-all {bucket}` deletes them"));
         }
         if self.left_behind.is_some() && self.bucket_type.properties().has_ranges() {
-            page.next(LEFT_INDEXES);
+            page.next(if self.bucket_type.properties().holds_items() { LEFT_TABLE } else { LEFT_INDEXES });
         }
         if let (Some(bucket), BucketType::Strict, None) = (&self.left_behind, self.bucket_type, &self.bank) {
             page.next(format!("so are its locks: `starling keys {bucket} --type locks` lists them"));

@@ -54,7 +54,7 @@ pub enum Answer {
     Failed,
     /// The call may take effect once, at any time after its invocation.
     Unknown,
-    /// The key had siblings, or a value that is not a number. No state explains this answer.
+    /// The key had siblings or no number, or a valid call got an unexpected error. No state explains this answer.
     Malformed,
 }
 
@@ -126,7 +126,7 @@ impl fmt::Display for Answer {
             Answer::Rejected => f.write_str("rejected"),
             Answer::Failed => f.write_str("failed, nothing done"),
             Answer::Unknown => f.write_str("unknown"),
-            Answer::Malformed => f.write_str("siblings, or not a number"),
+            Answer::Malformed => f.write_str("an unexpected error, siblings, or not a number"),
         }
     }
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-pub use session::{StrictSession, StrictStep};
+pub use session::{PendingCall, StrictSession, StrictStep};
 use starling_checker::{Answer, Call, Session, StrictOperation};
 use starling_core::metadata::Metadata;
 use starling_core::name::{BucketName, BucketType, ObjectKey};
@@ -58,6 +58,8 @@ pub struct StrictWorkload(Arc<Shared>);
 struct Shared {
     options: StrictOptions,
     bucket: BucketName,
+    /// The bucket type of the registers and the counters.
+    value_type: BucketType,
     clock: Box<dyn Fn() -> u64 + Send + Sync>,
     log: Mutex<Log>,
 }
@@ -86,8 +88,17 @@ impl StrictWorkload {
     /// # Panics
     /// If the name of the bucket is not valid.
     pub fn new(options: StrictOptions, now: impl Fn() -> u64 + Send + Sync + 'static) -> StrictWorkload {
+        let value_type = if options.groups == 0 { BucketType::Strict } else { BucketType::OrderedStrict };
+        StrictWorkload::of_type(value_type, options, Box::new(now))
+    }
+
+    pub(crate) fn of_type(
+        value_type: BucketType,
+        options: StrictOptions,
+        clock: Box<dyn Fn() -> u64 + Send + Sync>,
+    ) -> StrictWorkload {
         let bucket = options.bucket.parse().expect("a valid bucket name");
-        StrictWorkload(Arc::new(Shared { options, bucket, clock: Box::new(now), log: Mutex::default() }))
+        StrictWorkload(Arc::new(Shared { options, bucket, value_type, clock, log: Mutex::default() }))
     }
 
     pub fn session(&self, number: Session) -> StrictSession {
@@ -96,12 +107,12 @@ impl StrictWorkload {
 
     pub fn register(&self, number: u32) -> ObjectKey {
         let group = number.checked_rem(self.0.options.groups).map(|group| format!("g{group}/")).unwrap_or_default();
-        self.key(self.value_type(), format!("{group}r{number}"))
+        self.key(self.0.value_type, format!("{group}r{number}"))
     }
 
     /// The present key of a counter.
     pub fn counter(&self, number: u32) -> ObjectKey {
-        let key = |generation: u32| self.key(self.value_type(), format!("c{number}-{generation}"));
+        let key = |generation: u32| self.key(self.0.value_type, format!("c{number}-{generation}"));
         let Log { keys, generations, .. } = &mut *self.log();
         let generation = generations.entry(number).or_default();
         *generation += u32::from(keys.get(&key(*generation)).is_some_and(|open| open.unanswered >= MAX_OPEN_WRITES));
@@ -166,10 +177,6 @@ impl StrictWorkload {
             keys.entry(operation.key.clone()).and_modify(|open| open.unanswered -= 1);
         }
         operation.clone()
-    }
-
-    fn value_type(&self) -> BucketType {
-        if self.0.options.groups == 0 { BucketType::Strict } else { BucketType::OrderedStrict }
     }
 
     fn key(&self, bucket_type: BucketType, name: String) -> ObjectKey {

@@ -1,6 +1,7 @@
 //! Chooses the calls of one client, sends them through the Rust client, and records them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rand::RngExt;
@@ -37,6 +38,12 @@ pub struct StrictStep {
     pub error: Option<Error>,
 }
 
+/// A call between [`StrictSession::begin`] and [`StrictSession::end`]. If it is dropped, its outcome stays unknown.
+pub struct PendingCall {
+    position: usize,
+    _in_flight: Option<Arc<()>>,
+}
+
 impl StrictSession {
     pub(super) fn new(workload: StrictWorkload, number: Session) -> StrictSession {
         StrictSession { workload, number, previous: None, seen: BTreeMap::new(), tokens: BTreeMap::new() }
@@ -52,9 +59,12 @@ impl StrictSession {
     }
 
     /// Reads each key that was used, and tries to acquire each lock. Repeat this while a step has an error.
+    /// Leaves out the items of a table, which are read through their own API.
     pub async fn final_reads(&mut self, client: &Client, timeout: Duration) -> Vec<StrictStep> {
         let mut steps = Vec::new();
-        for key in self.workload.keys() {
+        let mut keys = self.workload.keys();
+        keys.retain(|key| !key.bucket().properties().holds_items());
+        for key in keys {
             let call = if key.bucket().properties().holds_locks() { self.acquire() } else { Call::Get };
             steps.push(self.perform(client, &key, call, timeout).await);
         }
@@ -73,7 +83,26 @@ impl StrictSession {
         StrictStep { operation: self.workload.end(position, answer), error }
     }
 
-    fn draw(&mut self, rng: &mut impl RngExt) -> (ObjectKey, Call) {
+    /// Records the start of a call that the caller sends through another API.
+    pub fn begin(&self, key: &ObjectKey, call: Call) -> PendingCall {
+        let (position, in_flight) = self.workload.begin(self.number, key, call);
+        PendingCall { position, _in_flight: in_flight }
+    }
+
+    /// Records the answer, and remembers the key's value for later conditions.
+    pub fn end(&mut self, pending: PendingCall, answer: Answer) {
+        let StrictOperation { key, call, .. } = self.workload.end(pending.position, answer);
+        let value = match (call, answer) {
+            (Call::Get, Answer::Value(value)) => value,
+            (Call::Put { value, .. }, Answer::Done) => Some(value),
+            (Call::Delete { .. }, Answer::Done) => None,
+            _ => return,
+        };
+        self.seen.insert(key, (value, None));
+    }
+
+    /// Chooses a random call.
+    pub fn draw(&mut self, rng: &mut impl RngExt) -> (ObjectKey, Call) {
         let StrictOptions { registers, counters, locks, .. } = self.workload.0.options;
         let previous = self.previous.filter(|_| rng.random_bool(STAY));
         let index =

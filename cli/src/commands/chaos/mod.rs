@@ -21,7 +21,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::args::{Global, parse_duration};
 use crate::commands::chaos::progress::Screen;
 use crate::output::{FAILED, Failure, Kind, Out, UNDECIDED, json_line};
-use crate::report::chaos::{ChaosReport, FaultScheduleReport, FaultsReport, LEFT_INDEXES};
+use crate::report::chaos::{ChaosReport, FaultScheduleReport, FaultsReport, LEFT_INDEXES, LEFT_TABLE};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -100,7 +100,7 @@ struct RunArgs {
     faults: Vec<Fault>,
     /// The workload of the clients: set, register, counter, delete or mixed for plain values; counters, sets or maps
     /// for data types; strict for strict keys and locks; ordered or ordered-strict for ranges and indexes; bank for
-    /// transactions
+    /// transactions; tables for DynamoDB's API
     #[arg(long, value_name = "WORKLOAD", default_value = "mixed")]
     workload: Workload,
     /// Replicas that have to answer a read
@@ -282,7 +282,8 @@ fn no_verdict(error: ChaosError, experiment: &Experiment, bucket: Option<&str>) 
     };
     let left = bucket.map(|bucket| format!("its keys may still be there: `starling delete-all {bucket}` deletes them"));
     let indexes = (bucket.is_some() && experiment.workload.has_ranges()).then(|| LEFT_INDEXES.to_owned());
-    let hint: Vec<String> = hint.into_iter().chain(left).chain(indexes).collect();
+    let table = (bucket.is_some() && experiment.workload == Workload::Tables).then(|| LEFT_TABLE.to_owned());
+    let hint: Vec<String> = hint.into_iter().chain(left).chain(indexes).chain(table).collect();
     let failure = Failure::new(Kind::Incomplete, failure);
     if hint.is_empty() { failure } else { failure.hint(hint.join("; ")) }
 }
