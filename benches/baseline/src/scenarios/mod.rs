@@ -11,6 +11,7 @@ mod large;
 mod peers;
 mod steady;
 mod strict;
+mod tables;
 mod transfers;
 
 use std::path::Path;
@@ -58,6 +59,8 @@ pub enum Scenario {
     IndexedPuts,
     /// Disk usage, memory and read latency under appends with a short TTL, for the time of --appends
     Appends,
+    /// DynamoDB's API beside the same strict requests over Starling's own HTTP, and updates of one item
+    Tables,
     /// Import, export and listing of --records
     Bulk,
     /// A rebuild and a join with --records, idle and under load
@@ -103,6 +106,7 @@ impl Scenario {
             Scenario::Queries => "Index queries",
             Scenario::IndexedPuts => "Puts with an index",
             Scenario::Appends => "Appends with a TTL",
+            Scenario::Tables => "DynamoDB's API",
             Scenario::Bulk => "Bulk operations",
             Scenario::Rebuild => "Rebuild and join",
             Scenario::Regions => "Regions",
@@ -141,6 +145,7 @@ impl Scenario {
             Scenario::Queries => documents::queries::measure(args, data, parts).await,
             Scenario::IndexedPuts => documents::indexed_puts::measure(args, parts).await,
             Scenario::Appends => documents::appends::measure(args, parts).await,
+            Scenario::Tables => Box::pin(tables::measure(load, parts)).await,
             Scenario::Bulk => bulk::measure(args, data).await,
             Scenario::Rebuild => bulk::rebuild::measure(args, data).await,
             Scenario::Regions => bulk::regions::measure(args, data).await,

@@ -24,8 +24,8 @@ pub use etcd::{Client as EtcdClient, Etcd};
 pub use mongodb::MongoDb;
 pub use preload::write_each;
 pub use starling::{
-    BUCKET, CACHE_BYTES, Client as StarlingClient, Fault, OverHttp, SLOW_SYNC, Setup, StarlingBank, StarlingCluster,
-    TransferMethod, found_in,
+    BUCKET, CACHE_BYTES, Client as StarlingClient, Fault, HttpEndpoint, OverHttp, SLOW_SYNC, Setup, StarlingBank,
+    StarlingCluster, TransferMethod, found_in,
 };
 pub use valkey::Valkey;
 

@@ -8,15 +8,11 @@ use anyhow::{Context as _, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::HOST;
 use hyper::http::request::Builder;
 use hyper::{Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
+use starling_chaos::http::HttpConnection;
 use starling_client::{Context, ControlClient};
 use starling_load::{Store, StoreError, Values};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::contexts::{Contexts, LastWrite};
@@ -24,7 +20,6 @@ use super::{BUCKET, CALL_LIMIT, StarlingCluster};
 use crate::systems::{Name, System, failed, key_name};
 
 const CONTEXT: &str = "x-riak-vclock";
-const MAX_REPLY_BYTES: usize = 64 << 20;
 /// This is longer than a node's own timeout, so that the node reports why a request has failed.
 const REQUEST_LIMIT: Duration = Duration::from_secs(10);
 
@@ -32,15 +27,16 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(10);
 pub struct OverHttp<'a>(pub &'a StarlingCluster);
 
 pub struct Client {
-    connection: Connection,
+    endpoint: HttpEndpoint,
     contexts: Arc<Contexts>,
     values: Values,
 }
 
-struct Connection {
+/// One node, with one request at a time. An error status is a failure.
+pub struct HttpEndpoint {
     address: SocketAddr,
     /// A connection is reused only after a complete exchange.
-    sender: Option<SendRequest<Full<Bytes>>>,
+    idle: Option<HttpConnection>,
 }
 
 impl StarlingCluster {
@@ -57,7 +53,7 @@ impl StarlingCluster {
     pub async fn metrics(&self) -> anyhow::Result<String> {
         let mut text = String::new();
         for address in self.http_addresses().await? {
-            let reply = Connection { address, sender: None }.call(Request::get("/metrics"), Bytes::new()).await?;
+            let reply = HttpEndpoint::new(address).call(Request::get("/metrics"), Bytes::new()).await?;
             text += std::str::from_utf8(reply.body())?;
         }
         Ok(text)
@@ -74,7 +70,7 @@ impl System for OverHttp<'_> {
 
     async fn clients(&self, count: usize) -> anyhow::Result<Vec<Client>> {
         let client = |address| Client {
-            connection: Connection { address, sender: None },
+            endpoint: HttpEndpoint::new(address),
             contexts: Arc::clone(&self.0.contexts),
             values: self.0.values.clone(),
         };
@@ -96,7 +92,7 @@ impl Store for Client {
 
 impl Client {
     async fn read(&mut self, key: u64) -> anyhow::Result<Option<Context>> {
-        context_of(&self.connection.call(Request::get(path_of(key)), Bytes::new()).await?)
+        context_of(&self.endpoint.call(Request::get(path_of(key)), Bytes::new()).await?)
     }
 
     async fn write(&mut self, key: u64) -> anyhow::Result<()> {
@@ -109,7 +105,7 @@ impl Client {
         if let Some(context) = context {
             request = request.header(CONTEXT, STANDARD.encode(context.as_bytes()));
         }
-        let reply = self.connection.call(request, self.values.random()).await?;
+        let reply = self.endpoint.call(request, self.values.random()).await?;
         self.contexts.end_write(key, context_of(&reply)?);
         Ok(())
     }
@@ -123,34 +119,26 @@ fn context_of(reply: &Response<Bytes>) -> anyhow::Result<Option<Context>> {
     reply.headers().get(CONTEXT).map(|header| Ok(Context::from_bytes(STANDARD.decode(header)?))).transpose()
 }
 
-impl Connection {
-    async fn call(&mut self, request: Builder, body: Bytes) -> anyhow::Result<Response<Bytes>> {
-        let request = request.header(HOST, self.address.to_string()).body(Full::new(body))?;
-        let reply = timeout(REQUEST_LIMIT, self.exchange(request)).await??;
+impl HttpEndpoint {
+    pub fn new(address: SocketAddr) -> HttpEndpoint {
+        HttpEndpoint { address, idle: None }
+    }
+
+    pub async fn call(&mut self, request: Builder, body: Bytes) -> anyhow::Result<Response<Bytes>> {
+        let reply = timeout(REQUEST_LIMIT, self.exchange(request, body)).await??;
         let status = reply.status();
         let has_siblings = status == StatusCode::MULTIPLE_CHOICES;
         ensure!(status.is_success() || has_siblings, "{status}: {}", String::from_utf8_lossy(reply.body()).trim_end());
         Ok(reply)
     }
 
-    async fn exchange(&mut self, request: Request<Full<Bytes>>) -> anyhow::Result<Response<Bytes>> {
-        let mut sender = match self.sender.take() {
-            Some(sender) => sender,
-            None => connect(self.address).await?,
+    async fn exchange(&mut self, request: Builder, body: Bytes) -> anyhow::Result<Response<Bytes>> {
+        let mut connection = match self.idle.take() {
+            Some(connection) => connection,
+            None => HttpConnection::open(self.address).await?,
         };
-        sender.ready().await?;
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        let body = Limited::new(body, MAX_REPLY_BYTES).collect().await.map_err(std::io::Error::other)?;
-        self.sender = Some(sender);
-        Ok(Response::from_parts(head, body.to_bytes()))
+        let reply = connection.exchange(request, body).await?;
+        self.idle = Some(connection);
+        Ok(reply)
     }
-}
-
-async fn connect(address: SocketAddr) -> anyhow::Result<SendRequest<Full<Bytes>>> {
-    let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
-    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    // The task ends when the sender is dropped.
-    tokio::spawn(connection);
-    Ok(sender)
 }

@@ -31,7 +31,7 @@ use self::contexts::{Contexts, LastWrite};
 pub use self::documents::found_in;
 use self::faults::ClientNetwork;
 pub use self::faults::{Fault, SLOW_SYNC};
-pub use self::http::OverHttp;
+pub use self::http::{HttpEndpoint, OverHttp};
 use crate::systems::{NODES, Name, System, failed, found, key_name, preload};
 
 /// The bucket of all keys.
