@@ -6,7 +6,7 @@ use futures::future::try_join_all;
 use starling_client::{Client, Error, ErrorKind};
 use starling_core::name::{BucketName, BucketType};
 
-/// The buckets of all types that have keys or tombstones, except locks.
+/// The buckets of all types that have keys or tombstones, except locks, and all tables.
 ///
 /// # Errors
 /// Too few nodes are up for a complete list.
@@ -19,14 +19,18 @@ pub(crate) async fn bucket_listing(client: &Client) -> Result<(BTreeSet<BucketNa
     let list = |bucket_type: BucketType| async move {
         match client.bucket_listing(bucket_type).await {
             // A cluster gets typed keys only after all its nodes have been upgraded.
-            Err(error) if error.kind() == ErrorKind::Unsupported => Ok(None),
-            listed => listed.map(Some),
+            Err(error) if error.kind() == ErrorKind::Unsupported => Ok((Vec::new(), false)),
+            // The list of tables needs a majority in one partition. The other buckets must not depend on that partition.
+            Err(error) if error.kind().is_temporary() && bucket_type.properties().holds_items() => {
+                Ok((Vec::new(), true))
+            }
+            listed => listed.map(|list| (list.found, list.may_be_incomplete)),
         }
     };
     let lists: Vec<_> = BucketType::ALL.iter().copied().filter(|of| of.properties().is_backed_up).map(list).collect();
     let lists = try_join_all(lists).await?;
-    let may_be_incomplete = lists.iter().flatten().any(|list| list.may_be_incomplete);
-    Ok((lists.into_iter().flatten().flat_map(|list| list.found).collect(), may_be_incomplete))
+    let may_be_incomplete = lists.iter().any(|(_, may_be_incomplete)| *may_be_incomplete);
+    Ok((lists.into_iter().flat_map(|(found, _)| found).collect(), may_be_incomplete))
 }
 
 /// The buckets of all types that have the name of this bucket.

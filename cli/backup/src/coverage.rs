@@ -13,7 +13,7 @@ use starling_core::name::BucketName;
 use starling_core::wall::WallTime;
 
 use crate::error::utc;
-use crate::manifest::{Manifest, NO_CLAIM, State};
+use crate::manifest::{Manifest, NO_CLAIM, State, home_partition};
 use crate::with_each_type;
 
 /// A worker counts as stopped if another worker is this far ahead. `doctor` allows a backup the same age.
@@ -24,6 +24,8 @@ pub(crate) struct Coverage {
     pub buckets: BTreeMap<BucketName, Shares>,
     /// The evidence that no other wanted bucket had keys.
     pub others: Vec<Shares>,
+    /// The wanted tables that belong to other workers, with their home partitions.
+    pub elsewhere: BTreeMap<BucketName, u16>,
 }
 
 /// Where the partitions of a bucket come from.
@@ -52,13 +54,17 @@ impl Coverage {
             Some(names) => names.iter().flat_map(with_each_type).collect(),
             None => points.iter().flat_map(Manifest::names).flat_map(with_each_type).collect(),
         };
-        let (mut buckets, mut others) = (BTreeMap::new(), Vec::new());
+        let (mut buckets, mut others, mut elsewhere) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
         // Older releases could not list ordered buckets. That is a gap only if some point has found such a bucket.
         let named: BTreeSet<&BucketName> = points.iter().flat_map(Manifest::names).collect();
         for bucket in wanted.into_iter().filter(|bucket| !bucket.properties().has_ranges() || named.contains(bucket)) {
-            let of = Shares::of(points, Some(&bucket), &partitions);
+            let home = points.first().and_then(|point| home_partition(&bucket, point.scope.partition_count));
+            let of = Shares::of(points, Some(&bucket), &home.map_or(partitions.clone(), |home| home..=home));
             let is_saved = of.shares.iter().any(|share| points[share.point].buckets.contains_key(&bucket));
-            if is_saved || (of.is_behind && points.iter().any(|point| point.behind.contains(&bucket))) {
+            let exists = is_saved || (of.is_behind && points.iter().any(|point| point.behind.contains(&bucket)));
+            if let Some(home) = home.filter(|home| !partitions.contains(home)) {
+                elsewhere.extend(exists.then_some((bucket, home)));
+            } else if exists {
                 buckets.insert(bucket, Shares { is_whole: of.is_whole && is_saved, ..of });
             } else {
                 others.push(of);
@@ -67,7 +73,7 @@ impl Coverage {
         if names.is_none() && points.iter().any(|point| point.scope.buckets.is_none()) {
             others.push(Shares::of(points, None, &partitions));
         }
-        Coverage { buckets, others }
+        Coverage { buckets, others, elsewhere }
     }
 
     pub fn all(&self) -> impl Iterator<Item = &Shares> {

@@ -1,4 +1,4 @@
-//! What a backup holds besides keys: the rules, settings and indexes of buckets, and the users and roles.
+//! What a backup holds besides keys: the rules, settings and indexes of buckets and tables, and the users and roles.
 //!
 //! The JSON of these types is part of the backup format. So they hold only names, text and numbers, and no other types of the
 //! cluster. They have no `Debug`, because they contain password hashes.
@@ -12,6 +12,7 @@ mod access;
 mod bucket;
 mod indexes;
 mod spread;
+mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +25,7 @@ use starling_core::name::BucketName;
 use self::access::SavedAccess;
 pub(crate) use self::bucket::{Destination, Resets, SavedBucket};
 pub(crate) use self::indexes::{SavedIndexes, read_indexes};
+pub(crate) use self::table::{SavedTable, TableIndex, describe_table, elements};
 use crate::{BackupError, CALL_TIMEOUT};
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -38,6 +40,7 @@ impl Definitions {
         control: &ControlClient,
         buckets: &BTreeSet<BucketName>,
         indexes: &BTreeMap<BucketName, SavedIndexes>,
+        tables: &BTreeMap<BucketName, SavedTable>,
         with_users: bool,
     ) -> Result<Definitions, BackupError> {
         let (layout, settings) = (layout_of(control).await?, control.settings(CALL_TIMEOUT).await?);
@@ -45,6 +48,7 @@ impl Definitions {
         let saved = |name: &BucketName| {
             let mut bucket = SavedBucket::of(layout.rules(name), settings.registers(name));
             bucket.indexes = indexes.get(name).cloned().unwrap_or_default();
+            bucket.table = tables.get(name).cloned();
             (name.clone(), bucket)
         };
         Ok(Definitions { buckets: buckets.iter().map(saved).collect(), access })
@@ -103,6 +107,18 @@ mod tests {
         let definitions: Definitions = serde_json::from_str(json).unwrap();
         assert_eq!(serde_json::to_string(&definitions).unwrap(), json);
         assert_eq!(definitions.buckets.values().next().unwrap().indexes["by-host"], ["$group", "host.name"]);
+    }
+
+    #[test]
+    fn the_json_of_a_table_is_read_and_written_unchanged() {
+        let json = concat!(
+            r#"{"buckets":{"tables\u0000orders":{"replicas":null,"siblings":"keep","settings":{},"table":{"id":"7","#,
+            r#""key":[{"name":"id","value_type":"S","key_type":"HASH"}],"indexes":{"by-sum":{"is_local":false,"#,
+            r#""key":[{"name":"sum","value_type":"N","key_type":"HASH"}],"projection":{"ProjectionType":"ALL"},"#,
+            r#""capacity":{}}},"ttl":"until","tags":{"team":"shop"},"is_protected":true,"#,
+            r#""capacity":{"BillingMode":"PAY_PER_REQUEST"}}}},"access":null}"#
+        );
+        assert_eq!(serde_json::to_string(&serde_json::from_str::<Definitions>(json).unwrap()).unwrap(), json);
     }
 
     #[test]

@@ -65,6 +65,10 @@ pub enum BackupError {
     IndexRefused { index: String, reason: &'static str },
     #[error("restoring the index {index} needs the permission `settings`; `--no-indexes` restores everything else")]
     IndexDenied { index: String },
+    #[error("cannot restore the table {table}, because {reason}, or name a new table with `--into`")]
+    TableRefused { table: BucketName, reason: &'static str },
+    #[error("restoring the definition of the table {0} needs the permission `settings`")]
+    TableDenied(BucketName),
     #[error(transparent)]
     Unfinished(#[from] crate::Unfinished),
     #[error("cannot keep the progress in {}: {source}", path.display())]

@@ -47,7 +47,7 @@ pub use self::manifest::{NO_CLAIM, Scope};
 pub use self::parts::{is_partly_written, may_be_partly_written, parts_of};
 pub use self::progress::{Progress, ProgressReport};
 pub use self::prune::{PruneOutcome, Pruned, prune};
-pub use self::restore::{Counts, MissingIndex, Restore, RestoreOptions, Unfinished, expire_together};
+pub use self::restore::{Counts, MissingIndex, Restore, RestoreOptions, TablePlan, Unfinished, expire_together};
 pub use self::saved_value::SavedValue;
 pub use self::target::Target;
 

@@ -10,13 +10,14 @@ use serde::{Deserialize, Serialize};
 use starling_core::name::{BucketName, BucketType};
 use starling_core::token::PartitionCount;
 use starling_core::wall::WallTime;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::data_file::{DataFile, checksum};
 use crate::{BackupError, Target};
 
-/// The format of generations without ordered buckets, which every release reads.
+/// The format of generations without ordered buckets or tables, which every release reads.
 pub(crate) const FIRST_FORMAT: u32 = 1;
-/// The newest format of manifests and data files. It adds the ordered bucket types.
+/// The newest format of manifests and data files. It adds the ordered bucket types and tables.
 pub(crate) const FORMAT: u32 = 2;
 /// The time `complete_through` of a point or a bucket that is not known to be complete through any time.
 pub const NO_CLAIM: WallTime = WallTime(0);
@@ -96,6 +97,9 @@ pub(crate) struct BucketPart {
     /// Whether the bucket had last-write-wins at its last scan.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub overwrites: bool,
+    /// If the bucket is a table: the id of the table that its last scan has read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub table_id: Option<String>,
 }
 
 /// The two times of a bucket's state.
@@ -205,8 +209,14 @@ impl Scope {
         0..=self.partition_count.all().last().expect("a ring has partitions").0
     }
 
+    /// The partitions of the cluster from which this backup reads a bucket that it includes.
+    pub(crate) fn partitions_to_read(&self, bucket: &BucketName) -> RangeInclusive<u16> {
+        if bucket.properties().holds_items() { self.all_partitions() } else { self.partitions() }
+    }
+
     pub(crate) fn includes(&self, bucket: &BucketName) -> bool {
-        self.buckets.as_ref().is_none_or(|names| names.contains(&bucket.clone().with_type(BucketType::Default)))
+        home_partition(bucket, self.partition_count).is_none_or(|home| self.partitions().contains(&home))
+            && self.buckets.as_ref().is_none_or(|names| names.contains(&bucket.clone().with_type(BucketType::Default)))
     }
 
     /// Whether this scope has all buckets and partitions of the other one.
@@ -242,6 +252,14 @@ pub(crate) fn format_for<'a>(buckets: impl IntoIterator<Item = &'a BucketName>) 
     if buckets.into_iter().any(|bucket| bucket.properties().has_ranges()) { FORMAT } else { FIRST_FORMAT }
 }
 
+/// The partition under which a backup files all items of a table. None for other buckets.
+///
+/// An item's key does not give its partition in the cluster. Also, workers that shared a table could save parts of two tables
+/// with the same name. So one worker saves and restores a whole table.
+pub(crate) fn home_partition(bucket: &BucketName, count: PartitionCount) -> Option<u16> {
+    bucket.properties().holds_items().then(|| (xxh3_64(bucket.as_str().as_bytes()) % u64::from(count.get())) as u16)
+}
+
 /// The partitions that were asked for, or all of them.
 pub(crate) fn partitions_in(
     asked: Option<RangeInclusive<u16>>,
@@ -274,6 +292,17 @@ mod tests {
         let ordered = plain.clone().with_type(BucketType::Ordered);
         assert!(old.state_of(Some(&plain)).is_some() && old.state_of(Some(&ordered)).is_none());
         assert!(Manifest { has_cluster_time: true, ..old }.state_of(Some(&ordered)).is_some());
+    }
+
+    /// Backups contain this JSON. If this test fails, fix the code and not the test.
+    #[test]
+    fn the_part_of_a_table_is_read_and_written_unchanged() {
+        let json = r#"{"tables\u0000abc":{"cursor":"c","complete_through":8,"scan":[],"changes":[],"table_id":"7"}}"#;
+        let parts: BTreeMap<BucketName, BucketPart> = serde_json::from_str(json).unwrap();
+        assert_eq!(serde_json::to_string(&parts).unwrap(), json);
+        assert_eq!(format_for(parts.keys()), 2);
+        let ring = PartitionCount::try_from(256_u32).unwrap();
+        assert_eq!(home_partition(parts.keys().next().unwrap(), ring), Some(0x50));
     }
 
     #[test]

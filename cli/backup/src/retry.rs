@@ -26,3 +26,14 @@ impl Outage {
         Ok(())
     }
 }
+
+/// Repeats an attempt until it succeeds, or [`Outage::wait`] gives up.
+pub(crate) async fn with_outages<T, F: Future<Output = Result<T, Error>>>(attempt: impl Fn() -> F) -> Result<T, Error> {
+    let mut outage = Outage::default();
+    loop {
+        match attempt().await {
+            Ok(answer) => return Ok(answer),
+            Err(error) => outage.wait(error).await?,
+        }
+    }
+}

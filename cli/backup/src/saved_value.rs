@@ -27,6 +27,8 @@ impl SavedValue<'_> {
         let put = self.put(bucket, clock);
         match expires {
             Some(expires) => put.ttl(clock.now().until(expires).clamp(Lifetime::LEAST, Lifetime::MOST)),
+            // An item expires by an attribute of its value.
+            None if bucket.name().properties().holds_items() => put,
             None => put.for_good(),
         }
     }

@@ -8,6 +8,7 @@ use starling_core::token::PartitionCount;
 use tokio::task::JoinHandle;
 
 use crate::data_file::{DataFile, Record};
+use crate::manifest::home_partition;
 use crate::{BackupError, Recipients, Target};
 
 /// A file ends with the page that reaches this size, or this number of records.
@@ -91,6 +92,8 @@ impl<P> Drop for Uploads<P> {
 
 /// None if no key can have this name.
 pub(crate) fn partition_of(bucket: &BucketName, record: &Record, partitions: PartitionCount) -> Option<u16> {
-    let key = ObjectKey::new(bucket.clone(), record.key.clone()).ok()?;
-    Some(partitions.place(&key).0)
+    home_partition(bucket, partitions).or_else(|| {
+        let key = ObjectKey::new(bucket.clone(), record.key.clone()).ok()?;
+        Some(partitions.place(&key).0)
+    })
 }

@@ -206,7 +206,7 @@ impl Report for PointReport {
             page.labelled("behind:", Tone::Bad, format!("the list of buckets may be incomplete: {reason}"));
         }
         if !self.rescanned.is_empty() {
-            let reason = "the change feed did not have all changes, or the sibling mode has changed";
+            let reason = "the change feed did not have all changes, the sibling mode has changed, or a table is new";
             page.labelled(
                 "note:",
                 Tone::Warn,

@@ -1,5 +1,6 @@
 //! Finds the buckets of a point. A listing silently leaves out the buckets that the user may not list, and those that only
-//! unreachable members hold. So a bucket leaves the backup only if the cluster says that its feed is off.
+//! unreachable members hold. So a bucket leaves the backup only if the cluster says that its feed is off, and a table
+//! only if the cluster says that the table does not exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,7 @@ use starling_core::settings::{BucketSettings, Settings};
 use super::Backup;
 use super::setback::{Patience, Setback};
 use crate::bucket_types::bucket_listing;
-use crate::definitions::{SavedIndexes, layout_of, read_indexes};
+use crate::definitions::{SavedIndexes, SavedTable, layout_of, read_indexes};
 use crate::{BackupError, CALL_TIMEOUT, with_each_type};
 
 pub(super) struct Buckets {
@@ -25,6 +26,8 @@ pub(super) struct Buckets {
     pub layout: Layout,
     pub settings: Settings,
     pub indexes: BTreeMap<BucketName, SavedIndexes>,
+    /// [`Backup::read_tables`] fills this in.
+    pub tables: BTreeMap<BucketName, SavedTable>,
 }
 
 impl Backup {
@@ -56,20 +59,22 @@ impl Backup {
         let existing = listed.iter().chain(with_settings).chain(layout.buckets().keys()).chain(indexes.keys());
         let mut names: BTreeSet<BucketName> = existing
             .filter(|bucket| bucket.properties().is_backed_up && !bucket.is_internal() && self.scope.includes(bucket))
+            // The settings of a table outlive the table.
+            .filter(|bucket| !bucket.properties().holds_items() || listed.contains(*bucket))
             .cloned()
             .collect();
         for bucket in &self.known_buckets - &names {
-            if unlisted.is_some() || !self.is_feed_off(&bucket).await {
+            if unlisted.is_some() || bucket.properties().holds_items() || !self.is_feed_off(&bucket).await {
                 names.insert(bucket);
             }
         }
         // A name without any bucket is backed up as an empty plain bucket, so that a restore finds the name.
         for name in self.scope.buckets.iter().flatten() {
-            if !with_each_type(name).any(|bucket| names.contains(&bucket)) {
+            if !with_each_type(name).any(|bucket| names.contains(&bucket) || listed.contains(&bucket)) {
                 names.insert(name.clone());
             }
         }
-        Ok(Buckets { names, unlisted, layout, settings, indexes })
+        Ok(Buckets { names, unlisted, layout, settings, indexes, tables: BTreeMap::new() })
     }
 
     async fn may_list(&self, control: &ControlClient) -> Result<bool, BackupError> {

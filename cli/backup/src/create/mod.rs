@@ -3,7 +3,8 @@
 //! 1. List the buckets (`buckets.rs`), and turn their feeds on. A bucket that appears later is found by the next point.
 //! 2. Scan each bucket that the parent does not have (`reading.rs`).
 //! 3. Read the feed of each bucket until it has caught up. If a feed has a gap, scan that bucket again.
-//! 4. Write the definitions, and then the manifest.
+//! 4. Check that no table was deleted meanwhile (`tables.rs`).
+//! 5. Write the definitions, and then the manifest.
 //!
 //! A bucket that cannot be read keeps its last state and its last claim. The point names such a bucket as *behind*.
 
@@ -12,6 +13,7 @@ mod draft;
 mod reading;
 mod record;
 mod setback;
+mod tables;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -205,12 +207,13 @@ impl Backup {
         self.end_generation_if_due(&cluster, began)?;
         self.adopt_clock(&cluster, &clock).await?;
         let mut patience = Patience::default();
-        let buckets = self.buckets(control, &mut patience).await?;
+        let mut buckets = self.buckets(control, &mut patience).await?;
+        let mut setbacks = self.read_tables(&mut buckets).await;
         let format = format_for(&buckets.names);
         self.end_generation_below(format);
         let (mut draft, is_resumed) = self.draft(began).await?;
         draft.manifest.format = draft.manifest.format.max(format);
-        let mut setbacks = turn_feeds_on(control, &buckets).await?;
+        setbacks.extend(turn_feeds_on(control, &buckets).await?);
         // Read before the keys: if the user can still read a bucket's keys, the user could see its settings too.
         let mut definitions = self.definitions(control, &buckets).await?;
         draft.manifest.buckets.retain(|name, _| buckets.names.contains(name) && !setbacks.contains_key(name));
@@ -218,7 +221,9 @@ impl Backup {
         self.target.prepare(&draft.manifest.generation.name)?;
         let reading =
             Reading { backup: self, buckets: &buckets, clock, draft: &mut draft, setbacks: &mut setbacks, patience };
-        let rescanned = reading.read_all().await?;
+        let mut rescanned = reading.read_all().await?;
+        self.confirm_tables(&mut buckets, &mut draft, &mut setbacks).await;
+        rescanned.retain(|name| draft.manifest.buckets.contains_key(name));
         // A point that knows no bucket would look like the backup of an empty cluster.
         if let Some(Setback::Cluster(error)) = &buckets.unlisted
             && (self.follows || buckets.names.is_empty())
@@ -311,14 +316,15 @@ impl Backup {
     }
 
     async fn definitions(&mut self, control: &ControlClient, buckets: &Buckets) -> Result<Definitions, BackupError> {
-        let without_users = Definitions::read(control, &buckets.names, &buckets.indexes, false).await?;
+        let without_users =
+            Definitions::read(control, &buckets.names, &buckets.indexes, &buckets.tables, false).await?;
         match &self.read_definitions {
             _ if self.scope.buckets.is_some() => Ok(without_users),
             Some(read) if read.without_users == without_users && read.at.elapsed() < USERS_INTERVAL => {
                 Ok(read.all.clone())
             }
             _ => {
-                let all = Definitions::read(control, &buckets.names, &buckets.indexes, true).await?;
+                let all = Definitions::read(control, &buckets.names, &buckets.indexes, &buckets.tables, true).await?;
                 self.read_definitions = Some(ReadDefinitions { without_users, all: all.clone(), at: Instant::now() });
                 Ok(all)
             }
@@ -434,7 +440,11 @@ impl Backup {
     }
 
     fn watch(&self, name: &BucketName) -> Watch {
-        self.client.bucket_named(name.clone()).watch().partitions(self.scope.partitions()).wait(Duration::ZERO)
+        self.client
+            .bucket_named(name.clone())
+            .watch()
+            .partitions(self.scope.partitions_to_read(name))
+            .wait(Duration::ZERO)
     }
 }
 

@@ -38,16 +38,15 @@ pub(super) struct Reading<'a> {
 }
 
 impl Reading<'_> {
-    /// Returns the buckets that were scanned again. A bucket whose scan has failed is then missing from the draft.
+    /// Returns the buckets that needed another scan. A bucket whose scan has failed is then missing from the draft.
     pub async fn read_all(mut self) -> Result<Vec<BucketName>, BackupError> {
         let all = Vec::from_iter(self.buckets.names.iter().filter(|name| !self.setbacks.contains_key(*name)).cloned());
         self.read(&all).await?;
         let has_gap = |_: &BucketName, setback: &mut Setback| matches!(setback, Setback::FeedGap);
-        let mut gaps = Vec::from_iter(self.setbacks.extract_if(.., has_gap).map(|(name, _)| name));
+        let gaps = Vec::from_iter(self.setbacks.extract_if(.., has_gap).map(|(name, _)| name));
         if !gaps.is_empty() {
             self.read(&gaps).await?;
         }
-        gaps.retain(|name| self.draft.manifest.buckets.contains_key(name));
         Ok(gaps)
     }
 
@@ -80,7 +79,8 @@ impl Reading<'_> {
 
     /// The cursor of the feed is taken first, so the feed has every write that the scan misses.
     async fn begin_scan(&mut self, name: &BucketName) -> Result<(), Setback> {
-        let (part, next) = match self.draft.suspended.remove(name) {
+        let table_id = self.table_id(name);
+        let (part, next) = match self.draft.suspended.remove(name).filter(|(part, _)| part.table_id == table_id) {
             Some(suspended) => suspended,
             None => {
                 let began = self.clock.now();
@@ -92,6 +92,7 @@ impl Reading<'_> {
                     changes: Vec::new(),
                     saved_in: None,
                     overwrites: self.overwrites(name),
+                    table_id,
                 };
                 (part, None)
             }
@@ -104,7 +105,7 @@ impl Reading<'_> {
     /// Continues the scan of `draft.scanning`.
     async fn scan(&mut self, name: &BucketName) -> Result<Option<Setback>, BackupError> {
         let Backup { client, scope, progress, .. } = self.backup;
-        let scan = client.bucket_named(name.clone()).scan().partitions(scope.partitions()).values();
+        let scan = client.bucket_named(name.clone()).scan().partitions(scope.partitions_to_read(name)).values();
         let pages_after =
             |cursor: &Option<scan::Cursor>| cursor.iter().cloned().fold(scan.clone(), scan::Scan::after).pages();
         let mut cursor = self.draft.scanning.as_ref().and_then(|(_, cursor)| cursor.as_ref()?.parse().ok());
@@ -151,8 +152,8 @@ impl Reading<'_> {
 
     /// Adds the changes since the cursor. After [`Setback::FeedGap`], the bucket needs a new scan.
     async fn catch_up(&mut self, name: &BucketName, part: &mut BucketPart) -> Result<Option<Setback>, BackupError> {
-        // A new sibling mode changes what reads return, without any event in the feed.
-        if part.overwrites != self.overwrites(name) {
+        // A new sibling mode changes what reads return, without any event in the feed. A new table has none of the old items.
+        if part.overwrites != self.overwrites(name) || part.table_id != self.table_id(name) {
             return Ok(Some(Setback::FeedGap));
         }
         let (mut watch, mut uploads) = (self.backup.watch(name), self.uploads(name));
@@ -231,6 +232,10 @@ impl Reading<'_> {
 
     fn overwrites(&self, name: &BucketName) -> bool {
         self.buckets.layout.rules(name).mode == SiblingMode::LastWriteWins
+    }
+
+    fn table_id(&self, name: &BucketName) -> Option<String> {
+        self.buckets.tables.get(name).map(|table| table.id.clone())
     }
 
     async fn records_of(&self, entries: Vec<Entry>) -> Vec<Record> {

@@ -13,7 +13,7 @@ use starling_core::object::SiblingMode;
 use starling_core::quorum::ReplicaCount;
 use starling_core::settings::{AnySetting, Changes, Registers, Setting};
 
-use super::{CALL_TIMEOUT, SavedIndexes, layout_of, spread};
+use super::{CALL_TIMEOUT, SavedIndexes, SavedTable, layout_of, spread};
 use crate::BackupError;
 
 /// How long a restore waits for one change of the ring. The restore then fails, and the change continues.
@@ -32,6 +32,8 @@ pub(crate) struct SavedBucket {
     settings: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub indexes: SavedIndexes,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub table: Option<SavedTable>,
 }
 
 /// The bucket that gets the saved rules and settings.
@@ -59,6 +61,7 @@ impl SavedBucket {
             siblings: rules.mode.flag().to_owned(),
             settings: saved.filter_map(|(name, register)| Some((name.clone(), register.text.clone()?))).collect(),
             indexes: SavedIndexes::new(),
+            table: None,
         }
     }
 

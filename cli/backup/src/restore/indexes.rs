@@ -103,6 +103,6 @@ impl Restore {
     }
 }
 
-fn label(bucket: &BucketName, name: &str) -> String {
+pub(super) fn label(bucket: &BucketName, name: &str) -> String {
     format!("{} of {}", name.escape_debug(), bucket.label())
 }

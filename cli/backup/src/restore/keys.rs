@@ -9,7 +9,6 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use starling_admin::clock::ClusterClock;
 use starling_client::{Bucket, ClientError, Context, Delete, Error, ErrorKind, Fetched, Many, Put};
-use starling_core::bucket_type::Values;
 use starling_core::codec;
 use starling_core::ids::RequestId;
 use starling_core::name::BucketName;
@@ -63,6 +62,10 @@ impl KeyWriter<'_> {
     pub async fn restore(&self, mut records: Vec<Record>, is_begun: bool) -> Result<Tally, BackupError> {
         let expired = records.iter_mut().map(|record| self.drop_expired(record)).sum();
         records.retain(|record| self.policy.replaces || !record.siblings.is_empty());
+        if self.is_dry_run && self.restore.is_missing_table(self.bucket.name()) {
+            let created = records.iter().filter(|record| !record.siblings.is_empty()).count() as u64;
+            return Ok(Tally { counts: Counts { created, ..Counts::default() }, ..Tally::default() });
+        }
         let (mut outage, mut first_tally, mut was_refused) = (Outage::default(), None, false);
         let mut states = vec![KeyState { is_begun, first_context: None }; records.len()];
         let (mut written, mut exceeds_limits) = (HashSet::new(), false);
@@ -76,6 +79,7 @@ impl KeyWriter<'_> {
             };
             match attempt.await {
                 Ok(refused) if refused.is_empty() || was_refused => break refused,
+                Ok(refused) if self.saved_name.properties().holds_items() => break refused,
                 // A value may exceed a limit of its bucket. Or tombstone GC has removed a typed key since the read, so that
                 // the put's context was refused.
                 Ok(_) => {
@@ -87,8 +91,11 @@ impl KeyWriter<'_> {
         };
         let mut tally = first_tally.expect("an attempt has succeeded");
         tally.counts.expired = expired;
-        if self.saved_name.properties().values == Values::Register {
+        if self.saved_name.properties().has_versions() {
             tally.counts.replaced_strict = tally.counts.changed + tally.counts.deleted;
+        }
+        if self.saved_name.properties().holds_items() {
+            refused.iter().for_each(|_| tally.refused_items.count(self.bucket.name()));
         }
         Ok(Tally { refused: refused.len() as u64, refusal: refused.into_iter().next(), written, ..tally })
     }

@@ -2,7 +2,7 @@
 //!
 //! `plan.rs` chooses the files, and `settings.rs` restores the buckets' settings. `pass.rs` finds the state of each key in the
 //! files, `compare.rs` decides what the key needs, and `keys.rs` writes it. `regions.rs` has the further steps for linked buckets.
-//! `indexes.rs` creates the secondary indexes.
+//! `indexes.rs` creates the secondary indexes, and `tables/` restores the definitions of tables.
 
 mod compare;
 mod indexes;
@@ -13,10 +13,11 @@ mod regions;
 mod resume;
 mod settings;
 mod slice;
+mod tables;
 mod tally;
 mod transactions;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -35,11 +36,13 @@ use self::pass::{Pass, Purpose};
 use self::plan::{Plan, Source, Wanted};
 use self::resume::Saved;
 use self::slice::{KEYS_PER_SLICE, Slice, total_bytes};
+pub use self::tables::TablePlan;
 use self::tally::Tally;
 pub use self::tally::{Counts, Unfinished};
 use crate::catalog::{Catalog, at_once};
 use crate::checkpoint::Checkpoint;
 use crate::data_file::{DataFile, FileReader};
+use crate::definitions::SavedTable;
 use crate::lineage::Lineage;
 use crate::retry::Outage;
 use crate::{BackupError, Definitions, Identities, Progress, Target};
@@ -82,6 +85,8 @@ pub struct Restore {
     definitions: Vec<Option<Definitions>>,
     /// The restored buckets that are linked, by their names in the cluster. None while that is unknown.
     linked: Option<BTreeSet<BucketName>>,
+    /// The restored tables that exist in the cluster, by their names there.
+    live_tables: BTreeMap<BucketName, SavedTable>,
     options: RestoreOptions,
     progress: Progress,
     /// The checkpoint of an interrupted run of the same restore.
@@ -125,11 +130,13 @@ impl Restore {
             plan,
             definitions,
             linked,
+            live_tables: BTreeMap::new(),
             options,
             progress,
             resumed,
         };
-        let names = BTreeSet::from_iter(restore.buckets().into_iter().map(|(bucket, _)| bucket.to_string()));
+        let own_buckets = restore.buckets().into_iter().map(|(bucket, _)| bucket);
+        let names = BTreeSet::from_iter(own_buckets.chain(&restore.plan.elsewhere).map(ToString::to_string));
         if restore.options.into.is_some() && names.len() != 1 {
             return Err(BackupError::Invalid(
                 "`--into` takes the keys of one bucket: name it with `--bucket`".to_owned(),

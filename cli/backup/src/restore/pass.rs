@@ -61,7 +61,8 @@ impl<'a> Pass<'a> {
     pub async fn run(&mut self, slice: &Slice<'_>) -> Result<(), BackupError> {
         let writer = self.writer(slice);
         let seen = self.visit_files(slice, &writer).await?;
-        if writer.policy.replaces { self.visit_others(slice, &writer, &seen).await } else { Ok(()) }
+        let may_delete = writer.policy.replaces && !self.restore.is_missing_table(writer.bucket.name());
+        if may_delete { self.visit_others(slice, &writer, &seen).await } else { Ok(()) }
     }
 
     fn writer(&self, slice: &Slice<'_>) -> KeyWriter<'a> {
@@ -177,8 +178,8 @@ impl Restore {
     /// A page of the keys that have a value in the cluster. It can include keys of other slices.
     async fn live_keys(&self, bucket: &Bucket, slice: &Slice<'_>, after: Option<Cursor>) -> Result<Page, BackupError> {
         let mut scan = bucket.scan().prefix(self.options.prefix.clone());
-        // In a bucket with another name, the keys of the slice lie in all partitions.
-        if bucket.name() == slice.bucket {
+        // In a table, or a bucket with another name, the keys of the slice lie in all partitions.
+        if bucket.name() == slice.bucket && !slice.bucket.properties().holds_items() {
             scan = scan.partitions(slice.range_in(self.client.layout().partitions()));
         }
         let (scan, mut outage) = (after.into_iter().fold(scan, Scan::after), Outage::default());

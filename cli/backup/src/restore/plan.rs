@@ -44,6 +44,8 @@ pub(super) struct Plan {
     pub notes: Vec<String>,
     /// The buckets that existed, but that no backup could save whole.
     pub missing: Vec<BucketName>,
+    /// The tables that other workers restore.
+    pub elsewhere: Vec<BucketName>,
 }
 
 /// A point, and what is restored from it.
@@ -92,7 +94,9 @@ pub(super) async fn choose(catalog: &Catalog, wanted: &Wanted<'_>) -> Result<Pla
             return Err(error);
         }
     }
-    let is_unknown = |name: &&BucketName| !with_each_type(name).any(|bucket| coverage.buckets.contains_key(&bucket));
+    let is_known =
+        |bucket: BucketName| coverage.buckets.contains_key(&bucket) || coverage.elsewhere.contains_key(&bucket);
+    let is_unknown = |name: &&BucketName| !with_each_type(name).any(is_known);
     if let Some(name) = wanted.buckets.into_iter().flatten().find(is_unknown) {
         return Err(BackupError::NoBucket(name.clone()));
     }
@@ -104,12 +108,17 @@ pub(super) async fn choose(catalog: &Catalog, wanted: &Wanted<'_>) -> Result<Pla
     let recent = sources.first().map(|source| source.point.closed.before(NOTABLE_AGE));
     let older = coverage.buckets.iter().filter(|(_, of)| of.is_whole && (of.is_behind || of.oldest() < recent));
     let note = |(bucket, of): (&BucketName, &Shares)| format!("the bucket {} {}", bucket.label(), of.describe());
+    let left_out = coverage
+        .elsewhere
+        .iter()
+        .map(|(table, home)| format!("the table {table} is left to the worker with partition {home}"));
     Ok(Plan {
         sources,
         is_own_cluster: wanted.own.has(&newest.scope.cluster),
         cluster: newest.scope.cluster.clone(),
         complete_through: coverage.complete_through(),
-        notes: older.map(note).chain(coverage.unlisted()).collect(),
+        notes: older.map(note).chain(coverage.unlisted()).chain(left_out).collect(),
+        elsewhere: coverage.elsewhere.keys().cloned().collect(),
         missing: coverage.buckets.iter().filter(|(_, of)| !of.is_whole).map(|(bucket, _)| bucket.clone()).collect(),
     })
 }

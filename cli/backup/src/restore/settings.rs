@@ -58,7 +58,9 @@ impl Restore {
                 "the feed stays off for {without_feed}; `starling bucket set BUCKET --feed on` turns it on"
             ));
         }
-        let others = labels(in_use.difference(&restored).filter(|bucket| self.was_asked_to_replace(bucket)));
+        let elsewhere = BTreeSet::from_iter(self.plan.elsewhere.iter().map(|table| self.options.destination_of(table)));
+        let others = in_use.difference(&restored).filter(|bucket| !elsewhere.contains(*bucket));
+        let others = labels(others.filter(|bucket| self.was_asked_to_replace(bucket)));
         if !others.is_empty() {
             notes.push(format!("not in the restore point, and left unchanged: {others}"));
         }

@@ -1,5 +1,6 @@
 //! Cuts a restore into *slices* of partitions, because the keys that it has seen have to fit into memory.
-//! One group of an ordered bucket can overfill a partition. Such a slice is cut further, into *shards* by the hash of the key.
+//! A table, or one group of an ordered bucket, can overfill a partition. Such a slice is cut further, into *shards* by the hash
+//! of the key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -55,7 +56,7 @@ impl Restore {
                 let mut records = RecordCounts::default();
                 // A scan is in the order of the partitions, so only the files at the ends of a slice are misjudged.
                 records.estimate(tracked_scan);
-                if count > 1 && bucket.properties().has_ranges() {
+                if count > 1 && bucket.properties().has_ranges() && !bucket.properties().holds_items() {
                     self.count_changes(source, bucket, changes, &mut records).await?;
                 } else {
                     records.estimate(changes);

@@ -24,7 +24,7 @@ pub struct Counts {
     pub kept: u64,
     /// Values that have expired while they lay in the backup, and are left out.
     pub expired: u64,
-    /// The strict keys among `changed` and `deleted`.
+    /// The strict keys and the items among `changed` and `deleted`.
     pub replaced_strict: u64,
 }
 
@@ -78,6 +78,13 @@ pub enum Unfinished {
     IndexNotCreated(String, Box<Error>),
     #[error("all else is restored, but the index {0} is not known to be built: {1}")]
     IndexNotBuilt(String, Box<Error>),
+    #[error(
+        "all other keys are restored, but the cluster has refused {0}: {1}. If the items do not fit a global index, delete that \
+         index and run the same command again, or name a new table with `--into`"
+    )]
+    ItemsRefused(KeyCount, Box<Error>),
+    #[error("a client has deleted the table {0} during the restore: run the same command again")]
+    TableDeleted(BucketName),
 }
 
 /// A number of keys, and the buckets in which they are.
@@ -94,6 +101,8 @@ pub(super) struct Tally {
     /// The values that exceed a limit of the cluster, and the error for one of them.
     pub refused: u64,
     pub refusal: Option<Error>,
+    /// The items of tables among the refused values.
+    pub refused_items: KeyCount,
     pub ambiguous: KeyCount,
     pub diverged: KeyCount,
     pub doubled: KeyCount,
@@ -118,6 +127,9 @@ impl Tally {
 
     pub fn verdict(self) -> Result<Counts, Unfinished> {
         match self.refusal {
+            Some(example) if self.refused_items.keys == self.refused => {
+                Err(Unfinished::ItemsRefused(self.refused_items, Box::new(example)))
+            }
             Some(example) => Err(Unfinished::Refused { values: self.refused, example }),
             None if self.ambiguous.keys > 0 => Err(Unfinished::Ambiguous(self.ambiguous)),
             None if self.doubled.keys > 0 => Err(Unfinished::Doubled(self.doubled)),
@@ -154,6 +166,7 @@ impl AddAssign for Tally {
         self.counts += other.counts;
         self.refused += other.refused;
         self.refusal = self.refusal.take().or(other.refusal);
+        self.refused_items += other.refused_items;
         self.ambiguous += other.ambiguous;
         self.diverged += other.diverged;
         self.doubled += other.doubled;

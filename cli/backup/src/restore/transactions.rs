@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use futures::TryStreamExt as _;
-use starling_core::bucket_type::Values;
 use starling_core::transaction::NAMES_BUCKET;
 
 use super::{Counts, Restore};
@@ -16,12 +15,12 @@ const NOTE: &str = "the names of transactions that a restore undoes stay used, f
                     point can also hold a part of a transaction, so check your application's invariants";
 
 impl Restore {
-    /// A note for the user if the restore changes or deletes strict keys, unless the cluster is known to have no names.
+    /// A note for the user if the restore changes or deletes strict keys or items, unless the cluster is known to have no names.
     pub async fn note_on_transactions(&self, counts: Counts) -> Option<String> {
         // The counts lack the keys that an interrupted run has replaced.
         let may_have_replaced = self.is_resumed()
             && self.options.replaces
-            && self.buckets().iter().any(|(bucket, _)| bucket.properties().values == Values::Register);
+            && self.buckets().iter().any(|(bucket, _)| bucket.properties().has_versions());
         if counts.replaced_strict == 0 && !may_have_replaced {
             return None;
         }

@@ -103,6 +103,7 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCo
         ));
     }
     let indexes = if args.no_indexes { Vec::new() } else { restore.missing_indexes().await? };
+    let tables = restore.plan_tables(!args.no_indexes).await?;
     let (counts, mut notes) = if args.dry_run {
         let mut notes = restore.restore_settings(true).await?;
         notes.extend(restore.replaces_settings().then(|| RESTORES_SETTINGS.to_owned()));
@@ -113,7 +114,7 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCo
         with_bar(restore.drain_links(), &progress, out).await?;
         if args.replace {
             let (counts, left_out) = with_bar(restore.count(), &progress, out).await?;
-            left_out.iter().for_each(|note| out.warn(note));
+            left_out.iter().chain(&tables.notes).for_each(|note| out.warn(note));
             confirm(&args, &restore, counts, out)?;
         } else {
             with_bar(restore.verify(), &progress, out).await?;
@@ -121,10 +122,17 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCo
         let notes = restore_definitions(&args, &cluster, &mut restore).await.map_err(ended_early)?;
         let written = with_bar(write(&args, &restore, &indexes), &progress, out).await;
         // A failed restore has no report that would show the notes.
-        (written.inspect_err(|_| notes.iter().for_each(|note| out.warn(note))).map_err(ended_early)?, notes)
+        (
+            written
+                .inspect_err(|_| notes.iter().chain(&tables.notes).for_each(|note| out.warn(note)))
+                .map_err(ended_early)?,
+            notes,
+        )
     };
+    notes.extend(tables.notes);
     notes.extend(restore.note_on_transactions(counts).await);
-    let report = report(&args, &restore, &indexes, counts, notes);
+    let indexes = indexes.iter().map(MissingIndex::label).chain(tables.indexes).collect();
+    let report = report(&args, &restore, indexes, counts, notes);
     out.print(&report)?;
     if !report.missing.is_empty() {
         return Err(Failure::failed(format!(
@@ -201,7 +209,7 @@ fn confirm(args: &RestoreArgs, restore: &Restore, counts: Counts, out: &Out) -> 
     }
 }
 
-/// Restores the settings of the buckets and the users, and returns notes.
+/// Restores the settings of the buckets, the tables and the users, and returns notes.
 async fn restore_definitions(
     args: &RestoreArgs,
     cluster: &Cluster,
@@ -209,6 +217,7 @@ async fn restore_definitions(
 ) -> Result<Vec<String>, BackupError> {
     restore.mark_buckets().await?;
     let mut notes = restore.restore_settings(false).await?;
+    restore.create_tables().await?;
     if let Some(users) = restore.users().filter(|_| args.users) {
         notes.extend(users.restore_users(&cluster.control(0).await?, args.replace).await?);
     }
@@ -221,6 +230,7 @@ async fn write(args: &RestoreArgs, restore: &Restore, indexes: &[MissingIndex]) 
     if !args.no_indexes {
         restore.wait_for_indexes().await?;
     }
+    restore.finish_tables(!args.no_indexes).await?;
     Ok(counts)
 }
 
@@ -238,7 +248,7 @@ fn ended_early(error: BackupError) -> Failure {
 fn report(
     args: &RestoreArgs,
     restore: &Restore,
-    indexes: &[MissingIndex],
+    indexes: Vec<String>,
     counts: Counts,
     mut notes: Vec<String>,
 ) -> RestoredReport {
@@ -265,7 +275,7 @@ fn report(
         unchanged,
         kept,
         expired,
-        indexes: indexes.iter().map(MissingIndex::label).collect(),
+        indexes,
         notes: [restore.notes(), &notes].concat(),
     }
 }
