@@ -65,6 +65,7 @@ mod slow_links;
 mod smoke;
 mod streaming;
 mod strict;
+mod tables;
 mod tombstone_gc;
 mod traces;
 mod transactions;
