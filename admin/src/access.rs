@@ -1,10 +1,10 @@
-//! Reports about users, roles and tokens.
+//! Reports about users, roles, tokens and access keys.
 
 use std::fmt::Display;
 
 use schemars::JsonSchema;
 use serde::Serialize;
-use starling_core::access::{self, Accounts, RoleAccount, TokenAccount, UserAccount};
+use starling_core::access::{self, AccessKeyId, Accounts, RoleAccount, TokenAccount, UserAccount};
 use starling_proto::access::{AccessReply, NewToken, OidcLogin, WhoamiReply};
 
 use crate::declaration::{Declaration, Declared, Right, Topic};
@@ -14,6 +14,7 @@ const USER_NAME: &str = "^[A-Za-z0-9._@+|-]{1,128}$";
 const ROLE_NAME: &str = "^[a-z0-9][a-z0-9._-]*$";
 const GRANT: &str = "^((read|write|list|settings)(:.+)?|metrics|operate|admin)$";
 const TOKEN_ID: &str = "^[0-9a-f]{16}$";
+const ACCESS_KEY_ID: &str = "^STAR[0-9A-F]{16}$";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[schemars(rename = "Whoami")]
@@ -103,6 +104,43 @@ pub struct Token {
     pub label: String,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "AccessKeys")]
+pub struct AccessKeysReport {
+    /// All access keys, without their secrets.
+    pub access_keys: Vec<AccessKey>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct AccessKey {
+    /// The access key id.
+    #[schemars(regex(pattern = ACCESS_KEY_ID))]
+    pub id: String,
+    /// The user that the access key authenticates.
+    #[schemars(regex(pattern = USER_NAME))]
+    pub user: String,
+    /// When the access key expires.
+    #[schemars(extend("format" = "date-time"))]
+    pub expires: String,
+    /// The label that it was created with.
+    pub label: String,
+}
+
+/// A new access key that a majority of the members has stored.
+#[derive(Serialize, JsonSchema)]
+pub struct CreatedAccessKey {
+    /// The value for `AWS_ACCESS_KEY_ID`.
+    #[schemars(regex(pattern = ACCESS_KEY_ID))]
+    pub id: String,
+    /// The value for `AWS_SECRET_ACCESS_KEY`. It is never shown again.
+    pub secret: String,
+    /// When the access key expires.
+    #[schemars(extend("format" = "date-time"))]
+    pub expires: String,
+    /// The members that have not confirmed the change yet.
+    pub missing: Vec<String>,
+}
+
 /// The result of a change that a majority of the members has stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[schemars(rename = "AccessChange")]
@@ -153,6 +191,11 @@ impl Declared for TokensReport {
         Declaration::new("tokens", "List the tokens", Topic::Access, Right::Admin).command("token list");
 }
 
+impl Declared for AccessKeysReport {
+    const DECLARATION: Declaration =
+        Declaration::new("access-keys", "List the access keys", Topic::Access, Right::Admin).command("access-key list");
+}
+
 impl WhoamiReport {
     pub fn new(WhoamiReply { user, method, roles, grants }: WhoamiReply, oidc: Option<OidcLogin>) -> WhoamiReport {
         let oidc = oidc.map(|login| Oidc { subject: login.subject, warnings: login.warnings });
@@ -190,7 +233,27 @@ impl From<&Accounts<access::Permission>> for TokensReport {
             expires: moment(*expires),
             label: label.clone(),
         };
-        TokensReport { tokens: accounts.tokens.iter().map(token).collect() }
+        let tokens = accounts.tokens.iter().filter(|token| AccessKeyId::of_token(token.id).is_none());
+        TokensReport { tokens: tokens.map(token).collect() }
+    }
+}
+
+impl From<&Accounts<access::Permission>> for AccessKeysReport {
+    fn from(accounts: &Accounts<access::Permission>) -> AccessKeysReport {
+        let key = |TokenAccount { id, user, expires, label }: &TokenAccount| {
+            let id = AccessKeyId::of_token(*id)?.to_string();
+            Some(AccessKey { id, user: user.to_string(), expires: moment(*expires), label: label.clone() })
+        };
+        AccessKeysReport { access_keys: accounts.tokens.iter().filter_map(key).collect() }
+    }
+}
+
+impl CreatedAccessKey {
+    /// None if the reply has no access key.
+    pub fn of(reply: AccessReply) -> Option<CreatedAccessKey> {
+        let NewToken { id, token, expires } = reply.token?;
+        let (id, secret) = (AccessKeyId::of_token(id)?.to_string(), token.expose().to_owned());
+        Some(CreatedAccessKey { id, secret, expires: moment(expires), missing: texts(reply.missing) })
     }
 }
 

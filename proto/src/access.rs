@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use starling_core::access::{Access, Accounts, InvalidChange, Permission, TokenId};
+use starling_core::access::{Access, AccessKeyId, Accounts, InvalidChange, Permission, TokenId};
 use starling_core::ids::ClusterId;
 use starling_core::keyring::{Generation, KeyPurpose, Keyring, KeyringSummary};
 use starling_core::name::{NodeName, RoleName, UserName};
@@ -107,7 +107,10 @@ impl fmt::Display for AccessCommand {
             AccessCommand::CreateToken { user, lifetime, label: _ } => {
                 write!(f, "create a token for {user} that lasts {} s", lifetime.as_secs())
             }
-            AccessCommand::RevokeToken(id) => write!(f, "revoke token {id}"),
+            AccessCommand::RevokeToken(id) => match AccessKeyId::of_token(*id) {
+                Some(id) => write!(f, "revoke access key {id}"),
+                None => write!(f, "revoke token {id}"),
+            },
             AccessCommand::AddKey(purpose) => write!(f, "add a {purpose}"),
             AccessCommand::SwitchKey(purpose, generation) => write!(f, "switch to {purpose} {generation}"),
             AccessCommand::RetireKeys(purpose) => write!(f, "retire the older {purpose}s"),
@@ -129,7 +132,7 @@ fn listed<T: ToString>(noun: &str, items: &BTreeSet<T>) -> String {
 /// A change that a majority of the members has stored.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct AccessReply {
-    /// For [`AccessCommand::CreateToken`].
+    /// For [`AccessCommand::CreateToken`], and for a new access key.
     pub token: Option<NewToken>,
     /// For [`AccessCommand::AddKey`].
     pub generation: Option<Generation>,

@@ -11,7 +11,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Buckets", &["buckets", "bucket", "keys", "range", "index", "query", "watch", "delete-all", "delete-range"]),
     ("Import and backup", &["import", "export", "backup", "restore"]),
     ("Cluster", &["status", "doctor", "cluster", "node", "region", "locate", "repair", "tombstones", "report"]),
-    ("Security", &["certs", "whoami", "user", "role", "token"]),
+    ("Security", &["certs", "whoami", "user", "role", "token", "access-key"]),
     ("Development and testing", &["local", "bench", "chaos"]),
     ("Shell and help", &["shell", "completions", "man", "help"]),
 ];

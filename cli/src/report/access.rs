@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use schemars::JsonSchema;
 use serde::Serialize;
-use starling_admin::access::{ChangeReport, RolesReport, TokensReport, UsersReport, WhoamiReport};
+use starling_admin::access::{AccessKeysReport, ChangeReport, RolesReport, TokensReport, UsersReport, WhoamiReport};
 use starling_admin::key_rotation::RotationReport;
 use starling_core::access::TokenId;
 use starling_core::name::NodeName;
@@ -88,6 +88,20 @@ impl Report for TokensReport {
     }
 }
 
+impl Report for AccessKeysReport {
+    fn show(&self, page: &mut Page) {
+        if self.access_keys.is_empty() {
+            return page.prose("there are no access keys: `starling access-key create USER --lifetime 365d` makes one");
+        }
+        Table::of(&self.access_keys)
+            .left("id", |key| Tone::Strong.cell(&key.id))
+            .left("user", |key| key.user.clone())
+            .left("expires", |key| key.expires.clone())
+            .left("label", |key| key.label.clone())
+            .show(page);
+    }
+}
+
 impl Report for AccessChanged {
     fn show(&self, page: &mut Page) {
         page.prose(&self.done);
@@ -137,8 +151,8 @@ fn or_dash(items: &[String]) -> String {
 
 #[cfg(test)]
 pub mod tests {
-    use starling_admin::access::Oidc;
-    use starling_core::access::{Accounts, Permission, RoleAccount, TokenAccount, UserAccount};
+    use starling_admin::access::{CreatedAccessKey, Oidc};
+    use starling_core::access::{AccessKeyId, Accounts, Permission, RoleAccount, TokenAccount, UserAccount};
     use starling_core::secret::Secret;
     use starling_core::wall::WallTime;
     use starling_proto::access::{AccessReply, LoginMethod, NewToken, WhoamiReply};
@@ -189,6 +203,17 @@ pub mod tests {
     pub fn created() -> ChangeReport {
         let token = Some(NewToken { id: ID, token: Secret::new("stl_…"), expires: EXPIRES });
         AccessReply { token, ..AccessReply::default() }.into()
+    }
+
+    pub fn access_keys() -> AccessKeysReport {
+        let mut accounts = accounts();
+        accounts.tokens[0].id = AccessKeyId::new(0x7b2d_4c60).token();
+        AccessKeysReport::from(&accounts)
+    }
+
+    pub fn created_access_key() -> CreatedAccessKey {
+        let key = access_keys().access_keys.remove(0);
+        CreatedAccessKey { id: key.id, secret: "…".to_owned(), expires: key.expires, missing: Vec::new() }
     }
 
     pub fn saved() -> SavedToken {

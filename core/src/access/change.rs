@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{InvalidGrant, Permission, TokenId, TokenRecord};
+use super::{AccessKeyId, InvalidGrant, Permission, TokenId, TokenRecord};
 use crate::name::{RoleName, UserName};
 use crate::secret::Secret;
 
@@ -64,7 +64,7 @@ pub enum InvalidChange {
     UnknownUser(UserName),
     #[error("there is no role `{0}`: see `starling role list`")]
     UnknownRole(RoleName),
-    #[error("there is no token {0}: see `starling token list`")]
+    #[error("{}", unknown_token(.0))]
     UnknownToken(TokenId),
     #[error("the user `{0}` exists already: change it with `starling user grant` or `starling user password`")]
     UserExists(UserName),
@@ -99,5 +99,12 @@ impl InvalidChange {
     /// Whether the change names a user, role or token that does not exist.
     pub fn is_not_found(&self) -> bool {
         matches!(self, InvalidChange::UnknownUser(_) | InvalidChange::UnknownRole(_) | InvalidChange::UnknownToken(_))
+    }
+}
+
+fn unknown_token(id: &TokenId) -> String {
+    match AccessKeyId::of_token(*id) {
+        Some(id) => format!("there is no access key {id}: see `starling access-key list`"),
+        None => format!("there is no token {id}: see `starling token list`"),
     }
 }

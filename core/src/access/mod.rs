@@ -15,6 +15,7 @@
 //! `register.rs` implements the first two rules, and `roster.rs` implements the third. [`Rights`] answers whether a
 //! request is allowed.
 
+mod access_key;
 mod accounts;
 mod apply;
 mod change;
@@ -28,6 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Deserializer, Serialize, de};
 
+pub use self::access_key::{AccessKeyId, InvalidAccessKeyId};
 pub use self::accounts::{Accounts, RoleAccount, TokenAccount, UserAccount};
 pub use self::change::{
     AccessChange, InvalidChange, MAX_GRANTS_OF_ROLE, MAX_REMEMBERED, MAX_ROLES, MAX_ROLES_OF_USER,

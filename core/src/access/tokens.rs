@@ -24,7 +24,7 @@ pub const KEEP_EXPIRED: Duration = Duration::from_secs(24 * 60 * 60);
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TokenRecord {
     pub user: UserName,
-    /// The hash of the token's secret.
+    /// The hash of the token's secret. For an access key, the seed from which its secret is derived.
     pub hash: [u8; 32],
     pub expires: WallTime,
     /// A free-form description of the token.

@@ -1,9 +1,10 @@
-//! The routes for users, roles and tokens. They use the same JSON as the CLI.
+//! The routes for users, roles, tokens and access keys. They use the same JSON as the CLI.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::str::FromStr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Extension;
 use axum::body::Body;
@@ -13,8 +14,9 @@ use hyper::header::{CACHE_CONTROL, HeaderValue};
 use hyper::{StatusCode, Uri};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use starling_admin::access::{ChangeReport, WhoamiReport};
-use starling_core::access::{Accounts, Permission};
+use starling_admin::access::{ChangeReport, CreatedAccessKey, WhoamiReport};
+use starling_core::access::{AccessKeyId, Accounts, Permission};
+use starling_core::name::UserName;
 use starling_core::secret::Secret;
 use starling_proto::access::{AccessCommand, AccessError};
 
@@ -68,7 +70,7 @@ pub async fn whoami(State(api): State<Arc<Api>>, Extension(who): Who) -> Respons
     no_store_json(&WhoamiReport::new(security.whoami(&who.caller), security.oidc_login(&who.caller)))
 }
 
-/// Lists the users, the roles or the tokens.
+/// Lists the users, the roles, the tokens or the access keys.
 pub async fn list<R: Serialize + for<'a> From<&'a Accounts<Permission>>>(State(api): State<Arc<Api>>) -> Answer {
     let accounts = api.node.security.accounts().map_err(access_error)?;
     Ok(no_store_json(&R::from(&accounts)))
@@ -116,16 +118,35 @@ pub async fn remove_role(State(api): State<Arc<Api>>, Extension(who): Who, uri: 
 }
 
 pub async fn create_token(State(api): State<Arc<Api>>, Extension(who): Who, body: Body) -> Answer {
-    let NewToken { user, lifetime, label } =
-        receive(&api, body, r#"{"user":"alice","lifetime":"30d","label":"laptop"}"#).await?;
-    let lifetime =
-        parse_lifetime(&lifetime).ok_or_else(|| HttpError::invalid("a lifetime is a duration such as 30d"))?;
-    let request = AccessCommand::CreateToken { user: parse(&user)?, lifetime: lifetime.get(), label };
+    let (user, lifetime, label) = receive_new_token(&api, body).await?;
+    let request = AccessCommand::CreateToken { user, lifetime, label };
     change(&api, who, request).await.map(created)
 }
 
 pub async fn revoke_token(State(api): State<Arc<Api>>, Extension(who): Who, uri: Uri) -> Answer {
     change(&api, who, AccessCommand::RevokeToken(named(&uri, NAME)?)).await
+}
+
+pub async fn create_access_key(State(api): State<Arc<Api>>, Extension(who): Who, body: Body) -> Answer {
+    let (user, lifetime, label) = receive_new_token(&api, body).await?;
+    let security = Arc::clone(&api.node.security);
+    let reply = async move { security.create_access_key(&who.caller, user, lifetime, label).await };
+    let reply = api.node.cluster.tasks.spawn_for_request(reply).await.map_err(|_panic| HttpError::internal())?;
+    let key = CreatedAccessKey::of(reply.map_err(access_error)?).ok_or_else(HttpError::internal)?;
+    Ok(created(no_store_json(&key)))
+}
+
+pub async fn revoke_access_key(State(api): State<Arc<Api>>, Extension(who): Who, uri: Uri) -> Answer {
+    let id: AccessKeyId = named(&uri, NAME)?;
+    change(&api, who, AccessCommand::RevokeToken(id.token())).await
+}
+
+async fn receive_new_token(api: &Api, body: Body) -> Result<(UserName, Duration, String), HttpError> {
+    let NewToken { user, lifetime, label } =
+        receive(api, body, r#"{"user":"alice","lifetime":"30d","label":"laptop"}"#).await?;
+    let lifetime =
+        parse_lifetime(&lifetime).ok_or_else(|| HttpError::invalid("a lifetime is a duration such as 30d"))?;
+    Ok((parse(&user)?, lifetime.get(), label))
 }
 
 /// Applies a change in its own task, so that the change is replicated and audited even if the client disconnects.

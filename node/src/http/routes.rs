@@ -8,7 +8,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Router};
 use hyper::{Method, StatusCode, Uri};
 use serde_json::json;
-use starling_admin::access::{RolesReport, TokensReport, UsersReport, WhoamiReport};
+use starling_admin::access::{AccessKeysReport, RolesReport, TokensReport, UsersReport, WhoamiReport};
 use starling_admin::bucket::{BucketReport, BucketsReport};
 use starling_admin::declaration::Right::{
     self, Admin, List, Login, Metrics, Operate, Public, Read, See, Settings, Write,
@@ -99,6 +99,9 @@ fn with_accounts(routes: Routes) -> Routes {
         .report::<TokensReport, _>(accounts::list::<TokensReport>)
         .route("/v1/tokens", post(Admin, accounts::create_token))
         .route("/v1/tokens/{id}", delete(Admin, accounts::revoke_token))
+        .report::<AccessKeysReport, _>(accounts::list::<AccessKeysReport>)
+        .route("/v1/access-keys", post(Admin, accounts::create_access_key))
+        .route("/v1/access-keys/{id}", delete(Admin, accounts::revoke_access_key))
 }
 
 fn with_datatypes(routes: Routes) -> Routes {

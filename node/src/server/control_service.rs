@@ -11,7 +11,7 @@ use starling_core::change::Change;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::index::Definition;
 use starling_core::layout::{BucketRules, Layout, LayoutChecksum, LayoutVersion, Member};
-use starling_core::name::{BucketName, NodeName, ObjectKey, RegionName};
+use starling_core::name::{BucketName, NodeName, ObjectKey, RegionName, UserName};
 use starling_core::region::{
     Findings, Holding, Inventory, LinkChange, LinkRequest, Patterns, Question, RegionId, Undelivered,
 };
@@ -510,6 +510,15 @@ impl ControlService for Control {
 
     async fn change_access(self, request: AccessCommand) -> Result<AccessReply, AccessError> {
         self.node.security.change_access(&self.caller, request).await
+    }
+
+    async fn create_access_key(
+        self,
+        user: UserName,
+        lifetime: Duration,
+        label: String,
+    ) -> Result<AccessReply, AccessError> {
+        self.node.security.create_access_key(&self.caller, user, lifetime, label).await
     }
 
     async fn keyrings(self) -> Result<KeySummaries, AccessError> {

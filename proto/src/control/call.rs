@@ -22,7 +22,7 @@ use starling_core::change::Change;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::index::Definition;
 use starling_core::layout::{BucketRules, Layout, LayoutChecksum, LayoutVersion, Member};
-use starling_core::name::{BucketName, NodeName, RegionName};
+use starling_core::name::{BucketName, NodeName, RegionName, UserName};
 use starling_core::region::{
     Findings, Holding, Inventory, LinkChange, LinkRequest, Patterns, Question, RegionId, Undelivered,
 };
@@ -295,6 +295,10 @@ calls! {
     48 => fn export_accounts() -> Result<ExportedAccounts, AccessError> { needs: Admin, audit: "read the password hashes" }
     /// Changes users, roles, tokens or keys on a majority of the members. The handler writes the audit record.
     42 => fn change_access(change: AccessCommand) -> Result<AccessReply, AccessError> { needs: Admin }
+    /// Like [`change_access`] for a new token, but the reply has the id and the secret of an access key.
+    91 => fn create_access_key(user: UserName, lifetime: Duration, label: String) -> Result<AccessReply, AccessError> {
+        needs: Admin
+    }
     /// The generations of the keys that this node has.
     43 => fn keyrings() -> Result<KeySummaries, AccessError> { needs: Metrics }
     /// Merges another node's users and keys into those of this node, and returns the result.

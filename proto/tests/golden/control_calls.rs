@@ -12,6 +12,7 @@ use starling_core::ring::{Epoch, Ring};
 use starling_core::token::Partition;
 use starling_core::transaction::AttemptId;
 use starling_core::wall::WallTime;
+use starling_proto::access::AccessReply;
 use starling_proto::compat::control::{ControlServiceRequest, ControlServiceResponse, audit_name};
 use starling_proto::control::{
     BucketRefusals, Call, ControlRequest, ControlResponse, FlawedIndex, ForceRemove, KeyLimit, OverwriteError,
@@ -60,6 +61,7 @@ fn the_control_calls_have_not_changed() {
     let unfinished =
         UnfinishedTransactions { parts: vec![TransactionPart { attempt, is_commit: true, keys }], more: false };
     calls.add(&call::unfinished_transactions([Partition(3)].into()), &Ok(unfinished));
+    calls.add(&call::create_access_key("alice".parse().unwrap(), first, text()), &Ok(AccessReply::default()));
 
     let mut table = calls.into_table();
     table.heading("Impact");

@@ -1,7 +1,8 @@
-//! `starling whoami`, `user`, `role` and `token`: users and their permissions.
+//! `starling whoami`, `user`, `role`, `token` and `access-key`: users and their permissions.
 //!
 //! Any member accepts a change, and answers when a majority has stored it.
 
+pub mod access_key;
 pub mod role;
 pub mod token;
 pub mod user;
@@ -11,9 +12,10 @@ use std::time::Duration;
 
 use starling_client::{ClientError, Error};
 use starling_core::access::{Accounts, Permission};
-use starling_proto::access::{AccessCommand, AccessReply};
-use starling_proto::control::call;
+use starling_proto::access::{AccessCommand, AccessError, AccessReply};
+use starling_proto::control::{Call, call};
 
+pub use self::access_key::AccessKeyArgs;
 pub use self::role::RoleArgs;
 pub use self::token::TokenArgs;
 pub use self::user::UserArgs;
@@ -34,8 +36,12 @@ pub async fn accounts(global: &Global, within: Duration) -> Result<Accounts<Perm
 }
 
 async fn change(request: AccessCommand, global: &Global) -> Result<AccessReply, Failure> {
+    send_change(call::change_access(request), global).await
+}
+
+async fn send_change(call: Call<Result<AccessReply, AccessError>>, global: &Global) -> Result<AccessReply, Failure> {
     let member = MemberConnection::open(global, LIMIT).await?;
-    let changed = member.control.ask_access(call::change_access(request), LIMIT).await;
+    let changed = member.control.ask_access(call, LIMIT).await;
     changed.map_err(Error::into_details).map_err(|error| {
         let is_undecided = matches!(
             error,
@@ -44,8 +50,8 @@ async fn change(request: AccessCommand, global: &Global) -> Result<AccessReply, 
         let failure = member.failure(error, Intent::Write(None));
         match is_undecided {
             true => failure.hint(
-                "the change may still spread: `starling user list`, `role list` and `token list` show the present state, \
-                 and `starling cluster status` which nodes are down",
+                "the change may still spread: `starling user list`, `role list`, `token list` and `access-key list` \
+                 show the present state, and `starling cluster status` which nodes are down",
             ),
             false => failure,
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use starling_core::access::{Access, AccessChange, ChangeId, InvalidChange, TokenRecord};
+use starling_core::access::{Access, AccessChange, AccessKeyId, ChangeId, InvalidChange, TokenRecord};
 use starling_core::expiry::ExpiryTime;
 use starling_core::keyring::{Generation, KeyPurpose, Keyring, SecretKey};
 use starling_core::name::{NodeName, RoleName, UserName};
@@ -14,7 +14,7 @@ use starling_core::secret::Secret;
 use starling_core::wall::WallTime;
 use starling_proto::access::{AccessCommand, AccessError, AccessReply, NewToken, SecurityOffer};
 
-use crate::support::security::{Caller, Security, TlsState, passwords, tokens};
+use crate::support::security::{Caller, Security, TlsState, access_keys, passwords, tokens};
 
 const MAX_TOKEN_LIFETIME: Duration = Duration::from_secs(10 * 366 * 24 * 60 * 60);
 
@@ -29,8 +29,41 @@ impl Security {
         if let Ok((_, AccessReply { token: Some(token), .. })) = &applied {
             act = format!("{act}, with the id {}", token.id);
         }
+        self.audit_and_spread(caller, &act, applied).await
+    }
+
+    /// Like [`Security::change_access`] for a new token, but the reply has the id and the secret of an access key.
+    ///
+    /// # Errors
+    /// As for [`Security::change_access`].
+    pub async fn create_access_key(
+        &self,
+        caller: &Caller,
+        user: UserName,
+        lifetime: Duration,
+        label: String,
+    ) -> Result<AccessReply, AccessError> {
+        let (id, seed) = (AccessKeyId::new(rand::random()), rand::random::<[u8; 32]>());
+        let act = format!("create the access key {id} for {user} that lasts {} s", lifetime.as_secs());
+        let applied = self.wait_until_changeable().await.and_then(|(tls_state, ring)| {
+            let time = self.cluster.expiry_time();
+            let (id, expires) = (id.token(), token_expiry(time.now, lifetime)?);
+            let record = TokenRecord { user, hash: seed, expires, label };
+            tls_state.change(AccessChange::AddToken { id, token: record }, time)?;
+            let token = Some(NewToken { id, token: access_keys::secret_of(&seed), expires });
+            Ok((ring, AccessReply { token, ..AccessReply::default() }))
+        });
+        self.audit_and_spread(caller, &act, applied).await
+    }
+
+    async fn audit_and_spread(
+        &self,
+        caller: &Caller,
+        act: &str,
+        applied: Result<(Arc<Ring>, AccessReply), AccessError>,
+    ) -> Result<AccessReply, AccessError> {
         // The record is written before the wait for the peers, during which the caller may disconnect.
-        self.audit(caller, &act, applied.as_ref().map(drop).map_err(ToString::to_string));
+        self.audit(caller, act, applied.as_ref().map(drop).map_err(ToString::to_string));
         let (ring, reply) = applied?;
         let missing = self.tls_state()?.spread(&ring).await;
         let missing =
@@ -47,6 +80,11 @@ impl Security {
     }
 
     async fn apply(&self, request: AccessCommand) -> Result<(Arc<Ring>, AccessReply), AccessError> {
+        let (tls_state, ring) = self.wait_until_changeable().await?;
+        Ok((ring, tls_state.apply(request, self.cluster.expiry_time()).await?))
+    }
+
+    async fn wait_until_changeable(&self) -> Result<(&TlsState, Arc<Ring>), AccessError> {
         let tls_state = self.tls_state()?;
         let not_serving = |reason| AccessError::Unavailable(format!("this node does not serve: {reason}"));
         let ring = self.cluster.serving_ring().map_err(|not| not_serving(not.reason))?;
@@ -56,7 +94,7 @@ impl Security {
                     .to_owned(),
             ));
         }
-        Ok((ring, tls_state.apply(request, self.cluster.expiry_time()).await?))
+        Ok((tls_state, ring))
     }
 }
 
@@ -112,10 +150,7 @@ impl TlsState {
         label: String,
         time: ExpiryTime,
     ) -> Result<NewToken, AccessError> {
-        if !(Duration::from_secs(1)..=MAX_TOKEN_LIFETIME).contains(&lifetime) {
-            return Err(AccessError::Invalid("a token lasts from 1 second to 10 years".to_owned()));
-        }
-        let ((id, token), expires) = (tokens::generate(), time.now.after(lifetime));
+        let ((id, token), expires) = (tokens::generate(), token_expiry(time.now, lifetime)?);
         self.change(
             AccessChange::AddToken { id, token: TokenRecord { user, hash: tokens::hash_of(&token), expires, label } },
             time,
@@ -161,6 +196,13 @@ impl TlsState {
             names.join(", ")
         )))
     }
+}
+
+fn token_expiry(now: WallTime, lifetime: Duration) -> Result<WallTime, AccessError> {
+    if !(Duration::from_secs(1)..=MAX_TOKEN_LIFETIME).contains(&lifetime) {
+        return Err(AccessError::Invalid("an access key or a token lasts from 1 second to 10 years".to_owned()));
+    }
+    Ok(now.after(lifetime))
 }
 
 /// Adds the user, or with `replaces` gives an existing user exactly these roles and this password. An error changes nothing.

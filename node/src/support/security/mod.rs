@@ -3,6 +3,7 @@
 //! A request, in reading order: the server terminates TLS and reads the login → `authenticate.rs` turns the login into
 //! a [`Caller`] (`passwords.rs`, `tokens.rs`, `oidc/`) → `authorize.rs` checks each call against the caller's current
 //! permissions → `audit.rs` records refusals and administrative acts.
+//! For DynamoDB's API, `signatures.rs` authenticates requests that are signed with an access key (`access_keys.rs`).
 //!
 //! Users, roles and the cluster's keys are one replicated state (`store.rs`). Any node takes a change (`changes.rs`), and the nodes
 //! merge their states over mutual TLS (`sync.rs`). After a start or a pause, a node has to sync first (`catch_up.rs`). The
@@ -10,6 +11,7 @@
 //!
 //! A node without TLS has a [`Security`] too, which lets everybody do everything.
 
+mod access_keys;
 mod audit;
 mod authenticate;
 mod authorize;
@@ -24,6 +26,8 @@ mod parts;
 mod passwords;
 mod region_keys;
 mod regions;
+#[cfg(feature = "http")]
+mod signatures;
 mod store;
 mod sync;
 mod throttle;
@@ -49,6 +53,8 @@ use self::certificates::CertificateReloader;
 pub use self::certificates::rfc3339;
 pub use self::contexts::{ContextSigner, without_signature};
 pub use self::parts::SecurityParts;
+#[cfg(feature = "http")]
+pub use self::signatures::SignedRequest;
 use self::sync::SecuritySync;
 use crate::cluster::Cluster;
 use crate::config::TlsMode;

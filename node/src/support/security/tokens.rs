@@ -5,7 +5,7 @@
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use starling_core::access::{Access, TokenId, TokenRecord};
+use starling_core::access::{Access, AccessKeyId, TokenId, TokenRecord};
 use starling_core::secret::Secret;
 
 use crate::support::security::store::sha256;
@@ -14,7 +14,10 @@ use crate::support::security::store::sha256;
 const PREFIX: &str = "stl_";
 
 pub fn generate() -> (TokenId, Secret) {
-    let id = TokenId(rand::random());
+    let mut id = TokenId(rand::random());
+    while AccessKeyId::of_token(id).is_some() {
+        id = TokenId(rand::random());
+    }
     (id, Secret::new(format!("{PREFIX}{id}_{}", URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>()))))
 }
 

@@ -113,6 +113,8 @@ impl Right {
         };
         match request {
             Data::Buckets { .. } | Data::Layout { .. } => Right::Login,
+            // The example is `ListTables`.
+            Data::Dynamodb { .. } => Right::Login,
             Data::Get { .. } | Data::Locate { .. } => Right::Read,
             Data::Put { request } if reads(request) => Right::ReadAndWrite,
             Data::Put { .. } => Right::Write,
@@ -191,9 +193,8 @@ impl Right {
             | "change_link"
             | "unfinished_transactions"
             | "reopen_partitions" => Right::Operate,
-            "accounts" | "export_accounts" | "change_access" | "link_region" | "unlink_region" | "region_tail" => {
-                Right::Admin
-            }
+            "accounts" | "export_accounts" | "change_access" | "create_access_key" | "link_region"
+            | "unlink_region" | "region_tail" => Right::Admin,
             "mark_copied" | "drain_links" => Right::Write,
             "drain_member" => Right::Node,
             "link_drain" | "link_copied" | "link_upload" | "link_ship_upload" => Right::Replicate,
