@@ -31,7 +31,7 @@ use crate::http::lingering_body::LingeringBody;
 use crate::http::target::without_trailing_slash;
 use crate::http::transport::{Channel, Peer, Unopened};
 use crate::http::watched_stream::{Activity, HEAD_TIMEOUT, OpenRequest, Unanswered, Version, WatchedStream};
-use crate::http::{Api, browsers, integrity};
+use crate::http::{Api, browsers, dynamodb, integrity};
 use crate::support::telemetry::labels::Outcome;
 
 /// Maximum size of the request line and all headers. A context with 2,000 clock entries fits.
@@ -177,16 +177,19 @@ async fn answer(
     if let Err(refusal) = &checked {
         api.node.security.refuse_connection(api.origin_of(&peer, request.headers()), refusal.message());
     }
-    request.extensions_mut().insert(peer);
     if let Some(uri) = without_trailing_slash(request.uri()) {
         *request.uri_mut() = uri;
     }
     let (receipt, intact) = integrity::verify(&request);
     let response = match checked.and(intact) {
-        Ok(()) => match AssertUnwindSafe(router.call(request)).catch_unwind().await {
-            Ok(Ok(response)) => response,
-            Err(_panic) => HttpError::internal().into_response(),
-        },
+        checked if dynamodb::is_requested(&request) => dynamodb::answer(&api, &peer, request, checked).boxed().await,
+        Ok(()) => {
+            request.extensions_mut().insert(peer);
+            match AssertUnwindSafe(router.call(request)).catch_unwind().await {
+                Ok(Ok(response)) => response,
+                Err(_panic) => HttpError::internal().into_response(),
+            }
+        }
         Err(refusal) => refusal.into_response(),
     };
     let response = receipt.add_to(response).await;

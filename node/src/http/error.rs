@@ -17,6 +17,7 @@ use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
 use starling_proto::strict::{
     LOCK_HELD, LOCK_LOST, NOT_A_NUMBER, OUT_OF_BOUNDS, PARTITION_CLOSED, REQUEST_FORGOTTEN, REQUEST_MISDATED,
 };
+use starling_proto::table::NO_SUCH_TABLE;
 use starling_proto::transaction::KEY_BUSY;
 
 use crate::http::headers::IDEMPOTENCY_KEY;
@@ -31,7 +32,7 @@ pub const ERROR_KIND: HeaderName = HeaderName::from_static("x-starling-error");
 /// The authentication schemes that a 401 offers. A browser prompts its user for the first scheme.
 const CHALLENGES: [&str; 2] = [r#"Basic realm="Starling", charset="UTF-8""#, r#"Bearer realm="Starling""#];
 /// The kinds of [`RequestError::Other`] that clients see in `X-Starling-Error`, with their statuses.
-const NAMED_KINDS: [(&str, StatusCode); 16] = [
+const NAMED_KINDS: [(&str, StatusCode); 17] = [
     (CURSOR_EXPIRED, StatusCode::GONE),
     (FEED_OFF, StatusCode::CONFLICT),
     (UPGRADE_NEEDED, StatusCode::CONFLICT),
@@ -40,6 +41,7 @@ const NAMED_KINDS: [(&str, StatusCode); 16] = [
     (LOCK_HELD, StatusCode::CONFLICT),
     (LOCK_LOST, StatusCode::CONFLICT),
     (NO_SUCH_INDEX, StatusCode::NOT_FOUND),
+    (NO_SUCH_TABLE, StatusCode::NOT_FOUND),
     (INDEX_EXISTS, StatusCode::CONFLICT),
     (INDEX_BUILDING, StatusCode::SERVICE_UNAVAILABLE),
     (KEY_BUSY, StatusCode::SERVICE_UNAVAILABLE),

@@ -7,7 +7,7 @@
 //! it to the same coordinator as the native protocol. A get begins in `read.rs`, requests for many
 //! keys in `bulk/`, counters, sets and maps in `datatypes/`, adds and locks in `operations.rs`, and the change feed in
 //! `feed/`. Secondary indexes are in `indexes.rs`, `bulk/query.rs` and `riak_index/`, and transactions in
-//! `transactions.rs`.
+//! `transactions.rs`. DynamoDB's protocol has its own authentication and errors, in `dynamodb/`.
 //!
 //! Every failure is an `HttpError`: a status, a kind for programs, and a text for people.
 
@@ -20,6 +20,7 @@ mod call;
 mod conditions;
 mod connection;
 mod datatypes;
+mod dynamodb;
 mod error;
 mod feed;
 mod forwarded;
