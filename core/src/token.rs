@@ -133,7 +133,8 @@ mod tests {
         for &bucket_type in crate::name::BucketType::ALL {
             let key = |key| ObjectKey::new("b".parse::<BucketName>().unwrap().with_type(bucket_type), key).unwrap();
             for name in ["g", "g/", "g/1", "g/1/2"] {
-                let placed_like = if bucket_type.as_str().starts_with("ordered") { "g" } else { name };
+                let has_groups = ["ordered", "ordered-strict", "tables"].contains(&bucket_type.as_str());
+                let placed_like = if has_groups { "g" } else { name };
                 assert_eq!(RingPosition::of(&key(name)).0, Token::of(&key(placed_like)));
             }
             assert_ne!(Token::of(&key("g/1")), Token::of(&key("g/2")));

@@ -28,7 +28,7 @@ fn feature_bits_and_store_formats_are_frozen() {
     assert_eq!(numbers("default"), (0, 2));
     assert_eq!(["counters", "sets", "maps"].map(numbers), [(1 << 24, 3); 3]);
     assert_eq!(["strict", "locks"].map(numbers), [(1 << 25, 3); 2]);
-    assert_eq!(["ordered", "ordered-strict"].map(numbers), [(1 << 31, 4); 2]);
+    assert_eq!(["ordered", "ordered-strict", "tables"].map(numbers), [(1 << 31, 4); 3]);
 }
 
 #[test]
@@ -39,6 +39,7 @@ fn a_setting_that_does_not_suit_the_type_is_stored_and_has_no_effect() {
         (BucketType::Sets, [true, false, true]),
         (BucketType::Strict, [false, false, true]),
         (BucketType::Locks, [false, false, false]),
+        (BucketType::Tables, [false, false, false]),
     ] {
         let (bucket, mut settings) = ("b".parse::<BucketName>().unwrap().with_type(bucket_type), Settings::default());
         settings.apply(&bucket, &changes, WallTime(1), DirectoryId(1)).unwrap();

@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestError, TestRng, TestRunner};
 use starling_core::fault::{Fault, switch_on};
 use starling_core::kind::ValueKind;
+use starling_core::strict::MAX_RECEIPTS;
 use support::causality_model::{CausalityModel, Step, What};
 use support::{expiry_model, gc_model, get_model, paxos_model, put_model, ring_model, routing_model};
 
@@ -98,6 +99,8 @@ fn the_models_notice_deliberate_faults() {
     the_model_of_strict_keys_notices_its_faults();
     the_model_of_regions_notices_its_faults();
     the_model_of_transactions_notices_its_faults();
+    switch_on(Fault::DateRetryOnArrival);
+    assert_eq!(support::programs::undated_retry_after(MAX_RECEIPTS).1, 2, "the fault applies a write twice");
 }
 
 fn the_model_of_transactions_notices_its_faults() {

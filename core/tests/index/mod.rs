@@ -1,6 +1,7 @@
 //! Secondary indexes.
 #![allow(clippy::unwrap_used, reason = "a helper fails as its test does")]
 
+mod attributes;
 mod catalog;
 mod queries;
 mod terms;

@@ -4,6 +4,7 @@
 
 mod locks;
 mod model;
+mod programs;
 mod register;
 mod voting;
 

@@ -8,6 +8,7 @@ pub mod gc_model;
 pub mod get_model;
 pub mod network;
 pub mod paxos_model;
+pub mod programs;
 pub mod put_model;
 pub mod reachable;
 pub mod region_model;

@@ -37,10 +37,10 @@ fn a_repeated_key_is_refused_with_the_numbers_of_both_actions() {
 }
 
 #[test]
-fn only_strict_and_ordered_strict_keys_take_part() {
+fn only_strict_keys_and_items_take_part() {
     for &bucket_type in BucketType::ALL {
         let key = ObjectKey::new(strict_key("k").bucket().clone().with_type(bucket_type), "other").unwrap();
-        let is_allowed = matches!(bucket_type, BucketType::Strict | BucketType::OrderedStrict);
+        let is_allowed = matches!(bucket_type, BucketType::Strict | BucketType::OrderedStrict | BucketType::Tables);
         let expected = (!is_allowed).then_some(InvalidTransaction::NotStrict { action: 1 });
         assert_eq!(error_of_checks([strict_key("k"), key]), expected, "{bucket_type}");
     }

@@ -17,6 +17,7 @@ use starling_core::wall::WallTime;
 use super::hash_of;
 use super::reference::Values;
 use crate::support::ensure;
+use crate::support::programs::interpret;
 use crate::support::strict_model::scenarios::write;
 
 pub const START: WallTime = WallTime(1_000_000);
@@ -143,7 +144,7 @@ impl Keys {
 
     fn open(&self, key: usize) -> Register {
         let moment = Moment { now: self.now, retry_window: WINDOW, lapsed: None };
-        Register::open(BucketType::Strict, &self.states[key].object, moment).unwrap()
+        Register::open(BucketType::Strict, &self.states[key].object, moment).unwrap().with_interpreter(interpret)
     }
 
     fn place_of(&mut self, key: &ObjectKey) -> usize {
