@@ -15,6 +15,7 @@
 //! | `bound/`, `rounds-over/`, `last-round/` + partition | tombstone GC |
 //! | `ballot-ceiling`, `losses` | strict keys: the upper limit of all promises, and the closed partitions |
 //! | `transactions` | present once a record has had the state of a transaction |
+//! | `tables` | present once the store has had a record of the table catalog |
 //! | `settings/` + bucket | the settings of a bucket; the name of a typed bucket follows its type and a zero byte |
 //! | `indexes/` + type + `/` + bucket, `build/` + index id | the index catalog, and the state of each index (`store/catalog.rs`) |
 //! | `feeds`, `change-ledger`, `change/` + position | the change log (`change_log.rs`) |
@@ -81,6 +82,7 @@ const ENDED_ROUND: &[u8] = b"last-round/";
 const BALLOT_CEILING: &[u8] = b"ballot-ceiling";
 const LOSSES: &[u8] = b"losses";
 const TRANSACTIONS: &[u8] = b"transactions";
+const TABLES: &[u8] = b"tables";
 const SETTINGS: &[u8] = b"settings/";
 const INDEXES: &[u8] = b"indexes/";
 const BUILD: &[u8] = b"build/";
@@ -411,6 +413,14 @@ pub(crate) fn read_seen_transactions(engine: &dyn Engine) -> Result<bool, Engine
 
 pub(crate) fn write_seen_transactions(batch: &mut Batch) {
     write(batch, TRANSACTIONS, &());
+}
+
+pub(crate) fn read_has_table_catalog(engine: &dyn Engine) -> Result<bool, EngineError> {
+    Ok(engine.get(Space::Meta, TABLES)?.is_some())
+}
+
+pub(crate) fn write_has_table_catalog(batch: &mut Batch) {
+    write(batch, TABLES, &());
 }
 
 pub(crate) fn read_settings(engine: &dyn Engine) -> Result<Settings, EngineError> {

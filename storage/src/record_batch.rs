@@ -242,6 +242,10 @@ impl<'a> RecordBatch<'a> {
             unfinished_index::replace(&mut batch, key, before.is_unfinished, after.is_unfinished);
             has_transactions |=
                 record.as_ref().is_some_and(|record| Involvement::of(&record.object) != Involvement::None);
+            if name.bucket().is_table_catalog() {
+                self.shared.acceptor.has_table_catalog.store(true, Ordering::Relaxed);
+                meta::write_has_table_catalog(&mut batch);
+            }
             hint_index::update(&mut batch, &mut hints, key, &change);
         }
         if has_transactions {

@@ -139,6 +139,9 @@ fn copy_record(batch: &mut Batch, trees: &mut TreeChanges, key: &RecordKey, reco
     unfinished_index::replace(batch, key, false, Involvement::of(&record.object).is_unfinished());
     gc_index::replace(batch, key, None, record.object.gc_reason());
     let name = key.object();
+    if name.bucket().is_table_catalog() {
+        meta::write_has_table_catalog(batch);
+    }
     outlines::replace(batch, name.bucket(), key, Some(&record));
     let leaf = layout.and_then(|layout| {
         let class = ReplicationClass::of(name.bucket(), layout);

@@ -37,6 +37,8 @@ pub(crate) struct AcceptorState {
     has_declined: AtomicBool,
     /// See [`Store::has_seen_transactions`].
     pub has_seen_transactions: AtomicBool,
+    /// See [`Store::has_table_catalog`].
+    pub has_table_catalog: AtomicBool,
 }
 
 pub(crate) struct AcceptorShard {
@@ -54,6 +56,7 @@ impl AcceptorState {
             ceiling: AtomicU64::new(ceiling.0),
             losses: Mutex::new(meta::read_losses(engine)?),
             has_declined: AtomicBool::new(false),
+            has_table_catalog: AtomicBool::new(meta::read_has_table_catalog(engine)?),
             // A salvaged store has only the index.
             has_seen_transactions: AtomicBool::new(
                 meta::read_seen_transactions(engine)?
@@ -148,6 +151,11 @@ impl Store {
     /// Whether a record has ever had the state of a transaction. If not, [`Store::unfinished_keys`] finds nothing.
     pub fn has_seen_transactions(&self) -> bool {
         self.shared.acceptor.has_seen_transactions.load(Ordering::Relaxed)
+    }
+
+    /// Whether this store has ever had a record of the table catalog. Does not read the disk.
+    pub fn has_table_catalog(&self) -> bool {
+        self.shared.acceptor.has_table_catalog.load(Ordering::Relaxed)
     }
 
     /// Up to `limit` keys whose records have an intent or an open commit, in storage order. Blocks on the disk.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use starling_core::ids::RequestId;
-use starling_core::name::{BucketType, ObjectKey};
+use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::object::{Object, Value};
 use starling_core::range::{Detail, Direction, RangeRecord, Span, next_after};
 use starling_core::replica::Record;
@@ -20,6 +20,7 @@ on_every_machine![
     a_range_stops_before_a_damaged_record_and_never_skips_it,
     an_ordered_record_has_an_outline_of_a_fixed_format_that_ranges_read_and_checks_verify,
     a_check_finds_an_old_outline,
+    a_store_remembers_the_table_catalog_after_a_restart_and_a_salvage,
     a_salvage_writes_the_outlines_of_both_ordered_types,
     the_outline_of_a_strict_key_has_the_ballot_and_the_vote_of_its_record
 ];
@@ -112,8 +113,25 @@ fn the_outline_of_a_strict_key_has_the_ballot_and_the_vote_of_its_record(machine
     assert_eq!(read_in_range(&store, &key, Detail::Nothing).held, Some(held));
 }
 
+fn a_store_remembers_the_table_catalog_after_a_restart_and_a_salvage(machine: &dyn Machine) {
+    let new_machine = MemoryMachine::default();
+    let (from, to) = (machine.engine(), new_machine.engine());
+    let old = open(from.clone());
+    accept(&old, &our_key(BucketType::OrderedStrict));
+    assert!(!old.has_table_catalog());
+    accept(&old, &our_key_in(&BucketName::table_catalog()));
+    assert!(old.has_table_catalog());
+    drop(old);
+    salvage(&*from, &*to).unwrap();
+    assert_eq!([from, to].map(|engine| open(engine).has_table_catalog()), [true; 2]);
+}
+
 fn our_key(bucket_type: BucketType) -> ObjectKey {
-    let mut keys = (0..100).map(|number| ObjectKey::new(bucket(bucket_type), format!("g{number}/1")).unwrap());
+    our_key_in(&bucket(bucket_type))
+}
+
+fn our_key_in(bucket: &BucketName) -> ObjectKey {
+    let mut keys = (0..100).map(|number| ObjectKey::new(bucket.clone(), format!("g{number}/1")).unwrap());
     keys.find(|key| primaries(key).contains(&US)).unwrap()
 }
 
