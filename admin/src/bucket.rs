@@ -110,7 +110,7 @@ impl BucketReport {
         let siblings = match bucket.properties().values {
             Values::Siblings => mode.flag(),
             Values::Merged(_) => "merge",
-            Values::Register | Values::Lock => "none",
+            Values::Register | Values::Lock | Values::Item => "none",
         };
         BucketReport {
             bucket: NamedBucket::of(bucket),

@@ -98,6 +98,7 @@ mod context;
 mod control;
 pub mod datatype;
 mod denial;
+mod dynamodb;
 mod error;
 mod failover;
 mod first_answer;

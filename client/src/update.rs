@@ -58,7 +58,7 @@ impl Bucket {
         mut change: impl FnMut(&Fetched) -> Result<Bytes, Error>,
     ) -> Result<Stored, Error> {
         let bucket_type = self.name.bucket_type();
-        if !bucket_type.properties().has_opaque_values() {
+        if !(bucket_type.properties().has_opaque_values() || bucket_type.properties().holds_items()) {
             return Err(
                 invalid(format!("`update` needs a plain or a strict bucket: use `Client::{bucket_type}`")).into()
             );

@@ -34,6 +34,7 @@ use crate::index::{IndexReply, IndexRequest, QueryPage, QueryRequest};
 use crate::network::ByteStream;
 use crate::range::{RangePage, RangeRequest};
 use crate::scan::{ScanPage, ScanRequest};
+use crate::table::DynamodbRequest;
 use crate::transaction::{SnapshotRequest, TransactOutcome, TransactRequest};
 
 /// Longest page of a listing, in keys or buckets.
@@ -75,6 +76,8 @@ pub trait DataService {
     async fn transact(request: TransactRequest) -> Result<WithOptions<TransactOutcome>, RequestError>;
     /// The replies are in the order of the keys.
     async fn snapshot(request: SnapshotRequest) -> Result<WithOptions<Vec<GetReply>>, RequestError>;
+    /// Returns the JSON of the response. The name of a DynamoDB error is the [kind](OtherError::kind) of the error.
+    async fn dynamodb(request: DynamodbRequest) -> Result<WithOptions<Bytes>, RequestError>;
 }
 
 /// Makes the calls of this service.

@@ -84,7 +84,7 @@ impl Features {
     pub const EXTENDED_TTL: Features = Features(1 << 28);
     /// The node reads the [receipts of retries](starling_core::request).
     pub const RETRY_RECEIPTS: Features = Features(1 << 29);
-    /// The node or the client has the bucket types `ordered` and `ordered-strict`.
+    /// The node or the client has the bucket types `ordered`, `ordered-strict` and `tables`.
     pub const ORDERED: Features = Features::of_type(BucketType::Ordered);
     /// The node has secondary indexes. Their catalog is an ordered bucket, and both features came in one release.
     pub const INDEXES: Features = Features::ORDERED;

@@ -54,6 +54,7 @@ pub mod rollback;
 pub mod scan;
 pub mod silence;
 pub mod strict;
+pub mod table;
 pub mod trace;
 pub mod transaction;
 mod transfer_clock;

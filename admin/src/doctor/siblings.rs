@@ -45,7 +45,7 @@ pub fn refused_writes(probes: &[NodeProbe], viewer: Viewer<'_>) -> Vec<Problem> 
 fn problem(bucket: &BucketName, Refusals { latest, count, first }: &Refusals, viewer: Viewer<'_>) -> Problem {
     let key = latest.key.as_ref().filter(|key| viewer.may_see(key));
     let (why, advice) = match (bucket.properties().values, latest.limit) {
-        (Values::Register | Values::Lock, _) => {
+        (Values::Register | Values::Lock | Values::Item, _) => {
             ("a value is too large", "write smaller values, or raise `max_object_size`".to_owned())
         }
         (Values::Merged(_), _) => ("a key is full", how_to_shrink(key)),

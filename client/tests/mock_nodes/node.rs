@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use bytes::Bytes;
 use futures::FutureExt as _;
 use starling_core::clock::{Dot, History};
 use starling_core::hlc::Hlc;
@@ -28,6 +29,7 @@ use starling_proto::index::{IndexReply, IndexRequest, QueryPage, QueryRequest};
 use starling_proto::login::Denied;
 use starling_proto::range::{RangePage, RangeRequest};
 use starling_proto::scan::{ScanPage, ScanRequest};
+use starling_proto::table::DynamodbRequest;
 use starling_proto::transaction::{SnapshotRequest, TransactOutcome, TransactRequest};
 use starling_proto::{CallContext, build_id, compat};
 use tarpc::RequestName;
@@ -286,6 +288,10 @@ impl DataService for MockNode {
         self.transactions.unwrap().send(Received { request, reply, forgotten: self.forgotten }).await.unwrap();
         let Ok(answer) = answered.await else { return std::future::pending().await };
         answer.map(WithOptions::from)
+    }
+
+    async fn dynamodb(self, _: CallContext, request: DynamodbRequest) -> Result<WithOptions<Bytes>, RequestError> {
+        Ok(request.body.into())
     }
 
     async fn snapshot(

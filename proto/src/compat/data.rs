@@ -223,6 +223,7 @@ async fn call_translated(
         Request::Transact { .. } | Request::Snapshot { .. } => {
             return Err(refusal("an earlier release", "protocol 1 has no transactions").into());
         }
+        Request::Dynamodb { .. } => return Err(refusal("an earlier release", "protocol 1 has no tables").into()),
         Request::Range { .. } => return Err(refusal("an earlier release", "protocol 1 has no ranges").into()),
         Request::GetMany { .. } | Request::PutMany { .. } | Request::Scan { .. } => {
             return Err(refusal("an earlier release", "protocol 1 has no bulk calls and no scans").into());

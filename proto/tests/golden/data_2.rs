@@ -20,6 +20,7 @@ use starling_proto::data::{
 use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest, FeedStart};
 use starling_proto::range::RangePage;
 use starling_proto::scan::{ScanContents, ScanEntry, ScanPage, ScanPosition, ScanRequest};
+use starling_proto::table::DynamodbRequest;
 use starling_proto::transaction::TransactOutcome;
 
 use crate::data::location;
@@ -63,6 +64,7 @@ fn add_requests(table: &mut Table) {
         Indexes => DataServiceRequest::Indexes { request: crate::index::request() },
         Transact => DataServiceRequest::Transact { request: crate::transaction::request() },
         Snapshot => DataServiceRequest::Snapshot { request: crate::transaction::snapshot() },
+        Dynamodb => DataServiceRequest::Dynamodb { request: list_tables() },
     });
     table.heading("data: options");
     table.row("own_copy", &DataServiceRequest::Get { request: GetRequest::of_own_copy(key()) });
@@ -115,6 +117,7 @@ fn add_responses(table: &mut Table) {
         Indexes => DataServiceResponse::Indexes(Ok(crate::index::reply())),
         Transact => DataServiceResponse::Transact(Ok(TransactOutcome::Committed { repeated: false }.into())),
         Snapshot => DataServiceResponse::Snapshot(Ok(vec![found()].into())),
+        Dynamodb => DataServiceResponse::Dynamodb(Ok(bytes("{}").into())),
     });
     let other =
         OtherError { kind: "kind".into(), message: text(), effect: Effect::TryElsewhere, options: NoOptions {} };
@@ -166,6 +169,11 @@ fn add_data_types(table: &mut Table) {
         Apply => UpdateAttempt::Apply,
         Confirm => UpdateAttempt::Confirm,
     });
+}
+
+fn list_tables() -> DynamodbRequest {
+    let (operation, body) = ("ListTables".to_owned(), bytes("{}"));
+    DynamodbRequest { operation, body, invocation: RequestId(9), is_retry: true, options: NoOptions {} }
 }
 
 fn update() -> PutRequest {

@@ -8,8 +8,8 @@ use starling_core::object::{Object, Value};
 use starling_core::report::Failure;
 use starling_core::ring::Epoch;
 use starling_core::strict::{
-    Applied, Attempt, Ballot, Change, Declined, Held, Moment, Operation, Outcome, Precondition, Prepare, Register,
-    Version, Vote, Write,
+    Applied, Attempt, Ballot, Change, Declined, Held, Moment, Operation, Outcome, Precondition, Prepare, Program,
+    Register, Version, Vote, Write,
 };
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::GcFence;
@@ -60,12 +60,18 @@ pub fn add_commands(table: &mut Table) {
         Step => Command::Step { step: Box::new(Step::Close(ATTEMPT)), may_wait: true },
     });
     table.heading("strict: Attempt");
-    every!(table, Attempt { First => Attempt::First, Proposed => Attempt::Proposed, Retry => Attempt::Retry });
+    every!(table, Attempt {
+        First => Attempt::First,
+        Proposed => Attempt::Proposed,
+        Retry => Attempt::Retry,
+        UndatedRetry => Attempt::UndatedRetry,
+    });
     table.heading("strict: Change");
     every!(table, Change {
         Set => Change::Set(Value::Tombstone),
         SetKeepingExpiry => Change::SetKeepingExpiry(Value::live(bytes("v"))),
         Apply => write().change,
+        Run => Change::Run(Program { code: bytes("p"), digest: 7, adds_value: true }),
     });
     table.heading("strict: Operation");
     every!(table, Operation {
@@ -83,6 +89,7 @@ pub fn add_answers(table: &mut Table) {
         Write => Decision::Write(Applied { outcome: Outcome::LockHeld, repeated: true, until: Some(NOW) }),
         Step => Decision::Step(Reply::Done),
         Blocked => Decision::Blocked { obstacle: Box::new(Obstacle::Intent(owner())), was_proposed: true },
+        Output => Decision::Output(Applied { outcome: Outcome::Inapplicable, repeated: false, until: None }, bytes("o")),
     });
     table.heading("strict: Outcome");
     every!(table, Outcome {
@@ -96,6 +103,7 @@ pub fn add_answers(table: &mut Table) {
         Misdated => Outcome::Misdated,
         Forgotten => Outcome::Forgotten,
         Blocked => Outcome::Blocked,
+        Inapplicable => Outcome::Inapplicable,
     });
     table.heading("strict: Declined");
     every!(table, Declined {

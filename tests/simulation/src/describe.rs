@@ -194,7 +194,9 @@ impl MessageDescriber<'_> {
                 Ok(Decision::Read(object)) => format!("decided {keys} = {}", self.names.object(object)),
                 Ok(Decision::Step(reply)) => format!("decided {keys}: {reply:?}"),
                 Ok(Decision::Blocked { obstacle, .. }) => format!("{keys} is blocked by {}", names::obstacle(obstacle)),
-                Ok(Decision::Write(applied)) => format!("decided {keys}: {:?}", applied.outcome),
+                Ok(Decision::Write(applied) | Decision::Output(applied, _)) => {
+                    format!("decided {keys}: {:?}", applied.outcome)
+                }
                 Err(error) => format!("{keys}: {error}"),
             },
             PeerServiceResponse::Inspect(reply) => match &reply.body {
@@ -287,6 +289,7 @@ impl MessageDescriber<'_> {
             | DataServiceResponse::Scan(Err(error)) => Some(format!("{}: {error}", self.keys())),
             DataServiceResponse::Keys(_)
             | DataServiceResponse::Buckets(_)
+            | DataServiceResponse::Dynamodb(_)
             | DataServiceResponse::Locate(_)
             | DataServiceResponse::GetMany(_)
             | DataServiceResponse::PutMany(_)
@@ -377,6 +380,7 @@ fn client_request(request: &DataServiceRequest) -> Option<String> {
         DataServiceRequest::Snapshot { request } => Some(format!("snapshot of {}", list(&request.keys))),
         DataServiceRequest::Keys { .. }
         | DataServiceRequest::Buckets { .. }
+        | DataServiceRequest::Dynamodb { .. }
         | DataServiceRequest::Locate { .. }
         | DataServiceRequest::GetMany { .. }
         | DataServiceRequest::PutMany { .. }
