@@ -109,8 +109,11 @@ impl Api {
         r: Level,
         pr: Level,
     ) -> Result<Snapshot, RequestError> {
-        let get = GetRequest { r, pr, ..GetRequest::new(key.clone()) };
-        let found = Box::pin(Arc::clone(&self.node.coordinator).read(request.clone(), get)).await?;
+        let coordinator = &self.node.coordinator;
+        let mapping = coordinator.key_mapping(request, key.bucket()).await?;
+        let get = GetRequest { r, pr, ..GetRequest::new(mapping.stored_key(key)?) };
+        let found = Box::pin(Arc::clone(coordinator).read(request.clone(), get)).await?;
+        mapping.confirm(coordinator, request).await?;
         Ok(Snapshot::new(key, found, self.node.cluster.expiry_time()))
     }
 }
@@ -118,7 +121,7 @@ impl Api {
 fn timed_out(verb: Verb, timeout: Duration) -> HttpError {
     let message = format!("request timed out after {} ms", timeout.as_millis());
     match verb {
-        Verb::Put | Verb::Delete | Verb::Update | Verb::PutMany | Verb::Indexes | Verb::Transact => {
+        Verb::Put | Verb::Delete | Verb::Update | Verb::PutMany | Verb::Indexes | Verb::Tables | Verb::Transact => {
             HttpError::new(StatusCode::SERVICE_UNAVAILABLE, Outcome::Unknown, message)
         }
         Verb::Get

@@ -42,7 +42,7 @@ pub async fn find(
     let bucket = api.defaults(&request, key);
     let (r, pr) = (parameters.read_level(bucket)?, parameters.pr);
     let get = GetRequest { r, pr, ..GetRequest::new(key.clone()) };
-    let found = Arc::clone(&api.node.coordinator).get(request.clone(), get).await;
+    let found = Arc::clone(&api.node.coordinator).client_get(request.clone(), get).await;
     let found = found.map_err(|error| api.error_in(key.bucket(), error))?;
     let snapshot = Snapshot::new(key, found, api.node.cluster.expiry_time());
     let Some(r) = parameters.second_read_level(r, bucket).filter(|_| snapshot.object().is_unwritten()) else {

@@ -32,6 +32,7 @@ use crate::http::parameters::timeout;
 use crate::http::target::Query;
 use crate::http::write::with_retry_advice;
 use crate::http::{Answer, Api, json};
+use crate::services::coordinator::table_items::refuse_table;
 use crate::services::coordinator::{self, without_read_results};
 use crate::services::transactions::Transactions;
 use crate::support::telemetry::labels::{Outcome, Verb};
@@ -42,6 +43,9 @@ pub async fn transact(State(api): State<Arc<Api>>, Extension(who): Extension<Aut
     let (ParsedTransaction { name, actions }, _share) = receive(&api, body, parse_transaction).await?;
     Transactions::authorize(&api.node.security, &who.caller, &actions, name.as_deref())
         .map_err(|denied| who.refusal(denied))?;
+    for action in &actions {
+        refuse_table(action.key.bucket(), "TransactWriteItems").map_err(HttpError::invalid)?;
+    }
     if has_strict_condition(&head.headers)? {
         return Err(HttpError::invalid(
             "a transaction takes no condition or context in a header: put it into an action",
@@ -136,6 +140,7 @@ async fn read(
     request: coordinator::Request,
     keys: Vec<ObjectKey>,
 ) -> Result<Results<Fetched>, RequestError> {
+    keys.iter().try_for_each(|key| refuse_table(key.bucket(), "TransactGetItems"))?;
     let found = api.node.transactions.snapshot(request, &keys).await?;
     let (time, mut results) = (api.node.cluster.expiry_time(), Vec::new());
     for (key, found) in keys.iter().zip(found) {

@@ -47,6 +47,7 @@ use crate::http::{Answer, Api};
 use crate::runtime::memory::Share;
 use crate::services::coordinator::put::PresentExpiry;
 use crate::services::coordinator::response::seen_by_writer;
+use crate::services::coordinator::table_items::max_item_json_bytes;
 use crate::services::coordinator::{Request, without_read_results};
 use crate::support::telemetry::labels::{Outcome, Verb};
 
@@ -209,6 +210,9 @@ impl<'a> HttpWrite<'a> {
         let (metadata, config) = (headers::metadata(self.headers)?, &api.node.cluster.config);
         let of_object = api.node.cluster.store.bucket_settings(&self.key).limits_or(config.store.object).bytes;
         let limit = match of_object.saturating_sub(metadata.as_bytes().len()) {
+            _ if self.key.bucket().properties().holds_items() => {
+                Limit { bytes: max_item_json_bytes(), name: "the JSON of an item" }
+            }
             bytes if bytes < config.intake.value => {
                 Limit { bytes, name: "max_object_size, which includes the metadata" }
             }

@@ -12,13 +12,14 @@ use starling_core::name::{BucketName, ObjectKey};
 use starling_core::options::NoOptions;
 use starling_core::quorum::Level;
 use starling_core::report::{Refusal, ReplicaReport};
+use starling_dynamodb::{ErrorKind, Operation};
 use starling_proto::bulk::{Bulk, Results};
 use starling_proto::calls::server::serve;
 use starling_proto::connection::{MAX_LARGE_BYTES, ReceiveBudget, UnsentAnswers};
 use starling_proto::data::{
-    BucketsRequest, DataService, DataServiceRequest as Request, DataServiceResponse as Response, Expiry, GetReply,
-    GetRequest, KeysPage, KeysRequest, Listed, LocateRequest, Location, PutReply, PutReplyOptions, PutRequest,
-    RequestError, SiblingView, Ttl, WithOptions,
+    BucketsRequest, DataService, DataServiceRequest as Request, DataServiceResponse as Response, Effect, Expiry,
+    GetReply, GetRequest, KeysPage, KeysRequest, Listed, LocateRequest, Location, PutReply, PutReplyOptions,
+    PutRequest, RequestError, SiblingView, Ttl, WithOptions,
 };
 use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest};
 use starling_proto::hello::Class;
@@ -26,6 +27,7 @@ use starling_proto::index::{IndexReply, IndexRequest, QueryPage, QueryRequest};
 use starling_proto::network::ByteStream;
 use starling_proto::range::{RangePage, RangeRequest};
 use starling_proto::scan::{ScanEntry, ScanPage, ScanRequest};
+use starling_proto::table::{DynamodbRequest, REGION};
 use starling_proto::trace::Trace;
 use starling_proto::transaction::{SnapshotRequest, TransactOutcome, TransactRequest};
 use starling_proto::{CallContext, compat};
@@ -36,7 +38,9 @@ use tracing::{Instrument, Span};
 use crate::node::Node;
 use crate::server::compat::data::answer as answer_protocol_1;
 use crate::server::rights::{authorize_data, authorize_feed};
-use crate::services::coordinator::{self, Coordinator, without_read_results};
+use crate::services::coordinator::table_items::refuse_table;
+use crate::services::coordinator::{self, Coordinator, invalid, without_read_results};
+use crate::services::tables::{Invocation, TableCall};
 use crate::support::security::Caller;
 use crate::support::telemetry::Observation;
 use crate::support::telemetry::labels::{Outcome, Protocol, RequestLabels, Verb};
@@ -96,14 +100,15 @@ impl Data {
     ) -> Result<GetReply, RequestError> {
         let span = tracing::debug_span!(parent: self.node.cluster.tasks.span(), "get", %trace);
         let (request, key) = (self.node.coordinator.request(trace, deadline)?, get.key.clone());
-        let found = Arc::clone(&self.node.coordinator).get(request, get).instrument(span).await?;
+        let found = Arc::clone(&self.node.coordinator).client_get(request, get).instrument(span).await?;
         let reply = found.into_reply(&key, &self.node.cluster.expiry_time(), MAX_LARGE_BYTES)?;
         self.check_room_for(value_bytes(&reply.siblings)).map(|()| reply)
     }
 
     async fn get_own_copy(&self, context: &CallContext, key: ObjectKey) -> Result<GetReply, RequestError> {
         let span = self.span("get_own", context);
-        let reply = self.node.coordinator.get_own_copy(key, MAX_LARGE_BYTES).instrument(span).await?;
+        let read = self.node.coordinator.get_own_copy(Trace::of_call(context), context.deadline, key, MAX_LARGE_BYTES);
+        let reply = read.instrument(span).await?;
         self.check_room_for(value_bytes(&reply.siblings)).map(|()| reply)
     }
 
@@ -119,7 +124,7 @@ impl Data {
         gets: Vec<GetRequest>,
     ) -> Result<Results<GetReply>, RequestError> {
         let keys: Vec<ObjectKey> = gets.iter().map(|get| get.key.clone()).collect();
-        let found = Arc::clone(&self.node.coordinator).get_many(request, gets).await?;
+        let found = Arc::clone(&self.node.coordinator).client_get_many(request, gets).await?;
         let time = self.node.cluster.expiry_time();
         let replies: Results<GetReply> =
             found.into_iter().zip(&keys).map(|(found, key)| found?.into_reply(key, &time, MAX_LARGE_BYTES)).collect();
@@ -270,6 +275,15 @@ fn without_former_content(reply: PutReply, ttl: Ttl) -> PutReply {
     PutReply { context: None, siblings: 1, expiry, options: PutReplyOptions::default(), ..reply }
 }
 
+fn request_error(error: starling_dynamodb::Error) -> RequestError {
+    let effect = match error.kind {
+        ErrorKind::InternalServerError => Effect::OutcomeUnknown,
+        ErrorKind::ServiceUnavailable | ErrorKind::Throttling => Effect::TryElsewhere,
+        _ => Effect::NothingDone,
+    };
+    RequestError::other(&error.kind.name(), effect, error.message)
+}
+
 impl DataService for Data {
     async fn get(self, context: CallContext, get: GetRequest) -> Result<GetReply, RequestError> {
         if get.options.own_copy {
@@ -322,9 +336,8 @@ impl DataService for Data {
 
     async fn locate(self, context: CallContext, locate: LocateRequest) -> Result<WithOptions<Location>, RequestError> {
         let request = self.node.coordinator.request(Trace::of_call(&context), context.deadline)?;
-        self.node.coordinator.check_members_have_type(locate.key.bucket())?;
         let span = self.span("locate", &context);
-        Ok(WithOptions::from(self.node.coordinator.locate(&request, locate.key).instrument(span).await))
+        self.node.coordinator.locate(&request, locate.key).instrument(span).await.map(WithOptions::from)
     }
 
     async fn get_many(
@@ -355,7 +368,9 @@ impl DataService for Data {
     async fn range(self, context: CallContext, range: RangeRequest) -> Result<RangePage, RequestError> {
         let observation = self.observe(&context, Verb::Range, range.r, None);
         let page = match self.node.coordinator.request(observation.trace(), context.deadline) {
-            Ok(request) => self.node.coordinator.range(request, range).instrument(self.span("range", &context)).await,
+            Ok(request) => {
+                self.node.coordinator.client_range(request, range).instrument(self.span("range", &context)).await
+            }
             Err(not_serving) => Err(not_serving.into()),
         };
         let page = page.and_then(|page| self.check_room_for(page.entries.iter().map(entry_bytes).sum()).map(|()| page));
@@ -363,7 +378,8 @@ impl DataService for Data {
     }
 
     async fn query(self, context: CallContext, query: QueryRequest) -> Result<QueryPage, RequestError> {
-        let page = self.list(context, Verb::Query, |_, request| self.node.coordinator.query(request, query)).await;
+        let page =
+            self.list(context, Verb::Query, |_, request| self.node.coordinator.client_query(request, query)).await;
         let bytes = |page: &QueryPage| page.found.entries.iter().map(entry_bytes).sum();
         let page = page.and_then(|page| self.check_room_for(bytes(&page)).map(|()| page));
         page.map_err(|error| self.with_retry_time(error))
@@ -378,6 +394,7 @@ impl DataService for Data {
         context: CallContext,
         asked: TransactRequest,
     ) -> Result<WithOptions<TransactOutcome>, RequestError> {
+        asked.actions.iter().try_for_each(|action| refuse_table(action.key.bucket(), "TransactWriteItems"))?;
         let observation = self.observe(&context, Verb::Transact, Level::Default, None);
         let contexts: Vec<_> =
             asked.actions.iter().filter_map(|action| Some((action.context.clone()?, action.key.clone()))).collect();
@@ -402,6 +419,7 @@ impl DataService for Data {
         context: CallContext,
         SnapshotRequest { keys, .. }: SnapshotRequest,
     ) -> Result<WithOptions<Vec<GetReply>>, RequestError> {
+        keys.iter().try_for_each(|key| refuse_table(key.bucket(), "TransactGetItems"))?;
         let found =
             self.list(context, Verb::Snapshot, |_, request| self.node.transactions.snapshot(request, &keys)).await;
         let time = self.node.cluster.expiry_time();
@@ -412,6 +430,36 @@ impl DataService for Data {
             self.check_room_for(replies.iter().map(|reply| value_bytes(&reply.siblings)).sum()).map(|()| replies)
         });
         replies.map(WithOptions::from).map_err(|error| self.with_retry_time(error))
+    }
+
+    async fn dynamodb(self, context: CallContext, asked: DynamodbRequest) -> Result<WithOptions<Bytes>, RequestError> {
+        let operation = Operation::named(&asked.operation).map_err(request_error)?;
+        if operation.name() == "DescribeEndpoints" {
+            return Err(invalid("DescribeEndpoints returns the address of an HTTP request: send it over HTTP"));
+        }
+        let (bytes, limit) = (asked.body.len(), operation.max_body_bytes());
+        if bytes > limit {
+            let message = format!("the request has {bytes} bytes, over the limit of {limit}");
+            return Err(request_error(starling_dynamodb::Error::validation(message)));
+        }
+        let id = asked.invocation.to_string();
+        let call = TableCall {
+            caller: &self.caller,
+            operation,
+            body: &asked.body,
+            invocation: Some(Invocation { id: &id, is_retry: asked.is_retry }),
+            region: REGION,
+            address: "",
+            trace: Trace::of_call(&context),
+            deadline: Some(context.deadline),
+        };
+        let response = self.node.tables.execute(call).boxed().instrument(self.span("dynamodb", &context)).await;
+        let response = Bytes::from(response.map_err(request_error)?);
+        // A refusal says that nothing was done, so only a read can still be refused.
+        if matches!(operation, Operation::Read(_) | Operation::Page(_)) {
+            self.check_room_for(response.len()).map_err(|error| self.with_retry_time(error))?;
+        }
+        Ok(response.into())
     }
 
     async fn feed(self, context: CallContext, feed: FeedRequest) -> Result<FeedPage, RequestError> {

@@ -54,6 +54,8 @@ pub fn authorize_data(security: &Security, caller: &Caller, request: &Data) -> R
         }
         Data::Snapshot { request } => request.keys.iter().try_for_each(|key| read(key.bucket())),
         Data::Feed { request } => authorize_feed(security, caller, &request.bucket),
+        // `Tables::execute` checks the permissions, because the names of the tables are in the JSON.
+        Data::Dynamodb { .. } => check(Need::Login, "use tables"),
         // Any user may make these calls, because the answers are filtered by the user's permissions.
         Data::Buckets { .. } => check(Need::Login, "list buckets"),
         Data::Layout { .. } => check(Need::Login, "read the layout"),

@@ -35,6 +35,7 @@ async fn locating_a_key_shows_each_copy_and_does_not_wait_long_for_a_dead_node()
     node.gossip(&primaries[1], |peer| peer.alive = false);
     primaries[1].script().delay = SILENT;
     let (location, took) = timed(node.coordinator().locate(&node.request(), key)).await;
+    let location = location.unwrap();
     let shown: Vec<_> = location.replicas.into_iter().take(3).map(|replica| (replica.alive, replica.holds)).collect();
     let copy = ReplicaContent::Copy { clock: apples.clock().clone(), siblings: 1 };
     let unknown = ReplicaContent::Unknown("did not answer".to_owned());

@@ -61,7 +61,7 @@ pub async fn get_query(
     let (node, has_values) = (&api.node, asked.contents.has_values());
     let call = Call { verb: Verb::Query, level: Level::Default, key: None, trace: api.trace(&head.headers), timeout };
     let work = |request: Request| async move {
-        let page = node.coordinator.query(request, asked).boxed().await;
+        let page = node.coordinator.client_query(request, asked).boxed().await;
         page.map(|page| (page, Vec::new())).map_err(|error| HttpError::of_strict(node, error))
     };
     let page = api.call(call, work).await?;

@@ -168,7 +168,8 @@ async fn read_page(
     let work = |request: Request| async move {
         let bucket = range.bucket.clone();
         let r = parameters.read_level(api.defaults(&request, &any_key_of(&bucket)))?;
-        let page = api.node.coordinator.range(request, RangeRequest { r, pr: parameters.pr, ..range }).boxed().await;
+        let page =
+            api.node.coordinator.client_range(request, RangeRequest { r, pr: parameters.pr, ..range }).boxed().await;
         page.map(|page| (page, Vec::new())).map_err(|error| api.error_in(&bucket, error))
     };
     api.call(call, work).await

@@ -107,5 +107,5 @@ async fn get(
         return Ok(Vec::new());
     }
     let gets = keys.iter().map(|key| GetRequest { r, pr, ..GetRequest::new(key.clone()) }).collect();
-    Arc::clone(&api.node.coordinator).get_many(request.clone(), gets).await
+    Arc::clone(&api.node.coordinator).client_get_many(request.clone(), gets).await
 }

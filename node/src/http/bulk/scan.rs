@@ -22,6 +22,7 @@ use crate::http::parameters::{flag, limit, partition, timeout};
 use crate::http::target::Query;
 use crate::http::{Answer, Api};
 use crate::services::coordinator::Request;
+use crate::services::coordinator::table_items::KeyMapping;
 use crate::support::telemetry::labels::Verb;
 
 const KNOWN: &str =
@@ -74,9 +75,12 @@ fn request_of(query: &mut Query<'_>) -> Result<ScanRequest, HttpError> {
 
 async fn page(api: &Api, request: Request, scan: ScanRequest) -> Answer {
     let (ring, bucket, has_values) = (Arc::clone(&request.ring), scan.bucket.clone(), scan.contents.values);
-    let page = Arc::clone(&api.node.coordinator).scan_listing(request, scan).await.map_err(|error| api.error(error))?;
+    let (coordinator, failed) = (&api.node.coordinator, |error| api.error(error));
+    let mapping = coordinator.key_mapping(&request, &bucket).await.map_err(failed)?;
+    let page = Arc::clone(coordinator).scan_listing(request.clone(), scan).await.map_err(failed)?;
+    mapping.confirm(coordinator, &request).await.map_err(failed)?;
     let entry = |entry: ScanEntry| {
-        let cursor = cursor_after(ring.read(), &bucket, &entry)?;
+        let cursor = cursor_after(ring.read(), &bucket, &mapping, &entry)?;
         Ok(EntryWithCursor { entry: Entry::new(entry, has_values), cursor })
     };
     let entries = page.entries.into_iter().map(entry).collect::<Result<_, HttpError>>()?;
@@ -84,10 +88,16 @@ async fn page(api: &Api, request: Request, scan: ScanRequest) -> Answer {
     respond(api, &Page { entries, next, may_be_incomplete: page.options.may_be_incomplete })
 }
 
-fn cursor_after(layout: &Layout, bucket: &BucketName, entry: &ScanEntry) -> Result<String, HttpError> {
+fn cursor_after(
+    layout: &Layout,
+    bucket: &BucketName,
+    mapping: &KeyMapping,
+    entry: &ScanEntry,
+) -> Result<String, HttpError> {
     let key = ObjectKey::new(bucket.clone(), entry.key.clone()).map_err(|_| HttpError::internal())?;
+    let stored = mapping.stored_key(&key).map_err(|_| HttpError::internal())?;
     // No key lies between a key and the same key with a zero byte at its end.
-    Ok(cursor_of(layout.partition_of(&key), &[&entry.key[..], &[0]].concat()))
+    Ok(cursor_of(layout.partition_of(&stored), &[&entry.key[..], &[0]].concat()))
 }
 
 /// The Rust client has the same format, so a scan can be resumed with either.

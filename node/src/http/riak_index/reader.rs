@@ -112,7 +112,7 @@ impl Reader {
         };
         let mut pause = FIRST_PAUSE;
         loop {
-            let answer = self.api.node.coordinator.query(request.clone(), query.clone()).boxed().await;
+            let answer = self.api.node.coordinator.client_query(request.clone(), query.clone()).boxed().await;
             // Stop before the deadline, so that the error names the build and not a timeout.
             if !has_failed_with(&answer, INDEX_BUILDING) || request.time_left() < pause * 2 {
                 return answer;

@@ -89,7 +89,8 @@ fn downgrade(response: Response, wrap: &Wrap) -> OldResponse {
             | Response::Query(_)
             | Response::Indexes(_)
             | Response::Transact(_)
-            | Response::Snapshot(_),
+            | Response::Snapshot(_)
+            | Response::Dynamodb(_),
             _,
         ) => {
             unreachable!("a response has the method of its request")

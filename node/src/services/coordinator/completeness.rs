@@ -29,11 +29,16 @@ impl Coordinator {
     pub(crate) async fn key_listing(
         self: Arc<Self>,
         request: Request,
-        keys: KeysRequest,
+        mut keys: KeysRequest,
     ) -> Result<Listed<KeysPage>, RequestError> {
         let (layout, partitions) = (request.ring.read(), WriteQuorums::ALL_PARTITIONS);
         let quorums = WriteQuorums::of_bucket(layout, &self.cluster.store.settings(), &keys.bucket, partitions);
-        self.with_completeness(&request, &quorums, Box::pin(Arc::clone(&self).list_keys(request.clone(), keys))).await
+        let mapping = self.key_mapping(&request, &keys.bucket).await?;
+        mapping.add_id(keys.after.iter_mut().chain([&mut keys.prefix]));
+        let read = Box::pin(Arc::clone(&self).list_keys(request.clone(), keys));
+        let mut listed = self.with_completeness(&request, &quorums, read).await?;
+        mapping.remove_id(listed.body.keys.iter_mut().chain(&mut listed.body.next));
+        mapping.confirm(&self, &request).await.map(|()| listed)
     }
 
     /// The buckets of one type.
@@ -42,6 +47,9 @@ impl Coordinator {
         request: Request,
         bucket_type: BucketType,
     ) -> Result<Listed<Vec<BucketName>>, RequestError> {
+        if bucket_type.properties().holds_items() {
+            return self.table_buckets(&request).boxed().await.map(Listed::from);
+        }
         let quorums = WriteQuorums::of_type(request.ring.read(), &self.cluster.store.settings(), bucket_type);
         let read = Box::pin(Arc::clone(&self).list_buckets(request.clone()));
         let mut listed = self.with_completeness(&request, &quorums, read).await?;
@@ -67,13 +75,18 @@ impl Coordinator {
     pub(crate) async fn scan_listing(
         self: Arc<Self>,
         request: Request,
-        scan: ScanRequest,
+        mut scan: ScanRequest,
     ) -> Result<ScanPage, RequestError> {
         let partitions = scan.from.partition..=scan.last.unwrap_or(*WriteQuorums::ALL_PARTITIONS.end());
         let quorums =
             WriteQuorums::of_bucket(request.ring.read(), &self.cluster.store.settings(), &scan.bucket, partitions);
+        let mapping = self.key_mapping(&request, &scan.bucket).await?;
+        mapping.add_id(scan.options.oversized_up_to.iter_mut().chain([&mut scan.prefix, &mut scan.from.key]));
         let read = Box::pin(Arc::clone(&self).scan(request.clone(), scan));
-        let Listed { body, options } = self.with_completeness(&request, &quorums, read).await?;
+        let Listed { mut body, options } = self.with_completeness(&request, &quorums, read).await?;
+        mapping.remove_id(body.entries.iter_mut().map(|entry| &mut entry.key));
+        mapping.remove_id(body.next.as_mut().map(|next| &mut next.key));
+        mapping.confirm(&self, &request).await?;
         Ok(ScanPage { options, ..body })
     }
 

@@ -1,4 +1,4 @@
-//! The steps of a client's get, in their order. HTTP and the native protocol both call [`Coordinator::get`].
+//! The steps of a client's get, in their order. HTTP and the native protocol both reach [`Coordinator::get`].
 //!
 //! 1. **Coordinate** (here): work out the quorum, and admit the request. Any node coordinates a read, so nothing is routed.
 //! 2. **Fast read** (`fast_read.rs`): compare this node's copy with the clocks of as few peers as the quorum needs.
@@ -47,7 +47,7 @@ impl Found {
 }
 
 impl Coordinator {
-    /// Carries out a client's get.
+    /// Carries out a get of a stored key.
     ///
     /// # Errors
     /// [`RequestError`].

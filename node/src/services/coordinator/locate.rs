@@ -1,5 +1,8 @@
 //! Shows where a key lives, and what each replica holds.
 
+use std::sync::Arc;
+use std::time::Instant;
+
 use starling_core::coordinate::WriteRefused;
 use starling_core::ids::NodeId;
 use starling_core::kind::ValueKind;
@@ -8,6 +11,7 @@ use starling_core::report::Failure;
 use starling_core::token::RingPosition;
 use starling_proto::data::{GetReply, Location, ReplicaContent, ReplicaView, RequestError};
 use starling_proto::hello::Class;
+use starling_proto::trace::Trace;
 use starling_storage::StoreError;
 
 use crate::services::coordinator::response::reply_to_get;
@@ -18,15 +22,38 @@ impl Coordinator {
     ///
     /// # Errors
     /// [`RequestError`].
-    pub async fn get_own_copy(&self, key: ObjectKey, max_bytes: usize) -> Result<GetReply, RequestError> {
-        let ring = self.cluster.serving_ring()?;
-        let wanted = key.clone();
+    pub async fn get_own_copy(
+        self: &Arc<Self>,
+        trace: Trace,
+        deadline: Instant,
+        key: ObjectKey,
+        max_bytes: usize,
+    ) -> Result<GetReply, RequestError> {
+        // A drained node begins no ordinary request, but still shows its copies.
+        let request =
+            Request { ring: self.cluster.serving_ring()?, fences: self.cluster.store.fences(), deadline, trace };
+        let mapping = self.key_mapping(&request, key.bucket()).await?;
+        let wanted = mapping.stored_key(&key)?;
         let own = self.cluster.store.read(move |store| store.get(&wanted)).await.map_err(request_error)?;
-        reply_to_get(&ring, &key, &own.unwrap_or_default(), &self.cluster.expiry_time(), max_bytes, &self.signer)
+        mapping.confirm(self, &request).await?;
+        reply_to_get(
+            &request.ring,
+            &key,
+            &own.unwrap_or_default(),
+            &self.cluster.expiry_time(),
+            max_bytes,
+            &self.signer,
+        )
     }
 
     /// The preference list of a key, and what each node on it holds.
-    pub async fn locate(&self, request: &Request, key: ObjectKey) -> Location {
+    ///
+    /// # Errors
+    /// A member lacks the bucket's type, or the key's table is not found.
+    pub async fn locate(self: &Arc<Self>, request: &Request, key: ObjectKey) -> Result<Location, RequestError> {
+        self.check_members_have_type(key.bucket())?;
+        let mapping = self.key_mapping(request, key.bucket()).await?;
+        let key = mapping.stored_key(&key)?;
         let preference = request.ring.read().preference_list(&key);
         let mode = request.ring.read().rules(key.bucket()).mode;
         let kind = ValueKind::of(request.ring.read(), &key);
@@ -39,7 +66,8 @@ impl Coordinator {
             }
         });
         let replicas = futures::future::join_all(replicas).await;
-        Location { token: RingPosition::of(&key).0, preference, mode, replicas }
+        mapping.confirm(self, request).await?;
+        Ok(Location { token: RingPosition::of(&key).0, preference, mode, replicas })
     }
 
     async fn held_by(&self, node: NodeId, request: &Request, key: ObjectKey, kind: ValueKind) -> ReplicaContent {

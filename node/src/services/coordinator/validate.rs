@@ -108,8 +108,12 @@ fn check_strict_options(put: &PutRequest) -> Result<(), RequestError> {
     Ok(())
 }
 
-/// Deletes are exempt from the limits, because the key may have been written under higher limits.
+/// Deletes are exempt from the limits, because the key may have been written under higher limits. Tables have
+/// limits of their own.
 fn check_lengths(put: &PutRequest, limits: &IntakeLimits) -> Result<(), RequestError> {
+    if put.key.bucket().properties().holds_items() {
+        return Ok(());
+    }
     let Some(value) = put.value.bytes().map(Bytes::len) else { return Ok(()) };
     let check = |what, bytes, limit, setting| {
         if bytes <= limit {

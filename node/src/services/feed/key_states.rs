@@ -23,6 +23,7 @@ use starling_proto::scan::ScanEntry;
 use super::Feed;
 use crate::services::coordinator::Request;
 use crate::services::coordinator::get::Found;
+use crate::services::coordinator::table_items::client_key;
 
 /// The keys that are read one by one at the same time.
 const FULL_READS_AT_ONCE: usize = 8;
@@ -143,7 +144,8 @@ impl Feed {
         states: &mut KeyStates,
     ) {
         let passed = found.as_ref().map(|found| Register::resolved_clock(&found.answer.object)).unwrap_or_default();
-        match found.and_then(|found| found.into_reply(&key, &self.cluster.expiry_time(), MAX_LARGE_BYTES)) {
+        match found.and_then(|found| found.into_reply(&client_key(&key), &self.cluster.expiry_time(), MAX_LARGE_BYTES))
+        {
             Ok(reply) => {
                 round.note_read(key.clone(), passed);
                 let entry = ScanEntry {

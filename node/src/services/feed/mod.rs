@@ -2,13 +2,14 @@
 //!
 //! [`Feed::page`] begins a cursor, continues its scan, or follows the logs. Following repeats rounds until there is an event
 //! or the consumer's wait is over. A round reads the logs (`member_logs.rs`), and then the keys that they name
-//! (`key_states.rs`).
+//! (`key_states.rs`). `tables.rs` translates the keys and the cursors of a table.
 
 mod key_states;
 mod member_logs;
 mod metrics;
 mod retention;
 mod sessions;
+mod tables;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,6 +36,7 @@ use self::member_logs::{Answers, Past};
 use self::metrics::FeedMetrics;
 use self::sessions::Sessions;
 use crate::cluster::Cluster;
+use crate::services::coordinator::table_items::KeyMapping;
 use crate::services::coordinator::{Coordinator, Request};
 use crate::support::admission::Admission;
 
@@ -63,7 +65,9 @@ pub struct Feed {
 
 /// What a consumer has asked for, after validation.
 struct Query {
+    /// In stored keys.
     selection: Selection,
+    mapping: KeyMapping,
     limit: usize,
     trace: Trace,
     /// An empty page is returned only after this time.
@@ -98,22 +102,11 @@ impl Feed {
         let _consumer = self.consumers.try_acquire().map_err(|_| self.admission.overloaded())?;
         let request = self.coordinator.request(trace, deadline)?;
         self.coordinator.check_served(&feed.bucket)?;
-        let query = Query::of(&feed, &request.ring, trace, deadline)?;
-        let page = match &feed.from {
-            FeedStart::Now => {
-                let (cursor, completeness) = self.begin(&request, &query.selection).await?;
-                page_of(Vec::new(), &cursor, true, completeness)
-            }
-            FeedStart::Start => self.begin_scan(&request, &query.selection).await?,
-            FeedStart::After(text) => {
-                let mut cursor = decode(text, &request.ring, &query.selection)?;
-                match cursor.scan.take() {
-                    Some((partition, key)) => {
-                        self.scan(request, &query, cursor, ScanPosition { partition, key }).await?
-                    }
-                    None => self.follow(&query, cursor).await?,
-                }
-            }
+        let page = if feed.bucket.properties().holds_items() {
+            Box::pin(self.page_of_table(request, &feed, deadline)).await?
+        } else {
+            let query = Query::of(&feed, KeyMapping::default(), &request, deadline)?;
+            self.page_from(request, &query, &feed.from).await?
         };
         self.metrics.events.inc_by(page.events.len() as u64);
         Ok(page)
@@ -122,6 +115,23 @@ impl Feed {
     /// The number of consumers whose page this node works on or waits for.
     pub fn consumers(&self) -> usize {
         MAX_CONSUMERS - self.consumers.available_permits()
+    }
+
+    async fn page_from(&self, request: Request, query: &Query, from: &FeedStart) -> Result<FeedPage, RequestError> {
+        match from {
+            FeedStart::Now => {
+                let (cursor, completeness) = self.begin(&request, &query.selection).await?;
+                Ok(page_of(Vec::new(), &cursor, true, completeness))
+            }
+            FeedStart::Start => self.begin_scan(&request, &query.selection).await,
+            FeedStart::After(text) => {
+                let mut cursor = decode(text, &request.ring, &query.selection)?;
+                match cursor.scan.take() {
+                    Some((partition, key)) => self.scan(request, query, cursor, ScanPosition { partition, key }).await,
+                    None => self.follow(query, cursor).await,
+                }
+            }
+        }
     }
 
     /// A cursor at the ends of all logs.
@@ -198,6 +208,9 @@ impl Feed {
         let (mut backoff, mut last_success) = (BACKOFF, Instant::now());
         loop {
             let request = self.coordinator.request(query.trace, query.deadline)?;
+            if !query.mapping.is_current(&self.coordinator, &request).await? {
+                return Ok(page_of(Vec::new(), &cursor, false, ListingOptions::default()));
+            }
             let predates_mode = cursor.predates_mode(&request.ring, &query.selection);
             if !cursor.adopt(&request.ring) {
                 // Either this node is behind, or a rollback has undone the cursor's ring.
@@ -303,8 +316,13 @@ impl Feed {
 }
 
 impl Query {
-    fn of(feed: &FeedRequest, ring: &Ring, trace: Trace, deadline: Instant) -> Result<Query, RequestError> {
-        let of_ring = ring.read().partitions().all().last().expect("a ring has partitions");
+    fn of(
+        feed: &FeedRequest,
+        mapping: KeyMapping,
+        request: &Request,
+        deadline: Instant,
+    ) -> Result<Query, RequestError> {
+        let of_ring = request.ring.read().partitions().all().last().expect("a ring has partitions");
         let (first, last) = (feed.first, feed.last.unwrap_or(of_ring));
         if first > last || last > of_ring {
             let message = format!("cannot watch the partitions {first} to {last}: the ring has 0 to {of_ring}");
@@ -316,10 +334,13 @@ impl Query {
         }
         let now = Instant::now();
         let longest_wait = deadline.saturating_duration_since(now).saturating_sub(LAST_ROUND).min(MAX_FEED_WAIT);
+        let mut prefix = feed.prefix.clone();
+        mapping.add_id([&mut prefix]);
         Ok(Query {
-            selection: Selection { bucket: feed.bucket.clone(), prefix: feed.prefix.clone(), first, last },
+            selection: Selection { bucket: feed.bucket.clone(), prefix, first, last },
+            mapping,
             limit: feed.limit.clamp(1, MAX_FEED_KEYS),
-            trace,
+            trace: request.trace,
             wait_until: now + feed.wait.min(longest_wait),
             deadline,
         })

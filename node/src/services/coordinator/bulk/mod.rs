@@ -25,7 +25,7 @@ const KEY_OVERHEAD: usize = 2 << 10;
 /// For each key of a message, a node gets this much more time than for a single request.
 const TIME_PER_KEY: Duration = Duration::from_millis(1);
 
-fn check_count(keys: usize) -> Result<(), RequestError> {
+pub(super) fn check_count(keys: usize) -> Result<(), RequestError> {
     if keys > MAX_BULK_KEYS {
         return Err(invalid(format!("the request has {keys} keys, over the limit of {MAX_BULK_KEYS}; divide it")));
     }

@@ -23,7 +23,6 @@ use starling_proto::data::{GetRequest, PAGE_TIME, RequestError};
 use starling_proto::range::{RangePage, RangeRequest, ReadRange};
 
 pub(super) use self::page::PageBuilder;
-use crate::services::coordinator::response::context_of;
 use crate::services::coordinator::{Coordinator, Request, invalid, is_refused_for};
 use crate::support::admission::Admitted;
 
@@ -112,9 +111,8 @@ impl<'a> RangeRead<'a> {
     async fn add_step(&self, page: &mut PageBuilder, mut step: Step) -> Result<(), RequestError> {
         let (ring, time) = (&self.request.ring, self.node.cluster.expiry_time());
         let kind = ValueKind::of(ring.read(), &self.get.key);
-        let context = |key: &ObjectKey, object: &Object| {
-            self.node.signer.sign(key, context_of(ring, key, kind.context(object, &time)))
-        };
+        let context =
+            |key: &ObjectKey, object: &Object| self.node.client_context(ring, key, kind.context(object, &time));
         if self.is_strict() {
             // Only a Paxos round decides that a strict value has expired. A stale read just hides the value.
             for (_, agreed) in &mut step.keys {

@@ -29,7 +29,6 @@ use starling_storage::store::scans::{ScanStep, Scanned};
 use self::equal_trees::EqualTrees;
 use self::page::PageBuilder;
 use crate::local_store::store_failure;
-use crate::services::coordinator::response::context_of;
 use crate::services::coordinator::{Coordinator, Request};
 use crate::support::admission::AdmittedBulk;
 
@@ -61,9 +60,8 @@ impl Coordinator {
                 scanned
             };
             let (kind, time) = (ValueKind::of_bucket(request.ring.read(), &step.bucket), self.cluster.expiry_time());
-            let context = |key: &ObjectKey, object: &Object| {
-                self.signer.sign(key, context_of(&request.ring, key, kind.context(object, &time)))
-            };
+            let context =
+                |key: &ObjectKey, object: &Object| self.client_context(&request.ring, key, kind.context(object, &time));
             page.add(&step, scanned, kind, time.now, context);
         }
         Ok(page.finish())

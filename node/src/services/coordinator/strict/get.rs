@@ -144,7 +144,9 @@ impl Coordinator {
         let Decided { decision, replicas } = self.run_command(request, key.clone(), command).await?;
         match decision {
             Decision::Read(object) => Ok((object, replicas)),
-            Decision::Write(_) | Decision::Step(_) | Decision::Blocked { .. } => Err(unexpected_decision()),
+            Decision::Write(_) | Decision::Output(..) | Decision::Step(_) | Decision::Blocked { .. } => {
+                Err(unexpected_decision())
+            }
         }
     }
 

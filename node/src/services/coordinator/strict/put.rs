@@ -17,13 +17,14 @@ use starling_proto::strict::{
 use super::{key_busy, majority, tally, unexpected_decision};
 use crate::services::coordinator::put::PresentExpiry;
 use crate::services::coordinator::response::{context_of, seen_by_writer};
+use crate::services::coordinator::table_items::no_such_table;
 use crate::services::coordinator::{Coordinator, Request, invalid};
 
 /// A value and its receipts have to fit into one message between nodes, whatever `max_value_size` allows.
 const MAX_VALUE_BYTES: usize = 16 << 20;
 
 impl Coordinator {
-    /// Carries out a validated put.
+    /// Carries out a validated put. In a table, its key is an item key.
     ///
     /// # Errors
     /// [`RequestError`].
@@ -32,9 +33,21 @@ impl Coordinator {
         request: Request,
         put: PutRequest,
     ) -> Result<PutReply, RequestError> {
-        let (put, write) = self.strict_write(&request, put)?;
+        let mapping = self.key_mapping(&request, put.key.bucket()).await?;
+        let (put, write) = self.strict_write(&request, mapping.check_put(put)?)?;
+        let stored = mapping.stored_key(&put.key)?;
+        let quorum = majority(&request.ring, &stored);
         let command = Command::Write(Box::new(write));
-        let Decided { decision, replicas } = self.run_command(&request, put.key.clone(), command).await?;
+        let Decided { decision, replicas } = self.run_command(&request, stored, command).await?;
+        // The write may have been applied, so a failed read of the catalog must not say that nothing was done.
+        let unknown = |_: RequestError| RequestError::WriteOutcomeUnknown {
+            quorum,
+            acknowledged: tally(&[]),
+            replicas: Vec::new(),
+        };
+        if !mapping.is_current(self, &request).await.map_err(unknown)? {
+            return Err(no_such_table(put.key.bucket()));
+        }
         let Decision::Write(Applied { outcome, repeated, until }) = decision else {
             return Err(unexpected_decision());
         };
@@ -47,7 +60,7 @@ impl Coordinator {
             // The receipt of a first attempt comes from an earlier round of the same attempt.
             repeated: repeated && !put.options.first_attempt,
             expiry: if repeated { Expiry::Unknown } else { until.map_or(Expiry::Never, Expiry::At) },
-            quorum: majority(&request.ring, &put.key),
+            quorum,
             acknowledged: tally(&replicas),
             replicas,
             options: PutReplyOptions { number, ttl_ignored, ..PutReplyOptions::default() },
@@ -90,7 +103,8 @@ impl Coordinator {
             Outcome::LockHeld => refused(LOCK_HELD, "the lock is held"),
             Outcome::LockLost => refused(LOCK_LOST, "this token does not hold the lock"),
             Outcome::Blocked => key_busy(),
-            Outcome::Reused => self.claim_error(ClaimRefused::Reused, put.request_id),
+            // Only a program is inapplicable, so that receipt belongs to another write.
+            Outcome::Reused | Outcome::Inapplicable => self.claim_error(ClaimRefused::Reused, put.request_id),
             Outcome::Misdated => self.claim_error(ClaimRefused::Misdated, put.request_id),
             Outcome::Forgotten => self.claim_error(ClaimRefused::Forgotten, put.request_id),
         })
