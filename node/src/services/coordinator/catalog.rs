@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use starling_core::ids::RequestId;
 use starling_core::index::{BucketIndexes, Catalog, InvalidIndex};
-use starling_core::name::BucketName;
+use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Value;
 use starling_core::report::{Outcome, Refusal};
 use starling_core::strict::{Register, Version};
@@ -22,6 +22,10 @@ impl Coordinator {
         request: &Request,
         bucket: &BucketName,
     ) -> Result<Version, RequestError> {
+        if bucket.properties().holds_items() {
+            let (entry, version) = self.read_table_entry(request, bucket).await?;
+            return self.learn_indexes(bucket, entry.indexes()).await.map(|()| version);
+        }
         if !bucket.properties().has_indexes() || bucket.is_internal() {
             return Err(invalid(InvalidIndex::BucketType));
         }
@@ -49,17 +53,30 @@ impl Coordinator {
         while !request.time_left().is_zero() {
             let version = self.refresh_indexes(request, bucket).await?;
             let Some(indexes) = change(&self.cluster.store.catalog()).map_err(refusal)? else { return Ok(false) };
-            let id = RequestId::dated(self.cluster.expiry_time().now, rand::random());
-            let mut put = PutRequest::new(Catalog::key_of(bucket), Value::live(indexes.encode()), id);
-            put.options.precondition.get_or_insert_default().require(version);
-            (put.options.first_attempt, put.options.exceeds_limits) = (true, true);
-            match Box::pin(self.strict_put(request.clone(), put)).await {
-                Ok(_) => return self.learn_indexes(bucket, indexes).await.map(|()| true),
-                Err(RequestError::ConditionNotMet(_)) => {}
-                Err(error) => return Err(self.catalog_error(error)),
+            let put = self.replace_definition(request, Catalog::key_of(bucket), version, Value::live(indexes.encode()));
+            if put.await.map_err(|error| self.catalog_error(error))? {
+                return self.learn_indexes(bucket, indexes).await.map(|()| true);
             }
         }
         Err(RequestError::Refused(Refusal::DeadlinePassed))
+    }
+
+    /// Writes a strict key of an internal bucket. Returns false if the key no longer has this version.
+    pub(super) async fn replace_definition(
+        self: &Arc<Self>,
+        request: &Request,
+        key: ObjectKey,
+        version: Version,
+        value: Value,
+    ) -> Result<bool, RequestError> {
+        let mut put = PutRequest::new(key, value, RequestId::dated(self.cluster.expiry_time().now, rand::random()));
+        put.options.precondition.get_or_insert_default().require(version);
+        (put.options.first_attempt, put.options.exceeds_limits) = (true, true);
+        match Box::pin(self.strict_put(request.clone(), put)).await {
+            Ok(_) => Ok(true),
+            Err(RequestError::ConditionNotMet(_)) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     pub(super) async fn learn_indexes(&self, bucket: &BucketName, chosen: BucketIndexes) -> Result<(), RequestError> {

@@ -36,6 +36,8 @@ mod response_times;
 mod route;
 mod scan;
 mod strict;
+mod table_catalog;
+mod table_items;
 mod typed;
 mod validate;
 
@@ -51,6 +53,7 @@ use starling_core::report::{Failure, Outcome, Refusal, Repair, ReplicaReport};
 use starling_core::ring::{Epoch, Ring};
 use starling_core::silence::HedgeDebt;
 use starling_core::tombstone_gc::{GcFence, GcFences};
+use starling_dynamodb::catalog::Leases;
 use starling_proto::data::RequestError;
 use starling_proto::hello::Class;
 use starling_proto::lead_timer::LeadTimer;
@@ -93,6 +96,7 @@ pub struct Coordinator {
     lead_timer: LeadTimer,
     full_reads: ReadSampler,
     recent_writes: RecentWrites,
+    table_leases: Mutex<Leases>,
     /// The read latencies that this node's clients saw.
     pub reads: ResponseTimes,
     pub writes: ResponseTimes,
@@ -144,6 +148,7 @@ impl Coordinator {
             lead_timer: LeadTimer::default(),
             full_reads: ReadSampler::default(),
             recent_writes: RecentWrites::default(),
+            table_leases: Mutex::default(),
             reads: ResponseTimes::default(),
             writes: ResponseTimes::default(),
             refused_writes: RecentRefusals::default(),

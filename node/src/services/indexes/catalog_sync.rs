@@ -52,7 +52,10 @@ impl Indexes {
         let majority = primaries.len() / 2 + 1;
         let fetches: FuturesUnordered<_> = primaries.into_iter().map(catch_up).collect();
         fetches.filter(|has_answered| ready(*has_answered)).take(majority).count().await;
-        Ok(self.cluster.store.catalog().definitions().map(|(bucket, index)| (bucket.clone(), index.clone())).collect())
+        let catalog = self.cluster.store.catalog();
+        // The indexes of a table are listed and restored with the table's definition.
+        let of_buckets = catalog.definitions().filter(|(bucket, _)| !bucket.properties().holds_items());
+        Ok(of_buckets.map(|(bucket, index)| (bucket.clone(), index.clone())).collect())
     }
 
     /// Answers a peer.

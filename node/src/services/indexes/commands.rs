@@ -18,7 +18,7 @@ use starling_proto::index::{BuildProgress, IndexCommand, IndexReply, IndexReques
 use starling_proto::login::Denied;
 
 use super::Indexes;
-use crate::services::coordinator::{Request, covers_ring};
+use crate::services::coordinator::{Request, covers_ring, invalid};
 use crate::support::security::{Caller, Security};
 
 type Builds = BTreeMap<IndexId, BuildProgress>;
@@ -70,6 +70,9 @@ impl Indexes {
         bucket: &BucketName,
         command: IndexCommand,
     ) -> Result<bool, RequestError> {
+        if bucket.properties().holds_items() {
+            return Err(invalid("a table's indexes are part of its definition: use DescribeTable and UpdateTable"));
+        }
         let node = &self.coordinator;
         let (act, has_changed) = match command {
             IndexCommand::List => return node.refresh_indexes(request, bucket).await.map(|_| false),
@@ -90,7 +93,8 @@ impl Indexes {
         has_changed
     }
 
-    async fn tell_members(&self, request: &Request, bucket: &BucketName) -> Vec<IndexStatus> {
+    /// Sends this node's copy of a bucket's indexes to the members, which answer with the progress of their builds.
+    pub(crate) async fn tell_members(&self, request: &Request, bucket: &BucketName) -> Vec<IndexStatus> {
         let (indexes, layout) = (self.cluster.store.catalog().of(bucket).clone(), request.ring.read());
         let members: Vec<NodeId> = request.ring.members().into_keys().collect();
         let replies = join_all(members.iter().map(|member| self.tell(*member, request, bucket, &indexes))).await;
