@@ -74,6 +74,12 @@ impl RequestId {
         RequestId(Self::DATED << 96 | u128::from(now.0 & Self::PART) << 48 | u128::from(random & Self::PART))
     }
 
+    /// An id from a hash, which never looks dated.
+    #[doc(hidden)]
+    pub fn undated(hash: u128) -> RequestId {
+        RequestId(hash | 1 << 127)
+    }
+
     /// None if the id is not [dated](RequestId::dated).
     pub fn date(self) -> Option<WallTime> {
         (self.0 >> 96 == Self::DATED).then_some(WallTime((self.0 >> 48) as u64 & Self::PART))

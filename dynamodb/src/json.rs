@@ -36,7 +36,11 @@ impl<'a> Parameters<'a> {
     }
 
     pub fn has(&self, name: &str) -> bool {
-        self.0.iter().any(|(of, _)| of == name)
+        self.peek(name).is_some()
+    }
+
+    pub fn peek(&self, name: &str) -> Option<&'a RawValue> {
+        self.0.iter().rfind(|(of, _)| of == name).map(|(_, json)| *json)
     }
 
     pub fn raw(&mut self, name: &str) -> Option<&'a RawValue> {
@@ -106,7 +110,7 @@ fn members_of_text<'a>(what: &str, json: &'a str, limit: usize) -> Result<Vec<Me
     within_limit(what, all.map_err(|_| malformed(what))?, limit)
 }
 
-fn within_limit<T>(what: &str, all: Vec<T>, limit: usize) -> Result<Vec<T>> {
+pub(crate) fn within_limit<T>(what: &str, all: Vec<T>, limit: usize) -> Result<Vec<T>> {
     if all.len() > limit {
         return Err(Error::validation(format!("{what} has too many entries: the limit is {limit}")));
     }

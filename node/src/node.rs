@@ -3,11 +3,11 @@
 //! Each service holds the few parts that it uses. All services build on [`Cluster`], which builds on [`LocalStore`].
 
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 
 use futures::FutureExt as _;
-use futures::future::join;
+use futures::future::join3;
 use starling_gossip::{Gossip, View};
 use starling_proto::names::{NamedNetwork, Names};
 use starling_proto::network::Network;
@@ -43,6 +43,7 @@ use crate::services::ring_change::init::{ClusterInit, Reservation};
 use crate::services::ring_change::phases::Phases;
 use crate::services::ring_change::streaming::Streaming;
 use crate::services::stats::Stats;
+use crate::services::tables::Tables;
 use crate::services::tombstone_gc::TombstoneGc;
 use crate::services::transactions::Transactions;
 use crate::support::admission::Admission;
@@ -60,6 +61,7 @@ pub struct Node {
     pub feed: Arc<Feed>,
     pub indexes: Arc<Indexes>,
     pub transactions: Arc<Transactions>,
+    pub tables: Arc<Tables>,
     pub regions: Arc<Regions>,
     pub handoff: Arc<HintedHandoff>,
     pub tree_sync: Arc<TreeSync>,
@@ -136,11 +138,23 @@ impl Node {
             counters.clone(),
             telemetry.clone(),
         );
+        let tables = Arc::new(Tables {
+            cluster: cluster.clone(),
+            coordinator: coordinator.clone(),
+            admission: admission.clone(),
+            counters: counters.clone(),
+            telemetry: telemetry.clone(),
+            security: security.clone(),
+            indexes: indexes.clone(),
+            transactions: transactions.clone(),
+            cleanup_failure: Mutex::default(),
+        });
         let health = Health::new(
             cluster.clone(),
             coordinator.clone(),
             indexes.clone(),
             transactions.clone(),
+            tables.clone(),
             security.clone(),
             environment,
         );
@@ -164,6 +178,7 @@ impl Node {
             feed: Feed::new(cluster.clone(), coordinator.clone(), admission.clone()),
             indexes,
             transactions,
+            tables,
             regions: Regions::new(cluster.clone(), coordinator.clone(), proposer.clone(), security.clone()),
             repairs: Repairs::new(cluster.clone(), anti_entropy.clone()),
             disk_check: DiskCheck::new(cluster.clone(), admission.clone(), counters.clone()),
@@ -227,6 +242,7 @@ impl Node {
         tasks.spawn_until_stopped(Arc::clone(&self.tombstone_gc).announce_empty());
         tasks.spawn_until_stopped(Arc::clone(&self.feed).trim_log());
         tasks.spawn_until_stopped(Arc::clone(&self.regions).follow_links());
-        tasks.spawn(join(Arc::clone(&self.indexes).run(), Arc::clone(&self.transactions).sweep()).map(drop));
+        let (indexes, transactions) = (Arc::clone(&self.indexes).run(), Arc::clone(&self.transactions).sweep());
+        tasks.spawn(join3(indexes, transactions, Arc::clone(&self.tables).clean_up()).map(drop));
     }
 }

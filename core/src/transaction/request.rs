@@ -173,7 +173,7 @@ impl Transaction {
 
     /// Distinguishes a retry from another transaction with the same request id or name. Metadata is left out, because
     /// clients differ in their default content types.
-    pub(super) fn digest(&self) -> u64 {
+    pub fn digest(&self) -> u64 {
         let digest = |change: &Change| match change {
             Change::Set(value) | Change::SetKeepingExpiry(value) => {
                 value.bytes().map(|bytes| ValueHash::of_live(bytes).0)

@@ -113,6 +113,10 @@ counters! {
     transaction_recoveries,
     /// Reads of several keys that had to block writers, because the keys kept changing.
     snapshots_contended,
+    /// Items that this node has deleted because of their TTL attribute.
+    table_items_expired,
+    /// Items of deleted tables that this node has removed.
+    table_items_purged,
     /// Tombstones deleted here by tombstone GC.
     tombstones_reaped,
     /// Entries in the longest clock of any object that was read or written here.

@@ -17,6 +17,7 @@ pub(crate) mod regions;
 pub mod replica;
 pub mod ring_change;
 pub(crate) mod stats;
+pub(crate) mod tables;
 pub(crate) mod tombstone_gc;
 pub(crate) mod transactions;
 

@@ -52,6 +52,8 @@ kinds! {
         "remove the cause, and the build continues by itself; `starling index list` shows all builds";
     TransactionsStuck = "transactions_stuck", Requests, Warning,
         "start the members that are down, and fix full disks and closed partitions: the transactions then finish by themselves";
+    TableCleanupStuck = "table_cleanup_stuck", Store, Warning,
+        "start the members that are down, and fix closed partitions: the deletions then continue by themselves";
     ClockSkew = "clock_skew", Clocks, Critical, "synchronise it (chrony, or systemd-timesyncd)";
     DescriptorsLow = "descriptors_low", Limits, Critical,
         "raise the limit (`ulimit -n`, or LimitNOFILE= of its systemd unit), or have fewer clients connect";

@@ -28,6 +28,7 @@ use crate::runtime::environment::Environment;
 use crate::runtime::lock;
 use crate::services::coordinator::Coordinator;
 use crate::services::indexes::Indexes;
+use crate::services::tables::Tables;
 use crate::services::transactions::{Backlog, Transactions};
 use crate::support::security::Security;
 
@@ -43,6 +44,7 @@ pub struct Health {
     coordinator: Arc<Coordinator>,
     indexes: Arc<Indexes>,
     transactions: Arc<Transactions>,
+    tables: Arc<Tables>,
     security: Arc<Security>,
     environment: Environment,
     /// When the node first served as a member. This is not the start time, because a new node may run for a long time
@@ -67,6 +69,7 @@ impl Health {
         coordinator: Arc<Coordinator>,
         indexes: Arc<Indexes>,
         transactions: Arc<Transactions>,
+        tables: Arc<Tables>,
         security: Arc<Security>,
         environment: Environment,
     ) -> Arc<Health> {
@@ -75,6 +78,7 @@ impl Health {
             coordinator,
             indexes,
             transactions,
+            tables,
             security,
             environment,
             serving_since: OnceLock::new(),
@@ -98,6 +102,7 @@ impl Health {
         problems.extend(self.too_old_members());
         problems.extend(self.indexes.stuck_build().map(|cause| Kind::IndexBuildStuck.because(cause)));
         problems.extend(self.stuck_transactions());
+        problems.extend(self.stuck_table_cleanup());
         problems.extend(security::problems(&self.security, self.environment.wall.now()));
         problems.extend(lock(&self.inspected).iter().cloned());
         problems.extend(lock(&self.of_feed).iter().cloned());
@@ -208,6 +213,14 @@ impl Health {
                 oldest.as_secs()
             ))
         })
+    }
+
+    fn stuck_table_cleanup(&self) -> Option<Problem> {
+        let error = self.tables.stuck_cleanup()?;
+        Some(
+            Kind::TableCleanupStuck
+                .because(format!("it cannot delete expired items, or those of deleted tables: {error}")),
+        )
     }
 
     fn clock(&self) -> Option<Problem> {

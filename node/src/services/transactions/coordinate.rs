@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures::FutureExt as _;
+use starling_core::ids::RequestId;
 use starling_core::quorum::Tally;
 use starling_core::report::Refusal;
 use starling_core::strict::Attempt;
-use starling_core::transaction::{Answer, AttemptId, Coordination, Ending, Reply};
+use starling_core::transaction::{Answer, AttemptId, Coordination, Ending, Reply, Transaction};
 use starling_proto::data::RequestError;
 use starling_proto::transaction::{TransactOutcome, TransactRequest};
 use tokio::sync::oneshot;
@@ -33,6 +34,17 @@ impl Transactions {
         let id = asked.request_id;
         let sent_as = if asked.first_attempt || id.date().is_none() { Attempt::First } else { Attempt::Retry };
         let transaction = self.validate(&request, asked)?;
+        self.run(request, transaction, id, sent_as).await
+    }
+
+    /// [`Transactions::transact`] for a transaction that is already validated.
+    pub(crate) async fn run(
+        self: &Arc<Self>,
+        request: Request,
+        transaction: Transaction,
+        id: RequestId,
+        sent_as: Attempt,
+    ) -> Result<TransactOutcome, RequestError> {
         let (admitted, quorum) =
             (self.admission.admit(transaction.size())?, majority(&request.ring, transaction.home()));
         let coordination = Coordination::write(transaction, id, sent_as, self.cluster.id(), self.first_attempt());

@@ -8,7 +8,7 @@ use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Value;
 use starling_core::strict::{ClaimRefused, Operation, retry_window};
-use starling_core::transaction::{Action, Transaction};
+use starling_core::transaction::{Action, InvalidTransaction, Transaction};
 use starling_proto::data::{Effect, PutRequest, RequestError, UPGRADE_NEEDED};
 use starling_proto::hello::Features;
 use starling_proto::login::Denied;
@@ -45,7 +45,7 @@ impl Transactions {
 
     pub(super) fn validate(&self, request: &Request, asked: TransactRequest) -> Result<Transaction, RequestError> {
         self.check_members()?;
-        Transaction::of_reads(asked.actions.iter().map(|action| action.key.clone())).map_err(invalid)?;
+        check_keys(asked.actions.iter().map(|action| &action.key)).map_err(invalid)?;
         self.check_date(&asked)?;
         let numbered = |(action, number)| {
             self.validate_action(request, asked.request_id, action).map_err(|error| match error {
@@ -114,4 +114,11 @@ impl Transactions {
         self.telemetry.keys.note(&put.key, !is_check, Instant::now());
         Ok((put.key, Action { precondition: write.precondition, change: (!is_check).then_some(write.change) }))
     }
+}
+
+/// Items take part only in the transactions of DynamoDB's API, which check them against their tables.
+pub(super) fn check_keys<'a>(mut keys: impl Iterator<Item = &'a ObjectKey> + Clone) -> Result<(), InvalidTransaction> {
+    Transaction::of_reads(keys.clone().cloned())?;
+    let item = keys.position(|key| key.bucket().properties().holds_items());
+    item.map_or(Ok(()), |action| Err(InvalidTransaction::NotStrict { action }))
 }

@@ -24,7 +24,7 @@ macro_rules! label {
 }
 
 label! {
-    Protocol { Native => "native", Http => "http" }
+    Protocol { Native => "native", DynamoDb => "dynamodb", Http => "http" }
 }
 label! {
     Verb {
@@ -38,6 +38,7 @@ label! {
         Range => "range",
         Query => "query",
         Indexes => "indexes",
+        Tables => "tables",
         Transact => "transact",
         Snapshot => "snapshot",
         ListKeys => "list_keys",

@@ -62,7 +62,17 @@ impl Coordinator {
     ///
     /// # Errors
     /// The errors of a listing, and those of [`starling_proto::index`].
-    pub async fn query(self: &Arc<Self>, mut request: Request, query: QueryRequest) -> Result<QueryPage, RequestError> {
+    pub async fn query(self: &Arc<Self>, request: Request, query: QueryRequest) -> Result<QueryPage, RequestError> {
+        self.query_in(request, query, None).await
+    }
+
+    /// If the caller knows the `group` of all results, only that group's partition is asked.
+    pub(crate) async fn query_in(
+        self: &Arc<Self>,
+        mut request: Request,
+        query: QueryRequest,
+        group: Option<ObjectKey>,
+    ) -> Result<QueryPage, RequestError> {
         let bucket = &query.bucket;
         self.check_served(bucket)?;
         // A cursor that does not fit may come from a newer definition than this node has.
@@ -81,7 +91,7 @@ impl Coordinator {
             let index = catalog.of(bucket).named(&query.index).ok_or_else(|| no_such_index(&query))?;
             let copies = layout.replicas_of(bucket);
             let holders = self.hint_holders(layout, copies);
-            let mut read = QueryRead::new(self, &request, &query, index, &holders)?;
+            let mut read = QueryRead::new(self, &request, &query, index, group.clone(), &holders)?;
             // After a late failure, the results so far are valid. If the failure persists, the client's next request
             // fails.
             match read.fill().await.err().filter(|_| !read.page.progress.has_advanced()) {
@@ -102,11 +112,12 @@ impl<'a> QueryRead<'a> {
         request: &'a Request,
         query: &'a QueryRequest,
         index: &'a Definition,
+        group: Option<ObjectKey>,
         holders: &'a HintHolders,
     ) -> Result<Self, RequestError> {
         let range = TermRange { after: last_entry(query, index).map_err(invalid)?, ..query.range.clone() };
         let span = range.span(&index.source).map_err(invalid)?;
-        let group = query.range.group(&query.bucket, &index.source).map_err(invalid)?;
+        let group = query.range.group(&query.bucket, &index.source).map_err(invalid)?.or(group);
         group.iter().for_each(|group| node.telemetry.keys.note(group, false, Instant::now()));
         let partition = group.map(|group| request.ring.read().partition_of(&group));
         let page = PageBuilder::new(query.bucket.clone(), query.contents, query.limit, span);

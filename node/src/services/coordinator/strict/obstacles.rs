@@ -7,9 +7,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use starling_core::name::ObjectKey;
+use starling_core::strict::{Outcome, Write};
 use starling_core::transaction::{AttemptId, Call, Cleanup, Obstacle, Owner, Reply};
 use starling_proto::data::{Effect, RequestError};
 use starling_proto::hello::Class;
@@ -63,6 +65,21 @@ impl Coordinator {
         }
     }
 
+    /// Decides a write that needs no validation. Also returns the output of its program.
+    pub(crate) async fn run_write(
+        self: &Arc<Self>,
+        request: &Request,
+        key: ObjectKey,
+        write: Write,
+    ) -> Result<(Outcome, Bytes), RequestError> {
+        self.check_members_have_type(key.bucket())?;
+        match self.run_command(request, key, Command::Write(Box::new(write))).await?.decision {
+            Decision::Write(applied) => Ok((applied.outcome, Bytes::new())),
+            Decision::Output(applied, output) => Ok((applied.outcome, output)),
+            Decision::Read(_) | Decision::Step(_) | Decision::Blocked { .. } => Err(unexpected_decision()),
+        }
+    }
+
     /// Sends steps in parallel. A step that may wait is answered as blocked only when the time is nearly up. A step that
     /// fails with any error but [`RequestError::WriteOutcomeUnknown`] has done nothing.
     pub(crate) async fn take_steps(
@@ -84,7 +101,7 @@ impl Coordinator {
             match self.route_and_wait(request, &mut route).await?.decision {
                 Decision::Step(reply) => Ok(reply),
                 Decision::Blocked { obstacle, .. } => Ok(Reply::Blocked(*obstacle)),
-                Decision::Read(_) | Decision::Write(_) => Err(unexpected_decision()),
+                Decision::Read(_) | Decision::Write(_) | Decision::Output(..) => Err(unexpected_decision()),
             }
         }
         .boxed()

@@ -8,6 +8,7 @@ use starling_core::report::{Failure, Refusal, ReplicaReport};
 use starling_core::strict::{Ballot, Declined, Moment, Outcome, Register, Version, retry_window};
 use starling_core::token::Token;
 use starling_core::transaction::{Obstacle, Reply};
+use starling_dynamodb::edit;
 use starling_proto::data::{Effect, RequestError};
 use starling_proto::strict::{Command, Decision, PARTITION_CLOSED};
 
@@ -89,7 +90,9 @@ impl Coordinator {
         }
         let retry_window = retry_window(self.cluster.config.reap_after);
         let moment = Moment { now: time.now, retry_window, lapsed: self.lapsed_lease(key) };
-        Register::open(key.bucket().bucket_type(), object, moment).map_err(damaged)
+        Register::open(key.bucket().bucket_type(), object, moment)
+            .map(|register| register.with_interpreter(edit::interpret))
+            .map_err(damaged)
     }
 
     /// The results of the commands on this state. None if the commands need a round.
@@ -121,9 +124,10 @@ fn apply(register: &mut Register, command: &Command, ballot: Ballot) -> CommandR
             awaited.map_or(CommandResult::Read, CommandResult::Blocked)
         }
         Command::Write(write) => {
-            let applied = register.apply(write);
+            let (applied, output) = register.apply_with_output(write);
+            let decision = if output.is_empty() { Decision::Write(applied) } else { Decision::Output(applied, output) };
             let intent = register.blocking_intent().filter(|_| applied.outcome == Outcome::Blocked);
-            intent.map_or(CommandResult::Decided(Decision::Write(applied)), CommandResult::Blocked)
+            intent.map_or(CommandResult::Decided(decision), CommandResult::Blocked)
         }
         Command::Step { step, .. } => match register.take_step(step, ballot) {
             Reply::Blocked(obstacle) => CommandResult::Blocked(obstacle),

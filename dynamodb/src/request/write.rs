@@ -1,0 +1,166 @@
+//! The write of one item: from its parameters to a strict write, and from that write's outcome to a result.
+
+use bytes::Bytes;
+use starling_core::name::ObjectKey;
+use starling_core::strict::{Change, Outcome};
+
+use super::cancellation::{Reason, condition_failed};
+use super::envelope::Kind;
+use crate::edit::{Action, Edit, Report, ReturnValues, Wanted, interpret, output_for_new_item};
+use crate::expression::{Condition, Expressions, Update};
+use crate::json::{self, Parameters};
+use crate::key::{MAX_PARTITION_KEY_BYTES, check_value};
+use crate::table::Table;
+use crate::value::Item;
+use crate::{Error, ErrorKind, Result, WriteOperation};
+
+const RETURN_VALUES: [(&str, Option<ReturnValues>); 5] = [
+    ("NONE", None),
+    ("ALL_OLD", Some(ReturnValues::AllOld)),
+    ("UPDATED_OLD", Some(ReturnValues::UpdatedOld)),
+    ("ALL_NEW", Some(ReturnValues::AllNew)),
+    ("UPDATED_NEW", Some(ReturnValues::UpdatedNew)),
+];
+
+/// A write that is not yet checked against its table.
+pub(super) struct Parsed {
+    kind: Kind,
+    /// The item of a put, and otherwise the key.
+    pub attributes: Item,
+    condition: Option<Condition>,
+    update: Option<Update>,
+    pub wanted: Wanted,
+}
+
+pub struct ItemWrite {
+    pub key: ObjectKey,
+    pub change: Change,
+    pub(super) wanted: Wanted,
+    /// The size of the item, or of the key and the values of an update.
+    pub(super) size: usize,
+}
+
+/// The result of a write that was applied.
+#[derive(Default)]
+pub struct Written(pub(super) Report);
+
+impl Parsed {
+    pub fn new(operation: WriteOperation, kind: Kind, mut parameters: Parameters<'_>) -> Result<Parsed> {
+        let json = parameters.required_raw(if kind == Kind::Put { "Item" } else { "Key" })?;
+        let attributes = Item::parse(json.get().as_bytes())?;
+        let mut parsed = Parsed { kind, attributes, condition: None, update: None, wanted: Wanted::default() };
+        match operation {
+            WriteOperation::BatchWriteItem => {}
+            WriteOperation::TransactWriteItems => {
+                let required = [(Kind::Check, "ConditionExpression"), (Kind::Update, "UpdateExpression")];
+                if let Some((_, name)) = required.iter().find(|(of, name)| *of == kind && !parameters.has(name)) {
+                    return Err(json::missing(name));
+                }
+                parsed.read_expressions(&mut parameters)?;
+            }
+            WriteOperation::PutItem | WriteOperation::UpdateItem | WriteOperation::DeleteItem => {
+                let choices = if kind == Kind::Update { &RETURN_VALUES[..] } else { &RETURN_VALUES[..2] };
+                parsed.wanted.values = parameters.choice("ReturnValues", choices)?.flatten();
+                parsed.read_expressions(&mut parameters)?;
+            }
+        }
+        parameters.finish().map(|()| parsed)
+    }
+
+    pub fn bind(self, table: &Table) -> Result<ItemWrite> {
+        let Parsed { kind, attributes, condition, update, wanted } = self;
+        let size = attributes.size() + update.as_ref().map_or(0, Update::value_bytes);
+        let (key, action) = match update {
+            Some(update) => {
+                check_update(&update, table)?;
+                (table.locate(&attributes)?, Action::Update { key: attributes, update })
+            }
+            None if kind == Kind::Put => {
+                table.check_item(&attributes)?;
+                (table.stored_key(&table.key.item_key(&attributes)?)?, Action::Put(attributes.to_json().into()))
+            }
+            None => (table.locate(&attributes)?, if kind == Kind::Delete { Action::Delete } else { Action::Check }),
+        };
+        Ok(ItemWrite { key, change: Edit { condition, action, wanted }.into_change(table), wanted, size })
+    }
+
+    fn read_expressions(&mut self, parameters: &mut Parameters<'_>) -> Result<()> {
+        let on_failure = parameters.choice("ReturnValuesOnConditionCheckFailure", &RETURN_VALUES[..2])?;
+        self.wanted.item_on_failure = on_failure.flatten().is_some();
+        let mut expressions = Expressions::of(parameters)?;
+        self.update = (self.kind == Kind::Update).then(|| expressions.update(parameters)).transpose()?;
+        self.condition = expressions.condition(parameters)?;
+        expressions.finish()
+    }
+}
+
+impl ItemWrite {
+    /// Takes the proposer's answer. The output of a repeated write is empty if the key has not kept it.
+    ///
+    /// # Errors
+    /// The write was refused, or its result is unknown.
+    pub fn result_of(&self, outcome: Outcome, output: &[u8]) -> Result<Written> {
+        let unknown = |why| Err(Error::new(ErrorKind::InternalServerError, format!("{why}: read the item")));
+        match (outcome, Report::decode(output)) {
+            (Outcome::Done { .. }, None) if self.wanted.values.is_some() => {
+                unknown("An earlier attempt has applied this write, but its return values are gone")
+            }
+            (Outcome::Done { .. }, report) => Ok(Written(report.unwrap_or_default())),
+            (Outcome::ConditionNotMet, None) if self.wanted.item_on_failure => {
+                unknown("The condition has failed in an earlier attempt, but the item of that time is gone")
+            }
+            (Outcome::ConditionNotMet, report) => Err(condition_failed(report.and_then(|report| report.attributes))),
+            (Outcome::Inapplicable, report) => Err(Error::validation(why_invalid(report))),
+            (Outcome::Misdated, _) => {
+                let message = "The write has waited too long, or the clocks of the nodes differ: try again";
+                Err(Error::new(ErrorKind::ServiceUnavailable, message))
+            }
+            _ => unknown("The item does not remember whether an earlier attempt of this write was applied"),
+        }
+    }
+
+    /// Whether a lost output can be [rebuilt](ItemWrite::rebuild_output).
+    pub fn returns_new_values(&self) -> bool {
+        matches!(self.wanted.values, Some(ReturnValues::AllNew | ReturnValues::UpdatedNew))
+    }
+
+    /// `stored` must be the version that this write has produced.
+    ///
+    /// # Errors
+    /// The item is damaged.
+    pub fn rebuild_output(&self, stored: Option<&Bytes>) -> Result<Bytes> {
+        let Change::Run(program) = &self.change else { return Ok(Bytes::new()) };
+        output_for_new_item(program, stored)
+    }
+
+    pub(super) fn can_fail(&self) -> bool {
+        matches!(self.change, Change::Run(_))
+    }
+
+    /// Why this write would be refused on this item.
+    pub(super) fn refusal_on(&self, stored: Option<&Bytes>) -> Option<Reason> {
+        let Change::Run(program) = &self.change else { return None };
+        let evaluation = interpret(&program.code, stored);
+        let report = Report::decode(&evaluation.output);
+        Some(if evaluation.result.err()? == Outcome::ConditionNotMet {
+            Reason::Condition(report.and_then(|report| report.attributes))
+        } else {
+            Reason::Invalid(why_invalid(report))
+        })
+    }
+}
+
+pub(super) fn why_invalid(report: Option<Report>) -> String {
+    report.and_then(|report| report.invalid).unwrap_or_else(|| "The update does not fit the item".to_owned())
+}
+
+fn check_update(update: &Update, table: &Table) -> Result<()> {
+    if let Some(name) = update.attributes().find(|name| table.key.includes(name)) {
+        return Err(Error::validation(format!("Cannot update attribute {name}, because it is part of the key")));
+    }
+    for (name, value) in update.assigned_constants() {
+        let indexed = table.indexes.iter().flat_map(|index| index.key.attributes()).find(|of| of.name == name);
+        indexed.map_or(Ok(()), |attribute| check_value(attribute, value, MAX_PARTITION_KEY_BYTES))?;
+    }
+    Ok(())
+}

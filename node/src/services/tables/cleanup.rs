@@ -1,0 +1,204 @@
+//! Deletes expired items, and the items of deleted tables.
+//!
+//! The first available primary of the catalog does this work. Two nodes may do it at once, because each delete is either
+//! conditional or concerns a table that no request can reach.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use starling_core::index::TermRange;
+use starling_core::name::{BucketName, ObjectKey};
+use starling_core::object::Value;
+use starling_core::strict::{Change, Outcome, Version};
+use starling_core::wall::WallTime;
+use starling_dynamodb::catalog::Entry;
+use starling_dynamodb::request::due_items;
+use starling_dynamodb::table::TableId;
+use starling_dynamodb::{Error, Result};
+use starling_proto::data::{KeysRequest, RequestError};
+use starling_proto::index::{INDEX_BUILDING, NO_SUCH_INDEX, QueryRequest};
+use starling_proto::range::RangePage;
+use starling_proto::scan::ScanEntry;
+use starling_proto::trace::Trace;
+
+use super::Tables;
+use super::patience::{outcome_unknown, translate};
+use crate::runtime::lock;
+use crate::services::coordinator::Request;
+
+const MIN_PAUSE: Duration = Duration::from_secs(2);
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// The pause after a pass that has finished its work, as a multiple of that pass's duration.
+const PAUSE_PER_PASS: u32 = 10;
+/// After this time, the other tables get their turn.
+const TURN: Duration = Duration::from_secs(5);
+/// The items of a deleted table stay for this many times `request_timeout`, so that no late write follows the purge.
+const TIMEOUTS_BEFORE_PURGE: u32 = 3;
+const DELETES_AT_ONCE: usize = 32;
+/// A cleanup that fails for this long is a problem of the node.
+const STUCK: Duration = Duration::from_secs(300);
+
+/// The last key that was purged of each deleted table. Without it, each turn would begin by reading all the tombstones.
+type PurgeCursors = BTreeMap<u64, Bytes>;
+
+impl Tables {
+    /// Why the cleanup has been failing for a long time.
+    pub fn stuck_cleanup(&self) -> Option<Error> {
+        lock(&self.cleanup_failure).clone().filter(|(since, _)| since.elapsed() >= STUCK).map(|(_, error)| error)
+    }
+
+    /// Runs until the node stops.
+    pub async fn clean_up(self: Arc<Self>) {
+        let passes = async {
+            let (mut pause, mut cursors) = (MIN_PAUSE, PurgeCursors::new());
+            loop {
+                tokio::time::sleep(pause).await;
+                let (began, mut failure) = (Instant::now(), None);
+                let has_more = self.is_in_charge() && self.pass(&mut cursors, &mut failure).boxed().await;
+                pause = if has_more {
+                    Duration::ZERO
+                } else {
+                    (PAUSE_PER_PASS * began.elapsed()).clamp(MIN_PAUSE, MAX_PAUSE)
+                };
+                let mut noted = lock(&self.cleanup_failure);
+                *noted = failure.map(|error| (noted.as_ref().map_or(began, |(since, _)| *since), error));
+            }
+        };
+        self.cluster.tasks.stopping.run_until_cancelled(Box::pin(passes)).await;
+    }
+
+    fn is_in_charge(&self) -> bool {
+        let Some(ring) = self.cluster.store.ring().filter(|_| self.cluster.store.has_table_catalog()) else {
+            return false;
+        };
+        let primaries = ring.read().primaries_of(&Entry::group());
+        primaries.into_iter().find(|node| self.cluster.is_available(*node)) == Some(self.cluster.id())
+    }
+
+    /// Gives each table a turn, even if another table fails. Returns whether work is left.
+    async fn pass(&self, cursors: &mut PurgeCursors, failure: &mut Option<Error>) -> bool {
+        let (mut last, mut has_more) = (None, false);
+        loop {
+            let after = last.as_ref();
+            let page = self.once(|request| async move { self.coordinator.table_entries(&request, after).await }).await;
+            let page = page.map_err(|error| *failure = Some(error)).unwrap_or_default();
+            if page.is_empty() {
+                return has_more;
+            }
+            for (name, entry) in page {
+                match self.take_turn(&name, &entry, cursors).await {
+                    Ok(of_table) => has_more |= of_table,
+                    Err(error) => *failure = Some(Error::new(error.kind, format!("table {name}: {error}"))),
+                }
+                last = Some(name);
+            }
+        }
+    }
+
+    async fn take_turn(&self, name: &BucketName, entry: &Entry, cursors: &mut PurgeCursors) -> Result<bool> {
+        if entry.is_deleting() {
+            self.once(|request| async move { self.coordinator.finish_table_deletion(&request, name).await }).await?;
+        }
+        let has_more = entry.live_table().is_some_and(|table| table.ttl.is_some()) && self.expire(name).await?;
+        Ok(self.purge_all(name, &entry.deleted, cursors).await? || has_more)
+    }
+
+    /// Returns whether due items are left.
+    async fn expire(&self, name: &BucketName) -> Result<bool> {
+        let (time, began) = (self.cluster.expiry_time(), Instant::now());
+        // One wrong clock must not delete items (R12).
+        if !time.is_confirmed() {
+            return Ok(false);
+        }
+        let mut range = due_items(time.now);
+        while began.elapsed() < TURN {
+            let Some(due) = self.once(|request| self.read_due(request, name, range.clone())).await? else {
+                return Ok(false);
+            };
+            // The version keeps an item that was renewed since the query.
+            let with_version = |entry: ScanEntry| Some((entry.key, Some(Version(entry.siblings.first()?.dot.counter))));
+            let deleted = self.delete_all(name, due.entries.into_iter().filter_map(with_version).collect()).await?;
+            self.counters.table_items_expired.add(deleted);
+            let Some(next) = due.next else { return Ok(false) };
+            range.after = Some(next);
+        }
+        Ok(true)
+    }
+
+    /// None if the TTL was turned off, or its index is not built yet.
+    async fn read_due(
+        &self,
+        request: Request,
+        name: &BucketName,
+        range: TermRange,
+    ) -> Result<Option<RangePage>, RequestError> {
+        let table = self.coordinator.table(&request, name).await?;
+        let Some(index) = table.and_then(|table| table.ttl_definition()) else { return Ok(None) };
+        match self.coordinator.query_in(request, QueryRequest::new(name.clone(), index.name, range), None).await {
+            Err(RequestError::Other(error)) if [INDEX_BUILDING, NO_SUCH_INDEX].contains(&error.kind.as_str()) => {
+                Ok(None)
+            }
+            page => Ok(Some(page?.found)),
+        }
+    }
+
+    /// Returns whether items are left.
+    async fn purge_all(
+        &self,
+        name: &BucketName,
+        deleted: &[(TableId, WallTime)],
+        cursors: &mut PurgeCursors,
+    ) -> Result<bool> {
+        let latest = self.cluster.expiry_time().now.before(TIMEOUTS_BEFORE_PURGE * self.cluster.config.request_timeout);
+        let due: Vec<TableId> = deleted.iter().filter(|(_, at)| *at <= latest).map(|(id, _)| *id).collect();
+        let (began, mut done) = (Instant::now(), 0);
+        while done < due.len() && began.elapsed() < TURN {
+            done += usize::from(self.purge_page(name, due[done], cursors).await?);
+        }
+        if let purged @ [_, ..] = &due[..done] {
+            self.once(|request| async move { self.coordinator.forget_deleted_tables(&request, name, purged).await })
+                .await?;
+        }
+        Ok(done < due.len())
+    }
+
+    /// Returns whether this was the table's last page.
+    async fn purge_page(&self, name: &BucketName, id: TableId, cursors: &mut PurgeCursors) -> Result<bool> {
+        self.admission.yield_to_requests().await;
+        let list =
+            KeysRequest { prefix: id.key_prefix(), after: cursors.remove(&id.0), ..KeysRequest::new(name.clone()) };
+        let page = self.once(|request| Arc::clone(&self.coordinator).list_keys(request, list)).await?;
+        let deleted = self.delete_all(name, page.keys.into_iter().map(|key| (key, None)).collect()).await?;
+        self.counters.table_items_purged.add(deleted);
+        cursors.extend(page.next.map(|last| (id.0, last)));
+        Ok(!cursors.contains_key(&id.0))
+    }
+
+    /// Deletes each stored key, if it still has its version. Returns how many keys were deleted.
+    async fn delete_all(&self, table: &BucketName, keys: Vec<(Bytes, Option<Version>)>) -> Result<u64> {
+        let delete = |(key, version): (Bytes, Option<Version>)| {
+            async move {
+                let key = ObjectKey::new(table.clone(), key).map_err(Error::validation)?;
+                let mut write = self.new_write(Change::Set(Value::Tombstone));
+                write.precondition.one_of = version.map(|version| vec![version]);
+                match self.write_key(&key, &write, &self.patience(Trace::random(), None)).await?.0 {
+                    Outcome::Done { .. } => Ok(1),
+                    Outcome::ConditionNotMet => Ok(0),
+                    refusal => Err(outcome_unknown(format!("{refusal:?}"))),
+                }
+            }
+            .boxed()
+        };
+        let deleted: Vec<u64> = stream::iter(keys).map(delete).buffer_unordered(DELETES_AT_ONCE).try_collect().await?;
+        Ok(deleted.iter().sum())
+    }
+
+    /// Makes one attempt, because the next pass is the retry.
+    async fn once<T, F: Future<Output = Result<T, RequestError>>>(&self, work: impl FnOnce(Request) -> F) -> Result<T> {
+        let request = self.coordinator.request(Trace::random(), Instant::now() + self.cluster.config.request_timeout);
+        work(request.map_err(|not_serving| translate(not_serving.into()))?).await.map_err(translate)
+    }
+}

@@ -1,0 +1,152 @@
+//! Serves DynamoDB's API. [`starling_dynamodb`] parses the requests and writes the responses, and this service reads and
+//! writes their strict keys.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `control.rs` | creates, describes, changes and deletes tables |
+//! | `reads.rs`, `writes.rs`, `pages.rs` | gets, writes and transactions, and queries and scans |
+//! | `patience.rs` | waits out failovers, because SDKs give up quickly |
+//! | `cleanup.rs` | deletes expired items, and the items of deleted tables |
+
+mod cleanup;
+mod control;
+mod pages;
+mod patience;
+mod reads;
+mod writes;
+
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use futures::FutureExt as _;
+use starling_core::access::Need;
+use starling_core::quorum::Level;
+use starling_dynamodb::request::{Definitions, Envelope};
+use starling_dynamodb::table::not_found;
+use starling_dynamodb::{Error, ErrorKind, Operation, PageOperation, ReadOperation, Result, WriteOperation};
+use starling_proto::login::DeniedKind;
+use starling_proto::trace::Trace;
+
+use self::patience::Patience;
+use crate::cluster::Cluster;
+use crate::runtime::counters::Counters;
+use crate::services::coordinator::Coordinator;
+use crate::services::indexes::Indexes;
+use crate::services::transactions::Transactions;
+use crate::support::admission::Admission;
+use crate::support::security::{Caller, Security};
+use crate::support::telemetry::Telemetry;
+use crate::support::telemetry::labels::{Outcome, Protocol, RequestLabels, Verb};
+
+pub struct Tables {
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) coordinator: Arc<Coordinator>,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) counters: Arc<Counters>,
+    pub(crate) telemetry: Arc<Telemetry>,
+    pub(crate) security: Arc<Security>,
+    pub(crate) indexes: Arc<Indexes>,
+    pub(crate) transactions: Arc<Transactions>,
+    /// Since when each pass of the cleanup has failed, and its last error.
+    pub(crate) cleanup_failure: Mutex<Option<(Instant, Error)>>,
+}
+
+pub struct TableCall<'a> {
+    pub caller: &'a Caller,
+    pub operation: Operation,
+    pub body: &'a [u8],
+    pub invocation: Option<Invocation<'a>>,
+    /// The AWS region that the client believes it talks to. It appears only in ARNs.
+    pub region: &'a str,
+    /// The address under which the client has reached this node.
+    pub address: &'a str,
+    pub trace: Trace,
+    pub deadline: Option<Instant>,
+}
+
+/// Identifies all attempts of one call of an SDK.
+#[derive(Clone, Copy)]
+pub struct Invocation<'a> {
+    pub id: &'a str,
+    pub is_retry: bool,
+}
+
+impl Tables {
+    /// Authorizes and carries out a call. Returns the JSON of the response.
+    ///
+    /// # Errors
+    /// The error for the client.
+    pub async fn execute(self: &Arc<Self>, call: TableCall<'_>) -> Result<Vec<u8>> {
+        let labels = RequestLabels::new(Protocol::DynamoDb, verb_of(call.operation), Level::Default);
+        let observation = self.telemetry.observe(labels, call.trace, None);
+        let time = self.patience(observation.trace(), call.deadline);
+        let work = match call.operation {
+            Operation::Control(operation) => self.control(&call, operation, &time).boxed(),
+            Operation::Read(operation) => self.read(&call, operation, &time).boxed(),
+            Operation::Write(operation) => self.write(&call, operation, &time).boxed(),
+            Operation::Page(operation) => self.page(&call, operation, &time).boxed(),
+        };
+        let response = work.await;
+        observation.end(response.as_ref().map_or_else(outcome_of, |_| Outcome::Ok), &[]);
+        response
+    }
+
+    fn authorize(&self, call: &TableCall<'_>, need: &Need) -> Result<()> {
+        self.security.authorize(call.caller, need, call.operation.name()).map_err(|denied| {
+            let kind = match denied.kind {
+                DeniedKind::Unauthenticated => ErrorKind::UnrecognizedClient,
+                DeniedKind::Forbidden => ErrorKind::AccessDenied,
+                DeniedKind::Throttled => ErrorKind::Throttling,
+                DeniedKind::NotReady => ErrorKind::ServiceUnavailable,
+            };
+            Error::new(kind, denied)
+        })
+    }
+
+    /// The permissions come first, so that a stranger cannot learn which tables exist.
+    async fn open_tables(&self, call: &TableCall<'_>, envelope: &Envelope<'_>, time: &Patience) -> Result<Definitions> {
+        envelope.needs().iter().try_for_each(|need| self.authorize(call, need))?;
+        let mut tables = Definitions::default();
+        for name in envelope.tables() {
+            tables.0.extend(time.retry(|request| async move { self.coordinator.table(&request, name).await }).await?);
+        }
+        Ok(tables)
+    }
+
+    /// Call this before each answer. A table may have been deleted during the request, and its items with it (R54).
+    async fn confirm_tables(&self, tables: &Definitions, time: &Patience) -> Result<()> {
+        for table in &tables.0 {
+            if !time.retry(|request| async move { self.coordinator.is_current(&request, table).await }).await? {
+                return Err(not_found(&table.name));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn verb_of(operation: Operation) -> Verb {
+    match operation {
+        Operation::Control(_) => Verb::Tables,
+        Operation::Read(ReadOperation::GetItem) => Verb::Get,
+        Operation::Read(ReadOperation::BatchGetItem) => Verb::GetMany,
+        Operation::Read(ReadOperation::TransactGetItems) => Verb::Snapshot,
+        Operation::Write(WriteOperation::PutItem) => Verb::Put,
+        Operation::Write(WriteOperation::UpdateItem) => Verb::Update,
+        Operation::Write(WriteOperation::DeleteItem) => Verb::Delete,
+        Operation::Write(WriteOperation::BatchWriteItem) => Verb::PutMany,
+        Operation::Write(WriteOperation::TransactWriteItems) => Verb::Transact,
+        Operation::Page(PageOperation::Query) => Verb::Query,
+        Operation::Page(PageOperation::Scan) => Verb::Scan,
+    }
+}
+
+fn outcome_of(error: &Error) -> Outcome {
+    match error.kind {
+        ErrorKind::ConditionalCheckFailed | ErrorKind::TransactionCanceled => Outcome::ConditionNotMet,
+        ErrorKind::ResourceNotFound | ErrorKind::TableNotFound => Outcome::NotFound,
+        ErrorKind::Throttling => Outcome::Overloaded,
+        ErrorKind::ServiceUnavailable => Outcome::Unavailable,
+        ErrorKind::InternalServerError => Outcome::Unknown,
+        _ => Outcome::Invalid,
+    }
+}

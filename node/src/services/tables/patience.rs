@@ -1,0 +1,108 @@
+//! Repeats the steps of a call until its deadline. An SDK's own retries end within 0.2 s, which no failover can rely on.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use starling_core::backoff::Backoff;
+use starling_core::report::Refusal;
+use starling_dynamodb::{Error, ErrorKind, Result};
+use starling_proto::data::{Effect, RequestError};
+use starling_proto::index::INDEX_BUILDING;
+use starling_proto::trace::Trace;
+
+use super::Tables;
+use crate::services::coordinator::{Coordinator, Request, is_refused_for};
+use crate::support::telemetry::labels::Outcome;
+
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(200));
+/// A call takes at most this many times `request_timeout`, so that a step that has timed out gets another attempt.
+const TIMEOUTS_PER_CALL: u32 = 2;
+/// A longer overload is passed on as throttling, for which SDKs slow down.
+const OVERLOAD_PATIENCE: Duration = Duration::from_millis(500);
+
+pub(super) struct Patience {
+    coordinator: Arc<Coordinator>,
+    trace: Trace,
+    began: Instant,
+    pub deadline: Instant,
+}
+
+impl Tables {
+    pub(super) fn patience(&self, trace: Trace, of_client: Option<Instant>) -> Patience {
+        let began = Instant::now();
+        let latest = began + TIMEOUTS_PER_CALL * self.cluster.config.request_timeout;
+        let deadline = of_client.map_or(latest, |deadline| deadline.min(latest));
+        Patience { coordinator: Arc::clone(&self.coordinator), trace, began, deadline }
+    }
+}
+
+impl Patience {
+    pub fn is_half_spent(&self) -> bool {
+        self.began.elapsed() >= (self.deadline - self.began) / 2
+    }
+
+    /// For work that is safe to repeat.
+    pub async fn retry<T, F>(&self, mut work: impl FnMut(Request) -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T, RequestError>>,
+    {
+        self.retry_write(|request, _| work(request)).await
+    }
+
+    /// Also tells the work whether one of its earlier attempts may have been applied.
+    pub async fn retry_write<T, F>(&self, mut work: impl FnMut(Request, bool) -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T, RequestError>>,
+    {
+        let (mut backoff, mut is_in_doubt) = (BACKOFF, false);
+        loop {
+            let error = match self.coordinator.request(self.trace, self.deadline) {
+                Ok(request) => match work(request, is_in_doubt).await {
+                    Ok(done) => return Ok(done),
+                    Err(error) => error,
+                },
+                Err(not_serving) => not_serving.into(),
+            };
+            is_in_doubt |= Outcome::of(&error) == Outcome::Unknown;
+            let pause = backoff.advance();
+            if !self.may_pass(&error) || Instant::now() + 2 * pause >= self.deadline {
+                return Err(if is_in_doubt { outcome_unknown(error) } else { translate(error) });
+            }
+            tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
+        }
+    }
+
+    /// Whether waiting on this node can help.
+    fn may_pass(&self, error: &RequestError) -> bool {
+        match error {
+            _ if self.coordinator.is_drained() || is_refused_for(error, Refusal::DiskFull) => false,
+            RequestError::Invalid(_)
+            | RequestError::ConditionNotMet(_)
+            | RequestError::Internal(_)
+            | RequestError::Refused(Refusal::Stopping) => false,
+            RequestError::Overloaded { .. } | RequestError::Refused(Refusal::Overloaded) => {
+                self.began.elapsed() < OVERLOAD_PATIENCE
+            }
+            RequestError::Other(other) => other.effect == Effect::TryElsewhere || other.kind == INDEX_BUILDING,
+            RequestError::Refused(_)
+            | RequestError::NotServing(_)
+            | RequestError::ReadQuorumNotMet { .. }
+            | RequestError::WriteOutcomeUnknown { .. }
+            | RequestError::Incomplete(_) => true,
+        }
+    }
+}
+
+pub(super) fn outcome_unknown(reason: impl std::fmt::Display) -> Error {
+    Error::new(ErrorKind::InternalServerError, format!("The write may or may not have been applied: {reason}"))
+}
+
+pub(super) fn translate(error: RequestError) -> Error {
+    let kind = match Outcome::of(&error) {
+        Outcome::Invalid => ErrorKind::Validation,
+        Outcome::Overloaded => ErrorKind::Throttling,
+        Outcome::Unavailable | Outcome::QuorumNotMet => ErrorKind::ServiceUnavailable,
+        _ => ErrorKind::InternalServerError,
+    };
+    Error::new(kind, error)
+}

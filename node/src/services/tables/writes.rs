@@ -1,0 +1,133 @@
+//! The writes of single items, of batches and of transactions.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::join_all;
+use starling_core::codec;
+use starling_core::ids::RequestId;
+use starling_core::name::ObjectKey;
+use starling_core::strict::{Attempt, Change, Outcome, Precondition, Version, Write};
+use starling_dynamodb::request::{Envelope, ItemWrite, TOKEN_LIFETIME, Writes, Written};
+use starling_dynamodb::{Error, ErrorKind, Result, WriteOperation};
+use starling_proto::transaction::TransactOutcome;
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::patience::{Patience, outcome_unknown};
+use super::reads::item_of;
+use super::{TableCall, Tables};
+
+impl Tables {
+    pub(super) async fn write(
+        &self,
+        call: &TableCall<'_>,
+        operation: WriteOperation,
+        time: &Patience,
+    ) -> Result<Vec<u8>> {
+        let envelope = Envelope::of_writes(operation, call.body)?;
+        let tables = self.open_tables(call, &envelope, time).await?;
+        let writes = Writes::new(operation, envelope, &tables, |table| self.security.may_read(call.caller, table))?;
+        writes.items.iter().for_each(|item| self.telemetry.keys.note(&item.key, true, Instant::now()));
+        let response = match operation {
+            WriteOperation::PutItem | WriteOperation::UpdateItem | WriteOperation::DeleteItem => {
+                self.write_item(call, &writes.items[0], time).await.map(|written| writes.respond_to_single(written))
+            }
+            WriteOperation::BatchWriteItem => self.write_batch(call, writes, time).boxed().await,
+            WriteOperation::TransactWriteItems => self.transact(call, writes, time).boxed().await,
+        };
+        if response.as_ref().is_err_and(|error| error.kind.status() >= 500) {
+            return response;
+        }
+        match self.confirm_tables(&tables, time).await {
+            Ok(()) => response,
+            Err(gone) if gone.kind == ErrorKind::ResourceNotFound && tables.0.len() == 1 => Err(gone),
+            Err(error) => Err(outcome_unknown(error)),
+        }
+    }
+
+    /// A write without a precondition, and with an id of its own.
+    pub(super) fn new_write(&self, change: Change) -> Write {
+        let (request, date) = (RequestId(rand::random()), self.cluster.expiry_time().now);
+        Write { request, date, attempt: Attempt::First, precondition: Precondition::default(), change }
+    }
+
+    /// Returns the outcome, and the output of the write's program.
+    pub(super) async fn write_key(&self, key: &ObjectKey, write: &Write, time: &Patience) -> Result<(Outcome, Bytes)> {
+        let attempt = |request, is_in_doubt| {
+            let mut write = write.clone();
+            write.note_attempt(attempt_after(is_in_doubt));
+            async move { self.coordinator.run_write(&request, key.clone(), write).await }
+        };
+        time.retry_write(attempt).await
+    }
+
+    async fn write_item(&self, call: &TableCall<'_>, item: &ItemWrite, time: &Patience) -> Result<Written> {
+        let (mut write, began) = (self.new_write(item.change.clone()), Instant::now());
+        if let Some(invocation) = call.invocation {
+            write.request = RequestId::undated(hash_for_caller(call, invocation.id, item.change.digest()));
+            write.attempt = if invocation.is_retry { Attempt::UndatedRetry } else { Attempt::First };
+        }
+        let (outcome, mut output) = self.write_key(&item.key, &write, time).await?;
+        self.coordinator.writes.note(began.elapsed());
+        if let Outcome::Done { version, .. } = outcome
+            && output.is_empty()
+            && item.returns_new_values()
+            && let Ok(current) = self.read_key(&item.key, time).boxed().await
+            && current.as_ref().map_or(Version::ABSENT, Version::of) == version
+        {
+            output = item.rebuild_output(item_of(current).as_ref())?;
+        }
+        item.result_of(outcome, &output)
+    }
+
+    async fn write_batch(&self, call: &TableCall<'_>, writes: Writes<'_>, time: &Patience) -> Result<Vec<u8>> {
+        let write = |item| async move {
+            let _turn = self.admission.wait_for_turn(time.deadline).await;
+            self.write_item(call, item, time).await
+        };
+        let results = join_all(writes.items.iter().map(write)).await;
+        writes.respond_to_batch(results)
+    }
+
+    /// The token or the invocation id names the transaction. So its verdict has a key of its own, and no retry depends on
+    /// the receipts of a hot item.
+    async fn transact(&self, call: &TableCall<'_>, writes: Writes<'_>, time: &Patience) -> Result<Vec<u8>> {
+        let mut transaction = writes.transaction()?;
+        let of_invocation =
+            call.invocation.map(|invocation| hash_for_caller(call, invocation.id, transaction.digest()));
+        if let Some(name) = writes.token.as_ref().map(|token| hash_for_caller(call, token, 0)).or(of_invocation) {
+            let named = transaction.named(&format!("$token {name:x}"), TOKEN_LIFETIME);
+            transaction = named.expect("the name is short").with_reusable_name();
+        }
+        let id = of_invocation
+            .map_or_else(|| RequestId::dated(self.cluster.expiry_time().now, rand::random()), RequestId::undated);
+        let run =
+            |request, is_in_doubt| self.transactions.run(request, transaction.clone(), id, attempt_after(is_in_doubt));
+        match time.retry_write(run).await? {
+            TransactOutcome::Committed { .. } => Ok(writes.respond_to_commit()),
+            TransactOutcome::Failed(failure) => {
+                let keys = writes.keys_to_explain(failure);
+                let items = if keys.is_empty() {
+                    Vec::new()
+                } else {
+                    self.read_snapshot(&keys, time).await.unwrap_or_default()
+                };
+                Err(writes.cancellation(failure, &items))
+            }
+            TransactOutcome::NameInUse { .. } => Err(Error::new(
+                ErrorKind::IdempotentParameterMismatch,
+                "A transaction with other actions has used this ClientRequestToken",
+            )),
+        }
+    }
+}
+
+fn attempt_after(is_in_doubt: bool) -> Attempt {
+    if is_in_doubt { Attempt::Retry } else { Attempt::First }
+}
+
+/// Binds an id to its user, and to the request with this digest. SDKs do not sign the invocation id.
+fn hash_for_caller(call: &TableCall<'_>, id: &str, digest: u64) -> u128 {
+    xxh3_128(&codec::encode(&(call.caller.name(), id, digest)))
+}
