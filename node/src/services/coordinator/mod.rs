@@ -37,7 +37,7 @@ mod route;
 mod scan;
 mod strict;
 mod table_catalog;
-mod table_items;
+pub(crate) mod table_items;
 mod typed;
 mod validate;
 
