@@ -160,7 +160,7 @@ soak: setup-test test-binaries ## The long variants of the simulation and of the
 
 fuzz:            ## Random bytes for what reads bytes: SECONDS=60 each (a nightly compiler, and cargo-fuzz)
 	@cargo fuzz --version >/dev/null 2>&1 || cargo install --quiet --locked cargo-fuzz
-	for target in contexts frames records; do \
+	for target in contexts expressions frames numbers records signatures; do \
 		cargo +nightly fuzz run --fuzz-dir tests/fuzz $$target -- -max_total_time=$(SECONDS) -max_len=65536 -rss_limit_mb=4096 || exit 1; done
 
 mutants: FILES = core/src node/src/services/coordinator storage/src/record_batch.rs storage/src/trees.rs storage/src/trees \
