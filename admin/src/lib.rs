@@ -67,6 +67,7 @@ pub fn catalog() -> Vec<Entry> {
         Entry::of_one_node::<access::UsersReport>(),
         Entry::of_one_node::<access::RolesReport>(),
         Entry::of_one_node::<access::TokensReport>(),
+        Entry::of_one_node::<access::AccessKeysReport>(),
     ]
 }
 

@@ -120,7 +120,7 @@ pub(crate) fn within_limit<T>(what: &str, all: Vec<T>, limit: usize) -> Result<V
 struct FirstMembers(usize);
 
 #[derive(Deserialize)]
-struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+pub(crate) struct Name<'a>(#[serde(borrow)] pub Cow<'a, str>);
 
 impl<'de> Visitor<'de> for FirstMembers {
     type Value = Vec<Member<'de>>;

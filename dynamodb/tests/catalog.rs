@@ -13,7 +13,7 @@ use crate::tables::{Server, creation, index, pets, ttl};
 
 #[test]
 fn the_bytes_of_an_entry_are_frozen() {
-    let parts: [&[u8]; 10] = [
+    let parts: [&[u8]; 11] = [
         b"\x01\x01\x0btables\0pets\x01",
         b"\x01\x01p\0\0",                                             // the key
         b"\x01\x03age\x07\0\x01\x01p\0\0\x02\x01\x01x\0\0\0\0\0\0\0", // the index
@@ -22,6 +22,7 @@ fn the_bytes_of_an_entry_are_frozen() {
         b"\0\0\x01\x0a\0\0\0",                                        // the capacity
         b"\0\x01",                                                    // the class and the protection
         b"\x01\x01k\x01v",                                            // the tags
+        b"\0\0",                                                      // the census
         b"\x01\x09\x32\0",                                            // the deletions
         b"\x64\x01\x01",                                              // the revision and the changes
     ];

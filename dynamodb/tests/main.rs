@@ -1,1 +1,10 @@
-//! x
+//! The tests of this crate, in one binary.
+
+mod catalog;
+mod expressions;
+mod keys;
+mod numbers;
+mod requests;
+mod signatures;
+mod tables;
+mod values;

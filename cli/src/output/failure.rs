@@ -403,7 +403,9 @@ impl From<BackupError> for Failure {
         let failure = match error {
             BackupError::Cluster(error) => Failure::from_client(error.into_details(), Intent::Read, &Names::default()),
             BackupError::Invalid(message) => Failure::usage(message),
-            denied @ BackupError::IndexDenied { .. } => Failure::denied(denied.to_string()),
+            denied @ (BackupError::IndexDenied { .. } | BackupError::TableDenied(_)) => {
+                Failure::denied(denied.to_string())
+            }
             BackupError::TooEarly { at, first } => Failure::failed(crate::report::backup::too_early(at, first)),
             // These messages contain their own advice.
             other => Failure::failed(other.to_string()),

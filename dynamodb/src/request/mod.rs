@@ -23,6 +23,7 @@ pub use self::envelope::Envelope;
 pub use self::page::{MAX_PAGE_BYTES, Page};
 pub use self::reads::{MAX_BATCH_BYTES, Reads};
 pub use self::scope::{Fetch, due_items};
+pub(crate) use self::view::Target;
 pub use self::write::{ItemWrite, Written};
 pub use self::writes::{TOKEN_LIFETIME, Writes};
 use crate::table::{Table, not_found};

@@ -149,8 +149,7 @@ impl<'t> Page<'t> {
         if target.index.is_some_and(|index| !self.scope.accepts(&item) || index.key.check_present(&item).is_err()) {
             return Ok(());
         }
-        let projected = item.iter().filter(|(name, _)| target.projects(name));
-        let size: usize = projected.map(|(name, value)| name.len() + value.size()).sum();
+        let size = target.size_of(&item);
         let shown = self.view.show(item, target);
         self.size.at_most += size.max(shown.as_ref().map_or(0, Item::size));
         self.pass(json, shown.map(|item| item.to_json().into()));

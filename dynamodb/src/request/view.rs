@@ -8,7 +8,7 @@ use crate::{Error, PageOperation, Result};
 
 /// A table, or one of its indexes.
 #[derive(Clone, Copy)]
-pub(super) struct Target<'t> {
+pub(crate) struct Target<'t> {
     pub table: &'t Table,
     pub index: Option<&'t Index>,
 }
@@ -51,6 +51,11 @@ impl<'t> Target<'t> {
     /// Whether the attribute belongs to `LastEvaluatedKey`. The table's key tells apart the items with one index key.
     pub fn is_in_cursor(self, name: &str) -> bool {
         self.table.key.includes(name) || self.key().includes(name)
+    }
+
+    /// The size of the projected attributes.
+    pub fn size_of(self, item: &Item) -> usize {
+        item.iter().filter(|(name, _)| self.projects(name)).map(|(name, value)| name.len() + value.size()).sum()
     }
 
     pub fn projects(self, name: &str) -> bool {

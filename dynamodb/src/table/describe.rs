@@ -1,10 +1,9 @@
 //! The responses of the control operations.
-//!
-//! Item counts and sizes are always 0. Nodes keep no such totals, and SDKs require the members.
 
 use serde_json::{Value, json};
 use starling_core::name::BucketName;
 
+use super::census::Totals;
 use super::settings::class_name;
 use super::update::Update;
 use super::{Index, IndexProjection, KeySchema, ListTables, Table, TableChange, not_found};
@@ -110,13 +109,13 @@ fn describe_table(table: &Table, status: &str) -> Value {
         "BillingModeSummary": { "BillingMode": table.capacity.billing().name() },
         "TableClassSummary": { "TableClass": class_name(table.is_infrequent_access) },
         "DeletionProtectionEnabled": table.is_protected,
-        "ItemCount": 0,
-        "TableSizeBytes": 0,
+        "ItemCount": table.census.of(None).items,
+        "TableSizeBytes": table.census.of(None).bytes,
     });
     table.capacity.describe(&mut description);
     for (list, is_local) in [("LocalSecondaryIndexes", true), ("GlobalSecondaryIndexes", false)] {
         let of_kind = table.indexes.iter().filter(|index| index.is_local == is_local);
-        let indexes: Vec<_> = of_kind.map(|index| describe_index(index, &arn)).collect();
+        let indexes: Vec<_> = of_kind.map(|index| describe_index(index, &arn, table.census.of(Some(index)))).collect();
         if !indexes.is_empty() {
             description[list] = indexes.into();
         }
@@ -124,7 +123,7 @@ fn describe_table(table: &Table, status: &str) -> Value {
     description
 }
 
-fn describe_index(index: &Index, table_arn: &str) -> Value {
+fn describe_index(index: &Index, table_arn: &str, totals: Totals) -> Value {
     let projection = match &index.projection {
         IndexProjection::All => json!({ "ProjectionType": "ALL" }),
         IndexProjection::KeysOnly => json!({ "ProjectionType": "KEYS_ONLY" }),
@@ -135,8 +134,8 @@ fn describe_index(index: &Index, table_arn: &str) -> Value {
         "IndexArn": format!("{table_arn}/index/{}", index.name),
         "KeySchema": describe_key(&index.key),
         "Projection": projection,
-        "ItemCount": 0,
-        "IndexSizeBytes": 0,
+        "ItemCount": totals.items,
+        "IndexSizeBytes": totals.bytes,
     });
     if !index.is_local {
         description["IndexStatus"] = json!(if index.is_backfilling { "CREATING" } else { "ACTIVE" });

@@ -7,8 +7,10 @@
 //! | `settings.rs` | capacity, billing and deletion protection |
 //! | `tags.rs` | parses and checks tags |
 //! | `update.rs` | changes an existing table |
+//! | `census.rs` | counts the items |
 //! | `describe.rs` | writes the responses |
 
+mod census;
 mod describe;
 mod request;
 mod schema;
@@ -24,6 +26,7 @@ use starling_core::index::{Attribute, Attributes, Definition, IndexId, ScalarKin
 use starling_core::name::{BucketName, BucketType};
 use starling_core::wall::WallTime;
 
+pub use self::census::Census;
 pub use self::describe::Report;
 pub use self::request::{Context, ControlRequest, ListTables, TableChange};
 use self::settings::Capacity;
@@ -52,6 +55,7 @@ pub struct Table {
     is_infrequent_access: bool,
     pub(crate) is_protected: bool,
     tags: BTreeMap<String, String>,
+    census: Census,
 }
 
 /// Only the keys of a global index can have several attributes.

@@ -8,7 +8,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::schema::{AttributeTypes, MAX_GLOBAL_INDEXES, MAX_LOCAL_INDEXES};
 use super::settings::{Capacity, Settings};
-use super::{Index, KeySchema, Report, Table, TableId, TableUpdate, bucket_of, describe, ensure, name_in_arn, tags};
+use super::{
+    Census, Index, KeySchema, Report, Table, TableId, TableUpdate, bucket_of, describe, ensure, name_in_arn, tags,
+};
 use crate::json::{self, Parameters};
 use crate::{ControlOperation, Result};
 
@@ -140,6 +142,7 @@ fn new_table(given: &mut Parameters<'_>, context: &Context<'_>) -> Result<Table>
         capacity: Capacity::default(),
         is_infrequent_access: false,
         is_protected: false,
+        census: Census::default(),
         tags: tags::read(given)?,
     };
     Settings::read(given)?.apply_to_new(&mut table)?;

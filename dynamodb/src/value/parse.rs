@@ -2,7 +2,6 @@
 //!
 //! JSON of the wrong shape is a `SerializationException`. A value that breaks a rule is a `ValidationException`.
 
-use std::borrow::Cow;
 use std::fmt;
 
 use base64::Engine as _;
@@ -14,7 +13,7 @@ use starling_core::index::ScalarKind;
 
 use super::budget::check_level;
 use super::{Budget, DOCUMENT_BYTES, ENTRY_BYTES, Item, Set, Value, check_name};
-use crate::json::malformed;
+use crate::json::{Name, malformed};
 use crate::{Error, ErrorKind, Result};
 
 impl Item {
@@ -89,9 +88,6 @@ impl Shape {
         })
     }
 }
-
-#[derive(Deserialize)]
-struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// Reads one piece of JSON. The result is `None` for `null`, which some clients send for the types that a value lacks.
 struct Reader<'a> {

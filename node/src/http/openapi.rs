@@ -15,7 +15,7 @@ use std::sync::LazyLock;
 use schemars::Schema;
 use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};
-use starling_admin::access::ChangeReport;
+use starling_admin::access::{ChangeReport, CreatedAccessKey};
 use starling_admin::catalog;
 use starling_admin::declaration::{Declaration, Parameters, Topic};
 use starling_core::bucket_type::Values;
@@ -65,8 +65,9 @@ fn add_reports(document: &mut Value) {
         let schema = (entry.schema)(&mut generator);
         document["paths"][entry.declaration.path()]["get"] = operation(&entry.declaration, &schema);
     }
-    // The hand-written operations that change users, roles and tokens refer to this schema.
+    // The hand-written operations that change users, roles and tokens refer to these schemas.
     generator.subschema_for::<ChangeReport>();
+    generator.subschema_for::<CreatedAccessKey>();
     for (name, schema) in generator.take_definitions(true) {
         let previous = std::mem::replace(&mut document["components"]["schemas"][&name], schema);
         debug_assert!(previous.is_null(), "openapi.json has a schema {name} too: rename one of the two");

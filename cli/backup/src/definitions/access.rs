@@ -49,7 +49,7 @@ impl SavedAccess {
 
     pub async fn restore(&self, control: &ControlClient, replaces: bool) -> Result<Vec<String>, BackupError> {
         let (own, caller) = (SavedAccess::export(control).await?, control.ask(call::whoami(), CALL_TIMEOUT).await?);
-        let mut notes = vec!["tokens are not in a backup, and are not restored".to_owned()];
+        let mut notes = vec!["access keys and tokens are not in a backup, and are not restored".to_owned()];
         for (subject, step) in self.steps(&own, &caller, replaces) {
             let reason = match step {
                 Ok(command) => match control.ask_access(call::change_access(command), CALL_TIMEOUT).await {

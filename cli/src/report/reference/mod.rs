@@ -148,6 +148,8 @@ fn security() -> Vec<Section> {
         Section::of("token list", &TokensReport::from(&accounts)),
         Section::of("Changes of users, roles and tokens", &access::tests::created()).and(&access::tests::changed()),
         Section::of("token create --file", &access::tests::saved()),
+        Section::of("access-key create", &access::tests::created_access_key()),
+        Section::of("access-key list", &access::tests::access_keys()),
         Section::of("cluster gossip-key, context-key", &access::tests::rotated()),
     ]
 }

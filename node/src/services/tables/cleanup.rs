@@ -25,6 +25,7 @@ use starling_proto::scan::ScanEntry;
 use starling_proto::trace::Trace;
 
 use super::Tables;
+use super::census::RunningCensus;
 use super::patience::{outcome_unknown, translate};
 use crate::runtime::lock;
 use crate::services::coordinator::Request;
@@ -53,11 +54,11 @@ impl Tables {
     /// Runs until the node stops.
     pub async fn clean_up(self: Arc<Self>) {
         let passes = async {
-            let (mut pause, mut cursors) = (MIN_PAUSE, PurgeCursors::new());
+            let (mut pause, mut cursors, mut census) = (MIN_PAUSE, PurgeCursors::new(), None);
             loop {
                 tokio::time::sleep(pause).await;
                 let (began, mut failure) = (Instant::now(), None);
-                let has_more = self.is_in_charge() && self.pass(&mut cursors, &mut failure).boxed().await;
+                let has_more = self.is_in_charge() && self.pass(&mut cursors, &mut census, &mut failure).boxed().await;
                 pause = if has_more {
                     Duration::ZERO
                 } else {
@@ -79,23 +80,39 @@ impl Tables {
     }
 
     /// Gives each table a turn, even if another table fails. Returns whether work is left.
-    async fn pass(&self, cursors: &mut PurgeCursors, failure: &mut Option<Error>) -> bool {
+    async fn pass(
+        &self,
+        cursors: &mut PurgeCursors,
+        census: &mut Option<RunningCensus>,
+        failure: &mut Option<Error>,
+    ) -> bool {
         let (mut last, mut has_more) = (None, false);
         loop {
             let after = last.as_ref();
             let page = self.once(|request| async move { self.coordinator.table_entries(&request, after).await }).await;
             let page = page.map_err(|error| *failure = Some(error)).unwrap_or_default();
             if page.is_empty() {
-                return has_more;
+                break;
             }
             for (name, entry) in page {
                 match self.take_turn(&name, &entry, cursors).await {
                     Ok(of_table) => has_more |= of_table,
                     Err(error) => *failure = Some(Error::new(error.kind, format!("table {name}: {error}"))),
                 }
+                if let Some(due) =
+                    entry.live_table().filter(|table| table.is_census_due(self.cluster.expiry_time().now))
+                {
+                    census.get_or_insert_with(|| RunningCensus::of(due));
+                }
                 last = Some(name);
             }
         }
+        if let Some(running) = census.as_mut().filter(|_| !has_more)
+            && self.continue_census(running).await == Ok(true)
+        {
+            *census = None;
+        }
+        has_more
     }
 
     async fn take_turn(&self, name: &BucketName, entry: &Entry, cursors: &mut PurgeCursors) -> Result<bool> {
@@ -197,7 +214,10 @@ impl Tables {
     }
 
     /// Makes one attempt, because the next pass is the retry.
-    async fn once<T, F: Future<Output = Result<T, RequestError>>>(&self, work: impl FnOnce(Request) -> F) -> Result<T> {
+    pub(super) async fn once<T, F: Future<Output = Result<T, RequestError>>>(
+        &self,
+        work: impl FnOnce(Request) -> F,
+    ) -> Result<T> {
         let request = self.coordinator.request(Trace::random(), Instant::now() + self.cluster.config.request_timeout);
         work(request.map_err(|not_serving| translate(not_serving.into()))?).await.map_err(translate)
     }

@@ -7,7 +7,9 @@
 //! | `reads.rs`, `writes.rs`, `pages.rs` | gets, writes and transactions, and queries and scans |
 //! | `patience.rs` | waits out failovers, because SDKs give up quickly |
 //! | `cleanup.rs` | deletes expired items, and the items of deleted tables |
+//! | `census.rs` | counts the items of tables |
 
+mod census;
 mod cleanup;
 mod control;
 mod pages;
