@@ -3,16 +3,15 @@
 import json
 import ssl
 import zlib
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-import boto3
 import httpx
 import pytest
-from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from cluster import Cluster, eventually
+from dynamodb import connect, error_of
 
 KEY = {"id": {"S": "a"}}
 DENIED, INVALID, UNKNOWN = "AccessDeniedException", "InvalidSignatureException", "UnrecognizedClientException"
@@ -62,23 +61,7 @@ def add_user(cluster, name, *grants):
 
 
 def client(cluster, key, node=0):
-    return boto3.client(
-        "dynamodb",
-        endpoint_url=cluster.urls[node],
-        region_name="eu-west-1",
-        aws_access_key_id=key["id"],
-        aws_secret_access_key=key["secret"],
-        verify=str(cluster.certs / "nodes-authority.crt"),
-        config=Config(retries={"total_max_attempts": 1}, defaults_mode="legacy"),
-    )
-
-
-def error_of(call, **request):
-    try:
-        call(**request)
-    except ClientError as error:
-        return error.response["Error"]["Code"]
-    return None
+    return connect(cluster.urls[node], key, verify=str(cluster.certs / "nodes-authority.crt"))
 
 
 def wait_for(cluster, key, error):
@@ -108,7 +91,7 @@ def test_an_unknown_key_is_refused(cluster, owner, key_id):
 
 
 def test_an_old_date_is_refused(cluster, owner, monkeypatch):
-    then = datetime.now(timezone.utc) - timedelta(minutes=16)
+    then = datetime.now(UTC) - timedelta(minutes=16)
     monkeypatch.setattr("botocore.auth.get_current_datetime", lambda: then)
     with pytest.raises(ClientError, match=f"{INVALID}.*Signature expired"):
         client(cluster, owner).list_tables()
