@@ -138,6 +138,7 @@ impl Node {
             counters.clone(),
             telemetry.clone(),
         );
+        let settings = SettingsSync::new(cluster.clone());
         let tables = Arc::new(Tables {
             cluster: cluster.clone(),
             coordinator: coordinator.clone(),
@@ -147,6 +148,7 @@ impl Node {
             security: security.clone(),
             indexes: indexes.clone(),
             transactions: transactions.clone(),
+            settings: settings.clone(),
             cleanup_failure: Mutex::default(),
         });
         let health = Health::new(
@@ -158,7 +160,6 @@ impl Node {
             security.clone(),
             environment,
         );
-        let settings = SettingsSync::new(cluster.clone());
         let bucket_config = BucketConfig::new(cluster.clone(), proposer.clone());
         let stats = Stats {
             health: health.clone(),

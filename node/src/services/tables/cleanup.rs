@@ -18,6 +18,7 @@ use starling_dynamodb::catalog::Entry;
 use starling_dynamodb::request::due_items;
 use starling_dynamodb::table::TableId;
 use starling_dynamodb::{Error, Result};
+use starling_proto::control::SettingsChange;
 use starling_proto::data::{KeysRequest, RequestError};
 use starling_proto::index::{INDEX_BUILDING, NO_SUCH_INDEX, QueryRequest};
 use starling_proto::range::RangePage;
@@ -119,8 +120,28 @@ impl Tables {
         if entry.is_deleting() {
             self.once(|request| async move { self.coordinator.finish_table_deletion(&request, name).await }).await?;
         }
+        if entry.table.is_none() && entry.deleted.iter().all(|(_, at)| self.may_purge(*at)) {
+            self.clear_settings(name).await?;
+        }
         let has_more = entry.live_table().is_some_and(|table| table.ttl.is_some()) && self.expire(name).await?;
         Ok(self.purge_all(name, &entry.deleted, cursors).await? || has_more)
+    }
+
+    fn may_purge(&self, deleted_at: WallTime) -> bool {
+        deleted_at.after(TIMEOUTS_BEFORE_PURGE * self.cluster.config.request_timeout) <= self.cluster.expiry_time().now
+    }
+
+    /// Otherwise a deleted table would count among the buckets with settings, and its backup would become overdue.
+    async fn clear_settings(&self, name: &BucketName) -> Result<()> {
+        let registers = self.cluster.store.settings().registers(name).cloned().unwrap_or_default();
+        let set = registers.into_iter().filter(|(_, register)| register.text.is_some());
+        let change =
+            SettingsChange { bucket: name.clone(), changes: set.map(|(setting, _)| (setting, None)).collect() };
+        if change.changes.is_empty() {
+            Ok(())
+        } else {
+            self.settings.set(change).await.map(drop).map_err(outcome_unknown)
+        }
     }
 
     /// Returns whether due items are left.
@@ -169,8 +190,7 @@ impl Tables {
         deleted: &[(TableId, WallTime)],
         cursors: &mut PurgeCursors,
     ) -> Result<bool> {
-        let latest = self.cluster.expiry_time().now.before(TIMEOUTS_BEFORE_PURGE * self.cluster.config.request_timeout);
-        let due: Vec<TableId> = deleted.iter().filter(|(_, at)| *at <= latest).map(|(id, _)| *id).collect();
+        let due: Vec<TableId> = deleted.iter().filter(|(_, at)| self.may_purge(*at)).map(|(id, _)| *id).collect();
         let (began, mut done) = (Instant::now(), 0);
         while done < due.len() && began.elapsed() < TURN {
             done += usize::from(self.purge_page(name, due[done], cursors).await?);
@@ -185,11 +205,15 @@ impl Tables {
     /// Returns whether this was the table's last page.
     async fn purge_page(&self, name: &BucketName, id: TableId, cursors: &mut PurgeCursors) -> Result<bool> {
         self.admission.yield_to_requests().await;
-        let list =
-            KeysRequest { prefix: id.key_prefix(), after: cursors.remove(&id.0), ..KeysRequest::new(name.clone()) };
+        let list = KeysRequest {
+            prefix: id.key_prefix(),
+            after: cursors.get(&id.0).cloned(),
+            ..KeysRequest::new(name.clone())
+        };
         let page = self.once(|request| Arc::clone(&self.coordinator).list_keys(request, list)).await?;
         let deleted = self.delete_all(name, page.keys.into_iter().map(|key| (key, None)).collect()).await?;
         self.counters.table_items_purged.add(deleted);
+        cursors.remove(&id.0);
         cursors.extend(page.next.map(|last| (id.0, last)));
         Ok(!cursors.contains_key(&id.0))
     }

@@ -32,6 +32,7 @@ use starling_proto::trace::Trace;
 use self::patience::Patience;
 use crate::cluster::Cluster;
 use crate::runtime::counters::Counters;
+use crate::services::bucket_settings::SettingsSync;
 use crate::services::coordinator::Coordinator;
 use crate::services::indexes::Indexes;
 use crate::services::transactions::Transactions;
@@ -47,6 +48,7 @@ pub struct Tables {
     pub(crate) counters: Arc<Counters>,
     pub(crate) telemetry: Arc<Telemetry>,
     pub(crate) security: Arc<Security>,
+    pub(crate) settings: Arc<SettingsSync>,
     pub(crate) indexes: Arc<Indexes>,
     pub(crate) transactions: Arc<Transactions>,
     /// Since when each pass of the cleanup has failed, and its last error.
