@@ -160,7 +160,16 @@ fn legacy_parameters_test_and_change_top_level_attributes() {
     let new = updated(parse(&json!({"AttributeUpdates": {"l": {"Action": "ADD", "Value": list(&[1])}}})));
     assert_eq!(new, updated(expression(UPDATE, "SET l = list_append(l, :l)")));
     assert!(!parse(&json!({"AttributeUpdates": {"n": {"Action": "DELETE"}}})).unwrap().update.creates_item());
-    assert!(expression(UPDATE, "REMOVE n").unwrap().update.creates_item());
+}
+
+#[test]
+fn an_update_that_only_removes_creates_no_item() {
+    for (text, creates) in
+        [("REMOVE n", false), ("REMOVE n DELETE ns :ns", false), ("REMOVE n SET a = :1", true), ("ADD n :1", true)]
+    {
+        assert_eq!(expression(UPDATE, text).unwrap().update.creates_item(), creates, "{text}");
+    }
+    assert!(Update::default().creates_item());
 }
 
 #[test]
@@ -205,7 +214,7 @@ fn conditions_and_updates_keep_their_encoding() {
     let symbols: &[u8] = b"\x01\x01a\x01\x09{\"N\":\"1\"}";
     assert_eq!(codec::encode(&condition), [symbols, &[2, 0, 1, 0, 1, 1, 5, 2, 1, 0, 0, 1, 2]].concat());
     let update = expression(UPDATE, "SET a = a - :1").unwrap().update;
-    assert_eq!(codec::encode(&update), [symbols, &[1, 0, 0, 0, 3, 1, 0, 0, 0, 0, 5, 0]].concat());
+    assert_eq!(codec::encode(&update), [symbols, &[1, 0, 0, 0, 3, 1, 0, 0, 0, 0, 5]].concat());
 }
 
 /// Conditions with their results.

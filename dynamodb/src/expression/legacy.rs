@@ -65,7 +65,7 @@ pub(super) fn update(json: &RawValue, budget: &mut Budget) -> Result<Update> {
         let change = change(Parameters::of("An update", json)?, &mut symbols, budget)?;
         actions.push(Action { path: Path::of(symbols.add_new_name(name)), change });
     }
-    Update::legacy(symbols, actions)
+    Update::new(symbols, actions)
 }
 
 /// Reads `AttributesToGet`.

@@ -19,7 +19,6 @@ pub struct Update {
     symbols: Symbols,
     /// Their paths are sorted and disjoint.
     actions: Vec<Action>,
-    skips_missing_item: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,13 +41,7 @@ impl Update {
     pub(super) fn new(symbols: Symbols, mut actions: Vec<Action>) -> Result<Update> {
         actions.sort_unstable_by(|left, right| left.path.cmp(&right.path));
         actions.windows(2).try_for_each(|pair| pair[0].path.check_disjoint(&pair[1].path, &symbols))?;
-        Ok(Update { symbols, actions, skips_missing_item: false })
-    }
-
-    pub(super) fn legacy(symbols: Symbols, actions: Vec<Action>) -> Result<Update> {
-        let only_deletes = actions.iter().all(|action| matches!(action.change, Change::Remove | Change::Delete(_)));
-        let skips_missing_item = only_deletes && !actions.is_empty();
-        Ok(Update { skips_missing_item, ..Update::new(symbols, actions)? })
+        Ok(Update { symbols, actions })
     }
 
     /// The new item, within the limits of size and depth. For a missing item, pass its key attributes.
@@ -77,9 +70,10 @@ impl Update {
         self.symbols.value_bytes()
     }
 
-    /// Every update creates a missing item, except `AttributeUpdates` that only delete.
+    /// As in DynamoDB, an update that only removes does not create a missing item, but an empty update does.
     pub fn creates_item(&self) -> bool {
-        !self.skips_missing_item
+        self.actions.is_empty()
+            || self.actions.iter().any(|action| matches!(action.change, Change::Set(_) | Change::Add(_)))
     }
 
     /// The result of `ReturnValues: UPDATED_OLD`.
