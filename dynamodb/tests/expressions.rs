@@ -189,8 +189,21 @@ fn contradictory_and_unused_parameters_are_refused() {
 }
 
 #[test]
+fn an_expression_has_at_most_300_operators_and_functions() {
+    let tests = format!("{}size(s) = :3", "n = :1 OR ".repeat(149));
+    let sums = Vec::from_iter((0..300).map(|at| format!("a{at}=n+:1"))).join(",");
+    for (parameter, at_limit, too_long) in [
+        (CONDITION, tests.clone(), format!("NOT {tests}")),
+        (UPDATE, format!("SET {sums}, b = n"), format!("SET {sums}, b = if_not_exists(b, n)")),
+    ] {
+        assert!(expression(parameter, &at_limit).is_ok(), "{parameter}");
+        assert!(expression(parameter, &too_long).unwrap_err().message.contains("too many operators"), "{parameter}");
+    }
+}
+
+#[test]
 fn deep_nesting_does_not_overflow_the_stack() {
-    assert!(holds(expression(CONDITION, &format!("{}n = :1{}", "NOT(".repeat(800), ")".repeat(800)))));
+    assert!(holds(expression(CONDITION, &format!("{}n = :1{}", "NOT(".repeat(298), ")".repeat(298)))));
     assert!(expression(CONDITION, &"(".repeat(4096)).is_err());
     assert!(expression(UPDATE, &format!("SET a = {}", "(".repeat(4000))).is_err());
 }

@@ -108,6 +108,16 @@ impl Condition {
     }
 }
 
+impl Node {
+    /// The number of operators and functions.
+    pub fn operators(&self) -> usize {
+        match self {
+            Node::Test(test) => 1 + test.operands().filter(|operand| matches!(operand, Operand::Size(_))).count(),
+            Node::Connective(_) => 1,
+        }
+    }
+}
+
 impl Test {
     /// Refuses a test that is wrong for every item.
     pub fn check(&self, symbols: &Symbols) -> Result<()> {

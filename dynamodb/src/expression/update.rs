@@ -91,6 +91,14 @@ impl Update {
     }
 }
 
+impl Action {
+    /// The number of operators and functions. The `=` of an assignment does not count.
+    pub fn operators(&self) -> usize {
+        let Change::Set(formula) = &self.change else { return 0 };
+        formula.0.iter().filter(|step| !matches!(step, Instruction::Constant(_) | Instruction::Attribute(_))).count()
+    }
+}
+
 /// The walk over the old item. Each method gets the actions whose first `depth` steps lead to `old`.
 struct Rewrite<'a> {
     symbols: &'a Symbols,

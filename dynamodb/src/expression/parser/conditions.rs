@@ -8,7 +8,7 @@
 //! bare      = constant | path | "size" "(" ( constant | path ) ")"
 //! ```
 
-use super::Parser;
+use super::{Parser, check_operators};
 use crate::expression::condition::{CONNECTIVES, Condition, Connective, Node, Operand, Operator, Test, length_of};
 use crate::{Error, Result};
 
@@ -34,6 +34,7 @@ pub(in crate::expression) fn condition(mut parser: Parser<'_>) -> Result<Conditi
     if !yard.pending.is_empty() {
         return Err(parser.unexpected("\")\""));
     }
+    check_operators(yard.nodes.iter().map(Node::operators).sum())?;
     Ok(Condition { symbols: parser.finish()?, nodes: yard.nodes })
 }
 

@@ -24,6 +24,7 @@ use crate::value::MAX_LEVELS;
 use crate::{Error, Result};
 
 const MAX_EXPRESSION_BYTES: usize = 4096;
+const MAX_OPERATORS: usize = 300;
 
 static RESERVED_WORDS: LazyLock<BTreeSet<&str>> =
     LazyLock::new(|| include_str!("reserved_words.txt").split_ascii_whitespace().collect());
@@ -156,6 +157,15 @@ impl<'a> Parser<'a> {
         let position = self.length - self.rest.len() - self.token.len() + 1;
         Error::validation(format!("Syntax error at character {position}: expected {expected}"))
     }
+}
+
+fn check_operators(count: usize) -> Result<()> {
+    if count > MAX_OPERATORS {
+        return Err(Error::validation(format!(
+            "The expression contains too many operators and functions: it has {count}, and the limit is {MAX_OPERATORS}"
+        )));
+    }
+    Ok(())
 }
 
 pub(super) fn is_word_character(character: char) -> bool {

@@ -8,7 +8,7 @@
 //!         | "if_not_exists" "(" path "," term ")" | "list_append" "(" term "," term ")"
 //! ```
 
-use super::Parser;
+use super::{Parser, check_operators};
 use crate::expression::check_type;
 use crate::expression::formula::{Formula, Instruction};
 use crate::expression::symbols::ValueId;
@@ -39,6 +39,7 @@ pub(in crate::expression) fn update(mut parser: Parser<'_>) -> Result<Update> {
         seen.push(clause);
         actions.extend(parser.separated(|parser| parser.action(clause))?);
     }
+    check_operators(actions.iter().map(Action::operators).sum())?;
     Update::new(parser.symbols, actions)
 }
 
