@@ -217,10 +217,7 @@ impl Health {
 
     fn stuck_table_cleanup(&self) -> Option<Problem> {
         let error = self.tables.stuck_cleanup()?;
-        Some(
-            Kind::TableCleanupStuck
-                .because(format!("it cannot delete expired items, or those of deleted tables: {error}")),
-        )
+        Some(Kind::TableCleanupStuck.because(format!("it cannot expire, purge or count the items of tables: {error}")))
     }
 
     fn clock(&self) -> Option<Problem> {

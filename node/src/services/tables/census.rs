@@ -1,5 +1,6 @@
-//! Counts the items of one table at a time. Each pass of the cleanup reads one page, so a large table delays no expiry.
+//! Counts the items of tables. Each pass of the cleanup reads one page, so a large table delays no expiry.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use starling_dynamodb::Result;
@@ -11,26 +12,40 @@ use starling_proto::scan::{ScanContents, ScanRequest};
 
 use super::Tables;
 
-pub(super) struct RunningCensus {
+/// Further tables wait until a census has ended.
+const MAX_RUNNING: usize = 64;
+
+/// The running censuses take turns, so that a small table never waits for a large one.
+#[derive(Default)]
+pub(super) struct Censuses(VecDeque<RunningCensus>);
+
+struct RunningCensus {
     table: Table,
     next: ScanRequest,
     census: Census,
 }
 
-impl RunningCensus {
-    pub fn of(table: &Table) -> RunningCensus {
+impl Censuses {
+    pub fn add(&mut self, table: &Table) {
+        if self.0.len() == MAX_RUNNING || self.0.iter().any(|running| running.table.id == table.id) {
+            return;
+        }
         let (prefix, contents) = (table.id.key_prefix(), ScanContents { values: true, ..ScanContents::default() });
         let next = ScanRequest { prefix, contents, bytes: MAX_PAGE_BYTES, ..ScanRequest::new(table.name.clone()) };
-        RunningCensus { table: table.clone(), next, census: Census::default() }
+        self.0.push_back(RunningCensus { table: table.clone(), next, census: Census::default() });
     }
 }
 
 impl Tables {
+    pub(super) async fn continue_a_census(&self, Censuses(all): &mut Censuses) -> Result<()> {
+        let Some(mut running) = all.pop_front() else { return Ok(()) };
+        let has_ended = self.continue_census(&mut running).await;
+        all.extend((has_ended != Ok(true)).then_some(running));
+        has_ended.map(drop)
+    }
+
     /// Returns whether the census has ended. After an error, the step can be repeated.
-    pub(super) async fn continue_census(
-        &self,
-        RunningCensus { table, next, census }: &mut RunningCensus,
-    ) -> Result<bool> {
+    async fn continue_census(&self, RunningCensus { table, next, census }: &mut RunningCensus) -> Result<bool> {
         self.admission.yield_to_requests().await;
         let page = self.once(|request| Arc::clone(&self.coordinator).scan(request, next.clone())).await?;
         let mut counted = census.clone();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _, stream};
 use starling_core::index::TermRange;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Value;
@@ -26,7 +26,7 @@ use starling_proto::scan::ScanEntry;
 use starling_proto::trace::Trace;
 
 use super::Tables;
-use super::census::RunningCensus;
+use super::census::Censuses;
 use super::patience::{outcome_unknown, translate};
 use crate::runtime::lock;
 use crate::services::coordinator::Request;
@@ -55,7 +55,7 @@ impl Tables {
     /// Runs until the node stops.
     pub async fn clean_up(self: Arc<Self>) {
         let passes = async {
-            let (mut pause, mut cursors, mut census) = (MIN_PAUSE, PurgeCursors::new(), None);
+            let (mut pause, mut cursors, mut census) = (MIN_PAUSE, PurgeCursors::new(), Censuses::default());
             loop {
                 tokio::time::sleep(pause).await;
                 let (began, mut failure) = (Instant::now(), None);
@@ -81,12 +81,7 @@ impl Tables {
     }
 
     /// Gives each table a turn, even if another table fails. Returns whether work is left.
-    async fn pass(
-        &self,
-        cursors: &mut PurgeCursors,
-        census: &mut Option<RunningCensus>,
-        failure: &mut Option<Error>,
-    ) -> bool {
+    async fn pass(&self, cursors: &mut PurgeCursors, census: &mut Censuses, failure: &mut Option<Error>) -> bool {
         let (mut last, mut has_more) = (None, false);
         loop {
             let after = last.as_ref();
@@ -103,15 +98,13 @@ impl Tables {
                 if let Some(due) =
                     entry.live_table().filter(|table| table.is_census_due(self.cluster.expiry_time().now))
                 {
-                    census.get_or_insert_with(|| RunningCensus::of(due));
+                    census.add(due);
                 }
                 last = Some(name);
             }
         }
-        if let Some(running) = census.as_mut().filter(|_| !has_more)
-            && self.continue_census(running).await == Ok(true)
-        {
-            *census = None;
+        if !has_more && let Err(error) = self.continue_a_census(census).await {
+            *failure = Some(error);
         }
         has_more
     }
@@ -123,8 +116,9 @@ impl Tables {
         if entry.table.is_none() && entry.deleted.iter().all(|(_, at)| self.may_purge(*at)) {
             self.clear_settings(name).await?;
         }
-        let has_more = entry.live_table().is_some_and(|table| table.ttl.is_some()) && self.expire(name).await?;
-        Ok(self.purge_all(name, &entry.deleted, cursors).await? || has_more)
+        let has_deleted_items = self.purge_all(name, &entry.deleted, cursors).await;
+        let has_due_items = entry.live_table().is_some_and(|table| table.ttl.is_some()) && self.expire(name).await?;
+        Ok(has_deleted_items? || has_due_items)
     }
 
     fn may_purge(&self, deleted_at: WallTime) -> bool {
@@ -137,11 +131,12 @@ impl Tables {
         let set = registers.into_iter().filter(|(_, register)| register.text.is_some());
         let change =
             SettingsChange { bucket: name.clone(), changes: set.map(|(setting, _)| (setting, None)).collect() };
-        if change.changes.is_empty() {
-            Ok(())
-        } else {
-            self.settings.set(change).await.map(drop).map_err(outcome_unknown)
+        // The name may have a new table by now, with settings of its own.
+        let current = |request| async move { self.coordinator.table(&request, name).await };
+        if change.changes.is_empty() || self.once(current).await?.is_some() {
+            return Ok(());
         }
+        self.settings.set(change).await.map(drop).map_err(outcome_unknown)
     }
 
     /// Returns whether due items are left.
@@ -233,8 +228,10 @@ impl Tables {
             }
             .boxed()
         };
-        let deleted: Vec<u64> = stream::iter(keys).map(delete).buffer_unordered(DELETES_AT_ONCE).try_collect().await?;
-        Ok(deleted.iter().sum())
+        // One failing key must not keep the other keys from being deleted.
+        let deleted: Vec<Result<u64>> =
+            stream::iter(keys).map(delete).buffer_unordered(DELETES_AT_ONCE).collect().await;
+        deleted.into_iter().sum()
     }
 
     /// Makes one attempt, because the next pass is the retry.

@@ -7,10 +7,10 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use futures::{FutureExt as _, TryFutureExt as _};
-use starling_core::name::ObjectKey;
-use starling_core::range::GroupRange;
+use starling_core::name::{BucketName, ObjectKey};
+use starling_core::range::{GroupRange, after_prefix, group_key};
 use starling_core::report::Refusal;
-use starling_core::token::Token;
+use starling_core::token::{RingPosition, Token};
 use starling_dynamodb::request::{Envelope, Fetch, MAX_PAGE_BYTES, Page};
 use starling_dynamodb::{PageOperation, Result};
 use starling_proto::data::RequestError;
@@ -42,7 +42,9 @@ impl Tables {
             Fetch::Scan { positions, after } => self.fill_from_scan(&mut page, positions, after, time).boxed().await,
         };
         self.confirm_tables(&tables, time).await?;
-        page.respond(has_ended?)
+        // After a late failure, the items so far are valid. If the failure persists, the next page fails.
+        let has_ended = has_ended.or_else(|error| if page.has_advanced() { Ok(false) } else { Err(error) })?;
+        page.respond(has_ended)
     }
 
     /// Returns whether the range has ended.
@@ -117,7 +119,7 @@ impl Tables {
             let found = time.retry(|request| Arc::clone(&self.coordinator).scan(request, asked.clone())).await?;
             add_all(page, found.entries)?;
             let Some(next) = found.next else { return Ok(true) };
-            asked.from = next;
+            asked.from = skip_foreign_group(next, &asked.bucket, &positions);
         }
         Ok(false)
     }
@@ -135,6 +137,13 @@ impl Tables {
         }
         Ok(held.is_some())
     }
+}
+
+/// A page cannot end within the items of another segment, so it must not spend its time on them.
+fn skip_foreign_group(next: ScanPosition, table: &BucketName, positions: &RangeInclusive<u64>) -> ScanPosition {
+    let group = ObjectKey::new(table.clone(), next.key.clone()).ok().as_ref().and_then(group_key);
+    let foreign = group.filter(|group| !positions.contains(&RingPosition::of(group).0.0));
+    ScanPosition { key: foreign.and_then(|group| after_prefix(group.key())).map_or(next.key, Bytes::from), ..next }
 }
 
 /// A value shares its memory with its whole record or message, which the page must not keep alive.

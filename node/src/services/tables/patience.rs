@@ -17,13 +17,11 @@ use crate::support::telemetry::labels::Outcome;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(200));
 /// A call takes at most this many times `request_timeout`, so that a step that has timed out gets another attempt.
 const TIMEOUTS_PER_CALL: u32 = 2;
-/// A longer overload is passed on as throttling, for which SDKs slow down.
-const OVERLOAD_PATIENCE: Duration = Duration::from_millis(500);
 
 pub(super) struct Patience {
     coordinator: Arc<Coordinator>,
     trace: Trace,
-    began: Instant,
+    pub began: Instant,
     pub deadline: Instant,
 }
 
@@ -80,11 +78,9 @@ impl Patience {
             | RequestError::ConditionNotMet(_)
             | RequestError::Internal(_)
             | RequestError::Refused(Refusal::Stopping) => false,
-            RequestError::Overloaded { .. } | RequestError::Refused(Refusal::Overloaded) => {
-                self.began.elapsed() < OVERLOAD_PATIENCE
-            }
             RequestError::Other(other) => other.effect == Effect::TryElsewhere || other.kind == INDEX_BUILDING,
             RequestError::Refused(_)
+            | RequestError::Overloaded { .. }
             | RequestError::NotServing(_)
             | RequestError::ReadQuorumNotMet { .. }
             | RequestError::WriteOutcomeUnknown { .. }

@@ -1,5 +1,6 @@
 //! `GetItem`, `BatchGetItem` and `TransactGetItems`.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -12,8 +13,9 @@ use starling_dynamodb::request::{Envelope, MAX_BATCH_BYTES, Reads};
 use starling_dynamodb::{ReadOperation, Result};
 use starling_proto::data::GetRequest;
 
-use super::patience::{Patience, translate};
+use super::patience::Patience;
 use super::{TableCall, Tables};
+use crate::support::admission::AdmittedBulk;
 
 const READS_AT_ONCE: usize = 16;
 
@@ -27,9 +29,13 @@ impl Tables {
         let envelope = Envelope::of_reads(operation, call.body)?;
         let tables = self.open_tables(call, &envelope, time).await?;
         let reads = Reads::new(operation, envelope, &tables)?;
+        let mut admitted = None;
         let items = match operation {
             ReadOperation::GetItem => vec![item_of(self.read_key(&reads.keys()[0], time).await?)],
-            ReadOperation::BatchGetItem => self.read_batch(reads.keys(), time).boxed().await?,
+            ReadOperation::BatchGetItem => {
+                let admitted = admitted.insert(time.retry(|_| ready(self.admission.admit_bulk(0))).await?);
+                self.read_batch(reads.keys(), admitted, time).boxed().await?
+            }
             ReadOperation::TransactGetItems => self.read_snapshot(reads.keys(), time).boxed().await?,
         };
         self.confirm_tables(&tables, time).await?;
@@ -53,7 +59,12 @@ impl Tables {
     }
 
     /// Reads at least the first key. Stops at a failure, and when the response or the node's memory is full.
-    async fn read_batch(&self, keys: &[ObjectKey], time: &Patience) -> Result<Vec<Option<Bytes>>> {
+    async fn read_batch(
+        &self,
+        keys: &[ObjectKey],
+        admitted: &mut AdmittedBulk,
+        time: &Patience,
+    ) -> Result<Vec<Option<Bytes>>> {
         let read = |key: ObjectKey| {
             async move {
                 let _turn = self.admission.wait_for_turn(time.deadline).await;
@@ -61,12 +72,11 @@ impl Tables {
             }
             .boxed()
         };
-        let mut admitted = self.admission.admit_bulk(0).map_err(translate)?;
         let (mut reads, mut items, mut bytes) =
             (stream::iter(keys.to_vec()).map(read).buffered(READS_AT_ONCE), Vec::new(), 0);
         while let Some(item) = reads.next().await {
             bytes += item.iter().flatten().map(Bytes::len).sum::<usize>();
-            let fits = bytes <= MAX_BATCH_BYTES && self.admission.enlarge_bulk(&mut admitted, bytes).is_ok();
+            let fits = bytes <= MAX_BATCH_BYTES && self.admission.enlarge_bulk(admitted, bytes).is_ok();
             if !items.is_empty() && (item.is_err() || !fits) {
                 break;
             }

@@ -65,6 +65,8 @@ impl Tables {
     async fn write_item(&self, call: &TableCall<'_>, item: &ItemWrite, time: &Patience) -> Result<Written> {
         let (mut write, began) = (self.new_write(item.change.clone()), Instant::now());
         if let Some(invocation) = call.invocation {
+            // A retry may have overtaken this attempt since its arrival.
+            write.date = write.date.before(time.began.elapsed());
             write.request = RequestId::undated(hash_for_caller(call, invocation.id, item.change.digest()));
             write.attempt = if invocation.is_retry { Attempt::UndatedRetry } else { Attempt::First };
         }
@@ -98,7 +100,11 @@ impl Tables {
             call.invocation.map(|invocation| hash_for_caller(call, invocation.id, transaction.digest()));
         if let Some(name) = writes.token.as_ref().map(|token| hash_for_caller(call, token, 0)).or(of_invocation) {
             let named = transaction.named(&format!("$token {name:x}"), TOKEN_LIFETIME);
-            transaction = named.expect("the name is short").with_reusable_name();
+            transaction = named.expect("the name is short");
+        }
+        // Without an invocation id, only the name can keep a late attempt from committing after a cancellation.
+        if of_invocation.is_some() {
+            transaction = transaction.with_reusable_name();
         }
         let id = of_invocation
             .map_or_else(|| RequestId::dated(self.cluster.expiry_time().now, rand::random()), RequestId::undated);

@@ -18,6 +18,12 @@ use super::get::Absence;
 use super::{damaged, majority, tally};
 use crate::runtime::lock;
 use crate::services::coordinator::{Coordinator, Request};
+use crate::support::admission::Admitted;
+
+/// The limit on the number of requests is enough to bound the memory of smaller items.
+const LARGE_ITEM: usize = 64 << 10;
+/// A round holds the old item, the new item, and an output.
+const COPIES_OF_ITEM: usize = 3;
 
 pub(super) struct Chosen {
     pub object: Object,
@@ -54,6 +60,7 @@ impl Coordinator {
         batch: &mut Batch,
     ) -> Result<Chosen, NotChosen> {
         let mut acceptors = Acceptors::of(self, request, key, Absence::Unfenced).await;
+        let _admitted = self.admit_large_item(key, &acceptors.known, batch)?;
         // This node's copy predicts whether the commands change anything. If they do not, a read can decide them.
         if self.apply_if_unchanged(key, &acceptors.known, batch).is_some()
             && let Some(object) = acceptors.read().await
@@ -93,6 +100,25 @@ impl Coordinator {
         Register::open(key.bucket().bucket_type(), object, moment)
             .map(|register| register.with_interpreter(edit::interpret))
             .map_err(damaged)
+    }
+
+    /// A short program can rewrite a large item, so the sizes of the commands do not bound the memory of this round. A round
+    /// that ends a transaction is never refused, because other requests wait for it.
+    fn admit_large_item(
+        &self,
+        key: &ObjectKey,
+        known: &Object,
+        batch: &Batch,
+    ) -> Result<Option<Admitted>, RequestError> {
+        if !key.bucket().properties().holds_items()
+            || known.weight() < LARGE_ITEM
+            || batch.commands().any(Command::ends_transaction)
+        {
+            return Ok(None);
+        }
+        let mut admitted = self.admission.admit(0)?;
+        self.admission.enlarge(&mut admitted, COPIES_OF_ITEM * known.weight())?;
+        Ok(Some(admitted))
     }
 
     /// The results of the commands on this state. None if the commands need a round.

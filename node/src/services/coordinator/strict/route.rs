@@ -36,7 +36,7 @@ pub(super) struct Route {
 
 impl Route {
     pub fn new(key: ObjectKey, command: Command) -> Route {
-        let skips_first_primary = command.as_write().is_some_and(|write| write.attempt == Attempt::Retry);
+        let skips_first_primary = command.as_write().is_some_and(|write| write.attempt >= Attempt::Retry);
         Route { propose: Propose { key, command }, is_in_doubt: false, skips_first_primary }
     }
 
