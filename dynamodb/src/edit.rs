@@ -98,7 +98,8 @@ impl Edit {
         // The digest leaves out the indexes, because they can change between two attempts.
         let digest = xxh3_64(&code);
         code.extend(codec::encode(&index_keys));
-        Change::Run(Program { code: code.into(), digest, adds_value })
+        let needs_output = self.wanted.values.is_some() || self.wanted.item_on_failure;
+        Change::Run(Program { code: code.into(), digest, adds_value, needs_output })
     }
 
     fn evaluate(&self, stored: Option<&Bytes>, index_keys: &[KeySchema]) -> Result<Evaluation> {

@@ -36,7 +36,7 @@ pub use self::ballot::Ballot;
 pub use self::involvement::Involvement;
 pub use self::lock::{LeaseWatch, Lock, MAX_HOLDER_BYTES, MAX_LEASE, MIN_LEASE};
 pub use self::losses::Losses;
-pub use self::program::{Evaluation, Interpreter, MAX_KEPT_OUTPUT, Program};
+pub use self::program::{Evaluation, Interpreter, MAX_KEPT_OUTPUT, Program, ProposedOutput};
 pub use self::proposer::{Poll, Survey};
 pub use self::receipts::{Claim, ClaimRefused, MAX_RECEIPTS, retry_window};
 pub(crate) use self::receipts::{MIN_RETRY_WINDOW, Receipts};

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::Outcome;
+use super::{Attempt, Outcome};
 use crate::object::Value;
 
 /// A key does not keep a larger output for retries.
@@ -24,6 +24,8 @@ pub struct Program {
     pub digest: u64,
     /// False for a delete or a check, which a full disk accepts.
     pub adds_value: bool,
+    /// Whether the sender needs the output. A second proposer can only return an output that the key has kept.
+    pub needs_output: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,7 +65,49 @@ impl Outputs {
     }
 }
 
+/// What a proposer remembers of a write's failed rounds. Another proposer may adopt the state of such a round, and the write
+/// then meets its own receipt.
+#[derive(Debug)]
+pub struct ProposedOutput(Option<Bytes>);
+
+impl ProposedOutput {
+    /// The receipt of a retry may come from another proposer. That is also true of a first attempt that was sent again, but
+    /// its sender no longer waits for this proposer.
+    pub fn new(attempt: Attempt) -> ProposedOutput {
+        ProposedOutput((attempt != Attempt::First).then(Bytes::new))
+    }
+
+    /// If two rounds have different outputs, nobody knows which round has left the receipt.
+    pub fn note(&mut self, output: Bytes) {
+        self.0 = Some(if self.0.as_ref().is_none_or(|earlier| *earlier == output) { output } else { Bytes::new() });
+    }
+
+    /// The output that belongs to the write's receipt, if it is known.
+    pub fn of_receipt(self) -> Option<Bytes> {
+        self.0.filter(|output| !output.is_empty())
+    }
+}
+
 /// The interpreter of a register that was given none.
 pub(super) fn refuse_all(_: &[u8], _: Option<&Bytes>) -> Evaluation {
     Evaluation { result: Err(Outcome::Inapplicable), output: Bytes::new() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_proposer_vouches_only_for_the_one_output_of_a_first_attempt() {
+        let after = |attempt, rounds: &[&'static str]| {
+            let mut proposed = ProposedOutput::new(attempt);
+            rounds.iter().for_each(|output| proposed.note(Bytes::from(*output)));
+            proposed.of_receipt()
+        };
+        assert_eq!(after(Attempt::First, &["a", "a"]), Some("a".into()));
+        assert_eq!(after(Attempt::First, &[]), None);
+        assert_eq!(after(Attempt::First, &["a", "b", "b"]), None);
+        assert_eq!(after(Attempt::First, &["", "a"]), None);
+        assert_eq!(after(Attempt::Retry, &["a"]), None);
+    }
 }

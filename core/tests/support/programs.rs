@@ -25,7 +25,7 @@ pub fn interpret(code: &[u8], value: Option<&Bytes>) -> Evaluation {
 
 pub fn program(code: &str) -> Change {
     let digest = code.bytes().map(u64::from).sum();
-    Change::Run(Program { code: code.to_owned().into(), digest, adds_value: code != "check" })
+    Change::Run(Program { code: code.to_owned().into(), digest, adds_value: code != "check", needs_output: true })
 }
 
 /// Applies a write and `others` further writes. Returns the outcome of the first write's retry, which has a later date,

@@ -71,7 +71,7 @@ pub fn add_commands(table: &mut Table) {
         Set => Change::Set(Value::Tombstone),
         SetKeepingExpiry => Change::SetKeepingExpiry(Value::live(bytes("v"))),
         Apply => write().change,
-        Run => Change::Run(Program { code: bytes("p"), digest: 7, adds_value: true }),
+        Run => Change::Run(Program { code: bytes("p"), digest: 7, adds_value: true, needs_output: false }),
     });
     table.heading("strict: Operation");
     every!(table, Operation {

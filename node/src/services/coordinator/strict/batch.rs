@@ -7,8 +7,9 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use starling_core::name::ObjectKey;
-use starling_core::strict::{Attempt, MAX_RECEIPTS};
+use starling_core::strict::{Attempt, MAX_RECEIPTS, ProposedOutput};
 use starling_core::transaction::Obstacle;
 use starling_proto::data::RequestError;
 use starling_proto::strict::{Command, Decided, Decision};
@@ -42,6 +43,7 @@ pub(super) struct Waiter {
     pub command: Command,
     /// Whether this is a write that some acceptor may have accepted.
     was_proposed: bool,
+    output: ProposedOutput,
     /// Set when the command is first blocked.
     parked_until: Option<Instant>,
     reply: oneshot::Sender<Result<Decided, RequestError>>,
@@ -65,7 +67,8 @@ impl Waiter {
         reply: oneshot::Sender<Result<Decided, RequestError>>,
         admitted: Option<Admitted>,
     ) -> Waiter {
-        Waiter { request, command, was_proposed: false, parked_until: None, reply, _admitted: admitted }
+        let output = ProposedOutput::new(command.as_write().map_or(Attempt::First, |write| write.attempt));
+        Waiter { request, command, was_proposed: false, output, parked_until: None, reply, _admitted: admitted }
     }
 }
 
@@ -123,6 +126,11 @@ impl Batch {
                 waiter.command.note_attempt(Attempt::Proposed);
                 waiter.was_proposed = true;
             }
+            if let CommandResult::Decided(Decision::Output(_, output)) = result {
+                waiter.output.note(output.clone());
+            } else if matches!(result, CommandResult::Decided(Decision::Write(applied)) if !applied.repeated) {
+                waiter.output.note(Bytes::new());
+            }
         }
     }
 
@@ -133,6 +141,10 @@ impl Batch {
         for (mut waiter, result) in self.waiters.drain(..).zip(results) {
             let decision = match result {
                 CommandResult::Read => Decision::Read(object.clone()),
+                CommandResult::Decided(Decision::Write(applied)) if applied.repeated => waiter
+                    .output
+                    .of_receipt()
+                    .map_or(Decision::Write(applied), |output| Decision::Output(applied, output)),
                 CommandResult::Decided(decision) => decision,
                 CommandResult::Blocked(obstacle) => {
                     let wait = if waiter.command.may_wait() { MAX_PARKED } else { Duration::ZERO };

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
-use starling_core::strict::Attempt;
+use starling_core::strict::{Attempt, Change};
 use starling_core::write_routing::{Action, Coordinator as Target, Event, RoutingPlan, WriteRouting};
 use starling_proto::data::RequestError;
 use starling_proto::hello::Class;
@@ -22,6 +22,8 @@ use crate::services::coordinator::{Coordinator, Request};
 
 pub(super) const MIN_PATIENCE: Duration = Duration::from_millis(100);
 
+/// A second proposer would lose a large output, so a primary that is only slow gets the time to return it.
+const MIN_PATIENCE_FOR_OUTPUT: Duration = Duration::from_secs(1);
 /// A forwarded command takes three round trips, and may wait for two more of an earlier round.
 const ROUND_TRIPS: u32 = 5;
 
@@ -109,7 +111,10 @@ impl Coordinator {
         let link = self.cluster.links.get(to, Class::Peer);
         let usual = link.map_or(Duration::ZERO, |link| link.slow_after() + ROUND_TRIPS * link.writes.latency.mean());
         let parked = propose.command.as_step().map_or(Duration::ZERO, |_| MAX_PARKED);
-        let patience = (usual.max(MIN_PATIENCE) + parked + time_to_send(bytes)).min(longest);
+        let change = propose.command.as_write().map(|write| &write.change);
+        let needs_output = matches!(change, Some(Change::Run(program)) if program.needs_output);
+        let least = if needs_output { MIN_PATIENCE_FOR_OUTPUT } else { MIN_PATIENCE };
+        let patience = (usual.max(least) + parked + time_to_send(bytes)).min(longest);
         let call =
             |client: Arc<PeerClient>, context| async move { client.strict_propose(context, propose.into()).await };
         match attempt_of_primary(to, self.call_primary(to, patience, request, Forwarded::One, call).await) {
