@@ -46,7 +46,7 @@ pub struct Entry {
     /// The earlier tables of this name whose items still have to be purged, with the times of their deletion.
     pub deleted: Vec<(TableId, WallTime)>,
     is_deleting: bool,
-    /// Stays 0 until the first index, which keeps other tables out of the nodes' [`Catalog`].
+    /// Stays 0 until the first index, so tables that never had an index stay out of the nodes' [`Catalog`].
     index_revision: u64,
     /// The newest change is first.
     changes: Vec<ChangeId>,
@@ -135,7 +135,7 @@ impl Entry {
         }
     }
 
-    /// Gives changed indexes a revision that replaces every node's copy. The time takes part because an empty entry is
+    /// Gives changed indexes a revision that replaces every node's copy. It includes the time, because an empty entry is
     /// deleted with its revision, and this node's `catalog` may have missed that revision.
     pub fn revise_indexes(
         &mut self,

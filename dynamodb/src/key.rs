@@ -24,10 +24,10 @@ pub const MAX_SORT_KEY_BYTES: usize = 1024;
 const MAX_UNHASHED_BYTES: usize = 1000;
 const TABLE_ID_BYTES: usize = 18;
 
-/// Programs compare this text.
+/// Applications match on this text, so it must not change.
 pub(crate) const SCHEMA_MISMATCH: &str = "The provided key element does not match the schema";
 
-/// The item key in a stored key. None if the key is no stored key.
+/// The item key in a stored key. None if the key is not a stored key.
 pub fn without_table_id(stored_key: &Bytes) -> Option<Bytes> {
     (stored_key.starts_with(b"%%") && stored_key.len() >= TABLE_ID_BYTES).then(|| stored_key.slice(TABLE_ID_BYTES..))
 }

@@ -49,7 +49,7 @@ pub(super) struct Part {
 pub(super) struct Name {
     pub home: ObjectKey,
     pub holds_for: Duration,
-    /// If not, a failure is final only for its own request id.
+    /// Whether a failure uses up the name. If false, a failure is final only for its own request id.
     pub binds_failures: bool,
 }
 

@@ -116,7 +116,7 @@ fn comparison(mut entry: Parameters<'_>, budget: &mut Budget) -> Result<(Operato
     Ok((operator, values.into_iter().map(|json| read_value(json, budget)).collect::<Result<_>>()?))
 }
 
-/// The rules that expressions do not have.
+/// Checks the rules that apply only to legacy parameters.
 fn check_values(operator: Operator, values: &[Value]) -> Result<()> {
     let tag = values.first().map(Value::tag);
     if values.iter().any(|value| Some(value.tag()) != tag) {

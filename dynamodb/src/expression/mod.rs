@@ -6,7 +6,7 @@
 //! Conditions and updates travel to the proposer of a key. They are flat lists in postfix order, so decoding and evaluating
 //! them needs no recursion. They hold each name and value once, however often the expression mentions it.
 //!
-//! Programs search DynamoDB's messages for phrases such as "document path provided in the update expression is invalid", so
+//! Clients search DynamoDB's messages for phrases such as "document path provided in the update expression is invalid", so
 //! our messages contain these phrases.
 
 mod condition;

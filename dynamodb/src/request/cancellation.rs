@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::json::{self, ObjectWriter};
 use crate::{Error, ErrorKind};
 
-/// Programs compare this text.
+/// Applications match on this text, so it must not change.
 const CONDITION_FAILED: &str = "The conditional request failed";
 
 #[derive(Clone)]
@@ -28,7 +28,7 @@ pub(super) fn cancelled_by(position: usize, count: usize, reason: Reason) -> Err
     cancelled(&reasons)
 }
 
-/// Older SDKs show only the message, so programs read the codes from its brackets.
+/// Older SDKs show only the message, so applications read the codes from its brackets.
 pub(super) fn cancelled(reasons: &[Option<Reason>]) -> Error {
     let codes: Vec<_> = reasons.iter().map(|reason| code(reason.as_ref())).collect();
     let message = format!("Transaction cancelled, with these reasons for its actions [{}]", codes.join(", "));

@@ -1,4 +1,4 @@
-//! `ConsumedCapacity`, in DynamoDB's units. Starling enforces no capacity, but programs limit their own rate with it.
+//! `ConsumedCapacity`, in DynamoDB's units. Starling enforces no capacity, but applications use it for rate limits.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ enum Detail {
     Indexes,
 }
 
-/// What a request has asked for. It changes only the price, because all reads and writes are linearizable.
+/// The requested consistency. It changes only the reported capacity, because all reads and writes are linearizable.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Consistency {
     Eventual,

@@ -93,7 +93,7 @@ impl<'a> Envelope<'a> {
 
     /// A write that can reveal what an item holds also needs the permission to read.
     pub fn needs(&self) -> Vec<Need> {
-        // Otherwise a user who may only read could store verdicts.
+        // A transaction with only checks still stores a verdict, so it needs the permission to write.
         let checks_need_write = self.parts.iter().all(|part| part.kind == Kind::Check);
         let mut needs = Vec::new();
         for Part { kind, table, parameters, .. } in &self.parts {

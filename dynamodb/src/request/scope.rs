@@ -25,7 +25,7 @@ use crate::{Error, PageOperation, Result};
 const MAX_SEGMENTS: i64 = 1_000_000;
 /// An older time in a TTL attribute is taken for a mistake, and never expires.
 const MAX_TTL_AGE: Duration = Duration::from_secs(5 * 365 * 24 * 3600);
-/// Programs compare this text.
+/// Applications match on this text, so it must not change.
 const INVALID_START: &str = "The provided starting key is invalid";
 
 /// A read of stored keys.
@@ -172,7 +172,7 @@ impl Scope {
 }
 
 /// The tests must cover the partition key and some leading attributes of the sort key. Only the last test of the sort key
-/// may be no equality.
+/// may be something other than an equality.
 fn check_tests(tests: &[(String, KeyTest)], key: &KeySchema) -> Result<()> {
     let known = tests.iter().filter(|(name, _)| key.includes(name)).count();
     for (position, attribute) in key.attributes().enumerate().take(known.max(key.partition.len())) {

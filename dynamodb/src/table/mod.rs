@@ -36,7 +36,7 @@ use crate::{Error, ErrorKind, Result};
 /// The limit for the names of tables, of indexes, and of the attributes in a definition.
 const MAX_NAME_BYTES: usize = 255;
 
-/// Random, so a table that is deleted and created again never meets its old items.
+/// Random, so a table that is deleted and created again never sees the old table's items.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TableId(pub u64);
 

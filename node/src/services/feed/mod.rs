@@ -65,7 +65,7 @@ pub struct Feed {
 
 /// What a consumer has asked for, after validation.
 struct Query {
-    /// In stored keys.
+    /// Selects stored keys, so for a table its prefix includes the table's id.
     selection: Selection,
     mapping: KeyMapping,
     limit: usize,

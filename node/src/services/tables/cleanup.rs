@@ -40,7 +40,7 @@ const TURN: Duration = Duration::from_secs(5);
 /// The items of a deleted table stay for this many times `request_timeout`, so that no late write follows the purge.
 const TIMEOUTS_BEFORE_PURGE: u32 = 3;
 const DELETES_AT_ONCE: usize = 32;
-/// A cleanup that fails for this long is a problem of the node.
+/// A cleanup that fails for this long is reported as a health problem of the node.
 const STUCK: Duration = Duration::from_secs(300);
 
 /// The last key that was purged of each deleted table. Without it, each turn would begin by reading all the tombstones.
@@ -125,7 +125,7 @@ impl Tables {
         deleted_at.after(TIMEOUTS_BEFORE_PURGE * self.cluster.config.request_timeout) <= self.cluster.expiry_time().now
     }
 
-    /// Otherwise a deleted table would count among the buckets with settings, and its backup would become overdue.
+    /// If a deleted table kept its settings, it would count towards their limit, and its backup would become overdue.
     async fn clear_settings(&self, name: &BucketName) -> Result<()> {
         let registers = self.cluster.store.settings().registers(name).cloned().unwrap_or_default();
         let set = registers.into_iter().filter(|(_, register)| register.text.is_some());
@@ -151,7 +151,7 @@ impl Tables {
             let Some(due) = self.once(|request| self.read_due(request, name, range.clone())).await? else {
                 return Ok(false);
             };
-            // The version keeps an item that was renewed since the query.
+            // Each delete is conditional on the version, so an item that was renewed since the query survives.
             let with_version = |entry: ScanEntry| Some((entry.key, Some(Version(entry.siblings.first()?.dot.counter))));
             let deleted = self.delete_all(name, due.entries.into_iter().filter_map(with_version).collect()).await?;
             self.counters.table_items_expired.add(deleted);

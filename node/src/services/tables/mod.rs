@@ -51,7 +51,7 @@ pub struct Tables {
     pub(crate) settings: Arc<SettingsSync>,
     pub(crate) indexes: Arc<Indexes>,
     pub(crate) transactions: Arc<Transactions>,
-    /// Since when each pass of the cleanup has failed, and its last error.
+    /// When the cleanup's current run of failures began, and its last error.
     pub(crate) cleanup_failure: Mutex<Option<(Instant, Error)>>,
 }
 

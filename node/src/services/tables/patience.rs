@@ -1,4 +1,4 @@
-//! Repeats the steps of a call until its deadline. An SDK's own retries end within 0.2 s, which no failover can rely on.
+//! Repeats the steps of a call until its deadline. An SDK's own retries can end within 0.2 s, too soon for a failover.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

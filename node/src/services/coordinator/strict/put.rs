@@ -103,7 +103,7 @@ impl Coordinator {
             Outcome::LockHeld => refused(LOCK_HELD, "the lock is held"),
             Outcome::LockLost => refused(LOCK_LOST, "this token does not hold the lock"),
             Outcome::Blocked => key_busy(),
-            // Only a program is inapplicable, so that receipt belongs to another write.
+            // Only a program can be inapplicable, so a receipt with that outcome belongs to another write.
             Outcome::Reused | Outcome::Inapplicable => self.claim_error(ClaimRefused::Reused, put.request_id),
             Outcome::Misdated => self.claim_error(ClaimRefused::Misdated, put.request_id),
             Outcome::Forgotten => self.claim_error(ClaimRefused::Forgotten, put.request_id),
