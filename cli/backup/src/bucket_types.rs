@@ -6,6 +6,8 @@ use futures::future::try_join_all;
 use starling_client::{Client, Error, ErrorKind};
 use starling_core::name::{BucketName, BucketType};
 
+use crate::create::Setback;
+
 /// The buckets of all types that have keys or tombstones, except locks, and all tables.
 ///
 /// # Errors
@@ -14,23 +16,24 @@ pub async fn list_buckets(client: &Client) -> Result<BTreeSet<BucketName>, Error
     bucket_listing(client).await.map(|(buckets, _)| buckets)
 }
 
-/// Like [`list_buckets`]. Also returns whether unreachable members may hold further buckets.
-pub(crate) async fn bucket_listing(client: &Client) -> Result<(BTreeSet<BucketName>, bool), Error> {
+/// Like [`list_buckets`]. Also returns why there may be further buckets.
+pub(crate) async fn bucket_listing(client: &Client) -> Result<(BTreeSet<BucketName>, Option<Setback>), Error> {
     let list = |bucket_type: BucketType| async move {
         match client.bucket_listing(bucket_type).await {
             // A cluster gets typed keys only after all its nodes have been upgraded.
-            Err(error) if error.kind() == ErrorKind::Unsupported => Ok((Vec::new(), false)),
+            Err(error) if error.kind() == ErrorKind::Unsupported => Ok((Vec::new(), None)),
             // The list of tables needs a majority in one partition. The other buckets must not depend on that partition.
             Err(error) if error.kind().is_temporary() && bucket_type.properties().holds_items() => {
-                Ok((Vec::new(), true))
+                Ok((Vec::new(), Some(Setback::Cluster(error))))
             }
-            listed => listed.map(|list| (list.found, list.may_be_incomplete)),
+            listed => listed.map(|list| (list.found, list.may_be_incomplete.then_some(Setback::HiddenWrites))),
         }
     };
     let lists: Vec<_> = BucketType::ALL.iter().copied().filter(|of| of.properties().is_backed_up).map(list).collect();
     let lists = try_join_all(lists).await?;
-    let may_be_incomplete = lists.iter().any(|(_, may_be_incomplete)| *may_be_incomplete);
-    Ok((lists.into_iter().flat_map(|(found, _)| found).collect(), may_be_incomplete))
+    let setbacks = lists.iter().filter_map(|(_, setback)| setback.clone());
+    let setback = setbacks.max_by_key(|setback| matches!(setback, Setback::Cluster(_)));
+    Ok((lists.into_iter().flat_map(|(found, _)| found).collect(), setback))
 }
 
 /// The buckets of all types that have the name of this bucket.

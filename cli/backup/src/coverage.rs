@@ -52,6 +52,10 @@ impl Coverage {
     pub fn of(points: &[Manifest], names: Option<&BTreeSet<BucketName>>, partitions: RangeInclusive<u16>) -> Coverage {
         let wanted: BTreeSet<BucketName> = match names {
             Some(names) => names.iter().flat_map(with_each_type).collect(),
+            // After its tables were deleted, a backup of named tables still shows that these names have no data.
+            None if points.iter().all(|point| point.names().next().is_none()) => {
+                points.iter().flat_map(|point| point.scope.buckets.iter().flatten()).flat_map(with_each_type).collect()
+            }
             None => points.iter().flat_map(Manifest::names).flat_map(with_each_type).collect(),
         };
         let (mut buckets, mut others, mut elsewhere) = (BTreeMap::new(), Vec::new(), BTreeMap::new());

@@ -52,6 +52,11 @@ pub enum BackupError {
     #[error("the backup has no bucket {0} at that time: `starling backup list` shows its buckets")]
     NoBucket(BucketName),
     #[error(
+        "the backup has no table {table} at that time; the last point with that table was closed at {closed}: restore it \
+         with `--at {closed}`"
+    )]
+    DeletedTable { table: BucketName, closed: String },
+    #[error(
         "at that time the backup lacks {count} partitions, from {first} on: let the other workers finish their backups, or \
          restore only some partitions with `--partitions`"
     )]

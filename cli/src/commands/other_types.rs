@@ -12,6 +12,7 @@ use starling_client::Client;
 use starling_core::name::{BucketName, BucketType, ObjectKey};
 
 use crate::connect::session::Session;
+use crate::connect::table::describe;
 use crate::output::Out;
 
 /// The longest delay for a hint.
@@ -83,6 +84,16 @@ pub async fn note_bucket_if_empty(bucket: &BucketName, session: &Session, out: &
     let Some(client) = client_for_hints(session, out) else { return };
     if has_keys(&client, bucket).await == Some(false) {
         note_bucket(bucket, session, out).await;
+    }
+}
+
+/// Names the table that has the name of this plain bucket, even if the table is empty.
+pub async fn note_table(bucket: &BucketName, session: &Session, out: &Out) {
+    if bucket.bucket_type() == BucketType::Default && !out.is_json() && describe(bucket, session, TIMEOUT).await.is_ok()
+    {
+        out.note(format!(
+            "the table {bucket} is separate from the bucket {bucket}: for the table, use `--type tables`"
+        ));
     }
 }
 

@@ -126,6 +126,23 @@ async fn one_of_several_workers_saves_and_restores_a_whole_table() {
     assert_eq!(items(&client, "copy").await, items(&client, "orders").await);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_restore_of_a_deleted_table_names_the_last_point_with_the_table() {
+    let (_cluster, cli, client) = single_node().await;
+    let item = table_with_item(&client, "id").await;
+    let points = cli.text("backup create ~/backups --bucket orders -o json");
+    let last: Value = serde_json::from_str(points.lines().last().unwrap()).unwrap();
+    let at = format!("--at {}", text(&last["closed"]));
+    delete_table(&client, "orders").await;
+    for _ in 0..2 {
+        back_up(&cli, " --bucket orders");
+        assert_fails(&cli, "restore ~/backups --bucket orders", &at);
+        assert!(!cli.text("backup list ~/backups").contains("not known to be complete"));
+    }
+    cli.run(0, &format!("restore ~/backups --bucket orders {at}"));
+    assert_eq!(items(&client, "orders").await, [item]);
+}
+
 async fn single_node() -> (Cluster, Cli, Client) {
     let cluster = Cluster::start_with_flags(1, &PATIENT_NODES).await;
     let (cli, client) = (Cli(Starling::of(&cluster)), cluster.patient_client().await);

@@ -77,6 +77,22 @@ async fn an_import_reports_malformed_items_and_replaces_items_only_on_request() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn import_and_watch_point_to_a_table_with_the_name_of_the_bucket() {
+    let cluster = Cluster::start(3).await;
+    let (client, starling) = (cluster.client().await, Starling::of(&cluster));
+    create_table(&client, "orders", &KEY).await;
+    let (file, dir) = (starling.file("items.json", &lines(&[order(1, "figs")])), tempfile::tempdir().unwrap());
+    let assert_hint = |line: &[&str]| {
+        let printed = starling.run(line).stderr;
+        assert!(printed.contains("`--type tables`"), "{printed}");
+    };
+    assert_hint(&["import", "orders", &file]);
+    assert_hint(&["import", "orders", &file, "--key=Item.user"]);
+    assert_hint(&["import", "orders", dir.path().to_str().unwrap()]);
+    assert_hint(&["watch", "orders", "--until-caught-up"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_watch_prints_items_and_the_key_attributes_of_deleted_items() {
     let cluster = Cluster::start(3).await;
     let (client, starling) = (cluster.client().await, Starling::of(&cluster));

@@ -40,13 +40,14 @@ impl Backup {
     ) -> Result<Buckets, BackupError> {
         let could_list = self.may_list(control).await?;
         let (listed, setback) = loop {
-            let setback = match bucket_listing(&self.client).await {
-                Ok((listed, may_be_incomplete)) => break (listed, may_be_incomplete.then_some(Setback::HiddenWrites)),
-                Err(error) => Setback::from(error),
+            let (listed, setback) = match bucket_listing(&self.client).await {
+                Ok((listed, Some(setback @ Setback::Cluster(_)))) => (listed, setback),
+                Ok(listing) => break listing,
+                Err(error) => (BTreeSet::new(), Setback::from(error)),
             };
             // A listing needs all partitions. Those of this worker may still be readable.
             if !patience.retries(&setback).await {
-                break (BTreeSet::new(), Some(setback));
+                break (listed, Some(setback));
             }
         };
         patience.end_request();
@@ -70,7 +71,13 @@ impl Backup {
         }
         // A name without any bucket is backed up as an empty plain bucket, so that a restore finds the name.
         for name in self.scope.buckets.iter().flatten() {
-            if !with_each_type(name).any(|bucket| names.contains(&bucket) || listed.contains(&bucket)) {
+            // An empty bucket in the place of a deleted table would let a restore succeed without the table.
+            let was_deleted = unlisted.is_none()
+                && self
+                    .last
+                    .as_ref()
+                    .is_some_and(|(_, last)| last.names().all(|saved| saved.as_str() != name.as_str()));
+            if !was_deleted && !with_each_type(name).any(|bucket| names.contains(&bucket) || listed.contains(&bucket)) {
                 names.insert(name.clone());
             }
         }

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use starling_core::name::BucketName;
+use starling_core::name::{BucketName, BucketType};
 use starling_core::wall::WallTime;
 
 use crate::catalog::{Catalog, Files};
@@ -20,6 +20,8 @@ use crate::{BackupError, with_each_type};
 
 /// A bucket gets a note if some of its partitions were saved this long before the newest point.
 const NOTABLE_AGE: Duration = Duration::from_secs(10 * 60);
+/// The search for a deleted table reads at most this many manifests. A refusal then has only the general advice.
+const MAX_SEARCHED_POINTS: usize = 10_000;
 
 pub(super) struct Wanted<'a> {
     pub at: Option<WallTime>,
@@ -98,7 +100,7 @@ pub(super) async fn choose(catalog: &Catalog, wanted: &Wanted<'_>) -> Result<Pla
         |bucket: BucketName| coverage.buckets.contains_key(&bucket) || coverage.elsewhere.contains_key(&bucket);
     let is_unknown = |name: &&BucketName| !with_each_type(name).any(is_known);
     if let Some(name) = wanted.buckets.into_iter().flatten().find(is_unknown) {
-        return Err(BackupError::NoBucket(name.clone()));
+        return Err(explain_absence(catalog, &found, name).await);
     }
     if let Some((first, count)) = coverage.uncovered() {
         return Err(BackupError::Uncovered { first, count });
@@ -177,6 +179,24 @@ fn check_order(points: &[Manifest], wanted: &Wanted<'_>) -> Result<(), BackupErr
         ))),
         None => Ok(()),
     }
+}
+
+/// Names the last earlier point that has a table of this name, if there is such a point.
+async fn explain_absence(catalog: &Catalog, found: &[Candidate<'_>], name: &BucketName) -> BackupError {
+    let table = name.clone().with_type(BucketType::Tables);
+    let mut earlier = Vec::from_iter(found.iter().flat_map(|&(last, files)| files.points.range(..=last)));
+    earlier.sort_unstable();
+    let mut manifests = std::pin::pin!(catalog.manifests(earlier.into_iter().rev().take(MAX_SEARCHED_POINTS)));
+    while let Some((_, point)) = manifests.next().await {
+        match point {
+            Ok(point) if point.buckets.contains_key(&table) => {
+                return BackupError::DeletedTable { table, closed: utc(point.closed) };
+            }
+            Err(error) if !error.is_in_backup() => return error,
+            Ok(_) | Err(_) => {}
+        }
+    }
+    BackupError::NoBucket(name.clone())
 }
 
 /// A scan that has missed some members may lack keys, and `--replace` would delete these keys.

@@ -69,8 +69,8 @@ impl Restore {
 
     /// The buckets that have keys. If unreachable members may hold further buckets, all restored buckets count too.
     pub(super) async fn buckets_in_use(&self) -> Result<BTreeSet<BucketName>, BackupError> {
-        let (mut in_use, may_be_incomplete) = bucket_listing(&self.client).await?;
-        if may_be_incomplete {
+        let (mut in_use, unlisted) = bucket_listing(&self.client).await?;
+        if unlisted.is_some() {
             in_use.extend(self.buckets().into_iter().map(|(_, into)| into));
         }
         Ok(in_use)

@@ -13,6 +13,7 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 const NOTE: &str = "the names of transactions that a restore undoes stay used, for 10 minutes by default: a replay \
                     under the old name answers `repeated` and writes nothing, so replay under a new name. A restore \
                     point can also hold a part of a transaction, so check your application's invariants";
+const TABLES_NOTE: &str = ". For tables, the name is the ClientRequestToken, and a replay succeeds without writing";
 
 impl Restore {
     /// A note for the user if the restore changes or deletes strict keys or items, unless the cluster is known to have no names.
@@ -25,7 +26,8 @@ impl Restore {
             return None;
         }
         let has_no_names = tokio::time::timeout(SEARCH_TIMEOUT, self.has_no_names()).await.unwrap_or(false);
-        (!has_no_names).then(|| NOTE.to_owned())
+        let has_tables = self.buckets().iter().any(|(bucket, _)| bucket.properties().holds_items());
+        (!has_no_names).then(|| [NOTE, if has_tables { TABLES_NOTE } else { "" }].concat())
     }
 
     /// False after any error. A name is a key without a value, so only a scan with tombstones shows it.

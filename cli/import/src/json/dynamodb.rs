@@ -10,22 +10,23 @@ use crate::scan::Excerpt;
 
 const STATISTICS: [&str; 3] = ["Count", "ScannedCount", "ConsumedCapacity"];
 const CURSORS: [&str; 2] = ["LastEvaluatedKey", "NextToken"];
+const ITEMS: &[u8] = br#""Items":["#;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Response {
     pub has_next_page: bool,
 }
 
-/// An object with any other field is an ordinary record.
+/// The fields may have any order. An object with any other field is an ordinary record.
 pub fn response(excerpt: &Excerpt) -> Option<Response> {
-    if !compact(excerpt.start.as_bytes()).starts_with(br#"{"Items":["#) {
-        return None;
-    }
-    let (items, rest) = excerpt.end.split_at(memmem::rfind(&excerpt.end, br#""Count""#)?);
-    items.trim_ascii_end().strip_suffix(b"],")?;
-    let fields: HashMap<String, Option<IgnoredAny>> = serde_json::from_slice(&[b"{", rest].concat()).ok()?;
+    let parse = |parts: &[&[u8]]| serde_json::from_slice::<HashMap<String, Option<IgnoredAny>>>(&parts.concat()).ok();
+    let (start, end) = (compact(excerpt.start.as_bytes()), &excerpt.end);
+    let mut fields = parse(&[&start[..memmem::find(&start, ITEMS)?], ITEMS, b"]}"])?;
+    // The last bracket may be in a string of the cursor.
+    fields.extend(memchr::memrchr_iter(b']', end).find_map(|at| parse(&[b"{", ITEMS, &end[at..]]))?);
+    fields.remove("Items");
     let is_known = |name: &String| STATISTICS.iter().chain(&CURSORS).any(|known| known == name);
     let has = |name: &str| matches!(fields.get(name), Some(Some(_)));
-    (has("ScannedCount") && fields.keys().all(is_known))
+    (has("Count") && has("ScannedCount") && fields.keys().all(is_known))
         .then(|| Response { has_next_page: CURSORS.into_iter().any(has) })
 }

@@ -86,6 +86,16 @@ fn the_items_of_a_dynamodb_scan_are_its_records() {
 }
 
 #[test]
+fn the_fields_of_a_dynamodb_scan_may_be_sorted() {
+    for cursor in ["", r#""NextToken": "x","#, r#""LastEvaluatedKey": {"id": {"S": "]"}},"#] {
+        let start = r#"{"ConsumedCapacity": null, "Count": 1, "Items": [{"id": {"S": "a"}}],"#;
+        let text = [start, cursor, r#""ScannedCount": 1}"#].concat();
+        assert_eq!(read(&text, key("id")), [r#"a={"id":{"S":"a"}}"#]);
+        assert_eq!(open(text, key("id")).unwrap().warning().is_none(), cursor.is_empty());
+    }
+}
+
+#[test]
 fn the_escaped_quotes_of_cqlsh_need_an_option() {
     let names = ["id", "v"].map(str::to_owned);
     for (cell, value, hint) in [

@@ -43,6 +43,7 @@ use starling_import::{Encoding, Escape, RecordFormat, parse_encoding};
 use crate::args::{BucketArg, Global, Ttl, WriteQuorum, parse_duration, parse_ttl};
 use crate::commands::import::files::Files;
 use crate::commands::import::pipeline::Import;
+use crate::commands::other_types;
 use crate::commands::type_checks::refuse;
 use crate::connect::session::Session;
 use crate::connect::table::describe;
@@ -179,7 +180,11 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
         return Err(Failure::usage(format!("{of_type} cannot be imported, because an old state must never come back")));
     }
     let key_schema = key_schema(&args, global).await?;
-    let files = Files::open(&args, key_schema.as_ref())?;
+    let files = Files::open(&args, key_schema.as_ref());
+    if files.is_err() && key_schema.is_none() {
+        suggest_table(&args, global, out).await;
+    }
+    let files = files?;
     files.warn(out);
     if Path::new(bucket.as_str()).is_file() {
         out.warn(format!("{} is taken as the bucket, and the file of that name is not imported", bucket.label()));
@@ -192,6 +197,9 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
     let session = Session::open(global, args.timeout).await?;
     session.check_read(&bucket, args.r, args.pr)?;
     session.check_write(&bucket, args.write.w, args.write.pw)?;
+    if format == RecordFormat::Jsonl {
+        other_types::note_table(&bucket, &session, out).await;
+    }
     let overwrites = session.layout().rules(&bucket).mode == SiblingMode::LastWriteWins;
     if format == RecordFormat::Export && overwrites && !args.verify {
         siblings::refuse_any(input.records()?, input.name(), &bucket)?;
@@ -240,6 +248,19 @@ async fn key_schema(args: &ImportArgs, global: &Global) -> Result<Option<KeySche
     )?;
     let session = Session::open(global, args.timeout).await?;
     Ok(Some(describe(&bucket, &session, args.timeout).await?.key))
+}
+
+/// For refused files. Connects only if their names fit DynamoDB's exports, so that other mistakes are reported immediately.
+async fn suggest_table(args: &ImportArgs, global: &Global, out: &Out) {
+    let may_have_items =
+        args.files.iter().any(|path| path.is_dir() || path.to_string_lossy().split('.').any(|part| part == "json"));
+    if may_have_items
+        && !args.dry_run
+        && !out.is_json()
+        && let Ok(session) = Session::open(global, other_types::TIMEOUT).await
+    {
+        other_types::note_table(&args.bucket.name(), &session, out).await;
+    }
 }
 
 fn format_parser() -> impl TypedValueParser<Value = RecordFormat> {

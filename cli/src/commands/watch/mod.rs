@@ -23,6 +23,7 @@ use starling_client::{Bucket, Error, ErrorKind};
 
 use self::cursor_file::{CursorFile, parse_cursor};
 use crate::args::{BucketArg, Global, bytes_parser, parse_duration, parse_partitions};
+use crate::commands::other_types;
 use crate::connect::session::Session;
 use crate::connect::table::describe;
 use crate::output::{Failure, Format, Intent, Kind, Out};
@@ -147,6 +148,7 @@ async fn next_page(mut watch: Watch, args: &WatchArgs, session: &Session, out: &
         Err(error) => (error.kind().is_temporary(), args.failure(error, session)),
     };
     if !is_temporary {
+        other_types::note_table(&args.bucket.name(), session, out).await;
         return Err(failure);
     }
     out.warn(format!("{}; trying again for up to {}", failure.message, humantime::format_duration(RETRY_FOR)));

@@ -73,9 +73,10 @@ impl Comparison<'_> {
     pub fn changes(&self) -> (Vec<Change>, Vec<String>) {
         let (mut changes, mut notes) = match &self.live {
             Some(live) => self.setting_changes(live),
-            None => {
-                (vec![Change::Table("CreateTable", self.saved.creation())], vec!["the restore creates it".to_owned()])
-            }
+            None => (
+                vec![Change::Table("CreateTable", self.saved.creation())],
+                vec!["missing before the restore".to_owned()],
+            ),
         };
         if self.live_ttl() != self.ttl() {
             let update = |attribute: &str, is_on: bool| {
