@@ -85,10 +85,10 @@ fn an_unsigned_payload_is_refused() {
 fn only_unsigned_parts_of_the_head_may_change() {
     for (from, to, expected) in [
         (", ", ",", Ok(())),
-        ("host:", "via:proxy\nhost:", Ok(())),
+        ("x-amz-date:", "via:proxy\nx-amz-date:", Ok(())),
         ("7481", "7482", Err(InvalidSignature)),
         ("Scan", "DeleteTable", Err(InvalidSignature)),
-        ("host:", "x-amz-target:DynamoDB_20120810.DeleteTable\nhost:", Err(InvalidSignature)),
+        ("x-amz-date:", "x-amz-target:DynamoDB_20120810.DeleteTable\nx-amz-date:", Err(InvalidSignature)),
         ("05Z", "06Z", Err(InvalidSignature)),
         ("us-east-1", "us-east-2", Err(InvalidSignature)),
         ("/dynamodb/", "/s3/", Err(InvalidSignature)),

@@ -54,7 +54,7 @@ fn a_broken_rule_and_a_wrong_shape_are_different_errors() {
     ] {
         assert_eq!(item_with(value).unwrap_err().kind, ErrorKind::Validation, "{value}");
     }
-    for value in ["1", "{", r#"{"S":1}"#, r#"{"B":"!"}"#, r#"{"L":{}}"#, r#"{"SS":[[]]}"#] {
+    for value in ["1", "{,", r#"{"S":1}"#, r#"{"B":"!"}"#, r#"{"L":{}}"#, r#"{"SS":[[]]}"#] {
         assert_eq!(item_with(value).unwrap_err().kind, ErrorKind::Serialization, "{value}");
     }
 }

@@ -5,34 +5,50 @@ import { holdsItems } from "./buckets.js";
 import { byId, html, render } from "./dom.js";
 import { facts, heading, notice, scroller, table } from "./widgets.js";
 
-/** The name of the table. Undefined for other buckets. */
+/** @typedef {{KeySchema: {AttributeName: string, KeyType: string}[]}} Keyed */
+/** @typedef {Keyed & {IndexName: string, IndexStatus?: string, Projection: {ProjectionType: string}}} Index */
+/** @typedef {{LocalSecondaryIndexes?: Index[], GlobalSecondaryIndexes?: Index[]}} Indexes */
+/** @typedef {Keyed & Indexes & {AttributeDefinitions: {AttributeName: string, AttributeType: string}[]}} Table */
+
+const card = /** @type {HTMLElement} */ (byId("table-definition"));
+
+/**
+ * The name of the table. Undefined for other buckets.
+ * @type {string | undefined}
+ */
 let shown;
 
+/** @param {import("./buckets.js").Bucket} route */
 export function show(route) {
   const name = holdsItems(route) ? route.bucket : undefined;
-  if (name !== shown) byId("table-definition").hidden = true;
+  if (name !== shown) card.hidden = true;
   shown = name;
 }
 
+/** @param {AbortSignal} signal */
 export async function refresh(signal) {
   const name = shown;
   if (!name) return;
+  /** @param {string} operation */
   const call = (operation) => dynamodb(operation, { TableName: name }, signal);
-  const content = await Promise.all(["DescribeTable", "DescribeTimeToLive"].map(call)).then(definition, (error) =>
+  const content = await Promise.all([call("DescribeTable"), call("DescribeTimeToLive")]).then(definition, (error) =>
     error instanceof Refused ? [notice("warn", error.message)] : Promise.reject(error),
   );
   if (name !== shown) return;
-  render(byId("table-definition"), [heading("Table", name), ...content]);
-  byId("table-definition").hidden = false;
+  render(card, [heading("Table", name), ...content]);
+  card.hidden = false;
 }
 
+/** @param {[{Table: Table}, {TimeToLiveDescription: {AttributeName?: string}}]} responses */
 function definition([{ Table: described }, { TimeToLiveDescription: ttl }]) {
   const types = new Map(described.AttributeDefinitions.map((it) => [it.AttributeName, it.AttributeType]));
+  /** @type {(of: Keyed, role: string) => string} */
   const keyOf = ({ KeySchema: schema }, role) =>
     schema
       .filter(({ KeyType }) => KeyType === role)
       .map(({ AttributeName: name }) => `${name} (${types.get(name)})`)
       .join(", ") || "none";
+  /** @type {(scope: string) => (index: Index) => HTMLElement} */
   const row = (scope) => (index) => {
     const { IndexName: name, IndexStatus: status = "ACTIVE", Projection: projection } = index;
     const cells = [scope, keyOf(index, "HASH"), keyOf(index, "RANGE"), projection.ProjectionType, status];

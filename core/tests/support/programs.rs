@@ -24,7 +24,7 @@ pub fn interpret(code: &[u8], value: Option<&Bytes>) -> Evaluation {
 }
 
 pub fn program(code: &str) -> Change {
-    let digest = code.bytes().map(u64::from).sum();
+    let digest = xxhash_rust::xxh3::xxh3_64(code.as_bytes());
     Change::Run(Program { code: code.to_owned().into(), digest, adds_value: code != "check", needs_output: true })
 }
 

@@ -182,6 +182,7 @@ impl Snapshot {
         let metadata = sibling.value.metadata();
         let content_type = match metadata {
             Some(metadata) => value_of(metadata.content_type().to_owned()),
+            None if self.key.bucket().properties().holds_items() => HeaderValue::from_static(super::JSON),
             None => HeaderValue::from_static(DEFAULT_CONTENT_TYPE),
         };
         let stored = metadata.and_then(|metadata| metadata.get(metadata::LINK));

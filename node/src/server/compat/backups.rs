@@ -95,8 +95,10 @@ async fn has_hidden_data(node: &Node, types: KnownTypes, name: Option<&str>) -> 
     }
     let deadline = Instant::now() + node.cluster.config.request_timeout;
     let request = node.coordinator.request(Trace::random(), deadline).map_err(|not_serving| not_serving.reason)?;
+    // An empty table has no records, so only the catalog shows it.
+    let tables = node.coordinator.table_buckets(&request).await.map_err(|error| error.to_string())?;
     let buckets = Arc::clone(&node.coordinator).list_buckets(request).await.map_err(|error| error.to_string())?;
-    Ok(buckets.iter().any(is_hidden))
+    Ok(buckets.iter().chain(&tables).any(is_hidden))
 }
 
 #[cfg(test)]

@@ -98,7 +98,7 @@ impl Coordinator {
     }
 
     /// The tables come from the catalog, because an empty table has no records, and a deleted table may still have some.
-    pub(super) async fn table_buckets(self: &Arc<Self>, request: &Request) -> Result<Vec<BucketName>, RequestError> {
+    pub(crate) async fn table_buckets(self: &Arc<Self>, request: &Request) -> Result<Vec<BucketName>, RequestError> {
         // No table can exist before all members are upgraded.
         if self.cluster.member_without(Features::of_type(BucketType::Tables)).is_some() {
             return Ok(Vec::new());
