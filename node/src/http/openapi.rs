@@ -36,6 +36,9 @@ fn document() -> Value {
     add_reports(&mut document);
     let paths = document["paths"].as_object_mut().into_iter().flatten();
     paths.filter(|(path, _)| path.starts_with("/types/{type}")).for_each(|(_, item)| add_bucket_type(item));
+    for path in ["/v1/object", "/v1/keys", "/v1/scan", "/v1/range", "/v1/feed", "/v1/locate"] {
+        add_missing_bucket(&mut document["paths"][path]);
+    }
     for path_items in ["/paths", "/components/pathItems"] {
         let parts = document.pointer_mut(path_items).into_iter().flat_map(fields).flat_map(fields);
         parts.filter(|part| part.get("responses").is_some()).for_each(add_refusals);
@@ -106,6 +109,11 @@ fn operation(declaration: &Declaration, schema: &Schema) -> Value {
 fn add_bucket_type(path_item: &mut Value) {
     let others = path_item["parameters"].as_array().cloned().unwrap_or_default();
     path_item["parameters"] = [component("parameters/type")].into_iter().chain(others).collect();
+    add_missing_bucket(path_item);
+}
+
+/// A request can name a bucket type or a table that does not exist.
+fn add_missing_bucket(path_item: &mut Value) {
     for responses in fields(path_item).filter_map(|part| part.get_mut("responses")?.as_object_mut()) {
         responses.entry("404").or_insert_with(|| component("responses/WrongType"));
     }
