@@ -3,6 +3,7 @@
 import json
 import re
 import zlib
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from decimal import Decimal
 from http.client import HTTPConnection
@@ -253,6 +254,29 @@ def test_input_past_a_limit_is_refused_within_the_memory_limit(cluster, table):
     assert post(cluster, "BatchWriteItem", "", length=(16 << 20) + 1)[0] == VALIDATION
 
     assert get(table, {"p": "limits"})
+    assert_within_the_memory_limit(cluster)
+
+
+@pytest.mark.parametrize("items", [1, 128])
+def test_small_updates_of_large_items_stay_within_the_memory_limit(cluster, table, items):
+    keys = [new_key() for _ in range(items)]
+    for key in keys:
+        table.put_item(Item={**key, "n": 0, "v": "v" * 400_000})
+    clients = [open_table(url, table.name).meta.client for url in cluster.urls]
+
+    def increment(call):
+        request = {"TableName": table.name, "Key": keys[call % items], **add(1), "ReturnValues": "ALL_NEW"}
+        return error_of(clients[call % 3].update_item, **request)
+
+    with ThreadPoolExecutor(128) as pool:
+        errors = list(pool.map(increment, range(256)))
+    assert_within_the_memory_limit(cluster)
+    # The nodes may shed this load, but only a 500 may hide a write.
+    applied = sum(get(table, key)["n"] for key in keys)
+    assert 0 < errors.count(None) <= applied <= errors.count(None) + errors.count("InternalServerError")
+
+
+def assert_within_the_memory_limit(cluster):
     for node in cluster.json("local", "status")["nodes"]:
         peak = re.search(r"VmHWM:\s*(\d+) kB", Path(f"/proc/{node['pid']}/status").read_text())
         assert int(peak[1]) < MEMORY_MIB << 10
