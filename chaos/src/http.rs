@@ -43,7 +43,7 @@ impl HttpConnection {
     }
 }
 
-/// The headers of an AWS SDK. All attempts of a call have the same `invocation`, and count from 1.
+/// The headers that an AWS SDK sends. All attempts of a call share one `invocation`. `attempt` counts from 1.
 pub fn dynamodb_request(operation: &str, invocation: u128, attempt: usize) -> Builder {
     Request::post("/")
         .header(CONTENT_TYPE, "application/x-amz-json-1.0")

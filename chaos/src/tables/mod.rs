@@ -117,7 +117,7 @@ impl TableSession {
         }
     }
 
-    /// Sends the calls as one request, and records them. A success has the name of the operation.
+    /// Sends the calls as one request, and records them. On success, returns the name of the operation.
     async fn send(&mut self, calls: &[(ObjectKey, Call)]) -> (RequestOutcome, Result<String, Failure>) {
         let (operation, request) = wire::request(calls);
         let pending: Vec<_> = calls.iter().map(|(key, call)| self.history.begin(key, *call)).collect();

@@ -21,7 +21,7 @@ const MOVE: f64 = 0.05;
 
 pub struct Sdk {
     cluster: Arc<TestCluster>,
-    /// The client sends nothing to the nodes from which this node is cut off.
+    /// The node beside which the client runs. In a network partition, the client stays on the side of that node.
     colocated_with: Option<NodeNumber>,
     node: NodeNumber,
     connection: Option<HttpConnection>,

@@ -8,7 +8,7 @@ use starling_core::name::{BucketName, BucketType};
 
 use crate::create::Setback;
 
-/// The buckets of all types that have keys or tombstones, except locks, and all tables.
+/// Lists all tables, and the other buckets that have keys or tombstones. Leaves out buckets of locks.
 ///
 /// # Errors
 /// Too few nodes are up for a complete list.
@@ -16,13 +16,14 @@ pub async fn list_buckets(client: &Client) -> Result<BTreeSet<BucketName>, Error
     bucket_listing(client).await.map(|(buckets, _)| buckets)
 }
 
-/// Like [`list_buckets`]. Also returns why there may be further buckets.
+/// Like [`list_buckets`]. If the list may be incomplete, also returns the reason.
 pub(crate) async fn bucket_listing(client: &Client) -> Result<(BTreeSet<BucketName>, Option<Setback>), Error> {
     let list = |bucket_type: BucketType| async move {
         match client.bucket_listing(bucket_type).await {
             // A cluster gets typed keys only after all its nodes have been upgraded.
             Err(error) if error.kind() == ErrorKind::Unsupported => Ok((Vec::new(), None)),
-            // The list of tables needs a majority in one partition. The other buckets must not depend on that partition.
+            // Listing tables needs a majority in one partition. If that partition is unavailable, still list the other
+            // buckets.
             Err(error) if error.kind().is_temporary() && bucket_type.properties().holds_items() => {
                 Ok((Vec::new(), Some(Setback::Cluster(error))))
             }

@@ -52,7 +52,8 @@ impl Coverage {
     pub fn of(points: &[Manifest], names: Option<&BTreeSet<BucketName>>, partitions: RangeInclusive<u16>) -> Coverage {
         let wanted: BTreeSet<BucketName> = match names {
             Some(names) => names.iter().flat_map(with_each_type).collect(),
-            // After its tables were deleted, a backup of named tables still shows that these names have no data.
+            // The points are empty if all tables that the backup names were deleted. Use the names in the scope, to
+            // show that those names have no data.
             None if points.iter().all(|point| point.names().next().is_none()) => {
                 points.iter().flat_map(|point| point.scope.buckets.iter().flatten()).flat_map(with_each_type).collect()
             }

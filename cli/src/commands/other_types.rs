@@ -87,7 +87,7 @@ pub async fn note_bucket_if_empty(bucket: &BucketName, session: &Session, out: &
     }
 }
 
-/// Names the table that has the name of this plain bucket, even if the table is empty.
+/// Prints a note if a table has the same name as this plain bucket, even if the table is empty.
 pub async fn note_table(bucket: &BucketName, session: &Session, out: &Out) {
     if bucket.bucket_type() == BucketType::Default && !out.is_json() && describe(bucket, session, TIMEOUT).await.is_ok()
     {

@@ -455,7 +455,8 @@ impl DataService for Data {
         };
         let response = self.node.tables.execute(call).boxed().instrument(self.span("dynamodb", &context)).await;
         let response = Bytes::from(response.map_err(request_error)?);
-        // A refusal says that nothing was done, so only a read can still be refused.
+        // The call has already run. Refuse only reads for lack of memory, because a refusal promises that nothing was
+        // written.
         if matches!(operation, Operation::Read(_) | Operation::Page(_)) {
             self.check_room_for(response.len()).map_err(|error| self.with_retry_time(error))?;
         }

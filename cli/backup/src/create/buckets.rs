@@ -60,7 +60,7 @@ impl Backup {
         let existing = listed.iter().chain(with_settings).chain(layout.buckets().keys()).chain(indexes.keys());
         let mut names: BTreeSet<BucketName> = existing
             .filter(|bucket| bucket.properties().is_backed_up && !bucket.is_internal() && self.scope.includes(bucket))
-            // The settings of a table outlive the table.
+            // Keep only the listed tables, because a deleted table leaves its settings behind.
             .filter(|bucket| !bucket.properties().holds_items() || listed.contains(*bucket))
             .cloned()
             .collect();
@@ -71,7 +71,7 @@ impl Backup {
         }
         // A name without any bucket is backed up as an empty plain bucket, so that a restore finds the name.
         for name in self.scope.buckets.iter().flatten() {
-            // An empty bucket in the place of a deleted table would let a restore succeed without the table.
+            // Do not save an empty bucket for a deleted table: a restore would then succeed without the table.
             let was_deleted = unlisted.is_none()
                 && self
                     .last

@@ -145,7 +145,7 @@ pub(crate) async fn describe_table(client: &Client, table: &BucketName) -> Resul
     Ok(response.map(|response| response["Table"].clone()).filter(|table| table["TableStatus"] != "DELETING"))
 }
 
-/// The elements of a list, which a response leaves out if it is empty.
+/// The elements of a list. A missing list counts as empty, because responses leave out empty lists.
 pub(crate) fn elements(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }

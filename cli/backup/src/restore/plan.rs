@@ -20,7 +20,8 @@ use crate::{BackupError, with_each_type};
 
 /// A bucket gets a note if some of its partitions were saved this long before the newest point.
 const NOTABLE_AGE: Duration = Duration::from_secs(10 * 60);
-/// The search for a deleted table reads at most this many manifests. A refusal then has only the general advice.
+/// The search for a deleted table reads at most this many manifests. Past the limit, the error gives only general
+/// advice.
 const MAX_SEARCHED_POINTS: usize = 10_000;
 
 pub(super) struct Wanted<'a> {

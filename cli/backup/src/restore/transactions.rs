@@ -16,7 +16,8 @@ const NOTE: &str = "the names of transactions that a restore undoes stay used, f
 const TABLES_NOTE: &str = ". For tables, the name is the ClientRequestToken, and a replay succeeds without writing";
 
 impl Restore {
-    /// A note for the user if the restore changes or deletes strict keys or items, unless the cluster is known to have no names.
+    /// A note for the user if the restore changes or deletes strict keys or items. There is no note if the cluster is
+    /// known to store no transaction names.
     pub async fn note_on_transactions(&self, counts: Counts) -> Option<String> {
         // The counts lack the keys that an interrupted run has replaced.
         let may_have_replaced = self.is_resumed()

@@ -22,7 +22,7 @@ pub fn response(excerpt: &Excerpt) -> Option<Response> {
     let parse = |parts: &[&[u8]]| serde_json::from_slice::<HashMap<String, Option<IgnoredAny>>>(&parts.concat()).ok();
     let (start, end) = (compact(excerpt.start.as_bytes()), &excerpt.end);
     let mut fields = parse(&[&start[..memmem::find(&start, ITEMS)?], ITEMS, b"]}"])?;
-    // The last bracket may be in a string of the cursor.
+    // Try each `]` from the end, because the last `]` may be inside a string of the cursor.
     fields.extend(memchr::memrchr_iter(b']', end).find_map(|at| parse(&[b"{", ITEMS, &end[at..]]))?);
     fields.remove("Items");
     let is_known = |name: &String| STATISTICS.iter().chain(&CURSORS).any(|known| known == name);

@@ -78,7 +78,7 @@ async fn export_to_stdout(args: &ExportArgs, global: &Global) -> Result<(), Fail
     refuse_terminal(args)?;
     let writing = |error: io::Error| Failure::output(&error);
     let mut compressor = format.compressor(io::stdout()).map_err(writing)?;
-    // After this, the output of a failed export is a truncated stream, and never an empty table.
+    // Flush now, so that a failed export leaves a truncated stream. Empty output would look like an empty table.
     compressor.flush().map_err(writing)?;
     export(args, global, &mut compressor, Failure::output).await?;
     compressor.finish().map_err(writing)

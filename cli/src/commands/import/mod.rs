@@ -250,7 +250,8 @@ async fn key_schema(args: &ImportArgs, global: &Global) -> Result<Option<KeySche
     Ok(Some(describe(&bucket, &session, args.timeout).await?.key))
 }
 
-/// For refused files. Connects only if their names fit DynamoDB's exports, so that other mistakes are reported immediately.
+/// After the import has refused its files, suggests a table with the bucket's name. Connects only if the paths look
+/// like a DynamoDB export, so that other mistakes are reported immediately.
 async fn suggest_table(args: &ImportArgs, global: &Global, out: &Out) {
     let may_have_items =
         args.files.iter().any(|path| path.is_dir() || path.to_string_lossy().split('.').any(|part| part == "json"));

@@ -44,7 +44,7 @@ enum Sender<'a> {
 /// Why a request was not executed.
 enum Refusal {
     Error(Error),
-    /// A browser sends its user's password to a new path only after a 401.
+    /// Answered with a 401, because a browser sends its user's password to a new path only after that status.
     Challenge(HttpError),
 }
 
@@ -76,7 +76,7 @@ async fn serve(api: &Api, peer: &Peer, head: &Parts, body: Body, trace: Trace) -
     let (security, headers) = (&api.node.security, &head.headers);
     let authorization = header(headers, AUTHORIZATION);
     let address = head.uri.authority().map_or_else(|| header(headers, HOST), Authority::as_str);
-    // Like all other credentials, a signature is ignored in plain text.
+    // Like all other credentials, a signature is ignored on a connection without TLS.
     let is_signed = peer.channel.is_tls() && signature::is_signature(authorization);
     let signable = is_signed.then(|| signable_headers(headers, address));
     let sender = match &signable {

@@ -27,7 +27,7 @@ pub fn executed(budget: &BodyBudget, operation: Operation, result: Result<Vec<u8
     let error = match budget.send(json.into_boxed_slice().into()) {
         Ok(json) => return reply(failure, json),
         Err(overloaded) if matches!(operation, Operation::Read(_) | Operation::Page(_)) => translate(&overloaded),
-        // Throttling would promise that nothing was written.
+        // Report an internal error, because a throttling error would promise that nothing was written.
         Err(_) => Error::new(
             ErrorKind::InternalServerError,
             "the request may have been applied, but this node has no memory left for the response",
@@ -62,7 +62,7 @@ fn reply(failure: Option<ErrorKind>, json: Bytes) -> Response {
     if kind == ErrorKind::Throttling || response.status().is_server_error() {
         response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static(RETRY_AFTER_MILLIS));
     }
-    // A new connection lets a load balancer choose another node.
+    // If this node is unavailable, close the connection, so that a load balancer can choose another node.
     if kind == ErrorKind::ServiceUnavailable { closing(response) } else { response }
 }
 

@@ -34,7 +34,7 @@ pub async fn measure(args: &LoadArgs, parts: &FailedParts) -> anyhow::Result<Sec
     for api in [Api::DynamoDb, Api::Starling] {
         ready(system(api, Request::Put), data.keys).await?;
     }
-    // The preload repeats its failed writes.
+    // Failures during the preload do not count, because the preload retries its failed writes.
     tally.failures.store(0, Relaxed);
 
     let mut samples = Vec::new();
@@ -71,7 +71,7 @@ async fn turn(system: &Requests<'_>, label: &str, args: &LoadArgs) -> anyhow::Re
     Sample::take_until_idle(system, label, case, system.data.keys, args.duration).await
 }
 
-/// Returns a sentence for the page.
+/// Checks that no request failed and that the sum equals the acknowledged adds. Returns a sentence for the report.
 async fn check(mut client: Client, tally: &Tally) -> anyhow::Result<String> {
     let (sum, adds, failures) = (client.read_sum().await?, tally.adds.load(Relaxed), tally.failures.load(Relaxed));
     ensure!(

@@ -18,7 +18,7 @@ use crate::systems::{BUCKET, HttpEndpoint, Name, StarlingCluster, System, failed
 
 /// The length of a range.
 pub const NEIGHBOURS: u64 = 10;
-/// Begins each value, and no other string of a response.
+/// Each value starts with this character. No other string in a response does.
 const MARK: char = '#';
 const SCHEMA: &str = r#""BillingMode":"PAY_PER_REQUEST",
     "KeySchema":[{"AttributeName":"p","KeyType":"HASH"},{"AttributeName":"s","KeyType":"RANGE"}],

@@ -22,10 +22,10 @@ use crate::retry::with_outages;
 
 const BUILD_PAUSE: Duration = Duration::from_millis(200);
 
-/// What a restore does to the definitions of tables, for people.
+/// Describes to the user what a restore does to the definitions of tables.
 #[derive(Default)]
 pub struct TablePlan {
-    /// The indexes that it creates.
+    /// The indexes that the restore creates.
     pub indexes: Vec<String>,
     pub notes: Vec<String>,
 }
