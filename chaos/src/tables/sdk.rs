@@ -17,7 +17,7 @@ use crate::test_cluster::{ProcessState, REQUEST_TIMEOUT, TestCluster};
 const ATTEMPT_SECONDS: [u64; 4] = [1, 2, 4, 12];
 const MAX_PAUSE: Duration = Duration::from_millis(50);
 /// The chance that a call moves to another node. Without such moves, a restarted node would get no requests.
-const MOVE: f64 = 0.05;
+const SWITCH_NODE_PROBABILITY: f64 = 0.05;
 
 pub struct Sdk {
     cluster: Arc<TestCluster>,
@@ -47,7 +47,11 @@ impl Sdk {
         let (body, invocation) = (Bytes::from(request.to_string()), rand::random::<u128>());
         let (mut attempt, mut may_have_written) = (1_usize, false);
         loop {
-            if attempt > 1 || self.connection.is_none() || !self.may_use(self.node) || rand::random_bool(MOVE) {
+            if attempt > 1
+                || self.connection.is_none()
+                || !self.may_use(self.node)
+                || rand::random_bool(SWITCH_NODE_PROBABILITY)
+            {
                 self.move_to_another_node();
             }
             let limit = Duration::from_secs(ATTEMPT_SECONDS[attempt - 1]);

@@ -49,7 +49,7 @@ pub fn answers(calls: &[(ObjectKey, Call)], result: &Result<Value, Failure>) -> 
         (Call::Get, Ok(response)) => response["Responses"].get(at).map_or(Answer::Malformed, found_in),
         (Call::Add { .. }, Ok(response)) => number_in(&response["Attributes"]),
         (_, Ok(_)) => Answer::Done,
-        (call, Err(failure)) => answer_after(failure, call, at),
+        (call, Err(failure)) => answer_for_failure(failure, call, at),
     };
     (0..calls.len()).map(answer).collect()
 }
@@ -103,7 +103,7 @@ fn number_in(item: &Value) -> Answer {
 }
 
 /// A failed condition is definite even after an unknown attempt, because a node must recognise the retry.
-fn answer_after(failure: &Failure, call: Call, at: usize) -> Answer {
+fn answer_for_failure(failure: &Failure, call: Call, at: usize) -> Answer {
     let is_unmet = |reason: &Value| reason["Code"] == "ConditionalCheckFailed";
     let reasons = &failure.body["CancellationReasons"];
     match failure.name.as_str() {
@@ -132,9 +132,9 @@ mod tests {
             (400, "ResourceNotFoundException", Answer::Malformed, Answer::Malformed),
         ] {
             let failure = Failure::of_response(status, json!({"__type": format!("namespace#{name}")}));
-            assert_eq!(answer_after(&failure, DELETE, 0), alone, "{name}");
+            assert_eq!(answer_for_failure(&failure, DELETE, 0), alone, "{name}");
             assert_eq!(
-                answer_after(&Failure { may_have_written: true, ..failure }, DELETE, 0),
+                answer_for_failure(&Failure { may_have_written: true, ..failure }, DELETE, 0),
                 after_unknown,
                 "{name}"
             );
@@ -146,6 +146,6 @@ mod tests {
         let reasons = json!([{"Code": "None"}, {"Code": "ConditionalCheckFailed"}]);
         let body = json!({"__type": "namespace#TransactionCanceledException", "CancellationReasons": reasons});
         let failure = Failure { may_have_written: true, ..Failure::of_response(400, body) };
-        assert_eq!([0, 1].map(|at| answer_after(&failure, DELETE, at)), [Answer::Failed, Answer::Rejected]);
+        assert_eq!([0, 1].map(|at| answer_for_failure(&failure, DELETE, at)), [Answer::Failed, Answer::Rejected]);
     }
 }

@@ -28,7 +28,9 @@ impl Outage {
 }
 
 /// Repeats an attempt until it succeeds, or [`Outage::wait`] gives up.
-pub(crate) async fn with_outages<T, F: Future<Output = Result<T, Error>>>(attempt: impl Fn() -> F) -> Result<T, Error> {
+pub(crate) async fn retry_during_outages<T, F: Future<Output = Result<T, Error>>>(
+    attempt: impl Fn() -> F,
+) -> Result<T, Error> {
     let mut outage = Outage::default();
     loop {
         match attempt().await {

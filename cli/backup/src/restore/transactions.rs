@@ -26,13 +26,14 @@ impl Restore {
         if counts.replaced_strict == 0 && !may_have_replaced {
             return None;
         }
-        let has_no_names = tokio::time::timeout(SEARCH_TIMEOUT, self.has_no_names()).await.unwrap_or(false);
+        let has_no_transaction_names =
+            tokio::time::timeout(SEARCH_TIMEOUT, self.has_no_transaction_names()).await.unwrap_or(false);
         let has_tables = self.buckets().iter().any(|(bucket, _)| bucket.properties().holds_items());
-        (!has_no_names).then(|| [NOTE, if has_tables { TABLES_NOTE } else { "" }].concat())
+        (!has_no_transaction_names).then(|| [NOTE, if has_tables { TABLES_NOTE } else { "" }].concat())
     }
 
     /// False after any error. A name is a key without a value, so only a scan with tombstones shows it.
-    async fn has_no_names(&self) -> bool {
+    async fn has_no_transaction_names(&self) -> bool {
         let Ok(names) = self.client.ordered_strict(NAMES_BUCKET) else { return false };
         let mut pages = names.scan().tombstones().limit(1).pages();
         loop {

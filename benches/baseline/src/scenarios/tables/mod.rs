@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use anyhow::ensure;
 
-use self::requests::{Api, Client, NEIGHBOURS, Request, Requests, Tally};
+use self::requests::{Api, Client, RANGE_LENGTH, Request, Requests, Tally};
 use crate::args::LoadArgs;
 use crate::dataset::Dataset;
 use crate::failed_parts::FailedParts;
@@ -53,7 +53,7 @@ pub async fn measure(args: &LoadArgs, parts: &FailedParts) -> anyhow::Result<Sec
     let checked = check(hot.clients(1).await?.remove(0), &tally).await;
     let text = format!(
         "{CLIENTS} HTTP clients use a table and an `ordered-strict` bucket of the same cluster, without retries. Each \
-         holds {} values of {} bytes. A query or a range returns {NEIGHBOURS} values.\n\n{}\n{}\n{}",
+         holds {} values of {} bytes. A query or a range returns {RANGE_LENGTH} values.\n\n{}\n{}\n{}",
         grouped(data.keys),
         grouped(requests::value(&data, 0).len() as u64),
         samples::table(&[RATE, P99, CPU], &samples),

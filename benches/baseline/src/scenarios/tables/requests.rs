@@ -17,9 +17,9 @@ use crate::dataset::{Dataset, Span};
 use crate::systems::{BUCKET, HttpEndpoint, Name, StarlingCluster, System, failed};
 
 /// The length of a range.
-pub const NEIGHBOURS: u64 = 10;
+pub const RANGE_LENGTH: u64 = 10;
 /// Each value starts with this character. No other string in a response does.
-const MARK: char = '#';
+const VALUE_PREFIX: char = '#';
 const SCHEMA: &str = r#""BillingMode":"PAY_PER_REQUEST",
     "KeySchema":[{"AttributeName":"p","KeyType":"HASH"},{"AttributeName":"s","KeyType":"RANGE"}],
     "AttributeDefinitions":[{"AttributeName":"p","AttributeType":"S"},{"AttributeName":"s","AttributeType":"S"}]"#;
@@ -145,15 +145,15 @@ impl Client {
     }
 
     async fn read_range(&mut self, number: u64) -> anyhow::Result<()> {
-        let Span { group, from, expected, .. } = self.data.neighbours(number, NEIGHBOURS, Direction::Ascending);
+        let Span { group, from, expected, .. } = self.data.neighbours(number, RANGE_LENGTH, Direction::Ascending);
         let request = match self.api {
             Api::DynamoDb => {
                 let values = format!(r#""ExpressionAttributeValues":{{":p":{{"S":"{group}"}},":s":{{"S":"{from}"}}}}"#);
-                to_table("Query", &format!(r#"{KEY_CONDITION},{values},"Limit":{NEIGHBOURS}"#))
+                to_table("Query", &format!(r#"{KEY_CONDITION},{values},"Limit":{RANGE_LENGTH}"#))
             }
             Api::Starling => {
                 let path = format!(
-                    "/v1/range?type=ordered-strict&bucket={BUCKET}&group={group}&from={from}&limit={NEIGHBOURS}"
+                    "/v1/range?type=ordered-strict&bucket={BUCKET}&group={group}&from={from}&limit={RANGE_LENGTH}"
                 );
                 (hyper::Request::get(path), String::new())
             }
@@ -187,7 +187,7 @@ impl Client {
 
 /// The value names its key, and needs no escaping in JSON.
 pub fn value(data: &Dataset, number: u64) -> String {
-    format!("{MARK}{number:012}:{}", data.payload())
+    format!("{VALUE_PREFIX}{number:012}:{}", data.payload())
 }
 
 fn to_table(operation: &str, members: &str) -> (Builder, String) {
@@ -196,7 +196,8 @@ fn to_table(operation: &str, members: &str) -> (Builder, String) {
 
 /// Fails unless the body has exactly the expected values, in order. The body is JSON, or a single value.
 fn check_values(body: &[u8], expected: Range<u64>, payload_bytes: usize) -> anyhow::Result<()> {
-    let values = std::str::from_utf8(body)?.split('"').filter_map(|text| text.strip_prefix(MARK)?.split_once(':'));
+    let values =
+        std::str::from_utf8(body)?.split('"').filter_map(|text| text.strip_prefix(VALUE_PREFIX)?.split_once(':'));
     let found = values.map(|(number, payload)| (number.parse::<u64>().ok(), payload.len()));
     let is_correct = found.eq(expected.clone().map(|number| (Some(number), payload_bytes)));
     ensure!(is_correct, "the answer does not have exactly the values {expected:?}");

@@ -18,7 +18,7 @@ use super::settings::may_change_settings;
 use super::{Restore, Unfinished};
 use crate::BackupError;
 use crate::definitions::{Resets, SavedTable, TableIndex, describe_table, elements};
-use crate::retry::with_outages;
+use crate::retry::retry_during_outages;
 
 const BUILD_PAUSE: Duration = Duration::from_millis(200);
 
@@ -38,7 +38,7 @@ impl Restore {
     pub async fn plan_tables(&mut self, with_indexes: bool) -> Result<TablePlan, BackupError> {
         let mut plan = TablePlan::default();
         for (name, saved) in self.saved_tables()? {
-            let comparison = with_outages(|| self.compare_table(&name, &saved)).await?;
+            let comparison = retry_during_outages(|| self.compare_table(&name, &saved)).await?;
             comparison.check()?;
             let indexes = comparison.missing_indexes(with_indexes)?;
             let (changes, notes) = comparison.changes();
@@ -59,7 +59,7 @@ impl Restore {
     /// As for [`Restore::plan_tables`].
     pub async fn create_tables(&mut self) -> Result<(), BackupError> {
         for (name, saved) in self.saved_tables()? {
-            let comparison = with_outages(|| self.change_table(&name, &saved)).await?;
+            let comparison = retry_during_outages(|| self.change_table(&name, &saved)).await?;
             comparison.check()?;
             let live = comparison.live.ok_or_else(|| Unfinished::TableDeleted(name.clone()))?;
             self.live_tables.insert(name.clone(), live);
@@ -76,13 +76,13 @@ impl Restore {
             for (index_name, index) in saved.indexes.iter().filter(|(_, index)| with_indexes && !index.is_local) {
                 self.progress.begin("building indexes", 0);
                 let failed = |error| Unfinished::IndexNotBuilt(label(&name, index_name), Box::new(error));
-                while !with_outages(|| self.build_index(&name, index_name, index)).await.map_err(failed)? {
+                while !retry_during_outages(|| self.build_index(&name, index_name, index)).await.map_err(failed)? {
                     tokio::time::sleep(BUILD_PAUSE).await;
                 }
             }
         }
         for (name, live) in &self.live_tables {
-            if !with_outages(|| live.is_current(&self.client, name)).await? {
+            if !retry_during_outages(|| live.is_current(&self.client, name)).await? {
                 return Err(Unfinished::TableDeleted(name.clone()).into());
             }
         }
