@@ -289,6 +289,8 @@ faults! {
     NeverSweep = "never-sweep",
     /// R53: a retry without a date counts as new if the key has dropped no receipt since the retry's arrival.
     DateRetryOnArrival = "date-retry-on-arrival",
+    /// R53: later retries push out the receipt of a retry without a date.
+    DropUndatedReceipt = "drop-undated-receipt",
     /// R54: a node answers from a table's definition after its lease has ended.
     IgnoreTableLease = "ignore-table-lease",
 }

@@ -101,6 +101,8 @@ fn the_models_notice_deliberate_faults() {
     the_model_of_transactions_notices_its_faults();
     switch_on(Fault::DateRetryOnArrival);
     assert_eq!(support::programs::undated_retry_after(MAX_RECEIPTS).1, 2, "the fault applies a write twice");
+    switch_on(Fault::DropUndatedReceipt);
+    assert_eq!(support::programs::first_attempt_after_its_retry().1, 2, "the fault applies a write twice");
 }
 
 fn the_model_of_transactions_notices_its_faults() {

@@ -12,7 +12,8 @@
 //! `MAX_POSTDATED` receipts that are dated more than a second ahead, and never has to drop them for lack of room.
 //!
 //! If a request id has no date, its first attempt may have any date within the retry window. So its retry is new only if
-//! the key has dropped no receipt within that window (R53).
+//! the key has dropped no receipt within that window. The first attempt may also arrive after the retry, and then gets a
+//! later date. So the receipt of such a retry stays for the whole window (R53).
 //!
 //! Tombstone GC removes all this memory. So a request must be younger than the [`retry_window`], and a tombstone stays until
 //! its requests are older than that window.
@@ -32,8 +33,11 @@ use crate::wall::WallTime;
 /// long as they take at most half of the room.
 pub const MAX_RECEIPTS: usize = 512;
 
+/// The room for the receipts of retries. If undated retries fill it, further undated retries are refused.
+const MAX_RETRIES: usize = MAX_RECEIPTS / 2;
+
 /// The most receipts of a key that are dated more than [`CLOCK_PRECISION`] ahead. Further postdated writes are refused. This
-/// limit plus the half that is kept for retries stays below [`MAX_RECEIPTS`].
+/// limit plus [`MAX_RETRIES`] stays below [`MAX_RECEIPTS`].
 const MAX_POSTDATED: usize = MAX_RECEIPTS / 4;
 
 pub(crate) const MIN_RETRY_WINDOW: Duration = Duration::from_secs(10);
@@ -77,8 +81,16 @@ struct Receipt<O> {
     request_hash: u64,
     change_hash: u32,
     date: WallTime,
-    is_retry: bool,
+    left_by: LeftBy,
     outcome: O,
+}
+
+/// The attempt that has left a receipt. Stores keep the variant's number, and only the items of tables have the last variant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+enum LeftBy {
+    FirstAttempt,
+    Retry,
+    UndatedRetry,
 }
 
 impl<O: Copy> Receipts<O> {
@@ -100,13 +112,20 @@ impl<O: Copy> Receipts<O> {
         let is_undated = claim.attempt == Attempt::UndatedRetry && !fault::is_on(Fault::DateRetryOnArrival);
         let earliest_attempt = if is_undated { *window.start() } else { claim.date };
         let is_new = Some(earliest_attempt) > dropped && window.contains(&claim.date);
-        (!is_new || !self.has_room_for(claim.date, moment)).then_some(Err(refusal))
+        let has_room =
+            self.has_room_for(claim.date, moment) && (!is_undated || self.has_room_for_undated_retry(moment));
+        (!is_new || !has_room).then_some(Err(refusal))
     }
 
     pub fn add(&mut self, claim: &Claim, outcome: O) {
-        let (date, is_retry) = (claim.date, claim.attempt >= Attempt::Retry);
+        let left_by = match claim.attempt {
+            Attempt::First | Attempt::Proposed => LeftBy::FirstAttempt,
+            Attempt::UndatedRetry if !fault::is_on(Fault::DropUndatedReceipt) => LeftBy::UndatedRetry,
+            Attempt::Retry | Attempt::UndatedRetry => LeftBy::Retry,
+        };
+        let date = claim.date;
         let receipt =
-            Receipt { request_hash: claim.request_hash(), change_hash: claim.change_hash(), date, is_retry, outcome };
+            Receipt { request_hash: claim.request_hash(), change_hash: claim.change_hash(), date, left_by, outcome };
         self.kept.insert(self.kept.partition_point(|kept| kept.date <= date), receipt);
     }
 
@@ -117,15 +136,19 @@ impl<O: Copy> Receipts<O> {
     /// Drops the receipts that have left the retry window, and those above [`MAX_RECEIPTS`].
     pub fn trim(&mut self, moment: &Moment) {
         let earliest = moment.now.before(moment.retry_window);
-        let (mut all, mut retries) = (self.kept.len(), self.kept.iter().filter(|receipt| receipt.is_retry).count());
+        let (mut all, mut retries) = (self.kept.len(), self.kept.iter().filter(|receipt| receipt.is_retry()).count());
         self.kept.retain(|receipt| {
-            let has_room = all <= MAX_RECEIPTS || (receipt.is_retry && retries <= MAX_RECEIPTS / 2);
-            if has_room && receipt.date >= earliest {
+            let is_protected = match receipt.left_by {
+                LeftBy::FirstAttempt => false,
+                LeftBy::Retry => retries <= MAX_RETRIES,
+                LeftBy::UndatedRetry => true,
+            };
+            if (all <= MAX_RECEIPTS || is_protected) && receipt.date >= earliest {
                 return true;
             }
-            (all, retries) = (all - 1, retries - usize::from(receipt.is_retry));
+            (all, retries) = (all - 1, retries - usize::from(receipt.is_retry()));
             self.dropped = self.dropped.max(Some(receipt.date));
-            self.dropped_retry = self.dropped_retry.max(receipt.is_retry.then_some(receipt.date));
+            self.dropped_retry = self.dropped_retry.max(receipt.is_retry().then_some(receipt.date));
             false
         });
     }
@@ -141,6 +164,19 @@ impl<O: Copy> Receipts<O> {
         let postdated_after = moment.now.after(CLOCK_PRECISION);
         date <= postdated_after
             || self.kept.iter().filter(|receipt| receipt.date > postdated_after).count() < MAX_POSTDATED
+    }
+
+    /// Old receipts do not count, because a refused retry does not trim them.
+    fn has_room_for_undated_retry(&self, moment: &Moment) -> bool {
+        let earliest = moment.now.before(moment.retry_window);
+        let recent = self.kept.iter().filter(|receipt| receipt.date >= earliest);
+        recent.filter(|receipt| receipt.left_by == LeftBy::UndatedRetry).count() < MAX_RETRIES
+    }
+}
+
+impl<O> Receipt<O> {
+    fn is_retry(&self) -> bool {
+        self.left_by != LeftBy::FirstAttempt
     }
 }
 

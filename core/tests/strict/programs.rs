@@ -5,7 +5,7 @@ use starling_core::name::BucketType;
 use starling_core::strict::{Attempt, Ballot, MAX_KEPT_OUTPUT, MAX_RECEIPTS, Outcome, Write};
 
 use super::Key;
-use crate::support::programs::{interpret, program, text_in, undated_retry_after};
+use crate::support::programs::{first_attempt_after_its_retry, interpret, program, text_in, undated_retry_after};
 use crate::support::strict_model::scenarios::write;
 
 #[test]
@@ -58,7 +58,6 @@ fn the_oldest_outputs_are_dropped_before_their_receipts() {
 /// Stores keep these bytes. If the test fails, fix the code and not the test.
 #[test]
 fn an_output_has_a_frozen_format_and_leaves_with_its_receipt() {
-    let bookkeeping = |key: &Key| key.object.siblings()[1].value.bytes().unwrap().clone();
     let key = &mut item("old");
     run(key, 1, Attempt::First, "check");
     assert_eq!(bookkeeping(key)[0], 2);
@@ -81,6 +80,39 @@ fn an_undated_retry_is_new_if_only_old_receipts_are_gone_and_it_stops_a_late_fir
         run(key, 1, attempt, "b");
         assert_eq!(text_in(&key.object), "ab");
     }
+}
+
+#[test]
+fn a_late_first_attempt_meets_the_receipt_of_its_retry_on_a_hot_key() {
+    assert!(matches!(first_attempt_after_its_retry(), (Outcome::Done { .. }, 1)));
+}
+
+#[test]
+fn a_key_that_is_full_of_undated_retries_refuses_only_those_until_the_window_has_passed() {
+    let key = &mut item("a");
+    let is_done =
+        |key: &mut Key, request, attempt| matches!(run(key, request, attempt, "check").0, Outcome::Done { .. });
+    assert_eq!((1..=300).filter(|request| is_done(key, *request, Attempt::UndatedRetry)).count(), MAX_RECEIPTS / 2);
+    assert!(is_done(key, 301, Attempt::First));
+    key.moment.now = key.moment.now.after(2 * key.moment.retry_window);
+    assert!(is_done(key, 302, Attempt::UndatedRetry));
+}
+
+/// Stores keep these bytes. If the test fails, fix the code and not the test.
+#[test]
+fn a_receipt_stores_its_attempt_in_one_byte() {
+    let [first, retry, undated] = [Attempt::First, Attempt::Retry, Attempt::UndatedRetry].map(|attempt| {
+        let key = &mut item("a");
+        run(key, 1, attempt, "check");
+        bookkeeping(key)
+    });
+    let differences =
+        |other: Bytes| Vec::from_iter(first.iter().copied().zip(other).filter(|(one, other)| one != other));
+    assert_eq!([retry, undated].map(differences), [vec![(0, 1)], vec![(0, 2)]]);
+}
+
+fn bookkeeping(key: &Key) -> Bytes {
+    key.object.siblings()[1].value.bytes().expect("the bookkeeping is a value").clone()
 }
 
 fn item(value: &str) -> Key {

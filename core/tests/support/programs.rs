@@ -6,7 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use starling_core::name::BucketType;
 use starling_core::object::{Object, Value};
-use starling_core::strict::{Attempt, Ballot, Change, Evaluation, Moment, Outcome, Program, Register, Write};
+use starling_core::strict::{
+    Attempt, Ballot, Change, Evaluation, MAX_RECEIPTS, Moment, Outcome, Program, Register, Write,
+};
 
 use super::strict_model::MOMENT;
 use super::strict_model::scenarios::write;
@@ -31,17 +33,29 @@ pub fn program(code: &str) -> Change {
 /// Applies a write and `others` further writes. Returns the outcome of the first write's retry, which has a later date,
 /// and how often the first write has taken effect.
 pub fn undated_retry_after(others: usize) -> (Outcome, usize) {
+    arrive_apart(Attempt::First, &vec![Attempt::First; others], Attempt::UndatedRetry)
+}
+
+/// Like [`undated_retry_after`], but the retry overtakes the first attempt, and other retries fill the key's receipts in
+/// between.
+pub fn first_attempt_after_its_retry() -> (Outcome, usize) {
+    let others = [[Attempt::UndatedRetry; MAX_RECEIPTS], [Attempt::Retry; MAX_RECEIPTS]].concat();
+    arrive_apart(Attempt::UndatedRetry, &others, Attempt::First)
+}
+
+fn arrive_apart(earlier: Attempt, others: &[Attempt], later: Attempt) -> (Outcome, usize) {
     let open = |object: &Object, moment| {
         Register::open(BucketType::Tables, object, moment).unwrap().with_interpreter(interpret)
     };
-    let (first, mut register) = (write(0, program("x")), open(&Object::default(), MOMENT));
+    let (first, mut register) =
+        (Write { attempt: earlier, ..write(0, program("x")) }, open(&Object::default(), MOMENT));
     register.apply(&first);
-    for request in (1..).take(others) {
-        register.apply(&write(request, program(".")));
+    for (request, &attempt) in (1..).zip(others) {
+        register.apply(&Write { attempt, ..write(request, program(".")) });
     }
     let now = MOMENT.now.after(Duration::from_millis(50));
     let mut register = open(&register.into_object(Ballot(1)), Moment { now, ..MOMENT });
-    let outcome = register.apply(&Write { date: now, attempt: Attempt::UndatedRetry, ..first }).outcome;
+    let outcome = register.apply(&Write { date: now, attempt: later, ..first }).outcome;
     (outcome, text_in(&register.into_object(Ballot(2))).matches('x').count())
 }
 

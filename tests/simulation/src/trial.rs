@@ -10,7 +10,7 @@ use crate::arguments::{SingleRun, Trial};
 use crate::campaign::{jobs, run_on_threads, run_seeds};
 
 /// Deliberate faults that need coincidences too rare for the simulator, each with the test that finds it instead.
-const FOUND_BY_OTHER_TESTS: [(Fault, &str); 24] = [
+const FOUND_BY_OTHER_TESTS: [(Fault, &str); 25] = [
     (Fault::ForgetSilentForward, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetRoundsOver, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetfulAcceptor, "core/tests/deliberate_faults.rs"),
@@ -34,6 +34,7 @@ const FOUND_BY_OTHER_TESTS: [(Fault, &str); 24] = [
     (Fault::SnapshotByValues, "core/tests/deliberate_faults.rs"),
     (Fault::SnapshotAcrossGc, "core/tests/deliberate_faults.rs"),
     (Fault::DateRetryOnArrival, "core/tests/deliberate_faults.rs"),
+    (Fault::DropUndatedReceipt, "core/tests/deliberate_faults.rs"),
     (Fault::IgnoreTableLease, "dynamodb/tests/deliberate_faults.rs"),
 ];
 
