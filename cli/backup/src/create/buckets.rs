@@ -71,7 +71,7 @@ impl Backup {
         }
         // A name without any bucket is backed up as an empty plain bucket, so that a restore finds the name.
         for name in self.scope.buckets.iter().flatten() {
-            // Do not save an empty bucket for a deleted table: a restore would then succeed without the table.
+            // Do not save an empty bucket for a deleted table: the point would seem to have the table.
             let was_deleted = unlisted.is_none()
                 && self
                     .last

@@ -15,13 +15,12 @@ use crate::data_file::DataFile;
 use crate::dating::CLOCK_TOLERANCE;
 use crate::error::utc;
 use crate::lineage::Lineage;
-use crate::manifest::{Manifest, NO_CLAIM, PointName, partitions_in};
+use crate::manifest::{Manifest, NO_CLAIM, PointName, format_for, partitions_in};
 use crate::{BackupError, with_each_type};
 
 /// A bucket gets a note if some of its partitions were saved this long before the newest point.
 const NOTABLE_AGE: Duration = Duration::from_secs(10 * 60);
-/// The search for a deleted table reads at most this many manifests. Past the limit, the error gives only general
-/// advice.
+/// The search for a deleted table reads the newest manifests up to this number, and then only the last manifest of each generation.
 const MAX_SEARCHED_POINTS: usize = 10_000;
 
 pub(super) struct Wanted<'a> {
@@ -101,13 +100,22 @@ pub(super) async fn choose(catalog: &Catalog, wanted: &Wanted<'_>) -> Result<Pla
         |bucket: BucketName| coverage.buckets.contains_key(&bucket) || coverage.elsewhere.contains_key(&bucket);
     let is_unknown = |name: &&BucketName| !with_each_type(name).any(is_known);
     if let Some(name) = wanted.buckets.into_iter().flatten().find(is_unknown) {
-        return Err(explain_absence(catalog, &found, name).await);
+        refuse_deleted_table(catalog, &found, &points, name).await?;
+        return Err(BackupError::NoBucket(name.clone()));
     }
     if let Some((first, count)) = coverage.uncovered() {
         return Err(BackupError::Uncovered { first, count });
     }
     check_replacement(&coverage, wanted)?;
     let sources = sources(catalog, &coverage, &found, &points).await?;
+    // A backup saves a name without any bucket as an empty plain bucket, which must not pass for a deleted table.
+    for name in wanted.buckets.into_iter().flatten() {
+        if !is_known(name.clone().with_type(BucketType::Tables))
+            && !sources.iter().any(|source| source.has_records(name))
+        {
+            refuse_deleted_table(catalog, &found, &points, name).await?;
+        }
+    }
     let recent = sources.first().map(|source| source.point.closed.before(NOTABLE_AGE));
     let older = coverage.buckets.iter().filter(|(_, of)| of.is_whole && (of.is_behind || of.oldest() < recent));
     let note = |(bucket, of): (&BucketName, &Shares)| format!("the bucket {} {}", bucket.label(), of.describe());
@@ -182,22 +190,30 @@ fn check_order(points: &[Manifest], wanted: &Wanted<'_>) -> Result<(), BackupErr
     }
 }
 
-/// Names the last earlier point that has a table of this name, if there is such a point.
-async fn explain_absence(catalog: &Catalog, found: &[Candidate<'_>], name: &BucketName) -> BackupError {
+/// Fails if an earlier point has a table of this name. The error names the last such point.
+async fn refuse_deleted_table(
+    catalog: &Catalog,
+    found: &[Candidate<'_>],
+    points: &[Manifest],
+    name: &BucketName,
+) -> Result<(), BackupError> {
     let table = name.clone().with_type(BucketType::Tables);
-    let mut earlier = Vec::from_iter(found.iter().flat_map(|&(last, files)| files.points.range(..=last)));
-    earlier.sort_unstable();
-    let mut manifests = std::pin::pin!(catalog.manifests(earlier.into_iter().rev().take(MAX_SEARCHED_POINTS)));
+    let may_have_tables = found.iter().zip(points).filter(|(_, point)| point.format >= format_for([&table]));
+    let mut earlier = Vec::from_iter(may_have_tables.flat_map(|(&(last, files), _)| files.points.range(..=last)));
+    earlier.sort_unstable_by_key(|point| Reverse(*point));
+    earlier.truncate(MAX_SEARCHED_POINTS);
+    earlier.extend(found.iter().map(|&(last, _)| last));
+    let mut manifests = std::pin::pin!(catalog.manifests(earlier.into_iter()));
     while let Some((_, point)) = manifests.next().await {
         match point {
             Ok(point) if point.buckets.contains_key(&table) => {
-                return BackupError::DeletedTable { table, closed: utc(point.closed) };
+                return Err(BackupError::DeletedTable { table, closed: utc(point.closed) });
             }
-            Err(error) if !error.is_in_backup() => return error,
+            Err(error) if !error.is_in_backup() => return Err(error),
             Ok(_) | Err(_) => {}
         }
     }
-    BackupError::NoBucket(name.clone())
+    Ok(())
 }
 
 /// A scan that has missed some members may lack keys, and `--replace` would delete these keys.
@@ -254,6 +270,12 @@ async fn sources(
 }
 
 impl Source {
+    /// Whether a bucket of any type with this name has keys or changes.
+    fn has_records(&self, name: &BucketName) -> bool {
+        let buckets = with_each_type(name).filter_map(|bucket| self.buckets.get(&bucket));
+        buckets.flat_map(|files| files.scan.iter().chain(&files.changes)).any(|file| file.records > 0)
+    }
+
     /// Follows the chain of parents back to the last scan of each bucket. A broken chain is an error: falling back to an older
     /// point would silently restore another time.
     async fn find_files(&mut self, catalog: &Catalog, generation: &Files, last: &PointName) -> Result<(), BackupError> {
