@@ -7,7 +7,9 @@ use serde_json::{Value, json};
 use starling_core::strict::{Change, Evaluation, Outcome, Version};
 use starling_core::transaction::{ActionFailure, FailureReason};
 use starling_dynamodb::edit::interpret;
-use starling_dynamodb::request::{Definitions, Envelope, Fetch, ItemWrite, Page, Reads, Writes, Written};
+use starling_dynamodb::request::{
+    CallIdentity, Definitions, Envelope, Fetch, Invocation, ItemWrite, Page, Reads, Writes, Written,
+};
 use starling_dynamodb::table::bucket_of;
 use starling_dynamodb::{Error, ErrorKind, PageOperation, ReadOperation, WriteOperation};
 
@@ -207,5 +209,20 @@ fn a_cancellation_whose_snapshot_passes_or_is_missing_blames_the_action_of_the_v
         assert_eq!(cancellation_codes("NONE", &snapshot), ["None", "None", "ConditionalCheckFailed"]);
         // A failed condition without an item would claim that the item was absent.
         assert_eq!(cancellation_codes("ALL_OLD", &snapshot), ["None", "None", "TransactionConflict"]);
+    }
+}
+
+#[test]
+fn only_the_attempts_of_one_call_by_one_user_share_a_request_id() {
+    let id_of = |user: &str, id: &str, item: &str, is_retry| {
+        let body = json!({ "TransactItems": [{ "Put": { "TableName": "pets", "Item": key(item) } }] }).to_string();
+        let transaction = writes(WriteOperation::TransactWriteItems, &body).transaction().unwrap();
+        let identity = CallIdentity { user: Some(user), invocation: Some(Invocation { id, is_retry }) };
+        identity.apply_to_transaction(transaction, None).1.unwrap()
+    };
+    let first = id_of("shop", "1", "a", false);
+    assert_eq!(id_of("shop", "1", "a", true), first);
+    for (user, id, item) in [("billing", "1", "a"), ("shop", "2", "a"), ("shop", "1", "b")] {
+        assert_ne!(id_of(user, id, item, false), first);
     }
 }

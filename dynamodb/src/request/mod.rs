@@ -7,6 +7,7 @@
 mod cancellation;
 mod capacity;
 mod envelope;
+mod identity;
 mod page;
 mod reads;
 mod scope;
@@ -20,12 +21,13 @@ use std::sync::Arc;
 use starling_core::name::{BucketName, ObjectKey};
 
 pub use self::envelope::Envelope;
+pub use self::identity::{CallIdentity, Invocation};
 pub use self::page::{MAX_PAGE_BYTES, Page};
 pub use self::reads::{MAX_BATCH_BYTES, Reads};
 pub use self::scope::{Fetch, due_items};
 pub(crate) use self::view::Target;
 pub use self::write::{ItemWrite, Written};
-pub use self::writes::{TOKEN_LIFETIME, Writes};
+pub use self::writes::Writes;
 use crate::table::{Table, not_found};
 use crate::{Error, Result};
 

@@ -1,7 +1,6 @@
 //! `PutItem`, `UpdateItem`, `DeleteItem`, `BatchWriteItem` and `TransactWriteItems`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::value::RawValue;
@@ -17,9 +16,6 @@ use crate::json::{self, Member, ObjectWriter};
 use crate::table::Table;
 use crate::value::Item;
 use crate::{Error, ErrorKind, Result, WriteOperation};
-
-/// The least time for which a committed transaction's `ClientRequestToken` is remembered.
-pub const TOKEN_LIFETIME: Duration = Duration::from_secs(600);
 
 pub struct Writes<'a> {
     pub items: Vec<ItemWrite>,

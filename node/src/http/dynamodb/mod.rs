@@ -14,6 +14,7 @@ use hyper::header::{AUTHORIZATION, AsHeaderName, CONTENT_TYPE, HOST, HeaderName}
 use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
 use hyper::{HeaderMap, Method, Request};
+use starling_dynamodb::request::Invocation;
 use starling_dynamodb::signature::{self, Header};
 use starling_dynamodb::{Error, ErrorKind, Operation};
 use starling_proto::login::DeniedKind;
@@ -24,7 +25,7 @@ use crate::http::error::HttpError;
 use crate::http::headers::value_of;
 use crate::http::transport::{Channel, Peer};
 use crate::http::{Api, browsers};
-use crate::services::tables::{Invocation, TableCall};
+use crate::services::tables::TableCall;
 use crate::support::security::{Caller, SignedRequest};
 
 const AMZ_JSON: &str = "application/x-amz-json-1.0";

@@ -23,7 +23,7 @@ use std::time::Instant;
 use futures::FutureExt as _;
 use starling_core::access::Need;
 use starling_core::quorum::Level;
-use starling_dynamodb::request::{Definitions, Envelope};
+use starling_dynamodb::request::{Definitions, Envelope, Invocation};
 use starling_dynamodb::table::not_found;
 use starling_dynamodb::{Error, ErrorKind, Operation, PageOperation, ReadOperation, Result, WriteOperation};
 use starling_proto::login::DeniedKind;
@@ -66,13 +66,6 @@ pub struct TableCall<'a> {
     pub address: &'a str,
     pub trace: Trace,
     pub deadline: Option<Instant>,
-}
-
-/// Identifies all attempts of one call of an SDK.
-#[derive(Clone, Copy)]
-pub struct Invocation<'a> {
-    pub id: &'a str,
-    pub is_retry: bool,
 }
 
 impl Tables {

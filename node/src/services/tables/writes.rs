@@ -5,14 +5,12 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::join_all;
-use starling_core::codec;
 use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
 use starling_core::strict::{Attempt, Change, Outcome, Precondition, Version, Write};
-use starling_dynamodb::request::{Envelope, ItemWrite, TOKEN_LIFETIME, Writes, Written};
+use starling_dynamodb::request::{CallIdentity, Envelope, ItemWrite, Writes, Written};
 use starling_dynamodb::{Error, ErrorKind, Result, WriteOperation};
 use starling_proto::transaction::TransactOutcome;
-use xxhash_rust::xxh3::xxh3_128;
 
 use super::patience::{Patience, outcome_unknown};
 use super::reads::item_of;
@@ -63,13 +61,8 @@ impl Tables {
     }
 
     async fn write_item(&self, call: &TableCall<'_>, item: &ItemWrite, time: &Patience) -> Result<Written> {
-        let (mut write, began) = (self.new_write(item.change.clone()), Instant::now());
-        if let Some(invocation) = call.invocation {
-            // A retry may have overtaken this attempt since its arrival.
-            write.date = write.date.before(time.began.elapsed());
-            write.request = RequestId::undated(hash_for_caller(call, invocation.id, item.change.digest()));
-            write.attempt = if invocation.is_retry { Attempt::UndatedRetry } else { Attempt::First };
-        }
+        let (write, began) = (self.new_write(item.change.clone()), Instant::now());
+        let write = identity_of(call).apply_to_write(write, time.began.elapsed());
         let (outcome, mut output) = self.write_key(&item.key, &write, time).await?;
         self.coordinator.writes.note(began.elapsed());
         if let Outcome::Done { version, .. } = outcome
@@ -92,22 +85,9 @@ impl Tables {
         writes.respond_to_batch(results)
     }
 
-    /// The token or the invocation id names the transaction. So its verdict has a key of its own, and no retry depends on
-    /// the receipts of a hot item.
     async fn transact(&self, call: &TableCall<'_>, writes: Writes<'_>, time: &Patience) -> Result<Vec<u8>> {
-        let mut transaction = writes.transaction()?;
-        let of_invocation =
-            call.invocation.map(|invocation| hash_for_caller(call, invocation.id, transaction.digest()));
-        if let Some(name) = writes.token.as_ref().map(|token| hash_for_caller(call, token, 0)).or(of_invocation) {
-            let named = transaction.named(&format!("$token {name:x}"), TOKEN_LIFETIME);
-            transaction = named.expect("the name is short");
-        }
-        // Without an invocation id, only the name can keep a late attempt from committing after a cancellation.
-        if of_invocation.is_some() {
-            transaction = transaction.with_reusable_name();
-        }
-        let id = of_invocation
-            .map_or_else(|| RequestId::dated(self.cluster.expiry_time().now, rand::random()), RequestId::undated);
+        let (transaction, id) = identity_of(call).apply_to_transaction(writes.transaction()?, writes.token.as_deref());
+        let id = id.unwrap_or_else(|| RequestId::dated(self.cluster.expiry_time().now, rand::random()));
         let run =
             |request, is_in_doubt| self.transactions.run(request, transaction.clone(), id, attempt_after(is_in_doubt));
         match time.retry_write(run).await? {
@@ -133,7 +113,6 @@ fn attempt_after(is_in_doubt: bool) -> Attempt {
     if is_in_doubt { Attempt::Retry } else { Attempt::First }
 }
 
-/// Binds an id to its user, and to the request with this digest. SDKs do not sign the invocation id.
-fn hash_for_caller(call: &TableCall<'_>, id: &str, digest: u64) -> u128 {
-    xxh3_128(&codec::encode(&(call.caller.name(), id, digest)))
+fn identity_of<'a>(call: &TableCall<'a>) -> CallIdentity<'a> {
+    CallIdentity { user: call.caller.name(), invocation: call.invocation }
 }

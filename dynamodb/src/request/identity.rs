@@ -1,0 +1,62 @@
+//! Gives all attempts of a call the same request id, so that its write is applied at most once (R53).
+
+use std::time::Duration;
+
+use starling_core::codec;
+use starling_core::ids::RequestId;
+use starling_core::strict::{Attempt, Write};
+use starling_core::transaction::Transaction;
+use xxhash_rust::xxh3::xxh3_128;
+
+/// The least time for which a committed transaction's `ClientRequestToken` is remembered.
+const TOKEN_LIFETIME: Duration = Duration::from_secs(600);
+
+/// Identifies all attempts of one call of an SDK.
+#[derive(Clone, Copy)]
+pub struct Invocation<'a> {
+    pub id: &'a str,
+    pub is_retry: bool,
+}
+
+/// What tells a call from all other calls.
+#[derive(Clone, Copy)]
+pub struct CallIdentity<'a> {
+    pub user: Option<&'a str>,
+    pub invocation: Option<Invocation<'a>>,
+}
+
+impl CallIdentity<'_> {
+    /// Replaces the id of a new write, if the call has an invocation id. The call arrived `waited` before the write's date.
+    pub fn apply_to_write(self, write: Write, waited: Duration) -> Write {
+        let Some(invocation) = self.invocation else { return write };
+        Write {
+            request: RequestId::undated(self.hash(invocation.id, write.change.digest())),
+            date: write.date.before(waited),
+            attempt: if invocation.is_retry { Attempt::UndatedRetry } else { Attempt::First },
+            ..write
+        }
+    }
+
+    /// Names the transaction after its token, or else after the invocation id. So its verdict has a key of its own, and no
+    /// retry depends on the receipts of a hot item. Also returns the request id, if the call has an invocation id.
+    pub fn apply_to_transaction(
+        self,
+        mut transaction: Transaction,
+        token: Option<&str>,
+    ) -> (Transaction, Option<RequestId>) {
+        let of_invocation = self.invocation.map(|invocation| self.hash(invocation.id, transaction.digest()));
+        if let Some(name) = token.map(|token| self.hash(token, 0)).or(of_invocation) {
+            transaction = transaction.named(&format!("$token {name:x}"), TOKEN_LIFETIME).expect("the name is short");
+        }
+        // Without an invocation id, only the name can keep a late attempt from committing after a cancellation.
+        if of_invocation.is_some() {
+            transaction = transaction.with_reusable_name();
+        }
+        (transaction, of_invocation.map(RequestId::undated))
+    }
+
+    /// Binds an id to its user, and to the request with this digest. SDKs do not sign the invocation id.
+    fn hash(self, id: &str, digest: u64) -> u128 {
+        xxh3_128(&codec::encode(&(self.user, id, digest)))
+    }
+}
