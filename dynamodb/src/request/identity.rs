@@ -18,7 +18,7 @@ pub struct Invocation<'a> {
     pub is_retry: bool,
 }
 
-/// What tells a call from all other calls.
+/// The user and the invocation id that identify a call.
 #[derive(Clone, Copy)]
 pub struct CallIdentity<'a> {
     pub user: Option<&'a str>,
@@ -26,7 +26,8 @@ pub struct CallIdentity<'a> {
 }
 
 impl CallIdentity<'_> {
-    /// Replaces the id of a new write, if the call has an invocation id. The call arrived `waited` before the write's date.
+    /// Gives a new write the call's id and attempt, if the call has an invocation id. Also dates the write back to the
+    /// call's arrival, `waited` ago, because a retry may have overtaken it since.
     pub fn apply_to_write(self, write: Write, waited: Duration) -> Write {
         let Some(invocation) = self.invocation else { return write };
         Write {

@@ -134,8 +134,8 @@ async fn the_restore_of_a_deleted_table_names_the_last_point_with_the_table() {
     let last: Value = serde_json::from_str(points.lines().last().unwrap()).unwrap();
     let at = format!("--at {}", text(&last["closed"]));
     delete_table(&client, "orders").await;
-    // The last two points begin new generations, and do not know that the name was a table.
-    for flags in ["", "", " --full", " --full"] {
+    // The last point has another scope, so it does not know that the name was a table.
+    for flags in ["", "", " --full", " --full", " --bucket carts"] {
         back_up(&cli, &format!(" --bucket orders{flags}"));
         assert_fails(&cli, "restore ~/backups --bucket orders", &at);
         assert!(!cli.text("backup list ~/backups").contains("not known to be complete"));

@@ -64,7 +64,7 @@ impl Backup {
             .filter(|bucket| !bucket.properties().holds_items() || listed.contains(*bucket))
             .cloned()
             .collect();
-        for bucket in &self.known_buckets - &names {
+        for bucket in self.known_buckets.as_ref().map(|known| known - &names).unwrap_or_default() {
             if unlisted.is_some() || bucket.properties().holds_items() || !self.is_feed_off(&bucket).await {
                 names.insert(bucket);
             }
@@ -72,11 +72,10 @@ impl Backup {
         // A name without any bucket is backed up as an empty plain bucket, so that a restore finds the name.
         for name in self.scope.buckets.iter().flatten() {
             // Do not save an empty bucket for a deleted table: the point would seem to have the table.
-            let was_deleted = unlisted.is_none()
-                && self
-                    .last
-                    .as_ref()
-                    .is_some_and(|(_, last)| last.names().all(|saved| saved.as_str() != name.as_str()));
+            let was_deleted = self
+                .known_buckets
+                .as_ref()
+                .is_some_and(|known| with_each_type(name).all(|bucket| !known.contains(&bucket)));
             if !was_deleted && !with_each_type(name).any(|bucket| names.contains(&bucket) || listed.contains(&bucket)) {
                 names.insert(name.clone());
             }

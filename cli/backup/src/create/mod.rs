@@ -73,8 +73,9 @@ pub struct Backup {
     progress: Progress,
     /// The last point, with the name of its manifest.
     last: Option<(String, Manifest)>,
-    /// The buckets of the last point with this scope, even if the next point begins a new generation.
-    known_buckets: BTreeSet<BucketName>,
+    /// The buckets of the last point with this scope, even if the next point begins a new generation. None before the
+    /// first point.
+    known_buckets: Option<BTreeSet<BucketName>>,
     /// The latest closing time of the cluster's points. A later point has to sort later, even if a clock was set back.
     latest: WallTime,
     /// Whether the last reading of the clock came from the cluster. Older nodes do not tell each user their time.
@@ -182,7 +183,7 @@ impl Backup {
             checkpoint: Checkpoint(options.checkpoint),
             progress,
             last,
-            known_buckets: previous.iter().flat_map(|head| head.names()).cloned().collect(),
+            known_buckets: previous.map(|head| head.names().cloned().collect()),
             latest: own.last().map(|head| head.closed).unwrap_or_default(),
             has_cluster_time: clock.warning().is_none(),
             suspended: None,
@@ -247,7 +248,7 @@ impl Backup {
             let point = self.close(control, clock, manifest, definitions).await?;
             Some(Point { is_resumed, rescanned, behind, unlisted: buckets.unlisted, began, ..point })
         };
-        self.known_buckets = buckets.names;
+        self.known_buckets = Some(buckets.names);
         self.keep_scans(suspended, clock.now()).map(|()| point)
     }
 

@@ -108,11 +108,12 @@ pub(super) async fn choose(catalog: &Catalog, wanted: &Wanted<'_>) -> Result<Pla
     }
     check_replacement(&coverage, wanted)?;
     let sources = sources(catalog, &coverage, &found, &points).await?;
-    // A backup saves a name without any bucket as an empty plain bucket, which must not pass for a deleted table.
-    for name in wanted.buckets.into_iter().flatten() {
-        if !is_known(name.clone().with_type(BucketType::Tables))
-            && !sources.iter().any(|source| source.has_records(name))
-        {
+    // The first point of a scope saves an unknown name as an empty plain bucket. That bucket must not hide a deleted table.
+    // A worker skips this check, because other partitions of the bucket may have keys.
+    for name in wanted.buckets.filter(|_| wanted.partitions.is_none()).into_iter().flatten() {
+        let is_only_plain = with_each_type(name).all(|bucket| bucket == *name || !is_known(bucket));
+        let is_whole = coverage.buckets.get(name).is_some_and(|of| of.is_whole);
+        if is_only_plain && is_whole && !sources.iter().any(|source| source.has_records(name)) {
             refuse_deleted_table(catalog, &found, &points, name).await?;
         }
     }
@@ -270,10 +271,10 @@ async fn sources(
 }
 
 impl Source {
-    /// Whether a bucket of any type with this name has keys or changes.
-    fn has_records(&self, name: &BucketName) -> bool {
-        let buckets = with_each_type(name).filter_map(|bucket| self.buckets.get(&bucket));
-        buckets.flat_map(|files| files.scan.iter().chain(&files.changes)).any(|file| file.records > 0)
+    fn has_records(&self, bucket: &BucketName) -> bool {
+        self.buckets
+            .get(bucket)
+            .is_some_and(|files| files.scan.iter().chain(&files.changes).any(|file| file.records > 0))
     }
 
     /// Follows the chain of parents back to the last scan of each bucket. A broken chain is an error: falling back to an older
