@@ -85,7 +85,8 @@ struct Receipt<O> {
     outcome: O,
 }
 
-/// The attempt that has left a receipt. Stores keep the variant's number, and only the items of tables have the last variant.
+/// The kind of attempt that left a receipt. The variant's index is stored on disk, so keep the order. Only the items of
+/// tables use `UndatedRetry`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum LeftBy {
     FirstAttempt,
@@ -166,7 +167,7 @@ impl<O: Copy> Receipts<O> {
             || self.kept.iter().filter(|receipt| receipt.date > postdated_after).count() < MAX_POSTDATED
     }
 
-    /// Old receipts do not count, because a refused retry does not trim them.
+    /// Ignores receipts older than the retry window. A refused retry does not trim them, so they would block all retries.
     fn has_room_for_undated_retry(&self, moment: &Moment) -> bool {
         let earliest = moment.now.before(moment.retry_window);
         let recent = self.kept.iter().filter(|receipt| receipt.date >= earliest);

@@ -88,7 +88,7 @@ fn a_late_first_attempt_meets_the_receipt_of_its_retry_on_a_hot_key() {
 }
 
 #[test]
-fn a_key_that_is_full_of_undated_retries_refuses_only_those_until_the_window_has_passed() {
+fn a_key_full_of_undated_receipts_refuses_only_undated_retries_until_the_window_has_passed() {
     let key = &mut item("a");
     let is_done =
         |key: &mut Key, request, attempt| matches!(run(key, request, attempt, "check").0, Outcome::Done { .. });

@@ -8,7 +8,7 @@ use starling_core::strict::{Attempt, Write};
 use starling_core::transaction::Transaction;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// The least time for which a committed transaction's `ClientRequestToken` is remembered.
+/// The minimum time for which a committed transaction's `ClientRequestToken` is remembered.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(600);
 
 /// Identifies all attempts of one call of an SDK.

@@ -20,7 +20,8 @@ use crate::{BackupError, with_each_type};
 
 /// A bucket gets a note if some of its partitions were saved this long before the newest point.
 const NOTABLE_AGE: Duration = Duration::from_secs(10 * 60);
-/// The search for a deleted table reads the newest manifests up to this number, and then only the last manifest of each generation.
+/// The search for a deleted table reads at most this many of the newest manifests, and then only the last
+/// manifest of each generation.
 const MAX_SEARCHED_POINTS: usize = 10_000;
 
 pub(super) struct Wanted<'a> {
