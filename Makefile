@@ -124,6 +124,7 @@ simulation: test-binaries ## What CI simulates: the same seeds twice, broken bui
 	target/debug/starling-simulate campaign --ordered --indexes --seeds 4
 	target/debug/starling-simulate campaign --ordered --indexes --strict --seeds 2
 	target/debug/starling-simulate campaign --transactions --seeds 3
+	target/debug/starling-simulate campaign --tables --seeds 2
 
 simulate:        ## Whole clusters in simulated time: SEEDS=1000 [FIRST=1 LOG=FILE], or SEED=1 [TRACE=1|all KEY=carts/k0 SMALLER=FLAGS]; [FAULT=NAME]
 ifdef SEED
@@ -154,6 +155,8 @@ soak: setup-test test-binaries ## The long variants of the simulation and of the
 	target/debug/starling-simulate campaign --ordered --indexes --regions --seeds 10
 	target/debug/starling-simulate twice --transactions --seeds 3
 	target/debug/starling-simulate campaign --transactions --seeds 50
+	target/debug/starling-simulate twice --tables --seeds 3
+	target/debug/starling-simulate campaign --tables --seeds 50
 	target/debug/starling-simulate scale --nodes 10,30,100
 	cargo nextest run --workspace --profile soak --run-ignored only -E 'test(/^transaction::model::/)' --no-capture
 	STARLING_SOAK=1 cargo nextest run --workspace --profile soak -E 'package(starling-tests)' --no-capture

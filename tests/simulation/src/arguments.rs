@@ -62,6 +62,9 @@ pub struct SingleRun {
     /// Run transactions on strict keys, often with ranges and indexes [default: if the deliberate fault needs transactions]
     #[arg(long, conflicts_with = "regions")]
     pub transactions: bool,
+    /// Use only tables, through DynamoDB's API [default: if the deliberate fault needs tables]
+    #[arg(long, conflicts_with_all = ["regions", "ordered", "indexes", "transactions"])]
+    pub tables: bool,
     /// Whether an operator rolls back, links, unlinks and changes sibling modes [default: if the deliberate fault needs that;
     /// without a fault, in one seed of five that has no strict keys]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -120,6 +123,9 @@ pub struct Campaign {
     /// Run transactions in every seed
     #[arg(long, conflicts_with_all = ["regions", "operator"])]
     pub transactions: bool,
+    /// Use only tables in every seed
+    #[arg(long, conflicts_with_all = ["strict", "operator", "regions", "ordered", "indexes", "transactions"])]
+    pub tables: bool,
     /// Let the operator roll back, link, unlink and change sibling modes in every seed
     #[arg(long, conflicts_with = "strict")]
     pub operator: bool,
@@ -145,6 +151,9 @@ pub struct Twice {
     /// Run transactions in every seed
     #[arg(long, conflicts_with = "regions")]
     pub transactions: bool,
+    /// Use only tables in every seed
+    #[arg(long, conflicts_with_all = ["regions", "transactions"])]
+    pub tables: bool,
 }
 
 #[derive(Args, Clone)]

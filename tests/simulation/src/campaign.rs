@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use crate::arguments::{Campaign, Reduction, SingleRun, Twice};
 use crate::shrink::shrink;
 use crate::summary::{Summary, TestCount};
+use crate::witness::Invariant;
 use log::Log;
 
 /// A campaign with at least this many seeds fails unless it has tested every requirement.
@@ -31,6 +32,7 @@ pub fn run(arguments: &Campaign) -> anyhow::Result<bool> {
         ordered: arguments.ordered,
         indexes: arguments.indexes,
         transactions: arguments.transactions,
+        tables: arguments.tables,
         operator: arguments.operator.then_some(true),
         ..SingleRun::of(0, arguments.fault)
     };
@@ -45,6 +47,9 @@ pub fn run(arguments: &Campaign) -> anyhow::Result<bool> {
         println!("\nno seed has found the fault {fault}");
     }
     let is_required = |name: &str| {
+        if template.has_tables() {
+            return Invariant::OF_TABLES.iter().any(|invariant| invariant.claim() == name);
+        }
         if template.has_transactions() {
             return name.contains("transaction");
         }
@@ -68,8 +73,12 @@ pub fn run_twice(arguments: &Twice) -> anyhow::Result<bool> {
     let seeds: Vec<u64> = (arguments.first..arguments.first + arguments.seeds).collect();
     let twice: Vec<u64> = seeds.iter().flat_map(|seed| [*seed, *seed]).collect();
     let mut runs: BTreeMap<u64, Vec<Summary>> = BTreeMap::new();
-    let template =
-        SingleRun { regions: arguments.regions, transactions: arguments.transactions, ..SingleRun::of(0, None) };
+    let template = SingleRun {
+        regions: arguments.regions,
+        transactions: arguments.transactions,
+        tables: arguments.tables,
+        ..SingleRun::of(0, None)
+    };
     for summary in run_seeds(&twice, &template, jobs(None), false, |_| Ok(()))? {
         runs.entry(summary.seed).or_default().push(summary);
     }
@@ -89,7 +98,7 @@ fn show_failure(failed: &Summary, template: SingleRun) -> anyhow::Result<()> {
     println!("looking for a smaller run that fails …");
     let shrunk = shrink(failed, &SingleRun { seed: failed.seed, ..template })?;
     let Summary { clients, operations, injected_faults, key, .. } = &shrunk.summary;
-    let SingleRun { seed, reduction, fault, strict, regions, ordered, indexes, transactions, operator, .. } =
+    let SingleRun { seed, reduction, fault, strict, regions, ordered, indexes, transactions, tables, operator, .. } =
         &shrunk.single;
     if *reduction == Reduction::default() {
         println!("no smaller run fails");
@@ -107,6 +116,7 @@ fn show_failure(failed: &Summary, template: SingleRun) -> anyhow::Result<()> {
         .chain(ordered.then_some("--ordered"))
         .chain(indexes.then_some("--indexes"))
         .chain(transactions.then_some("--transactions"))
+        .chain(tables.then_some("--tables"))
         .chain(operator.map(|_| "--operator"))
         .map(str::to_owned)
         .chain(reduction.flags())

@@ -17,6 +17,7 @@ mod scale;
 mod settings_sync;
 mod strict;
 mod supervision;
+mod tables;
 mod timeline;
 mod transactions;
 

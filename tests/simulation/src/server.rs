@@ -229,6 +229,7 @@ impl Server {
             // A low rate keeps a ring change running long enough for faults to hit it, although there are only a few
             // small keys. Strict keys are larger, because of their receipts.
             handoff_rate: match (scenario.changes_ring() && !scenario.is_large(), scenario.strict) {
+                (true, _) if workload::has_tables() => "64KiB",
                 (true, None) => "1KiB",
                 (true, Some(_)) if workload::has_transactions() => "16KiB",
                 (true, Some(_)) => "4KiB",
@@ -400,7 +401,8 @@ impl NodeProcess {
             ("memory_limit", "16GiB".to_owned()),
             ("anti_entropy_interval", "2s".to_owned()),
             ("replace_disk_after", "0s".to_owned()),
-            ("reap_after", format!("{}s", REAP_AFTER.as_secs())),
+            // All attempts of a call to a table must end within the retry window, even after a long pause.
+            ("reap_after", format!("{}s", if workload::has_tables() { 600 } else { REAP_AFTER.as_secs() })),
             ("expiry_margin", format!("{}s", EXPIRY_MARGIN.as_secs())),
             ("feed_retention", if has_short_logs { "4s" } else { "1day" }.to_owned()),
             ("max_siblings", max_siblings.to_string()),

@@ -87,6 +87,9 @@ const FAULTS_OF_INDEXES: [Fault; 4] =
 /// The deliberate faults that only transactions can reveal.
 const FAULTS_OF_TRANSACTIONS: RangeInclusive<Fault> = Fault::CheckWithoutIntent..=Fault::NeverSweep;
 
+/// The deliberate faults that only tables can reveal.
+const FAULTS_OF_TABLES: RangeInclusive<Fault> = Fault::DateRetryOnArrival..=Fault::IgnoreTableLease;
+
 /// Returns whether the run has passed.
 ///
 /// # Errors
@@ -98,6 +101,7 @@ pub fn run(arguments: &SingleRun) -> anyhow::Result<bool> {
     workload::set_ordered(arguments.is_ordered());
     workload::set_indexes(arguments.has_indexes());
     workload::set_transactions(arguments.has_transactions());
+    workload::set_tables(arguments.has_tables());
     let scenarios = scenarios(arguments);
     let transcript = Transcript::new(verbosity(arguments), key_filter(arguments, &scenarios[0])?);
     if !arguments.json {
@@ -109,7 +113,8 @@ pub fn run(arguments: &SingleRun) -> anyhow::Result<bool> {
     if transcript.is_printed() {
         tracing::subscriber::set_global_default(Logs(transcript.clone())).expect("there is no other subscriber");
     }
-    let verdict = Simulation::new(&scenarios, &transcript).run();
+    let simulation = Simulation::new(&scenarios, &transcript);
+    let verdict = if arguments.has_tables() { simulation.run_tables() } else { simulation.run() };
     if arguments.json {
         let summary = Summary::of(&scenarios, &verdict);
         println!("{}", serde_json::to_string(&summary).expect("a summary is plain data"));
@@ -194,6 +199,7 @@ impl SingleRun {
             ordered: false,
             indexes: false,
             transactions: false,
+            tables: false,
             operator: None,
             reduction: Reduction::default(),
             json: false,
@@ -220,11 +226,15 @@ impl SingleRun {
         self.transactions || self.fault.is_some_and(|fault| FAULTS_OF_TRANSACTIONS.contains(&fault))
     }
 
+    pub fn has_tables(&self) -> bool {
+        self.tables || self.fault.is_some_and(|fault| FAULTS_OF_TABLES.contains(&fault))
+    }
+
     pub fn is_strict(&self) -> bool {
         if self.has_transactions() {
             return true;
         }
-        if self.has_regions() || self.operator == Some(true) {
+        if self.has_regions() || self.has_tables() || self.operator == Some(true) {
             return false;
         }
         let for_fault = self.fault.map(|fault| FAULTS_OF_STRICT_KEYS.contains(&fault));
@@ -236,12 +246,14 @@ impl SingleRun {
     pub fn has_operator(&self) -> bool {
         let for_fault = self.fault.map(|fault| FAULTS_OF_OPERATOR.contains(&fault));
         !self.is_strict()
+            && !self.has_tables()
             && self.operator.or(for_fault).unwrap_or_else(|| rng_for(self.seed, "operator").random_ratio(1, 5))
     }
 
     pub fn has_data_types(&self) -> bool {
         let for_fault = self.fault.map(|fault| FAULTS_OF_DATA_TYPES.contains(&fault));
         !self.is_strict()
+            && !self.has_tables()
             && self.data_types.or(for_fault).unwrap_or_else(|| rng_for(self.seed, "data types").random_bool(0.5))
     }
 
@@ -258,6 +270,7 @@ impl SingleRun {
         .chain(self.ordered.then(|| "--ordered".to_owned()))
         .chain(self.indexes.then(|| "--indexes".to_owned()))
         .chain(self.transactions.then(|| "--transactions".to_owned()))
+        .chain(self.tables.then(|| "--tables".to_owned()))
         .chain(fault);
         all.chain(self.reduction.flags()).collect()
     }

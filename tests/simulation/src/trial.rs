@@ -10,7 +10,7 @@ use crate::arguments::{SingleRun, Trial};
 use crate::campaign::{jobs, run_on_threads, run_seeds};
 
 /// Deliberate faults that need coincidences too rare for the simulator, each with the test that finds it instead.
-const FOUND_BY_OTHER_TESTS: [(Fault, &str); 25] = [
+const FOUND_BY_OTHER_TESTS: [(Fault, &str); 22] = [
     (Fault::ForgetSilentForward, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetRoundsOver, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetfulAcceptor, "core/tests/deliberate_faults.rs"),
@@ -33,9 +33,6 @@ const FOUND_BY_OTHER_TESTS: [(Fault, &str); 25] = [
     (Fault::TrustMissingDecision, "core/tests/deliberate_faults.rs"),
     (Fault::SnapshotByValues, "core/tests/deliberate_faults.rs"),
     (Fault::SnapshotAcrossGc, "core/tests/deliberate_faults.rs"),
-    (Fault::DateRetryOnArrival, "core/tests/deliberate_faults.rs"),
-    (Fault::DropUndatedReceipt, "core/tests/deliberate_faults.rs"),
-    (Fault::IgnoreTableLease, "dynamodb/tests/deliberate_faults.rs"),
 ];
 
 /// Faults that often take dozens of seeds to find. `--quick` leaves them out.
@@ -232,6 +229,7 @@ impl CleanSeeds {
             ordered: failed.is_ordered(),
             indexes: failed.has_indexes(),
             transactions: failed.has_transactions(),
+            tables: failed.has_tables(),
             operator: Some(failed.has_operator()),
             ..SingleRun::of(seed, None)
         };

@@ -96,8 +96,13 @@ impl Verdict {
         let of_regions = Invariant::OF_REGIONS.into_iter().filter(|_| scenario.region.is_some());
         let of_indexes = Invariant::OF_INDEXES.into_iter().filter(|_| workload::has_indexes());
         let of_transactions = Invariant::OF_TRANSACTIONS.into_iter().filter(|_| workload::has_transactions());
-        for invariant in
-            Invariant::CHECKED_BY_WITNESS.into_iter().chain(of_regions).chain(of_indexes).chain(of_transactions)
+        let of_tables = Invariant::OF_TABLES.into_iter().filter(|_| workload::has_tables());
+        for invariant in Invariant::CHECKED_BY_WITNESS
+            .into_iter()
+            .chain(of_regions)
+            .chain(of_indexes)
+            .chain(of_transactions)
+            .chain(of_tables)
         {
             let tested = witness.check_counts.get(&invariant).copied().unwrap_or_default();
             let violated = witness.violation_counts.get(&invariant).copied().unwrap_or_default();

@@ -12,6 +12,7 @@ mod range;
 mod regions;
 mod scan;
 mod strict;
+mod tables;
 pub mod tags;
 mod transactions;
 mod typed;
@@ -43,6 +44,7 @@ pub use operation::{ClientOperation, Found, Levels, MAJORITY, OperationKind, Ope
 pub use range::group_of;
 pub use scan::ScanOrder;
 pub use strict::{LEASE, STRICT_TTL, StrictClient, StrictHistory, StrictLog, strict_keys};
+pub use tables::TableClient;
 pub use transactions::{NAME_TTL, PageReader, TRANSACTION_BEAT, TRANSACTION_TIMEOUT};
 pub use typed::{TypedClient, TypedContexts, TypedLog, typed_keys};
 
@@ -67,6 +69,7 @@ const KEYS_PER_GROUP: usize = 4;
 static PARTITIONS: OnceLock<PartitionCount> = OnceLock::new();
 static ORDERED: OnceLock<bool> = OnceLock::new();
 static INDEXES: OnceLock<bool> = OnceLock::new();
+static TABLES: OnceLock<bool> = OnceLock::new();
 static TRANSACTIONS: OnceLock<bool> = OnceLock::new();
 
 pub fn partitions() -> PartitionCount {
@@ -102,6 +105,15 @@ pub fn has_transactions() -> bool {
 
 pub fn set_transactions(has_transactions: bool) {
     TRANSACTIONS.set(has_transactions).expect("no key has been drawn yet");
+}
+
+/// Whether a [`TableClient`] replaces all other clients.
+pub fn has_tables() -> bool {
+    *TABLES.get_or_init(|| false)
+}
+
+pub fn set_tables(has_tables: bool) {
+    TABLES.set(has_tables).expect("no scenario has been drawn yet");
 }
 
 pub fn partition_of(key: &ObjectKey) -> Partition {

@@ -22,6 +22,7 @@ pub struct Log {
     ordered: bool,
     indexes: bool,
     transactions: bool,
+    tables: bool,
     operator: bool,
 }
 
@@ -35,6 +36,7 @@ struct Entry {
     ordered: bool,
     indexes: bool,
     transactions: bool,
+    tables: bool,
     operator: bool,
     summary: Summary,
 }
@@ -53,6 +55,7 @@ impl Log {
             ordered: arguments.ordered,
             indexes: arguments.indexes,
             transactions: arguments.transactions,
+            tables: arguments.tables,
             operator: arguments.operator,
         };
         let Some(path) = &arguments.log else { return Ok(log) };
@@ -61,6 +64,7 @@ impl Log {
         let entries = entries.filter(|entry| {
             entry.build == log.build
                 && entry.fault == log.fault
+                && entry.tables == log.tables
                 && (entry.ordered, entry.indexes, entry.transactions) == (log.ordered, log.indexes, log.transactions)
                 && (entry.strict, entry.regions, entry.operator) == (log.strict, log.regions, log.operator)
         });
@@ -85,6 +89,7 @@ impl Log {
                 ordered: self.ordered,
                 indexes: self.indexes,
                 transactions: self.transactions,
+                tables: self.tables,
                 operator: self.operator,
                 summary: summary.clone(),
             };

@@ -99,6 +99,12 @@ impl Scenario {
         if is_strict {
             scenario.make_strict();
         }
+        if workload::has_tables() {
+            // The checks of tables would report lost data, or a retry window that a clock jump has shortened, as a violation.
+            scenario.faults.retain(|ScheduledFault { fault, .. }| {
+                !fault.loses_data() && !matches!(fault, InjectedFault::ClockJump { .. })
+            });
+        }
         scenario.faults.sort_by_key(|scheduled| scheduled.start);
         scenario.faults.iter_mut().enumerate().for_each(|(number, scheduled)| scheduled.number = number);
         scenario

@@ -34,6 +34,8 @@ pub enum Invariant {
     CommittedValuesShown,
     TransactionsFinished,
     Serializable,
+    CallsAppliedOnce,
+    TablesCurrent,
 }
 
 impl Invariant {
@@ -71,6 +73,9 @@ impl Invariant {
     pub const OF_TRANSACTIONS: [Invariant; 3] =
         [Invariant::CommittedValuesShown, Invariant::TransactionsFinished, Invariant::Serializable];
 
+    /// The invariants that only runs with tables check.
+    pub const OF_TABLES: [Invariant; 2] = [Invariant::CallsAppliedOnce, Invariant::TablesCurrent];
+
     pub fn number(self) -> u8 {
         match self {
             Invariant::OneValuePerDot => 1,
@@ -101,6 +106,8 @@ impl Invariant {
             Invariant::CommittedValuesShown => 24,
             Invariant::TransactionsFinished => 25,
             Invariant::Serializable => 26,
+            Invariant::CallsAppliedOnce => 27,
+            Invariant::TablesCurrent => 28,
         }
     }
 
@@ -134,6 +141,8 @@ impl Invariant {
             Invariant::CommittedValuesShown => "pages show committed values, and backups all acknowledged transactions",
             Invariant::TransactionsFinished => "an abandoned transaction is finished, and GC leaves its keys alone",
             Invariant::Serializable => "transactions and single strict requests are strictly serializable",
+            Invariant::CallsAppliedOnce => "a write to a table applies at most once, and exactly once if acknowledged",
+            Invariant::TablesCurrent => "every node knows a created table, and no node answers for a deleted table",
             Invariant::Liveness => "every operation ends in time, and succeeds or is refused as it should",
         }
     }
