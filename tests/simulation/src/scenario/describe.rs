@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{DAY, InjectedFault, PartitionShape, Scenario, ScheduledFault, WanCut};
 use crate::kernel::network::{HostId, Link, LinkQuality};
 use crate::name_service::NameOutage;
-use crate::names;
+use crate::{names, workload};
 
 impl InjectedFault {
     /// The name under which the report counts the fault.
@@ -74,12 +74,13 @@ impl Scenario {
                 format!("{}, region {} ({:?} away)", region.run_seed, names::region(region.number), region.wan.delay)
             }
         };
-        let (clients, operations) = (self.active_clients, self.active_operations);
+        let operations = self.active_operations;
         let keys: Vec<String> = self.keys.iter().map(names::key).collect();
+        let (clients, keys) =
+            if workload::has_tables() { (1, "tables".to_owned()) } else { (self.active_clients, keys.join(" ")) };
         let mut text = format!(
-            "seed {seed}: {nodes} nodes{spare}, {clients} clients of up to {operations} operations, {:.1} s of load on {}\n",
+            "seed {seed}: {nodes} nodes{spare}, {clients} clients of up to {operations} operations, {:.1} s of load on {keys}\n",
             load.as_secs_f64(),
-            keys.join(" "),
             spare = if self.members < *nodes { format!(", {} of them members", self.members) } else { String::new() },
         );
         for ScheduledFault { number, start, duration, fault } in &self.faults {
