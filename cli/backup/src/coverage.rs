@@ -81,6 +81,11 @@ impl Coverage {
         Coverage { buckets, others, elsewhere }
     }
 
+    /// Whether the bucket existed, even if another worker restores it.
+    pub fn has(&self, bucket: &BucketName) -> bool {
+        self.buckets.contains_key(bucket) || self.elsewhere.contains_key(bucket)
+    }
+
     pub fn all(&self) -> impl Iterator<Item = &Shares> {
         self.buckets.values().chain(&self.others)
     }

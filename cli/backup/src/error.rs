@@ -57,6 +57,11 @@ pub enum BackupError {
     )]
     DeletedTable { table: BucketName, closed: String },
     #[error(
+        "the backup has no table {table} at that time; the last point with that table was closed at {closed}, and has been \
+         pruned"
+    )]
+    PrunedTable { table: BucketName, closed: String },
+    #[error(
         "at that time the backup lacks {count} partitions, from {first} on: let the other workers finish their backups, or \
          restore only some partitions with `--partitions`"
     )]

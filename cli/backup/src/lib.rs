@@ -32,6 +32,7 @@ mod prune;
 mod restore;
 mod retry;
 mod saved_value;
+mod table_history;
 mod target;
 mod uploads;
 

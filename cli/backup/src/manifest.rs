@@ -13,6 +13,7 @@ use starling_core::wall::WallTime;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::data_file::{DataFile, checksum};
+use crate::table_history::TableHistory;
 use crate::{BackupError, Target};
 
 /// The format of generations without ordered buckets or tables, which every release reads.
@@ -54,6 +55,9 @@ pub(crate) struct Manifest {
     /// Whether the list of buckets may have been incomplete. `listed` is then the time of the last complete list.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_list_partial: bool,
+    /// The tables that this point lacks, but that an earlier point of any generation had.
+    #[serde(default, skip_serializing_if = "TableHistory::is_empty")]
+    pub earlier_tables: TableHistory,
 }
 
 /// What a backup covers. A point continues only a generation with the same scope.

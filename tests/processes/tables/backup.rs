@@ -130,18 +130,50 @@ async fn one_of_several_workers_saves_and_restores_a_whole_table() {
 async fn the_restore_of_a_deleted_table_names_the_last_point_with_the_table() {
     let (_cluster, cli, client) = single_node().await;
     let item = table_with_item(&client, "id").await;
-    let points = cli.text("backup create ~/backups --bucket orders -o json");
-    let last: Value = serde_json::from_str(points.lines().last().unwrap()).unwrap();
-    let at = format!("--at {}", text(&last["closed"]));
-    delete_table(&client, "orders").await;
-    // The last point has another scope, so it does not know that the name was a table.
+    let at = back_up_and_delete_orders(&cli, &client).await;
+    // The last point has another scope, so it saves the name as an empty plain bucket.
     for flags in ["", "", " --full", " --full", " --bucket carts"] {
         back_up(&cli, &format!(" --bucket orders{flags}"));
-        assert_fails(&cli, "restore ~/backups --bucket orders", &at);
+        for selection in ["", " --bucket orders", " --bucket orders --partitions 0-0"] {
+            assert_fails(&cli, &format!("restore ~/backups{selection}"), &at);
+        }
         assert!(!cli.text("backup list ~/backups").contains("not known to be complete"));
     }
     cli.run(0, &format!("restore ~/backups --bucket orders {at}"));
     assert_eq!(items(&client, "orders").await, [item]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_restore_of_a_deleted_table_fails_after_its_points_were_pruned() {
+    let (_cluster, cli, client) = single_node().await;
+    // A backup that is older than the table keeps an empty plain bucket of that name.
+    back_up(&cli, " --bucket orders");
+    cli.run(0, "restore ~/backups --bucket orders");
+    table_with_item(&client, "id").await;
+    back_up_and_delete_orders(&cli, &client).await;
+    back_up(&cli, " --full");
+    eventually("only the last generation is left", || async {
+        cli.run(0, "backup prune ~/backups --keep 1ms");
+        let left = list(&cli.json("backup list ~/backups")["generations"]).len();
+        if left == 1 { Ok(()) } else { Err(format!("{left} are left")) }
+    })
+    .await;
+    assert_fails(&cli, "restore ~/backups --bucket orders", "has been pruned");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bucket_with_the_name_of_a_deleted_table_is_restored_with_a_note() {
+    let (_cluster, cli, client) = single_node().await;
+    table_with_item(&client, "id").await;
+    cli.run(0, "put orders ann apples");
+    let at = back_up_and_delete_orders(&cli, &client).await;
+    back_up(&cli, " --bucket orders");
+    // One of the two workers finds no key.
+    for partitions in ["0-0".to_owned(), format!("1-{}", client.layout().partitions().get() - 1)] {
+        let report = cli.json(&format!("restore ~/backups --bucket orders --into copy --partitions {partitions}"));
+        assert!(list(&report["notes"]).iter().any(|note| text(note).contains(&at)), "{report}");
+    }
+    cli.run(0, "get copy ann");
 }
 
 async fn single_node() -> (Cluster, Cli, Client) {
@@ -221,6 +253,14 @@ async fn table_with_item(client: &Client, key: &str) -> Value {
     create_table(client, "orders", &[(key, "S")]).await;
     put_item(client, "orders", item.clone()).await;
     item
+}
+
+/// Returns the flag that chooses the last point with the table.
+async fn back_up_and_delete_orders(cli: &Cli, client: &Client) -> String {
+    let points = cli.text("backup create ~/backups --bucket orders -o json");
+    let last: Value = serde_json::from_str(points.lines().last().unwrap()).unwrap();
+    delete_table(client, "orders").await;
+    format!("--at {}", text(&last["closed"]))
 }
 
 /// Returns the first point. Each flag follows a space.

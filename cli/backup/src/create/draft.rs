@@ -9,6 +9,7 @@ use starling_core::wall::WallTime;
 use crate::data_file::DataFile;
 use crate::error::utc;
 use crate::manifest::{BucketPart, FIRST_FORMAT, Generation, Manifest, NO_CLAIM, Scope};
+use crate::table_history::TableHistory;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Draft {
@@ -64,6 +65,7 @@ pub(super) fn first_point(scope: &Scope, began: WallTime) -> Manifest {
         has_cluster_time: false,
         behind: BTreeSet::new(),
         is_list_partial: false,
+        earlier_tables: TableHistory::default(),
     }
 }
 

@@ -39,6 +39,7 @@ use crate::data_file::DataFile;
 use crate::dating::CLOCK_TOLERANCE;
 use crate::lineage::Lineage;
 use crate::manifest::{BucketPart, Generation, Manifest, NO_CLAIM, Scope, format_for, partitions_in};
+use crate::table_history::TableHistory;
 use crate::{BackupError, CALL_TIMEOUT, Definitions, Progress, Recipients, Target};
 
 /// A new generation begins after this time. Otherwise a prune could never free anything.
@@ -76,6 +77,7 @@ pub struct Backup {
     /// The buckets of the last point with this scope, even if the next point begins a new generation. None before the
     /// first point.
     known_buckets: Option<BTreeSet<BucketName>>,
+    table_history: TableHistory,
     /// The latest closing time of the cluster's points. A later point has to sort later, even if a clock was set back.
     latest: WallTime,
     /// Whether the last reading of the clock came from the cluster. Older nodes do not tell each user their time.
@@ -184,6 +186,7 @@ impl Backup {
             progress,
             last,
             known_buckets: previous.map(|head| head.names().cloned().collect()),
+            table_history: TableHistory::of(own.iter().copied()),
             latest: own.last().map(|head| head.closed).unwrap_or_default(),
             has_cluster_time: clock.warning().is_none(),
             suspended: None,
@@ -407,6 +410,7 @@ impl Backup {
         });
         *(if is_base { &mut manifest.generation.base_bytes } else { &mut manifest.generation.later_bytes }) +=
             plain_bytes;
+        manifest.earlier_tables = self.table_history.missing_from(&manifest);
         let (name, contents) = manifest.encode();
         self.target.put(&name, contents.into()).await?;
         // A prune may have deleted the generation meanwhile. The next point then begins a new one.
@@ -436,6 +440,7 @@ impl Backup {
             changes: parts().flat_map(|part| &part.changes).map(|file| file.records).sum(),
             bytes: manifest.files().map(|file| file.bytes).sum(),
         };
+        self.table_history = TableHistory::of([&manifest]);
         (self.latest, self.last, self.written_definitions) = (point.closed, Some((name, manifest)), Some(definitions));
         Ok(point)
     }

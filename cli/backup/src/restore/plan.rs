@@ -15,14 +15,12 @@ use crate::data_file::DataFile;
 use crate::dating::CLOCK_TOLERANCE;
 use crate::error::utc;
 use crate::lineage::Lineage;
-use crate::manifest::{Manifest, NO_CLAIM, PointName, format_for, partitions_in};
+use crate::manifest::{Manifest, NO_CLAIM, PointName, partitions_in};
+use crate::table_history::TableHistory;
 use crate::{BackupError, with_each_type};
 
 /// A bucket gets a note if some of its partitions were saved this long before the newest point.
 const NOTABLE_AGE: Duration = Duration::from_secs(10 * 60);
-/// The search for a deleted table reads at most this many of the newest manifests, and then only the last
-/// manifest of each generation.
-const MAX_SEARCHED_POINTS: usize = 10_000;
 
 pub(super) struct Wanted<'a> {
     pub at: Option<WallTime>,
@@ -97,11 +95,9 @@ pub(super) async fn choose(catalog: &Catalog, wanted: &Wanted<'_>) -> Result<Pla
             return Err(error);
         }
     }
-    let is_known =
-        |bucket: BucketName| coverage.buckets.contains_key(&bucket) || coverage.elsewhere.contains_key(&bucket);
-    let is_unknown = |name: &&BucketName| !with_each_type(name).any(is_known);
+    let deleted_tables = check_deleted_tables(catalog, &coverage, &found, &points, wanted).await?;
+    let is_unknown = |name: &&BucketName| !with_each_type(name).any(|bucket| coverage.has(&bucket));
     if let Some(name) = wanted.buckets.into_iter().flatten().find(is_unknown) {
-        refuse_deleted_table(catalog, &found, &points, name).await?;
         return Err(BackupError::NoBucket(name.clone()));
     }
     if let Some((first, count)) = coverage.uncovered() {
@@ -109,15 +105,6 @@ pub(super) async fn choose(catalog: &Catalog, wanted: &Wanted<'_>) -> Result<Pla
     }
     check_replacement(&coverage, wanted)?;
     let sources = sources(catalog, &coverage, &found, &points).await?;
-    // The first point of a scope saves an unknown name as an empty plain bucket. That bucket must not hide a deleted table.
-    // A worker skips this check, because other partitions of the bucket may have keys.
-    for name in wanted.buckets.filter(|_| wanted.partitions.is_none()).into_iter().flatten() {
-        let is_only_plain = with_each_type(name).all(|bucket| bucket == *name || !is_known(bucket));
-        let is_whole = coverage.buckets.get(name).is_some_and(|of| of.is_whole);
-        if is_only_plain && is_whole && !sources.iter().any(|source| source.has_records(name)) {
-            refuse_deleted_table(catalog, &found, &points, name).await?;
-        }
-    }
     let recent = sources.first().map(|source| source.point.closed.before(NOTABLE_AGE));
     let older = coverage.buckets.iter().filter(|(_, of)| of.is_whole && (of.is_behind || of.oldest() < recent));
     let note = |(bucket, of): (&BucketName, &Shares)| format!("the bucket {} {}", bucket.label(), of.describe());
@@ -130,7 +117,7 @@ pub(super) async fn choose(catalog: &Catalog, wanted: &Wanted<'_>) -> Result<Pla
         is_own_cluster: wanted.own.has(&newest.scope.cluster),
         cluster: newest.scope.cluster.clone(),
         complete_through: coverage.complete_through(),
-        notes: older.map(note).chain(coverage.unlisted()).chain(left_out).collect(),
+        notes: older.map(note).chain(coverage.unlisted()).chain(left_out).chain(deleted_tables).collect(),
         elsewhere: coverage.elsewhere.keys().cloned().collect(),
         missing: coverage.buckets.iter().filter(|(_, of)| !of.is_whole).map(|(bucket, _)| bucket.clone()).collect(),
     })
@@ -192,30 +179,36 @@ fn check_order(points: &[Manifest], wanted: &Wanted<'_>) -> Result<(), BackupErr
     }
 }
 
-/// Fails if an earlier point has a table of this name. The error names the last such point.
-async fn refuse_deleted_table(
+/// Checks the names in the restore's `--bucket`, or else in the newest backup's. Returns a note for each deleted table, or
+/// fails if there is no other data to restore. An empty bucket is no data, because a backup saves an unknown name that way.
+async fn check_deleted_tables(
     catalog: &Catalog,
+    coverage: &Coverage,
     found: &[Candidate<'_>],
     points: &[Manifest],
-    name: &BucketName,
-) -> Result<(), BackupError> {
-    let table = name.clone().with_type(BucketType::Tables);
-    let may_have_tables = found.iter().zip(points).filter(|(_, point)| point.format >= format_for([&table]));
-    let mut earlier = Vec::from_iter(may_have_tables.flat_map(|(&(last, files), _)| files.points.range(..=last)));
-    earlier.sort_unstable_by_key(|point| Reverse(*point));
-    earlier.truncate(MAX_SEARCHED_POINTS);
-    earlier.extend(found.iter().map(|&(last, _)| last));
-    let mut manifests = std::pin::pin!(catalog.manifests(earlier.into_iter()));
-    while let Some((_, point)) = manifests.next().await {
-        match point {
-            Ok(point) if point.buckets.contains_key(&table) => {
-                return Err(BackupError::DeletedTable { table, closed: utc(point.closed) });
-            }
-            Err(error) if !error.is_in_backup() => return Err(error),
-            Ok(_) | Err(_) => {}
+    wanted: &Wanted<'_>,
+) -> Result<Vec<String>, BackupError> {
+    let (history, scope, mut notes) = (TableHistory::of(points), &points[0].scope, Vec::new());
+    for name in wanted.buckets.or(scope.buckets.as_ref()).into_iter().flatten() {
+        let table = name.clone().with_type(BucketType::Tables);
+        let Some(saved) = history.last_saved(&table).filter(|_| !coverage.has(&table)) else { continue };
+        let mut all = found.iter().flat_map(|(_, files)| &files.points);
+        let last = all.find(|point| point.closed == saved || point.dated() == saved).map(|point| point.closed);
+        let older = points.iter().find(|point| point.buckets.contains_key(&table)).map(|point| point.closed);
+        let deleted = match last.or(older) {
+            Some(closed) => BackupError::DeletedTable { table, closed: utc(closed) },
+            None => BackupError::PrunedTable { table, closed: utc(saved) },
+        };
+        // All partitions count, so that all workers of a restore decide alike.
+        let names = wanted.buckets.map(|_| BTreeSet::from([name.clone()]));
+        let others = Coverage::of(points, names.as_ref(), scope.all_partitions());
+        let is_checked = names.is_none() && !notes.is_empty();
+        if !is_checked && !sources(catalog, &others, found, points).await?.iter().any(Source::has_data) {
+            return Err(deleted);
         }
+        notes.push(deleted.to_string());
     }
-    Ok(())
+    Ok(notes)
 }
 
 /// A scan that has missed some members may lack keys, and `--replace` would delete these keys.
@@ -272,10 +265,11 @@ async fn sources(
 }
 
 impl Source {
-    fn has_records(&self, bucket: &BucketName) -> bool {
-        self.buckets
-            .get(bucket)
-            .is_some_and(|files| files.scan.iter().chain(&files.changes).any(|file| file.records > 0))
+    /// Whether the source has a record or a table.
+    fn has_data(&self) -> bool {
+        self.buckets.iter().any(|(bucket, files)| {
+            bucket.properties().holds_items() || files.scan.iter().chain(&files.changes).any(|file| file.records > 0)
+        })
     }
 
     /// Follows the chain of parents back to the last scan of each bucket. A broken chain is an error: falling back to an older
