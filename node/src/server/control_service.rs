@@ -49,6 +49,7 @@ use crate::runtime::lock;
 use crate::server::compat::backups::{RecentCalls, check_backup, check_last_backup};
 use crate::server::compat::bucket_types::{KnownTypes, LogTip};
 use crate::services::coordinator::covers;
+use crate::services::coordinator::table_items::client_key;
 use crate::services::regions::Gateway;
 use crate::services::ring_change::rejoin::start_as_new_node;
 use crate::services::{closed_partitions, stats};
@@ -311,6 +312,7 @@ impl ControlService for Control {
     async fn busiest_keys(self) -> BusiestKeys {
         let (mut busiest, may_see) = (self.node.telemetry.keys.busiest(Instant::now()), self.may_see_key());
         busiest.keys.retain(|busy| may_see(&busy.key));
+        busiest.keys.iter_mut().for_each(|busy| busy.key = client_key(&busy.key));
         busiest
     }
 

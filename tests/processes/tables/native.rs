@@ -10,7 +10,7 @@ use starling_client::watch::{Event, Watch};
 use starling_client::{Action, Bucket, BucketType, Client, ErrorKind, Metadata};
 use starling_core::name::BucketName;
 use starling_proto::table::NO_SUCH_TABLE;
-use starling_tests::{Cluster, Http, PATIENT_NODES, Starling, list};
+use starling_tests::{Cluster, Http, PATIENT_NODES, Starling, eventually, list};
 
 use super::{create_table, delete_table, items, put_item};
 
@@ -25,6 +25,7 @@ async fn native_requests_serve_a_table_by_its_item_keys() {
     only_valid_items_are_stored(&client).await;
     http_writes_items_and_resumes_a_scan_after_any_entry(&client, cluster.http(1)).await;
     an_old_cursor_leads_to_a_scan_of_the_new_table(&cluster, &client).await;
+    the_busiest_keys_are_item_keys(&client, cluster.http(1)).await;
 }
 
 async fn a_new_table_has_no_items_of_its_deleted_namesake(client: &Client) {
@@ -42,6 +43,17 @@ async fn a_new_table_has_no_items_of_its_deleted_namesake(client: &Client) {
     for prefix in ["", "%%"] {
         assert!(table.keys().prefix(prefix).await.unwrap().keys.is_empty());
     }
+}
+
+async fn the_busiest_keys_are_item_keys(client: &Client, http: Http) {
+    filled(client, "busy", &[]).await;
+    let shown = eventually("the item is among the busiest keys", || async {
+        put_item(client, "busy", item("a/1")).await;
+        let report = http.get("/v1/busiest-keys").await.json();
+        list(&report["keys"]).iter().find(|busy| busy["bucket"] == "busy").cloned().ok_or_else(|| report.to_string())
+    })
+    .await;
+    assert!(shown["key"]["utf8"] == "a/" || shown["key"]["utf8"] == "a/1", "{shown}");
 }
 
 async fn all_reads_return_item_keys_and_usable_contexts(client: &Client) {
