@@ -223,6 +223,15 @@ fn a_protected_table_cannot_be_deleted() {
 }
 
 #[test]
+fn a_tag_has_letters_of_any_script_but_only_some_punctuation() {
+    let tag = |key: &str, value: &str| json!({ "Tags": [{ "Key": key, "Value": value }] });
+    let mut server = Server::with_table(tag("größe 2", "+-=._:/@"));
+    for invalid in [tag("a?", "b"), tag("a", "b*")] {
+        assert_eq!(server.refusal("TagResource", invalid), ErrorKind::Validation);
+    }
+}
+
+#[test]
 fn tags_are_replaced_by_key_and_limited_in_total() {
     let tags: Value = (0..50).map(|key: u8| json!({ "Key": key.to_string(), "Value": "" })).collect();
     let mut server = Server::with_table(json!({ "Tags": tags }));

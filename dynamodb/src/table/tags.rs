@@ -12,6 +12,7 @@ const MAX_TAGS: usize = 50;
 const MAX_TOTAL_BYTES: usize = 10 << 10;
 const MAX_KEY_CHARS: usize = 128;
 const MAX_VALUE_CHARS: usize = 256;
+const PUNCTUATION: &str = "+-=._:/@";
 
 pub(super) fn read(given: &mut Parameters<'_>) -> Result<BTreeMap<String, String>> {
     let tags = objects(given, "Tags", MAX_TAGS, |tag| {
@@ -19,6 +20,10 @@ pub(super) fn read(given: &mut Parameters<'_>) -> Result<BTreeMap<String, String
         check_key(&key)?;
         let fits = value.chars().count() <= MAX_VALUE_CHARS;
         ensure(fits, format_args!("A tag's value has at most {MAX_VALUE_CHARS} characters"))?;
+        let is_allowed =
+            |letter: char| letter.is_alphanumeric() || letter.is_whitespace() || PUNCTUATION.contains(letter);
+        let is_valid = key.chars().chain(value.chars()).all(is_allowed);
+        ensure(is_valid, format_args!("A tag can have only letters, digits, spaces and `{PUNCTUATION}`"))?;
         Ok((key, value))
     })?;
     check_distinct("Tags has a duplicate", tags.iter().map(|(key, _)| key))?;

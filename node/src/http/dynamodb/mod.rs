@@ -10,7 +10,7 @@ use std::panic::AssertUnwindSafe;
 use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
 use futures::FutureExt as _;
-use hyper::header::{AUTHORIZATION, AsHeaderName, CONTENT_TYPE, HOST, HeaderName};
+use hyper::header::{AUTHORIZATION, AsHeaderName, CONTENT_ENCODING, CONTENT_TYPE, HOST, HeaderName};
 use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
 use hyper::{HeaderMap, Method, Request};
@@ -91,6 +91,9 @@ async fn serve(api: &Api, peer: &Peer, head: &Parts, body: Body, trace: Trace) -
         Sender::Authenticated(caller) => caller,
         Sender::Unverified(request) => security.verify_signature(*request, &body)?,
     };
+    if matches!(header(headers, CONTENT_ENCODING), "gzip" | "deflate") {
+        return Err(Error::validation("Content-Encoding is not supported: send the request uncompressed").into());
+    }
     let (invocation, region) = (invocation_of(headers), signature::region_of(authorization).unwrap_or(DEFAULT_REGION));
     let call =
         TableCall { caller: &caller, operation, body: &body, invocation, region, address, trace, deadline: None };
