@@ -8,8 +8,9 @@ use starling_core::object::Value as Stored;
 use starling_core::strict::{Change, Evaluation, Outcome, Program};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::cost::WriteCost;
 use crate::expression::{Condition, Update};
-use crate::table::{KeySchema, Table};
+use crate::table::{Index, KeySchema, Table};
 use crate::value::Item;
 use crate::{Error, ErrorKind, Result};
 
@@ -37,7 +38,7 @@ pub(crate) enum Action {
 pub(crate) struct Wanted {
     pub values: Option<ReturnValues>,
     pub item_on_failure: bool,
-    pub size: bool,
+    pub cost: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,21 +50,37 @@ pub(crate) enum ReturnValues {
 }
 
 /// The output of the program. Keys store it for retries, so its encoding never changes. An edit that wants nothing has
-/// no output, unless it is invalid.
+/// no output, unless it cannot be applied.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Report {
     /// The wanted values, or the item that has failed the condition.
     pub attributes: Option<Bytes>,
-    /// The size of the old or the new item, whichever is larger.
-    pub size: usize,
-    /// Why the update does not fit the item.
-    pub invalid: Option<String>,
+    pub cost: Option<WriteCost>,
+    pub failure: Option<Failure>,
+}
+
+/// Why an edit cannot be applied, with the message for the client.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Failure {
+    /// The update does not fit the item.
+    Invalid(String),
+    /// The stored item or the program cannot be read.
+    Damaged(String),
+}
+
+/// What the proposer needs of the table's definition.
+#[derive(Serialize, Deserialize)]
+struct Schema {
+    key: KeySchema,
+    /// All indexes if the cost is wanted, and otherwise the indexes whose keys the edit updates.
+    indexes: Vec<Index>,
 }
 
 /// The [`Interpreter`](starling_core::strict::Interpreter) of edits.
 pub fn interpret(code: &[u8], stored: Option<&Bytes>) -> Evaluation {
-    decode(code).and_then(|(edit, index_keys)| edit.evaluate(stored, &index_keys)).unwrap_or_else(|error| {
-        let report = Report { invalid: Some(error.message), ..Report::default() };
+    decode(code).and_then(|(edit, schema)| edit.evaluate(stored, &schema)).unwrap_or_else(|error| {
+        let failure = if error.kind == ErrorKind::InternalServerError { Failure::Damaged } else { Failure::Invalid };
+        let report = Report { failure: Some(failure(error.message)), ..Report::default() };
         Evaluation { result: Err(Outcome::Inapplicable), output: report.encode() }
     })
 }
@@ -73,7 +90,8 @@ pub fn interpret(code: &[u8], stored: Option<&Bytes>) -> Evaluation {
 /// # Errors
 /// The program or the item is damaged.
 pub(crate) fn output_for_new_item(program: &Program, stored: Option<&Bytes>) -> Result<Bytes> {
-    Ok(decode(&program.code)?.0.report(&Item::default(), &parse_stored(stored)?).encode())
+    let (edit, schema) = decode(&program.code)?;
+    Ok(edit.report(&Item::default(), &parse_stored(stored)?, &schema).encode())
 }
 
 /// A missing item has no attributes.
@@ -87,45 +105,53 @@ impl Edit {
     /// A put or a delete that does not depend on the old item needs no program.
     pub fn into_change(self, table: &Table) -> Change {
         let is_blind = self.condition.is_none() && self.wanted == Wanted::default();
-        let (adds_value, index_keys) = match &self.action {
+        let adds_value = match &self.action {
             Action::Put(item) if is_blind => return Change::Set(Stored::live(item.clone())),
             Action::Delete if is_blind => return Change::Set(Stored::Tombstone),
-            Action::Put(_) => (true, Vec::new()),
-            Action::Update { update, .. } => (true, index_keys_changed_by(update, table)),
-            Action::Delete | Action::Check => (false, Vec::new()),
+            Action::Put(_) | Action::Update { .. } => true,
+            Action::Delete | Action::Check => false,
         };
         let mut code = codec::encode(&self);
         // The digest leaves out the indexes, because they can change between two attempts.
         let digest = xxh3_64(&code);
-        code.extend(codec::encode(&index_keys));
+        let indexes = table.indexes.iter().filter(|index| self.wanted.cost || self.updates_key_of(index));
+        code.extend(codec::encode(&Schema { key: table.key.clone(), indexes: indexes.cloned().collect() }));
         let needs_output = self.wanted.values.is_some() || self.wanted.item_on_failure;
         Change::Run(Program { code: code.into(), digest, adds_value, needs_output })
     }
 
-    fn evaluate(&self, stored: Option<&Bytes>, index_keys: &[KeySchema]) -> Result<Evaluation> {
-        let old = parse_stored(stored)?;
+    fn evaluate(&self, stored: Option<&Bytes>, schema: &Schema) -> Result<Evaluation> {
+        // Asking for the cost must not keep a put or a delete from replacing a damaged item.
+        let is_update = matches!(self.action, Action::Update { .. });
+        let needs_old = is_update || self.condition.is_some() || self.wanted.values.is_some();
+        let old = parse_stored(stored).or_else(|error| if needs_old { Err(error) } else { Ok(Item::default()) })?;
         if self.condition.as_ref().is_some_and(|condition| !condition.holds(&old)) {
             let report = Report { attributes: stored.cloned(), ..Report::default() };
             let output = if self.wanted.item_on_failure { report.encode() } else { Bytes::new() };
             return Ok(Evaluation { result: Err(Outcome::ConditionNotMet), output });
         }
         let (value, new) = match &self.action {
-            Action::Put(item) => (Some(Stored::live(item.clone())), Item::default()),
+            Action::Put(item) => (Some(Stored::live(item.clone())), parse_stored(self.wanted.cost.then_some(item))?),
             Action::Delete => (Some(Stored::Tombstone), Item::default()),
             Action::Update { key, update } if stored.is_some() || update.creates_item() => {
                 let new = update.apply(if stored.is_some() { &old } else { key })?;
-                index_keys.iter().try_for_each(|key| key.check_present(&new))?;
+                // An item that is older than an index may violate that index's key. Updates of other attributes still work.
+                let mut updated = schema.indexes.iter().filter(|index| self.updates_key_of(index));
+                updated.try_for_each(|index| index.key.check_present(&new))?;
                 (Some(Stored::live(new.to_json().into())), new)
             }
             Action::Update { .. } | Action::Check => (None, Item::default()),
         };
-        let has_output = self.wanted.values.is_some() || self.wanted.size;
-        let output = if has_output { self.report(&old, &new).encode() } else { Bytes::new() };
+        let has_output = self.wanted.values.is_some() || self.wanted.cost;
+        let output = if has_output { self.report(&old, &new, schema).encode() } else { Bytes::new() };
         Ok(Evaluation { result: Ok(value), output })
     }
 
-    /// `new` is empty unless the action is an update.
-    fn report(&self, old: &Item, new: &Item) -> Report {
+    fn updates_key_of(&self, index: &Index) -> bool {
+        matches!(&self.action, Action::Update { update, .. } if update.attributes().any(|name| index.key.includes(name)))
+    }
+
+    fn report(&self, old: &Item, new: &Item, schema: &Schema) -> Report {
         let json = |item: &Item| (!item.is_empty()).then(|| item.to_json().into());
         let attributes = self.wanted.values.and_then(|values| match (values, &self.action) {
             (ReturnValues::UpdatedOld, Action::Update { update, .. }) => json(&update.updated_old(old)),
@@ -133,7 +159,8 @@ impl Edit {
             (ReturnValues::AllOld | ReturnValues::UpdatedOld, _) => json(old),
             (ReturnValues::AllNew | ReturnValues::UpdatedNew, _) => json(new),
         });
-        Report { attributes, size: old.size().max(new.size()), invalid: None }
+        let cost = self.wanted.cost.then(|| WriteCost::of(old, new, &schema.key, &schema.indexes));
+        Report { attributes, cost, failure: None }
     }
 }
 
@@ -148,12 +175,6 @@ impl Report {
     }
 }
 
-/// An item that is older than an index may violate that index's key. Updates of its other attributes still work.
-fn index_keys_changed_by<'a>(update: &Update, table: &'a Table) -> Vec<&'a KeySchema> {
-    let keys = table.indexes.iter().map(|index| &index.key);
-    keys.filter(|key| update.attributes().any(|name| key.includes(name))).collect()
-}
-
-fn decode(code: &[u8]) -> Result<(Edit, Vec<KeySchema>)> {
+fn decode(code: &[u8]) -> Result<(Edit, Schema)> {
     codec::decode(code, code.len(), "an edit").map_err(|error| Error::new(ErrorKind::InternalServerError, error))
 }

@@ -15,6 +15,7 @@
 //! `docs/internals/tables.md` gives the reasons for the design.
 
 pub mod catalog;
+mod cost;
 pub mod edit;
 mod error;
 pub mod expression;

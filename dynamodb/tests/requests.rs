@@ -101,15 +101,17 @@ fn cancellation_codes(on_failure: &str, snapshot: &[Option<Bytes>]) -> Vec<Value
 fn the_outputs_of_edits_keep_their_bytes() {
     for (parameter, value, item, output) in [
         ("ReturnValues", "NONE", OLD, String::new()),
-        ("ReturnValues", "ALL_OLD", OLD, format!("\x01\x1d{OLD}\x05\0")),
-        ("ReturnValues", "ALL_NEW", OLD, format!("\x01\x1d{NEW}\x05\0")),
-        ("ReturnConsumedCapacity", "TOTAL", OLD, "\0\x05\0".to_owned()),
+        ("ReturnValues", "ALL_OLD", OLD, format!("\x01\x1d{OLD}\0\0")),
+        ("ReturnValues", "ALL_NEW", OLD, format!("\x01\x1d{NEW}\0\0")),
+        ("ReturnConsumedCapacity", "TOTAL", OLD, "\0\x01\x01\0\0".to_owned()),
         ("ReturnValuesOnConditionCheckFailure", "ALL_OLD", NEW, format!("\x01\x1d{NEW}\0\0")),
     ] {
         assert_eq!(evaluate(&doubling(parameter, value), item).output, output, "{parameter} {value}");
     }
-    let refused = doubling("ReturnValues", "NONE").result_of(Outcome::Inapplicable, b"\0\0\x01\x03why");
+    let refused = doubling("ReturnValues", "NONE").result_of(Outcome::Inapplicable, b"\0\0\x01\0\x03why");
     assert_eq!(refused.err(), Some(Error::validation("why")));
+    let damaged = doubling("ReturnValues", "NONE").result_of(Outcome::Inapplicable, b"\0\0\x01\x01\x03why");
+    assert_eq!(damaged.err(), Some(Error::new(ErrorKind::InternalServerError, "why")));
 }
 
 #[test]
@@ -126,6 +128,25 @@ fn a_lost_output_is_a_server_error_only_if_the_response_needs_its_item() {
     ] {
         assert_eq!(error_of(&doubling(parameter, value), outcome, b""), error, "{parameter} {value} {outcome:?}");
     }
+}
+
+#[test]
+fn a_damaged_item_is_a_server_error_for_an_update_and_for_a_transaction() {
+    let write = doubling("ReturnValues", "NONE");
+    let Evaluation { result, output } = evaluate(&write, "{");
+    assert_eq!(error_of(&write, result.unwrap_err(), &output), Some(ErrorKind::InternalServerError));
+
+    let update = json!({ "TableName": "pets", "Key": key("a"), "UpdateExpression": "REMOVE n" });
+    let body = json!({ "TransactItems": [{ "Update": update }] }).to_string();
+    let failure = ActionFailure { action: 0, reason: FailureReason::NotANumber };
+    let error = writes(WriteOperation::TransactWriteItems, &body).cancellation(failure, &[Some("{".into())]);
+    assert_eq!(error.kind, ErrorKind::InternalServerError);
+}
+
+#[test]
+fn a_put_that_asks_for_its_capacity_replaces_a_damaged_item() {
+    let body = json!({ "TableName": "pets", "Item": key("a"), "ReturnConsumedCapacity": "TOTAL" }).to_string();
+    assert!(evaluate(&writes(WriteOperation::PutItem, &body).items[0], "{").result.is_ok_and(|new| new.is_some()));
 }
 
 #[test]

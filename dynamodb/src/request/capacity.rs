@@ -5,18 +5,27 @@ use std::collections::BTreeMap;
 use serde_json::{Value as Json, json};
 use starling_core::name::BucketName;
 
+use super::ItemWrite;
 use crate::Result;
+use crate::cost::WriteCost;
 use crate::json::{ObjectWriter, Parameters};
 use crate::table::Index;
 
 const READ_UNIT: usize = 4096;
-const WRITE_UNIT: usize = 1024;
 
 #[derive(Default)]
 pub(super) struct Capacity {
     detail: Option<Detail>,
     is_write: bool,
-    units: BTreeMap<BucketName, f64>,
+    units: BTreeMap<BucketName, Units>,
+}
+
+/// The units of one table.
+#[derive(Default)]
+struct Units {
+    table: f64,
+    /// By the member of the response that lists the index, and by the index's name.
+    indexes: BTreeMap<(&'static str, String), f64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,50 +52,61 @@ impl Capacity {
         self.detail.is_some()
     }
 
-    pub fn add_read(&mut self, table: &BucketName, size: usize, consistency: Consistency) {
-        self.add(table, size.div_ceil(READ_UNIT), consistency);
+    pub fn add_read(&mut self, table: &BucketName, index: Option<&Index>, size: usize, consistency: Consistency) {
+        if self.is_wanted() {
+            self.add(table, index, consistency.price() * size.div_ceil(READ_UNIT).max(1) as f64);
+        }
     }
 
-    pub fn add_write(&mut self, table: &BucketName, size: usize, consistency: Consistency) {
+    /// A transaction doubles only the table's units.
+    pub fn add_write(&mut self, write: &ItemWrite, cost: Option<WriteCost>, consistency: Consistency) {
+        if !self.is_wanted() {
+            return;
+        }
+        let (table, cost) = (&write.table, cost.unwrap_or_else(|| write.estimated_cost()));
         self.is_write = true;
-        self.add(table, size.div_ceil(WRITE_UNIT), consistency);
+        self.add(&table.name, None, consistency.price() * cost.table as f64);
+        for (id, units) in cost.indexes {
+            if let Some(index) = table.indexes.iter().find(|index| index.id == id) {
+                self.add(&table.name, Some(index), units as f64);
+            }
+        }
     }
 
-    /// For a request that names one table, and may have read one of its indexes.
-    pub fn write_one(&self, response: &mut ObjectWriter, index: Option<&Index>) {
+    /// For a request that names one table.
+    pub fn write_one(&self, response: &mut ObjectWriter) {
         if let Some((table, units)) = self.units.first_key_value() {
-            response.value("ConsumedCapacity", &self.describe(table, *units, index));
+            response.value("ConsumedCapacity", &self.describe(table, units));
         }
     }
 
     pub fn write_list(&self, response: &mut ObjectWriter) {
         if self.is_wanted() {
-            let list: Vec<_> = self.units.iter().map(|(table, units)| self.describe(table, *units, None)).collect();
+            let list: Vec<_> = self.units.iter().map(|(table, units)| self.describe(table, units)).collect();
             response.value("ConsumedCapacity", &list);
         }
     }
 
-    fn add(&mut self, table: &BucketName, units: usize, consistency: Consistency) {
-        let price = match consistency {
-            Consistency::Eventual => 0.5,
-            Consistency::Strong => 1.0,
-            Consistency::Transactional => 2.0,
-        };
-        if self.is_wanted() {
-            *self.units.entry(table.clone()).or_default() += price * units.max(1) as f64;
+    fn add(&mut self, table: &BucketName, index: Option<&Index>, amount: f64) {
+        let units = self.units.entry(table.clone()).or_default();
+        match index {
+            Some(index) => {
+                let list = if index.is_local { "LocalSecondaryIndexes" } else { "GlobalSecondaryIndexes" };
+                *units.indexes.entry((list, index.name.clone())).or_default() += amount;
+            }
+            None => units.table += amount,
         }
     }
 
-    fn describe(&self, table: &BucketName, units: f64, index: Option<&Index>) -> Json {
+    fn describe(&self, table: &BucketName, units: &Units) -> Json {
         let kind = if self.is_write { "WriteCapacityUnits" } else { "ReadCapacityUnits" };
         let amount = |units: f64| json!({ "CapacityUnits": units, kind: units });
-        let mut description = amount(units);
+        let mut description = amount(units.table + units.indexes.values().sum::<f64>());
         description["TableName"] = table.as_str().into();
         if self.detail == Some(Detail::Indexes) {
-            description["Table"] = amount(if index.is_some() { 0.0 } else { units });
-            if let Some(index) = index {
-                let list = if index.is_local { "LocalSecondaryIndexes" } else { "GlobalSecondaryIndexes" };
-                description[list][&index.name] = amount(units);
+            description["Table"] = amount(units.table);
+            for ((list, name), units) in &units.indexes {
+                description[list][name] = amount(*units);
             }
         }
         description
@@ -97,5 +117,13 @@ impl Consistency {
     pub fn asked_in(parameters: &mut Parameters<'_>) -> Result<Consistency> {
         let is_strong = parameters.optional("ConsistentRead")? == Some(true);
         Ok(if is_strong { Consistency::Strong } else { Consistency::Eventual })
+    }
+
+    fn price(self) -> f64 {
+        match self {
+            Consistency::Eventual => 0.5,
+            Consistency::Strong => 1.0,
+            Consistency::Transactional => 2.0,
+        }
     }
 }

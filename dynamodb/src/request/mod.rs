@@ -39,8 +39,8 @@ const MAX_TRANSACTION_BYTES: usize = 4 << 20;
 pub struct Definitions(pub Vec<Arc<Table>>);
 
 impl Definitions {
-    fn of(&self, name: &BucketName) -> Result<&Table> {
-        self.0.iter().find(|table| table.name == *name).map(Arc::as_ref).ok_or_else(|| not_found(name))
+    fn of(&self, name: &BucketName) -> Result<&Arc<Table>> {
+        self.0.iter().find(|table| table.name == *name).ok_or_else(|| not_found(name))
     }
 }
 

@@ -134,8 +134,8 @@ impl<'t> Page<'t> {
         }
         if self.capacity.is_wanted() {
             self.size.measure()?;
-            self.capacity.add_read(&self.target.table.name, self.size.at_most, self.consistency);
-            self.capacity.write_one(&mut response, self.target.index);
+            self.capacity.add_read(&self.target.table.name, self.target.index, self.size.at_most, self.consistency);
+            self.capacity.write_one(&mut response);
         }
         if !self.view.only_counts() {
             response.raw("Items", &json::array(self.shown));

@@ -69,7 +69,7 @@ impl<'a> Reads<'a> {
         match self.operation {
             ReadOperation::GetItem => {
                 response = with_item(items.pop().flatten());
-                self.capacity.write_one(&mut response, None);
+                self.capacity.write_one(&mut response);
             }
             ReadOperation::TransactGetItems => {
                 let items = items.into_iter().map(|item| with_item(item.filter(|json| json != "{}")).finish());
@@ -91,7 +91,7 @@ impl<'a> Reads<'a> {
             if is_transaction || self.capacity.is_wanted() || group.projection.is_some() {
                 let item = parse_stored(stored.as_ref())?;
                 total += item.size();
-                self.capacity.add_read(key.bucket(), item.size(), group.consistency);
+                self.capacity.add_read(key.bucket(), None, item.size(), group.consistency);
                 if let Some((json, projection)) = stored.as_mut().zip(group.projection.as_ref()) {
                     *json = projection.apply(&item).to_json().into();
                 }

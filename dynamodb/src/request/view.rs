@@ -55,15 +55,11 @@ impl<'t> Target<'t> {
 
     /// The size of the projected attributes.
     pub fn size_of(self, item: &Item) -> usize {
-        item.iter().filter(|(name, _)| self.projects(name)).map(|(name, value)| name.len() + value.size()).sum()
+        Item::size_of(item.iter().filter(|(name, _)| self.projects(name)))
     }
 
     pub fn projects(self, name: &str) -> bool {
-        match self.index.map(|index| &index.projection) {
-            None | Some(IndexProjection::All) => true,
-            Some(IndexProjection::KeysOnly) => self.is_in_cursor(name),
-            Some(IndexProjection::Include(names)) => self.is_in_cursor(name) || names.iter().any(|of| of == name),
-        }
+        self.index.is_none_or(|index| index.projects(&self.table.key, name))
     }
 }
 

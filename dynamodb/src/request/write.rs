@@ -1,12 +1,16 @@
 //! The write of one item: from its parameters to a strict write, and from that write's outcome to a result.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use starling_core::name::ObjectKey;
+use starling_core::object::Value as Stored;
 use starling_core::strict::{Change, Outcome};
 
 use super::cancellation::{Reason, condition_failed};
 use super::envelope::Kind;
-use crate::edit::{Action, Edit, Report, ReturnValues, Wanted, interpret, output_for_new_item};
+use crate::cost::WriteCost;
+use crate::edit::{Action, Edit, Failure, Report, ReturnValues, Wanted, interpret, output_for_new_item, parse_stored};
 use crate::expression::{Condition, Expressions, Update};
 use crate::json::{self, Parameters};
 use crate::key::{MAX_PARTITION_KEY_BYTES, check_value};
@@ -14,6 +18,8 @@ use crate::table::Table;
 use crate::value::Item;
 use crate::{Error, ErrorKind, Result, WriteOperation};
 
+/// The message for an invalid update whose own message is lost.
+pub(super) const DOES_NOT_FIT: &str = "The update does not fit the item";
 const RETURN_VALUES: [(&str, Option<ReturnValues>); 5] = [
     ("NONE", None),
     ("ALL_OLD", Some(ReturnValues::AllOld)),
@@ -38,6 +44,10 @@ pub struct ItemWrite {
     pub(super) wanted: Wanted,
     /// The size of the item, or of the key and the values of an update.
     pub(super) size: usize,
+    pub(super) table: Arc<Table>,
+    /// Whether the node has to [measure](ItemWrite::measure) this write first. A transaction returns no outputs, so its
+    /// actions cannot report their cost.
+    pub needs_measuring: bool,
 }
 
 /// The result of a write that was applied.
@@ -67,7 +77,7 @@ impl Parsed {
         parameters.finish().map(|()| parsed)
     }
 
-    pub fn bind(self, table: &Table) -> Result<ItemWrite> {
+    pub fn bind(self, table: &Arc<Table>) -> Result<ItemWrite> {
         let Parsed { kind, attributes, condition, update, wanted } = self;
         let size = attributes.size() + update.as_ref().map_or(0, Update::value_bytes);
         let (key, action) = match update {
@@ -81,7 +91,8 @@ impl Parsed {
             }
             None => (table.locate(&attributes)?, if kind == Kind::Delete { Action::Delete } else { Action::Check }),
         };
-        Ok(ItemWrite { key, change: Edit { condition, action, wanted }.into_change(table), wanted, size })
+        let change = Edit { condition, action, wanted }.into_change(table);
+        Ok(ItemWrite { key, change, wanted, size, table: Arc::clone(table), needs_measuring: false })
     }
 
     fn read_expressions(&mut self, parameters: &mut Parameters<'_>) -> Result<()> {
@@ -110,7 +121,7 @@ impl ItemWrite {
                 unknown("The condition has failed in an earlier attempt, but the item of that time is gone")
             }
             (Outcome::ConditionNotMet, report) => Err(condition_failed(report.and_then(|report| report.attributes))),
-            (Outcome::Inapplicable, report) => Err(Error::validation(why_invalid(report))),
+            (Outcome::Inapplicable, report) => Err(Error::validation(why_invalid(report)?)),
             (Outcome::Misdated, _) => {
                 let message = "The write has waited too long, or the clocks of the nodes differ: try again";
                 Err(Error::new(ErrorKind::ServiceUnavailable, message))
@@ -133,25 +144,52 @@ impl ItemWrite {
         output_for_new_item(program, stored)
     }
 
+    /// The result of this write on this item, with only its cost.
+    pub fn measure(&self, stored: Option<&Bytes>) -> Written {
+        Written(Report { cost: Some(self.cost_on(stored)), ..Report::default() })
+    }
+
+    /// The cost if the old item is unknown. The write's condition may fail on a missing item, but the request still counts.
+    pub(super) fn estimated_cost(&self) -> WriteCost {
+        self.cost_on(None).at_least(self.size)
+    }
+
+    /// A damaged item counts as missing, so that a put can replace it.
+    fn cost_on(&self, stored: Option<&Bytes>) -> WriteCost {
+        let written = match &self.change {
+            Change::Set(value) | Change::SetKeepingExpiry(value) => Some(value.clone()),
+            Change::Run(program) => interpret(&program.code, stored).result.ok().flatten(),
+            Change::Apply { .. } => None,
+        };
+        let versions = [stored, written.as_ref().map_or(stored, Stored::bytes)];
+        let [old, new] = versions.map(|json| parse_stored(json).unwrap_or_default());
+        WriteCost::of(&old, &new, &self.table.key, &self.table.indexes)
+    }
+
     pub(super) fn can_fail(&self) -> bool {
         matches!(self.change, Change::Run(_))
     }
 
-    /// Why this write would be refused on this item.
-    pub(super) fn refusal_on(&self, stored: Option<&Bytes>) -> Option<Reason> {
+    /// Why this write would be refused on this item. An error if the item is damaged.
+    pub(super) fn refusal_on(&self, stored: Option<&Bytes>) -> Option<Result<Reason>> {
         let Change::Run(program) = &self.change else { return None };
         let evaluation = interpret(&program.code, stored);
         let report = Report::decode(&evaluation.output);
         Some(if evaluation.result.err()? == Outcome::ConditionNotMet {
-            Reason::Condition(report.and_then(|report| report.attributes))
+            Ok(Reason::Condition(report.and_then(|report| report.attributes)))
         } else {
-            Reason::Invalid(why_invalid(report))
+            why_invalid(report).map(Reason::Invalid)
         })
     }
 }
 
-pub(super) fn why_invalid(report: Option<Report>) -> String {
-    report.and_then(|report| report.invalid).unwrap_or_else(|| "The update does not fit the item".to_owned())
+/// The message for an invalid update. Fails if the item or the program is damaged.
+fn why_invalid(report: Option<Report>) -> Result<String> {
+    match report.and_then(|report| report.failure) {
+        Some(Failure::Invalid(message)) => Ok(message),
+        Some(Failure::Damaged(message)) => Err(Error::new(ErrorKind::InternalServerError, message)),
+        None => Ok(DOES_NOT_FIT.to_owned()),
+    }
 }
 
 fn check_update(update: &Update, table: &Table) -> Result<()> {

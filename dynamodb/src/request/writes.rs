@@ -10,7 +10,7 @@ use starling_core::transaction::{Action, ActionFailure, FailureReason, Transacti
 use super::cancellation::{Reason, cancelled, cancelled_by};
 use super::capacity::{Capacity, Consistency};
 use super::envelope::Part;
-use super::write::{Parsed, why_invalid};
+use super::write::{DOES_NOT_FIT, Parsed};
 use super::{Definitions, Envelope, ItemWrite, Written, check_distinct, check_transaction_size};
 use crate::json::{self, Member, ObjectWriter};
 use crate::table::Table;
@@ -44,12 +44,14 @@ impl<'a> Writes<'a> {
             Writes { items: Vec::new(), token, originals: Vec::new(), capacity, collections: BTreeMap::new() };
         for (position, Part { kind, table, parameters, original }) in parts.into_iter().enumerate() {
             let (mut parsed, table) = (Parsed::new(operation, kind, parameters)?, tables.of(&table)?);
-            parsed.wanted.size = writes.capacity.is_wanted() && !is_transaction && may_read(&table.name);
+            let wants_cost = writes.capacity.is_wanted() && may_read(&table.name);
+            parsed.wanted.cost = wants_cost && !is_transaction;
             if wants_collections && table.indexes.iter().any(|index| index.is_local) {
                 writes.collections.entry(table.name.clone()).or_default().insert(collection(table, &parsed.attributes));
             }
             let blame = |error: Error| cancelled_by(position, count, Reason::Invalid(error.message));
-            writes.items.push(parsed.bind(table).map_err(|error| if is_transaction { blame(error) } else { error })?);
+            let write = parsed.bind(table).map_err(|error| if is_transaction { blame(error) } else { error })?;
+            writes.items.push(ItemWrite { needs_measuring: wants_cost && is_transaction, ..write });
             writes.originals.extend(original);
         }
         check_distinct(writes.items.iter().map(|write| &write.key)).map(|()| writes)
@@ -58,8 +60,8 @@ impl<'a> Writes<'a> {
     pub fn respond_to_single(mut self, Written(report): Written) -> Vec<u8> {
         let (mut response, write) = (ObjectWriter::default(), &self.items[0]);
         report.attributes.iter().for_each(|attributes| response.raw("Attributes", attributes));
-        self.capacity.add_write(write.key.bucket(), report.size.max(write.size), Consistency::Strong);
-        self.capacity.write_one(&mut response, None);
+        self.capacity.add_write(write, report.cost, Consistency::Strong);
+        self.capacity.write_one(&mut response);
         self.collections.values().flatten().for_each(|metrics| response.raw("ItemCollectionMetrics", metrics));
         response.finish()
     }
@@ -75,11 +77,9 @@ impl<'a> Writes<'a> {
             return Err(error.clone());
         }
         let (mut response, mut unprocessed) = (ObjectWriter::default(), BTreeMap::<&str, Vec<&RawValue>>::new());
-        for ((result, write), (table, request)) in results.iter().zip(&self.items).zip(&self.originals) {
+        for ((result, write), (table, request)) in results.into_iter().zip(&self.items).zip(&self.originals) {
             match result {
-                Ok(Written(report)) => {
-                    self.capacity.add_write(write.key.bucket(), report.size.max(write.size), Consistency::Strong);
-                }
+                Ok(Written(report)) => self.capacity.add_write(write, report.cost, Consistency::Strong),
                 Err(_) => unprocessed.entry(table).or_default().push(request),
             }
         }
@@ -96,9 +96,10 @@ impl<'a> Writes<'a> {
         Transaction::new(self.items.iter().map(action).collect()).map_err(Error::validation)
     }
 
-    pub fn respond_to_commit(mut self) -> Vec<u8> {
-        for write in &self.items {
-            self.capacity.add_write(write.key.bucket(), write.size, Consistency::Transactional);
+    /// Takes one result for each item.
+    pub fn respond_to_commit(mut self, results: Vec<Written>) -> Vec<u8> {
+        for (write, Written(report)) in self.items.iter().zip(results) {
+            self.capacity.add_write(write, report.cost, Consistency::Transactional);
         }
         self.finish_with_lists(ObjectWriter::default())
     }
@@ -115,11 +116,11 @@ impl<'a> Writes<'a> {
     pub fn cancellation(&self, failure: ActionFailure, items: &[Option<Bytes>]) -> Error {
         let mut items = items.iter();
         let refusal = |write: &ItemWrite| write.refusal_on(write.can_fail().then(|| items.next())??.as_ref());
-        let reasons: Vec<_> = self.items.iter().map(refusal).collect();
-        if reasons.iter().any(Option::is_some) {
-            return cancelled(&reasons);
+        match self.items.iter().map(refusal).map(Option::transpose).collect::<Result<Vec<_>>>() {
+            Ok(reasons) if reasons.iter().any(Option::is_some) => cancelled(&reasons),
+            Ok(_) => cancelled_by(failure.action, self.items.len(), self.reason_for(failure)),
+            Err(damaged) => damaged,
         }
-        cancelled_by(failure.action, self.items.len(), self.reason_for(failure))
     }
 
     fn reason_for(&self, ActionFailure { action, reason }: ActionFailure) -> Reason {
@@ -127,7 +128,7 @@ impl<'a> Writes<'a> {
             // A failed condition without its item would say that the item does not exist.
             FailureReason::ConditionNotMet if self.items[action].wanted.item_on_failure => Reason::Conflict,
             FailureReason::ConditionNotMet => Reason::Condition(None),
-            FailureReason::OutOfBounds | FailureReason::NotANumber => Reason::Invalid(why_invalid(None)),
+            FailureReason::OutOfBounds | FailureReason::NotANumber => Reason::Invalid(DOES_NOT_FIT.to_owned()),
         }
     }
 

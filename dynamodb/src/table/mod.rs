@@ -102,6 +102,17 @@ pub fn not_found(table: &BucketName) -> Error {
     Error::new(ErrorKind::ResourceNotFound, format!("Requested resource not found: there is no table {table}"))
 }
 
+impl Index {
+    pub(crate) fn projects(&self, table_key: &KeySchema, name: &str) -> bool {
+        let is_included = match &self.projection {
+            IndexProjection::All => true,
+            IndexProjection::KeysOnly => false,
+            IndexProjection::Include(names) => names.iter().any(|included| included == name),
+        };
+        is_included || table_key.includes(name) || self.key.includes(name)
+    }
+}
+
 impl TableId {
     /// The start of the stored keys of the table's items.
     pub fn key_prefix(self) -> Bytes {

@@ -32,7 +32,12 @@ impl Item {
 
     /// The bytes that DynamoDB counts for limits and capacity, including the names.
     pub fn size(&self) -> usize {
-        self.iter().map(|(name, value)| name.len() + value.size()).sum()
+        Item::size_of(self.iter())
+    }
+
+    /// The size of an item with these attributes.
+    pub(crate) fn size_of<'a>(attributes: impl IntoIterator<Item = (&'a str, &'a Value)>) -> usize {
+        attributes.into_iter().map(|(name, value)| name.len() + value.size()).sum()
     }
 
     /// Refuses an item that is too large or too deep for [`Item::parse`].

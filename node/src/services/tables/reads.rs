@@ -17,7 +17,7 @@ use super::patience::Patience;
 use super::{TableCall, Tables};
 use crate::support::admission::AdmittedBulk;
 
-const READS_AT_ONCE: usize = 16;
+pub(super) const READS_AT_ONCE: usize = 16;
 
 impl Tables {
     pub(super) async fn read(

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
 use starling_core::strict::{Attempt, Change, Outcome, Precondition, Version, Write};
@@ -13,7 +13,7 @@ use starling_dynamodb::{Error, ErrorKind, Result, WriteOperation};
 use starling_proto::transaction::TransactOutcome;
 
 use super::patience::{Patience, outcome_unknown};
-use super::reads::item_of;
+use super::reads::{READS_AT_ONCE, item_of};
 use super::{TableCall, Tables};
 
 impl Tables {
@@ -87,11 +87,12 @@ impl Tables {
 
     async fn transact(&self, call: &TableCall<'_>, writes: Writes<'_>, time: &Patience) -> Result<Vec<u8>> {
         let (transaction, id) = identity_of(call).apply_to_transaction(writes.transaction()?, writes.token.as_deref());
+        let results = self.measure(&writes.items, time).await?;
         let id = id.unwrap_or_else(|| RequestId::dated(self.cluster.expiry_time().now, rand::random()));
         let run =
             |request, is_in_doubt| self.transactions.run(request, transaction.clone(), id, attempt_after(is_in_doubt));
         match time.retry_write(run).await? {
-            TransactOutcome::Committed { .. } => Ok(writes.respond_to_commit()),
+            TransactOutcome::Committed { .. } => Ok(writes.respond_to_commit(results)),
             TransactOutcome::Failed(failure) => {
                 let keys = writes.keys_to_explain(failure);
                 let items = if keys.is_empty() {
@@ -106,6 +107,23 @@ impl Tables {
                 "A transaction with other actions has used this ClientRequestToken",
             )),
         }
+    }
+
+    /// Reads the items whose sizes count towards a transaction's capacity.
+    async fn measure<'a>(&self, items: &'a [ItemWrite], time: &Patience) -> Result<Vec<Written>> {
+        let measure = |item: &'a ItemWrite| async move {
+            if !item.needs_measuring {
+                return Ok(Written::default());
+            }
+            let _turn = self.admission.wait_for_turn(time.deadline).await;
+            self.read_key(&item.key, time).boxed().await.map(|stored| item.measure(item_of(stored).as_ref()))
+        };
+        let mut results = Vec::new();
+        for chunk in items.chunks(READS_AT_ONCE) {
+            let reads = Vec::from_iter(chunk.iter().map(measure));
+            results.extend(try_join_all(reads).await?);
+        }
+        Ok(results)
     }
 }
 
