@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use starling_core::name::ObjectKey;
-use starling_core::strict::{Attempt, MAX_RECEIPTS, ProposedOutput};
+use starling_core::object::Object;
+use starling_core::strict::{Attempt, Change, MAX_RECEIPTS, ProposedOutput};
 use starling_core::transaction::Obstacle;
 use starling_proto::data::RequestError;
 use starling_proto::strict::{Command, Decided, Decision};
@@ -23,6 +24,10 @@ use crate::support::admission::Admitted;
 
 /// The receipts of a failed round have to survive a few rounds of other proposers.
 const MAX_BATCH: usize = MAX_RECEIPTS / 4;
+/// The total size of a round's outputs, if each is a copy of the key's value. Further programs wait for a later round.
+const MAX_OUTPUT_BYTES: usize = 4 << 20;
+/// The number of outputs while the size of the key's value is unknown.
+const FIRST_OUTPUTS: usize = 8;
 
 /// After this time, a parked command is answered as blocked. Its sender would otherwise consider this node down, and
 /// the intent may have been resolved through another proposer.
@@ -58,6 +63,8 @@ pub(super) struct Batch {
     parked: Vec<(Waiter, Obstacle)>,
     /// Whether the last round has blocked a command. If so, the next round waits until a new command arrives.
     is_blocked: bool,
+    /// How many commands of a round may need an output.
+    max_outputs: usize,
 }
 
 impl Waiter {
@@ -72,6 +79,28 @@ impl Waiter {
     }
 }
 
+impl Queue {
+    /// Takes the first commands, of which at most `outputs` need an output. Other commands overtake the programs that
+    /// exceed this limit, because the batch may be waiting for a step that ends a transaction.
+    fn take(&mut self, commands: usize, mut outputs: usize) -> Vec<Waiter> {
+        let (mut taken, mut staying) = (Vec::new(), Vec::new());
+        let mut awaited = std::iter::from_fn(|| self.waiters.pop_front()).filter(|waiter| !waiter.reply.is_closed());
+        while taken.len() < commands
+            && let Some(waiter) = awaited.next()
+        {
+            match outputs.checked_sub(usize::from(needs_output(&waiter.command))) {
+                Some(left) => {
+                    outputs = left;
+                    taken.push(waiter);
+                }
+                None => staying.push(waiter),
+            }
+        }
+        staying.into_iter().rev().for_each(|waiter| self.waiters.push_front(waiter));
+        taken
+    }
+}
+
 impl Batch {
     /// Queues a command. Returns a batch if the caller has to serve the key.
     pub fn join(queues: &Queues, key: ObjectKey, waiter: Waiter) -> Option<Batch> {
@@ -82,12 +111,29 @@ impl Batch {
             return None;
         }
         all.insert(key.clone(), Queue::default());
-        Some(Batch { queues: Arc::clone(queues), key, waiters: vec![waiter], parked: Vec::new(), is_blocked: false })
+        Some(Batch {
+            queues: Arc::clone(queues),
+            key,
+            waiters: vec![waiter],
+            parked: Vec::new(),
+            is_blocked: false,
+            max_outputs: FIRST_OUTPUTS,
+        })
     }
 
     /// In the order in which they have to be applied.
     pub fn commands(&self) -> impl Iterator<Item = &Command> {
         self.waiters.iter().map(|waiter| &waiter.command)
+    }
+
+    /// The number of commands that need an output.
+    pub fn output_count(&self) -> usize {
+        self.commands().filter(|command| needs_output(command)).count()
+    }
+
+    /// Limits the outputs of later fills by the size of the key's state.
+    pub fn limit_outputs(&mut self, state: &Object) {
+        self.max_outputs = MAX_OUTPUT_BYTES.div_ceil(state.weight().max(1));
     }
 
     /// Fills the batch, and fails the commands that have no time left. Returns the request with the earliest deadline.
@@ -109,8 +155,9 @@ impl Batch {
     pub fn fill(&mut self) {
         let mut queues = lock(&self.queues);
         if let Some(queue) = queues.get_mut(&self.key) {
-            let awaited = std::iter::from_fn(|| queue.waiters.pop_front()).filter(|waiter| !waiter.reply.is_closed());
-            self.waiters.extend(awaited.take(MAX_BATCH - self.waiters.len()));
+            let (commands, outputs) =
+                (MAX_BATCH - self.waiters.len(), self.max_outputs.saturating_sub(self.output_count()));
+            self.waiters.extend(queue.take(commands, outputs));
         }
         if self.waiters.is_empty() {
             queues.remove(&self.key);
@@ -138,6 +185,7 @@ impl Batch {
     pub fn answer(&mut self, Chosen { object, results, replicas }: Chosen) -> u64 {
         let mut newly_blocked = 0;
         self.is_blocked = false;
+        self.limit_outputs(&object);
         for (mut waiter, result) in self.waiters.drain(..).zip(results) {
             let decision = match result {
                 CommandResult::Read => Decision::Read(object.clone()),
@@ -194,8 +242,10 @@ impl Batch {
 
     /// None if there is no need to wait.
     fn next_arrival(&self) -> Option<oneshot::Receiver<()>> {
+        let outputs = self.parked.iter().filter(|(waiter, _)| needs_output(&waiter.command)).count();
+        let can_join = |waiter: &Waiter| outputs < self.max_outputs || !needs_output(&waiter.command);
         let mut queues = lock(&self.queues);
-        let queue = queues.get_mut(&self.key).filter(|queue| self.is_blocked && queue.waiters.is_empty())?;
+        let queue = queues.get_mut(&self.key).filter(|queue| self.is_blocked && !queue.waiters.iter().any(can_join))?;
         let (wake, arrival) = oneshot::channel();
         queue.idle_batch = Some(wake);
         Some(arrival)
@@ -209,4 +259,8 @@ impl Drop for Batch {
             lock(&self.queues).remove(&self.key);
         }
     }
+}
+
+pub(super) fn needs_output(command: &Command) -> bool {
+    matches!(command.as_write().map(|write| &write.change), Some(Change::Run(program)) if program.needs_output)
 }

@@ -28,6 +28,9 @@ use crate::services::coordinator::{Coordinator, Request};
 
 /// The maximum number of concurrent steps of one transaction.
 const STEPS_AT_ONCE: usize = 32;
+/// A short step can rewrite an item of 400 KiB. With this much of `max_request_bytes` for each step, a transaction does not
+/// overload a small node by itself.
+const BYTES_PER_ITEM_STEP: u64 = 2 << 20;
 
 /// A command stops waiting this long before its deadline, so that a transaction can still withdraw its commit.
 const RESERVE: Duration = MAX_PARKED.saturating_mul(2);
@@ -87,7 +90,12 @@ impl Coordinator {
         request: &Request,
         calls: Vec<Call>,
     ) -> Vec<Result<Reply, RequestError>> {
-        stream::iter(calls).map(|call| self.take_step(request, call)).buffered(STEPS_AT_ONCE).collect().await
+        let at_once = if calls.iter().any(|call| call.key.bucket().properties().holds_items()) {
+            ((self.cluster.config.max_request_bytes / BYTES_PER_ITEM_STEP) as usize).clamp(1, STEPS_AT_ONCE)
+        } else {
+            STEPS_AT_ONCE
+        };
+        stream::iter(calls).map(|call| self.take_step(request, call)).buffered(at_once).collect().await
     }
 
     /// Boxed, because a step may wait for a cleanup, which takes steps. Those steps never wait.

@@ -22,8 +22,8 @@ use crate::support::admission::Admitted;
 
 /// The limit on the number of requests is enough to bound the memory of smaller items.
 const LARGE_ITEM: usize = 64 << 10;
-/// A round holds the old item, the new item, and an output.
-const COPIES_OF_ITEM: usize = 3;
+/// Besides its outputs, a round holds the old item and the new item.
+const COPIES_OF_ITEM: usize = 2;
 
 pub(super) struct Chosen {
     pub object: Object,
@@ -60,7 +60,7 @@ impl Coordinator {
         batch: &mut Batch,
     ) -> Result<Chosen, NotChosen> {
         let mut acceptors = Acceptors::of(self, request, key, Absence::Unfenced).await;
-        let _admitted = self.admit_large_item(key, &acceptors.known, batch)?;
+        let admitted = self.admit_large_item(key, &acceptors.known, batch)?;
         // This node's copy predicts whether the commands change anything. If they do not, a read can decide them.
         if self.apply_if_unchanged(key, &acceptors.known, batch).is_some()
             && let Some(object) = acceptors.read().await
@@ -75,8 +75,11 @@ impl Coordinator {
         };
         self.watch_lease(key, &highest);
         let mut register = self.open_register(key, &highest)?;
+        batch.limit_outputs(&highest);
         // Commands that have arrived during the prepare may join, because the state is chosen only after their arrival.
         batch.fill();
+        drop(admitted);
+        let _admitted = self.admit_large_item(key, &highest, batch)?;
         let results: Vec<_> = batch.commands().map(|command| apply(&mut register, command, ballot)).collect();
         self.counters.strict_write_backs.add(u64::from(!register.has_changed()));
         let object = register.into_object(ballot);
@@ -117,7 +120,7 @@ impl Coordinator {
             return Ok(None);
         }
         let mut admitted = self.admission.admit(0)?;
-        self.admission.enlarge(&mut admitted, COPIES_OF_ITEM * known.weight())?;
+        self.admission.enlarge(&mut admitted, (COPIES_OF_ITEM + batch.output_count()) * known.weight())?;
         Ok(Some(admitted))
     }
 

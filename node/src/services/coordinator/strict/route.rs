@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
-use starling_core::strict::{Attempt, Change};
+use starling_core::strict::Attempt;
 use starling_core::write_routing::{Action, Coordinator as Target, Event, RoutingPlan, WriteRouting};
 use starling_proto::data::RequestError;
 use starling_proto::hello::Class;
 use starling_proto::peer::PeerClient;
 use starling_proto::strict::{Command, Decided, Propose};
 
-use super::batch::MAX_PARKED;
+use super::batch::{MAX_PARKED, needs_output};
 use super::majority;
 use crate::cluster::link::time_to_send;
 use crate::services::coordinator::route::{Forwarded, attempt_of, attempt_of_primary, outcome_unknown};
@@ -111,9 +111,7 @@ impl Coordinator {
         let link = self.cluster.links.get(to, Class::Peer);
         let usual = link.map_or(Duration::ZERO, |link| link.slow_after() + ROUND_TRIPS * link.writes.latency.mean());
         let parked = propose.command.as_step().map_or(Duration::ZERO, |_| MAX_PARKED);
-        let change = propose.command.as_write().map(|write| &write.change);
-        let needs_output = matches!(change, Some(Change::Run(program)) if program.needs_output);
-        let least = if needs_output { MIN_PATIENCE_FOR_OUTPUT } else { MIN_PATIENCE };
+        let least = if needs_output(&propose.command) { MIN_PATIENCE_FOR_OUTPUT } else { MIN_PATIENCE };
         let patience = (usual.max(least) + parked + time_to_send(bytes)).min(longest);
         let call =
             |client: Arc<PeerClient>, context| async move { client.strict_propose(context, propose.into()).await };
