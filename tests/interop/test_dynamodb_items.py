@@ -4,11 +4,12 @@ import json
 import re
 import zlib
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing
 from decimal import Decimal
 from http.client import HTTPConnection
 from pathlib import Path
 
+import httpx
 import pytest
 from boto3.dynamodb.conditions import Attr, Key
 
@@ -36,6 +37,12 @@ MAX_ITEM = 400 << 10
 @pytest.fixture(scope="module")
 def cluster():
     with Cluster(3, "--memory-limit", f"{MEMORY_MIB}MiB") as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def single_node():
+    with Cluster(1, "--memory-limit", f"{MEMORY_MIB}MiB", "--request-timeout", "20s") as cluster:
         yield cluster
 
 
@@ -191,6 +198,40 @@ def test_capacity_counts_whole_items_in_dynamodbs_units(table):
     assert "ConsumedCapacity" not in table.get_item(Key=key)
 
 
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_the_capacity_of_a_write_counts_the_stored_item_and_each_changed_index_entry(cluster, in_transaction):
+    def index_units(kind, **request):
+        """The item always takes 3 units."""
+        client, request = table.meta.client, request | {"TableName": table.name}
+        if in_transaction:
+            response = client.transact_write_items(TransactItems=[{kind: request}], ReturnConsumedCapacity="INDEXES")
+            [consumed] = response["ConsumedCapacity"]
+        else:
+            response = getattr(client, f"{kind.lower()}_item")(**request, ReturnConsumedCapacity="INDEXES")
+            consumed = response["ConsumedCapacity"]
+        indexes = [("GlobalSecondaryIndexes", "whole"), ("LocalSecondaryIndexes", "keys")]
+        units = [consumed[kind][name]["CapacityUnits"] if kind in consumed else 0 for kind, name in indexes]
+        of_table = 6 if in_transaction else 3
+        assert (consumed["Table"]["CapacityUnits"], consumed["CapacityUnits"]) == (of_table, of_table + sum(units))
+        return units
+
+    table = create_table(
+        cluster.urls[0],
+        "ps",
+        dict.fromkeys("psk", "S"),
+        GlobalSecondaryIndexes=[index("whole", "k")],
+        LocalSecondaryIndexes=[index("keys", "p", "k", "KEYS_ONLY")],
+    )
+    key = {"p": "a", "s": "b"}
+    item = key | {"v": "x" * 3000}
+    assert index_units("Put", Item=item) == [0, 0]
+    assert index_units("Put", Item=item | {"k": "c"}) == [3, 1]
+    assert index_units("Put", Item=item | {"k": "c"}) == [0, 0]
+    assert index_units("Update", Key=key, **add(1)) == [3, 0]
+    assert index_units("Update", Key=key, UpdateExpression="SET k = p") == [6, 2]
+    assert index_units("Delete", Key=key) == [3, 1]
+
+
 def test_a_batch_takes_25_writes_or_100_reads_of_distinct_keys(table):
     def write(keys):
         requests = [{"PutRequest": {"Item": key}} for key in keys]
@@ -222,6 +263,15 @@ def test_an_unsupported_operation_is_refused_by_name(cluster, service, operation
     error, message = post(cluster, operation, "{}", service)
     assert error == "UnknownOperationException"
     assert operation in message and advice in message
+
+
+def test_a_compressed_request_is_refused_with_advice(cluster):
+    def compress(request, **_):
+        request.data, request.headers["Content-Encoding"] = zlib.compress(request.data), "deflate"
+
+    client = connect(cluster.urls[0])
+    client.meta.events.register("before-sign", compress)
+    assert "uncompressed" in refusal(client.list_tables)["Error"]["Message"]
 
 
 def test_no_parameter_is_ignored_unless_it_is_null(cluster, table):
@@ -274,6 +324,33 @@ def test_small_updates_of_large_items_stay_within_the_memory_limit(cluster, tabl
     # The nodes may shed this load, but only a 500 may hide a write.
     applied = sum(get(table, key)["n"] for key in keys)
     assert 0 < errors.count(None) <= applied <= errors.count(None) + errors.count("InternalServerError")
+
+
+def test_a_burst_of_updates_that_return_large_items_stays_within_the_memory_limit(single_node):
+    table = create_table(single_node.urls[0])
+    fill(table, [{"p": str(n), "v": "v" * 400_000} for n in range(4)])
+    update = {"TableName": table.name, "UpdateExpression": "SET copied = p", "ReturnValues": "ALL_NEW"}
+    headers = {"X-Amz-Target": "DynamoDB_20120810.UpdateItem", "Content-Type": "application/x-amz-json-1.0"}
+    address = single_node.urls[0].removeprefix("http://")
+    with ExitStack() as stack:
+        connections = [stack.enter_context(closing(HTTPConnection(address, timeout=WAIT_LIMIT))) for _ in range(480)]
+        for connection in connections:
+            connection.connect()
+        for n, connection in enumerate(connections):
+            connection.request("POST", "/", json.dumps(update | {"Key": {"p": {"S": str(n % 4)}}}), headers)
+        assert 200 in [connection.getresponse().status for connection in connections]
+    assert_within_the_memory_limit(single_node)
+
+
+def test_a_transaction_on_100_large_items_does_not_overload_a_small_node(single_node):
+    table, keys = create_table(single_node.urls[0]), [new_key() for _ in range(100)]
+    for key in keys:
+        table.put_item(Item=key | {"v": "v" * 400_000})
+    updates = [{"Update": {"TableName": table.name, "Key": key, **add(1)}} for key in keys]
+    table.meta.client.transact_write_items(TransactItems=updates)
+    metrics = httpx.get(f"{single_node.urls[0]}/metrics", timeout=WAIT_LIMIT).text
+    assert "starling_transaction_restarts_total 0" in metrics
+    assert_within_the_memory_limit(single_node)
 
 
 def assert_within_the_memory_limit(cluster):

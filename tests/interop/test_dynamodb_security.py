@@ -183,7 +183,11 @@ def test_batches_and_transactions_need_the_permission_for_each_table(cluster, ow
 
 def test_a_user_who_may_only_write_learns_nothing_about_items(cluster, owner):
     sensor = client(cluster, add_user(cluster, "sensor", "write:carts"))
-    sensor.put_item(TableName="carts", Item=KEY)
+    put = {"TableName": "carts", "Item": KEY}
+    for call, request in [(sensor.put_item, put), (sensor.transact_write_items, {"TransactItems": [{"Put": put}]})]:
+        sensor.put_item(TableName="carts", Item=KEY | {"v": {"S": "x" * 5000}})
+        over_large, over_small = (call(**request, ReturnConsumedCapacity="TOTAL") for _ in range(2))
+        assert over_large["ConsumedCapacity"] == over_small["ConsumedCapacity"]
     for revealing in [{"ReturnValues": "ALL_OLD"}, {"ConditionExpression": "attribute_exists(id)"}]:
         assert error_of(sensor.put_item, TableName="carts", Item=KEY, **revealing) == DENIED
     assert error_of(sensor.update_item, TableName="carts", Key=KEY, UpdateExpression="REMOVE a") == DENIED

@@ -154,24 +154,35 @@ def test_boto3_and_pynamodb_work_behind_haproxy_while_each_node_is_killed(cluste
         title = UnicodeAttribute(hash_key=True)
         version = VersionAttribute()
 
-    def count():
+    def repeat(results, call, **request):
         while not stop.is_set():
             try:
-                errors.append(error_of(table.meta.client.update_item, TableName=table.name, Key=KEY, **add(1)))
+                results.append(error_of(call, **request))
             except BotoCoreError as error:
-                errors.append(error)
+                results.append(error)
+
+    def read_pair():
+        found = client.transact_get_items(TransactItems=[{"Get": item} for item in pair])["Responses"]
+        assert found[0]["Item"]["n"] == found[1]["Item"]["n"]
+        return found[0]["Item"]["n"]
 
     def check_progress():
-        goal = errors.count(None) + 20
-        eventually("more calls are acknowledged", lambda: errors.count(None) >= goal)
+        goals = [(of, of.count(None) + more) for of, more in [(errors, 20), (transactions, 5), (snapshots, 5)]]
+        eventually("more calls are acknowledged", lambda: all(of.count(None) >= goal for of, goal in goals))
         Note.get("a").save()
 
-    table, stop, errors = create_table(balancer, retries=True), threading.Event(), []
+    table, stop = create_table(balancer, retries=True), threading.Event()
+    client, errors, transactions, snapshots = table.meta.client, [], [], []
+    pair = [{"TableName": table.name, "Key": {"p": name}} for name in ["left", "right"]]
+    fill(table, [item["Key"] | {"n": 0} for item in pair])
     Note.create_table(wait=True)
     stale = Note("a")
     stale.save()
-    with ThreadPoolExecutor(3) as pool:
-        workers = [pool.submit(count) for _ in range(3)]
+    update, both = {"TableName": table.name, "Key": KEY, **add(1)}, [{"Update": item | add(1)} for item in pair]
+    with ThreadPoolExecutor(5) as pool:
+        workers = [pool.submit(repeat, errors, client.update_item, **update) for _ in range(3)]
+        workers.append(pool.submit(repeat, transactions, client.transact_write_items, TransactItems=both))
+        workers.append(pool.submit(repeat, snapshots, read_pair))
         try:
             for node in [1, 2, 3]:
                 check_progress()
@@ -179,8 +190,9 @@ def test_boto3_and_pynamodb_work_behind_haproxy_while_each_node_is_killed(cluste
                     check_progress()
         finally:
             stop.set()
-    for worker in workers:
-        worker.result()
+            for worker in workers:
+                worker.result()
+    assert transactions.count(None) <= read_pair() <= len(transactions)
     assert errors.count(None) <= get(table, KEY)["n"] <= len(errors)
     assert [note.version for note in Note.query("a")] == [7]
     with pytest.raises(PutError, match=CONDITION_FAILED):
