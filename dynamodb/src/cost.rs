@@ -17,7 +17,7 @@ pub(crate) struct WriteCost {
 }
 
 impl WriteCost {
-    /// A missing item has no attributes.
+    /// Pass a missing item as an item without attributes.
     pub fn of(old: &Item, new: &Item, table_key: &KeySchema, indexes: &[Index]) -> WriteCost {
         let indexes = indexes.iter().map(|index| (index.id, index_units(old, new, table_key, index)));
         WriteCost {

@@ -201,7 +201,7 @@ def test_capacity_counts_whole_items_in_dynamodbs_units(table):
 @pytest.mark.parametrize("in_transaction", [False, True])
 def test_the_capacity_of_a_write_counts_the_stored_item_and_each_changed_index_entry(cluster, in_transaction):
     def index_units(kind, **request):
-        """The item always takes 3 units."""
+        """Returns the units of both indexes. The item itself always costs 3 units, or 6 in a transaction."""
         client, request = table.meta.client, request | {"TableName": table.name}
         if in_transaction:
             response = client.transact_write_items(TransactItems=[{kind: request}], ReturnConsumedCapacity="INDEXES")

@@ -198,7 +198,7 @@ def test_updates_with_return_values_share_a_large_item_with_transactions(table, 
         actions = [action("Update", table, Key=of, **add(1)) for of in [key, other]]
         return error_of(client.transact_write_items, TransactItems=actions, ReturnConsumedCapacity="TOTAL")
 
-    # A round takes fewer outputs of this item than there are clients.
+    # The item is so large that one round cannot return values to all 24 threads.
     key, other = new_key(), new_key()
     table.put_item(Item=key | {"v": "x" * 400_000})
     with ThreadPoolExecutor(24) as pool:

@@ -10,7 +10,7 @@ use starling_core::wall::WallTime;
 use crate::manifest::Manifest;
 use crate::with_each_type;
 
-/// Test suites delete thousands of tables, and each manifest repeats the history.
+/// The history is limited, because each manifest repeats it, and test suites delete thousands of tables.
 const MAX_REMEMBERED: usize = 1000;
 
 /// For each table, the closing time of the last point that has it.
@@ -38,8 +38,8 @@ impl TableHistory {
         self.0.get(table).copied()
     }
 
-    /// The most recent tables that the point lacks. A table is never forgotten while the point has a bucket of the same
-    /// name, because a restore would take that bucket for the table.
+    /// The most recently saved tables in the point's scope that the point lacks. A table is never forgotten while the
+    /// point has a bucket of the same name, because a restore would mistake that bucket for the table.
     pub fn missing_from(&self, point: &Manifest) -> TableHistory {
         let is_saved = |bucket: &BucketName| point.buckets.contains_key(bucket);
         let missing = self.0.clone().into_iter().filter(|(table, _)| point.scope.includes(table) && !is_saved(table));

@@ -24,7 +24,7 @@ pub(super) struct Capacity {
 #[derive(Default)]
 struct Units {
     table: f64,
-    /// By the member of the response that lists the index, and by the index's name.
+    /// Keyed by the response field that lists the index, such as `GlobalSecondaryIndexes`, and by the index's name.
     indexes: BTreeMap<(&'static str, String), f64>,
 }
 

@@ -144,12 +144,13 @@ impl ItemWrite {
         output_for_new_item(program, stored)
     }
 
-    /// The result of this write on this item, with only its cost.
+    /// Computes the cost of this write on the stored item. The result has no return values.
     pub fn measure(&self, stored: Option<&Bytes>) -> Written {
         Written(Report { cost: Some(self.cost_on(stored)), ..Report::default() })
     }
 
-    /// The cost if the old item is unknown. The write's condition may fail on a missing item, but the request still counts.
+    /// Estimates the cost as if the old item were missing. The write's condition may fail on a missing item, so the
+    /// estimate covers at least the size of what the request has sent.
     pub(super) fn estimated_cost(&self) -> WriteCost {
         self.cost_on(None).at_least(self.size)
     }
@@ -170,7 +171,7 @@ impl ItemWrite {
         matches!(self.change, Change::Run(_))
     }
 
-    /// Why this write would be refused on this item. An error if the item is damaged.
+    /// Why this write would be refused on this item. Returns an error if the item or the program is damaged.
     pub(super) fn refusal_on(&self, stored: Option<&Bytes>) -> Option<Result<Reason>> {
         let Change::Run(program) = &self.change else { return None };
         let evaluation = interpret(&program.code, stored);

@@ -179,8 +179,10 @@ fn check_order(points: &[Manifest], wanted: &Wanted<'_>) -> Result<(), BackupErr
     }
 }
 
-/// Checks the names in the restore's `--bucket`, or else in the newest backup's. Returns a note for each deleted table, or
-/// fails if there is no other data to restore. An empty bucket is no data, because a backup saves an unknown name that way.
+/// Looks for deleted tables among the names in the restore's `--bucket`, or else in the newest backup's `--bucket`.
+/// Returns a note for each deleted table. Fails if there is no other data to restore: under the table's name if the
+/// restore has `--bucket`, and otherwise under any name. An empty bucket does not count as data unless it is a table,
+/// because a backup saves an unknown name as an empty plain bucket.
 async fn check_deleted_tables(
     catalog: &Catalog,
     coverage: &Coverage,

@@ -24,9 +24,10 @@ use crate::support::admission::Admitted;
 
 /// The receipts of a failed round have to survive a few rounds of other proposers.
 const MAX_BATCH: usize = MAX_RECEIPTS / 4;
-/// The total size of a round's outputs, if each is a copy of the key's value. Further programs wait for a later round.
+/// The approximate limit on the total size of a round's outputs. Each output counts as a copy of the key's state.
+/// Further programs that need an output wait for a later round.
 const MAX_OUTPUT_BYTES: usize = 4 << 20;
-/// The number of outputs while the size of the key's value is unknown.
+/// The maximum number of outputs while the size of the key's state is unknown.
 const FIRST_OUTPUTS: usize = 8;
 
 /// After this time, a parked command is answered as blocked. Its sender would otherwise consider this node down, and
@@ -61,7 +62,7 @@ pub(super) struct Batch {
     pub key: ObjectKey,
     waiters: Vec<Waiter>,
     parked: Vec<(Waiter, Obstacle)>,
-    /// Whether the last round has blocked a command. If so, the next round waits until a new command arrives.
+    /// Whether the last round has blocked a command. If so, the next round waits for a new command that can join it.
     is_blocked: bool,
     /// How many commands of a round may need an output.
     max_outputs: usize,
@@ -131,7 +132,7 @@ impl Batch {
         self.commands().filter(|command| needs_output(command)).count()
     }
 
-    /// Limits the outputs of later fills by the size of the key's state.
+    /// Derives the output limit from the size of the key's state. Commands that are already in the batch stay there.
     pub fn limit_outputs(&mut self, state: &Object) {
         self.max_outputs = MAX_OUTPUT_BYTES.div_ceil(state.weight().max(1));
     }

@@ -28,8 +28,8 @@ use crate::services::coordinator::{Coordinator, Request};
 
 /// The maximum number of concurrent steps of one transaction.
 const STEPS_AT_ONCE: usize = 32;
-/// A short step can rewrite an item of 400 KiB. With this much of `max_request_bytes` for each step, a transaction does not
-/// overload a small node by itself.
+/// A short step can rewrite an item of 400 KiB. So a transaction on items runs one concurrent step for each share of
+/// this size in `max_request_bytes`. Otherwise a single transaction could overload a small node.
 const BYTES_PER_ITEM_STEP: u64 = 2 << 20;
 
 /// A command stops waiting this long before its deadline, so that a transaction can still withdraw its commit.
