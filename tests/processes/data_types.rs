@@ -185,11 +185,15 @@ async fn a_counter_begins_at_zero_after_its_expiry_and_after_tombstone_gc() {
     assert_eq!(client.buckets().await.unwrap(), []);
 
     views.delete(KEY).await.unwrap();
-    eventually("tombstone GC removes the counter", || async {
-        let left = client.buckets_of(BucketType::Counters).await.map_err(|error| error.to_string())?;
-        if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
+    cluster.wait_collected(&[1, 2, 3], views.as_bucket(), KEY).await;
+    // Until the round has ended, a write still builds on the clock of the removed tombstone (R11).
+    let leader = cluster.control(first_primary(&cluster, &client, &views)).await.unwrap();
+    eventually("the round of tombstone GC ends", || async {
+        let rounds = leader.tombstones(Duration::from_secs(30)).await.map_err(|error| error.to_string())?.rounds;
+        if rounds.is_empty() { Ok(()) } else { Err(format!("{rounds:?}")) }
     })
     .await;
+    assert_eq!(client.buckets_of(BucketType::Counters).await.unwrap(), []);
     assert_eq!(views.add(KEY, 3).await.unwrap().value, Some(3));
     let stale = views.delete(KEY).context(next.stored.context()).send().await.unwrap_err();
     assert_eq!((stale.kind(), stale.code()), (ErrorKind::Invalid, Some("stale_context")));

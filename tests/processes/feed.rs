@@ -201,13 +201,7 @@ async fn cursors_outlive_all_nodes_and_tombstone_gc_and_consumers_share_a_bucket
     }
     put_all(&carts, (0..30).map(key)).await;
     carts.delete("k0").w(level("all")).await.unwrap();
-    for index in 1..=3 {
-        eventually("tombstone GC removes the key", || async {
-            let own = cluster.own_copy(&client, index, "carts", "k0").await.map_err(|error| error.to_string())?;
-            if own.clock().is_empty() { Ok(()) } else { Err(format!("n{index} holds it at {}", own.clock())) }
-        })
-        .await;
-    }
+    cluster.wait_collected(&[1, 2, 3], &carts, "k0").await;
 
     cluster.kill_all();
     cluster.restart_all().await;

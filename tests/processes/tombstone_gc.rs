@@ -73,16 +73,9 @@ impl Clients {
 
 /// Waits until these nodes hold neither values nor tombstones of the keys.
 async fn wait_for_gc(cluster: &Cluster, nodes: &[usize], keys: usize) {
-    let client = &cluster.client().await;
-    for index in nodes.iter().copied() {
-        for n in 0..keys {
-            eventually("the tombstone is removed", || async move {
-                let own = cluster.own_copy(client, index, BUCKET, &key(n)).await.map_err(|error| error.to_string())?;
-                let holds_trace = own.is_found() || !own.clock().is_empty();
-                if holds_trace { Err(format!("n{index} holds {} at {}", key(n), own.clock())) } else { Ok(()) }
-            })
-            .await;
-        }
+    let bucket = cluster.client().await.bucket(BUCKET).unwrap();
+    for n in 0..keys {
+        cluster.wait_collected(nodes, &bucket, &key(n)).await;
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::json;
 use starling_client::{Client, Metadata};
 use starling_core::object::SiblingMode;
-use starling_tests::{Cluster, PATIENT_NODES, Starling, eventually, level, text};
+use starling_tests::{Cluster, PATIENT_NODES, Starling, level, text};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Target, contents, counts, mode_of, sessions_with_last_write_wins, set, setting_of, single_node};
@@ -112,11 +112,5 @@ async fn change_and_reap(cluster: &Cluster, client: &Client) {
     set(&carts, "added", "nuts").await;
     set(&client.bucket("later").unwrap(), "alice", "apples").await;
     carts.delete("k0").w(level("all")).await.unwrap();
-    for index in 1..=3 {
-        eventually("tombstone GC removes the key", || async move {
-            let own = cluster.own_copy(client, index, "carts", "k0").await.map_err(|error| error.to_string())?;
-            if own.clock().is_empty() { Ok(()) } else { Err(format!("n{index} holds it at {}", own.clock())) }
-        })
-        .await;
-    }
+    cluster.wait_collected(&[1, 2, 3], &carts, "k0").await;
 }

@@ -10,14 +10,7 @@ const EARLY_GC: [&str; 4] = ["--reap-after", "1s", "--anti-entropy-interval", "1
 const NO_COMPARISONS: [&str; 2] = ["--anti-entropy-interval", "1h"];
 
 async fn wait_for_gc(cluster: &Cluster, bucket: &str) {
-    let client = &cluster.client().await;
-    for index in cluster.running() {
-        eventually("the tombstone is removed", || async move {
-            let own = cluster.own_copy(client, index, bucket, "0").await.map_err(|error| error.to_string())?;
-            if own.clock().is_empty() { Ok(()) } else { Err(format!("n{index} holds {}", own.clock())) }
-        })
-        .await;
-    }
+    cluster.wait_collected(&cluster.running(), &cluster.client().await.bucket(bucket).unwrap(), "0").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

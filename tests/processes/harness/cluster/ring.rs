@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use starling_client::{Client, ClientError, Fetched, ring_change};
+use starling_client::{Bucket, Client, ClientError, Fetched, ring_change};
 use starling_core::change::Change;
 use starling_core::ids::NodeId;
 use starling_core::layout::{BucketRules, Layout, LayoutVersion};
@@ -14,7 +14,7 @@ use starling_proto::control::{Committed, Init};
 
 use super::Cluster;
 use crate::object_key;
-use crate::wait::wait_limit;
+use crate::wait::{eventually, wait_limit};
 
 impl Cluster {
     /// Forms a cluster of all nodes that should be up, and waits until they serve.
@@ -104,5 +104,19 @@ impl Cluster {
         key: &str,
     ) -> Result<Fetched, ClientError> {
         client.get_replica(self.address(index), bucket, key.to_owned()).await
+    }
+
+    /// Waits until tombstone GC has removed the key from each of these nodes. A read or a listing cannot show that,
+    /// because it does not wait for a slow node.
+    pub async fn wait_collected(&self, nodes: &[usize], bucket: &Bucket, key: &str) {
+        for &index in nodes {
+            eventually("tombstone GC removes the key", || async move {
+                let own = bucket.get_replica(self.address(index), key.to_owned()).await;
+                let own = own.map_err(|error| error.to_string())?;
+                let holds_trace = own.is_found() || !own.clock().is_empty();
+                if holds_trace { Err(format!("n{index} holds {key} at {}", own.clock())) } else { Ok(()) }
+            })
+            .await;
+        }
     }
 }
