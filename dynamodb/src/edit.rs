@@ -62,7 +62,7 @@ pub(crate) struct Report {
 /// Why an edit cannot be applied, with the message for the client.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Failure {
-    /// The update does not fit the item.
+    /// The update cannot be applied to the stored item.
     Invalid(String),
     /// The stored item or the program cannot be read.
     Damaged(String),

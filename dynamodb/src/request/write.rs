@@ -19,7 +19,7 @@ use crate::value::Item;
 use crate::{Error, ErrorKind, Result, WriteOperation};
 
 /// The message for an invalid update whose own message is lost.
-pub(super) const DOES_NOT_FIT: &str = "The update does not fit the item";
+pub(super) const INAPPLICABLE_UPDATE: &str = "The update cannot be applied to the stored item";
 const RETURN_VALUES: [(&str, Option<ReturnValues>); 5] = [
     ("NONE", None),
     ("ALL_OLD", Some(ReturnValues::AllOld)),
@@ -45,9 +45,9 @@ pub struct ItemWrite {
     /// The size of the item, or of the key and the values of an update.
     pub(super) size: usize,
     pub(super) table: Arc<Table>,
-    /// Whether the node has to [measure](ItemWrite::measure) this write first. A transaction returns no outputs, so its
+    /// Whether the node has to [measure](ItemWrite::measure_cost) this write first. A transaction returns no outputs, so its
     /// actions cannot report their cost.
-    pub needs_measuring: bool,
+    pub needs_cost_read: bool,
 }
 
 /// The result of a write that was applied.
@@ -92,7 +92,7 @@ impl Parsed {
             None => (table.locate(&attributes)?, if kind == Kind::Delete { Action::Delete } else { Action::Check }),
         };
         let change = Edit { condition, action, wanted }.into_change(table);
-        Ok(ItemWrite { key, change, wanted, size, table: Arc::clone(table), needs_measuring: false })
+        Ok(ItemWrite { key, change, wanted, size, table: Arc::clone(table), needs_cost_read: false })
     }
 
     fn read_expressions(&mut self, parameters: &mut Parameters<'_>) -> Result<()> {
@@ -145,7 +145,7 @@ impl ItemWrite {
     }
 
     /// Computes the cost of this write on the stored item. The result has no return values.
-    pub fn measure(&self, stored: Option<&Bytes>) -> Written {
+    pub fn measure_cost(&self, stored: Option<&Bytes>) -> Written {
         Written(Report { cost: Some(self.cost_on(stored)), ..Report::default() })
     }
 
@@ -189,7 +189,7 @@ fn why_invalid(report: Option<Report>) -> Result<String> {
     match report.and_then(|report| report.failure) {
         Some(Failure::Invalid(message)) => Ok(message),
         Some(Failure::Damaged(message)) => Err(Error::new(ErrorKind::InternalServerError, message)),
-        None => Ok(DOES_NOT_FIT.to_owned()),
+        None => Ok(INAPPLICABLE_UPDATE.to_owned()),
     }
 }
 

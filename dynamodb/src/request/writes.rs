@@ -10,7 +10,7 @@ use starling_core::transaction::{Action, ActionFailure, FailureReason, Transacti
 use super::cancellation::{Reason, cancelled, cancelled_by};
 use super::capacity::{Capacity, Consistency};
 use super::envelope::Part;
-use super::write::{DOES_NOT_FIT, Parsed};
+use super::write::{INAPPLICABLE_UPDATE, Parsed};
 use super::{Definitions, Envelope, ItemWrite, Written, check_distinct, check_transaction_size};
 use crate::json::{self, Member, ObjectWriter};
 use crate::table::Table;
@@ -51,7 +51,7 @@ impl<'a> Writes<'a> {
             }
             let blame = |error: Error| cancelled_by(position, count, Reason::Invalid(error.message));
             let write = parsed.bind(table).map_err(|error| if is_transaction { blame(error) } else { error })?;
-            writes.items.push(ItemWrite { needs_measuring: wants_cost && is_transaction, ..write });
+            writes.items.push(ItemWrite { needs_cost_read: wants_cost && is_transaction, ..write });
             writes.originals.extend(original);
         }
         check_distinct(writes.items.iter().map(|write| &write.key)).map(|()| writes)
@@ -128,7 +128,7 @@ impl<'a> Writes<'a> {
             // A failed condition without its item would say that the item does not exist.
             FailureReason::ConditionNotMet if self.items[action].wanted.item_on_failure => Reason::Conflict,
             FailureReason::ConditionNotMet => Reason::Condition(None),
-            FailureReason::OutOfBounds | FailureReason::NotANumber => Reason::Invalid(DOES_NOT_FIT.to_owned()),
+            FailureReason::OutOfBounds | FailureReason::NotANumber => Reason::Invalid(INAPPLICABLE_UPDATE.to_owned()),
         }
     }
 

@@ -204,8 +204,8 @@ async fn check_deleted_tables(
         // All partitions count, so that all workers of a restore decide alike.
         let names = wanted.buckets.map(|_| BTreeSet::from([name.clone()]));
         let others = Coverage::of(points, names.as_ref(), scope.all_partitions());
-        let is_checked = names.is_none() && !notes.is_empty();
-        if !is_checked && !sources(catalog, &others, found, points).await?.iter().any(Source::has_data) {
+        let has_found_data = names.is_none() && !notes.is_empty();
+        if !has_found_data && !sources(catalog, &others, found, points).await?.iter().any(Source::has_data) {
             return Err(deleted);
         }
         notes.push(deleted.to_string());

@@ -87,7 +87,7 @@ impl Tables {
 
     async fn transact(&self, call: &TableCall<'_>, writes: Writes<'_>, time: &Patience) -> Result<Vec<u8>> {
         let (transaction, id) = identity_of(call).apply_to_transaction(writes.transaction()?, writes.token.as_deref());
-        let results = self.measure(&writes.items, time).await?;
+        let results = self.measure_costs(&writes.items, time).await?;
         let id = id.unwrap_or_else(|| RequestId::dated(self.cluster.expiry_time().now, rand::random()));
         let run =
             |request, is_in_doubt| self.transactions.run(request, transaction.clone(), id, attempt_after(is_in_doubt));
@@ -110,13 +110,13 @@ impl Tables {
     }
 
     /// Reads the items whose sizes count towards a transaction's capacity.
-    async fn measure<'a>(&self, items: &'a [ItemWrite], time: &Patience) -> Result<Vec<Written>> {
+    async fn measure_costs<'a>(&self, items: &'a [ItemWrite], time: &Patience) -> Result<Vec<Written>> {
         let measure = |item: &'a ItemWrite| async move {
-            if !item.needs_measuring {
+            if !item.needs_cost_read {
                 return Ok(Written::default());
             }
             let _turn = self.admission.wait_for_turn(time.deadline).await;
-            self.read_key(&item.key, time).boxed().await.map(|stored| item.measure(item_of(stored).as_ref()))
+            self.read_key(&item.key, time).boxed().await.map(|stored| item.measure_cost(item_of(stored).as_ref()))
         };
         let mut results = Vec::new();
         for chunk in items.chunks(READS_AT_ONCE) {
