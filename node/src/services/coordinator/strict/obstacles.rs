@@ -90,11 +90,7 @@ impl Coordinator {
         request: &Request,
         calls: Vec<Call>,
     ) -> Vec<Result<Reply, RequestError>> {
-        let at_once = if calls.iter().any(|call| call.key.bucket().properties().holds_items()) {
-            ((self.cluster.config.max_request_bytes / BYTES_PER_ITEM_STEP) as usize).clamp(1, STEPS_AT_ONCE)
-        } else {
-            STEPS_AT_ONCE
-        };
+        let at_once = self.steps_at_once(calls.iter().map(|call| &call.key));
         stream::iter(calls).map(|call| self.take_step(request, call)).buffered(at_once).collect().await
     }
 
@@ -163,7 +159,16 @@ impl Coordinator {
         let remove = |(key, obstacle): (ObjectKey, Obstacle)| {
             async move { drop(self.remove_if_abandoned(shorter, &key, obstacle).await) }.boxed()
         };
-        stream::iter(obstacles).for_each_concurrent(STEPS_AT_ONCE, remove).await;
+        let at_once = self.steps_at_once(obstacles.iter().map(|(key, _)| key));
+        stream::iter(obstacles).for_each_concurrent(at_once, remove).await;
+    }
+
+    fn steps_at_once<'a>(&self, mut keys: impl Iterator<Item = &'a ObjectKey>) -> usize {
+        if keys.any(|key| key.bucket().properties().holds_items()) {
+            ((self.cluster.config.max_request_bytes / BYTES_PER_ITEM_STEP) as usize).clamp(1, STEPS_AT_ONCE)
+        } else {
+            STEPS_AT_ONCE
+        }
     }
 
     async fn route_and_wait(self: &Arc<Self>, request: &Request, route: &mut Route) -> Result<Decided, RequestError> {
