@@ -3,6 +3,7 @@
 
 mod data_protocols;
 mod paused_clock;
+mod return_values;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -146,6 +147,10 @@ struct TestCluster {
     blocking: Arc<InlineBlocking>,
     /// Disturbs the connections of nodes and clients.
     chaos: Option<Arc<Chaos>>,
+    /// How long each sync of a writer takes.
+    sync_time: Option<Duration>,
+    /// Replaces [`FixedClock`].
+    wall: Option<Arc<dyn WallClock>>,
 }
 
 struct Started {
@@ -177,7 +182,7 @@ impl TestCluster {
         let config = Config::from_settings(&Settings::collect(None, std::iter::empty(), flags)).unwrap();
         let environment = Environment {
             network: Arc::new(self.network.clone()),
-            wall: Arc::new(FixedClock),
+            wall: self.wall.clone().unwrap_or_else(|| Arc::new(FixedClock)),
             blocking: Arc::clone(&self.blocking) as Arc<dyn Blocking>,
             resolver: Arc::new(self.names.clone()),
             chaos: None,
@@ -190,7 +195,7 @@ impl TestCluster {
         let identity = Identity { name: config.name.clone(), node: NodeId(id), directory: DirectoryId(100 + id) };
         let engine = Arc::new(MemoryEngine::open(disk.clone()));
         let (store, writers) = Store::open_driven(engine, identity, StoreLimits::default()).unwrap();
-        writers.into_iter().for_each(|writer| drop(tokio::spawn(drive(writer, disk.clone()))));
+        writers.into_iter().for_each(|writer| drop(tokio::spawn(drive(writer, disk.clone(), self.sync_time))));
         let (settings, announcement) = gossip_parts(&config, &store, &environment).await.unwrap();
         assert_eq!(settings.generation, NOON.0);
         let gossip = Gossip::start_with_transport(settings, announcement, &self.gossip).await.unwrap();
@@ -241,13 +246,16 @@ async fn stop(Started { stop, ended, .. }: Started) {
 }
 
 /// Runs a writer. Other tasks can run between the append of a batch and its sync.
-async fn drive(mut writer: Writer, disk: MemoryDisk) {
+async fn drive(mut writer: Writer, disk: MemoryDisk, sync_time: Option<Duration>) {
     while let Some(jobs) = writer.next().await {
         let prepared = writer.prepare(jobs);
         if let Some(batch) = prepared.batch() {
             disk.append(batch.clone());
         }
-        tokio::task::yield_now().await;
+        match sync_time.filter(|_| prepared.batch().is_some()) {
+            Some(time) => tokio::time::sleep(time).await,
+            None => tokio::task::yield_now().await,
+        }
         writer.commit(prepared);
     }
 }

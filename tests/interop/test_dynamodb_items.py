@@ -328,8 +328,8 @@ def test_small_updates_of_large_items_stay_within_the_memory_limit(cluster, tabl
 
 def test_a_burst_of_updates_that_return_large_items_stays_within_the_memory_limit(single_node):
     table = create_table(single_node.urls[0])
-    fill(table, [{"p": str(n), "v": "v" * 400_000} for n in range(4)])
-    update = {"TableName": table.name, "UpdateExpression": "SET copied = p", "ReturnValues": "ALL_NEW"}
+    fill(table, [{"p": str(n), "n": 0, "one": 1, "v": "v" * 400_000} for n in range(4)])
+    update = {"TableName": table.name, "UpdateExpression": "SET n = n + one", "ReturnValues": "ALL_NEW"}
     headers = {"X-Amz-Target": "DynamoDB_20120810.UpdateItem", "Content-Type": "application/x-amz-json-1.0"}
     address = single_node.urls[0].removeprefix("http://")
     with ExitStack() as stack:
@@ -338,8 +338,10 @@ def test_a_burst_of_updates_that_return_large_items_stays_within_the_memory_limi
             connection.connect()
         for n, connection in enumerate(connections):
             connection.request("POST", "/", json.dumps(update | {"Key": {"p": {"S": str(n % 4)}}}), headers)
-        assert 200 in [connection.getresponse().status for connection in connections]
+        statuses = [connection.getresponse().status for connection in connections]
     assert_within_the_memory_limit(single_node)
+    applied = sum(get(table, {"p": str(n)})["n"] for n in range(4))
+    assert 0 < statuses.count(200) <= applied <= statuses.count(200) + statuses.count(500)
 
 
 def test_a_transaction_on_100_large_items_does_not_overload_a_small_node(single_node):

@@ -82,6 +82,11 @@ impl ProposedOutput {
         self.0 = Some(if self.0.as_ref().is_none_or(|earlier| *earlier == output) { output } else { Bytes::new() });
     }
 
+    /// The size of the remembered output, in bytes.
+    pub fn size(&self) -> usize {
+        self.0.as_ref().map_or(0, Bytes::len)
+    }
+
     /// The output that belongs to the write's receipt, if it is known.
     pub fn of_receipt(self) -> Option<Bytes> {
         self.0.filter(|output| !output.is_empty())

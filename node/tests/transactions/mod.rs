@@ -127,7 +127,7 @@ async fn the_sweeper_removes_an_intent_that_a_full_disk_has_refused() {
     }
 }
 
-async fn start(cluster: &TestCluster, disks: &[MemoryDisk]) -> Vec<Started> {
+pub async fn start(cluster: &TestCluster, disks: &[MemoryDisk]) -> Vec<Started> {
     let members = join_all((1..).zip(disks).map(|(number, disk)| cluster.start(number, disk))).await;
     timeout(TIMEOUT, cluster.init(disks.len().try_into().unwrap(), &members)).await.unwrap();
     wait_until_serving(&members).await;

@@ -2,6 +2,9 @@
 //!
 //! A command that a transaction blocks is *parked*, and joins the next rounds. So the round that resolves an intent also
 //! serves the commands that have waited for it.
+//!
+//! A short program can return a copy of a large item. If a round has no room for more outputs, the remaining programs that
+//! need an output are *deferred*: they return to the queue, ahead of later such programs.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -9,7 +12,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use starling_core::name::ObjectKey;
-use starling_core::object::Object;
 use starling_core::strict::{Attempt, Change, MAX_RECEIPTS, ProposedOutput};
 use starling_core::transaction::Obstacle;
 use starling_proto::data::RequestError;
@@ -19,16 +21,16 @@ use tokio::sync::oneshot;
 use super::round::{Chosen, CommandResult};
 use super::{majority, tally};
 use crate::runtime::lock;
+use crate::runtime::memory::{ByteBudget, Share};
 use crate::services::coordinator::Request;
 use crate::support::admission::Admitted;
 
 /// The receipts of a failed round have to survive a few rounds of other proposers.
 const MAX_BATCH: usize = MAX_RECEIPTS / 4;
-/// The approximate limit on the total size of a round's outputs. Each output counts as a copy of the key's state.
-/// Further programs that need an output wait for a later round.
+/// Once a round's outputs reach this size, the round defers further programs that need an output.
 const MAX_OUTPUT_BYTES: usize = 4 << 20;
-/// The maximum number of outputs while the size of the key's state is unknown.
-const FIRST_OUTPUTS: usize = 8;
+/// A round has room for outputs of this size even if the node's budget is used up, so that every key makes progress.
+const UNCOUNTED_OUTPUT_BYTES: usize = 16 << 10;
 
 /// After this time, a parked command is answered as blocked. Its sender would otherwise consider this node down, and
 /// the intent may have been resolved through another proposer.
@@ -62,10 +64,17 @@ pub(super) struct Batch {
     pub key: ObjectKey,
     waiters: Vec<Waiter>,
     parked: Vec<(Waiter, Obstacle)>,
-    /// Whether the last round has blocked a command. If so, the next round waits for a new command that can join it.
+    /// Whether the last round has blocked a command. If so, the next round waits until a new command arrives.
     is_blocked: bool,
-    /// How many commands of a round may need an output.
-    max_outputs: usize,
+    pub memory: RoundMemory,
+}
+
+/// What a round holds of the node's budgets. A repeated round keeps this memory, because a refusal would lose the outputs of
+/// the writes that are already proposed.
+#[derive(Default)]
+pub(super) struct RoundMemory {
+    pub item: Option<Admitted>,
+    outputs: Option<Share>,
 }
 
 impl Waiter {
@@ -77,28 +86,6 @@ impl Waiter {
     ) -> Waiter {
         let output = ProposedOutput::new(command.as_write().map_or(Attempt::First, |write| write.attempt));
         Waiter { request, command, was_proposed: false, output, parked_until: None, reply, _admitted: admitted }
-    }
-}
-
-impl Queue {
-    /// Takes the first commands, of which at most `outputs` need an output. Other commands overtake the programs that
-    /// exceed this limit, because the batch may be waiting for a step that ends a transaction.
-    fn take(&mut self, commands: usize, mut outputs: usize) -> Vec<Waiter> {
-        let (mut taken, mut staying) = (Vec::new(), Vec::new());
-        let mut awaited = std::iter::from_fn(|| self.waiters.pop_front()).filter(|waiter| !waiter.reply.is_closed());
-        while taken.len() < commands
-            && let Some(waiter) = awaited.next()
-        {
-            match outputs.checked_sub(usize::from(needs_output(&waiter.command))) {
-                Some(left) => {
-                    outputs = left;
-                    taken.push(waiter);
-                }
-                None => staying.push(waiter),
-            }
-        }
-        staying.into_iter().rev().for_each(|waiter| self.waiters.push_front(waiter));
-        taken
     }
 }
 
@@ -118,23 +105,13 @@ impl Batch {
             waiters: vec![waiter],
             parked: Vec::new(),
             is_blocked: false,
-            max_outputs: FIRST_OUTPUTS,
+            memory: RoundMemory::default(),
         })
     }
 
     /// In the order in which they have to be applied.
     pub fn commands(&self) -> impl Iterator<Item = &Command> {
         self.waiters.iter().map(|waiter| &waiter.command)
-    }
-
-    /// The number of commands that need an output.
-    pub fn output_count(&self) -> usize {
-        self.commands().filter(|command| needs_output(command)).count()
-    }
-
-    /// Derives the output limit from the size of the key's state. Commands that are already in the batch stay there.
-    pub fn limit_outputs(&mut self, state: &Object) {
-        self.max_outputs = MAX_OUTPUT_BYTES.div_ceil(state.weight().max(1));
     }
 
     /// Fills the batch, and fails the commands that have no time left. Returns the request with the earliest deadline.
@@ -156,15 +133,41 @@ impl Batch {
     pub fn fill(&mut self) {
         let mut queues = lock(&self.queues);
         if let Some(queue) = queues.get_mut(&self.key) {
-            let (commands, outputs) =
-                (MAX_BATCH - self.waiters.len(), self.max_outputs.saturating_sub(self.output_count()));
-            self.waiters.extend(queue.take(commands, outputs));
+            let awaited = std::iter::from_fn(|| queue.waiters.pop_front()).filter(|waiter| !waiter.reply.is_closed());
+            self.waiters.extend(awaited.take(MAX_BATCH - self.waiters.len()));
         }
         if self.waiters.is_empty() {
             queues.remove(&self.key);
         }
         drop(queues);
         self.waiters.sort_by_key(|waiter| waiter.command.turn());
+    }
+
+    /// Applies or defers each command, and counts the outputs against the node's budget. Stops at the first error.
+    pub fn apply_or_defer<E>(
+        &mut self,
+        budget: &ByteBudget,
+        mut apply: impl FnMut(&Command) -> Result<CommandResult, E>,
+    ) -> Result<Vec<CommandResult>, E> {
+        let (mut bytes, mut has_room) = (0, true);
+        let result_of = |waiter: &Waiter| {
+            if !has_room && needs_output(&waiter.command) {
+                return Ok(CommandResult::Deferred);
+            }
+            let result = apply(&waiter.command)?;
+            bytes += match &result {
+                CommandResult::Decided(Decision::Output(_, output)) => output.len(),
+                CommandResult::Decided(_) => waiter.output.size(),
+                CommandResult::Read | CommandResult::Blocked(_) | CommandResult::Deferred => 0,
+            };
+            if bytes > UNCOUNTED_OUTPUT_BYTES {
+                self.memory.outputs = self.memory.outputs.take().or_else(|| budget.try_take(0));
+                let fits_budget = self.memory.outputs.as_mut().is_some_and(|share| budget.try_grow(share, bytes));
+                has_room &= fits_budget && bytes < MAX_OUTPUT_BYTES;
+            }
+            Ok(result)
+        };
+        self.waiters.iter().map(result_of).collect()
     }
 
     /// Notes that the state with these results is sent to the acceptors.
@@ -184,9 +187,8 @@ impl Batch {
 
     /// Returns how many commands are blocked for the first time.
     pub fn answer(&mut self, Chosen { object, results, replicas }: Chosen) -> u64 {
-        let mut newly_blocked = 0;
-        self.is_blocked = false;
-        self.limit_outputs(&object);
+        let (mut newly_blocked, mut deferred) = (0, Vec::new());
+        (self.is_blocked, self.memory) = (false, RoundMemory::default());
         for (mut waiter, result) in self.waiters.drain(..).zip(results) {
             let decision = match result {
                 CommandResult::Read => Decision::Read(object.clone()),
@@ -195,6 +197,10 @@ impl Batch {
                     .of_receipt()
                     .map_or(Decision::Write(applied), |output| Decision::Output(applied, output)),
                 CommandResult::Decided(decision) => decision,
+                CommandResult::Deferred => {
+                    deferred.push(waiter);
+                    continue;
+                }
                 CommandResult::Blocked(obstacle) => {
                     let wait = if waiter.command.may_wait() { MAX_PARKED } else { Duration::ZERO };
                     newly_blocked += u64::from(waiter.parked_until.is_none());
@@ -207,6 +213,7 @@ impl Batch {
             };
             drop(waiter.reply.send(Ok(Decided { decision, replicas: replicas.clone() })));
         }
+        self.requeue(deferred);
         newly_blocked
     }
 
@@ -215,6 +222,16 @@ impl Batch {
             let (quorum, replicas) = (majority(&request.ring, &self.key), error.replicas().to_vec());
             let unknown = RequestError::WriteOutcomeUnknown { quorum, acknowledged: tally(&replicas), replicas };
             drop(reply.send(Err(if was_proposed { unknown } else { error.clone() })));
+        }
+    }
+
+    /// Commands without an output go first, because their senders soon turn to a second proposer.
+    fn requeue(&self, deferred: Vec<Waiter>) {
+        if !deferred.is_empty()
+            && let Some(queue) = lock(&self.queues).get_mut(&self.key)
+        {
+            deferred.into_iter().rev().for_each(|waiter| queue.waiters.push_front(waiter));
+            queue.waiters.make_contiguous().sort_by_key(|waiter| needs_output(&waiter.command));
         }
     }
 
@@ -243,10 +260,8 @@ impl Batch {
 
     /// None if there is no need to wait.
     fn next_arrival(&self) -> Option<oneshot::Receiver<()>> {
-        let outputs = self.parked.iter().filter(|(waiter, _)| needs_output(&waiter.command)).count();
-        let can_join = |waiter: &Waiter| outputs < self.max_outputs || !needs_output(&waiter.command);
         let mut queues = lock(&self.queues);
-        let queue = queues.get_mut(&self.key).filter(|queue| self.is_blocked && !queue.waiters.iter().any(can_join))?;
+        let queue = queues.get_mut(&self.key).filter(|queue| self.is_blocked && queue.waiters.is_empty())?;
         let (wake, arrival) = oneshot::channel();
         queue.idle_batch = Some(wake);
         Some(arrival)

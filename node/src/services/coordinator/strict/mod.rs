@@ -55,17 +55,21 @@ pub struct Proposer {
     late: Mutex<BTreeMap<NodeId, Instant>>,
     /// Limits the chosen states that are still on their way to a slow acceptor. Anti-entropy delivers those beyond the limit.
     stragglers: ByteBudget,
+    /// Limits the outputs of all current rounds. At the limit, each round applies fewer programs.
+    output_budget: ByteBudget,
 }
 
 impl Proposer {
     pub(super) fn new(max_request_bytes: u64) -> Proposer {
+        let max_bytes = usize::try_from(max_request_bytes).unwrap_or(usize::MAX);
         Proposer {
             highest: AtomicU64::default(),
             queues: Queues::default(),
             leases: Mutex::default(),
             running: Mutex::default(),
             late: Mutex::default(),
-            stragglers: ByteBudget::new(usize::try_from(max_request_bytes / 4).unwrap_or(usize::MAX)),
+            stragglers: ByteBudget::new(max_bytes / 4),
+            output_budget: ByteBudget::new(max_bytes / 2),
         }
     }
 

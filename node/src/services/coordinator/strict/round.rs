@@ -1,5 +1,6 @@
 //! One attempt to decide a batch of commands for a key.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use starling_core::name::ObjectKey;
@@ -18,12 +19,11 @@ use super::get::Absence;
 use super::{damaged, majority, tally};
 use crate::runtime::lock;
 use crate::services::coordinator::{Coordinator, Request};
-use crate::support::admission::Admitted;
 
 /// The limit on the number of requests is enough to bound the memory of smaller items.
 const LARGE_ITEM: usize = 64 << 10;
-/// Besides its outputs, a round holds the old item and the new item.
-const COPIES_OF_ITEM: usize = 2;
+/// A round holds the old item, the new item, and one output beyond the budget for outputs.
+const COPIES_OF_ITEM: usize = 3;
 
 pub(super) struct Chosen {
     pub object: Object,
@@ -37,6 +37,8 @@ pub(super) enum CommandResult {
     Read,
     Decided(Decision),
     Blocked(Obstacle),
+    /// The command was not applied, because the round has no room for its output.
+    Deferred,
 }
 
 pub(super) struct NotChosen {
@@ -60,7 +62,7 @@ impl Coordinator {
         batch: &mut Batch,
     ) -> Result<Chosen, NotChosen> {
         let mut acceptors = Acceptors::of(self, request, key, Absence::Unfenced).await;
-        let admitted = self.admit_large_item(key, &acceptors.known, batch)?;
+        self.admit_large_item(key, &acceptors.known, batch)?;
         // This node's copy predicts whether the commands change anything. If they do not, a read can decide them.
         if self.apply_if_unchanged(key, &acceptors.known, batch).is_some()
             && let Some(object) = acceptors.read().await
@@ -75,12 +77,13 @@ impl Coordinator {
         };
         self.watch_lease(key, &highest);
         let mut register = self.open_register(key, &highest)?;
-        batch.limit_outputs(&highest);
         // Commands that have arrived during the prepare may join, because the state is chosen only after their arrival.
         batch.fill();
-        drop(admitted);
-        let _admitted = self.admit_large_item(key, &highest, batch)?;
-        let results: Vec<_> = batch.commands().map(|command| apply(&mut register, command, ballot)).collect();
+        // This node's copy may have been missing or small.
+        self.admit_large_item(key, &highest, batch)?;
+        let Ok(results) = batch.apply_or_defer::<Infallible>(&self.proposer.output_budget, |command| {
+            Ok(apply(&mut register, command, ballot))
+        });
         self.counters.strict_write_backs.add(u64::from(!register.has_changed()));
         let object = register.into_object(ballot);
         batch.note_proposed(&results);
@@ -107,31 +110,28 @@ impl Coordinator {
 
     /// A short program can rewrite a large item, so the sizes of the commands do not bound the memory of this round. A round
     /// that ends a transaction is never refused, because other requests wait for it.
-    fn admit_large_item(
-        &self,
-        key: &ObjectKey,
-        known: &Object,
-        batch: &Batch,
-    ) -> Result<Option<Admitted>, RequestError> {
-        if !key.bucket().properties().holds_items()
+    fn admit_large_item(&self, key: &ObjectKey, known: &Object, batch: &mut Batch) -> Result<(), RequestError> {
+        if batch.memory.item.is_some()
+            || !key.bucket().properties().holds_items()
             || known.weight() < LARGE_ITEM
             || batch.commands().any(Command::ends_transaction)
         {
-            return Ok(None);
+            return Ok(());
         }
         let mut admitted = self.admission.admit(0)?;
-        self.admission.enlarge(&mut admitted, (COPIES_OF_ITEM + batch.output_count()) * known.weight())?;
-        Ok(Some(admitted))
+        self.admission.enlarge(&mut admitted, COPIES_OF_ITEM * known.weight())?;
+        batch.memory.item = Some(admitted);
+        Ok(())
     }
 
     /// The results of the commands on this state. None if the commands need a round.
-    fn apply_if_unchanged(&self, key: &ObjectKey, object: &Object, batch: &Batch) -> Option<Vec<CommandResult>> {
+    fn apply_if_unchanged(&self, key: &ObjectKey, object: &Object, batch: &mut Batch) -> Option<Vec<CommandResult>> {
         let mut register = self.open_register(key, object).ok()?;
         let unchanging = |command: &Command| {
             let result = apply(&mut register, command, Ballot::of(object));
-            (!register.has_changed() && *command != Command::WriteBack).then_some(result)
+            (!register.has_changed() && *command != Command::WriteBack).then_some(result).ok_or(())
         };
-        batch.commands().map(unchanging).collect()
+        batch.apply_or_defer(&self.proposer.output_budget, unchanging).ok()
     }
 
     fn watch_lease(&self, key: &ObjectKey, object: &Object) {

@@ -1,17 +1,21 @@
 //! Chooses the proposer of a command, by the rules for conditional writes ([`starling_core::write_routing`]).
 //!
 //! A second proposer is safe, so a silent primary gets very little time. That is why a stopped node causes no long pause.
+//! Only a program that needs its output waits longer.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
+use starling_core::report::Failure;
 use starling_core::strict::Attempt;
 use starling_core::write_routing::{Action, Coordinator as Target, Event, RoutingPlan, WriteRouting};
 use starling_proto::data::RequestError;
 use starling_proto::hello::Class;
+use starling_proto::liveness::SILENCE;
 use starling_proto::peer::PeerClient;
+use starling_proto::silence::confirmed;
 use starling_proto::strict::{Command, Decided, Propose};
 
 use super::batch::{MAX_PARKED, needs_output};
@@ -22,10 +26,11 @@ use crate::services::coordinator::{Coordinator, Request};
 
 pub(super) const MIN_PATIENCE: Duration = Duration::from_millis(100);
 
-/// A second proposer would lose a large output, so a primary that is only slow gets the time to return it.
-const MIN_PATIENCE_FOR_OUTPUT: Duration = Duration::from_secs(1);
 /// A forwarded command takes three round trips, and may wait for two more of an earlier round.
 const ROUND_TRIPS: u32 = 5;
+
+/// The answer of a primary, or the reason why there is none.
+type Answer = Result<Result<Decided, RequestError>, Failure>;
 
 /// A command that may be sent several times.
 pub(super) struct Route {
@@ -103,19 +108,16 @@ impl Coordinator {
         request: &Request,
         propose: Propose,
     ) -> (Event, Result<Decided, RequestError>) {
-        let bytes = propose.command.size();
         let _admitted = match self.admit_command(&propose.command) {
             Ok(admitted) => admitted,
             Err(overloaded) => return (Event::NothingDone, Err(overloaded)),
         };
-        let link = self.cluster.links.get(to, Class::Peer);
-        let usual = link.map_or(Duration::ZERO, |link| link.slow_after() + ROUND_TRIPS * link.writes.latency.mean());
-        let parked = propose.command.as_step().map_or(Duration::ZERO, |_| MAX_PARKED);
-        let least = if needs_output(&propose.command) { MIN_PATIENCE_FOR_OUTPUT } else { MIN_PATIENCE };
-        let patience = (usual.max(least) + parked + time_to_send(bytes)).min(longest);
-        let call =
-            |client: Arc<PeerClient>, context| async move { client.strict_propose(context, propose.into()).await };
-        match attempt_of_primary(to, self.call_primary(to, patience, request, Forwarded::One, call).await) {
+        let answer = if needs_output(&propose.command) {
+            self.propose_while_alive(to, longest, request, propose).await
+        } else {
+            self.propose_within(to, self.patience_for(to, &propose.command).min(longest), request, propose).await
+        };
+        match attempt_of_primary(to, answer) {
             // A primary that cannot reach a majority is of no more use than a silent primary.
             (Event::Silent | Event::Unknown, failed) => {
                 self.proposer.note_late(to);
@@ -124,5 +126,34 @@ impl Coordinator {
             (_, failed @ Err(RequestError::ReadQuorumNotMet { .. })) => (Event::Refused, failed),
             attempt => attempt,
         }
+    }
+
+    fn patience_for(&self, primary: NodeId, command: &Command) -> Duration {
+        let link = self.cluster.links.get(primary, Class::Peer);
+        let usual = link.map_or(Duration::ZERO, |link| link.slow_after() + ROUND_TRIPS * link.writes.latency.mean());
+        let parked = command.as_step().map_or(Duration::ZERO, |_| MAX_PARKED);
+        usual.max(MIN_PATIENCE) + parked + time_to_send(command.size())
+    }
+
+    /// Only the proposer that applies a write has its large output. So this node waits for a busy primary until the deadline.
+    async fn propose_while_alive(&self, to: NodeId, longest: Duration, request: &Request, propose: Propose) -> Answer {
+        let link = self.cluster.links.get(to, Class::Peer).ok_or(Failure::Unreachable)?;
+        let limit = self.patience_for(to, &propose.command).max(SILENCE).min(longest);
+        let answer = tokio::select! {
+            biased;
+            answer = self.propose_within(to, request.time_left(), request, propose) => answer,
+            () = confirmed(limit, |_| link.is_unanswered_for(limit).then_some(())) => Err(Failure::NoAnswer),
+        };
+        // Later commands must not wait as long for a primary that cannot reach a majority.
+        if matches!(answer, Ok(Err(RequestError::ReadQuorumNotMet { .. }))) {
+            self.proposer.note_late(to);
+        }
+        answer
+    }
+
+    async fn propose_within(&self, to: NodeId, patience: Duration, request: &Request, propose: Propose) -> Answer {
+        let call =
+            |client: Arc<PeerClient>, context| async move { client.strict_propose(context, propose.into()).await };
+        self.call_primary(to, patience, request, Forwarded::One, call).await
     }
 }
