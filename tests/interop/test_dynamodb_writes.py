@@ -188,3 +188,18 @@ def test_64_clients_update_one_item_without_a_failure_or_a_retry(table, clients)
     key = new_key()
     with ThreadPoolExecutor(64) as pool:
         assert sorted(pool.map(increment, range(640))) == list(range(1, 641))
+
+
+def test_updates_with_return_values_share_a_large_item_with_transactions(table, clients):
+    def write(call):
+        client = clients[call % 3]
+        if call % 8:
+            return error_of(client.update_item, TableName=table.name, Key=key, **add(1), ReturnValues="UPDATED_NEW")
+        actions = [action("Update", table, Key=of, **add(1)) for of in [key, other]]
+        return error_of(client.transact_write_items, TransactItems=actions, ReturnConsumedCapacity="TOTAL")
+
+    key, other = new_key(), new_key()
+    table.put_item(Item=key | {"v": "x" * 400_000})
+    with ThreadPoolExecutor(24) as pool:
+        assert set(pool.map(write, range(48))) == {None}
+    assert [get(table, of)["n"] for of in [key, other]] == [48, 6]
