@@ -24,7 +24,8 @@ use crate::{NOON, Started, TIMEOUT, TestCluster, address};
 const TABLE: &str = "carts";
 const SYNC_TIME: Duration = Duration::from_millis(200);
 const ITEM_BYTES: usize = 400_000;
-/// More than a round takes from the queue. A round returns 11 copies of the item, so these updates need 14 rounds.
+/// This number exceeds the 128 commands that one round takes from the queue. A round returns 11 copies of the item,
+/// so these updates need 14 rounds.
 const UPDATES: u16 = 150;
 
 /// Nodes expect the clocks of their peers to advance. With a fixed clock, they would refuse the dates of these updates.

@@ -106,8 +106,8 @@ impl Cluster {
         client.get_replica(self.address(index), bucket, key.to_owned()).await
     }
 
-    /// Waits until tombstone GC has removed the key from each of these nodes. A read or a listing cannot show that,
-    /// because it does not wait for a slow node.
+    /// Waits until tombstone GC has removed the key from each of these nodes. Asks each node directly, because a
+    /// quorum read or a listing can skip a slow node.
     pub async fn wait_collected(&self, nodes: &[usize], bucket: &Bucket, key: &str) {
         for &index in nodes {
             eventually("tombstone GC removes the key", || async move {

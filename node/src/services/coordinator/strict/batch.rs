@@ -4,7 +4,7 @@
 //! serves the commands that have waited for it.
 //!
 //! A short program can return a copy of a large item. If a round has no room for more outputs, the remaining programs that
-//! need an output are *deferred*: they return to the queue, ahead of later such programs.
+//! need an output are *deferred*: they return to the queue. Commands that need no output can overtake them.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -69,8 +69,8 @@ pub(super) struct Batch {
     pub memory: RoundMemory,
 }
 
-/// What a round holds of the node's budgets. A repeated round keeps this memory, because a refusal would lose the outputs of
-/// the writes that are already proposed.
+/// What a round holds of the node's budgets. A repeated round keeps this memory. If the round reserved it again, the
+/// node could refuse, and the writes that are already proposed would lose their outputs.
 #[derive(Default)]
 pub(super) struct RoundMemory {
     pub item: Option<Admitted>,
@@ -225,7 +225,8 @@ impl Batch {
         }
     }
 
-    /// Commands without an output go first, because their senders soon turn to a second proposer.
+    /// Returns deferred programs to the queue. Commands that need no output go first, because their senders would
+    /// otherwise time out and try a second proposer.
     fn requeue(&self, deferred: Vec<Waiter>) {
         if !deferred.is_empty()
             && let Some(queue) = lock(&self.queues).get_mut(&self.key)

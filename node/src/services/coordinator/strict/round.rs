@@ -79,7 +79,7 @@ impl Coordinator {
         let mut register = self.open_register(key, &highest)?;
         // Commands that have arrived during the prepare may join, because the state is chosen only after their arrival.
         batch.fill();
-        // This node's copy may have been missing or small.
+        // Admission is checked again, because the newest state can be large even if this node's copy was missing or small.
         self.admit_large_item(key, &highest, batch)?;
         let Ok(results) = batch.apply_or_defer::<Infallible>(&self.proposer.output_budget, |command| {
             Ok(apply(&mut register, command, ballot))

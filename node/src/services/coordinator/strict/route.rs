@@ -1,7 +1,7 @@
 //! Chooses the proposer of a command, by the rules for conditional writes ([`starling_core::write_routing`]).
 //!
 //! A second proposer is safe, so a silent primary gets very little time. That is why a stopped node causes no long pause.
-//! Only a program that needs its output waits longer.
+//! If a program needs its output, this node waits for a busy primary until the deadline.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -135,7 +135,8 @@ impl Coordinator {
         usual.max(MIN_PATIENCE) + parked + time_to_send(command.size())
     }
 
-    /// Only the proposer that applies a write has its large output. So this node waits for a busy primary until the deadline.
+    /// A large output exists only at the proposer that applied the write. So this node waits for a busy primary
+    /// until the deadline.
     async fn propose_while_alive(&self, to: NodeId, longest: Duration, request: &Request, propose: Propose) -> Answer {
         let link = self.cluster.links.get(to, Class::Peer).ok_or(Failure::Unreachable)?;
         let limit = self.patience_for(to, &propose.command).max(SILENCE).min(longest);
@@ -144,7 +145,7 @@ impl Coordinator {
             answer = self.propose_within(to, request.time_left(), request, propose) => answer,
             () = confirmed(limit, |_| link.is_unanswered_for(limit).then_some(())) => Err(Failure::NoAnswer),
         };
-        // Later commands must not wait as long for a primary that cannot reach a majority.
+        // A primary that cannot reach a majority is marked as late, so that the next commands avoid it.
         if matches!(answer, Ok(Err(RequestError::ReadQuorumNotMet { .. }))) {
             self.proposer.note_late(to);
         }
