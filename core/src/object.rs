@@ -340,7 +340,7 @@ impl Object {
         self.superseded_traces_of(sibling.request).any(|trace| trace.value_hash == sibling.value_hash)
     }
 
-    /// Whether the object has [receipts of retries](crate::request), which `c5a66c9` cannot decode.
+    /// Whether the object has [receipts of retries](crate::request).
     pub fn has_receipts(&self) -> bool {
         self.0.requests.has_receipts()
     }

@@ -61,7 +61,8 @@ pub enum Class {
 /// A new method or option needs no bit, because a node that does not know it refuses the request. Add a bit only for something that
 /// no node may use until every member understands it, such as a new kind of value. Bits 0 to 21 are in [`compat`].
 ///
-/// Every peer has the bits up to [`Features::REGIONS`]. A node still announces them, because c5a66c9 checks them.
+/// Every peer has all of these bits, or it is [refused](compat::releases::is_too_old). A node still announces them, because the
+/// nodes and clients of the releases check them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Features(pub u64);
 
@@ -84,16 +85,12 @@ impl Features {
     pub const EXTENDED_TTL: Features = Features(1 << 28);
     /// The node reads the [receipts of retries](starling_core::request).
     pub const RETRY_RECEIPTS: Features = Features(1 << 29);
-    /// The node or the client has the bucket types `ordered`, `ordered-strict` and `tables`.
+    /// The node or the client has the bucket types `ordered`, `ordered-strict` and `tables`, indexes and transactions.
     pub const ORDERED: Features = Features::of_type(BucketType::Ordered);
-    /// The node has secondary indexes. Their catalog is an ordered bucket, and both features came in one release.
-    pub const INDEXES: Features = Features::ORDERED;
-    /// The node supports transactions. Every release with ordered buckets does, so both features share one flag.
-    pub const TRANSACTIONS: Features = Features::ORDERED;
     /// All features of this build.
     pub const ALL: Features = Features(Features::OTHER_THAN_TYPES.0 | BucketType::FEATURES);
     const OTHER_THAN_TYPES: Features = Features(
-        compat::releases::PREVIOUS_FEATURES.0
+        compat::releases::PROTOCOL_1_FEATURES.0
             | Features::BULK.0
             | Features::FEED.0
             | Features::UPLOADS_AND_DRAINS.0
@@ -140,7 +137,7 @@ impl Hello {
         Hello { class, protocols: PROTOCOLS, cluster, from: None, features: Features::ALL, build }
     }
 
-    /// The hello of a node to another node. A node that is too old refuses this hello, and logs the refusal.
+    /// The hello of a node to another node. A node of protocol 1 refuses this hello, and logs the refusal.
     pub fn of_node(class: Class, cluster: Option<ClusterId>, from: NodeIdentity) -> Hello {
         Hello { protocols: PEER_PROTOCOLS, from: Some(from), ..Hello::of_client(class, cluster) }
     }
@@ -281,7 +278,8 @@ impl HelloError {
 pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S, hello: &Hello) -> Result<ServerHello, HelloError> {
     HELLO.send(stream, hello).await?;
     let answer = HELLO.receive::<Reply, S>(stream).await?.map_err(HelloError::NotWelcome)?;
-    compat::releases::refusal_of_acceptor(&answer).map_or(Ok(answer), |refused| Err(HelloError::NotWelcome(refused)))
+    compat::releases::refusal_of_acceptor(hello, &answer)
+        .map_or(Ok(answer), |refused| Err(HelloError::NotWelcome(refused)))
 }
 
 /// Reads the dialer's hello. The acceptor replies with [`answer`].
@@ -358,6 +356,13 @@ mod tests {
         assert_eq!(Features::OTHER_THAN_TYPES.0 & BucketType::FEATURES, 0);
     }
 
+    /// No node checks the features of its peers after the hello. So a new bit needs code that refuses its feature until
+    /// all members, and the gateways of linked regions, announce the bit.
+    #[test]
+    fn every_accepted_peer_has_all_features() {
+        assert_eq!(Features::ALL, compat::releases::PEER_FEATURES);
+    }
+
     fn identity() -> NodeIdentity {
         let run = Run { directory: DirectoryId(2), counter: 3, nonce: 4 };
         NodeIdentity { node: NodeId(1), name: "n1".parse().unwrap(), run }
@@ -405,7 +410,7 @@ mod tests {
             answer(&mut acceptor, &Ok(welcome)).await.unwrap();
             dial(&mut dialer, &Hello::of_client(Class::Data, None)).await
         };
-        dial_node_with(compat::releases::PREVIOUS_FEATURES).await.unwrap();
+        dial_node_with(compat::releases::PROTOCOL_1_FEATURES).await.unwrap();
         let refused = dial_node_with(Features((1 << 10) - 1)).await.unwrap_err();
         assert!(refused.to_string().ends_with(compat::releases::UPGRADE_PATH), "{refused}");
     }

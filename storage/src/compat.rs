@@ -20,7 +20,7 @@ use crate::record::{Body, decode_body};
 /// | 1 | formats 1 to 5 | every release; a start raises it to 2 |
 /// | 2 | formats 1 to 6 | 5c3b54d and later |
 /// | 3 | formats 1 to 7; records, settings and GC promises may name typed buckets; the layout log may link regions | c5a66c9 and later |
-/// | 4 | also extensions of TTLs, receipts of retries, ordered buckets, secondary indexes, transactions, and tables | releases after c5a66c9 |
+/// | 4 | also extensions of TTLs, receipts of retries, ordered buckets, secondary indexes, transactions, and tables | c6244a5b and later |
 ///
 /// The table of bucket types says which format each type needs, and may add formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

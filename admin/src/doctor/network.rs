@@ -16,10 +16,8 @@ pub fn broken_connections(probes: &[NodeProbe], names: &Names) -> Vec<Problem> {
         let from = probe.peer.name.to_string();
         let problem = |reached: &PeerProbe| {
             let reason = reached.outcome.as_ref().err().filter(|_| serves(reached))?;
-            // The check `versions` already reports a peer that is refused as too old. Such a peer runs a release before
-            // c5a66c9, so its status has no list of problems.
-            let is_old = |stats: &NodeStats| stats.status.node == reached.node && stats.status.problems().is_none();
-            if probe.reports("peer_too_old") && answers(probes).any(is_old) {
+            let other = probes.iter().find(|other| other.peer.node == reached.node);
+            if other.is_some_and(|other| is_release_refused(probe, other)) {
                 return None;
             }
             let (to, address) = (names.node(reached.node), &reached.address);
@@ -63,6 +61,12 @@ pub fn connections(probes: &[NodeProbe]) -> String {
     }
 }
 
+/// Whether one of two nodes refuses the other as too old. The check `versions` already reports that.
+fn is_release_refused(one: &NodeProbe, other: &NodeProbe) -> bool {
+    let (Ok(first), Ok(second)) = (&one.answer, &other.answer) else { return false };
+    first.status.build != second.status.build && (one.reports("peer_too_old") || other.reports("peer_too_old"))
+}
+
 #[cfg(test)]
 mod tests {
     use starling_proto::problems::{Impact, NodeProblem};
@@ -87,9 +91,8 @@ mod tests {
         let mut probes = healthy();
         probes[0].problems = Ok(vec![NodeProblem { name, check, impact: Impact::Critical, finding, advice }]);
         probes[0].reached.as_mut().unwrap()[0].outcome = Err("its release is too old".to_owned());
-        let old = &mut probes[1].answer.as_mut().unwrap().status;
-        old.counters.remove("problems");
-        old.build = "5c3b54d".to_owned();
+        probes[1].reached.as_mut().unwrap()[0].outcome = Err("the connection was refused".to_owned());
+        probes[1].answer.as_mut().unwrap().status.build = "0.1.0".to_owned();
         let text = examine(&probes).text();
         assert!(text.contains("wrong: versions: n1: it refuses n2\nnext: stop\n"), "{text}");
         assert!(!text.contains("TCP port") && !text.contains("go on with the upgrade"), "{text}");

@@ -39,7 +39,7 @@ crate::options! {
     /// clocks, so they never restore these fields. A field that changes what readers see must therefore be required.
     ///
     /// A node refuses a value with a required option that it does not know. So a new required option needs a feature
-    /// bit, and nodes must refuse to write the option while `Cluster::member_without` names a member.
+    /// bit, and nodes must refuse to write the option while a member lacks that bit.
     pub struct ValueOptions {
         /// The sibling is a [`TtlExtension`](super::TtlExtension) that begins at this time.
         required 1 => pub extends_from: Option<WallTime>,

@@ -46,7 +46,7 @@ pub enum Undelivered {
     #[error("no primary in this region has the write")]
     NotHeld,
     #[error(
-        "the other region does not link the bucket, gives it another sibling mode, needs an upgrade for this bucket type or extended TTL, or may have imported or restored this counter"
+        "the other region does not link the bucket, gives it another sibling mode, or may have imported or restored this counter"
     )]
     Mismatch,
     #[error("the object is too large for a link")]

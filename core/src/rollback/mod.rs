@@ -34,7 +34,7 @@ pub struct Watermark {
 /// A directory's answer about a watermark that a witness remembers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WatermarkCheck {
-    /// With the directory's present watermark. A read-only store and an older release have none.
+    /// With the directory's present watermark. A read-only store has none.
     Kept(Option<Watermark>),
     Lost,
 }

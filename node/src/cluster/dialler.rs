@@ -14,7 +14,7 @@ use starling_core::ids::{ClusterId, DirectoryId, NodeId, Run, RunVerdict};
 use starling_core::report::Refusal;
 use starling_core::ring::Ring;
 use starling_proto::data::WithOptions;
-use starling_proto::hello::{Class, Features, Hello, HelloError, HelloRefused, ServerHello};
+use starling_proto::hello::{Class, Hello, HelloError, HelloRefused, ServerHello};
 use starling_proto::liveness::{Liveness, SILENCE, Watched, WhenIdle};
 use starling_proto::network::{ByteStream, dial};
 use starling_proto::peer::{PeerClient, spawn_client};
@@ -41,7 +41,6 @@ struct Connection {
     liveness: Arc<Liveness>,
     /// The peer's run.
     run: Run,
-    features: Features,
     /// The cluster that both sides belonged to.
     cluster: Option<ClusterId>,
 }
@@ -50,7 +49,7 @@ impl Connection {
     fn new(stream: impl ByteStream, class: Class, peer: &ServerHello, cluster: Option<ClusterId>) -> Connection {
         let liveness = Liveness::new(WhenIdle::Ping);
         let (client, calls) = spawn_client(Watched::new(stream, &liveness), class);
-        Connection { client, calls: calls.boxed(), liveness, run: peer.node.run, features: peer.features, cluster }
+        Connection { client, calls: calls.boxed(), liveness, run: peer.node.run, cluster }
     }
 }
 
@@ -222,11 +221,11 @@ impl Cluster {
     /// Offers the connection for calls until it ends. If it falls silent, another one replaces it.
     async fn use_connection(self: &Arc<Self>, link: &Link, mut connection: Connection) {
         loop {
-            let Connection { client, calls, liveness, run, features, cluster } = &mut connection;
-            link.connect(client.clone(), liveness, run.nonce, *features);
+            let Connection { client, calls, liveness, run, cluster } = &mut connection;
+            link.connect(client.clone(), liveness, run.nonce);
             let ping = || client.clock(call_within(SILENCE), ().into());
             let dial = || self.dial(link).map(|dialled| dialled.ok().flatten());
-            let is_witness = link.class == Class::Peer && features.include(Features::WATERMARKS);
+            let is_witness = link.class == Class::Peer;
             let replacement = tokio::select! {
                 () = calls => None,
                 () = self.connection_outdated(link, *run, *cluster) => None,

@@ -25,7 +25,7 @@ use starling_proto::calls::{not_understood, undecodable_answer};
 use starling_proto::connection::calls_at_once;
 use starling_proto::control::RecentRequests;
 use starling_proto::data::WithOptions;
-use starling_proto::hello::{Class, Features};
+use starling_proto::hello::Class;
 use starling_proto::liveness::Liveness;
 use starling_proto::peer::{PeerClient, PeerError, Read, ReadOptions, ReadReply, Reply, Store};
 use starling_proto::trace::Trace;
@@ -49,8 +49,6 @@ pub struct Link {
     liveness: ArcSwapOption<Liveness>,
     /// The nonce of the peer's run that was connected last.
     run: AtomicU64,
-    /// The [`Features`] of that run.
-    features: AtomicU64,
     /// The bulk link, which carries objects that are too large for this connection.
     bulk: Option<Arc<Link>>,
     /// Limits the calls in flight. Further calls are refused here, not queued.
@@ -85,7 +83,6 @@ impl Link {
             client: ArcSwapOption::empty(),
             liveness: ArcSwapOption::empty(),
             run: AtomicU64::default(),
-            features: AtomicU64::new(Features::ALL.0),
             bulk,
             in_flight: Semaphore::new(calls_at_once(class)),
             breaker: CircuitBreaker::default(),
@@ -103,8 +100,7 @@ impl Link {
     }
 
     /// Makes all further calls over this connection. `run` is the nonce of the peer's current run.
-    pub fn connect(&self, client: PeerClient, liveness: &Arc<Liveness>, run: u64, features: Features) {
-        self.features.store(features.0, Ordering::Relaxed);
+    pub fn connect(&self, client: PeerClient, liveness: &Arc<Liveness>, run: u64) {
         self.run.store(run, Ordering::Relaxed);
         self.recent.begin_run(run);
         self.breaker.note_answer();
@@ -188,16 +184,6 @@ impl Link {
     fn carrier_of(&self, key: &ObjectKey, object: &Object) -> Option<&Link> {
         let links = [Some(self), self.bulk.as_deref()];
         links.into_iter().flatten().find(|link| Capacity::of(link.class).takes(key, object))
-    }
-
-    /// The features of the peer's run that was connected last.
-    pub fn features(&self) -> Features {
-        Features(self.features.load(Ordering::Relaxed))
-    }
-
-    /// Like [`Link::features`]; none before the first connection.
-    pub fn known_features(&self) -> Option<Features> {
-        self.liveness.load().is_some().then(|| self.features())
     }
 
     /// Whether the peer has answered no call of this kind for `limit`, and no long message explains that.
@@ -375,7 +361,7 @@ mod tests {
         let (near, _says_nothing) = tokio::io::duplex(1 << 20);
         let (client, calls) = spawn_client(near, Class::Peer);
         tokio::spawn(calls);
-        link.connect(client, &Liveness::new(WhenIdle::Ping), 1, Features::ALL);
+        link.connect(client, &Liveness::new(WhenIdle::Ping), 1);
         let call = |timeout| {
             let call = |client: Arc<PeerClient>, context| async move { client.clock(context, ().into()).await };
             link.call(Trace::random(), timeout, call)

@@ -7,10 +7,9 @@ use std::time::Duration;
 use starling_core::expiry::{KnownClocks, middle_clocks};
 use starling_core::ids::NodeId;
 use starling_core::layout::Member;
-use starling_core::name::NodeName;
 use starling_core::wall::WallTime;
 use starling_proto::control::RecentRequests;
-use starling_proto::hello::{Class, Features};
+use starling_proto::hello::Class;
 
 use crate::cluster::link::{Link, wall_at_start};
 use crate::runtime::lock;
@@ -60,13 +59,6 @@ impl Links {
         let links = self.read();
         let nodes: BTreeSet<NodeId> = links.values().map(|link| link.node).collect();
         nodes.into_iter().filter(|node| problem_with(&links, *node).is_none()).collect()
-    }
-
-    /// A connected peer that lacks these features.
-    pub fn connected_without(&self, features: Features) -> Option<NodeName> {
-        let links = self.read();
-        let lacking = links.values().find(|link| !link.features().include(features) && link.is_connected());
-        lacking.map(|link| link.name.clone())
     }
 
     /// Why requests to a node would fail now. `None` if there is no such problem, or no link to the node.

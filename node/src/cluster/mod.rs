@@ -29,17 +29,17 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use starling_core::expiry::ExpiryTime;
 use starling_core::ids::NodeId;
-use starling_core::name::{BucketName, NodeName};
 use starling_core::ring::Ring;
 use starling_core::wall::ClockSkew;
 use starling_gossip::{Peer, Standing, View};
-use starling_proto::hello::{Class, Features, NodeIdentity, PEER_PROTOCOLS};
+use starling_proto::compat::releases;
+use starling_proto::hello::{Class, Features, NodeIdentity};
 use starling_proto::names::Names;
 use starling_proto::network::Network;
 use tokio::sync::{Mutex as AsyncMutex, watch};
 
 use crate::cluster::down_since::DownSince;
-use crate::cluster::link::{Link, wall_at_start};
+use crate::cluster::link::wall_at_start;
 use crate::cluster::links::Links;
 use crate::cluster::watermarks::LivingWitness;
 use crate::config::{Config, TlsMode};
@@ -168,50 +168,6 @@ impl Cluster {
         self.connected_run(node).is_some_and(|run| Some(run) != known_run)
     }
 
-    /// A member whose build lacks these features. Refuse a new kind of data while there is such a member, because that member
-    /// could not decode it.
-    ///
-    /// Checks gossip first, then the open connections, which may be more current. A member that is down and unknown to gossip does
-    /// not count, because writes have to stay possible without it. Nor does a member that is too old to connect.
-    pub fn member_without(&self, features: Features) -> Option<NodeName> {
-        let view = self.view();
-        let peers = view.peers.values().filter(|peer| !is_too_old(peer));
-        let mut lacking = peers.filter(|peer| !Features(peer.announcement.features).include(features));
-        let is_member =
-            |peer: &&Peer| self.store.ring().is_some_and(|ring| ring.is_member(peer.node) && !ring.is_dead(peer.node));
-        let gossiped = lacking.find(is_member).map(|peer| peer.announcement.name.clone());
-        gossiped.or_else(|| self.links.connected_without(features))
-    }
-
-    /// Stricter than [`Cluster::member_without`]: a member that is down counts with its last known features, and an unknown
-    /// member lacks them. Use this before writing a new format that the user has not asked for, such as receipts.
-    pub fn all_members_have(&self, features: Features) -> bool {
-        self.member_not_known_with(features).is_none()
-    }
-
-    /// A member that makes [`Cluster::all_members_have`] false.
-    pub fn member_not_known_with(&self, features: Features) -> Option<NodeName> {
-        let view = self.view();
-        let gossiped = |node| view.peer(node).map(|peer| Features(peer.announcement.features));
-        let has_them = |link: &Arc<Link>| {
-            link.known_features().or_else(|| gossiped(link.node)).is_some_and(|known| known.include(features))
-        };
-        let doubtful = self.links.all(Class::Peer).into_iter().find(|link| !has_them(link));
-        doubtful.map(|link| link.name.clone()).or_else(|| self.member_without(features))
-    }
-
-    /// Whether this node keeps the receipts of retries (R38) that other regions send.
-    pub fn takes_receipts(&self) -> bool {
-        self.config.retry_receipts && self.member_without(Features::RETRY_RECEIPTS).is_none()
-    }
-
-    /// The reason to refuse a bucket whose type some member lacks.
-    pub fn upgrade_needed_for(&self, bucket: &BucketName) -> Option<String> {
-        let bucket_type = bucket.explicit_type()?;
-        let member = self.member_without(Features::of_type(bucket_type))?;
-        Some(format!("{member} runs a release without the bucket type `{bucket_type}`: upgrade all nodes first"))
-    }
-
     /// The running members whose release is too old to connect. Before this node has a ring, any node may be a member.
     pub fn too_old_members(&self) -> Vec<NodeId> {
         let view = self.view();
@@ -282,5 +238,5 @@ impl Cluster {
 /// Whether the handshake refuses this peer for its release. The peer still gossips. It stays in the view, so that it is
 /// neither removed as dead nor replaced while it runs.
 fn is_too_old(peer: &Peer) -> bool {
-    *peer.announcement.protocol.end() < PEER_PROTOCOLS.oldest
+    releases::is_too_old(Features(peer.announcement.features))
 }

@@ -13,7 +13,7 @@ use starling_core::ids::{DirectoryId, NodeId, Run};
 use starling_core::report::{Failure, Refusal};
 use starling_core::rollback::{Watermark, WatermarkCheck};
 use starling_proto::call_within;
-use starling_proto::hello::{Class, Features, ServerHello};
+use starling_proto::hello::{Class, ServerHello};
 use starling_proto::peer::PeerClient;
 use starling_proto::rollback::{Exchange, Exchanged, Watermarks};
 use starling_proto::trace::Trace;
@@ -72,9 +72,6 @@ impl Cluster {
             return self.store.check_watermark(seen).map_err(store_failure);
         }
         let link = self.links.get(node, Class::Peer).filter(|_| self.is_available(node)).ok_or(Failure::Unreachable)?;
-        if !link.features().include(Features::WATERMARKS) {
-            return Ok(WatermarkCheck::Kept(None));
-        }
         let call = |client: Arc<PeerClient>, context| async move { client.check_watermark(context, seen.into()).await };
         link.call(Trace::random(), timeout, call).await?.map_err(peer_failure)
     }
@@ -91,9 +88,6 @@ impl Cluster {
 
     /// The first exchange of a connection. Returns whether the connection may be used.
     pub(super) async fn greet(&self, client: &PeerClient, welcome: &ServerHello) -> bool {
-        if !welcome.features.include(Features::WATERMARKS) {
-            return true;
-        }
         let peer = welcome.node.node;
         let Some(reply) = self.exchange(client, (peer, welcome.node.run.directory), true).await else { return false };
         let has_met = self.store.previous_run().is_some_and(|previous| reply.met_runs.contains(&previous));

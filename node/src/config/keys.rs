@@ -151,7 +151,7 @@ pub const KEYS: &[Key] = &[
     key(
         "retry_receipts",
         "on",
-        "Whether plain keys remember retried writes for a day: `on` or `off`. `c5a66c9` cannot read these receipts, so use `off` as long as you may downgrade",
+        "Whether plain keys remember retried writes for a day: `on` or `off`",
     ),
     key(
         "max_clock_drift",

@@ -105,6 +105,7 @@ impl Control {
     }
 
     fn gateway(&self, from: RegionId) -> Result<Gateway, RegionError> {
+        self.types.check_region()?;
         Gateway::open(&self.node.cluster, &self.node.security, &self.caller, from)
     }
 
@@ -165,7 +166,7 @@ impl ControlService for Control {
     async fn log(self, after: Epoch) -> Result<Vec<LogEntry>, ControlError> {
         let entries = self.node.cluster.log_page(after).await;
         let entries = entries.map_err(|error| ControlError::Internal(error.to_string()))?;
-        self.types.adapt_log(entries, &mut lock(&self.log_tip)).map_err(ControlError::Invalid)
+        Ok(self.types.adapt_log(entries, &mut lock(&self.log_tip)))
     }
 
     async fn stage(self, changes: Vec<Change>) -> Result<Plan, ControlError> {
@@ -346,7 +347,7 @@ impl ControlService for Control {
     }
 
     async fn drain_links(self, bucket: BucketName, directions: Directions) -> Result<Option<String>, ControlError> {
-        self.node.regions.drain_links(&bucket, directions).await
+        Ok(self.node.regions.drain_links(&bucket, directions).await)
     }
 
     async fn drain_member(self, to: RegionId, epoch: Epoch) -> Option<String> {
@@ -355,7 +356,7 @@ impl ControlService for Control {
 
     async fn link_drain(self, from: RegionId) -> Result<Option<String>, RegionError> {
         self.gateway(from)?;
-        self.node.regions.drain_to(from).await
+        Ok(self.node.regions.drain_to(from).await)
     }
 
     async fn link_copied(self, from: RegionId, buckets: Vec<BucketName>) -> Result<(), RegionError> {
@@ -364,10 +365,8 @@ impl ControlService for Control {
     }
 
     async fn link_inventory(self, buckets: Patterns) -> Result<Inventory, RegionError> {
-        let mut inventory = self.node.regions.answer_inventory(&self.caller, &buckets).await?;
-        self.types.require(inventory.used.iter(), "all nodes of all regions").map_err(RegionError::Invalid)?;
-        inventory.restored.retain(|bucket| self.types.include(bucket));
-        Ok(inventory)
+        self.types.check_region()?;
+        self.node.regions.answer_inventory(&self.caller, &buckets).await
     }
 
     async fn link_heartbeat(self, from: RegionId, known: Option<u64>) -> Result<Heartbeat, RegionError> {

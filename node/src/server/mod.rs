@@ -78,7 +78,6 @@ struct Accepted {
     class: Class,
     protocol: u16,
     types: KnownTypes,
-    features: Features,
     slot: Slot,
     /// The node at the other end, unless it is a client.
     node: Option<NodeId>,
@@ -151,7 +150,7 @@ impl Server {
     }
 
     async fn serve_calls(&self, accepted: Accepted) {
-        let Accepted { stream, caller, class, protocol, types, features, slot, node, cluster } = accepted;
+        let Accepted { stream, caller, class, protocol, types, slot, node, cluster } = accepted;
         match (class, slot) {
             (Class::Data, Slot::Client(slot)) => {
                 let evicted = slot.evicted.clone();
@@ -164,8 +163,7 @@ impl Server {
             }
             (Class::Peer | Class::Bulk, _slot) => {
                 let (Some(node), Some(cluster)) = (node, cluster) else { return };
-                let service =
-                    Peer::new(&self.node, node, features, cluster, Capacity::of(class), self.peer_budget.unsent());
+                let service = Peer::new(&self.node, node, cluster, Capacity::of(class), self.peer_budget.unsent());
                 tokio::select! {
                     () = service.serve_connection(stream, class, &self.peer_budget) => {}
                     () = self.node.cluster.cluster_id_changed(cluster) => {}
@@ -205,7 +203,7 @@ impl Server {
         let hello = hello::accept(&mut stream).await?;
         // Further delays are caused by this node, so the handshake can no longer be evicted.
         drop(handshake);
-        if let Some(peer) = hello.from.as_ref().filter(|_| hello.protocols.newest < PEER_PROTOCOLS.oldest) {
+        if let Some(peer) = hello.from.as_ref().filter(|_| releases::is_too_old(hello.features)) {
             self.log_refused(&format!("{}: {}", peer.name, releases::TOO_OLD));
             return hello::answer(&mut stream, &Err(HelloRefused::Protocol(PEER_PROTOCOLS))).await.map(|()| None);
         }
@@ -242,19 +240,9 @@ impl Server {
         };
         let welcome = if is_unrecorded { welcome.with_unrecorded_run() } else { welcome };
         hello::answer(&mut stream, &Ok(welcome)).await?;
-        let (types, features) = (KnownTypes::of(&hello), hello.features);
+        let types = KnownTypes::of(&hello);
         let Hello { class, cluster, from, .. } = hello;
-        Ok(Some(Accepted {
-            stream,
-            caller,
-            class,
-            protocol,
-            types,
-            features,
-            slot,
-            node: from.map(|from| from.node),
-            cluster,
-        }))
+        Ok(Some(Accepted { stream, caller, class, protocol, types, slot, node: from.map(|from| from.node), cluster }))
     }
 
     fn slot_for(&self, hello: &Hello, caller: &Caller) -> Option<Slot> {

@@ -29,9 +29,9 @@ use starling_proto::bulk::{MAX_BULK_KEYS, Results};
 use starling_proto::calls::server::serve;
 use starling_proto::connection::{ReceiveBudget, UnsentAnswers};
 use starling_proto::control::NodeStanding;
-use starling_proto::data::{Effect, PutReply, PutRequest, RequestError, UPGRADE_NEEDED, WithOptions};
+use starling_proto::data::{PutReply, PutRequest, RequestError, WithOptions};
 use starling_proto::feed::{LogEnd, LogEndReply, ReadLog};
-use starling_proto::hello::{Class, Features};
+use starling_proto::hello::Class;
 use starling_proto::index::{BuildProgress, NodeEntries, ReadIndex};
 use starling_proto::network::BoxedStream;
 use starling_proto::peer::{
@@ -59,8 +59,6 @@ pub struct Peer {
     node: Arc<Node>,
     /// The node at the other end.
     from: NodeId,
-    /// What that node has announced in its hello.
-    features: Features,
     /// The id of the cluster when the connection was made. If the id has changed since, the peer may have another layout
     /// log of the same length.
     cluster: ClusterId,
@@ -72,12 +70,11 @@ impl Peer {
     pub fn new(
         node: &Arc<Node>,
         from: NodeId,
-        features: Features,
         cluster: ClusterId,
         capacity: Capacity,
         unsent: Arc<UnsentAnswers>,
     ) -> Peer {
-        Peer { node: Arc::clone(node), from, features, cluster, capacity, unsent }
+        Peer { node: Arc::clone(node), from, cluster, capacity, unsent }
     }
 
     /// Answers the calls of a connection until it closes.
@@ -390,7 +387,6 @@ impl Peer {
     async fn strict_read(self, read: StrictRead) -> Result<Result<Held, Declined>, PeerError> {
         let ring = self.ring(read.epoch).await?;
         let held = self.node.cluster.store.strict_read(&ring, read).await;
-        self.check_knows_intents().map_err(PeerError::Internal)?;
         self.check_room(0, held.iter().flat_map(|held| &held.object).map(Object::weight).sum()).map(|()| held)
     }
 
@@ -402,20 +398,11 @@ impl Peer {
 
     async fn strict_propose(self, context: CallContext, propose: Propose) -> Result<Decided, RequestError> {
         self.check_cluster().map_err(RequestError::Refused)?;
-        self.check_knows_intents().map_err(|why| RequestError::other(UPGRADE_NEEDED, Effect::TryElsewhere, why))?;
         let step = self.step("coordinate", &context);
         let request = self.node.coordinator.request(step.trace(), context.deadline)?;
         let decided = self.node.coordinator.propose(request, propose).instrument(self.span("propose", &context)).await;
         step.end_with(&decided);
         decided
-    }
-
-    /// An older node can join after the first transaction. It would ignore an intent, and return an outdated value.
-    fn check_knows_intents(&self) -> Result<(), String> {
-        if self.features.include(Features::TRANSACTIONS) || !self.node.cluster.store.has_seen_transactions() {
-            return Ok(());
-        }
-        Err("the cluster uses transactions, so this node needs an upgrade to serve strict keys".to_owned())
     }
 
     async fn abstains(self, (epoch, partition): (Epoch, Partition)) -> Result<bool, PeerError> {

@@ -67,9 +67,6 @@ impl SettingsSync {
                 "the bucket {label} is linked to other regions: restore into another bucket with `--into`"
             )));
         }
-        if let Some(message) = self.cluster.upgrade_needed_for(&bucket) {
-            return Err(ControlError::Invalid(message));
-        }
         let turns_feed_on = changes.get(AnySetting::FEED).is_some_and(|text| text.as_deref() == Some("on"));
         // A continuous backup records its time every minute, which would flood the log.
         let names: Vec<String> = changes.keys().filter(|name| *name != AnySetting::LAST_BACKUP).cloned().collect();

@@ -62,9 +62,6 @@ impl Overwriting {
             self.authorize(caller, &Need::Settings(bucket.clone()))?;
         }
         check_may_have_rules(&bucket.rules_owner())?;
-        if let Some(message) = self.cluster.upgrade_needed_for(&bucket) {
-            return Err(OverwriteError::Invalid(message));
-        }
         let ensured = tokio::time::timeout(OVERWRITE_TIMEOUT, self.change_and_spread(caller, &bucket, ttl).boxed());
         ensured.await.map_err(|_elapsed| unavailable(TIMED_OUT))?
     }

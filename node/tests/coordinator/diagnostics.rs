@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use starling_core::name::{BucketName, BucketType};
 use starling_proto::control::{KeyLimit, UndeliveredHints};
 use starling_proto::data::{ReplicaContent, RequestError};
 use starling_proto::deadline_in;
@@ -71,38 +70,12 @@ async fn the_time_of_a_request_is_recorded_and_tells_rejected_clients_when_to_re
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_without_a_feature_is_found_by_gossip_or_by_its_connection() {
-    let node = TestNode::start().await;
-    let (peer, lacking) = (&node.peers[0], || node.node.cluster.member_without(Features::ALL));
-    assert_eq!(lacking(), None);
-    peer.connect(&node.link(peer), Features::default());
-    assert_eq!(lacking(), Some("n2".parse().unwrap()));
-    peer.connect(&node.link(peer), Features::ALL);
-    node.gossip(peer, |peer| Arc::make_mut(&mut peer.announcement).features = 0);
-    assert_eq!(lacking(), Some("n2".parse().unwrap()));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_bucket_type_is_refused_while_a_member_lacks_its_feature() {
-    let node = TestNode::start().await;
-    let without_strict = Features::ALL.0 & !Features::STRICT.0;
-    node.gossip(&node.peers[0], |peer| Arc::make_mut(&mut peer.announcement).features = without_strict);
-    let bucket = |bucket_type| "b".parse::<BucketName>().unwrap().with_type(bucket_type);
-    assert_eq!(node.coordinator().check_members_have_type(&bucket(BucketType::Counters)), Ok(()));
-    let refused = node.coordinator().check_members_have_type(&bucket(BucketType::Strict)).unwrap_err();
-    assert!(refused.to_string().contains("n2 runs a release without"), "{refused}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_member_that_is_too_old_is_unavailable_and_holds_back_no_feature() {
+async fn a_member_that_is_too_old_is_unavailable_and_is_reported_while_it_runs() {
     let node = TestNode::start().await;
     let (peer, cluster) = (&node.peers[0], &node.node.cluster);
-    node.gossip(peer, |peer| {
-        let announcement = Arc::make_mut(&mut peer.announcement);
-        (announcement.protocol, announcement.features) = (1..=1, 0);
-    });
+    node.gossip(peer, |peer| Arc::make_mut(&mut peer.announcement).features = Features::ALL.0 & !Features::ORDERED.0);
     assert!(!cluster.is_available(peer.id));
-    assert_eq!((cluster.member_without(Features::ALL), cluster.too_old_members()), (None, vec![peer.id]));
+    assert_eq!(cluster.too_old_members(), [peer.id]);
     node.gossip(peer, |peer| peer.alive = false);
-    assert_eq!((cluster.member_without(Features::ALL), cluster.too_old_members()), (None, Vec::new()));
+    assert_eq!(cluster.too_old_members(), []);
 }

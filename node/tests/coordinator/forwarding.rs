@@ -42,7 +42,7 @@ async fn a_frozen_primary_gets_no_trial_write_until_its_connection_works() {
     tokio::time::sleep(ms(1000)).await;
     node.write(put(&key, "pears")).await.unwrap();
     assert_eq!((node.counter("writes_forwarded"), primaries[1].count(Call::Forward)), (3, 2));
-    primaries[0].connect(&link, link.features());
+    primaries[0].connect(&link);
     node.write(put(&key, "plums")).await.unwrap();
     assert_eq!(primaries[0].count(Call::Forward), 1);
 }

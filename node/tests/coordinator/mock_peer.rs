@@ -19,7 +19,6 @@ use starling_node::cluster::link::Link;
 use starling_proto::connection::{MAX_LARGE_BYTES, ReceiveBudget};
 use starling_proto::data::{Expiry, PutReply, PutRequest, RequestError};
 use starling_proto::feed::{LogEndReply, ReadLog};
-use starling_proto::hello::Features;
 use starling_proto::liveness::{Liveness, Watched, WhenIdle};
 use starling_proto::peer::{
     Content, List, ListReply, PeerError, PeerServiceRequest as Request, PeerServiceResponse as Response, Read,
@@ -106,7 +105,7 @@ impl MockPeer {
         self.script().calls.iter().filter(|made| **made == call).count()
     }
 
-    pub fn connect(&self, link: &Link, features: Features) {
+    pub fn connect(&self, link: &Link) {
         let (near, far) = tokio::io::duplex(1 << 20);
         let (peer, class) = (self.clone(), link.class);
         let (client, calls) = spawn_client(near, class);
@@ -115,7 +114,7 @@ impl MockPeer {
             let handle = |context, request| Box::pin(peer.clone().answer(context, request));
             calls::server::serve(far, class, &ReceiveBudget::new(MAX_LARGE_BYTES), handle).await;
         });
-        link.connect(client, &Liveness::new(WhenIdle::Sleep), RUN, features);
+        link.connect(client, &Liveness::new(WhenIdle::Sleep), RUN);
     }
 
     async fn answer(self, context: CallContext, request: Request) -> Result<Response, tarpc::ServerError> {
@@ -231,5 +230,5 @@ pub fn freeze(link: &Link) {
     let (client, calls) = spawn_client(Watched::new(near, &liveness), link.class);
     tokio::spawn(calls);
     tokio::spawn(async move { tokio::io::copy(&mut far, &mut tokio::io::sink()).await });
-    link.connect(client, &liveness, RUN, Features::ALL);
+    link.connect(client, &liveness, RUN);
 }

@@ -34,7 +34,7 @@ use starling_proto::bulk::Results;
 use starling_proto::connection::MAX_LARGE_BYTES;
 use starling_proto::data::{GetReply, GetRequest, PutReply, PutRequest, RequestError};
 use starling_proto::deadline_in;
-use starling_proto::hello::{Class, Features};
+use starling_proto::hello::Class;
 use starling_proto::network::{BoxedStream, Network};
 use starling_proto::peer::PeerClient;
 use starling_proto::trace::Trace;
@@ -106,7 +106,7 @@ impl TestNode {
         let peers: Vec<MockPeer> = (2..=members).map(NodeId).map(MockPeer::new).collect();
         for peer in &peers {
             for class in [Class::Bulk, Class::Peer] {
-                peer.connect(&node.cluster.links.add(&member(peer.id.0), class).unwrap(), Features::ALL);
+                peer.connect(&node.cluster.links.add(&member(peer.id.0), class).unwrap());
             }
         }
         TestNode { node, disk, peers, machine, gossip, _clock: clock }

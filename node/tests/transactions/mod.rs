@@ -11,7 +11,7 @@ use starling_core::options::NoOptions;
 use starling_core::strict::Change;
 use starling_core::transaction::{Action, AttemptId, Fate, Owner, Reply, Step};
 use starling_proto::calls::client;
-use starling_proto::data::{PutRequest, RequestError, UPGRADE_NEEDED};
+use starling_proto::data::{PutRequest, RequestError};
 use starling_proto::hello::{Class, Hello, NodeIdentity};
 use starling_proto::network::dial;
 use starling_proto::peer::{PeerClient, PeerServiceRequest, PeerServiceResponse};
@@ -30,24 +30,16 @@ const COMMITTED: TransactOutcome = TransactOutcome::Committed { repeated: false 
 const ATTEMPT: AttemptId = AttemptId { date: NOON, nonce: 1 };
 
 #[tokio::test(start_paused = true)]
-async fn only_a_node_that_has_stored_a_transaction_commits_while_the_release_of_a_member_is_unknown() {
+async fn the_first_transaction_commits_although_a_member_has_been_down_since_the_start() {
     let (_clock, cluster) = (PausedClock::install(), TestCluster::default());
     let disks = [(); 3].map(|()| MemoryDisk::default());
     let keys = [key("figs"), key("tea")];
     let members = start(&cluster, &disks).await;
     let members = restart(&cluster, members, &disks[..2]).await;
-    assert_eq!(kind_of(add_one(&members[0], &keys).await), UPGRADE_NEEDED);
-
-    let members = restart(&cluster, members, &disks).await;
-    assert_eq!(add_one(&members[0], &keys).await, Ok(COMMITTED));
-    // The nodes have to remember the transaction although no intent is left.
-    wait_for_all(&members, |member| member.node.cluster.store.has_seen_transactions()).await;
-    wait_for_all(&members, |member| member.node.cluster.store.unfinished_keys(None, 1).unwrap().is_empty()).await;
-    let members = restart(&cluster, members, &disks[..2]).await;
     for member in &members {
         assert_eq!(add_one(member, &keys).await, Ok(COMMITTED));
     }
-    assert_eq!(value_of(&cluster, &keys[0]).await, "3");
+    assert_eq!(value_of(&cluster, &keys[0]).await, "2");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,15 +1,19 @@
-//! Tells the releases apart. A node refuses peers before c5a66c9, and a client refuses nodes of 227e1fb.
+//! Tells the releases apart. A node refuses peers before c6244a5b, and a client refuses nodes of 227e1fb.
 
-use crate::hello::{Features, HelloRefused, ProtocolRange, ServerHello};
+use crate::hello::{Features, Hello, HelloRefused, ProtocolRange, ServerHello};
 
 /// The bits of 5c3b54d. This build still sends them, because the nodes and clients of the releases check them.
-pub(crate) const PREVIOUS_FEATURES: Features = Features((1 << 22) - 1);
+pub(crate) const PROTOCOL_1_FEATURES: Features = Features((1 << 22) - 1);
+
+/// The bits of c6244a5b, the oldest release that may be a member or run a linked region.
+pub(crate) const PEER_FEATURES: Features = Features((1 << 32) - 1);
 
 /// What the operator has to do about a node that is [`TOO_OLD`].
-pub const UPGRADE_PATH: &str = "do a rolling upgrade to c5a66c9 first (from 227e1fb, by way of 5c3b54d), or stop all nodes \
-                                and upgrade them together; this build opens the data directories of all releases";
+pub const UPGRADE_PATH: &str = "do a rolling upgrade to each release in turn (5c3b54d, c5a66c9, then 0.1.4), or stop all \
+                                nodes and upgrade them together; this build opens the data directories of all releases";
 
-/// What a node before c5a66c9 answers to the hello of a current node. It is displayed with the [`UPGRADE_PATH`].
+/// The refusal of a node whose release is too old. It is displayed with the [`UPGRADE_PATH`]. A node of protocol 1 sends
+/// this very answer to the hello of a current node.
 pub const TOO_OLD: HelloRefused = HelloRefused::Protocol(OLD_PROTOCOLS);
 
 pub(crate) const OLD_PROTOCOLS: ProtocolRange = ProtocolRange { oldest: super::PROTOCOL, newest: super::PROTOCOL };
@@ -41,9 +45,18 @@ impl Features {
     pub const SECURITY: Features = Features(1 << 21);
 }
 
-/// Returns [`TOO_OLD`] if the answer comes from a node of 227e1fb.
-pub(crate) fn refusal_of_acceptor(answer: &ServerHello) -> Option<HelloRefused> {
-    (answer.protocol == super::PROTOCOL && !answer.features.include(PREVIOUS_FEATURES)).then_some(TOO_OLD)
+/// Whether a node with these features is refused as a member and as a node of a linked region.
+pub fn is_too_old(features: Features) -> bool {
+    !features.include(PEER_FEATURES)
+}
+
+/// Returns [`TOO_OLD`] if a node has dialled a node that [`is_too_old`], or a client has dialled a node of 227e1fb.
+pub(crate) fn refusal_of_acceptor(hello: &Hello, answer: &ServerHello) -> Option<HelloRefused> {
+    let is_refused = match hello.from {
+        Some(_) => is_too_old(answer.features),
+        None => answer.protocol == super::PROTOCOL && !answer.features.include(PROTOCOL_1_FEATURES),
+    };
+    is_refused.then_some(TOO_OLD)
 }
 
 /// Names of 227e1fb.

@@ -101,7 +101,6 @@ fn rejection(reasons: &Reasons) -> Response {
 
 /// Applies an update. The rules are changed before the settings, because they need a majority vote, which can fail.
 async fn apply(api: &Api, who: &Authorized, bucket: BucketName, Update { rules, settings }: Update) -> Answer {
-    api.node.coordinator.check_members_have_type(&bucket).map_err(|error| api.error(error))?;
     if rules.is_none() && settings.is_empty() {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }

@@ -1,18 +1,18 @@
 //! Keeps bucket types out of control replies if the caller has not announced them, because it could not decode their names.
 //!
-//! Reports leave such buckets out. A call is refused if an incomplete reply would lead to a wrong decision.
+//! Reports leave such buckets out, or name them without their type. The calls of another region are refused instead.
 
 use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::region::RegionLink;
 use starling_core::ring::{EntryChecksum, LogDecree, LogEntry};
+use starling_proto::compat::releases::{UPGRADE_PATH, is_too_old};
 use starling_proto::hello::{Features, Hello};
-use starling_proto::region::{RegionsStatus, TailPage};
+use starling_proto::region::{RegionError, RegionsStatus, TailPage};
 
 /// The bucket types that the other side of a connection can decode.
 #[derive(Clone, Copy)]
 pub struct KnownTypes {
     features: Features,
-    is_node: bool,
 }
 
 /// The checksums of the last log entry that a connection has read. They link the next page to that entry.
@@ -24,43 +24,41 @@ pub struct LogTip {
 
 impl KnownTypes {
     pub fn of(hello: &Hello) -> KnownTypes {
-        KnownTypes { features: hello.features, is_node: hello.from.is_some() }
+        KnownTypes { features: hello.features }
     }
 
     pub fn is_client_without_ordered_types(self) -> bool {
-        !self.is_node && !self.features.include(Features::ORDERED)
+        !self.features.include(Features::ORDERED)
     }
 
     pub fn include(self, bucket: &BucketName) -> bool {
         self.features.include(Features::of_type(bucket.bucket_type()))
     }
 
+    /// The node of another region introduces itself as a client, so the hello cannot refuse it.
+    ///
     /// # Errors
-    /// The caller lacks the type of a bucket. The message tells the user to upgrade `what`.
-    pub fn require<'a>(self, mut buckets: impl Iterator<Item = &'a BucketName>, what: &str) -> Result<(), String> {
-        let Some(bucket) = buckets.find(|bucket| !self.include(bucket)) else { return Ok(()) };
-        Err(format!("the bucket {} needs a newer release: upgrade {what} first", bucket.label()))
+    /// The caller's release is too old for a link. The calling region shows the message.
+    pub fn check_region(self) -> Result<(), RegionError> {
+        if !is_too_old(self.features) {
+            return Ok(());
+        }
+        Err(RegionError::Invalid(format!("the other region refuses this region's release as too old: {UPGRADE_PATH}")))
     }
 
     /// An edit changes the checksum of an entry, and `cluster apply` verifies the chain. So all later entries get new parents.
-    ///
-    /// # Errors
-    /// The caller is a node, and lacks a type. A node stores the entries, so it must never get an edited entry.
-    pub fn adapt_log(self, mut entries: Vec<LogEntry>, tip: &mut LogTip) -> Result<Vec<LogEntry>, String> {
+    pub fn adapt_log(self, mut entries: Vec<LogEntry>, tip: &mut LogTip) -> Vec<LogEntry> {
         for entry in &mut entries {
             let stored = Some(entry.checksum());
             if entry.parent == tip.stored {
                 entry.parent = tip.sent;
             }
             if let LogDecree::Regions(mesh) = &mut entry.decree {
-                if self.is_node {
-                    self.require(mesh.links.values().flat_map(|link| &link.filling), "all nodes")?;
-                }
                 mesh.links.values_mut().for_each(|link| self.adapt_link(link));
             }
             *tip = LogTip { stored, sent: Some(entry.checksum()) };
         }
-        Ok(entries)
+        entries
     }
 
     pub fn adapt_regions(self, mut status: RegionsStatus) -> RegionsStatus {

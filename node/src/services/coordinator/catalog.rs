@@ -8,8 +8,7 @@ use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Value;
 use starling_core::report::{Outcome, Refusal};
 use starling_core::strict::{Register, Version};
-use starling_proto::data::{Effect, GetRequest, PutRequest, RequestError, UPGRADE_NEEDED};
-use starling_proto::hello::Features;
+use starling_proto::data::{Effect, GetRequest, PutRequest, RequestError};
 use starling_proto::index::INDEX_EXISTS;
 use starling_storage::StoreError;
 
@@ -28,10 +27,6 @@ impl Coordinator {
         }
         if !bucket.properties().has_indexes() || bucket.is_internal() {
             return Err(invalid(InvalidIndex::BucketType));
-        }
-        if let Some(member) = self.cluster.member_without(Features::INDEXES) {
-            let message = format!("{member} runs a release without secondary indexes: upgrade all nodes first");
-            return Err(RequestError::other(UPGRADE_NEEDED, Effect::NothingDone, message));
         }
         let found = Box::pin(Arc::clone(self).read(request.clone(), GetRequest::new(Catalog::key_of(bucket)))).await;
         let found = found.map_err(|error| self.catalog_error(error))?;

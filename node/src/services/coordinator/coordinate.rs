@@ -18,7 +18,6 @@ use starling_core::replica::Minted;
 use starling_core::report::Refusal;
 use starling_core::ring::Ring;
 use starling_proto::data::{Expiry, PutReply, PutReplyOptions, PutRequest, RequestError};
-use starling_proto::hello::Features;
 use tokio::sync::oneshot;
 
 use crate::cluster::Cluster;
@@ -101,14 +100,14 @@ impl Coordinator {
         } else {
             seen_by_writer(&request.ring, &put)?
         };
-        // The context may come from a region that is further in its upgrade.
-        if seen.requests.has_receipts() && !self.cluster.takes_receipts() {
+        // The context may come from a region that keeps receipts.
+        if seen.requests.has_receipts() && !self.cluster.config.retry_receipts {
             seen.requests.drop_receipts();
         }
         let write = Mutation {
             typed: typed_write(&put, time)?,
             seen,
-            is_retry: (put.options.is_retry || put.options.receipt_only) && self.issues_receipts(&put.key),
+            is_retry: (put.options.is_retry || put.options.receipt_only) && self.cluster.config.retry_receipts,
             receipt_only: put.options.receipt_only,
             value: put.value,
             request: put.request_id,
@@ -166,13 +165,6 @@ impl Coordinator {
                 })
             }
         }
-    }
-
-    /// Whether the nodes that get this key and its contexts can decode a receipt.
-    pub(super) fn issues_receipts(&self, key: &ObjectKey) -> bool {
-        self.cluster.config.retry_receipts
-            && self.cluster.all_members_have(Features::RETRY_RECEIPTS)
-            && self.region_lacking_feature(key.bucket(), Features::RETRY_RECEIPTS).is_none()
     }
 
     /// The bucket's defaults are applied again for each ring, because the number of replicas may have changed.

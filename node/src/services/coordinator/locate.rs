@@ -49,9 +49,8 @@ impl Coordinator {
     /// The preference list of a key, and what each node on it holds.
     ///
     /// # Errors
-    /// A member lacks the bucket's type, or the key's table is not found.
+    /// The key's table is not found.
     pub async fn locate(self: &Arc<Self>, request: &Request, key: ObjectKey) -> Result<Location, RequestError> {
-        self.check_members_have_type(key.bucket())?;
         let mapping = self.key_mapping(request, key.bucket()).await?;
         let key = mapping.stored_key(&key)?;
         let preference = request.ring.read().preference_list(&key);

@@ -3,9 +3,8 @@
 use std::time::Instant;
 
 use starling_core::fault::{self, Fault};
-use starling_core::name::{BucketName, ObjectKey, RegionName};
-use starling_proto::data::{Effect, PutReply, PutRequest, RequestError, UPGRADE_NEEDED};
-use starling_proto::hello::Features;
+use starling_core::name::{BucketName, ObjectKey};
+use starling_proto::data::{Effect, PutReply, PutRequest, RequestError};
 use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
 
 use crate::services::coordinator::{Coordinator, invalid};
@@ -33,9 +32,8 @@ impl RegionWait {
 
 impl Coordinator {
     /// # Errors
-    /// A member lacks the bucket's type, or another region has not filled the bucket yet.
+    /// Another region has not filled the bucket yet.
     pub fn check_served(&self, bucket: &BucketName) -> Result<(), RequestError> {
-        self.check_members_have_type(bucket)?;
         let Some(region) = self.cluster.store.filler_of(bucket) else { return Ok(()) };
         let message = format!(
             "the bucket {} is still being filled from the region {region}: `starling region status` shows the progress",
@@ -44,16 +42,7 @@ impl Coordinator {
         Err(RequestError::other(BUCKET_FILLING, Effect::TryElsewhere, message))
     }
 
-    /// A connected region that shares the bucket, and whose gateway lacks these features.
-    pub(super) fn region_lacking_feature(&self, bucket: &BucketName, features: Features) -> Option<RegionName> {
-        self.cluster.store.ring().filter(|ring| ring.mesh().buckets.include(bucket))?;
-        let remotes = self.remotes.all();
-        let older = remotes.iter().find(|remote| remote.contact().is_ok_and(|session| !session.has(features)))?;
-        Some(older.name.clone())
-    }
-
     pub(super) fn check_regions(&self, put: &PutRequest) -> Result<(), RequestError> {
-        self.check_regions_have_type(put.key.bucket())?;
         let Some(wanted) = put.options.regions else { return Ok(()) };
         let linked = self.cluster.store.ring().filter(|ring| ring.mesh().buckets.include(put.key.bucket()));
         match linked.map_or(1, |ring| ring.regions().len()) {
@@ -61,22 +50,6 @@ impl Coordinator {
             1 => Err(invalid(format!("regions={wanted} is not possible: the bucket is not linked to another region"))),
             regions => Err(invalid(format!("regions={wanted} is not possible: use 1 to {regions}"))),
         }
-    }
-
-    /// Refuses a write that a connected region links but cannot decode, because the link could only set the key aside.
-    fn check_regions_have_type(&self, bucket: &BucketName) -> Result<(), RequestError> {
-        let Some(bucket_type) = bucket.explicit_type() else { return Ok(()) };
-        let remotes = self.remotes.all();
-        let older = remotes.iter().find(|remote| {
-            remote
-                .contact()
-                .is_ok_and(|session| !session.has_type_of(bucket) && session.terms.profile.buckets.include(bucket))
-        });
-        let Some(region) = older.map(|remote| &remote.name) else { return Ok(()) };
-        let message = format!(
-            "the region {region} runs a release without the bucket type `{bucket_type}`: upgrade all nodes first"
-        );
-        Err(RequestError::other(UPGRADE_NEEDED, Effect::NothingDone, message))
     }
 
     /// The last step of a write that already has its quorum in this region. `bytes` is the size of its value.

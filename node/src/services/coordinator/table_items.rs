@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use starling_core::name::{BucketName, BucketType, ObjectKey};
+use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::{CausalContext, Value};
 use starling_core::ring::Ring;
 use starling_dynamodb::key::without_table_id;
@@ -19,7 +19,6 @@ use starling_dynamodb::value::Item;
 use starling_dynamodb::{Operation, WriteOperation};
 use starling_proto::bulk::Results;
 use starling_proto::data::{Effect, GetRequest, PutRequest, RequestError, Ttl};
-use starling_proto::hello::Features;
 use starling_proto::index::{QueryPage, QueryRequest};
 use starling_proto::range::{RangePage, RangeRequest};
 use starling_proto::table::NO_SUCH_TABLE;
@@ -99,10 +98,6 @@ impl Coordinator {
 
     /// The tables come from the catalog, because an empty table has no records, and a deleted table may still have some.
     pub(crate) async fn table_buckets(self: &Arc<Self>, request: &Request) -> Result<Vec<BucketName>, RequestError> {
-        // No table can exist before all members are upgraded.
-        if self.cluster.member_without(Features::of_type(BucketType::Tables)).is_some() {
-            return Ok(Vec::new());
-        }
         let (mut names, mut after) = (Vec::new(), None::<BucketName>);
         while names.len() <= MAX_BUCKETS {
             let page = self.table_entries(request, after.as_ref()).await?;

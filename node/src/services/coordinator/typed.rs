@@ -7,14 +7,13 @@ use starling_core::datatype::{TypedWrite, Update, UpdateAttempt, is_ttl_applied,
 use starling_core::expiry::ExpiryTime;
 use starling_core::fault::{self, Fault};
 use starling_core::ids::NodeId;
-use starling_core::name::{BucketName, BucketType, ObjectKey};
+use starling_core::name::{BucketType, ObjectKey};
 use starling_core::object::Object;
 use starling_core::quorum::Level;
 use starling_core::report::{Refusal, Role};
 use starling_proto::data::{
-    Effect, Expiry, GetRequest, PutReply, PutRequest, RequestError, STALE_CONTEXT, Ttl, UNSEEN_CONTEXT, UPGRADE_NEEDED,
+    Effect, Expiry, GetRequest, PutReply, PutRequest, RequestError, STALE_CONTEXT, Ttl, UNSEEN_CONTEXT,
 };
-use starling_proto::hello::Features;
 use starling_storage::StoreError;
 
 use crate::services::coordinator::route::{Attempt, attempt_of};
@@ -23,34 +22,23 @@ use crate::services::coordinator::{Coordinator, Request, invalid};
 /// The read before an update may take the time that the request has left, divided by this number.
 const READ_TIMEOUT_DIVISOR: u32 = 4;
 
+/// Checks a put whose value already has its expiry time.
+pub(super) fn check_extension(put: &PutRequest) -> Result<(), RequestError> {
+    if !put.options.extends_ttl {
+        return Ok(());
+    }
+    if put.options.update.is_none() {
+        return Err(invalid("only an update of a counter, a set or a map can extend a TTL"));
+    }
+    if put.value.until().is_none() {
+        return Err(invalid(
+            "there is no TTL to extend by: give the update a duration, or set a default with `starling bucket set --type TYPE --ttl`",
+        ));
+    }
+    Ok(())
+}
+
 impl Coordinator {
-    /// # Errors
-    /// The bucket is typed, and a member could not decode its name.
-    pub fn check_members_have_type(&self, bucket: &BucketName) -> Result<(), RequestError> {
-        let Some(message) = self.cluster.upgrade_needed_for(bucket) else { return Ok(()) };
-        Err(RequestError::other(UPGRADE_NEEDED, Effect::NothingDone, message))
-    }
-
-    /// Checks a put whose value already has its expiry time.
-    pub(super) fn check_extension(&self, put: &PutRequest) -> Result<(), RequestError> {
-        if !put.options.extends_ttl {
-            return Ok(());
-        }
-        if put.options.update.is_none() {
-            return Err(invalid("only an update of a counter, a set or a map can extend a TTL"));
-        }
-        if put.value.until().is_none() {
-            return Err(invalid(
-                "there is no TTL to extend by: give the update a duration, or set a default with `starling bucket set --type TYPE --ttl`",
-            ));
-        }
-        let member = self.cluster.member_without(Features::EXTENDED_TTL).map(|member| member.to_string());
-        let region = || self.region_lacking_feature(put.key.bucket(), Features::EXTENDED_TTL);
-        let Some(older) = member.or_else(|| Some(format!("the region {}", region()?))) else { return Ok(()) };
-        let message = format!("{older} runs a release that cannot extend a TTL: upgrade all nodes first");
-        Err(RequestError::other(UPGRADE_NEEDED, Effect::NothingDone, message))
-    }
-
     /// Catches up before an update, if this node's copy may lack the key's expiry time (R37). The update goes on even if
     /// too few replicas answer, because both sides of a partition take updates. Returns the weight of the copy.
     pub(super) async fn prepare_own_copy(

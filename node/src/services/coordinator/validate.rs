@@ -8,6 +8,7 @@ use starling_proto::data::{PutRequest, RequestError, Ttl};
 
 use crate::config::IntakeLimits;
 use crate::services::coordinator::put::PresentExpiry;
+use crate::services::coordinator::typed::check_extension;
 use crate::services::coordinator::{Coordinator, invalid};
 
 impl Coordinator {
@@ -31,7 +32,7 @@ impl Coordinator {
             // `keep_expiry` sets the expiry time after the read.
             Ttl::Keep => self.check_read_expiry(&put).map(|()| put)?,
         };
-        self.check_extension(&put)?;
+        check_extension(&put)?;
         check_lengths(&put, &self.cluster.config.intake)?;
         let context = put.context.as_ref().map(|context| self.signer.check(&put.key, context));
         put.context = context.transpose().map_err(invalid)?;
@@ -67,11 +68,10 @@ impl Coordinator {
     }
 
     fn check_receipt_only(&self, put: &PutRequest) -> Result<(), RequestError> {
-        if put.options.receipt_only && !(put.key.bucket().properties().has_siblings() && self.issues_receipts(&put.key))
+        if put.options.receipt_only
+            && !(put.key.bucket().properties().has_siblings() && self.cluster.config.retry_receipts)
         {
-            return Err(invalid(
-                "receipt_only needs a plain key, retry_receipts = on, and no node of an older release",
-            ));
+            return Err(invalid("receipt_only needs a plain key, and retry_receipts = on"));
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::report::{Failure, Refusal};
 use starling_proto::data::{Effect, ListingOptions, RequestError};
 use starling_proto::feed::{LogEnd, NO_MAJORITY, ReadLog};
-use starling_proto::hello::{Class, Features};
+use starling_proto::hello::Class;
 use starling_proto::peer::PeerClient;
 use tokio::time::{Instant, timeout};
 
@@ -144,10 +144,6 @@ impl Feed {
         cursor: &mut Cursor,
         silent: &BTreeSet<NodeId>,
     ) -> Result<Past, RequestError> {
-        // An older node could not read a cursor with watermarks.
-        if !cursor.has_watermarks() && self.cluster.member_without(Features::WATERMARKS).is_some() {
-            return Ok(Past::Intact);
-        }
         let (seen, timeout) = (&*cursor, self.member_timeout(request));
         let check = |node, directory| async move {
             if silent.contains(&node) {

@@ -11,7 +11,7 @@ use starling_core::index::{BucketIndexes, Catalog, Definition};
 use starling_core::name::BucketName;
 use starling_core::report::Failure;
 use starling_proto::control::ControlError;
-use starling_proto::hello::{Class, Features};
+use starling_proto::hello::Class;
 use starling_proto::index::ReadCatalog;
 
 use super::Indexes;
@@ -43,12 +43,7 @@ impl Indexes {
     pub(crate) async fn definitions(&self) -> Result<Vec<(BucketName, Definition)>, ControlError> {
         let ring = self.cluster.serving_ring().map_err(|not| ControlError::Incomplete(not.reason))?;
         let primaries = ring.read().primaries_of(&Catalog::group());
-        let catch_up = |node: NodeId| async move {
-            let features = self.cluster.links.get(node, Class::Peer).and_then(|link| link.known_features());
-            let has_nothing_new =
-                node == self.cluster.id() || features.is_some_and(|has| !has.include(Features::INDEXES));
-            has_nothing_new || self.fetch_from(node).await.is_ok()
-        };
+        let catch_up = |node: NodeId| async move { node == self.cluster.id() || self.fetch_from(node).await.is_ok() };
         let majority = primaries.len() / 2 + 1;
         let fetches: FuturesUnordered<_> = primaries.into_iter().map(catch_up).collect();
         fetches.filter(|has_answered| ready(*has_answered)).take(majority).count().await;

@@ -24,7 +24,7 @@ use starling_core::token::PartitionCount;
 use starling_core::wall::WallTime;
 use starling_gossip::{Announcement, GossipRun, Peer, View};
 use starling_proto::connection::{MAX_LARGE_BYTES, ReceiveBudget};
-use starling_proto::hello::{Class, Features};
+use starling_proto::hello::Class;
 use starling_proto::liveness::{Liveness, WhenIdle};
 use starling_proto::network::{BoxedStream, Network};
 use starling_proto::peer::{PeerServiceRequest, PeerServiceResponse, spawn_client};
@@ -212,7 +212,7 @@ fn connect(link: &Link, run: u64) {
         let handle = |_context, request| Box::pin(answer(request));
         starling_proto::calls::server::serve(far, class, &ReceiveBudget::new(MAX_LARGE_BYTES), handle).await;
     });
-    link.connect(client, &Liveness::new(WhenIdle::Sleep), run, Features::ALL);
+    link.connect(client, &Liveness::new(WhenIdle::Sleep), run);
 }
 
 /// The peers have written `red` back in round 3, and the replica has missed that round.

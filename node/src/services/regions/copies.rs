@@ -11,7 +11,6 @@ use starling_core::region::{Patterns, RegionId};
 use starling_core::settings::{AnySetting, Changes, Settings};
 use starling_proto::call_within;
 use starling_proto::control::{ControlError, call};
-use starling_proto::hello::Features;
 use starling_proto::region::RegionError;
 use starling_storage::SetError;
 
@@ -28,9 +27,6 @@ impl Regions {
     /// Returns whether the bucket is linked.
     pub(crate) async fn mark_copied(&self, bucket: BucketName) -> Result<bool, ControlError> {
         let ring = self.cluster.serving_ring().map_err(|not| internal(not.reason))?;
-        if let Some(message) = self.cluster.upgrade_needed_for(&bucket) {
-            return Err(invalid(message));
-        }
         let is_linked = ring.mesh().buckets.include(&bucket);
         if self.cluster.store.settings().restored_buckets().any(|marked| *marked == bucket) {
             return Ok(is_linked);
@@ -52,14 +48,10 @@ impl Regions {
                 "a call marks at most {MARKS_PER_CALL} buckets, which are linked"
             )));
         }
-        // A bucket type that a member lacks must not hold up the other marks.
-        let mut outcome = Ok(());
         for bucket in buckets {
-            if let Err(error) = self.mark_copied(bucket).await {
-                outcome = Err(unavailable(error));
-            }
+            self.mark_copied(bucket).await.map_err(unavailable)?;
         }
-        outcome
+        Ok(())
     }
 
     /// Tells another region of each mark once.
@@ -67,12 +59,10 @@ impl Regions {
         let mut sent = BTreeSet::new();
         loop {
             remote.next_heartbeat().await;
-            let session =
-                remote.session(Purpose::Awaited).ok().filter(|session| session.has(Features::UPLOADS_AND_DRAINS));
+            let session = remote.session(Purpose::Awaited).ok();
             let Some((session, ring)) = session.zip(self.cluster.store.ring()) else { continue };
             let mut marks = marks_in(&self.cluster.store.settings(), &ring.mesh().buckets);
             marks.retain(|bucket| session.terms.profile.buckets.include(bucket) && !sent.contains(bucket));
-            marks.retain(|bucket| session.has_type_of(bucket));
             marks.truncate(MARKS_PER_CALL);
             if !marks.is_empty() && remote.ask(&session, call::link_copied(session.own, marks.clone())).await.is_ok() {
                 sent.extend(marks);

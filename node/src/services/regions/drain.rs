@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::{join_all, try_join_all};
+use futures::future::join_all;
 use starling_core::fault::{self, Fault};
 use starling_core::feed::LogPosition;
 use starling_core::ids::NodeId;
@@ -14,14 +14,12 @@ use starling_core::name::BucketName;
 use starling_core::region::{Mismatch, RegionId};
 use starling_core::ring::{Epoch, Ring};
 use starling_proto::call_within;
-use starling_proto::control::{ControlError, call};
-use starling_proto::hello::Features;
-use starling_proto::region::{Directions, RegionError};
+use starling_proto::control::call;
+use starling_proto::region::Directions;
 
 use super::Regions;
 use super::sender::Sender;
-use crate::services::invalid;
-use crate::support::region::{LinkFailure, Purpose, Remote};
+use crate::support::region::{Purpose, Remote};
 
 const MAX_WAIT: Duration = Duration::from_secs(10);
 /// Shorter than the timeout of a call between regions.
@@ -30,35 +28,28 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const LINKS_CHANGED: &str = "the links have just changed";
 
 impl Regions {
-    pub(crate) async fn drain_links(
-        self: &Arc<Self>,
-        bucket: &BucketName,
-        directions: Directions,
-    ) -> Result<Option<String>, ControlError> {
+    pub(crate) async fn drain_links(self: &Arc<Self>, bucket: &BucketName, directions: Directions) -> Option<String> {
         if let Err(not) = self.cluster.serving_ring() {
-            return Ok(Some(not.reason));
+            return Some(not.reason);
         }
         let linked = self.current_senders().filter(|(ring, _)| ring.mesh().buckets.include(bucket));
-        let Some((ring, senders)) = linked else { return Ok(None) };
+        let (ring, senders) = linked?;
         let mut links = Vec::new();
         for sender in &senders {
             links.push(self.drain_link(&ring, &sender.remote, directions));
         }
-        let left = try_join_all(links).await.map_err(invalid)?.into_iter().flatten().next();
-        Ok(left.or(self.cluster.store.filler_of(bucket).map(|region| format!("{region} is still filling the bucket"))))
+        let left = join_all(links).await.into_iter().flatten().next();
+        left.or(self.cluster.store.filler_of(bucket).map(|region| format!("{region} is still filling the bucket")))
     }
 
     /// Waits for all members of this region.
-    pub(crate) async fn drain_to(self: &Arc<Self>, to: RegionId) -> Result<Option<String>, RegionError> {
-        if let Some(member) = self.cluster.member_without(Features::UPLOADS_AND_DRAINS) {
-            return Err(needs_upgrade(member));
-        }
+    pub(crate) async fn drain_to(self: &Arc<Self>, to: RegionId) -> Option<String> {
         let ring = match self.cluster.serving_ring() {
             Ok(ring) => ring,
-            Err(not) => return Ok(Some(not.reason)),
+            Err(not) => return Some(not.reason),
         };
         if let Some(name) = ring.handing_off().values().next() {
-            return Ok(Some(format!("{name} has left, and may still hold writes")));
+            return Some(format!("{name} has left, and may still hold writes"));
         }
         let mut members = Vec::new();
         for (node, member) in ring.members() {
@@ -70,7 +61,7 @@ impl Regions {
                 }
             }));
         }
-        Ok(join_all(members).await.into_iter().flatten().next())
+        join_all(members).await.into_iter().flatten().next()
     }
 
     /// Waits for this node. In another epoch than the caller's, the members or the linked buckets may differ.
@@ -93,42 +84,31 @@ impl Regions {
         }
     }
 
-    async fn drain_link(
-        self: &Arc<Self>,
-        ring: &Ring,
-        remote: &Remote,
-        directions: Directions,
-    ) -> Result<Option<String>, RegionError> {
+    async fn drain_link(self: &Arc<Self>, ring: &Ring, remote: &Remote, directions: Directions) -> Option<String> {
         let name = &remote.name;
         let session = match remote.session(Purpose::Awaited) {
-            Ok(session) if !session.has(Features::UPLOADS_AND_DRAINS) => {
-                return Err(needs_upgrade(format!("the region {name}")));
-            }
             // A region that only the other region has linked may have writes too, and cannot be asked.
             Ok(session) if !session.terms.profile.regions.is_subset(&ring.regions()) => {
-                return Ok(Some(format!("{name} has linked a further region: link or unlink that region everywhere")));
+                return Some(format!("{name} has linked a further region: link or unlink that region everywhere"));
             }
             Ok(session) if session.terms.profile.buckets == ring.mesh().buckets => session,
-            Ok(_) => return Ok(Some(format!("{name}: {}", Mismatch::Buckets))),
-            Err(failure) => return Ok(Some(format!("{name}: {failure}"))),
+            Ok(_) => return Some(format!("{name}: {}", Mismatch::Buckets)),
+            Err(failure) => return Some(format!("{name}: {failure}")),
         };
         let incoming = async {
-            match remote.ask(&session, call::link_drain(session.own)).await {
-                Ok(left) => Ok(left),
-                Err(LinkFailure::Refused(RegionError::Invalid(why))) => {
-                    Err(RegionError::Invalid(format!("in {name}, {why}")))
-                }
-                Err(failure) => Ok(Some(failure.to_string())),
-            }
+            remote
+                .ask(&session, call::link_drain(session.own))
+                .await
+                .unwrap_or_else(|failure| Some(failure.to_string()))
         };
         let outgoing = async {
             match directions {
-                Directions::Incoming => Ok(None),
+                Directions::Incoming => None,
                 Directions::Both => self.drain_to(remote.id).await,
             }
         };
-        let (incoming, outgoing) = futures::try_join!(incoming, outgoing)?;
-        Ok(incoming.map(|left| format!("from {name}: {left}")).or(outgoing.map(|left| format!("to {name}: {left}"))))
+        let (incoming, outgoing) = futures::join!(incoming, outgoing);
+        incoming.map(|left| format!("from {name}: {left}")).or(outgoing.map(|left| format!("to {name}: {left}")))
     }
 
     /// None if the member does not answer.
@@ -158,8 +138,4 @@ impl Sender {
         let unshipped = (!is_shipped).then(|| "writes are not shipped yet".to_owned());
         status.problem.or(set_aside).or(unshipped).or(uncompared)
     }
-}
-
-fn needs_upgrade(who: impl std::fmt::Display) -> RegionError {
-    RegionError::Invalid(format!("{who} runs a release that cannot wait for a link: upgrade all nodes of all regions"))
 }

@@ -23,7 +23,6 @@ use starling_core::token::Partition;
 use starling_core::tombstone_gc::GcFence;
 use starling_core::tree::{Branch, Sum};
 use starling_proto::bulk::MAX_BULK_KEYS;
-use starling_proto::hello::Features;
 use starling_proto::peer::{Content, Store};
 use starling_proto::region::{Heartbeat, Packed, RegionError, Shipment, Terms};
 use starling_proto::rollback::Audited;
@@ -158,18 +157,11 @@ impl Gateway {
 
     /// Returns when each object has its majority, or cannot get one. The slower primaries still get their copies.
     async fn replicate(&self, mut copies: Vec<Store>, admitted: Arc<AdmittedBulk>) -> Vec<Outcome> {
-        if !self.cluster.takes_receipts() {
+        if !self.cluster.config.retry_receipts {
             copies.iter_mut().for_each(|copy| copy.object.drop_receipts());
         }
         let primaries: Vec<_> = copies.iter().map(|copy| self.ring.primaries(&copy.key)).collect();
-        let has_older_member = self.cluster.member_without(Features::EXTENDED_TTL).is_some();
-        let targets = copies.iter().zip(&primaries).map(|(copy, of)| {
-            if has_older_member && copy.object.has_extension() {
-                Vec::new()
-            } else {
-                self.if_shared(&copy.key, of.all())
-            }
-        });
+        let targets = copies.iter().zip(&primaries).map(|(copy, of)| self.if_shared(&copy.key, of.all()));
         let targets: Vec<_> = targets.collect();
         let mut stores = FuturesUnordered::new();
         for (node, positions) in by_node(&targets) {
@@ -194,10 +186,9 @@ impl Gateway {
         outcomes.into_iter().map(|outcome| outcome.unwrap_or(Err(Undelivered::Receiver(Failure::NoAnswer)))).collect()
     }
 
-    /// No node is asked about a key that the caller may not replicate, or whose bucket type a member lacks.
+    /// No node is asked about a key that the caller may not replicate.
     fn if_shared(&self, key: &ObjectKey, nodes: Vec<NodeId>) -> Vec<NodeId> {
-        let is_shared = self.buckets.include(key.bucket()) && self.cluster.upgrade_needed_for(key.bucket()).is_none();
-        if is_shared { nodes } else { Vec::new() }
+        if self.buckets.include(key.bucket()) { nodes } else { Vec::new() }
     }
 
     fn check_question(&self, items: usize, mut partitions: impl Iterator<Item = Partition>) -> Result<(), RegionError> {

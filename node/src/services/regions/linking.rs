@@ -30,10 +30,6 @@ impl Regions {
         let ring = self.cluster.serving_ring().map_err(|not| invalid(not.reason))?;
         let check = self.prepare_check(ring.mesh(), &request).await?;
         let (id, fills) = (check.other.profile.id, check.admit().map_err(invalid)?);
-        // The layout log names the buckets to fill, and every member has to decode that log.
-        if let Some(message) = fills.values().flatten().find_map(|bucket| self.cluster.upgrade_needed_for(bucket)) {
-            return Err(invalid(message));
-        }
         let expected = ring.mesh().clone().linked(request.clone(), id, ring.epoch(), &fills).map_err(invalid)?;
         for bucket in check.copied() {
             self.mark_copied(bucket).await?;

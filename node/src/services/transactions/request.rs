@@ -9,8 +9,7 @@ use starling_core::name::ObjectKey;
 use starling_core::object::Value;
 use starling_core::strict::{ClaimRefused, Operation, retry_window};
 use starling_core::transaction::{Action, InvalidTransaction, Transaction};
-use starling_proto::data::{Effect, PutRequest, RequestError, UPGRADE_NEEDED};
-use starling_proto::hello::Features;
+use starling_proto::data::{PutRequest, RequestError};
 use starling_proto::login::Denied;
 use starling_proto::transaction::{ActionKind, ActionRequest, TransactRequest};
 
@@ -44,7 +43,6 @@ impl Transactions {
     }
 
     pub(super) fn validate(&self, request: &Request, asked: TransactRequest) -> Result<Transaction, RequestError> {
-        self.check_members()?;
         check_keys(asked.actions.iter().map(|action| &action.key)).map_err(invalid)?;
         self.check_date(&asked)?;
         let numbered = |(action, number)| {
@@ -61,23 +59,6 @@ impl Transactions {
             Some(name) => transaction.named(name, self.cluster.config.transaction_name_ttl).map_err(invalid),
             None => Ok(transaction),
         }
-    }
-
-    /// An older node ignores intents, so the first transaction needs to know the release of every member. A stored
-    /// transaction shows that this check has passed before. A member may then be down and unknown.
-    pub(super) fn check_members(&self) -> Result<(), RequestError> {
-        if let Some(member) = self.cluster.member_without(Features::TRANSACTIONS) {
-            let message = format!("{member} runs a release without transactions: upgrade all nodes first");
-            return Err(RequestError::other(UPGRADE_NEEDED, Effect::NothingDone, message));
-        }
-        if !self.cluster.store.has_seen_transactions()
-            && let Some(member) = self.cluster.member_not_known_with(Features::TRANSACTIONS)
-        {
-            let message =
-                format!("{member} is down, and may run a release without transactions: start it, or remove it first");
-            return Err(RequestError::other(UPGRADE_NEEDED, Effect::TryElsewhere, message));
-        }
-        Ok(())
     }
 
     /// The home would refuse this request too. But if this node's clock is years ahead, the home would then keep the abort

@@ -25,7 +25,6 @@ impl Transactions {
     /// # Errors
     /// As for a get, and [`RequestError::Invalid`] beyond the limits of a transaction.
     pub async fn snapshot(self: &Arc<Self>, request: Request, keys: &[ObjectKey]) -> Result<Vec<Found>, RequestError> {
-        self.check_members()?;
         check_keys(keys.iter()).map_err(|why| invalid(why.for_snapshot()))?;
         let values = self.values_at_one_instant(&request, keys, MAX_BYTES).await?;
         let found = |(key, value): (&ObjectKey, Option<Sibling>)| {

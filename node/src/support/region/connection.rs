@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use starling_core::region::{Flight, Priority, SendWindow};
 use starling_proto::call_within;
 use starling_proto::control::{Call, ControlChannel, call};
-use starling_proto::hello::Features;
 use starling_proto::region::RegionError;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -19,8 +18,6 @@ use crate::runtime::lock;
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) struct Connection {
-    /// The features of the gateway.
-    pub features: Features,
     /// Ends all calls once one call has shown that the connection is dead.
     pub broken: CancellationToken,
     channel: ControlChannel,
@@ -39,9 +36,8 @@ struct InFlight<'a> {
 }
 
 impl Connection {
-    pub fn new(channel: ControlChannel, features: Features) -> Connection {
+    pub fn new(channel: ControlChannel) -> Connection {
         Connection {
-            features,
             broken: CancellationToken::new(),
             channel,
             window: Mutex::default(),

@@ -5,7 +5,6 @@
 //! `connection.rs` and `pacer.rs` decide when a call is sent, and `upload.rs` splits a large object.
 //! `members.rs` has the calls within this region, and `rollbacks.rs` stops a region that has gone back to snapshots.
 
-mod compat;
 mod connection;
 pub mod members;
 mod pacer;

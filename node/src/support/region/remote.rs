@@ -6,12 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use starling_core::ids::ClusterId;
-use starling_core::name::{BucketName, RegionName};
+use starling_core::name::RegionName;
 use starling_core::region::{LinkStanding, Priority, RegionId, RegionLink};
 use starling_core::wall::WallTime;
+use starling_proto::compat::releases::{TOO_OLD, is_too_old};
 use starling_proto::connection::MAX_MESSAGE_BYTES;
 use starling_proto::control::{Call, ControlChannel, call};
-use starling_proto::hello::{Class, Features, Hello, ServerHello};
+use starling_proto::hello::{Class, Hello, ServerHello};
 use starling_proto::network::dial;
 use starling_proto::region::{RegionError, Terms};
 use tokio::sync::{Mutex, Notify, watch};
@@ -85,6 +86,9 @@ impl Remote {
         let hello = Hello::of_client(Class::Control, cluster.store.cluster());
         let dialled = dial(&*network, address, &hello, ANSWER_TIMEOUT).await;
         let (stream, answer) = dialled.map_err(|error| LinkFailure::Connection(format!("{address}: {error}")))?;
+        if is_too_old(answer.features) {
+            return Err(LinkFailure::Connection(format!("{address}: {TOO_OLD}")));
+        }
         Ok((ControlChannel::spawn(stream, &answer), answer))
     }
 
@@ -186,7 +190,7 @@ impl Remote {
     async fn use_gateway(&self, address: &str) -> Result<Infallible, LinkFailure> {
         let (channel, hello) = Remote::dial(&self.cluster, &self.security, &self.name, address).await?;
         self.check_cluster(address, hello.cluster)?;
-        let connection = Arc::new(Connection::new(channel, hello.features));
+        let connection = Arc::new(Connection::new(channel));
         let mut known = None;
         while self.with_link(|link| link.addresses.iter().any(|listed| listed == address)).unwrap_or(false) {
             let session = self.heartbeat(&connection, &mut known).await?;
@@ -247,16 +251,6 @@ impl Session {
     /// Makes a small call that bypasses the backlog, as a heartbeat does.
     pub(super) async fn ask_at_once<T>(&self, call: Call<Result<T, RegionError>>) -> Result<T, LinkFailure> {
         self.connection.ask(call, ANSWER_TIMEOUT).await
-    }
-
-    /// Whether the gateway has these features.
-    pub fn has(&self, features: Features) -> bool {
-        self.connection.features.include(features)
-    }
-
-    /// Whether the gateway can decode the name of this bucket.
-    pub fn has_type_of(&self, bucket: &BucketName) -> bool {
-        self.has(Features::of_type(bucket.bucket_type()))
     }
 }
 

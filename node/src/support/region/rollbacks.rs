@@ -14,7 +14,6 @@ use starling_core::name::{NodeName, RegionName};
 use starling_core::region::LinkStanding;
 use starling_core::rollback::{Audit, Watermark, WatermarkCheck};
 use starling_proto::control::call;
-use starling_proto::hello::Features;
 use starling_proto::region::RegionError;
 use starling_proto::rollback::Audited;
 
@@ -90,7 +89,7 @@ impl Remote {
     async fn audit_other(&self, session: &Session, own: BTreeSet<DirectoryId>) -> Result<Vec<Watermark>, LinkFailure> {
         // An unlinked region ships only its tail, after an operator has seen the keys.
         let is_unlinked = session.terms.standing == LinkStanding::Unlinked;
-        if is_unlinked || !session.has(Features::WATERMARKS) || fault::is_on(Fault::ShipAfterRollback) {
+        if is_unlinked || fault::is_on(Fault::ShipAfterRollback) {
             return Ok(Vec::new());
         }
         let (store, origin, directories) = (&self.cluster.store, self.id.origin, &session.terms.profile.directories);

@@ -8,11 +8,9 @@ use starling_core::ring::Ring;
 use starling_proto::bulk::MAX_BULK_BYTES;
 use starling_proto::connection::payload_of;
 use starling_proto::control::call;
-use starling_proto::hello::Features;
 use starling_proto::peer::Content;
 use starling_proto::region::{MAX_PACKED_BYTES, Shipment};
 
-use super::compat::Withheld;
 use super::packing::pack_first;
 use super::remote::Session;
 use super::{LinkFailure, Remote, Version, members};
@@ -62,15 +60,10 @@ impl Remote {
     pub async fn holdings(&self, purpose: Purpose, versions: &[Version]) -> Result<Vec<Holding>, LinkFailure> {
         let mut holdings = Vec::with_capacity(versions.len());
         while holdings.len() < versions.len() {
-            let (session, mut left) = (self.session(purpose)?, versions[holdings.len()..].to_vec());
-            let withheld = Withheld::remove_from(&mut left, |bucket| session.has_type_of(bucket));
-            let answers = if left.is_empty() {
-                Vec::new()
-            } else {
-                let (count, packed) = pack_first(&self.cluster.store, left, self.list_size(&session)).await?;
-                self.ask_each(&session, count, call::link_offer(session.own, packed)).await?
-            };
-            holdings.extend(withheld.complete(answers));
+            let session = self.session(purpose)?;
+            let left = versions[holdings.len()..].to_vec();
+            let (count, packed) = pack_first(&self.cluster.store, left, self.list_size(&session)).await?;
+            holdings.extend(self.ask_each(&session, count, call::link_offer(session.own, packed)).await?);
         }
         Ok(holdings)
     }
@@ -106,12 +99,7 @@ impl Remote {
         let (ring, now, ticket) = (self.cluster.serving_ring()?, self.cluster.store.wall(), &session.terms.ticket);
         let (mut outcomes, mut positions, mut objects) = (Vec::new(), Vec::new(), Vec::new());
         for (found, (version, theirs)) in self.read_batch(&ring, wanted).await?.into_iter().zip(wanted) {
-            let is_readable = session.has(Features::EXTENDED_TTL) || !found.as_ref().is_ok_and(Object::has_extension);
-            let mut found =
-                if is_readable && agrees_on(&session, &ring, version) { found } else { Err(Undelivered::Mismatch) };
-            if !session.has(Features::RETRY_RECEIPTS) {
-                found.iter_mut().for_each(Object::drop_receipts);
-            }
+            let found = if agrees_on(&session, &ring, version) { found } else { Err(Undelivered::Mismatch) };
             if let Ok(object) = &found
                 && is_wanted(*theirs, is_due(object, now, self.cluster.config.reap_after))
             {
@@ -124,7 +112,7 @@ impl Remote {
         let (count, objects) = pack_first(&self.cluster.store, objects, self.list_size(&session)).await?;
         outcomes.truncate(positions.get(count).copied().unwrap_or(usize::MAX));
         let is_too_large = count == 1 && objects.compressed.len() > self.largest_call(&session);
-        let stored = if is_too_large && session.has(Features::UPLOADS_AND_DRAINS) {
+        let stored = if is_too_large {
             drop(objects);
             vec![Box::pin(self.upload(session, wanted[positions[0]].0, first)).await?]
         } else {
@@ -189,5 +177,5 @@ impl Remote {
 pub(super) fn agrees_on(session: &Session, ring: &Ring, (key, _): &Version) -> bool {
     let theirs = &session.terms.profile;
     let is_shared = theirs.buckets.include(key.bucket()) && theirs.has_mode_of(ring, key.bucket());
-    session.has_type_of(key.bucket()) && (is_shared || session.purpose == Purpose::Tail)
+    is_shared || session.purpose == Purpose::Tail
 }

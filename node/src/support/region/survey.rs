@@ -16,7 +16,6 @@ use starling_proto::control::call;
 use starling_proto::region::Inspect;
 use starling_storage::{Store, StoreError};
 
-use super::compat::Withheld;
 use super::{LinkFailure, Purpose, Remote, Remotes, Version, members};
 use crate::cluster::Cluster;
 use crate::local_store::{LocalStore, store_failure};
@@ -76,7 +75,6 @@ impl Remote {
     /// Asks in several calls if the question is too large for the link. The answer for each key stands by itself.
     async fn survey(&self, mut question: Question) -> Result<Findings, LinkFailure> {
         let session = self.session(Purpose::Replication)?;
-        let withheld = Withheld::remove_from(&mut question.tombstones, |bucket| session.has_type_of(bucket));
         let calls = codec::encode(&question).len().div_ceil(self.largest_call(&session).max(MIN_SURVEY_BYTES));
         let tombstones = std::mem::take(&mut question.tombstones);
         let mut parts = tombstones.chunks(tombstones.len().div_ceil(calls).max(1));
@@ -91,7 +89,6 @@ impl Remote {
             }
             findings.holdings.extend(further.holdings);
         }
-        findings.holdings = withheld.complete(findings.holdings);
         Ok(findings)
     }
 }
@@ -101,8 +98,7 @@ pub async fn ask_members(cluster: &Cluster, ring: &Ring, question: Question) -> 
     if !ring.allows_tombstone_gc() {
         return Err(Failure::Refused(Refusal::OtherLayout));
     }
-    let Question { partition, mut tombstones, raises_fence } = question;
-    let withheld = Withheld::remove_from(&mut tombstones, |bucket| cluster.upgrade_needed_for(bucket).is_none());
+    let Question { partition, tombstones, raises_fence } = question;
     let fence = if raises_fence { Some(raise_fence(cluster, ring, partition).await?) } else { None };
     let request = Inspect { epoch: ring.epoch(), partition, fence, tombstones };
     let nodes: Vec<NodeId> = ring.members().into_keys().collect();
@@ -111,7 +107,7 @@ pub async fn ask_members(cluster: &Cluster, ring: &Ring, question: Question) -> 
         let members: Option<Vec<_>> = answers.iter().map(|answer| answer.get(at).copied()).collect();
         members.map_or(Holding::Other, |members| Holding::of_region(&members))
     };
-    let holdings = withheld.complete((0..request.tombstones.len()).map(holding).collect());
+    let holdings = (0..request.tombstones.len()).map(holding).collect();
     Ok(Findings { epoch: ring.epoch(), regions: ring.linked_clusters(), holdings })
 }
 

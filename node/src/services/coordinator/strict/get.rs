@@ -37,7 +37,6 @@ impl Coordinator {
     /// # Errors
     /// [`RequestError`].
     pub(crate) async fn strict_get(self: Arc<Self>, request: Request, get: GetRequest) -> Result<Found, RequestError> {
-        self.check_members_have_type(get.key.bucket())?;
         if matches!(get.r, Level::One | Level::Count(1)) {
             return Box::pin(self.stale_get(request, get.key)).await;
         }

@@ -75,7 +75,6 @@ impl Coordinator {
         key: ObjectKey,
         write: Write,
     ) -> Result<(Outcome, Bytes), RequestError> {
-        self.check_members_have_type(key.bucket())?;
         match self.run_command(request, key, Command::Write(Box::new(write))).await?.decision {
             Decision::Write(applied) => Ok((applied.outcome, Bytes::new())),
             Decision::Output(applied, output) => Ok((applied.outcome, output)),
