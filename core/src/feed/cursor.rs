@@ -1,7 +1,7 @@
 //! Where a consumer is in the logs of all members. No node keeps any state that a cursor needs.
 //!
 //! A cursor is encoded as a version byte, its body, and the low 32 bits of XXH3-64 over both, little-endian. In
-//! version 2, the body ends with the watermarks. A cursor without watermarks has version 1, which older nodes can read.
+//! version 2, the body ends with the watermarks. A cursor without watermarks has version 1.
 
 use std::collections::{BTreeMap, BTreeSet};
 
