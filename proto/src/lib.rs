@@ -62,7 +62,7 @@ mod transfer_clock;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-pub use build_id::{BUILD, build_id, set_commit};
+pub use build_id::{BUILD, build_id, is_debug_build, set_commit};
 pub use tarpc::ServerError;
 pub use tarpc::client::RpcError;
 pub use tarpc::context::Context as CallContext;

@@ -332,6 +332,8 @@ async fn a_benchmark_measures_reads_and_writes() {
     let shown = starling.run(&options);
     let expected = "preparing 100 keys in the bucket bench; the measurement starts after that\n";
     assert!(shown.code == Some(0) && shown.stderr.contains(expected), "{}", shown.stderr);
+    assert_eq!(bench["debug_build"], cfg!(debug_assertions));
+    assert_eq!(shown.text().contains("measure the binaries of `make install`"), cfg!(debug_assertions));
 
     let (histogram, chart) = (starling.file("b.hlog", ""), starling.file("b.svg", ""));
     let files = ["--histogram", &histogram, "--chart", &chart];

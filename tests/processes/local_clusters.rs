@@ -6,6 +6,14 @@ use rustix::process::{Pid, Signal, kill_process};
 use starling_tests::{Local, Starling, list, text};
 
 #[test]
+fn up_says_when_the_nodes_are_not_optimised() {
+    let starling = Starling::without_cluster();
+    let up = Local::up_with(&starling, &["--nodes", "1", "--replicas", "1"]).run(&["up"]);
+    assert_eq!(up.code, Some(0), "{}", up.stderr);
+    assert_eq!(up.stderr.contains("`make install`"), cfg!(debug_assertions), "{}", up.stderr);
+}
+
+#[test]
 fn without_its_cluster_file_the_data_of_running_nodes_is_not_overwritten() {
     let starling = Starling::without_cluster();
     let local = Local::up(&starling);

@@ -47,6 +47,8 @@ pub struct BenchReport {
     pub elapsed_ms: u64,
     /// The measurement was interrupted.
     pub interrupted: bool,
+    /// A node or `starling bench` itself is not optimised, so the figures understate what Starling can do.
+    pub debug_build: bool,
     /// An entry for each kind of operation.
     pub operations: Vec<OperationStats>,
     /// An entry for each kind of failure.
@@ -186,7 +188,7 @@ fn with_one_decimal(number: f64) -> f64 {
 impl BenchReport {
     pub fn chart_title(&self) -> String {
         let rate = self.rate.map(|rate| format!(", {}/s", count(rate)));
-        self.subject() + &rate.unwrap_or_default()
+        self.subject() + &rate.unwrap_or_default() + if self.debug_build { ", not optimised" } else { "" }
     }
 
     /// What was measured, in one line.
@@ -231,6 +233,7 @@ impl BenchReport {
             format!("{} never started, so the real latencies are higher", plural(self.unstarted, "operation"))
         });
         let others = [
+            (self.debug_build, "a node or this CLI is not optimised: measure the binaries of `make install`"),
             (self.interrupted, "the run was interrupted"),
             (self.has_missed_rate(), "the rate was not reached: latencies include the wait for a free client"),
             (!self.errors.is_empty(), "latencies leave out errors, and each error can hold a client until --timeout"),
@@ -323,6 +326,7 @@ pub mod tests {
             warm_up_ms: 2_000,
             elapsed_ms: 2_000,
             interrupted: false,
+            debug_build: false,
             operations,
             errors,
             nodes: Some(nodes),

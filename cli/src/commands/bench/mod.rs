@@ -28,7 +28,7 @@ use starling_admin::units::{count, millis};
 use starling_client::MAX_PAYLOAD_BYTES;
 use starling_core::name::{BucketName, BucketType, MAX_KEY_BYTES};
 use starling_load::{Load, Pace};
-use starling_proto::MAX_TIMEOUT;
+use starling_proto::{MAX_TIMEOUT, build_id, is_debug_build};
 
 use crate::args::{Global, ReadQuorum, WriteQuorum, parse_duration};
 use crate::commands::bench::client::Client;
@@ -190,8 +190,15 @@ async fn run_once(
     if let Err(reason) = &measurement.nodes {
         out.note(format!("the CPU time of the nodes is not known: {reason}"));
     }
-    let report = report(args, &measurement, left_out, requests.not_found.load(Ordering::Relaxed));
+    let not_found = requests.not_found.load(Ordering::Relaxed);
+    let report = report(args, &measurement, left_out, not_found, has_debug_build(&admin));
     Ok((measurement, report))
+}
+
+/// Whether this process or a running node is a debug build.
+fn has_debug_build(admin: &Result<AdminSession, Failure>) -> bool {
+    let mut nodes = admin.iter().flat_map(|admin| &admin.peers).filter(|peer| peer.alive);
+    is_debug_build(build_id()) || nodes.any(|node| is_debug_build(&node.build))
 }
 
 fn check(args: &BenchArgs) -> Result<(), Failure> {
@@ -258,7 +265,13 @@ fn live_line(out: &Out) -> ProgressBar {
     line
 }
 
-fn report(args: &BenchArgs, measurement: &Measurement, left_out: usize, not_found: u64) -> BenchReport {
+fn report(
+    args: &BenchArgs,
+    measurement: &Measurement,
+    left_out: usize,
+    not_found: u64,
+    debug_build: bool,
+) -> BenchReport {
     let measured = &measurement.measured;
     let operations = measured.operations.iter().map(|(operation, measurement)| {
         OperationStats::new(operation.name(), &measurement.micros, measurement.errors, measured.elapsed)
@@ -286,6 +299,7 @@ fn report(args: &BenchArgs, measurement: &Measurement, left_out: usize, not_foun
         warm_up_ms: millis(args.warm_up),
         elapsed_ms: millis(measured.elapsed),
         interrupted: measurement.interrupted,
+        debug_build,
         operations: operations.collect(),
         errors: errors.collect(),
         nodes: measurement.nodes.clone().ok().flatten(),

@@ -19,6 +19,7 @@ use starling_core::layout::Layout;
 use starling_core::name::{NodeName, RegionName};
 use starling_local::{Launch, LocalCluster, LocalError, NodeState, Ports, Shape};
 use starling_proto::control::{Committed, Init, NodeStanding, NodeStatus, Transfers};
+use starling_proto::is_debug_build;
 
 use crate::args::{Global, parse_duration};
 use crate::commands::cluster::{Rules, init, wait_settled};
@@ -145,6 +146,9 @@ pub async fn run(
         one_cluster(running(&cluster).await?.iter().filter(|status| awake.contains(&status.name)))?;
         wait_visible(&cluster, &awake, limit).await?;
         wait_connected(&mut cluster, &awake, awake.len().saturating_sub(1), limit).await?;
+    }
+    if statuses.iter().any(|status| is_debug_build(&status.build)) {
+        out.warn("the nodes are not optimised; for real data or benchmarks, use the binaries of `make install`");
     }
     let running = local_nodes(cluster.view()).await?;
     let text = |names: Vec<NodeName>| names.iter().map(ToString::to_string).collect();
