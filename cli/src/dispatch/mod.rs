@@ -10,6 +10,7 @@ mod reference;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use futures::future::LocalBoxFuture;
 use starling_proto::build_id;
 
 use crate::args::Global;
@@ -147,7 +148,13 @@ pub fn visible_subcommands(command: &clap::Command) -> impl Iterator<Item = &cla
 }
 
 /// Runs any command except `shell`, which `main` starts: the shell calls this function for each line.
-pub async fn run(cli: Cli, out: &Out) -> Result<ExitCode, Failure> {
+///
+/// The compiler copies the code of a future into each module that awaits it. The box keeps all commands to one copy.
+pub fn run(cli: Cli, out: &Out) -> LocalBoxFuture<'_, Result<ExitCode, Failure>> {
+    Box::pin(run_command(cli, out))
+}
+
+async fn run_command(cli: Cli, out: &Out) -> Result<ExitCode, Failure> {
     let Cli { global, command } = cli;
     command.check_type()?;
     match command {

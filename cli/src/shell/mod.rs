@@ -157,8 +157,7 @@ impl Shell {
             );
         }
         let (hint, is_watch) = (cli.command.interrupt_hint(), matches!(cli.command, Command::Watch(_)));
-        // Boxed because the future is large.
-        let done = Box::pin(dispatch::run(cli, &out));
+        let done = dispatch::run(cli, &out);
         let ended = tokio::select! {
             // A command that ends by itself at ctrl-C keeps its own result.
             biased;
