@@ -20,6 +20,7 @@ def test_the_client_follows_the_rules_for_retries():
         "node",
         "--test",
         "--test-reporter=spec",
+        "test/failover-scripts.test.js",
         "test/retries.test.js",
         "test/regions.test.js",
         "test/range-pages.test.js",

@@ -6,14 +6,14 @@
 import { isPlainType, isStrictType } from "./bucket-types.js";
 import { InvalidRequest, StarlingError, Unavailable } from "./errors.js";
 import { PROBE_KEY } from "./hedging.js";
-import { FINAL_ERRORS, IDEMPOTENCY_KEY, errorOf, isMissedQuorum, mayBeApplied } from "./retry.js";
+import { BULK_PATHS, FINAL_ERRORS, IDEMPOTENCY_KEY, errorOf, isMissedQuorum, mayBeApplied } from "./retry.js";
 import { QUEUED } from "./slots.js";
 
 // All times are in milliseconds.
 const PROBE_INTERVAL = 1000;
 const PROBE_TIMEOUT = 2000;
 /** Only these resources fail over. The others have cursors that are valid in one region, or change one region. */
-const PATHS = ["/v1/object", "/v1/range", "/v1/query", "/v1/datatype", "/v1/get-many", "/v1/put-many"];
+const PATHS = ["/v1/object", "/v1/range", "/v1/query", "/v1/datatype", ...BULK_PATHS];
 const OUTAGES = ["unreachable", "silent", "disconnected", "unavailable", "bucket_filling"];
 
 /**
@@ -117,9 +117,9 @@ function probeInBackground(region) {
   const query = { type: lost.type, bucket: lost.bucket, key: PROBE_KEY };
   const path = isPlainType(lost.type) ? "/v1/object" : "/v1/datatype";
   const read = { method: "GET", path, query, headers: {}, body: undefined, isProbe: true };
-  /** @type {OnFailure} A user who may only write gets 403. */
-  const noteFailure = (_, { status }) => {
-    if (status === 403) noteBack(region);
+  /** @type {OnFailure} A user who may only write gets 403. Overload is no outage, and must not spread. */
+  const noteFailure = (_, { status, kind }) => {
+    if (status === 403 || kind === "overloaded") noteBack(region);
   };
   router.send(read, router.deadline(PROBE_TIMEOUT), () => noteBack(region), noteFailure).catch(() => {});
 }

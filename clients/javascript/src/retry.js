@@ -5,6 +5,7 @@
 //   progress. The patience doubles with each silent node, so that a slow cluster is not flooded with repetitions.
 // - A get or an unconditional write is hedged long before that, and a silent node is tried last. See silence.js.
 // - After a missed quorum another node most likely asks the same replicas. So few are tried, each after a pause.
+// - Retries after overload draw on a budget that requests pay into, so they cannot keep an overloaded cluster down.
 // - A refused login or right ends the request, unless the token or password was renewed meanwhile. A refused
 //   certificate may be one node's fault, so each is tried once.
 // - An answer that is not fully understood ends the request. The write behind such an answer may have been applied.
@@ -45,6 +46,11 @@ const MAX_TIMEOUT = 86_400_000;
 /** How long a failed node is tried last. */
 const PENALTY = 5000;
 const MAX_MISSED_QUORUMS = 3;
+/** The retry budget: its start, what each request pays in, and its limit. */
+const RESERVE_OF_RETRIES = 20;
+const RETRIES_PER_REQUEST = 0.2;
+const MAX_RETRIES = 200;
+export const BULK_PATHS = ["/v1/get-many", "/v1/put-many"];
 /** After its first conflict, an update pauses for up to this many rounds. A round is one read and one write. */
 const CONFLICT_ROUNDS = 32;
 const MIN_ROUND = 5;
@@ -65,6 +71,7 @@ const REFUSALS = [
   ["key_busy", KeyBusy],
   ["partition_closed", Unavailable],
   ["request_misdated", InvalidRequest],
+  ["no_such_table", InvalidRequest],
   ["no_such_index", NoSuchIndex],
   ["index_exists", IndexExists],
   ["index_building", IndexBuilding],
@@ -80,7 +87,9 @@ const TRY_ELSEWHERE = ["unavailable", "overloaded", "quorum_not_met", "bucket_fi
 const NOT_APPLIED = [...REFUSALS.map(([kind]) => kind), ...UNSENT, ...TRY_ELSEWHERE];
 /** A confirmation may overtake its increment, so it is repeated like a request that has missed its quorum. */
 const MISSED_QUORUMS = ["quorum_not_met", "outcome_unknown", "increment_unknown", "unconfirmed"];
-const NODE_FAILURES = ["unreachable", "untrusted", "silent", "disconnected", "unavailable", "overloaded"];
+const NODE_FAILURES = [
+  "unreachable", "untrusted", "silent", "disconnected", "misunderstood", "unavailable", "overloaded",
+];
 
 export const mayBeApplied = ({ kind, isUnsent = false }) => !isUnsent && !NOT_APPLIED.includes(kind);
 export const isMissedQuorum = ({ kind }) => MISSED_QUORUMS.includes(kind);
@@ -93,6 +102,7 @@ export class Router {
   #avoidedUntil = new Map();
   #slots;
   #detector;
+  #retries = RESERVE_OF_RETRIES;
 
   constructor(nodes, security, { timeout = 5000, patience = 1000, traceparent }) {
     this.#security = security;
@@ -130,6 +140,7 @@ export class Router {
     const [idempotencyKey, isTransaction] = [headers?.[IDEMPOTENCY_KEY], path === "/v1/transact"];
     const write = { idempotencyKey, hasIncrement: traits.hasIncrement, isStrict, isTransaction };
     let authorization = await this.#security.authorization(deadline);
+    this.#retries = Math.min(this.#retries + RETRIES_PER_REQUEST, MAX_RETRIES);
     this.#probe(query.bucket, authorization);
     const isHedged = this.#nodes.length > 1 && mayHedge({ method, path, query, headers, body });
     const isBulkWrite = path === "/v1/put-many";
@@ -170,10 +181,18 @@ export class Router {
       if (failure.kind === "silent") patience *= 2;
       // A hedge uses up no retries.
       const pause = pauseAfter(failures.filter(({ isHedge }) => !isHedge), this.#nodes.length, pauses);
-      if (pause >= deadline.left() || (pause > 0 && traits.isProbe)) break;
+      if (pause >= deadline.left() || (pause > 0 && traits.isProbe) || !this.#payForRetry(path, failure)) break;
       if (pause > 0) await sleep(pause, undefined, { signal: poll?.signal });
     }
     throw errorOf(failures, write);
+  }
+
+  /** False if the budget is used up. A bulk request is free, because it slows its caller down while it waits. */
+  #payForRetry(path, { kind }) {
+    if (kind !== "overloaded" || BULK_PATHS.includes(path)) return true;
+    if (this.#retries < 1) return false;
+    this.#retries--;
+    return true;
   }
 
   #probe(bucket, authorization) {
@@ -241,7 +260,7 @@ export class Router {
       // The node is not to blame for an abort.
       poll?.signal?.throwIfAborted();
       if (NODE_FAILURES.includes(outcome.failure?.kind) && !watchdog.isCancelled) {
-        if (outcome.failure.kind === "silent") this.#detector.suspect(node);
+        if (["silent", "unreachable"].includes(outcome.failure.kind)) this.#detector.suspect(node);
         this.#avoidedUntil.set(node, performance.now() + (outcome.failure.retryAfter || PENALTY));
       }
       return outcome;

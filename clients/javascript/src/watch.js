@@ -53,15 +53,22 @@ async function nextPage({ router, resolve }, request, retryFor) {
   const interpret = (/** @type {Verified} */ response) => pageOf(response, resolve);
   const pauses = backOff();
   for (let giveUpAt = Infinity; ; ) {
+    const isLongPoll = request.poll.node !== undefined;
     let asked = 0;
+    let hasLoginEnded = false;
     /** @type {(node: string, failure: Failure) => void} */
-    const noteFailure = (node, { status, retryAfter }) => {
-      if (status === 404) throw new InvalidRequest(`${node} does not offer change feeds: check the URL, or upgrade it`);
+    const noteFailure = (node, { status, kind, retryAfter }) => {
+      if (status === 404 && kind !== "no_such_table") {
+        throw new InvalidRequest(`${node} does not offer change feeds: check the URL, or upgrade it`);
+      }
       asked = retryAfter || 0;
+      hasLoginEnded = status === 401;
     };
     try {
       return await router.send(request, router.deadline(), interpret, noteFailure);
     } catch (error) {
+      // A certificate may have expired during the wait. The next request has the current certificate.
+      if (isLongPoll && hasLoginEnded) continue;
       giveUpAt = Math.min(giveUpAt, performance.now() + retryFor);
       const left = giveUpAt - performance.now();
       if (left <= 0 || !(error instanceof Unavailable) || error instanceof UnexpectedAnswer) throw error;

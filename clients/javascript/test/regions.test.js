@@ -5,8 +5,8 @@ import { once } from "node:events";
 import { describe, it } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { Client, IncrementNotReplicated, IncrementUnknown, InvalidRequest } from "../src/index.js";
-import { IndexBuilding, OutcomeUnknown, RegionsNotMet, Unavailable } from "../src/index.js";
+import { Client, IncrementNotReplicated, InvalidRequest } from "../src/index.js";
+import { IndexBuilding, RegionsNotMet, Unavailable } from "../src/index.js";
 
 function region(name, mode, options) {
   const state = { mode, writes: [], requests: 0 };
@@ -14,7 +14,6 @@ function region(name, mode, options) {
     assert.equal(new Headers(headers).get("authorization"), `Bearer ${name}`);
     state.requests++;
     if (method !== "GET") state.writes.push(new URL(url).searchParams);
-    if (state.mode === "down") throw new TypeError("failed", { cause: { syscall: "connect", code: "ECONNREFUSED" } });
     if (state.mode === "silent") throw await once(signal, "abort");
     if (state.mode === "stalls") {
       const start = (body) => body.enqueue(new Uint8Array(1));
@@ -38,17 +37,6 @@ function regions(first, second = "serves", secondOptions = {}) {
 }
 
 describe("regions", { concurrency: true, timeout: 90_000 }, () => {
-  for (const mode of ["down", "silent", "bucket_filling"]) {
-    it(`a lost region is only probed until it is back: ${mode}`, async () => {
-      const { eu, us, carts } = regions(mode);
-      await carts.put("k", "v");
-      eu.writes = [];
-      await carts.put("k", "v");
-      assert.deepEqual([eu.writes.length, us.writes.length], [0, 2]);
-      for (eu.mode = "serves"; eu.writes.length === 0; await sleep(50)) await carts.put("k", "v");
-    });
-  }
-
   it("requests that queue for a silent region fail over too", async () => {
     const { us, carts } = regions("silent");
     await Promise.all(Array.from({ length: 140 }, () => carts.put("k", "v")));
@@ -83,17 +71,6 @@ describe("regions", { concurrency: true, timeout: 90_000 }, () => {
     const { eu, client } = regions("bucket_filling");
     assert.equal(await client.ordered("carts").range("g").count(), 7);
     for (eu.mode = "serves"; eu.writes.length === 0; await sleep(50)) await client.ordered("carts").put("g/k", "v");
-  });
-
-  it("an unanswered increment stays in its region, and the next one moves", async () => {
-    const { us, client } = regions("silent");
-    await assert.rejects(client.counters("carts").add("k"), IncrementUnknown);
-    await client.counters("carts").add("k");
-    assert.equal(us.requests, 1);
-  });
-
-  it("a refusal in the second region leaves an unanswered write unknown", async () => {
-    await assert.rejects(regions("silent", "invalid").carts.put("k", "v"), OutcomeUnknown);
   });
 
   it("a request moves if its region goes silent during the transfer", async () => {

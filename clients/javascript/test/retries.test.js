@@ -1,4 +1,4 @@
-// The rules for retries, against scripted nodes.
+// The rules for retries that the shared failure scripts leave out, against scripted nodes.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -6,11 +6,11 @@ import { createServer } from "node:net";
 import { test } from "node:test";
 import { inspect } from "node:util";
 
-import { Client, ConditionNotMet, Denied, InvalidRequest, OutcomeUnknown, QuorumNotMet } from "../src/index.js";
+import { Client, InvalidRequest, OutcomeUnknown } from "../src/index.js";
 import { conflictPause } from "../src/retry.js";
 import { serve, threeNodes } from "./servers.js";
 
-const STATUSES = { not_found: 404, condition_not_met: 409, invalid: 400, internal: 500 };
+const STATUSES = { not_found: 404, condition_not_met: 409, internal: 500 };
 
 /** Three nodes that give the scripted answers in order, and then repeat the last one. */
 function scripted(script, { urls = ["a:1", "b:1", "c:1"], ...options } = {}) {
@@ -18,13 +18,9 @@ function scripted(script, { urls = ["a:1", "b:1", "c:1"], ...options } = {}) {
   async function fetch(url, { method, headers, signal }) {
     const answer = script[Math.min(requests.length, script.length - 1)];
     const { protocol, hostname, searchParams } = new URL(url);
-    requests.push({ method, protocol, hostname, searchParams, headers: new Headers(headers), at: performance.now() });
+    requests.push({ method, protocol, hostname, searchParams, headers: new Headers(headers) });
     if (answer === "refuses") throw new TypeError("failed", { cause: { syscall: "connect", code: "ECONNREFUSED" } });
     if (answer === "resets") throw new TypeError("failed", { cause: { syscall: "read", code: "ECONNRESET" } });
-    if (answer === "untrusted") throw new TypeError("failed", { cause: { code: "CERT_HAS_EXPIRED" } });
-    if (answer === "throttled") {
-      return new Response("", { status: 429, headers: { "x-starling-error": "denied", "retry-after": "1" } });
-    }
     if (answer === "no majority") {
       const refusal = { status: 503, headers: { "x-starling-error": "quorum_not_met" } };
       return new Response("no majority\nNothing was done: try again.", refusal);
@@ -33,40 +29,13 @@ function scripted(script, { urls = ["a:1", "b:1", "c:1"], ...options } = {}) {
     if (answer === "silent") throw await once(signal, "abort");
     if (typeof answer === "number") return new Response(answer === 204 ? null : "secret", { status: answer });
     if (typeof answer === "object") return Response.json(answer);
-    const fields = { "x-starling-error": answer, "retry-after": answer === "overloaded" ? "1" : "" };
-    return new Response(answer, { status: STATUSES[answer] ?? 503, headers: fields });
+    return new Response(answer, { status: STATUSES[answer] ?? 503, headers: { "x-starling-error": answer } });
   }
   const client = new Client(urls, { fetch, timeout: 60_000, ...options });
   return { requests, client, bucket: client.bucket("b") };
 }
 
 const distinct = (items) => new Set(items).size;
-
-for (const [script, kind, attempts] of [
-  [["invalid"], InvalidRequest, 1],
-  [[404], InvalidRequest, 1],
-  [[401], Denied, 1],
-  [[403], Denied, 1],
-  [["untrusted"], Denied, 3],
-  [["resets", 403], OutcomeUnknown, 2],
-  [["refuses", "unavailable", "condition_not_met"], ConditionNotMet, 3],
-  [["quorum_not_met"], QuorumNotMet, 3],
-  [["internal"], OutcomeUnknown, 3],
-  [["outcome_unknown"], OutcomeUnknown, 3],
-  [["silent", "invalid"], OutcomeUnknown, 2],
-  [["resets", "condition_not_met"], OutcomeUnknown, 2],
-  [["outcome_unknown", "quorum_not_met"], OutcomeUnknown, 3],
-  [[504, "invalid"], OutcomeUnknown, 2],
-  [[408, "invalid"], OutcomeUnknown, 2],
-]) {
-  test(`a write fails with ${kind.name} after ${script.join(", ")}`, async () => {
-    const { bucket, requests } = scripted(script, { patience: 10 });
-    const error = await bucket.put("k", "secret").catch((error) => error);
-    assert.deepEqual([error.constructor, error.name], [kind, kind.name]);
-    assert.doesNotMatch(error.message, /secret/);
-    assert.deepEqual([requests.length, distinct(requests.map(({ hostname }) => hostname))], [attempts, attempts]);
-  });
-}
 
 test("a read has no unknown outcome, and a silent node does not get the whole timeout", async () => {
   const { bucket } = scripted(["silent"], { timeout: 600 });
@@ -96,42 +65,6 @@ test("all attempts share the idempotency key, the trace and the deadline", async
   assert.equal(keys(), 1);
   await bucket.put("k", "a");
   assert.equal(keys(), 2);
-});
-
-test("retries back off and end at the deadline", async () => {
-  const { bucket, requests } = scripted(["refuses"], { timeout: 500 });
-  await assert.rejects(bucket.put("k", "a"), { name: "Unavailable", message: /Nothing was done/ });
-  assert.ok(requests.length <= 15);
-});
-
-test("a failed node is tried last for a while", async (t) => {
-  let now = 0;
-  t.mock.method(performance, "now", () => now);
-  const { bucket, requests } = scripted(["refuses", 204]);
-  for (let count = 0; count < 6; count++) await bucket.put("k", "a");
-  const [failed, ...later] = requests.map(({ hostname }) => hostname);
-  assert.ok(!later.includes(failed) && distinct(later) === 2);
-  now += 6000;
-  for (let count = 0; count < 3; count++) await bucket.put("k", "a");
-  assert.equal(distinct(requests.slice(-3).map(({ hostname }) => hostname)), 3);
-});
-
-test("overloaded nodes get the time that they ask for", async () => {
-  const { bucket, requests } = scripted(["overloaded", "overloaded", "overloaded", 204]);
-  await bucket.put("k", "a");
-  assert.ok(requests[3].at - requests[2].at > 900);
-});
-
-test("a throttled login is repeated after the time that the node asks for", async () => {
-  const { bucket, requests } = scripted(["throttled", 204], { urls: "a:1" });
-  await bucket.put("k", "a");
-  assert.ok(requests[1].at - requests[0].at > 900);
-});
-
-test("a node with a bad certificate is left for another", async () => {
-  const { bucket, requests } = scripted(["untrusted", 204]);
-  await bucket.put("k", "a");
-  assert.equal(distinct(requests.map(({ hostname }) => hostname)), 2);
 });
 
 test("a login is sent over https by default, and in plain text to loopback", async () => {
@@ -205,23 +138,9 @@ test("an update that has waited longer pauses less", (t) => {
 
 const confirmations = (requests) => requests.map(({ searchParams }) => searchParams.get("confirm") === "true");
 
-for (const failure of ["resets", "internal", "increment_unknown", "outcome_unknown", 408, 504]) {
-  test(`an increment is only confirmed after ${failure}`, async () => {
-    const { client, requests } = scripted(["refuses", "unavailable", failure, "refuses", { value: 7 }]);
-    assert.equal((await client.counters("b").add("k")).value, 7);
-    assert.deepEqual(confirmations(requests), [false, false, false, true, true]);
-    assert.equal(distinct(requests.map(({ headers }) => headers.get("idempotency-key"))), 1);
-  });
-}
-
 for (const [script, name] of [
-  [["quorum_not_met"], "QuorumNotMet"],
-  [["upgrade_needed"], "InvalidRequest"],
-  [["resets", "unconfirmed"], "IncrementUnknown"],
   [["older"], "InvalidRequest"],
-  [["increment_unknown"], "IncrementUnknown"],
   [["resets", "older"], "IncrementUnknown"],
-  [["resets", 403], "IncrementUnknown"],
   [[{ value: "secret" }], "IncrementUnknown"],
 ]) {
   test(`an increment fails with ${name} after ${inspect(script)}`, async () => {

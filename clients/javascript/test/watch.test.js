@@ -141,6 +141,17 @@ for (const [what, failure, name] of [
   });
 }
 
+test("a watch of a missing table names the cause", async (t) => {
+  const { bucket } = await scripted(t, [error(404, "no_such_table")]);
+  await assert.rejects(bucket.watch().next(), { name: "InvalidRequest", message: "no_such_table" });
+});
+
+test("a login that ends during the wait is tried once more", async (t) => {
+  const { bucket, requests } = await scripted(t, [page("1"), error(401, "denied"), page("2"), error(401, "denied")]);
+  await assert.rejects(cursors(bucket.watch(), 3), { name: "Denied" });
+  assert.deepEqual(requests.map(({ query }) => query.wait), ["0", "10000", "0", "10000", "0"]);
+});
+
 test("a wrong option is refused before any request", async (t) => {
   const { bucket, requests } = await scripted(t, [page("1")]);
   for (const options of [{ wait: -1 }, { wait: 60_001 }, { retryFor: NaN }, { partitions: [0] }, { cursor: "1" }]) {

@@ -11,7 +11,6 @@ from starling import (
     AsyncClient,
     Client,
     IncrementNotReplicated,
-    IncrementUnknown,
     IndexBuilding,
     InvalidRequest,
     OutcomeUnknown,
@@ -62,24 +61,6 @@ def regions(monkeypatch):
         yield eu, us, client
 
 
-@pytest.mark.parametrize("mode", ["down", "silent", "unavailable", "bucket_filling"])
-def test_a_lost_region_is_only_probed_until_it_is_back(regions, mode):
-    eu, us, client = regions
-    eu.mode, carts = mode, client.bucket("carts")
-    carts.put("k", "v")
-    assert len({request.headers["idempotency-key"] for request in eu.requests + us.requests}) == 1
-    eu.requests.clear()
-    carts.put("k", "v")
-    assert not eu.requests
-    time.sleep(6)
-    carts.put("k", "v")
-    assert {request.method for request in eu.requests} == {"GET"}
-    eu.mode = "serves"
-    time.sleep(6)
-    carts.put("k", "v")
-    assert (eu.requests[-1].method, len(us.requests)) == ("PUT", 3)
-
-
 def test_only_the_keys_of_the_named_plain_buckets_fail_over(regions):
     eu, us, client = regions
     eu.mode, carts = "down", client.bucket("carts")
@@ -122,22 +103,6 @@ def test_an_ordered_bucket_fails_over_and_is_probed_like_a_plain_bucket(regions)
     assert (eu.requests[-1].method, eu.requests[-1].url.path, len(us.requests)) == ("GET", "/v1/object", 2)
 
 
-def test_an_unanswered_increment_does_not_fail_over_but_the_next_increment_does(regions):
-    eu, us, client = regions
-    eu.mode = "silent"
-    with pytest.raises(IncrementUnknown):
-        client.counters("carts").add("k")
-    client.counters("carts").add("k")
-    assert len(us.requests) == 1
-
-
-def test_a_refusal_in_the_second_region_leaves_an_unanswered_write_unknown(regions):
-    eu, us, client = regions
-    eu.mode, us.mode = "silent", "invalid"
-    with pytest.raises(OutcomeUnknown):
-        client.bucket("carts").put("k", "v")
-
-
 @pytest.mark.parametrize(("mode", "expected"), [("down", InvalidRequest), ("silent", OutcomeUnknown)])
 def test_bad_credentials_of_the_second_region_are_reported(regions, mode, expected):
     eu, us, _ = regions
@@ -151,10 +116,9 @@ def test_bad_credentials_of_the_second_region_are_reported(regions, mode, expect
     assert "a token is" in str(error)
 
 
-@pytest.mark.parametrize("mode", ["quorum_not_met", "slow"])
-def test_a_missed_quorum_or_a_slow_transfer_moves_one_request_and_overload_moves_none(regions, mode):
+def test_a_slow_transfer_moves_one_request_and_overload_moves_none(regions):
     eu, us, client = regions
-    eu.mode = mode
+    eu.mode = "slow"
     client.bucket("carts").get("k")
     eu.mode = "overloaded"
     with pytest.raises(StarlingError):

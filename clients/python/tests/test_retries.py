@@ -1,9 +1,7 @@
-"""The rules for retries, tested with scripted nodes and a fake clock that only these nodes advance."""
+"""The rules for retries that the shared failure scripts leave out, with scripted nodes and a fake clock."""
 
 import itertools
 import json
-import pickle
-import ssl
 import time
 
 import httpx
@@ -17,7 +15,6 @@ from starling import (
     IncrementUnknown,
     InvalidRequest,
     OutcomeUnknown,
-    QuorumNotMet,
     Unavailable,
     UnexpectedAnswer,
 )
@@ -26,7 +23,7 @@ STATUSES = {
     "not_found": 404,
     "condition_not_met": 409,
     "invalid": 400,
-    "internal": 500,
+    "no_such_table": 404,
     "feed_off": 409,
     "cursor_expired": 410,
 }
@@ -71,8 +68,6 @@ class Nodes:
                 raise httpx.ConnectError("refused")
             case "resets":
                 raise httpx.ReadError("reset")
-            case "untrusted":
-                raise httpx.ReadError("alert") from ssl.SSLError(1, "[SSL: TLSV1_ALERT_UNKNOWN_CA]")
             case "advises":
                 text = "n2 timed out\nTo ask whether it has counted, add confirm=true and Idempotency-Key: 1f\n"
                 return answer(503, {"x-starling-error": "increment_unknown"}, text)
@@ -80,8 +75,6 @@ class Nodes:
                 return answer(503, {"x-starling-error": "quorum_not_met"}, "no majority\nNothing was done: try again.")
             case "older":
                 return answer(404, {"x-starling-error": "invalid"})
-            case "throttled":
-                return answer(429, {"x-starling-error": "denied", "retry-after": "2"})
             case "silent":
                 self.sleep(request.extensions["timeout"]["read"])
                 raise httpx.ReadTimeout("silent")
@@ -111,33 +104,6 @@ def nodes(monkeypatch):
     return Nodes(monkeypatch)
 
 
-@pytest.mark.parametrize(
-    ("script", "error", "attempts"),
-    [
-        (["invalid"], InvalidRequest, 1),
-        ([404], InvalidRequest, 1),
-        ([401], Denied, 1),
-        ([403], Denied, 1),
-        (["untrusted"], Denied, 3),
-        (["resets", 403], OutcomeUnknown, 2),
-        (["refuses", "unavailable", "condition_not_met"], ConditionNotMet, 3),
-        (["quorum_not_met"], QuorumNotMet, 3),
-        (["internal"], OutcomeUnknown, 3),
-        (["outcome_unknown"], OutcomeUnknown, 3),
-        (["silent"], OutcomeUnknown, 3),
-        (["resets", "condition_not_met"], OutcomeUnknown, 2),
-        (["outcome_unknown", "quorum_not_met"], OutcomeUnknown, 3),
-        ([504, "invalid"], OutcomeUnknown, 2),
-    ],
-)
-def test_the_error_of_a_write_says_whether_it_may_have_been_applied(nodes, script, error, attempts):
-    with pytest.raises(error) as raised:
-        nodes.bucket(*script).put("k", "secret")
-    assert type(raised.value) is error and "secret" not in str(raised.value)
-    assert len(set(nodes.hosts)) == len(nodes.hosts) == attempts
-    assert str(pickle.loads(pickle.dumps(raised.value))) == str(raised.value)
-
-
 def test_a_read_has_no_unknown_outcome(nodes):
     with pytest.raises(Unavailable, match="a:1: no answer within"):
         nodes.bucket("silent").get("k")
@@ -153,43 +119,6 @@ def test_all_attempts_share_the_idempotency_key_the_trace_and_the_deadline(nodes
     bucket.put("k", "a")
     first, second, third, other = (request.headers["idempotency-key"] for request in nodes.requests)
     assert first == second == third != other
-
-
-def test_a_silent_node_leaves_time_for_another_within_a_short_timeout(nodes):
-    nodes.bucket("silent", 204).put("k", "a", timeout=0.3)
-    assert nodes.now == pytest.approx(0.1)
-
-
-def test_retries_back_off_and_end_before_the_deadline(nodes):
-    with pytest.raises(Unavailable, match="Nothing was done"):
-        nodes.bucket("refuses").put("k", "a")
-    assert 2 < nodes.now < 5 and 18 <= len(nodes.requests) <= 45
-
-
-def test_a_failed_node_is_tried_last_for_a_while(nodes):
-    bucket = nodes.bucket("refuses", 204)
-    for _ in range(6):
-        bucket.put("k", "a")
-    assert set(nodes.hosts[1:]) == {"a", "b", "c"} - {nodes.hosts[0]}
-    nodes.sleep(6)
-    for _ in range(3):
-        bucket.put("k", "a")
-    assert set(nodes.hosts[-3:]) == {"a", "b", "c"}
-
-
-def test_overloaded_nodes_get_the_time_that_they_ask_for(nodes):
-    nodes.bucket("overloaded", "overloaded", "overloaded", 204).put("k", "a")
-    assert nodes.times[:3] == [0, 0, 0] and 2 <= nodes.times[3] <= 4
-
-
-def test_a_throttled_login_is_repeated_after_the_time_that_the_node_asks_for(nodes):
-    nodes.bucket("throttled", 204, urls="a:1").put("k", "a")
-    assert 2 <= nodes.times[1] <= 4
-
-
-def test_a_node_that_refuses_the_certificate_is_left_for_another(nodes):
-    nodes.bucket("untrusted", 204).put("k", "a")
-    assert len(set(nodes.hosts)) == 2
 
 
 @pytest.mark.parametrize(
@@ -248,26 +177,11 @@ def test_an_update_that_has_waited_longer_tries_more_often(nodes):
 
 
 @pytest.mark.parametrize(
-    "failure", ["resets", "silent", "internal", "increment_unknown", "outcome_unknown", 408, 502, 504]
-)
-def test_an_increment_that_may_have_counted_is_only_confirmed(nodes, failure):
-    assert nodes.client("refuses", "unavailable", failure, "refuses", {"value": 7}).counters("b").add("k").value == 7
-    assert nodes.parameters("confirm") == [None, None, None, "true", "true"]
-    assert len({request.headers["idempotency-key"] for request in nodes.requests}) == 1
-
-
-@pytest.mark.parametrize(
     ("script", "error"),
     [
-        (["refuses"], Unavailable),
-        (["quorum_not_met"], QuorumNotMet),
-        (["upgrade_needed"], InvalidRequest),
-        (["resets", "unconfirmed"], IncrementUnknown),
         (["older"], InvalidRequest),
-        (["increment_unknown"], IncrementUnknown),
         (["resets", "refuses"], IncrementUnknown),
         (["resets", "older"], IncrementUnknown),
-        (["resets", 403], IncrementUnknown),
         ([{"value": "secret"}], IncrementUnknown),
     ],
 )
@@ -371,6 +285,11 @@ def test_a_watch_ends_with_an_error_that_a_retry_cannot_fix(nodes, failure, erro
     with pytest.raises(error):
         cursors(nodes.bucket(feed_page("1"), failure).watch(), 2)
     assert len(nodes.requests) == 1 + attempts
+
+
+def test_a_watch_of_a_missing_table_names_the_cause(nodes):
+    with pytest.raises(InvalidRequest, match="^no_such_table$"):
+        next(nodes.client("no_such_table").table("b").watch())
 
 
 @pytest.mark.parametrize("options", [{"wait": -1}, {"wait": 61}, {"retry_for": -1}, {"partitions": range(2)}])

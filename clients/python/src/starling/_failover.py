@@ -15,6 +15,7 @@ from typing import Literal, TypeVar
 from starling._bucket_types import PLAIN_TYPES, STRICT_TYPES
 from starling._errors import InvalidRequest, StarlingError, Unavailable
 from starling._retry import (
+    BULK_PATHS,
     FINAL_ERRORS,
     IDEMPOTENCY_KEY,
     MISSED_QUORUMS,
@@ -34,7 +35,7 @@ from starling._steps import Failure, Response, Steps
 # In seconds.
 PROBE_INTERVAL = 5.0
 # Only these resources fail over. The others have cursors that are valid in one region, or change one region.
-PATHS = {OBJECT_PATH, RANGE_PATH, QUERY_PATH, "/v1/datatype", "/v1/get-many", "/v1/put-many"}
+PATHS = {OBJECT_PATH, RANGE_PATH, QUERY_PATH, "/v1/datatype", *BULK_PATHS}
 OUTAGES = {"unreachable", "silent", "disconnected", "unavailable", "bucket_filling"}
 
 T = TypeVar("T")
@@ -123,8 +124,8 @@ def _is_back(router: Router, query: dict[str, object], seconds: float) -> Steps[
     tried = _record_failures(read)
     with suppress(StarlingError):
         return (yield from router.send(read, Deadline(time.monotonic() + seconds, seconds / 2), lambda _: True))
-    # A user who may only write gets 403.
-    return any(failure.status == 403 for _, failure in tried)
+    # A user who may only write gets 403. Overload is no outage, and must not spread to other regions.
+    return any(failure.status == 403 or failure.kind == "overloaded" for _, failure in tried)
 
 
 def _record_failures(request: Request) -> list[tuple[str, Failure]]:

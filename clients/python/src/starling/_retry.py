@@ -5,7 +5,9 @@
   patience. The patience doubles with each silent node, so that a slow cluster is not flooded with repetitions.
 - A get or an unconditional write is hedged long before that, and a silent node is tried last. See `_silence`.
 - After a missed quorum another node most likely asks the same replicas. So few are tried, each after a pause.
-- Denied credentials or permissions end the request. After a refused certificate, each other node is tried once.
+- Retries after overload draw on a budget that requests pay into, so that they cannot keep an overloaded cluster down.
+- A denial ends the request, unless the token or password was renewed meanwhile. After a refused certificate, each
+  other node is tried once.
 - An answer that a proxy has changed ends the request. That proxy may also drop the idempotency key of a repetition.
 - Once an attempt of a write may have been applied, a later refusal does not mean that nothing was written.
 - After such an attempt, an increment is only sent with `confirm=true`, which never applies it. A confirmation can fail,
@@ -67,6 +69,10 @@ MAX_PAUSE = 1.0
 # For this long after a failure, a node is tried last.
 PENALTY = 5.0
 MAX_MISSED_QUORUMS = 3
+# The retry budget: its start, what each request pays in, and its limit.
+RESERVE_OF_RETRIES = 20.0
+RETRIES_PER_REQUEST = 0.2
+MAX_RETRIES = 200.0
 # After its first conflict, an update pauses for up to this many rounds. A round is one read and one write.
 CONFLICT_ROUNDS = 32
 MIN_ROUND = 0.005
@@ -83,6 +89,7 @@ OBJECT_PATH = "/v1/object"
 RANGE_PATH = "/v1/range"
 QUERY_PATH = "/v1/query"
 TRANSACT_PATH = "/v1/transact"
+BULK_PATHS = {"/v1/get-many", "/v1/put-many"}
 CONDITIONS = {"if-match", "if-none-match", "x-riak-if-not-modified"}
 IDEMPOTENCY_KEY = "idempotency-key"
 # Each strict write has this header. It is true until an attempt can have reached a node.
@@ -98,40 +105,30 @@ VERDICTS: dict[str, type[StarlingError]] = {
     "lock_lost": LockLost,
     "name_in_use": NameInUse,
 }
-FINAL_ERRORS: dict[str, type[StarlingError]] = {
+REFUSALS: dict[str, type[StarlingError]] = {
     **VERDICTS,
     "invalid": InvalidRequest,
     "partition_closed": Unavailable,
     "key_busy": KeyBusy,
-    "regions_not_met": RegionsNotMet,
-    "request_forgotten": RequestForgotten,
     "request_misdated": InvalidRequest,
     "denied": Denied,
-    "unexpected": UnexpectedAnswer,
     "cursor_expired": CursorExpired,
     "feed_off": InvalidRequest,
     "upgrade_needed": InvalidRequest,
+    "no_such_table": InvalidRequest,
     "no_such_index": NoSuchIndex,
     "index_exists": IndexExists,
     "index_building": IndexBuilding,
 }
-REFUSALS = {
-    "invalid",
-    "partition_closed",
-    "key_busy",
-    "bucket_filling",
-    "request_misdated",
-    "denied",
-    "unavailable",
-    "overloaded",
-    "quorum_not_met",
-    "upgrade_needed",
-    "no_such_index",
-    "index_exists",
-    "index_building",
+FINAL_ERRORS: dict[str, type[StarlingError]] = {
+    **REFUSALS,
+    "unexpected": UnexpectedAnswer,
+    "regions_not_met": RegionsNotMet,
+    "request_forgotten": RequestForgotten,
 }
+TRY_ELSEWHERE = {"unavailable", "overloaded", "quorum_not_met", "bucket_filling"}
 UNSENT = {"unreachable", "untrusted", "busy"}
-NOT_APPLIED = {*REFUSALS, *VERDICTS, *UNSENT}
+NOT_APPLIED = {*REFUSALS, *TRY_ELSEWHERE, *UNSENT}
 # A confirmation may overtake its increment, so it is repeated like a request that has missed its quorum.
 MISSED_QUORUMS = {"quorum_not_met", "outcome_unknown", "increment_unknown", "unconfirmed"}
 NODE_FAILURES = {"unreachable", "untrusted", "silent", "disconnected", "unexpected", "unavailable", "overloaded"}
@@ -219,6 +216,8 @@ class Router:
         self._avoided_until = dict.fromkeys(self.nodes, 0.0)
         self._turns = itertools.count(random.randrange(len(self.nodes)))
         self._detector = SilenceDetector(self.nodes, patience)
+        # Threads share the budget without a lock. A lost update only grants or costs one retry.
+        self._retries = RESERVE_OF_RETRIES
         self.pool: Pool | None = None
         """The connections for hedges and probes. A client with the application's httpx client sends neither."""
 
@@ -237,13 +236,15 @@ class Router:
         trace = self._traceparent() if self._traceparent else None
         headers = COMMON_HEADERS + _encode_headers({"traceparent": trace} if trace else {})
         own_headers = _encode_headers(request.headers)
-        headers += yield from self._security.login_headers(deadline.left())
+        login = yield from self._security.login_headers(deadline.left())
+        may_renew = True
         query = {name: _bytes_of(value) for name, value in request.query.items() if value is not None}
         patience, pauses, poll = deadline.patience, back_off(), request.poll
         tried: list[tuple[str, Failure]] = []
         # The failures of hedges are left out here, so that they use up no retries.
         failures: list[Failure] = []
-        self._probe(query.get("bucket"), headers)
+        self._retries = min(self._retries + RETRIES_PER_REQUEST, MAX_RETRIES)
+        self._probe(query.get("bucket"), headers + login)
         while (left := deadline.left()) > 0:
             node, held = (poll.node, poll.wait) if poll and poll.node else (self._choose(tried), 0.0)
             if request.has_increment and may_be_applied(tried):
@@ -257,7 +258,7 @@ class Router:
             # Give the node 90 % of its time, so that its own timeout arrives and names the slow replicas.
             time_limit = f"wait={round(held * 1000)}" if poll else f"timeout={max(1, int(node_time * 900))}"
             target = f"{request.path}?{encoded}&{time_limit}"
-            checked = [*headers, *own_headers, (CHECK.encode(), check_of(attempt_id, query, request.headers))]
+            checked = [*headers, *login, *own_headers, (CHECK.encode(), check_of(attempt_id, query, request.headers))]
             if request.is_retry:
                 checked.append(RETRY_HEADER)
             # Stop queueing well before the deadline. A later attempt would wrongly blame the node, and leave a write's
@@ -281,12 +282,20 @@ class Router:
                 return failure
             if held:
                 deadline = self.deadline(None)
-            request.note_failure(node, failure)
-            failures.append(failure)
-            tried.append((node, failure))
             if request.is_strict and failure.kind not in UNSENT:
                 request.headers = {**request.headers, FIRST_ATTEMPT: "false"}
                 own_headers = _encode_headers(request.headers)
+            if failure.status == 401 and may_renew:
+                may_renew = False
+                refused = login
+                # Raising the error of a `token` function here could hide an unanswered write.
+                with suppress(Exception):
+                    login = yield from self._security.login_headers(deadline.left())
+                if login != refused:
+                    continue
+            request.note_failure(node, failure)
+            failures.append(failure)
+            tried.append((node, failure))
             self._blame(node, failure)
             if failure.kind == "silent":
                 patience *= 2
@@ -295,10 +304,21 @@ class Router:
             pause = _pause_after(failures, len(self.nodes), pauses)
             if pause is None or pause >= deadline.left() or (pause and request.is_probe):
                 break
+            if not self._pay_for_retry(request, failure):
+                break
             if pause:
                 yield Sleep(pause)
         key, is_transaction = request.headers.get(IDEMPOTENCY_KEY), request.path == TRANSACT_PATH
         raise error_of(key, tried, request.has_increment, request.is_strict, is_transaction)
+
+    def _pay_for_retry(self, request: Request, failure: Failure) -> bool:
+        """False if the budget is used up. A bulk request is free, because it slows its caller down while it waits."""
+        if failure.kind != "overloaded" or request.path in BULK_PATHS:
+            return True
+        if self._retries < 1:
+            return False
+        self._retries -= 1
+        return True
 
     def _choose(self, tried: list[tuple[str, Failure]]) -> str:
         """Takes turns among the nodes that this request has tried least, and prefers those that have not failed."""
@@ -447,6 +467,8 @@ def _outcome_of(response: Response, request: Request, attempt_id: str, parse: Ca
                 return Failure(kind, verdict["message"], status=status, details=details)
         if (status, kind) == (404, "invalid") and request.feature:
             return Failure("invalid", f"the node does not offer {request.feature}: check the URL, or upgrade all nodes")
+        if kind == "not_found":
+            raise Unexpected(f"the status of an answer was changed to {status}")
         return _failure_of(response)
     except Unexpected as unexpected:
         reason = str(unexpected)

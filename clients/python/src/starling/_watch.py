@@ -82,7 +82,7 @@ class Watch:
             try:
                 return (yield from self._request(failures))
             except Denied:
-                # The token may have expired during the wait. The next request has the current token, and does not wait.
+                # A certificate may have expired during the wait. The next request has the current certificate.
                 if not (is_long_poll and failures and failures[-1].status == 401):
                     raise
             except Unavailable as error:
@@ -97,7 +97,7 @@ class Watch:
         """Requests the next page, and appends the failure of each attempt to `failures`."""
 
         def note_failure(node: str, failure: Failure) -> None:
-            if failure.status == 404:
+            if failure.status == 404 and failure.kind != "no_such_table":
                 raise InvalidRequest(f"{node} does not offer change feeds: check the URL, or upgrade the node")
             failures.append(failure)
 
