@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::hello::{Format, HelloError};
 
-/// Longest body of a login. An acceptor reads no more than this before it knows the dialer.
+/// Longest body of a login. An acceptor reads no more than this before it knows the dialer. A longer login is refused.
 pub const MAX_LOGIN_BYTES: usize = 16 << 10;
 
 const LOGIN: Format = Format { magic: b"STLLOGIN", max_bytes: MAX_LOGIN_BYTES, what: "a login" };

@@ -14,7 +14,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::{SecurityError, read_secret};
 
-/// Timeout of the callback. The timeout for opening a connection leaves room for it.
+/// Timeout of the callback. The timeout for opening a connection leaves room for it. After the timeout, the last
+/// credentials stay in use.
 const CALLBACK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A login that can be renewed, for [`ClientTls::with_source`](crate::ClientTls::with_source).

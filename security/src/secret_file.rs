@@ -11,7 +11,8 @@ use starling_core::secret::Secret;
 use crate::SecurityError;
 use crate::error::quoted;
 
-/// Maximum size of a file with a secret, a key or certificates.
+/// Maximum size of a file with a secret, a key or certificates. The file is read into memory, so a larger file is
+/// refused.
 pub(crate) const MAX_FILE_BYTES: usize = 1 << 20;
 
 /// Reads a password or a token: the one line of a file that is not blank.

@@ -27,6 +27,7 @@ use crate::shell::completion::Completer;
 use crate::shell::settings::Settings;
 
 const PROMPT: &str = "starling> ";
+/// The length of the history. Older lines are dropped.
 const MOST_LINES_KEPT: usize = 10_000;
 /// The exit code that a POSIX shell reports for a command that ctrl-C has ended.
 const INTERRUPTED: u8 = 130;

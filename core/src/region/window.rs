@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 const QUEUE_DELAY: Duration = Duration::from_millis(500);
 /// A longer round trip comes from the queued bytes of other nodes, and not from the distance.
 const MAX_ROUND_TRIP: Duration = Duration::from_secs(1);
+/// The window stays between this size and [`MAX_SIZE`]. Calls wait while the window is full.
 const MIN_SIZE: usize = 8 << 10;
 const FIRST_SIZE: usize = 16 << 10;
 const MAX_SIZE: usize = 64 << 20;

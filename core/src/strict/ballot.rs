@@ -13,6 +13,7 @@ pub(super) const VALUE: History = History { directory: DirectoryId(0), birth: Bi
 /// The history of the sibling with the receipts. Its counter is the ballot too.
 pub(super) const RECEIPTS: History = History { directory: DirectoryId(0), birth: Birth(2) };
 
+/// Strict writes are refused once the counter or the epoch no longer fits into its bits.
 const COUNTER_BITS: u32 = 44;
 
 /// The number of a round: the epoch in the high 20 bits, and a counter in the others. The default is below all rounds.

@@ -28,6 +28,7 @@ use crate::http::target::segment;
 use crate::http::{Answer, Api, json};
 use crate::support::telemetry::labels::Outcome;
 
+/// These bodies are small JSON objects. A larger body gets 413.
 const LIMIT: Limit = Limit { bytes: 64 << 10, name: "the limit for users, roles and tokens" };
 /// The positions of the names in `/v1/users/USER/roles/ROLE`, and in the shorter paths.
 const NAME: usize = 2;

@@ -36,7 +36,7 @@ use crate::support::telemetry::labels::Outcome;
 
 /// Maximum size of the request line and all headers. A context with 2,000 clock entries fits.
 const MAX_HEAD_BYTES: usize = 64 << 10;
-/// Maximum number of concurrent requests on one HTTP/2 connection.
+/// Maximum number of concurrent requests on one HTTP/2 connection. Further requests wait in the client.
 const MAX_STREAMS: u32 = 256;
 /// When the node stops, it waits this long for its last responses to be sent.
 const STOP_GRACE: Duration = Duration::from_secs(1);

@@ -19,6 +19,7 @@ use crate::http::target::{Query, bucket_of};
 use crate::http::{Answer, Api};
 use crate::support::telemetry::labels::Outcome;
 
+/// The body is a small JSON object. A larger body gets 413.
 const LIMIT: Limit = Limit { bytes: 1 << 10, name: "the limit of this resource" };
 
 pub async fn ensure(State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>, request: Request) -> Answer {

@@ -38,7 +38,8 @@ use crate::local_store::transfer_pace::TransferPace;
 use crate::runtime::environment::Environment;
 use crate::runtime::memory::{ByteBudget, MemoryBudgets, Share};
 
-/// Maximum number of concurrent disk reads. In production, each occupies a thread.
+/// Maximum number of concurrent disk reads. In production, each occupies a thread. Further reads wait until their
+/// deadline.
 const MAX_DISK_READS: usize = 32;
 
 /// A node's copy of a key, and whether the copy counts in a read quorum.

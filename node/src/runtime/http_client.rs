@@ -12,7 +12,7 @@ use anyhow::{Context as _, ensure};
 use reqwest::{Certificate, Client, ClientBuilder, Response, Url};
 use rustls::CertificateError;
 
-/// Maximum size of a response or a file.
+/// Maximum size of a response or a file. Both are read into memory, so reading a larger one fails.
 pub const MAX_BYTES: usize = 1 << 20;
 
 /// The CAs that may sign the certificate of a server.

@@ -10,6 +10,7 @@ use std::io::{self, BufRead, Read};
 
 use bytesize::ByteSize;
 
+/// Bounds the memory of one record. A longer line is skipped, and listed as malformed.
 const MAX_LINE_BYTES: usize = 16 << 20;
 
 /// The number of a record's first line, and the record's text or the reason why it was skipped.

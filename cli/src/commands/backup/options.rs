@@ -19,6 +19,7 @@ use crate::args::{parse_partitions, xdg_dir};
 use crate::connect::login::wrong_secret_file;
 use crate::output::Failure;
 
+/// An identity file is read into memory, so a larger file is refused.
 const MAX_IDENTITY_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Args)]

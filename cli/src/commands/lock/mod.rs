@@ -25,6 +25,7 @@ use crate::connect::session::Session;
 use crate::output::{Failure, Intent, NOT_FOUND, Out};
 use crate::report::strict::{LockChange, LockReport, LockState};
 
+/// A longer `--grace` is refused.
 const MAX_GRACE: Duration = Duration::from_secs(3600);
 
 const EXAMPLES: &str = "\

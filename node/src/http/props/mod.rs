@@ -26,6 +26,7 @@ use crate::http::target::{bucket_of, split_bucket_type};
 use crate::http::{Answer, Api, json, text};
 use crate::support::telemetry::labels::Outcome;
 
+/// The body is a small JSON object. A larger body gets 413.
 const LIMIT: Limit = Limit { bytes: 64 << 10, name: "the limit for properties" };
 /// How long a request waits for a change of the ring to end.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -7,6 +7,7 @@ use regex_automata::util::syntax;
 
 use crate::http::error::HttpError;
 
+/// A client chooses the pattern, so these limits bound the cost of compiling it. A pattern beyond them is refused.
 const MAX_PATTERN_BYTES: usize = 512;
 const MAX_NESTING: u32 = 32;
 const MAX_NFA_BYTES: usize = 64 << 10;

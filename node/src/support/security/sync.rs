@@ -33,6 +33,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_millis(250);
 /// The time limit for one exchange with a peer, including connecting and storing.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Bounds the connections of a sync in a large cluster. Further peers wait for their turn.
 const PARALLEL_EXCHANGES: usize = 32;
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 

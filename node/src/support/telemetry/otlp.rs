@@ -19,6 +19,7 @@ use crate::support::telemetry::Telemetry;
 use crate::support::telemetry::collector::{Answer, CollectorClient, Rejected};
 use crate::support::telemetry::tracer::Unexported;
 
+/// The most spans in one request. Further spans go into the next request.
 const MAX_BATCH: usize = 2048;
 /// How long spans are collected before they are sent. There is no wait after a full batch.
 const INTERVAL: Duration = Duration::from_millis(500);
