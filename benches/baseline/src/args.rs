@@ -78,6 +78,9 @@ pub struct RunArgs {
     /// Replace the sections of these scenarios in a Markdown page, and their charts beside it
     #[arg(long, value_name = "PAGE")]
     pub write: Option<PathBuf>,
+    /// Afterwards, replace the section "Results" of this Markdown page with the main figures of the page of --write
+    #[arg(long, value_name = "PAGE", requires = "write")]
+    pub summary: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]

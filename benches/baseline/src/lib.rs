@@ -1,5 +1,5 @@
-//! Measures a Starling cluster beside etcd, Valkey and MongoDB, and writes `docs/reference/performance.md`.
-//! `benches/README.md` has the commands and the methods.
+//! Measures a Starling cluster beside etcd, Valkey and MongoDB, and writes `benches/results.md`.
+//! `summary.rs` copies the main figures to the manual. `benches/README.md` has the commands and the methods.
 //!
 //! Where to read next: `suite.rs` runs the `scenarios/`, each of which returns one section of the page (`page.rs`).
 //! `systems/` starts what is measured, and `measure.rs` applies the load. `builds.rs` measures the effect of a change.
@@ -21,6 +21,7 @@ mod samples;
 mod scenarios;
 mod steal;
 mod suite;
+mod summary;
 mod systems;
 mod usage;
 

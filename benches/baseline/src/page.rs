@@ -1,4 +1,4 @@
-//! The performance page. A scenario replaces only its own section and chart.
+//! The page with the full results. A scenario replaces only its own section and chart.
 
 use std::path::Path;
 use std::{fs, io};
@@ -49,11 +49,11 @@ fn around_section(page: &str, scenario: Scenario) -> (&str, &str) {
     page.split_at(later.find_map(|other| page.find(&heading(*other))).unwrap_or(page.len()))
 }
 
-fn heading(scenario: Scenario) -> String {
+pub fn heading(scenario: Scenario) -> String {
     format!("\n## {}\n", scenario.heading())
 }
 
-fn write_file(path: &Path, text: &str) -> anyhow::Result<()> {
+pub fn write_file(path: &Path, text: &str) -> anyhow::Result<()> {
     fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
 }
 

@@ -12,10 +12,10 @@ use tokio::time::timeout;
 
 use crate::args::RunArgs;
 use crate::failed_parts::FailedParts;
-use crate::machine;
 use crate::page::Section;
 use crate::scenarios::{self, Scenario};
 use crate::steal::CpuTicks;
+use crate::{machine, summary};
 
 pub async fn run(args: &RunArgs) -> anyhow::Result<()> {
     let (conditions, data) = (machine::describe()?, args.load.data_folder()?);
@@ -36,7 +36,11 @@ pub async fn run(args: &RunArgs) -> anyhow::Result<()> {
         }
         Ok(section)
     };
-    run_each(scenarios, &conditions, args.write.as_deref(), measure).await
+    let outcome = run_each(scenarios, &conditions, args.write.as_deref(), measure).await;
+    if let (Some(results), Some(page)) = (&args.write, &args.summary) {
+        summary::write(results, page)?;
+    }
+    outcome
 }
 
 /// A scenario that hangs must not keep the later scenarios from running.
