@@ -245,7 +245,8 @@ impl Object {
         siblings.sort_by_key(|sibling| sibling.dot);
     }
 
-    /// Drops single siblings, and adds at least one. The caller has minted the new dots for this object.
+    /// Drops single siblings, and adds others. The change has to take at least one dot, which the caller has minted for this
+    /// object.
     pub(crate) fn replace(&mut self, is_dropped: impl Fn(&Sibling) -> bool, added: impl Iterator<Item = Sibling>) {
         let ObjectParts { clock, siblings, requests } = self.parts_mut();
         siblings.iter().filter(|old| is_dropped(old)).for_each(|old| requests.add(old.trace()));
@@ -318,6 +319,21 @@ impl Object {
             && !sibling.is_tombstone()
             && self.has_replaced(sibling)
             && self.present(ValueKind::LastWriteWins, WallTime(0)).iter().all(|winner| winner.dot != sibling.dot)
+    }
+
+    /// The deleted or expired object without its [hidden retries](Object::is_hidden_retry) that have no TTL. None if it has
+    /// no such retry. The change takes `dot`, because replicas compare only clocks. It adds no tombstone, which could
+    /// win over a concurrent last-write-wins write.
+    pub fn without_hidden_retries(&self, dot: Dot) -> Option<Object> {
+        // In an object with a reason for GC, every permanent value is a hidden retry.
+        let is_retry = |sibling: &Sibling| sibling.value.is_permanent();
+        if self.gc_reason().is_none() || !self.siblings().iter().any(is_retry) {
+            return None;
+        }
+        let mut after = self.clone();
+        after.replace(is_retry, std::iter::empty());
+        after.parts_mut().clock.advance(dot.history, dot.counter);
+        Some(after)
     }
 
     /// The object without its values: enough to compare replicas and to list keys.

@@ -26,7 +26,7 @@ use crate::clock::Clock;
 use crate::coordinate::{Coordinated, Mutation, ObjectLimits, WriteRefused, coordinate};
 use crate::dot_generator::{DotGenerator, OwnCounter};
 use crate::fault::{self, Fault};
-use crate::ids::NodeId;
+use crate::ids::{Birth, NodeId};
 use crate::layout::Layout;
 use crate::name::ObjectKey;
 use crate::object::{GcReason, Object, Sibling, Value};
@@ -353,6 +353,28 @@ impl Replica {
             self.renew_hints(batch);
         }
         Ok(Minted { object, how })
+    }
+
+    /// Drops the [hidden retries](Object::without_hidden_retries) that keep tombstone GC from removing a linked key (R32).
+    /// Returns false if the record has none, or no longer has the clock `seen`.
+    ///
+    /// # Errors
+    /// [`Rejected`], with nothing changed.
+    pub fn drop_hidden_retries(
+        &mut self,
+        batch: &mut BatchContext,
+        seen: &Clock,
+        fresh_birth: Birth,
+    ) -> Result<bool, Rejected> {
+        let (dot, next_counter) = batch.minter.mint(self.record.own_counter, fresh_birth);
+        let after = self.record.object.without_hidden_retries(dot);
+        let Some(after) = after.filter(|_| !self.is_guard && self.clock() == seen) else { return Ok(false) };
+        batch.minter.check(self.record.own_counter.as_ref(), seen).map_err(WriteRefused::from)?;
+        self.check_intake(batch, &self.owners.confirmers, || false)?;
+        self.record.object = after;
+        self.record.own_counter = Some(next_counter);
+        self.renew_hints(batch);
+        Ok(true)
     }
 
     /// Merges an object that another replica has sent. `gc_fence` is the fence that the sender knew before it read the

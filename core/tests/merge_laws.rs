@@ -528,6 +528,23 @@ fn a_hidden_retry_beside_a_tombstone_expires_with_the_last_write() {
 }
 
 #[test]
+fn dropping_a_hidden_retry_reaches_a_copy_without_receipts_and_keeps_a_concurrent_write() {
+    let [mut object, hedge] = [1, 9].map(|wall| concurrent([retry(ValueKind::Siblings, wall)]));
+    let (dot, _) = minter(1).mint(None, Birth(NEW));
+    assert_eq!(merged(&object, &hedge).without_hidden_retries(dot), None, "the retry is live");
+    at(0, &mut object, Mutation { value: Value::Tombstone, ..lww(2, b"", 5) }).unwrap();
+    object.merge(&hedge);
+    let dropped = object.without_hidden_retries(dot).unwrap();
+    assert!(dropped.is_tombstone() && !object.clock().covers_all(dropped.clock()));
+    assert_eq!(dropped.without_hidden_retries(dot), None);
+
+    let later = concurrent([lww(3, b"new", 6)]);
+    assert_eq!(winner(&merged(&dropped, &later)), ["new"]);
+    object.drop_receipts();
+    assert!(merged(&object, &dropped).is_tombstone());
+}
+
+#[test]
 fn a_retry_that_the_ring_has_forgotten_adds_one_sibling() {
     let mut object = Object::default();
     for request in 0..=RING_SIZE as u64 + 1 {

@@ -104,7 +104,8 @@ impl Survey {
     /// Whether a survey can show that a deleted or expired object is safe to remove.
     ///
     /// A [hidden retry](Object::is_hidden_retry) without a TTL is a live value in any region that drops its receipt (R38),
-    /// and that region would ship the value back. A survey compares only clocks, so it cannot rule that out.
+    /// and that region would ship the value back. A survey compares only clocks, so it cannot rule that out. The leader
+    /// first [drops the retry](Object::without_hidden_retries), and a later survey asks for the new clock.
     pub fn can_clear(object: &Object) -> bool {
         !object.siblings().iter().any(|sibling| sibling.value.is_permanent())
     }

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use starling_core::clock::Clock;
 use starling_core::coordinate::Mutation;
-use starling_core::ids::NodeId;
+use starling_core::ids::{Birth, NodeId};
 use starling_core::index::IndexId;
 use starling_core::layout::Layout;
 use starling_core::name::ObjectKey;
@@ -191,6 +191,21 @@ impl Store {
     pub async fn collect_many(&self, epoch: Epoch, steps: Vec<(ObjectKey, GcStep)>) -> Vec<Result<bool, StoreError>> {
         let job = |(key, step), reply| Job { epoch, key, change: Change::Collect { step, reply } };
         receive_all(self.enqueue_bulk(BulkKind::Copies, steps, job), or_unknown).await
+    }
+
+    /// Drops the [hidden retries](Object::without_hidden_retries) of a record that still has the clock `seen`. Returns whether
+    /// the record has changed.
+    ///
+    /// # Errors
+    /// [`StoreError`]; after [`StoreError::Unknown`] the record may have changed.
+    pub async fn drop_hidden_retries(
+        &self,
+        epoch: Epoch,
+        key: ObjectKey,
+        seen: Clock,
+        fresh_birth: Birth,
+    ) -> Result<bool, StoreError> {
+        self.submit(epoch, key, |reply| Change::DropHiddenRetries { seen, fresh_birth, reply }).await
     }
 
     /// Points the hints of a copy at the primaries of the current ring. Returns whether the copy has hints afterwards.

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use starling_core::clock::Clock;
 use starling_core::coordinate::{Coordinated, Mutation, ObjectLimits, WriteRefused};
-use starling_core::ids::NodeId;
+use starling_core::ids::{Birth, NodeId};
 use starling_core::index::{Catalog, IndexId};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
@@ -63,6 +63,11 @@ pub(crate) enum Change {
         step: GcStep,
         reply: Reply<bool>,
     },
+    DropHiddenRetries {
+        seen: Clock,
+        fresh_birth: Birth,
+        reply: Reply<bool>,
+    },
     Index {
         id: IndexId,
         work: IndexWork,
@@ -91,7 +96,9 @@ impl Job {
             Change::Merge { reply, .. } | Change::Copy { reply, .. } | Change::Index { reply, .. } => reply.is_closed(),
             Change::Confirm { reply, .. } => reply.is_closed(),
             Change::Accept { reply, .. } => reply.is_closed(),
-            Change::RetargetHints { reply } | Change::Collect { reply, .. } => reply.is_closed(),
+            Change::RetargetHints { reply }
+            | Change::Collect { reply, .. }
+            | Change::DropHiddenRetries { reply, .. } => reply.is_closed(),
         }
     }
 
@@ -101,7 +108,11 @@ impl Job {
             Change::Merge { object, .. } | Change::Copy { object, .. } | Change::Accept { object, .. } => {
                 object.weight() + catalog.weight_of(&self.key, object)
             }
-            Change::Confirm { .. } | Change::RetargetHints { .. } | Change::Collect { .. } | Change::Index { .. } => 0,
+            Change::Confirm { .. }
+            | Change::RetargetHints { .. }
+            | Change::Collect { .. }
+            | Change::DropHiddenRetries { .. }
+            | Change::Index { .. } => 0,
         }
     }
 
@@ -119,7 +130,9 @@ impl Job {
             }
             Change::Confirm { reply, .. } => drop(reply.send(Err(error))),
             Change::Accept { reply, .. } => drop(reply.send(Err(error))),
-            Change::RetargetHints { reply } | Change::Collect { reply, .. } => drop(reply.send(Err(error))),
+            Change::RetargetHints { reply }
+            | Change::Collect { reply, .. }
+            | Change::DropHiddenRetries { reply, .. } => drop(reply.send(Err(error))),
         }
     }
 
@@ -168,6 +181,11 @@ impl Job {
                     records.write(at, |replica, batch| replica.accept(batch, promised, &object, vote)),
                     reply,
                 )
+            }
+            Change::DropHiddenRetries { seen, fresh_birth, reply } => {
+                let dropped =
+                    records.write(at, |replica, batch| replica.drop_hidden_retries(batch, &seen, fresh_birth));
+                Outcome::Done(dropped, reply)
             }
             Change::Index { id, work, reply } => Outcome::Merged(records.index(at, id, work), reply),
             Change::Collect { step, reply } => {

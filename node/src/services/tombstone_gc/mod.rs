@@ -21,16 +21,19 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use futures::stream::FuturesUnordered;
-use futures::{StreamExt, stream};
-use starling_core::ids::NodeId;
+use futures::{FutureExt as _, StreamExt, stream};
+use starling_core::ids::{Birth, NodeId};
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
+use starling_core::quorum::Level;
+use starling_core::region::Survey;
 use starling_core::report::Failure;
 use starling_core::ring::{Epoch, LogDecree, Phase, Ring};
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{GcLeader, GcPromise, Round, RoundId, Stage};
 use starling_core::wall::ClockStepDetector;
 use starling_proto::control::{ControlError, GcBlocker, GcRound, Tombstones};
+use starling_proto::data::GetRequest;
 use starling_proto::hello::Class;
 use starling_proto::peer::{GcStep, PeerClient};
 use starling_proto::trace::Trace;
@@ -308,6 +311,7 @@ impl TombstoneGc {
         let (tombstones, place) = self.cluster.store.read(collect).await.map_err(store_failure)?;
         places.insert(partition, place);
         let mut tombstones = self.without_unchosen(tombstones).await;
+        self.drop_hidden_retries(ring, &tombstones).await;
         self.coordinator.remotes.keep_cleared(&self.cluster, ring, partition, &mut tombstones).await;
         if tombstones.is_empty() {
             return Ok(None);
@@ -333,6 +337,25 @@ impl TombstoneGc {
             .filter_map(std::future::ready)
             .collect()
             .await
+    }
+
+    /// Changes the linked keys that no survey can clear, so that a later round can remove them (R32).
+    async fn drop_hidden_retries(&self, ring: &Ring, tombstones: &BTreeMap<ObjectKey, Object>) {
+        let deadline = Instant::now() + CALL_TIMEOUT;
+        for (key, outline) in tombstones {
+            if !ring.mesh().buckets.include(key.bucket()) || Survey::can_clear(outline) {
+                continue;
+            }
+            let (seen, birth) = (outline.clock().clone(), Birth(rand::random()));
+            let dropped = self.cluster.store.drop_hidden_retries(ring.epoch(), key.clone(), seen, birth).await;
+            // Read repair brings the change to the other primaries. If the read fails, anti-entropy does.
+            if dropped == Ok(true)
+                && let Ok(request) = self.coordinator.request(Trace::random(), deadline)
+            {
+                let get = GetRequest { r: Level::All, ..GetRequest::new(key.clone()) };
+                drop(Arc::clone(&self.coordinator).read(request, get).boxed().await);
+            }
+        }
     }
 
     /// Leads a round until it ends, or a member does not answer. Returns the number of removed keys.
