@@ -1,5 +1,6 @@
 //! The messages of [secondary indexes](starling_core::index), and the [kinds](crate::data::OtherError::kind) of their errors.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use starling_core::index::{
     BucketIndexes, CursorCodec, Definition, EntryPage, IndexId, IndexName, Scalar, Source, TermRange,
@@ -151,4 +152,19 @@ pub struct ReadCatalog {
     /// The checksum of the caller's catalog. A node with the same checksum sends nothing.
     pub known: Option<u64>,
     pub after: Option<BucketName>,
+}
+
+/// Asks a node for the entries that the strict keys of a partition retain, in all indexes (R42).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadRetained {
+    pub epoch: Epoch,
+    pub partition: Partition,
+    pub after: Option<(IndexId, Bytes)>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct RetainedPage {
+    pub entries: Vec<(IndexId, Bytes)>,
+    /// Pass this as [`ReadRetained::after`]. None on the last page.
+    pub next: Option<(IndexId, Bytes)>,
 }

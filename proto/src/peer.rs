@@ -34,7 +34,7 @@ use crate::calls::client::{self, Caller};
 use crate::data::{PutReply, PutRequest, RequestError, WithOptions};
 use crate::feed::{LogEnd, LogEndReply, ReadLog};
 use crate::hello::Class;
-use crate::index::{BuildProgress, NodeEntries, ReadCatalog, ReadIndex};
+use crate::index::{BuildProgress, NodeEntries, ReadCatalog, ReadIndex, ReadRetained, RetainedPage};
 use crate::network::ByteStream;
 use crate::range::ReadRange;
 use crate::region::Inspect;
@@ -121,6 +121,8 @@ pub trait PeerService {
     async fn read_catalog(request: WithOptions<ReadCatalog>) -> Reply<Vec<(BucketName, BucketIndexes)>>;
     /// Whether the node still coordinates this attempt of a transaction.
     async fn is_coordinating(request: WithOptions<AttemptId>) -> Reply<bool>;
+    /// A page of the retained entries of a partition, for a node that copies the partition.
+    async fn read_retained(request: WithOptions<ReadRetained>) -> Reply<RetainedPage>;
 }
 
 /// The result of a call, followed by the options of the reply.

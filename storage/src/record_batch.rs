@@ -9,8 +9,9 @@ use bytes::Bytes;
 use starling_core::clock::Clock;
 use starling_core::feed::LogItem;
 use starling_core::ids::NodeId;
-use starling_core::index::{Catalog, IndexId};
+use starling_core::index::{Catalog, IndexId, terms_of_older_copy};
 use starling_core::name::ObjectKey;
+use starling_core::object::Object;
 use starling_core::region::author_of;
 use starling_core::replica::{BatchContext, DiskRoom, Finished, IndexEntries, Ownership, Rejected, Replica};
 use starling_core::report::Refusal;
@@ -172,6 +173,29 @@ impl<'a> RecordBatch<'a> {
             loaded.logged = Some((loaded.logged.take().map_or(before, |(first, _)| first), after));
         }
         Ok(answer)
+    }
+
+    /// Applies a request that merges the `copy` of a ring change or a rebuild. If the record is a later state of a strict key,
+    /// the entries of the copy are retained (R42).
+    ///
+    /// # Errors
+    /// As for [`RecordBatch::apply`].
+    pub fn copy(
+        &mut self,
+        at: Slot,
+        copy: &Object,
+        request: impl FnOnce(&mut Replica, &mut BatchContext) -> Result<(), Rejected>,
+    ) -> Result<(), StoreError> {
+        self.apply(at, request)?;
+        let Loaded { name, replica: Ok(replica), indexed: Some(indexed), .. } = &mut self.records[at.0] else {
+            return Ok(());
+        };
+        for index in &self.catalog.of(name.bucket()).definitions {
+            for term in terms_of_older_copy(&index.source, name, copy, replica.object()) {
+                indexed.add_work(&*self.shared.engine, name, index.id, IndexWork::Retain(term))?;
+            }
+        }
+        Ok(())
     }
 
     /// Applies a request of handoff or tombstone GC ([`Replica::maintain`]).

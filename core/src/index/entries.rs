@@ -43,6 +43,16 @@ impl EntryChanges {
     }
 }
 
+/// The terms to retain if a ring change or a rebuild brings a `copy` of a strict key that is older than the `held` state. The copy
+/// may be the chosen state, and the held state undecided (R42).
+pub fn terms_of_older_copy(source: &Source, key: &ObjectKey, copy: &Object, held: &Object) -> BTreeSet<Term> {
+    let is_older = key.bucket().properties().uses_paxos() && Ballot::of(copy) < Ballot::of(held);
+    if !is_older || fault::is_on(Fault::DropReplacedEntries) {
+        return BTreeSet::new();
+    }
+    &source.terms_of(key, copy) - &source.terms_of(key, held)
+}
+
 /// Decides which retained entries of a strict key a node no longer needs (R42).
 #[derive(Debug, Clone)]
 pub struct Release {

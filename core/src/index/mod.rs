@@ -31,7 +31,7 @@ pub use self::catalog::{
     MAX_NAME_BYTES,
 };
 pub use self::cursor::CursorCodec;
-pub use self::entries::{EntryChanges, EntryPage, Release};
+pub use self::entries::{EntryChanges, EntryPage, Release, terms_of_older_copy};
 pub use self::field::{Field, MAX_FIELD_BYTES};
 pub use self::number::Number;
 pub use self::query::{InvalidQuery, TermRange};

@@ -1,13 +1,22 @@
 //! This node's part of [secondary indexes](starling_core::index).
 
-use starling_core::index::{BucketIndexes, IndexId};
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use starling_core::index::{BucketIndexes, Catalog, IndexId, Term};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::report::Refusal;
-use starling_proto::index::{NodeEntries, ReadIndex};
-use starling_storage::{IndexWork, StoreError};
+use starling_core::strict::Ballot;
+use starling_core::token::PartitionCount;
+use starling_proto::index::{NodeEntries, ReadIndex, ReadRetained, RetainedPage};
+use starling_storage::store::Retained;
+use starling_storage::{IndexWork, Store, StoreError};
 
 use super::LocalStore;
 use super::listing::may_lack_keys;
+
+/// A page of retained entries ends once it has looked at this many entries, of any partition.
+const RETAINED_PER_PAGE: usize = 1024;
 
 impl LocalStore {
     pub(crate) async fn index_page(&self, read: ReadIndex) -> Result<NodeEntries, StoreError> {
@@ -29,6 +38,39 @@ impl LocalStore {
         })
     }
 
+    pub(crate) async fn retained_page(
+        &self,
+        partitions: PartitionCount,
+        read: ReadRetained,
+    ) -> Result<RetainedPage, StoreError> {
+        self.read_in(read.epoch, move |store| read_retained(store, partitions, &read)).await
+    }
+
+    /// Retains the entries of a peer's page whose keys are wanted. An unknown index is left to its build.
+    pub(crate) async fn retain_entries(
+        &self,
+        entries: Vec<(IndexId, Bytes)>,
+        is_wanted: impl Fn(&ObjectKey) -> bool,
+    ) -> Result<(), StoreError> {
+        let catalog = self.catalog();
+        let indexes = strict_indexes(&catalog);
+        let mut work: BTreeMap<IndexId, Vec<_>> = BTreeMap::new();
+        for (id, entry) in entries {
+            let retained = indexes.get(&id).and_then(|bucket| decode_entry(bucket, &entry));
+            if let Some(Retained { key, term, .. }) = retained.filter(|retained| is_wanted(&retained.key)) {
+                work.entry(id).or_default().push((key, IndexWork::Retain(term)));
+            }
+        }
+        for (id, work) in work {
+            self.do_index_work(id, work).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn has_strict_indexes(&self) -> bool {
+        self.catalog().definitions().any(|(bucket, _)| bucket.properties().uses_paxos())
+    }
+
     /// Stores those of the chosen definitions that are new to this node.
     pub(crate) async fn merge_catalog(&self, mut chosen: Vec<(BucketName, BucketIndexes)>) -> Result<(), StoreError> {
         let catalog = self.catalog();
@@ -41,4 +83,38 @@ impl LocalStore {
         let epoch = self.ring().ok_or(StoreError::Refused(Refusal::NotAMember))?.epoch();
         self.in_batches(work, |batch| self.index_many(epoch, id, batch)).await.into_iter().collect()
     }
+}
+
+fn read_retained(store: &Store, partitions: PartitionCount, read: &ReadRetained) -> Result<RetainedPage, StoreError> {
+    let catalog = store.catalog();
+    let indexes = strict_indexes(&catalog);
+    let mut page = RetainedPage::default();
+    let mut looked_at = 0;
+    for (&id, &bucket) in indexes.range(read.after.as_ref().map_or(IndexId(0), |(id, _)| *id)..) {
+        let encode = |retained: &Retained| (id, retained.term.entry(retained.key.key()));
+        let after = read.after.as_ref().filter(|(of, _)| *of == id);
+        let mut after = after.and_then(|(_, entry)| decode_entry(bucket, entry));
+        loop {
+            let mut found = store.retained_entries(bucket, id, after.as_ref())?;
+            looked_at += found.len();
+            page.entries.extend(found.iter().filter(|it| partitions.place(&it.key) == read.partition).map(encode));
+            after = found.pop();
+            let Some(last) = &after else { break };
+            if looked_at >= RETAINED_PER_PAGE {
+                return Ok(RetainedPage { next: Some(encode(last)), ..page });
+            }
+        }
+    }
+    Ok(page)
+}
+
+fn strict_indexes(catalog: &Catalog) -> BTreeMap<IndexId, &BucketName> {
+    let strict = catalog.definitions().filter(|(bucket, _)| bucket.properties().uses_paxos());
+    strict.map(|(bucket, index)| (index.id, bucket)).collect()
+}
+
+/// An entry in a message has no ballot.
+fn decode_entry(bucket: &BucketName, entry: &Bytes) -> Option<Retained> {
+    let (term, key) = Term::split_entry(entry)?;
+    Some(Retained { key: ObjectKey::new(bucket.clone(), key).ok()?, term, ballot: Ballot::default() })
 }

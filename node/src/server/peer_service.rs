@@ -32,7 +32,7 @@ use starling_proto::control::NodeStanding;
 use starling_proto::data::{PutReply, PutRequest, RequestError, WithOptions};
 use starling_proto::feed::{LogEnd, LogEndReply, ReadLog};
 use starling_proto::hello::Class;
-use starling_proto::index::{BuildProgress, NodeEntries, ReadIndex};
+use starling_proto::index::{BuildProgress, NodeEntries, ReadIndex, ReadRetained, RetainedPage};
 use starling_proto::network::BoxedStream;
 use starling_proto::peer::{
     Accept, Compare, Content, Fetch, Fetched, GcStep, List, ListReply, Offer, OfferReply, PeerError,
@@ -101,6 +101,7 @@ impl Peer {
             Request::List { request } => respond(Response::List, self.list(context, request.body)),
             Request::ReadRange { request } => respond(Response::ReadRange, self.read_range(context, request.body)),
             Request::ReadIndex { request } => respond(Response::ReadIndex, self.read_index(context, request.body)),
+            Request::ReadRetained { request } => respond(Response::ReadRetained, self.read_retained(request.body)),
             Request::LearnIndexes { request } => respond(Response::LearnIndexes, self.learn_indexes(request.body)),
             Request::ReadCatalog { request } => {
                 respond(Response::ReadCatalog, ready(Ok(self.node.indexes.catalog_page(&request.body))))
@@ -297,6 +298,11 @@ impl Peer {
         let entries = self.node.cluster.store.index_page(read).await.map_err(peer_error);
         step.end_with(&entries);
         entries
+    }
+
+    async fn read_retained(self, read: ReadRetained) -> Result<RetainedPage, PeerError> {
+        let partitions = self.ring(read.epoch).await?.read().partitions();
+        self.node.cluster.store.retained_page(partitions, read).await.map_err(peer_error)
     }
 
     async fn learn_indexes(

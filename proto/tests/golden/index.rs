@@ -54,6 +54,13 @@ pub fn peer_calls() -> [(Request, Response); 3] {
     ]
 }
 
+pub fn retained_call() -> (Request, Response) {
+    let entry = (definition().id, bytes("entry"));
+    let read = ReadRetained { epoch: Epoch(3), partition: Partition(4), after: Some(entry.clone()) };
+    let page = RetainedPage { entries: vec![entry], next: None };
+    (Request::ReadRetained { request: read.into() }, Response::ReadRetained(Ok(page).into()))
+}
+
 pub fn add_enums(table: &mut Table) {
     table.heading("indexes");
     let page = || EntryPage { entries: vec![bytes("e")], has_more: true };

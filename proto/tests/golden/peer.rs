@@ -136,11 +136,13 @@ fn the_peer_service_has_not_changed() {
     let of_gc = [(Request::AbandonRound { request: round.into() }, Response::AbandonRound(Ok(true).into()))];
     let (of_rollbacks, of_ranges) = (crate::rollback::peer_calls(), [crate::range::peer_call()]);
     let (of_indexes, of_transactions) = (crate::index::peer_calls(), [crate::transaction::peer_call()]);
+    let of_copies = [crate::index::retained_call()];
     let methods: Vec<_> =
         [methods, &bulk, &feed, &of_strict_keys, &of_regions, &of_gc, &of_rollbacks, &of_ranges, &of_indexes]
             .into_iter()
             .flatten()
             .chain(&of_transactions)
+            .chain(&of_copies)
             .collect();
     let variants: Vec<_> = variants.iter().collect();
     for (heading, calls) in [("peer", &methods), ("peer, with a digest or a condition", &variants)] {

@@ -164,7 +164,7 @@ impl Job {
                     |replica: &mut Replica, batch: &mut BatchContext| replica.merge(batch, gc_fence, &object, role);
                 let merged = match arrival {
                     Arrival::Replicated => records.write(at, merge),
-                    Arrival::BulkCopy => records.apply(at, merge),
+                    Arrival::BulkCopy => records.copy(at, &object, merge),
                 };
                 Outcome::Merged(merged, reply)
             }
@@ -173,7 +173,7 @@ impl Job {
             }
             Change::RetargetHints { reply } => Outcome::Done(records.maintain(at, Replica::retarget_hints), reply),
             Change::Copy { object, reply } => {
-                Outcome::Merged(records.apply(at, |replica, batch| replica.copy(batch, &object)), reply)
+                Outcome::Merged(records.copy(at, &object, |replica, batch| replica.copy(batch, &object)), reply)
             }
             Change::Accept { object, vote, reply } => {
                 let promised = lock(acceptor).begin_accept(Token::of(&self.key));

@@ -4,7 +4,7 @@ use starling_client::ErrorKind;
 use starling_client::index::Source;
 use starling_core::change::Change;
 use starling_core::name::ObjectKey;
-use starling_tests::{Cluster, eventually};
+use starling_tests::{Cluster, eventually, previous_release};
 
 use super::*;
 
@@ -118,4 +118,26 @@ async fn a_query_of_one_group_needs_only_its_replicas_and_finds_keys_that_only_a
     cluster.restart(primaries[2]).await;
     cluster.kill(primaries[0]);
     assert_eq!(bucket.query("i").equal("g").from(5).count().await.unwrap().found, 15);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_copies_indexed_strict_keys_from_members_of_the_previous_release() {
+    let Some(previous_release) = previous_release() else { return };
+    let mut cluster = Cluster::builder(4).members(3).partitions(8).program(previous_release).start().await;
+    cluster.set_build(None);
+    cluster.stop(4);
+    cluster.launch(4);
+    let bucket = cluster.patient_client().await.strict("b").unwrap();
+    fill(&bucket, 0..12, "red", "all").await;
+    bucket.create_index("i", ["colour"]).await.unwrap();
+    eventually("n4 answers", || cluster.status(4)).await;
+    cluster.wait_noticed_alive(4).await;
+    let joined = cluster.change(1, vec![Change::Join { name: Cluster::name(4), weight: 1 }]).await;
+    cluster.wait_settled(1, joined).await;
+    cluster.mark_joined(4);
+    // Only a node that knows the index asks for retained entries, so n4 has to copy again.
+    wait_built_everywhere(&bucket).await;
+    let weighed = cluster.change(1, vec![Change::Weigh { name: Cluster::name(4), weight: 3 }]).await;
+    cluster.wait_settled(1, weighed).await;
+    assert_eq!(numbers(bucket.query("i").equal("red")).await, Vec::from_iter(0..12));
 }

@@ -124,6 +124,7 @@ impl MessageDescriber<'_> {
             PeerServiceRequest::List { .. }
             | PeerServiceRequest::LearnIndexes { .. }
             | PeerServiceRequest::ReadCatalog { .. }
+            | PeerServiceRequest::ReadRetained { .. }
             | PeerServiceRequest::AbandonRound { .. }
             | PeerServiceRequest::ExchangeWatermarks { .. }
             | PeerServiceRequest::CheckWatermark { .. }
@@ -215,6 +216,7 @@ impl MessageDescriber<'_> {
             PeerServiceResponse::List(_)
             | PeerServiceResponse::LearnIndexes(_)
             | PeerServiceResponse::ReadCatalog(_)
+            | PeerServiceResponse::ReadRetained(_)
             | PeerServiceResponse::AbandonRound(_)
             | PeerServiceResponse::ExchangeWatermarks(_)
             | PeerServiceResponse::CheckWatermark(_)

@@ -7,7 +7,8 @@ use std::time::Duration;
 use starling_core::index::{BucketIndexes, IndexId};
 use starling_core::name::BucketName;
 use starling_core::report::Failure;
-use starling_proto::index::{BuildProgress, NodeEntries, ReadCatalog, ReadIndex};
+use starling_proto::calls::not_understood;
+use starling_proto::index::{BuildProgress, NodeEntries, ReadCatalog, ReadIndex, ReadRetained, RetainedPage};
 use starling_proto::peer::PeerClient;
 use starling_proto::trace::Trace;
 
@@ -17,6 +18,17 @@ impl Link {
     pub async fn read_index(&self, read: ReadIndex, trace: Trace, timeout: Duration) -> Result<NodeEntries, Failure> {
         let call = |client: Arc<PeerClient>, context| async move { client.read_index(context, read.into()).await };
         self.timed(&self.ranges, trace, timeout, call).await?.map_err(peer_failure)
+    }
+
+    /// A peer of 0.1.4 lacks this call, and counts as retaining nothing. Otherwise it would block ring changes and rebuilds.
+    pub async fn read_retained(&self, read: ReadRetained, timeout: Duration) -> Result<RetainedPage, Failure> {
+        let call = |client: Arc<PeerClient>, context| async move {
+            match client.read_retained(context, read.into()).await {
+                Err(error) if not_understood(&error).is_some() => Ok(Ok(RetainedPage::default()).into()),
+                reply => reply,
+            }
+        };
+        self.call(Trace::random(), timeout, call).await?.map_err(peer_failure)
     }
 
     pub async fn learn_indexes(

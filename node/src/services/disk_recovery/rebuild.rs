@@ -142,7 +142,7 @@ impl Rebuild {
             lock(&self.cursors).remove(&pull.partition);
         }
         self.copy.copy_differences(self, pull).await?;
-        self.copy.check_source(self, pull).await
+        self.copy.finish(self, pull).await
     }
 
     /// Whether this node lacks most of the keys that it shares with the peer.

@@ -182,7 +182,7 @@ impl Streaming {
                     None if has_one => self.copy.copy_differences(&to, pull).await?,
                     after => self.copy.copy_pages(&to, pull, after).await?,
                 }
-                self.copy.check_source(&to, pull).await
+                self.copy.finish(&to, pull).await
             };
             match copy.await {
                 Ok(()) => {

@@ -32,6 +32,11 @@ pub fn with_replaced_red(engine: Arc<dyn Engine>) -> Store {
 }
 
 async fn accept(store: &Store, n: u64, colour: &str) {
+    let vote = Vote { ballot: Ballot(FIRST.0 + n), needed: 2 };
+    assert_eq!(store.accept_proposal(EPOCH, our_key(), state(n, colour), vote).await, Ok(Ok(())));
+}
+
+fn state(n: u64, colour: &str) -> Object {
     let moment = Moment { now: NOW, retry_window: Duration::from_secs(10), lapsed: None };
     let mut register = Register::open(BucketType::Strict, &Object::default(), moment).unwrap();
     let (request, change) = (RequestId(n.into()), Change::Set(Value::live(json(colour).into())));
@@ -42,8 +47,7 @@ async fn accept(store: &Store, n: u64, colour: &str) {
         precondition: Precondition::default(),
         change,
     });
-    let vote = Vote { ballot: Ballot(FIRST.0 + n), needed: 2 };
-    assert_eq!(store.accept_proposal(EPOCH, our_key(), register.into_object(vote.ballot), vote).await, Ok(Ok(())));
+    register.into_object(Ballot(FIRST.0 + n))
 }
 
 pub fn release(store: &Store, n: u64, colour: &str) {
@@ -106,4 +110,17 @@ fn a_state_that_is_accepted_and_replaced_in_one_batch_is_retained() {
     assert!(accepts.iter_mut().all(|accept| accept.is_answered()));
     assert_entries(&store, &["blue", "green", "red", "white"].map(|colour| (colour, &key)));
     assert_eq!(markers(&store), [(term("blue"), 2), (term("green"), 3), (term("red"), 1)]);
+}
+
+#[test]
+fn a_ring_change_and_a_rebuild_retain_the_terms_of_a_copy_that_is_older_than_the_record() {
+    let (store, key) = (with_replaced_red(engine()), our_key());
+    block_on(accept(&store, 9, "blue"));
+    let copy = |n, colour| vec![(key.clone(), state(n, colour))];
+    for (n, colour) in [(3, "green"), (4, "blue")] {
+        assert_eq!(block_on(store.copy_many(EPOCH, copy(n, colour))), [Ok(())]);
+    }
+    assert_eq!(block_on(store.merge_many(EPOCH, NONE_OVER, copy(5, "white"), Arrival::BulkCopy)), [Ok(())]);
+    assert_entries(&store, &["blue", "green", "red", "white"].map(|colour| (colour, &key)));
+    assert_eq!(markers(&store), [(term("green"), 0), (term("red"), 1), (term("white"), 0)]);
 }
