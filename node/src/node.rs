@@ -75,6 +75,7 @@ pub struct Node {
     pub ring_changes: Arc<RingChanges>,
     pub forced_removal: Arc<ForcedRemoval>,
     pub init: Arc<ClusterInit>,
+    pub joining: Arc<Joining>,
     pub disks: Arc<DiskReplacement>,
     pub restoration: Arc<Restoration>,
     pub rebuild: Arc<Rebuild>,
@@ -89,7 +90,6 @@ pub struct Node {
     pub http_address: OnceLock<SocketAddr>,
     /// Injects faults, if the node was started with `--chaos`.
     pub chaos: Option<Arc<Chaos>>,
-    reservation: Arc<Reservation>,
 }
 
 impl Node {
@@ -187,6 +187,7 @@ impl Node {
             ring_changes: RingChanges::new(cluster.clone(), proposer.clone(), phases.clone(), streaming.clone()),
             forced_removal: ForcedRemoval::new(cluster.clone(), proposer.clone()),
             init: ClusterInit::new(cluster.clone(), reservation.clone()),
+            joining: Joining::new(cluster.clone(), reservation, disks.clone()),
             restoration: Restoration::new(cluster.clone(), disks.clone()),
             disks,
             rebuild: Rebuild::new(cluster.clone(), tree_sync.clone(), counters.clone()),
@@ -209,7 +210,6 @@ impl Node {
             security,
             http_address: OnceLock::new(),
             chaos,
-            reservation,
         })
     }
 
@@ -225,8 +225,7 @@ impl Node {
         tasks.spawn_until_stopped(Arc::clone(&self.cluster).introduce());
         tasks.spawn_until_stopped(Arc::clone(&self.cluster).save_watermarks());
         tasks.spawn_until_stopped(Arc::clone(&self.cluster).follow_layout_log());
-        let joining = Joining::new(self.cluster.clone(), self.reservation.clone(), self.disks.clone());
-        tasks.spawn_until_stopped(joining.look_for_cluster());
+        tasks.spawn_until_stopped(Arc::clone(&self.joining).look_for_cluster());
         tasks.spawn_until_stopped(Arc::clone(&self.settings).follow_peers());
         tasks.spawn_until_stopped(Arc::clone(&self.phases).drive());
         tasks.spawn_until_stopped(Arc::clone(&self.streaming).copy_new_partitions());

@@ -4,6 +4,7 @@
 mod data_protocols;
 mod paused_clock;
 mod return_values;
+mod ring_changes;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};

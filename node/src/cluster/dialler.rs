@@ -63,6 +63,7 @@ impl Cluster {
         for member in others {
             for class in [Class::Bulk, Class::Peer] {
                 if let Some(link) = self.links.add(member, class) {
+                    link.is_new_member.store(*self.introduced.borrow(), Ordering::Relaxed);
                     let cluster = Arc::clone(self);
                     self.tasks.spawn(async move { cluster.keep_connected(&link).await });
                 }

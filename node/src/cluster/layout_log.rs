@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt as _;
 use futures::future::OptionFuture;
+use futures::stream::FuturesUnordered;
 use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::layout::{Layout, size_factor};
 use starling_core::paxos::Exclusion;
@@ -32,38 +34,62 @@ const GC_CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const FETCH_PATIENCE: Duration = Duration::from_millis(250);
 /// How often a node looks for longer logs if gossip has no news.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// Gossip starts no further fetch while this many peers are being asked. After a ring change all peers announce a longer
+/// log, and a large log can take longer than [`FETCH_PATIENCE`].
+const MAX_GOSSIP_FETCHES: usize = 3;
 /// Entries in one message. Even the largest layouts fit.
 const LOG_PAGE: usize = 6;
 
 impl Cluster {
-    /// Adopts the entries of the layout log that other members have and this node lacks.
+    /// Adopts the entries of the layout log that other members have and this node lacks. The peers are asked
+    /// concurrently, so that a silent peer delays no other fetch. Each peer has at most one check at a time.
     pub async fn follow_layout_log(self: Arc<Self>) {
         let (mut gossip, mut suspects) = (self.watch_gossip(), self.suspects.subscribe());
         // The last error of each peer, so that it is logged once.
         let mut logged: BTreeMap<NodeId, String> = BTreeMap::new();
+        let mut checks = FuturesUnordered::new();
+        let mut asked = BTreeSet::new();
+        let mut suspected = BTreeSet::new();
+        let mut looks_at_gossip = true;
         loop {
-            let suspected = self.suspects.send_replace(BTreeSet::new());
+            suspected.extend(self.suspects.send_replace(BTreeSet::new()));
             suspects.mark_unchanged();
-            gossip.mark_unchanged();
-            for peer in &suspected {
-                self.learn_gc_rounds_over(*peer).await;
-            }
-            for peer in suspected.into_iter().chain(self.peer_with_longer_log()) {
-                let Err(error) = self.catch_up_with(peer).await else { continue };
-                let error = error.to_string();
-                if logged.get(&peer) != Some(&error) {
-                    tracing::warn!(peer = %self.name_of(peer), error, "cannot adopt a peer's layout log");
-                    logged.insert(peer, error);
-                }
+            let due = suspected.extract_if(.., |peer| asked.insert(*peer));
+            checks.extend(due.map(|peer| self.check_peer(peer, None)));
+            if looks_at_gossip
+                && asked.len() < MAX_GOSSIP_FETCHES
+                && let Some((epoch, peer)) = self.peer_with_longer_log(&asked)
+            {
+                asked.insert(peer);
+                checks.push(self.check_peer(peer, Some(epoch)));
             }
             let view = self.view();
             logged.retain(|peer, _| view.peer(*peer).is_some());
-            tokio::select! {
-                Ok(()) = suspects.changed() => {}
-                Ok(()) = gossip.changed() => {}
-                () = tokio::time::sleep(INTERVAL) => {}
-            }
+            looks_at_gossip = tokio::select! {
+                Some((peer, adopted)) = checks.next() => {
+                    asked.remove(&peer);
+                    if let Err(error) = adopted.map_err(|error| error.to_string())
+                        && logged.insert(peer, error.clone()).as_ref() != Some(&error)
+                    {
+                        tracing::warn!(peer = %self.name_of(peer), error, "cannot adopt a peer's layout log");
+                    }
+                    // A peer that refuses at once would be asked again without a pause.
+                    false
+                }
+                Ok(()) = suspects.changed() => true,
+                Ok(()) = gossip.changed() => true,
+                () = tokio::time::sleep(INTERVAL) => true,
+            };
         }
+    }
+
+    /// Fetches the log up to the epoch that the peer has `announced` in gossip. Without an epoch the peer is a
+    /// [suspect](Cluster::suspect).
+    async fn check_peer(self: &Arc<Self>, peer: NodeId, announced: Option<Epoch>) -> (NodeId, Result<(), AdoptError>) {
+        if announced.is_none() {
+            self.learn_gc_rounds_over(peer).await;
+        }
+        (peer, self.catch_up_to(announced.unwrap_or(Epoch(u64::MAX)), peer).await)
     }
 
     /// The [`size_factor`] of the newest layout.
@@ -183,10 +209,11 @@ impl Cluster {
         let cluster = Arc::clone(self);
         let adopted = self.tasks.spawn_for_request(async move {
             cluster.store.change(adopt).await?;
+            // Requests use the new ring already, and need links to its new members.
+            cluster.link_members();
             cluster.store.adopted().await;
             cluster.publish_ring();
             Arc::clone(&cluster).note_name().await;
-            cluster.link_members();
             Ok::<(), AdoptError>(())
         });
         adopted.await.unwrap_or_else(|panic| Err(AdoptError::Store(StoreError::Damaged(panic.to_string()))))
@@ -237,9 +264,9 @@ impl Cluster {
         read_log(&self.control_at(address).await?, after).await
     }
 
-    /// A peer that announces a longer log in gossip. Members with another cluster id count too: they may have continued
-    /// this log after a forced removal, and only their log shows that.
-    fn peer_with_longer_log(&self) -> Option<NodeId> {
+    /// A peer that announces a longer log in gossip and is not being `asked`, with its epoch. Members with another cluster
+    /// id count too: they may have continued this log after a forced removal, and only their log shows that.
+    fn peer_with_longer_log(&self, asked: &BTreeSet<NodeId>) -> Option<(Epoch, NodeId)> {
         let ring = self.store.ring()?;
         let view = self.view();
         let is_member = |node: NodeId| ring.is_member(node) && !ring.is_dead(node);
@@ -249,8 +276,8 @@ impl Cluster {
             peers.filter(|peer| !is_too_old(peer)).filter_map(|peer| Some((peer.announcement.log?.0, peer.node)));
         // In a large cluster, each node prefers another peer, so that no peer has to send the layout to all members.
         let salt = if self.is_large() { self.id().0 } else { 0 };
-        let longer = epochs.filter(|(epoch, _)| *epoch > ring.epoch());
-        longer.max_by_key(|(epoch, node)| (*epoch, node.0 ^ salt)).map(|(_, node)| node)
+        let longer = epochs.filter(|(epoch, node)| *epoch > ring.epoch() && !asked.contains(node));
+        longer.max_by_key(|(epoch, node)| (*epoch, node.0 ^ salt))
     }
 
     /// Learns from a peer which rounds of tombstone GC have ended (R11).

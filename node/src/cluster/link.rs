@@ -1,7 +1,8 @@
 //! A connection to a peer and the calls made over it.
 //!
 //! A call needs an established connection. Without a connection it fails at once as unreachable, so that nobody waits for
-//! a dead node. `dialler.rs` replaces a connection that has ended or fallen silent.
+//! a dead node. Only the first dial of a new member is waited for. `dialler.rs` replaces a connection that has ended or
+//! fallen silent.
 
 mod bulk_calls;
 mod call_times;
@@ -14,6 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
+use futures::FutureExt as _;
 use starling_core::get::ReplicaState;
 use starling_core::ids::NodeId;
 use starling_core::name::{NodeName, ObjectKey};
@@ -66,6 +68,8 @@ pub struct Link {
     pub redial: Notify,
     /// True once the first dial has succeeded or failed.
     pub tried: watch::Sender<bool>,
+    /// The peer has become a member while this node was running. Requests need it at once, so they wait for the first dial.
+    pub(super) is_new_member: AtomicBool,
     /// Cancelled when the peer is no longer a member.
     pub dropped: CancellationToken,
     /// Another node answered at the peer's address in the last dial.
@@ -94,6 +98,7 @@ impl Link {
             layout_fetch_lock: AsyncMutex::new(()),
             redial: Notify::new(),
             tried: watch::Sender::new(false),
+            is_new_member: AtomicBool::new(false),
             dropped: CancellationToken::new(),
             reached_other_node: AtomicBool::new(false),
         }
@@ -250,8 +255,11 @@ impl Link {
     where
         F: Future<Output = Result<WithOptions<T>, RpcError>>,
     {
-        let client = self.client.load_full().ok_or(Failure::Unreachable)?;
         let _permit = self.in_flight.try_acquire().map_err(|_| Failure::Refused(Refusal::Overloaded))?;
+        let (client, timeout) = match self.client.load_full() {
+            Some(client) => (client, timeout),
+            None => self.first_connection(timeout).boxed().await.ok_or(Failure::Unreachable)?,
+        };
         let now = Instant::now();
         if !self.breaker.admits(now) {
             return Err(Failure::Unreachable);
@@ -266,6 +274,17 @@ impl Link {
         };
         self.update_breaker(reply.as_ref().err(), timeout);
         reply
+    }
+
+    /// Waits for the first dial of a new member. Returns the connection, and what is left of the timeout.
+    async fn first_connection(&self, timeout: Duration) -> Option<(Arc<PeerClient>, Duration)> {
+        if !self.is_new_member.load(Ordering::Relaxed) {
+            return None;
+        }
+        let began = Instant::now();
+        let mut tried = self.tried.subscribe();
+        tokio::time::timeout(timeout, tried.wait_for(|tried| *tried)).await.ok()?.ok()?;
+        Some((self.client.load_full()?, timeout.saturating_sub(began.elapsed())))
     }
 
     fn update_breaker(&self, failure: Option<&Failure>, timeout: Duration) {

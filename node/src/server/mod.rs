@@ -16,7 +16,7 @@ use starling_core::access::Need;
 use starling_core::ids::{ClusterId, NodeId, RunVerdict};
 use starling_core::layout::MAX_MEMBERS;
 use starling_core::report::Refusal;
-use starling_core::ring::Membership;
+use starling_core::ring::{Epoch, Membership};
 use starling_proto::build_id;
 use starling_proto::compat::{PROTOCOL, releases};
 use starling_proto::connection::{ReceiveBudget, channel, drive};
@@ -209,7 +209,10 @@ impl Server {
         }
         // The dialer's claimed identity is checked first, because `refusal` records the run of a peer.
         let refused = match login::refusal_of_claim(&self.node, &caller, &hello) {
-            None => refusal(&self.node.cluster, &hello).await,
+            None => {
+                Box::pin(catch_up_with_dialer(&self.node, &hello)).await;
+                refusal(&self.node.cluster, &hello).await
+            }
             refused => refused,
         };
         let slot = match refused {
@@ -263,6 +266,21 @@ impl Server {
         if let Some(left_out) = self.log_throttle.admit(Instant::now()) {
             tracing::info!(%reason, left_out, "refused a connection");
         }
+    }
+}
+
+/// A peer may know of a join before this node does: either this node joins, or the peer does. A refusal would fail the peer's
+/// requests until its next dial, so this node first fetches the peer's layout log.
+async fn catch_up_with_dialer(node: &Node, hello: &Hello) {
+    let (Class::Peer | Class::Bulk, Some(cluster), Some(from)) = (hello.class, hello.cluster, &hello.from) else {
+        return;
+    };
+    let Some(ring) = node.cluster.store.ring() else { return node.joining.follow_hello(cluster, from.node).await };
+    if ring.cluster() == cluster
+        && ring.membership_of(from.node, from.run.directory) == Membership::Stranger
+        && let Err(error) = node.cluster.catch_up_to(Epoch(ring.epoch().0 + 1), from.node).await
+    {
+        tracing::debug!(peer = %from.node, %error, "cannot adopt a peer's layout log");
     }
 }
 

@@ -4,14 +4,19 @@
 //! with another directory, the disk was lost. The node then asks to replace the old directory
 //! ([`crate::services::disk_recovery`]).
 //!
+//! The members write to a joining node as soon as they have its layout, which is before gossip can tell the node. So the
+//! node also reads the log of a member that dials it, before it answers that member's hello.
+//!
 //! If gossip shows no cluster, the seeds are asked whether they belong to one, because gossip may be blocked.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use starling_core::ids::{ClusterId, NodeId};
 use starling_core::ring::{Epoch, LogEntry, Membership, Ring};
 use starling_gossip::{Peer, Standing};
+use tokio::sync::Semaphore;
 
 use crate::cluster::Cluster;
 use crate::services::disk_recovery::{DiskReplacement, member_named};
@@ -21,20 +26,24 @@ use crate::services::ring_change::init::Reservation;
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
 /// Time between two searches if gossip has no news.
 const MAX_INTERVAL: Duration = Duration::from_secs(2);
+/// All members dial a joining node at once, and one log is enough. A few are read, because a member may fall silent. The
+/// other hellos wait.
+const READS_FOR_HELLOS: usize = 4;
 
 pub struct Joining {
     cluster: Arc<Cluster>,
     reservation: Arc<Reservation>,
     disks: Arc<DiskReplacement>,
+    reads_for_hellos: Semaphore,
 }
 
 impl Joining {
-    pub fn new(cluster: Arc<Cluster>, reservation: Arc<Reservation>, disks: Arc<DiskReplacement>) -> Joining {
-        Joining { cluster, reservation, disks }
+    pub fn new(cluster: Arc<Cluster>, reservation: Arc<Reservation>, disks: Arc<DiskReplacement>) -> Arc<Joining> {
+        Arc::new(Joining { cluster, reservation, disks, reads_for_hellos: Semaphore::new(READS_FOR_HELLOS) })
     }
 
     /// Searches until this node has a layout, or has to restart with another identity.
-    pub async fn look_for_cluster(self) {
+    pub async fn look_for_cluster(self: Arc<Self>) {
         let (mut gossip, mut asked) = (self.cluster.watch_gossip(), 0);
         while self.cluster.store.layout().is_none() && !self.disks.restart_is_due() {
             let view = Arc::clone(&gossip.borrow_and_update());
@@ -44,7 +53,7 @@ impl Joining {
             // Members are asked in turn, because one member may grant what another refuses.
             if let Some(peer) = members.get(asked % members.len().max(1)) {
                 asked += 1;
-                self.read_log_at(peer.announcement.address.as_str()).await;
+                self.join_or_replace(peer.announcement.address.as_str()).await;
             } else if !self.cluster.sees_cluster() {
                 self.ask_seeds().await;
             }
@@ -53,6 +62,21 @@ impl Joining {
                 Ok(()) = gossip.changed() => tokio::time::sleep(MIN_INTERVAL).await,
                 () = tokio::time::sleep(MAX_INTERVAL) => {}
             }
+        }
+    }
+
+    /// Joins the cluster of a member that dials this node, if that cluster has planned the join, and its log names this node.
+    pub async fn follow_hello(&self, cluster: ClusterId, member: NodeId) {
+        let is_expected = || self.cluster.store.ring().is_none() && self.reservation.was_last_for(cluster);
+        let view = self.cluster.view();
+        let Some(peer) = view.peer(member).filter(|_| is_expected()) else { return };
+        let address = peer.announcement.address.as_str();
+        let _permit = self.reads_for_hellos.acquire().await;
+        if is_expected()
+            && let Some((ring, log)) = self.read_log_at(address).await
+            && self.is_member_of(&ring)
+        {
+            self.join(&ring, log, address).await;
         }
     }
 
@@ -65,22 +89,25 @@ impl Joining {
         self.cluster.seeds_have_cluster.store(have_cluster, Ordering::Relaxed);
     }
 
-    async fn read_log_at(&self, address: &str) {
-        match self.cluster.fetch_log(address, Epoch(0)).await.map(|log| (Ring::of_log(&log), log)) {
-            Ok((Ok(ring), log)) => self.join_or_replace(&ring, log, address).await,
-            // The peer belongs to no cluster yet.
-            Ok((Err(_), _)) => {}
-            Err(error) => tracing::debug!(address, %error, "cannot fetch the layout log"),
-        }
+    async fn read_log_at(&self, address: &str) -> Option<(Ring, Vec<LogEntry>)> {
+        let log = self.cluster.fetch_log(address, Epoch(0)).await;
+        let log = log.inspect_err(|error| tracing::debug!(address, %error, "cannot fetch the layout log")).ok()?;
+        // The peer may belong to no cluster yet.
+        Some((Ring::of_log(&log).ok()?, log))
     }
 
-    async fn join_or_replace(&self, ring: &Ring, log: Vec<LogEntry>, address: &str) {
+    fn is_member_of(&self, ring: &Ring) -> bool {
         let own = self.cluster.store.identity();
-        if ring.membership_of(own.node, own.directory) == Membership::Member {
-            return self.join(ring, log, address).await;
+        ring.membership_of(own.node, own.directory) == Membership::Member
+    }
+
+    async fn join_or_replace(&self, address: &str) {
+        let Some((ring, log)) = self.read_log_at(address).await else { return };
+        if self.is_member_of(&ring) {
+            return self.join(&ring, log, address).await;
         }
-        match member_named(ring, &own.name) {
-            Some(member) => self.disks.ask_to_replace(ring, member, address).await,
+        match member_named(&ring, &self.cluster.store.identity().name) {
+            Some(member) => self.disks.ask_to_replace(&ring, member, address).await,
             None => self.cluster.readmit(),
         }
     }
@@ -96,6 +123,8 @@ impl Joining {
         match self.cluster.adopt_log(log).await {
             // This node may have been excluded by a member that did not know its directory yet.
             Ok(()) => self.cluster.readmit(),
+            // A concurrent search was faster.
+            Err(_) if self.cluster.store.cluster() == Some(ring.cluster()) => {}
             Err(error) => tracing::warn!(%error, "cannot adopt the log that names this node"),
         }
     }
