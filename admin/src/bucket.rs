@@ -53,7 +53,7 @@ pub struct Rules {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct BucketSetting {
-    /// `r`, `w`, `ttl`, `max_siblings`, `max_object_size`, `feed`, or one of the further properties in docs/reference/http.md.
+    /// `r`, `w`, `ttl`, `max_siblings`, `max_object_size`, `feed`, or one of the further properties in docs/reference/http-admin.md.
     pub setting: String,
     /// As text: a level, a number, bytes, or milliseconds for `ttl`; `null` if the setting was cleared.
     pub value: Option<String>,

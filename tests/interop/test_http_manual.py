@@ -1,8 +1,9 @@
-"""The transcripts of docs/reference/http.md run as printed."""
+"""The transcripts of the HTTP reference run as printed."""
 
 import re
 import subprocess
 
+import pytest
 from cluster import Cluster, transcript
 
 FIRST_PORT = 7480
@@ -26,8 +27,9 @@ def stable(output):
     return re.sub(VARYING, "…", output.rstrip("\n"), flags=re.MULTILINE)
 
 
-def test_each_command_prints_what_the_manual_shows():
-    steps = transcript("reference/http.md")
-    assert len(steps) > 20
+@pytest.mark.parametrize(("page", "fewest"), [("http.md", 40), ("http-queries.md", 20), ("http-admin.md", 5)])
+def test_each_command_prints_what_the_manual_shows(page, fewest):
+    steps = transcript(f"reference/{page}")
+    assert len(steps) >= fewest
     for (command, shown), printed in zip(steps, outputs_of(command for command, _ in steps), strict=True):
         assert stable(printed) == stable(shown), command

@@ -57,7 +57,7 @@ pub const KEYS: &[Key] = &[
         "Host names under which browsers may use HTTP, besides `localhost` and the host of `advertise`; separated \
          by commas",
     )
-    .with_details("`*` allows all names. See [Browsers](http.md#browsers)"),
+    .with_details("`*` allows all names. See [Browsers](http-admin.md#browsers)"),
     key(
         "http_trusted_proxies",
         "",

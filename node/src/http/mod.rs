@@ -1,5 +1,5 @@
 //! The HTTP interface: Riak's contract for objects, data types, lists and properties, and Starling's own resources.
-//! `docs/reference/http.md` describes it, and `openapi.rs` specifies it.
+//! `docs/reference/http*.md` describe it, and `openapi.rs` specifies it.
 //!
 //! A put, in reading order: `listener.rs` accepts the connection → `transport.rs` does the TLS handshake →
 //! `connection.rs` serves it → `routes.rs` finds the handler → `guard.rs` checks the credentials (`login.rs`) and the

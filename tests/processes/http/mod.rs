@@ -1,4 +1,4 @@
-//! The HTTP interface, through real sockets. `docs/reference/http.md` states what these tests check.
+//! The HTTP interface, through real sockets. The pages `docs/reference/http*.md` state what these tests check.
 
 mod bulk;
 mod conditions;
