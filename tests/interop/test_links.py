@@ -65,3 +65,14 @@ def test_the_architecture_lists_the_dependencies_of_each_crate():
     for crate, listed in rows:
         section = (ROOT / crate / "Cargo.toml").read_text().split("\n[dependencies]\n")[1].split("\n[")[0]
         assert re.findall(r"\w+", listed) == sorted(re.findall(r"^starling-(\w+)", section, re.MULTILINE)), crate
+
+
+def test_each_rule_stands_once_on_the_page_that_the_architecture_names():
+    listed = []
+    for spans, page in re.findall(r"\[(R\d[^]]*)\]\((\S+)#rules\)", (ROOT / "ARCHITECTURE.md").read_text()):
+        ends = re.findall(r"R(\d+)(?: to R(\d+))?", spans)
+        numbers = [number for first, last in ends for number in range(int(first), int(last or first) + 1)]
+        assert re.findall(r"^\| R(\d+) \|", (ROOT / page).read_text(), re.MULTILINE) == list(map(str, numbers)), page
+        listed += numbers
+    assert len(listed) > 50
+    assert sorted(listed) == list(range(1, len(listed) + 1))

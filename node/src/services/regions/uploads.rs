@@ -75,6 +75,7 @@ impl Uploads {
         stored
     }
 
+    /// Frees the room of uploads that get no further parts. A sender that returns has to start its upload again.
     pub(super) fn drop_abandoned(&self, now: Instant) {
         let patience = |priority| match priority {
             Priority::Background => Duration::from_secs(120),
