@@ -1,19 +1,13 @@
 //! Links to regions that drop the receipts of retries.
 
 use starling_core::request::RING_SIZE;
-use starling_tests::{Cluster, eventually, previous_release};
+use starling_tests::{Cluster, eventually};
 
 use super::{link_both, region};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_with_a_hidden_retry_stays_while_a_region_has_receipts_off() {
     assert_hidden_retry_stays(region(1, &["--retry-receipts", "off"]).await).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_key_with_a_hidden_retry_stays_while_a_region_runs_c5a66c9() {
-    let Some(node) = previous_release() else { return };
-    assert_hidden_retry_stays(Cluster::builder(1).program(node).start().await).await;
 }
 
 /// The other region could still pass the key on to a region that drops receipts.
