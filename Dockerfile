@@ -34,7 +34,7 @@ WORKDIR /src
 # By itself, so that a change of the sources does not compile it again.
 COPY Cargo.lock ./
 COPY scripts/rocksdb scripts/
-RUN mkdir .cargo && scripts/rocksdb
+RUN mkdir .cargo && scripts/rocksdb --source
 COPY . .
 # For `--version`. The build context has no git history.
 ARG STARLING_COMMIT
