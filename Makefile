@@ -1,12 +1,14 @@
 # The commands for developers. Every target works from a fresh checkout.
 
-.PHONY: help build run quick release package test-package install setup setup-test demo containers kubernetes at-rest check test test-binaries test-build lint lint-scripts deny unit process old-upgrades interop \
-	simulation simulate trial figures doc reference soak fuzz mutants bench microbench fmt fmt-check
+.PHONY: help build local run quick release package test-package install setup setup-release setup-test demo containers kubernetes at-rest check test test-binaries test-build lint lint-scripts deny unit process old-upgrades interop \
+	simulation simulate trial figures doc reference soak soak-simulation soak-processes fuzz mutants baseline bench microbench fmt fmt-check
 
 # Scripts and tests look for the binaries in this directory.
 export CARGO_TARGET_DIR = $(CURDIR)/target
 # Cargo compiles a crate again when its features change, so debug builds always use the features of the whole workspace.
-PROGRAMS = --workspace --bin starling --bin starling-node
+# The benchmark adds no feature, so it can be left out.
+WORKSPACE = --workspace --exclude starling-baseline
+PROGRAMS = $(WORKSPACE) --bin starling --bin starling-node
 # The optimised simulator, for thousands of seeds. It takes minutes to build, needs no RocksDB, and is twice as fast as
 # the debug build that CI runs.
 SIMULATOR = --profile simulation --package starling-simulation
@@ -14,34 +16,44 @@ SIMULATOR = --profile simulation --package starling-simulation
 SOURCES = Cargo.toml Cargo.lock .cargo admin benches/load chaos cli client core dynamodb gossip node proto security storage \
 	clients/javascript/src/check.js ':!*.md' ':!*/tests/*' ':!*/examples/*'
 STARLING_COMMIT ?= $(shell git log -1 --abbrev=12 --format=%h -- $(SOURCES) 2>/dev/null)
-OPTIMISED = STARLING_COMMIT=$(STARLING_COMMIT) cargo build --package starling-cli --package starling-node
+PRODUCT = --package starling-cli --package starling-node
+OPTIMISED = STARLING_COMMIT=$(STARLING_COMMIT) cargo build $(PRODUCT)
+# The modules of the process tests that have long variants.
+SOAKED = $(shell cd tests/processes && grep -rl --exclude-dir harness short_or_soak | sed 's,\(/mod\)\?\.rs$$,,; s,/,::,g' | paste -sd '|')
 SEEDS ?= 1000
 FIRST ?= 1
 SECONDS ?= 60
 
 help:            ## This list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' Makefile
 
-setup:           ## Install what the build needs; compile RocksDB once for this machine
+setup:           ## Install what the build needs, including RocksDB, once for this machine
 	@scripts/setup
+
+setup-release:
+	@scripts/setup --release
 
 setup-test:
 	@scripts/setup --test
 
-build: setup     ## Build starling-node and starling (target/debug)
+build: setup     ## Build starling-node and starling as the tests use them (target/debug)
 	cargo build $(PROGRAMS)
 
-run: build       ## Build them, and start five nodes on this machine
-	target/debug/starling local up
+local: setup     ## Build them in the shortest time, without optimisation (target/local)
+	cargo build $(PRODUCT) --profile local
 
-quick: setup     ## Build them optimised (target/quick); ALSO="-p starling-baseline" adds the benchmark
+run: local       ## The same, and start five nodes on this machine
+	target/local/starling local up
+
+quick: setup     ## Build them optimised, for repeated edits (target/quick); ALSO="-p starling-baseline" adds the benchmark
 	$(OPTIMISED) --profile quick $(ALSO)
 
-release: setup   ## Build them with fat LTO, as in the packages (target/release)
+release: setup-release ## Build them with fat LTO, as in the packages (target/release)
 	$(OPTIMISED) --release
 
-install: quick   ## Build them optimised and install them (~/.cargo/bin)
-	install -D -s -t "$${CARGO_HOME:-$$HOME/.cargo}/bin" target/quick/starling target/quick/starling-node
+install: setup   ## Build them optimised and install them (~/.cargo/bin)
+	$(OPTIMISED) --profile optimised
+	install -D -s -t "$${CARGO_HOME:-$$HOME/.cargo}/bin" target/optimised/starling target/optimised/starling-node
 
 package:         ## A Debian package, and a tarball for any Linux with glibc 2.28 (target/package)
 	@scripts/setup --package
@@ -74,7 +86,7 @@ test: setup-test ## Everything that CI checks, and how long each step takes
 
 # The steps of `make test` that start real nodes often wait. Everything is compiled first, so that other steps can run beside them.
 test-build: setup
-	cargo test --workspace --no-run
+	cargo test $(WORKSPACE) --no-run
 
 test-binaries: setup
 	cargo build $(PROGRAMS) --bin starling-simulate --example siblings --example cart
@@ -85,7 +97,7 @@ fmt-check:
 lint: setup fmt-check ## Format and clippy, warnings are errors
 ifeq ($(RUSTC_WORKSPACE_WRAPPER),clippy-driver)
 	@# CI lints each target while it compiles that target. This compiles the targets that no test needs.
-	cargo build --workspace --tests --bins --examples --bench '*'
+	cargo build $(WORKSPACE) --tests --bins --examples --bench '*'
 else
 	cargo clippy --workspace --all-targets -- -D warnings
 endif
@@ -102,15 +114,17 @@ deny: setup-test ## Licences, bans and sources of all dependencies
 # Cargo builds the binaries along with the tests of their packages.
 unit: setup-test ## Unit, property, conformance, CLI and process tests
 	cargo test --quiet --locked --manifest-path tests/mutants/Cargo.toml --target-dir target
-	older=$$(scripts/older) && STARLING_OLDER_NODE=$$older cargo nextest run --workspace --test-threads $$(($$(nproc) * 3))
+	older=$$(scripts/older) && STARLING_OLDER_NODE=$$older cargo nextest run $(WORKSPACE) --test-threads $$(($$(nproc) * 3))
 	@sed -n 's/.*skipped: /some tests: /p' target/nextest/default/junit.xml | sort -u | xargs -r -d '\n' scripts/skipped
 
-old-upgrades: setup-test ## Tests with nodes and a client of 5c3b54d: clients work, peers are refused, directories open
-	older=$$(scripts/older 5c3b54d) && STARLING_OLDER_NODE=$$older cargo nextest run --workspace --run-ignored all \
-		-E 'package(starling-tests) & test(/upgrade|5c3b54d/) & not test(/c5a66c9|^kubernetes::|^backup::/)'
+old-upgrades: setup-test test-binaries ## Tests with the binaries of earlier releases: clients work, peers are refused, directories open
+	for release in 5c3b54d c5a66c9; do \
+		older=$$(scripts/older $$release) && STARLING_OLDER_NODE=$$older cargo nextest run $(WORKSPACE) --run-ignored all \
+			-E "package(starling-tests) & test(/$$release|older_release/)" || exit; \
+	done
 
-process: setup-test ## The process tests alone
-	cargo nextest run --workspace -E 'package(starling-tests)'
+process: setup-test test-binaries ## The process tests alone
+	cargo nextest run $(WORKSPACE) -E 'package(starling-tests)'
 
 interop: test-binaries ## The clients for Python and JavaScript, the dashboard in a browser, OpenAPI, Prometheus [ONLY=page]
 	scripts/with-tools --interop scripts/interop $(if $(ONLY),-k $(ONLY))
@@ -137,29 +151,36 @@ trial:           ## Does the simulation find every deliberate fault? [FAULT=NAME
 	@cargo run --quiet $(SIMULATOR) -- trial --seeds $(SEEDS) $(if $(FAULT),--fault $(FAULT))
 
 figures: setup-test ## What a node costs and how soon it notices, as the process tests measure it
-	cargo nextest run --workspace -E 'test(/^figures::/)' --no-capture
+	cargo nextest run $(WORKSPACE) -E 'test(/^figures::/)' --no-capture
 
 doc: setup       ## Doc tests, and docs without warnings
-	cargo test --doc --workspace
+	cargo test --doc $(WORKSPACE)
 	RUSTC_WORKSPACE_WRAPPER= RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
+	@# `cargo doc` has checked all that the benchmark depends on, so checking the benchmark takes only seconds.
+	RUSTC_WORKSPACE_WRAPPER= cargo check --workspace --bin starling-baseline
 
 reference: setup-test ## Rewrite the generated pages of docs/reference from the code
-	STARLING_UPDATE_DOCS=1 cargo nextest run --workspace -E 'test(/reference_is_current$$/)'
+	STARLING_UPDATE_DOCS=1 cargo nextest run $(WORKSPACE) -E 'test(/reference_is_current$$/)'
 
-soak: setup-test test-binaries ## The long variants of the simulation and of the process tests
-	target/debug/starling-simulate twice --seeds 20
-	target/debug/starling-simulate campaign --seeds 200
-	target/debug/starling-simulate campaign --regions --seeds 20
-	target/debug/starling-simulate campaign --ordered --indexes --seeds 100
-	target/debug/starling-simulate campaign --ordered --indexes --strict --seeds 30
-	target/debug/starling-simulate campaign --ordered --indexes --regions --seeds 10
-	target/debug/starling-simulate twice --transactions --seeds 3
-	target/debug/starling-simulate campaign --transactions --seeds 50
-	target/debug/starling-simulate twice --tables --seeds 3
-	target/debug/starling-simulate campaign --tables --seeds 50
+soak: soak-simulation soak-processes baseline ## The long variants of all tests; FIRST=1 is the first seed
+
+soak-simulation: setup-test test-binaries
+	target/debug/starling-simulate twice --seeds 20 --first $(FIRST)
+	target/debug/starling-simulate campaign --seeds 200 --first $(FIRST)
+	target/debug/starling-simulate campaign --regions --seeds 20 --first $(FIRST)
+	target/debug/starling-simulate campaign --ordered --indexes --seeds 100 --first $(FIRST)
+	target/debug/starling-simulate campaign --ordered --indexes --strict --seeds 30 --first $(FIRST)
+	target/debug/starling-simulate campaign --ordered --indexes --regions --seeds 10 --first $(FIRST)
+	target/debug/starling-simulate twice --transactions --seeds 3 --first $(FIRST)
+	target/debug/starling-simulate campaign --transactions --seeds 50 --first $(FIRST)
+	target/debug/starling-simulate twice --tables --seeds 3 --first $(FIRST)
+	target/debug/starling-simulate campaign --tables --seeds 50 --first $(FIRST)
 	target/debug/starling-simulate scale --nodes 10,30,100
-	cargo nextest run --workspace --profile soak --run-ignored only -E 'test(/^transaction::model::/)' --no-capture
-	STARLING_SOAK=1 cargo nextest run --workspace --profile soak -E 'package(starling-tests)' --no-capture
+	cargo nextest run $(WORKSPACE) --profile soak --run-ignored only -E 'test(/^transaction::model::/)' --no-capture
+
+soak-processes: setup-test test-binaries
+	STARLING_SOAK=1 STARLING_BACKUP_SEEDS=$(FIRST)-$$(($(FIRST) + 14)) cargo nextest run $(WORKSPACE) --profile soak \
+		-E 'package(starling-tests) & test(/^($(SOAKED))::/)' --no-capture
 
 fuzz:            ## Random bytes for what reads bytes: SECONDS=60 each (a nightly compiler, and cargo-fuzz)
 	@cargo fuzz --version >/dev/null 2>&1 || cargo install --quiet --locked cargo-fuzz
@@ -173,9 +194,13 @@ mutants: setup   ## Which small changes of the code does no test notice? [FILES=
 	cargo run --quiet --locked --manifest-path tests/mutants/Cargo.toml --target-dir target/mutants/tool -- \
 		--seeds $(SEEDS) $(if $(AGAIN),--again) $(FILES)
 
-bench: setup     ## Starling beside etcd, Valkey and MongoDB: about 2.5 hours, writes docs/reference/performance.md; ARGS=ranges runs one scenario
+baseline: setup-test ## Lint and test the benchmark, which `make test` only type-checks
+	cargo clippy --workspace --all-targets -- -D warnings
+	cargo nextest run --workspace -E 'package(starling-baseline)'
+
+bench: setup-release ## Starling beside etcd, Valkey and MongoDB: about 2.5 hours, writes benches/results.md and the manual's summary; ARGS=ranges runs one scenario
 	$(OPTIMISED) --release --package starling-baseline
-	target/release/starling-baseline run $(ARGS) --write docs/reference/performance.md
+	target/release/starling-baseline run $(ARGS) --write benches/results.md --summary docs/reference/performance.md
 
 microbench: setup ## Single steps, such as a synced commit, each beside its lower bound
 	cargo bench --workspace

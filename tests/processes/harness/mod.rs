@@ -55,7 +55,7 @@ pub fn put_request(bucket: &str, key: &str, value: &str, request: RequestId) -> 
     starling_recorder::put_request(object_key(bucket, key), value, request)
 }
 
-/// The node binary of the previous release, which `scripts/older` builds: c5a66c9, or 5c3b54d in `make old-upgrades`.
+/// The node binary of the release that `scripts/older` has built: the latest one, or an earlier one in `make old-upgrades`.
 /// None if it was not built.
 pub fn previous_release() -> Option<PathBuf> {
     let found = std::env::var_os("STARLING_OLDER_NODE").filter(|path| !path.is_empty()).map(PathBuf::from);
