@@ -54,6 +54,7 @@ release: setup-release ## Build them with fat LTO, as in the packages (target/re
 install: setup   ## Build them optimised and install them (~/.cargo/bin)
 	$(OPTIMISED) --profile optimised
 	install -D -s -t "$${CARGO_HOME:-$$HOME/.cargo}/bin" target/optimised/starling target/optimised/starling-node
+	@! scripts/rocksdb --missing --source || echo 'For a RocksDB with hardware checksums, run `scripts/setup --release` and install again.'
 
 package:         ## A Debian package, and a tarball for any Linux with glibc 2.28 (target/package)
 	@scripts/setup --package
@@ -162,7 +163,7 @@ doc: setup       ## Doc tests, and docs without warnings
 reference: setup-test ## Rewrite the generated pages of docs/reference from the code
 	STARLING_UPDATE_DOCS=1 cargo nextest run $(WORKSPACE) -E 'test(/reference_is_current$$/)'
 
-soak: soak-simulation soak-processes baseline ## The long variants of all tests; FIRST=1 is the first seed
+soak: soak-simulation soak-processes old-upgrades baseline ## The long variants of all tests; FIRST=1 is the first seed
 
 soak-simulation: setup-test test-binaries
 	target/debug/starling-simulate twice --seeds 20 --first $(FIRST)

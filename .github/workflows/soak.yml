@@ -17,13 +17,16 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [soak-simulation, soak-processes, baseline]
+        part: [soak-simulation, soak-processes, old-upgrades, baseline]
     runs-on: ubuntu-24.04
     timeout-minutes: 350
     env:
       CARGO_INCREMENTAL: "0"
     steps:
       - uses: actions/checkout@v5
+        with:
+          # The tests of upgrades build earlier releases from the history.
+          fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
       # The tests of full disks and read-only mounts need user namespaces, which Ubuntu restricts.
       - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
