@@ -4,6 +4,7 @@ import re
 import subprocess
 
 import pytest
+
 from cluster import Cluster, transcript
 
 FIRST_PORT = 7480
