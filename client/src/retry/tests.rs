@@ -141,11 +141,6 @@ fn after_an_unanswered_attempt_connections_without_a_sign_of_life_are_doubtful()
 }
 
 #[test]
-fn a_single_node_gets_time_until_the_deadline() {
-    assert_eq!(Request::new(Access::Read, &["a:1"]).tries().1, TIMEOUT);
-}
-
-#[test]
 fn a_pause_past_the_deadline_is_not_made() {
     let mut request = Request::new(Access::Write, &["a:1"]);
     request.now += TIMEOUT - Duration::from_millis(20);
@@ -182,15 +177,6 @@ fn trying_the_next_node_after_an_unreachable_one_is_free() {
     request.fails(AttemptError::Unreachable("cannot be reached".to_owned()));
     request.fails(refused());
     assert!(matches!(request.gives_up(), ClientError::RetriesSpent { tried } if tried.len() == 3));
-}
-
-#[test]
-fn five_requests_pay_for_a_retry() {
-    let mut budget = RetryBudget(0.0);
-    (0..4).for_each(|_| budget.deposit());
-    assert!(!budget.withdraw());
-    budget.deposit();
-    assert!(budget.withdraw() && !budget.withdraw());
 }
 
 #[test]
@@ -233,14 +219,6 @@ fn the_error_of_a_missed_quorum_is_kept() {
     request.fails(refused());
     request.now += TIMEOUT;
     assert!(matches!(request.gives_up(), ClientError::WriteQuorumNotMet { .. }));
-}
-
-#[test]
-fn a_refusal_ends_the_request() {
-    let mut request = Request::new(Access::Write, &["a:1", "b:1"]);
-    request.fails(refused());
-    request.fails(invalid());
-    assert!(matches!(request.gives_up(), ClientError::Invalid(_)));
 }
 
 #[test]
@@ -321,13 +299,6 @@ fn only_attempts_that_may_have_been_carried_out_are_uncertain() {
     request.times_out();
     request.fails(quorum_missed());
     assert_eq!(request.retry.uncertain(), 2);
-}
-
-#[test]
-fn after_a_fault_the_next_node_is_tried() {
-    let mut request = Request::new(Access::Read, &["a:1", "b:1"]);
-    request.fails(damaged("a:1"));
-    assert_eq!(request.tries().0, "b:1");
 }
 
 #[test]

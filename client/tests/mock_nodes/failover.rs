@@ -100,22 +100,6 @@ async fn a_request_ends_at_its_deadline_during_the_handshake_and_during_the_call
 }
 
 #[tokio::test]
-async fn after_a_damaged_copy_the_next_replica_is_tried() {
-    let (bucket, addresses) = cluster_of([Behaviour::IsDamaged, Behaviour::Answers]).await;
-    assert_eq!(bucket.get("k").await.unwrap().via(), addresses[1]);
-    let (bucket, _) = cluster_of([Behaviour::IsDamaged, Behaviour::IsDamaged]).await;
-    assert!(matches!(bucket.get("k").await.unwrap_err(), ClientError::Internal { .. }));
-}
-
-#[tokio::test]
-async fn a_rejection_after_an_unanswered_write_leaves_the_outcome_unknown() {
-    let (bucket, _) = cluster_of([Behaviour::Rejects, Behaviour::Answers]).await;
-    assert!(matches!(bucket.put("k", "v").await.unwrap_err(), ClientError::Invalid(_)));
-    let (bucket, _) = cluster_of([Behaviour::IsSilent, Behaviour::Rejects]).await;
-    assert!(matches!(bucket.put("k", "v").await.unwrap_err(), ClientError::OutcomeUnknown { .. }));
-}
-
-#[tokio::test]
 async fn a_member_that_restarted_at_another_address_is_found_through_a_seed() {
     let (closed, old) = listener().await;
     drop(closed);

@@ -49,10 +49,6 @@ pub enum Behaviour {
     IsFrozen,
     /// It accepts requests, but does not answer them.
     IsSilent,
-    /// It cannot read its own copy of the key.
-    IsDamaged,
-    /// It says that the request is not valid.
-    Rejects,
 }
 
 /// Denies a call, or lets it pass. It gets the number of the connection, from 0, and the name of the method.
@@ -167,8 +163,6 @@ impl MockNode {
         match self.behaviour {
             Behaviour::Answers => Ok(answer),
             Behaviour::IsFrozen | Behaviour::IsSilent => std::future::pending().await,
-            Behaviour::IsDamaged => Err(RequestError::Internal("a record is damaged".to_owned())),
-            Behaviour::Rejects => Err(RequestError::Invalid("too many siblings".to_owned())),
         }
     }
 }

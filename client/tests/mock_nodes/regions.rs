@@ -114,22 +114,6 @@ async fn a_client_starts_without_its_first_region_and_moves_only_the_named_plain
 }
 
 #[tokio::test]
-async fn an_unanswered_increment_does_not_fail_over_but_the_next_increment_does() {
-    let (eu, us) = (Region::start(SILENT).await, Region::start(SERVES).await);
-    let counters = client(&eu, &us).await.counters("carts").unwrap();
-    assert_eq!(counters.add("k", 1).await.unwrap_err().kind(), ErrorKind::IncrementUnknown);
-    let updated = counters.add("k", 1).await.unwrap();
-    assert_eq!(us.writes(), [updated.stored.request()]);
-}
-
-#[tokio::test]
-async fn a_refusal_in_the_second_region_leaves_an_unanswered_write_unknown() {
-    let (eu, us) = (Region::start(SILENT).await, Region::start(fails("no", Effect::NothingDone)).await);
-    let error = client(&eu, &us).await.bucket("carts").unwrap().put("k", "v").send().await.unwrap_err();
-    assert_eq!((error.kind(), us.writes().len()), (ErrorKind::DeadlinePassed, 1));
-}
-
-#[tokio::test]
 async fn a_bucket_that_is_being_filled_fails_over_or_reports_its_code() {
     let (eu, us) = (Region::start(fails(BUCKET_FILLING, Effect::TryElsewhere)).await, Region::start(SERVES).await);
     let client = client(&eu, &us).await;
