@@ -8,7 +8,7 @@ use std::time::Duration;
 use starling_core::keyring::KeyPurpose;
 use starling_proto::access::AccessRequest;
 use starling_proto::control::InjectedFaults;
-use starling_tests::{Cluster, Http, PATIENT_NODES, Starling, eventually, previous_release, program};
+use starling_tests::{Cluster, Http, PATIENT_NODES, Starling, eventually, program};
 
 const MINUTE: Duration = Duration::from_secs(60);
 /// A put that fails unless its coordinator reaches all three primaries.
@@ -53,18 +53,6 @@ async fn members_that_start_at_once_get_ready_without_a_dead_one() {
     for index in [1, 2] {
         wait_ready(cluster.http(index)).await;
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_node_gets_ready_among_peers_of_c5a66c9() {
-    let Some(previous_release) = previous_release() else { return };
-    let mut cluster = Cluster::start_build(3, previous_release).await;
-    cluster.stop(3);
-    cluster.set_build(None);
-    cluster.restart(3).await;
-    wait_ready(cluster.http(3)).await;
-    assert_eq!(cluster.status(3).await.unwrap().problems(), Some(Vec::new()));
-    Starling::of(&cluster).json(0, &["doctor"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -12,7 +12,7 @@ use starling_proto::data::{RequestError, spawn_client};
 use starling_proto::hello::{Class, Hello};
 use starling_proto::network::{Tcp, dial};
 use starling_proto::scan::{ScanContents, ScanRequest};
-use starling_tests::{Cluster, Starling, level, list, previous_release, short_or_soak, text};
+use starling_tests::{Cluster, Starling, level, list, short_or_soak, text};
 
 const WAIT: Duration = Duration::from_secs(30);
 
@@ -179,23 +179,4 @@ async fn a_user_who_may_not_read_can_delete_all_keys() {
     root.json(0, &["certs", "client", "alice"]);
     assert_eq!(root.json(0, &["delete-all", "carts", "-y", "--user", "alice"])["deleted"], 3);
     assert_eq!(root.run(&["keys", "carts"]).text(), "");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_commands_work_before_and_during_an_upgrade_from_c5a66c9() {
-    let Some(previous_release) = previous_release() else { return };
-    let mut cluster = Cluster::start_build(3, previous_release).await;
-    let starling = Starling::of(&cluster);
-    let all = fill(&cluster.patient_client().await.bucket("carts").unwrap(), 30, "all").await;
-    let exported = starling.run(&["export", "carts"]).text();
-    assert_eq!(exported.matches("value of").count(), 30);
-
-    cluster.stop(3);
-    cluster.set_build(None);
-    cluster.restart(3).await;
-    assert_eq!(scan_at(&cluster, 3).await.unwrap(), all, "old nodes compare their trees");
-    assert_eq!(starling.run(&["export", "carts"]).text(), exported);
-    cluster.kill(1);
-    assert_eq!(scan_at(&cluster, 3).await.unwrap(), all, "old nodes send outlines");
-    assert_eq!(starling.json(0, &["delete-all", "carts", "-y"])["deleted"], 30);
 }

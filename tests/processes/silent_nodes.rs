@@ -9,7 +9,7 @@ use starling_core::object::{SiblingMode, Value};
 use starling_core::request::RING_SIZE;
 use starling_proto::control::InjectedFaults;
 use starling_proto::data::PutRequest;
-use starling_tests::{Cluster, eventually, level, previous_release, put_request, texts};
+use starling_tests::{Cluster, eventually, level, put_request, texts};
 
 const ALICE: &str = "/buckets/carts/keys/alice";
 
@@ -108,15 +108,10 @@ async fn the_late_hedge_of_a_delete_that_found_no_value_spares_later_values() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_receipts_refuses_a_request_for_a_receipt() {
-    let mut clusters = vec![Cluster::start_with_flags(1, &["--retry-receipts", "off"]).await];
-    if let Some(node) = previous_release() {
-        clusters.push(Cluster::builder(1).program(node).start().await);
-    }
-    for cluster in clusters {
-        let id = [("Idempotency-Key", "order-17")];
-        cluster.http(1).send("PUT", ALICE, &id, "figs").await.expect(204);
-        cluster.http(1).send("PUT", &format!("{ALICE}?receipt_only=true"), &id, "figs").await.expect(400);
-    }
+    let cluster = Cluster::start_with_flags(1, &["--retry-receipts", "off"]).await;
+    let id = [("Idempotency-Key", "order-17")];
+    cluster.http(1).send("PUT", ALICE, &id, "figs").await.expect(204);
+    cluster.http(1).send("PUT", &format!("{ALICE}?receipt_only=true"), &id, "figs").await.expect(400);
 }
 
 /// The first delete finds no value, so only its retry writes a tombstone.

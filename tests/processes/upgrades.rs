@@ -1,8 +1,10 @@
 //! Upgrades from the releases, and rolling restarts. The README.txt of each fixture says how it was made.
 //!
-//! A test that runs two builds as peers must have `c5a66c9` in its name, so that `make old-upgrades` skips it.
+//! `make test` builds only the latest release. `make old-upgrades` builds each earlier release, and runs the tests that have
+//! its commit or `older_release` in their name.
 
 mod c5a66c9;
+mod c6244a5b;
 mod data_types;
 #[path = "../fixtures/5c3b54d/client.rs"]
 #[expect(dead_code, reason = "the tests call `run`, not `main`")]
@@ -29,27 +31,28 @@ use starling_tests::{
     texts,
 };
 
+use crate::health::wait_ready;
+
 const ALICE: &str = "/buckets/carts/keys/alice";
 const VCLOCK: &str = "X-Riak-Vclock";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rolling_upgrade_from_c5a66c9_fails_no_request() {
+async fn a_rolling_upgrade_from_the_previous_release_fails_no_request() {
     let Some(previous_release) = previous_release() else { return };
     replace_builds(Cluster::builder(5).secure().program(previous_release).start().await, None).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rolling_downgrade_to_c5a66c9_fails_no_request() {
+async fn a_rolling_downgrade_to_the_previous_release_fails_no_request() {
     let Some(previous_release) = previous_release() else { return };
-    let mut cluster = Cluster::start_with_flags(5, &["--retry-receipts", "off"]).await;
+    let cluster = Cluster::start(3).await;
     let retry = [("Idempotency-Key", "order-17"), ("X-Starling-Retry", "true")];
     cluster.http(1).send("PUT", "/buckets/orders/keys/17", &retry, "figs").await.expect(204);
-    cluster.set_flags(&[]);
     replace_builds(cluster, Some(previous_release)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_previous_release_opens_the_directory_of_a_killed_node() {
+async fn an_older_release_opens_the_directory_of_a_killed_node() {
     let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::start(1).await;
     let large = "beans ".repeat(20_000);
@@ -68,7 +71,8 @@ async fn the_previous_release_opens_the_directory_of_a_killed_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_of_the_previous_release_reports_its_refused_writes() {
+#[ignore = "needs `make old-upgrades`"]
+async fn a_node_of_5c3b54d_reports_its_refused_writes() {
     let Some(previous_release) = previous_release() else { return };
     let cluster = Cluster::builder(1).program(previous_release).start().await;
     Starling::of(&cluster).json(0, &["bucket", "set", "carts", "--max-siblings", "2"]);
@@ -83,7 +87,7 @@ async fn a_node_of_the_previous_release_reports_its_refused_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_with_nodes_of_c5a66c9_changes_its_users_and_its_ring() {
+async fn a_cluster_with_nodes_of_the_previous_release_changes_its_users_and_its_ring() {
     let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::builder(5).secure().program(previous_release).start().await;
     cluster.set_build(None);
@@ -106,16 +110,21 @@ async fn a_cluster_with_nodes_of_c5a66c9_changes_its_users_and_its_ring() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_for_the_client_of_5c3b54d_runs_with_todays_client_on_nodes_of_both_builds() {
-    let builders = previous_release().map(|node| Cluster::builder(3).program(node)).into_iter();
-    for builder in builders.chain([Cluster::builder(3)]) {
-        let cluster = builder.secure().start().await;
-        program_of_5c3b54d::run(cluster.address(1), cluster.certs().path()).await.unwrap();
-    }
+async fn a_program_for_the_client_of_5c3b54d_runs_with_todays_client() {
+    let cluster = Cluster::start_secure(3).await;
+    program_of_5c3b54d::run(cluster.address(1), cluster.certs().path()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_built_against_the_previous_release_runs_on_todays_nodes() {
+#[ignore = "needs `make old-upgrades`"]
+async fn a_program_for_the_client_of_5c3b54d_runs_with_todays_client_on_the_released_nodes() {
+    let Some(node) = previous_release() else { return };
+    let cluster = Cluster::builder(3).program(node).secure().start().await;
+    program_of_5c3b54d::run(cluster.address(1), cluster.certs().path()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_built_against_an_older_release_runs_on_todays_nodes() {
     let Some(previous_release) = previous_release() else { return };
     let cluster = Cluster::start_secure(3).await;
     let mut client = Command::new(previous_release.with_file_name("client"));
@@ -129,7 +138,7 @@ async fn replace_builds(mut cluster: Cluster, program: Option<PathBuf>) {
     let load = Load::on(&cluster, &recorder).await;
     load.wait_for_rounds(100).await;
     cluster.set_build(program);
-    for index in 1..=5 {
+    for index in 1..=cluster.size() {
         cluster.stop(index);
         load.wait_for_rounds(50).await;
         cluster.restart(index).await;
@@ -140,7 +149,7 @@ async fn replace_builds(mut cluster: Cluster, program: Option<PathBuf>) {
     }
     load.end().await;
     recorder.judge(&mut cluster, &[AcknowledgedWriteLost, ReplicasDiffer]).await;
-    for index in 1..=5 {
+    for index in 1..=cluster.size() {
         cluster.verify(index).await;
     }
 }
@@ -288,7 +297,9 @@ async fn check_mixed_builds(cluster: &Cluster, replaced: usize) {
     let status = Starling::of(cluster).json(0, &["cluster", "status"]);
     let mut builds: Vec<&serde_json::Value> = list(&status["nodes"]).iter().map(|node| &node["build"]).collect();
     builds.dedup();
-    assert_eq!(builds.len(), if replaced == 5 { 1 } else { 2 }, "{status}");
+    assert_eq!(builds.len(), if replaced == cluster.size() { 1 } else { 2 }, "{status}");
+
+    wait_ready(cluster.http(replaced)).await;
 
     let names = cluster.client().await.bucket("names").unwrap();
     eventually("replicas of both builds store a write", || async {
@@ -301,10 +312,10 @@ async fn check_mixed_builds(cluster: &Cluster, replaced: usize) {
     names.put("k".repeat(1_500), "a long key").await.unwrap();
 }
 
-/// A conditional write is forwarded to the first primary. Nodes 1 and 5 differ in their build until the last step.
+/// A conditional write is forwarded to the first primary. The first and the last node differ in their build until the last step.
 async fn check_write_options(cluster: &Cluster, replaced: usize) {
     let client = cluster.client().await;
-    for (through, first_primary) in [(1, 5), (5, 1)] {
+    for (through, first_primary) in [(1, cluster.size()), (cluster.size(), 1)] {
         let mut keys = (0..).map(|number| format!("{replaced}-{number}"));
         let key = keys.find(|key| cluster.primaries(&client, "options", key)[0] == first_primary).unwrap();
         let (http, path) = (cluster.http(through), format!("/buckets/options/keys/{key}"));
@@ -321,10 +332,11 @@ async fn check_write_options(cluster: &Cluster, replaced: usize) {
         assert!(expires.is_some() && read.expires(0) == expires, "{expires:?}, then {:?}", read.expires(0));
     }
     assert_eq!(client.bucket("options").unwrap().keys().await.unwrap().keys.len(), 2 * replaced);
+    assert_eq!(Starling::of(cluster).run(&["export", "options"]).text().matches("figs,milk").count(), 2 * replaced);
 }
 
 async fn check_admin_commands(cluster: &Cluster, replaced: usize) {
-    for (through, other) in [(1, 5), (5, 1)] {
+    for (through, other) in [(1, cluster.size()), (cluster.size(), 1)] {
         let bucket = format!("set-{replaced}-{through}");
         Starling::of_node(cluster, through).json(0, &["bucket", "set", &bucket, "--ttl", "1h"]);
         eventually("the setting reaches the other build", || async {

@@ -1,15 +1,15 @@
-//! Clients and nodes of c5a66c9 cannot decode the name of an ordered bucket, so they must never get one.
+//! Clients of c5a66c9 cannot decode the name of an ordered bucket, so they must never get one.
 
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use starling_client::ErrorKind;
-use starling_core::name::BucketType;
-use starling_core::region::{LinkChange, LinkRequest, Patterns};
+use starling_core::name::BucketName;
+use starling_core::ring::{Epoch, LogDecree};
+use starling_core::settings::AnySetting;
 use starling_core::wall::WallTime;
 use starling_proto::call_within;
-use starling_proto::control::{ControlChannel, call};
+use starling_proto::control::{ControlChannel, SettingsChange, call};
 use starling_proto::hello::{Class, Features, Hello};
 use starling_proto::network::{Tcp, dial};
 use starling_tests::{Cluster, Starling, blocking, eventually, list, previous_release, texts};
@@ -20,55 +20,8 @@ use crate::regions::{drained, link, wait_for_links};
 const WITHIN: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ordered_keys_wait_until_no_node_of_a_linked_region_runs_c5a66c9() {
-    let Some(previous_release) = previous_release() else { return };
-    let builder = |nodes| Cluster::builder(nodes).partitions(8);
-    let (eu, mut us) = tokio::join!(builder(1).start(), builder(2).program(previous_release).start());
-    let listed = us.patient_client().await.buckets_of(BucketType::Ordered).await;
-    assert_eq!(listed.unwrap_err().kind(), ErrorKind::Unsupported, "backups rely on this kind");
-
-    let carts = eu.patient_client().await.ordered("carts").unwrap();
-    link(&us, "eu", &eu).await;
-    carts.put("alice/1", "figs").await.unwrap();
-    link(&eu, "us", &us).await;
-    assert_only_plain_keys_cross(&eu, &us, "through an old gateway").await;
-    let refused = carts.put("alice/2", "milk").await.unwrap_err().to_string();
-    assert!(refused.contains("the region us runs a release without the bucket type"), "{refused}");
-    let (addresses, buckets) = (vec![eu.address(1).to_owned()], Patterns(["more".parse().unwrap()].into()));
-    let request = call::link_region(LinkRequest { name: "eu".parse().unwrap(), addresses, buckets, rate: None });
-    let refused = us.control(1).await.unwrap().try_ask(request, WITHIN).await.unwrap_err().to_string();
-    assert!(refused.contains("carts (ordered) needs a newer release"), "{refused}");
-    let status = released_control(&eu).await.ask(call_within(WITHIN), &call::regions()).await.unwrap();
-    assert_eq!(status.links[0].set_aside_because.as_ref().unwrap().0.label(), "carts");
-
-    change_link(&eu, LinkChange::Pause).await;
-    us.set_build(None);
-    us.stop(1);
-    us.restart(1).await;
-    eventually("the gateway knows of the old member", || async {
-        let status = us.http(1).get("/types/ordered/buckets/carts/keys/alice").await.status;
-        if status == 409 { Ok(()) } else { Err(status.to_string()) }
-    })
-    .await;
-    change_link(&eu, LinkChange::Resume).await;
-    eventually("the gateway is current", || async { carts.put("alice/2", "milk").await.map_err(|it| it.to_string()) })
-        .await;
-    wait_for_links(&eu, "the gateway has refused both keys", |link| link.set_aside >= 2).await;
-    assert_only_plain_keys_cross(&eu, &us, "beside an old member").await;
-    assert!(us.patient_client().await.buckets_of(BucketType::Ordered).await.unwrap().is_empty());
-
-    us.stop(2);
-    us.restart(2).await;
-    tokio::join!(drained(&eu), drained(&us));
-    assert_eq!(us.patient_client().await.ordered("carts").unwrap().range("alice").await.unwrap().entries.len(), 2);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_client_of_c5a66c9_works_in_a_region_that_was_filled_with_ordered_keys() {
-    let start = || Cluster::builder(1).partitions(8).start();
-    let (eu, us) = tokio::join!(start(), start());
-    eu.patient_client().await.ordered("carts").unwrap().put("alice/1", "figs").await.unwrap();
-    link(&us, "eu", &eu).await;
+    let (eu, us) = begin_fill().await;
     let released = released_control(&us).await;
     let status = released.ask(call_within(WITHIN), &call::regions()).await.unwrap();
     assert_eq!(status.links[0].link.filling.first().unwrap().label(), "carts");
@@ -85,8 +38,26 @@ async fn a_client_of_c5a66c9_works_in_a_region_that_was_filled_with_ordered_keys
     assert!(released.ask(call_within(WITHIN), &call::settings()).await.unwrap().registers(readings.name()).is_none());
     assert!(released.ask(call_within(WITHIN), &call::busiest_keys()).await.unwrap().keys.is_empty());
 
-    // The program decodes the layout and the layout log.
+    assert_backups_are_refused_at(&released, "readings").await;
+
+    let log = released.ask(call_within(WITHIN), &call::log(Epoch(0))).await.unwrap().unwrap();
+    let meshes =
+        log.iter().filter_map(|entry| if let LogDecree::Regions(mesh) = &entry.decree { Some(mesh) } else { None });
+    let filled = meshes.flat_map(|mesh| mesh.links.values()).flat_map(|link| &link.filling);
+    assert_eq!(Vec::from_iter(filled.map(BucketName::label)), ["carts"]);
+    assert!(log.windows(2).all(|pair| pair[1].parent == Some(pair[0].checksum())));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs `make old-upgrades`"]
+async fn the_cli_of_c5a66c9_works_in_a_region_that_was_filled_with_ordered_keys() {
     let Some(node) = previous_release() else { return };
+    let (eu, us) = begin_fill().await;
+    link(&eu, "us", &us).await;
+    drained(&us).await;
+    us.patient_client().await.ordered("readings").unwrap().ensure_overwriting(None).await.unwrap();
+
+    // The program decodes the layout and the layout log.
     let output = blocking(|| Command::new(node.with_file_name("client")).arg(us.address(1)).output()).unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     assert_cluster_backups_are_refused(&released_cli(&eu, &node));
@@ -111,6 +82,7 @@ async fn a_client_of_c5a66c9_works_in_a_region_that_was_filled_with_ordered_keys
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs `make old-upgrades`"]
 async fn the_cli_and_the_node_of_c5a66c9_lose_no_index() {
     let Some(node) = previous_release() else { return };
     let mut cluster = Cluster::builder(1).partitions(8).start().await;
@@ -150,6 +122,28 @@ async fn the_cli_and_the_node_of_c5a66c9_lose_no_index() {
     assert!(last_backup(&cluster, "single").await.is_some());
 }
 
+/// Only `us` has linked the other region, so it waits for the ordered keys of `eu`.
+async fn begin_fill() -> (Cluster, Cluster) {
+    let start = || Cluster::builder(1).partitions(8).start();
+    let (eu, us) = tokio::join!(start(), start());
+    eu.patient_client().await.ordered("carts").unwrap().put("alice/1", "figs").await.unwrap();
+    link(&us, "eu", &eu).await;
+    (eu, us)
+}
+
+/// Makes the calls by which a node recognises a backup of the whole cluster, and a backup of one bucket.
+async fn assert_backups_are_refused_at(released: &ControlChannel, bucket: &str) {
+    released.ask(call_within(WITHIN), &call::layout()).await.unwrap();
+    released.ask(call_within(WITHIN), &call::settings()).await.unwrap();
+    let refused = released.ask(call_within(WITHIN), &call::whoami()).await.unwrap_err();
+    assert!(refused.to_string().contains("upgrade the CLI"), "{refused}");
+
+    let changes = [(AnySetting::LAST_BACKUP.to_owned(), Some("1000".to_owned()))].into();
+    let record = call::change_settings(SettingsChange { bucket: bucket.parse().unwrap(), changes });
+    let refused = released.ask(call_within(WITHIN), &record).await.unwrap().unwrap_err();
+    assert!(refused.to_string().contains("upgrade the CLI"), "{refused}");
+}
+
 fn released_cli(cluster: &Cluster, node: &Path) -> Cli {
     Cli(Starling::of(cluster).with_program(node.with_file_name("starling")))
 }
@@ -181,20 +175,6 @@ async fn assert_bucket_backup_is_not_recorded(cluster: &Cluster, released: &Cli,
 async fn last_backup(cluster: &Cluster, name: &str) -> Option<WallTime> {
     let settings = cluster.control(1).await.unwrap().settings(WITHIN).await.unwrap();
     settings.backup_times().find(|(bucket, _)| bucket.label() == name).map(|(_, time)| time)
-}
-
-async fn assert_only_plain_keys_cross(eu: &Cluster, us: &Cluster, key: &'static str) {
-    eu.patient_client().await.bucket("carts").unwrap().put(key, "tea").await.unwrap();
-    let carts = us.patient_client().await.bucket("carts").unwrap();
-    eventually("the plain key arrives", || async {
-        carts.get(key).await.is_ok_and(|read| read.is_found()).then_some(()).ok_or("it is missing".to_owned())
-    })
-    .await;
-    wait_for_links(eu, "the ordered keys are set aside", |link| link.set_aside > 0 && link.problem.is_none()).await;
-}
-
-async fn change_link(eu: &Cluster, change: LinkChange) {
-    eu.control(1).await.unwrap().try_ask(call::change_link("us".parse().unwrap(), change), WITHIN).await.unwrap();
 }
 
 /// A connection that announces the bucket types of c5a66c9.

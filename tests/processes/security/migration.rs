@@ -12,25 +12,14 @@ use starling_proto::conditions::Protection;
 use starling_proto::connection::{client_limits, client_transport};
 use starling_proto::hello::{Class, Features, Hello};
 use starling_proto::network::{Tcp, dial};
-use starling_tests::{Cluster, Load, Recorder, Starling, eventually, previous_release, program, texts};
+use starling_tests::{Cluster, Load, Recorder, Starling, eventually, program, texts};
 
 use crate::security::WITHIN;
 
+/// Follows the runbook's steps to secure a cluster, under load.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_open_cluster_becomes_secure_by_rolling_restarts_and_fails_no_request() {
-    secure_under_load(Cluster::start(3).await).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_of_c5a66c9_is_upgraded_and_secured_in_the_same_restarts() {
-    let Some(previous_release) = previous_release() else { return };
-    let mut cluster = Cluster::start_build(3, previous_release).await;
-    cluster.set_build(None);
-    secure_under_load(cluster).await;
-}
-
-/// Follows the runbook's steps to secure a cluster, under load.
-async fn secure_under_load(mut cluster: Cluster) {
+    let mut cluster = Cluster::start(3).await;
     let recorder = Recorder::default();
     let load = Load::on(&cluster, &recorder).await;
     load.wait_for_rounds(50).await;

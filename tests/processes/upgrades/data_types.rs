@@ -17,7 +17,7 @@ async fn set_ttl_of_views(cluster: &Cluster, client: &Client, index: usize) -> R
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs `make old-upgrades`"]
-async fn bucket_types_are_refused_in_words_until_all_nodes_are_upgraded_together_and_then_prevent_a_downgrade() {
+async fn nodes_of_5c3b54d_refuse_bucket_types_in_words_and_refuse_a_directory_that_has_them() {
     let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::builder(3).program(previous_release.clone()).start().await;
     let client = cluster.patient_client().await;

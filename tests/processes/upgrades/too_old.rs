@@ -1,11 +1,14 @@
-//! Nodes before c5a66c9 speak only protocol 1, and are refused as peers.
+//! Nodes before c6244a5b are refused as members, and as nodes of a linked region.
 
 use std::time::Duration;
 
+use starling_core::ids::ClusterId;
+use starling_core::region::{LinkRequest, Patterns, RegionId};
 use starling_core::settings::SettingsChecksum;
 use starling_gossip::{Announcement, Gossip, HintTargets, Settings, ShortText, Standing, Timing};
+use starling_proto::call_within;
 use starling_proto::compat::releases::UPGRADE_PATH;
-use starling_proto::control::NodeStatus;
+use starling_proto::control::{ControlChannel, NodeStatus, call};
 use starling_proto::hello::{
     self, Class, Features, Hello, HelloError, HelloRefused, NodeIdentity, PEER_PROTOCOLS, ProtocolRange, ServerHello,
 };
@@ -14,39 +17,55 @@ use starling_tests::{Cluster, Starling, eventually, level, previous_release, tex
 
 const WITHIN: Duration = Duration::from_secs(30);
 const PROTOCOL_1: ProtocolRange = ProtocolRange { oldest: 1, newest: 1 };
-const OF_227E1FB: Features = Features((1 << 10) - 1);
-const OF_5C3B54D: Features = Features((1 << 22) - 1);
+/// The protocols and features that a release announces.
+const OF_227E1FB: Release = (PROTOCOL_1, Features((1 << 10) - 1));
+const OF_5C3B54D: Release = (PROTOCOL_1, Features((1 << 22) - 1));
+const OF_C5A66C9: Release = (ProtocolRange { oldest: 1, newest: 2 }, Features((1 << 27) - 1));
+
+type Release = (ProtocolRange, Features);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_of_protocol_1_is_refused_in_both_directions_with_the_upgrade_path() {
-    let mut cluster = Cluster::start(2).await;
-    let n2 = cluster.status(2).await.unwrap();
-    let node = NodeIdentity { node: n2.node, name: n2.name, run: n2.run };
-    cluster.kill(2);
-
-    for class in [Class::Peer, Class::Bulk, Class::Control] {
-        for features in [OF_227E1FB, OF_5C3B54D] {
-            let hello = Hello { protocols: PROTOCOL_1, features, ..Hello::of_node(class, n2.cluster, node.clone()) };
-            let refused = dial(&Tcp, cluster.address(1), &hello, WITHIN).await.err();
-            assert!(
-                matches!(refused, Some(HelloError::NotWelcome(HelloRefused::Protocol(PEER_PROTOCOLS)))),
-                "{refused:?}"
-            );
-        }
-    }
-    wait_for_log(&cluster, 1, "refused a connection", UPGRADE_PATH).await;
-
-    let welcome = ServerHello { protocol: 1, cluster: n2.cluster, node, features: OF_5C3B54D, build: String::new() };
-    answer_hellos(cluster.address(2), welcome);
-    wait_for_log(&cluster, 1, "cannot connect", UPGRADE_PATH).await;
+async fn a_member_of_protocol_1_is_refused_in_both_directions_with_the_upgrade_path() {
+    check_refusal_of_member(&[OF_5C3B54D, OF_227E1FB]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_gossip_of_a_member_of_protocol_1_raises_a_problem_and_stops_no_request() {
+async fn a_member_without_ordered_buckets_is_refused_in_both_directions_with_the_upgrade_path() {
+    check_refusal_of_member(&[OF_C5A66C9]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_region_without_ordered_buckets_is_refused_in_both_directions_with_the_upgrade_path() {
+    let mut cluster = Cluster::start(2).await;
+    let n2 = cluster.status(2).await.unwrap();
+    let buckets = Patterns(["carts".parse().unwrap()].into());
+    let (protocols, features) = OF_C5A66C9;
+    let hello = Hello { protocols, features, ..Hello::of_client(Class::Control, Some(ClusterId(7))) };
+    let (stream, answer) = dial(&Tcp, cluster.address(1), &hello, WITHIN).await.unwrap();
+    let link = ControlChannel::spawn(stream, &answer);
+    let inventory = link.ask(call_within(WITHIN), &call::link_inventory(buckets.clone())).await.unwrap();
+    let region = RegionId { origin: ClusterId(7), cluster: ClusterId(7) };
+    let heartbeat = link.ask(call_within(WITHIN), &call::link_heartbeat(region, None)).await.unwrap();
+    for refused in [inventory.unwrap_err(), heartbeat.unwrap_err()] {
+        assert!(refused.to_string().contains(UPGRADE_PATH), "{refused}");
+    }
+
+    // The old gateway takes the free address of n2.
+    cluster.kill(2);
+    let node = NodeIdentity { node: n2.node, name: n2.name, run: n2.run };
+    answer_hellos(cluster.address(2), OF_C5A66C9, Some(region.cluster), node);
+    let addresses = vec![cluster.address(2).to_owned()];
+    let request = call::link_region(LinkRequest { name: "us".parse().unwrap(), addresses, buckets, rate: None });
+    let refused = cluster.control(1).await.unwrap().try_ask(request, WITHIN).await.unwrap_err();
+    assert!(refused.to_string().contains(UPGRADE_PATH), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_gossip_of_a_member_that_is_too_old_raises_a_problem_and_stops_no_request() {
     let mut cluster = Cluster::start(4).await;
     let n3 = cluster.status(3).await.unwrap();
     cluster.kill(3);
-    let _gossip = gossip_as_5c3b54d(&cluster, 3, n3).await;
+    let _gossip = gossip_as_c5a66c9(&cluster, 3, n3).await;
     for index in [1, 2, 4] {
         check_problem(&cluster, index, "it refuses n3").await;
     }
@@ -58,7 +77,7 @@ async fn the_gossip_of_a_member_of_protocol_1_raises_a_problem_and_stops_no_requ
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs `make old-upgrades`"]
-async fn a_rolling_upgrade_from_5c3b54d_is_refused_and_a_restart_of_all_nodes_completes_it() {
+async fn a_rolling_upgrade_from_a_much_older_release_is_refused_and_a_restart_of_all_nodes_completes_it() {
     let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::builder(3).program(previous_release).start().await;
     cluster.patient_client().await.bucket("carts").unwrap().put("alice", "figs").await.unwrap();
@@ -66,7 +85,7 @@ async fn a_rolling_upgrade_from_5c3b54d_is_refused_and_a_restart_of_all_nodes_co
     cluster.set_build(None);
     cluster.launch(1);
     check_problem(&cluster, 1, "it refuses n2, n3").await;
-    wait_for_log(&cluster, 2, "refused a connection", "protocol versions").await;
+    wait_for_log(&cluster, 2, "connect", "protocol versions").await;
     cluster.http(1).get("/readyz").await.expect(503);
 
     for index in 1..=3 {
@@ -75,6 +94,29 @@ async fn a_rolling_upgrade_from_5c3b54d_is_refused_and_a_restart_of_all_nodes_co
     cluster.restart_all().await;
     let carts = cluster.patient_client().await.bucket("carts").unwrap();
     assert_eq!(texts(&carts.get("alice").r(level("all")).await.unwrap()), ["figs"]);
+}
+
+/// Each release dials n1 in the place of n2. The first release also answers there.
+async fn check_refusal_of_member(releases: &[Release]) {
+    let mut cluster = Cluster::start(2).await;
+    let n2 = cluster.status(2).await.unwrap();
+    let node = NodeIdentity { node: n2.node, name: n2.name, run: n2.run };
+    cluster.kill(2);
+
+    for class in [Class::Peer, Class::Bulk, Class::Control] {
+        for &(protocols, features) in releases {
+            let hello = Hello { protocols, features, ..Hello::of_node(class, n2.cluster, node.clone()) };
+            let refused = dial(&Tcp, cluster.address(1), &hello, WITHIN).await.err();
+            assert!(
+                matches!(refused, Some(HelloError::NotWelcome(HelloRefused::Protocol(PEER_PROTOCOLS)))),
+                "{refused:?}"
+            );
+        }
+    }
+    wait_for_log(&cluster, 1, "refused a connection", UPGRADE_PATH).await;
+
+    answer_hellos(cluster.address(2), releases[0], n2.cluster, node);
+    wait_for_log(&cluster, 1, "cannot connect", UPGRADE_PATH).await;
 }
 
 async fn wait_for_log(cluster: &Cluster, index: usize, event: &str, reason: &str) {
@@ -94,28 +136,30 @@ async fn check_problem(cluster: &Cluster, index: usize, cause: &str) {
     .await;
 }
 
-/// Answers each hello as a node of protocol 1 does.
-fn answer_hellos(address: &str, welcome: ServerHello) {
+/// Answers each hello as a node of this release does.
+fn answer_hellos(address: &str, (protocols, features): Release, cluster: Option<ClusterId>, node: NodeIdentity) {
     let listener = Tcp::listen(address.parse().unwrap()).unwrap();
+    let welcome = move |protocol| ServerHello { protocol, cluster, node: node.clone(), features, build: String::new() };
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let Ok(received) = hello::accept(&mut stream).await else { continue };
-            let accepted = PROTOCOL_1.common(received.protocols).map(|_| welcome.clone());
-            drop(hello::answer(&mut stream, &accepted.ok_or(HelloRefused::Protocol(PROTOCOL_1))).await);
+            let reply = protocols.common(received.protocols).map(&welcome).ok_or(HelloRefused::Protocol(protocols));
+            drop(hello::answer(&mut stream, &reply).await);
         }
     });
 }
 
-/// Gossips as if the stopped member had restarted with 5c3b54d.
-async fn gossip_as_5c3b54d(cluster: &Cluster, index: usize, member: NodeStatus) -> Gossip {
+/// Gossips as if the stopped member had restarted with c5a66c9.
+async fn gossip_as_c5a66c9(cluster: &Cluster, index: usize, member: NodeStatus) -> Gossip {
+    let (protocols, features) = OF_C5A66C9;
     let announcement = Announcement {
         name: member.name,
         zone: format!("z{index}").parse().unwrap(),
         run: member.run,
         address: cluster.address(index).parse().unwrap(),
-        protocol: 1..=1,
-        features: OF_5C3B54D.0,
-        build: ShortText::new("5c3b54d"),
+        protocol: protocols.oldest..=protocols.newest,
+        features: features.0,
+        build: ShortText::new("c5a66c9"),
         cluster: member.cluster,
         layout: None,
         log: None,

@@ -7,7 +7,8 @@ use serde_json::Value;
 /// Each line has the heading of a section, a tab, and an example that a release has printed.
 const RELEASED: &str = concat!(
     include_str!("../../../../tests/fixtures/5c3b54d/reports.tsv"),
-    include_str!("../../../../tests/fixtures/c5a66c9/reports.tsv")
+    include_str!("../../../../tests/fixtures/c5a66c9/reports.tsv"),
+    include_str!("../../../../tests/fixtures/c6244a5b/reports.tsv")
 );
 
 #[test]

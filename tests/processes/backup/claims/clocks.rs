@@ -84,7 +84,8 @@ async fn a_fast_clock_of_the_cli_hides_no_later_backup_and_expires_no_value() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_gives_up_its_fast_clock_when_the_upgraded_cluster_tells_the_time() {
+#[ignore = "needs `make old-upgrades`"]
+async fn a_follower_gives_up_its_fast_clock_when_a_cluster_of_c5a66c9_is_upgraded_and_tells_the_time() {
     let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::builder(1).secure().program(previous_release).start().await;
     cluster.add_user("saver", &["read:*", "list:*", "settings:*"], None).await;

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use starling_client::watch::{Event, Watch};
-use starling_client::{Action, Client, ErrorKind};
+use starling_client::{Action, Client};
 use starling_core::layout::LayoutVersion;
 use starling_tests::{Cluster, eventually, previous_release, text, texts};
 
 use super::program;
 use crate::regions::{drained, link};
+use crate::upgrades::c5a66c9::program as earlier_program;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_types_a_consumer_and_a_link_continue_through_a_rolling_upgrade() {
@@ -21,8 +22,10 @@ async fn all_types_a_consumer_and_a_link_continue_through_a_rolling_upgrade() {
     link(&eu, "us", &us).await;
     link(&us, "eu", &eu).await;
     let client = eu.patient_client().await;
-    let token = program::run(&client, eu.address(1)).await.unwrap();
-    // The program changes the ring. A cursor that is taken during that change may have to scan again.
+    program::run(&client).await.unwrap();
+    client.ordered("carts").unwrap().create_index("by-round", ["round"]).await.unwrap();
+    let token = earlier_program::run(&client, eu.address(1)).await.unwrap();
+    // That program changes the ring. A cursor that is taken during that change may have to scan again.
     for index in 1..=3 {
         eu.wait_settled(index, LayoutVersion(2)).await;
     }
@@ -34,7 +37,6 @@ async fn all_types_a_consumer_and_a_link_continue_through_a_rolling_upgrade() {
     let mut writes = Writes { rounds: 0, token };
     eu.set_build(None);
     for index in 1..=3 {
-        assert_transactions_are_refused(&eu).await;
         eu.stop(index);
         writes.add_round(&eu, &us).await;
         eu.restart(index).await;
@@ -42,19 +44,12 @@ async fn all_types_a_consumer_and_a_link_continue_through_a_rolling_upgrade() {
         writes.check(&eu, &us).await;
         pass_cursor_around(&eu).await;
     }
-    // Strict keys stay in their region, so the old region is no obstacle.
-    let stock = client.strict("stock").unwrap();
-    eventually("transactions work, and the refused ones have written nothing", || async {
-        let actions = ["figs", "tea"].map(|key| Action::put(&stock, key, "1").if_absent());
-        client.transaction().actions(actions).name("first").await.map_err(|error| error.to_string())
-    })
-    .await;
     us.set_build(None);
     us.stop(1);
     us.restart(1).await;
     writes.add_round(&eu, &us).await;
     writes.check(&eu, &us).await;
-    program::check_regional(&eu.patient_client().await).await.unwrap();
+    earlier_program::check_regional(&eu.patient_client().await).await.unwrap();
 
     let written: BTreeSet<Bytes> = writes.names().into_iter().map(Bytes::from).collect();
     eventually("the consumer has all writes of both regions", || async {
@@ -64,17 +59,6 @@ async fn all_types_a_consumer_and_a_link_continue_through_a_rolling_upgrade() {
     })
     .await;
     consumer.abort();
-}
-
-/// An old node does not know the requests, and a new node knows of the old member.
-async fn assert_transactions_are_refused(cluster: &Cluster) {
-    let client = cluster.patient_client().await;
-    let stock = client.strict("stock").unwrap();
-    let written = client.transaction().actions(["figs", "tea"].map(|key| Action::put(&stock, key, "1"))).await;
-    let read = client.snapshot([(&stock, "figs"), (&stock, "tea")]).await;
-    for error in [written.unwrap_err(), read.unwrap_err()] {
-        assert!(error.kind() == ErrorKind::Unsupported && error.to_string().contains("upgrade"), "{error}");
-    }
 }
 
 /// Fails at a reset, because an upgrade must not cost a scan.
@@ -117,19 +101,29 @@ impl Writes {
         let name = name(self.rounds, region);
         client.bucket("carts").unwrap().put(name.clone(), name.clone()).await.unwrap();
         client.counters("carts").unwrap().add("rounds", 1).await.unwrap();
+        let order = format!(r#"{{"round":{}}}"#, self.rounds);
+        client.ordered("carts").unwrap().put(format!("rounds/{name}"), order).await.unwrap();
         client.sets("carts").unwrap().add("rounds", [name]).await.unwrap();
         client.maps("carts").unwrap().update("rounds").add("sum", 1).await.unwrap();
-        assert_eq!(client.strict("carts").unwrap().add("rounds", 1).await.unwrap(), self.rounds);
+        let strict = client.strict("carts").unwrap();
+        client.transaction().actions(["rounds", "sum"].map(|key| Action::add(&strict, key, 1))).await.unwrap();
+        assert_eq!(strict.add("rounds", 1).await.unwrap(), 2 * self.rounds);
     }
 
     async fn check(&self, eu: &Cluster, us: &Cluster) {
         tokio::join!(drained(eu), drained(us));
+        let in_eu = eu.patient_client().await;
+        program::check(&in_eu).await.unwrap();
+        let indexed = in_eu.ordered("carts").unwrap().query("by-round").await.unwrap();
+        assert_eq!(indexed.matches.len(), self.names().len());
         for region in [eu, us] {
             let client = region.patient_client().await;
-            program::check_mergeable(&client).await.unwrap();
+            earlier_program::check_mergeable(&client).await.unwrap();
             for name in self.names() {
                 assert_eq!(texts(&client.bucket("carts").unwrap().get(name.clone()).await.unwrap()), [name]);
             }
+            let orders = client.ordered("carts").unwrap().range("rounds").await.unwrap();
+            assert_eq!(orders.entries.len(), self.names().len());
             assert_eq!(client.counters("carts").unwrap().get("rounds").await.unwrap().value, 2 * self.rounds);
             assert_eq!(client.sets("carts").unwrap().get("rounds").await.unwrap().value, self.names());
             assert_eq!(
