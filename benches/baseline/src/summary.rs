@@ -98,7 +98,8 @@ impl Line {
             return String::new();
         }
         let Line(_, _, position, row, column, _) = self;
-        let table = section.split("\n\n").filter(|block| block.starts_with('|')).nth(*position).unwrap_or_default();
+        let mut tables = section.trim_start().split("\n\n").filter(|block| block.starts_with('|'));
+        let table = tables.nth(*position).unwrap_or_default();
         let row = row.replace("{}", name);
         match (look_up(table, &row, &column.replace("{}", name)), look_up(table, &row, "failed")) {
             (None, _) => "no result".to_owned(),
