@@ -8,10 +8,10 @@ use starling_core::name::BucketName;
 use starling_core::ring::{Epoch, LogDecree};
 use starling_core::settings::AnySetting;
 use starling_core::wall::WallTime;
-use starling_proto::call_within;
 use starling_proto::control::{ControlChannel, SettingsChange, call};
 use starling_proto::hello::{Class, Features, Hello};
 use starling_proto::network::{Tcp, dial};
+use starling_proto::{RpcError, call_within};
 use starling_tests::{Cluster, Starling, blocking, eventually, list, previous_release, texts};
 
 use super::cli::Cli;
@@ -136,7 +136,7 @@ async fn assert_backups_are_refused_at(released: &ControlChannel, bucket: &str) 
     released.ask(call_within(WITHIN), &call::layout()).await.unwrap();
     released.ask(call_within(WITHIN), &call::settings()).await.unwrap();
     let refused = released.ask(call_within(WITHIN), &call::whoami()).await.unwrap_err();
-    assert!(refused.to_string().contains("upgrade the CLI"), "{refused}");
+    assert!(matches!(&refused, RpcError::Server(error) if error.detail.contains("upgrade the CLI")), "{refused:?}");
 
     let changes = [(AnySetting::LAST_BACKUP.to_owned(), Some("1000".to_owned()))].into();
     let record = call::change_settings(SettingsChange { bucket: bucket.parse().unwrap(), changes });

@@ -23,7 +23,8 @@ async fn directories_open_with_their_data_their_cursors_and_their_access_key() {
     check_contents(&cluster, &["ann/2", "ann/3", "ann/1", "ann/4"], 2).await;
     check_cursors(&Cli(Starling::of(&cluster)));
 
-    let retry = [("Idempotency-Key", "note-1"), ("X-Starling-Retry", "true")];
+    let form = ("Content-Type", "application/x-www-form-urlencoded");
+    let retry = [form, ("Idempotency-Key", "note-1"), ("X-Starling-Retry", "true")];
     cluster.http(1).send("PUT", "/buckets/notes/keys/ann", &retry, "call back").await.expect(204);
     let notes = cluster.patient_client().await.bucket("notes").unwrap();
     assert_eq!(notes.get("ann").await.unwrap().siblings().len(), 1);
@@ -31,7 +32,7 @@ async fn directories_open_with_their_data_their_cursors_and_their_access_key() {
     let get = json!({ "TableName": "users", "Key": { "id": { "S": "bob" } } });
     let https = cluster.https_without_certificate(1);
     let reply = signed_call(https, &read("access-key.txt"), "GetItem", get.to_string()).await.expect(200);
-    assert_eq!(reply.json()["Item"]["city"]["S"], "Oslo");
+    assert_eq!(serde_json::from_slice::<Value>(&reply.body).unwrap()["Item"]["city"]["S"], "Oslo");
     for index in [1, 2] {
         assert!(cluster.verify(index).await > 0);
     }
