@@ -1,23 +1,24 @@
 //! Links to regions that drop the receipts of retries.
 
 use starling_core::request::RING_SIZE;
-use starling_tests::{Cluster, eventually};
 
-use super::{link_both, region};
+use super::{drained, link_both, region};
+
+const QUICK_GC: [&str; 4] = ["--expiry-margin", "2s", "--reap-after", "3s"];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_with_a_hidden_retry_stays_while_a_region_has_receipts_off() {
-    assert_hidden_retry_stays(region(1, &["--retry-receipts", "off"]).await).await;
+async fn a_deleted_key_with_a_hidden_retry_is_removed_also_where_receipts_are_off() {
+    assert_hidden_retry_is_removed("off").await;
 }
 
-/// The other region could still pass the key on to a region that drops receipts.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_with_a_hidden_retry_stays_although_no_region_objects() {
-    assert_hidden_retry_stays(region(1, &[]).await).await;
+async fn a_deleted_key_with_a_hidden_retry_is_removed_in_all_regions() {
+    assert_hidden_retry_is_removed("on").await;
 }
 
-async fn assert_hidden_retry_stays(us: Cluster) {
-    let eu = region(1, &["--expiry-margin", "2s", "--reap-after", "3s"]).await;
+async fn assert_hidden_retry_is_removed(receipts_in_us: &str) {
+    let us = region(1, &[&QUICK_GC[..], &["--retry-receipts", receipts_in_us]].concat()).await;
+    let eu = region(1, &QUICK_GC).await;
     let marked = [("Idempotency-Key", "order-17"), ("X-Starling-Retry", "true")];
     for cluster in [&eu, &us] {
         cluster.http(1).send("PUT", "/buckets/carts/keys/alice", &marked, "figs").await.expect(204);
@@ -30,14 +31,10 @@ async fn assert_hidden_retry_stays(us: Cluster) {
     }
     link_both(&eu, &us).await;
     bucket.delete("alice").context(read.context()).await.unwrap();
-    for later in ["bob", "carol"] {
-        bucket.put(later, "tea").await.unwrap();
-        bucket.delete(later).await.unwrap();
-        eventually("a later tombstone is removed", || async {
-            bucket.get(later).await.unwrap().context().map_or(Ok(()), |_| Err("it has a context".to_owned()))
-        })
-        .await;
+    let in_us = us.patient_client().await.bucket("carts").unwrap();
+    tokio::join!(eu.wait_collected(&[1], &bucket, "alice"), us.wait_collected(&[1], &in_us, "alice"));
+    tokio::join!(drained(&eu), drained(&us));
+    for bucket in [&bucket, &in_us] {
+        assert!(!bucket.get("alice").await.unwrap().is_found());
     }
-    let read = bucket.get("alice").await.unwrap();
-    assert!(!read.is_found() && read.context().is_some());
 }
