@@ -91,7 +91,9 @@ mod tests {
         let mut probes = healthy();
         probes[0].problems = Ok(vec![NodeProblem { name, check, impact: Impact::Critical, finding, advice }]);
         probes[0].reached.as_mut().unwrap()[0].outcome = Err("its release is too old".to_owned());
-        probes[1].reached.as_mut().unwrap()[0].outcome = Err("the connection was refused".to_owned());
+        let outcome = Err("the connection was refused".to_owned());
+        let to_n1 = PeerProbe { node: probes[0].peer.node, address: "127.0.0.1:7401".to_owned(), outcome };
+        probes[1].reached = Ok(vec![to_n1]);
         probes[1].answer.as_mut().unwrap().status.build = "0.1.0".to_owned();
         let text = examine(&probes).text();
         assert!(text.contains("wrong: versions: n1: it refuses n2\nnext: stop\n"), "{text}");
