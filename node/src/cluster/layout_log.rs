@@ -42,7 +42,8 @@ const LOG_PAGE: usize = 6;
 
 impl Cluster {
     /// Adopts the entries of the layout log that other members have and this node lacks. The peers are asked
-    /// concurrently, so that a silent peer delays no other fetch. Each peer has at most one check at a time.
+    /// concurrently, so that a silent peer delays another fetch only by `FETCH_PATIENCE`. Each peer has at most one
+    /// check at a time.
     pub async fn follow_layout_log(self: Arc<Self>) {
         let (mut gossip, mut suspects) = (self.watch_gossip(), self.suspects.subscribe());
         // The last error of each peer, so that it is logged once.

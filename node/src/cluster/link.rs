@@ -276,7 +276,8 @@ impl Link {
         reply
     }
 
-    /// Waits for the first dial of a new member. Returns the connection, and what is left of the timeout.
+    /// Waits until the first dial of a new member has failed, or has connected and read the member's clock. Returns the
+    /// connection, and what is left of the timeout.
     async fn first_connection(&self, timeout: Duration) -> Option<(Arc<PeerClient>, Duration)> {
         if !self.is_new_member.load(Ordering::Relaxed) {
             return None;
