@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use starling_core::quorum::Level;
 
-use crate::excuse::Excuse;
+use crate::excuse::{Ceiling, Excuse};
 use crate::kernel::network::HostId;
 use crate::scenario::Scenario;
 use crate::witness::QuorumSize;
@@ -34,34 +34,69 @@ pub use timeline::{Placement, Timeline};
 /// Requests need this long to notice that a node is silent and to use another one.
 const FAILOVER: Duration = Duration::from_secs(2);
 
-const SIBLING_LIMIT: Excuse = Excuse("failed write: refused at a limit of three siblings");
-const STALE_CONTEXT: Excuse = Excuse("failed removal: its context covers collected, lost or distant writes");
-const NO_MEMBER: Excuse = Excuse("failed request: sent directly to a node that has left");
-const JOINING: Excuse = Excuse("failed request: the members have not connected to a joining primary yet");
-const FAULTY_TARGET: Excuse = Excuse("failed request: sent directly to a faulty node, or on a silenced connection");
-const BAD_LINKS: Excuse = Excuse("failed request: faulty links among its client and its primaries");
-const LOST_PACKETS: Excuse = Excuse("failed request: lost packets among its client and its primaries");
-const NO_QUORUM: Excuse = Excuse("failed request: too few healthy nodes for its quorum");
-const SEVERAL_FAILOVERS: Excuse =
-    Excuse("failed request: had to get past a faulty host and another faulty or departed one");
-const NO_TIME: Excuse = Excuse("failed request: less than 2 s to get past a fault");
-const LOSSY_PAIR: Excuse = Excuse("unknown write: 2 s to get past one of two primaries, which keeps losing packets");
-const SLOW_EPOCH: Excuse = Excuse("failed request: 2 s to get past a faulty primary while reads switch layouts");
-const WRONG_CLOCKS: Excuse = Excuse("failed write: several clocks are wrong");
-const SCAN: Excuse = Excuse("failed scan: a node is faulty, and the bucket has only two replicas");
-const DAMAGED_HINTS: Excuse = Excuse("failed scan: it needs the hints on a damaged disk");
-const SLOW_HOLDER: Excuse = Excuse("failed read or conditional write: it has waited for a faulty node with hints");
-const STALLED: Excuse = Excuse("failed conditional write or update: its first primary is stalled");
-const UNCONFIRMED: Excuse = Excuse("unknown write: a faulty node may have applied it, and a retry can be refused");
-const MOVED: Excuse = Excuse("unknown conditional write or update: its key has moved to another first primary");
-const HALF_OPEN: Excuse = Excuse("unknown conditional write or update: sent on a connection from before a power cut");
-const CLOSED: Excuse = Excuse("failed strict request: its partition is closed after two lost disks");
-const CLOSED_HOME: Excuse = Excuse("failed request: a closed partition may hold another key of a transaction");
-const FAULTY_PAIR: Excuse = Excuse("failed request: a node is faulty, and the keys of transactions have two replicas");
-const HELD_BY_FAULTY: Excuse = Excuse("failed request: a faulty coordinator has held keys with its intents");
-const UNKNOWN_RELEASE: Excuse = Excuse("failed request: `upgrade_needed` while a member is faulty or new");
-const NOT_LINKED: Excuse = Excuse("failed write: its context has arrived before a late link");
-const FILLING: Excuse = Excuse("failed request: a new link still fills its bucket");
+const SIBLING_LIMIT: Excuse =
+    Excuse("failed write: refused at a limit of three siblings", Ceiling { percent: 25, times: 20 });
+const STALE_CONTEXT: Excuse =
+    Excuse("failed removal: its context covers collected, lost or distant writes", Ceiling { percent: 40, times: 6 });
+const NO_MEMBER: Excuse =
+    Excuse("failed request: sent directly to a node that has left", Ceiling { percent: 55, times: 70 });
+const FAULTY_TARGET: Excuse = Excuse(
+    "failed request: sent directly to a faulty node, or on a silenced connection",
+    Ceiling { percent: 100, times: 35 },
+);
+const BAD_LINKS: Excuse =
+    Excuse("failed request: faulty links among its client and its primaries", Ceiling { percent: 70, times: 50 });
+const LOST_PACKETS: Excuse =
+    Excuse("failed request: lost packets among its client and its primaries", Ceiling { percent: 40, times: 8 });
+const NO_QUORUM: Excuse =
+    Excuse("failed request: too few healthy nodes for its quorum", Ceiling { percent: 100, times: 45 });
+const SEVERAL_FAILOVERS: Excuse = Excuse(
+    "failed request: had to get past a faulty host and another faulty or departed one",
+    Ceiling { percent: 20, times: 25 },
+);
+const NO_TIME: Excuse = Excuse("failed request: less than 2 s to get past a fault", Ceiling { percent: 55, times: 4 });
+const LOSSY_PAIR: Excuse = Excuse(
+    "unknown write: 2 s to get past one of two primaries, which keeps losing packets",
+    Ceiling { percent: 5, times: 3 },
+);
+const WRONG_CLOCKS: Excuse = Excuse("failed write: several clocks are wrong", Ceiling { percent: 10, times: 3 });
+const SCAN: Excuse =
+    Excuse("failed scan: a node is faulty, and the bucket has only two replicas", Ceiling { percent: 20, times: 3 });
+const DAMAGED_HINTS: Excuse =
+    Excuse("failed scan: it needs the hints on a damaged disk", Ceiling { percent: 5, times: 20 });
+const SLOW_HOLDER: Excuse = Excuse(
+    "failed read or conditional write: it has waited for a faulty node with hints",
+    Ceiling { percent: 5, times: 5 },
+);
+const STALLED: Excuse =
+    Excuse("failed conditional write or update: its first primary is stalled", Ceiling { percent: 5, times: 10 });
+const UNCONFIRMED: Excuse = Excuse(
+    "unknown write: a faulty node may have applied it, and a retry can be refused",
+    Ceiling { percent: 10, times: 8 },
+);
+const MOVED: Excuse = Excuse(
+    "unknown conditional write or update: its key has moved to another first primary",
+    Ceiling { percent: 5, times: 3 },
+);
+const HALF_OPEN: Excuse = Excuse(
+    "unknown conditional write or update: sent on a connection from before a power cut",
+    Ceiling { percent: 5, times: 3 },
+);
+const CLOSED: Excuse =
+    Excuse("failed strict request: its partition is closed after two lost disks", Ceiling { percent: 20, times: 100 });
+const CLOSED_HOME: Excuse = Excuse(
+    "failed request: a closed partition may hold another key of a transaction",
+    Ceiling { percent: 20, times: 100 },
+);
+const FAULTY_PAIR: Excuse = Excuse(
+    "failed request: a node is faulty, and the keys of transactions have two replicas",
+    Ceiling { percent: 20, times: 30 },
+);
+const HELD_BY_FAULTY: Excuse =
+    Excuse("failed request: a faulty coordinator has held keys with its intents", Ceiling { percent: 20, times: 10 });
+const NOT_LINKED: Excuse =
+    Excuse("failed write: its context has arrived before a late link", Ceiling { percent: 20, times: 10 });
+const FILLING: Excuse = Excuse("failed request: a new link still fills its bucket", Ceiling { percent: 20, times: 50 });
 
 /// What has happened around the requests of one cluster.
 pub struct Circumstances<'a> {
@@ -85,10 +120,8 @@ impl Circumstances<'_> {
         self.excuse_by_rule(request, placement, &faults)
             .or_else(|| self.excuse_by_fault(request, placement, &faults, &hosts))
             .or_else(|| self.excuse_by_hints(request, &faults, &hosts))
-            .or_else(|| self.excuse_by_join(request, placement, faults, &hosts))
             .or_else(|| self.excuse_by_power_cut(request, placement))
             .or_else(|| self.excuse_by_intents(request))
-            .or_else(|| self.excuse_by_release(request, placement))
             .or(has_lost_packets.then_some(LOST_PACKETS))
     }
 
@@ -156,9 +189,6 @@ impl Circumstances<'_> {
             (UNCONFIRMED, faulty > 0 && may_refuse_retry && is_unknown),
             // The healthy primary waits for the other one, so the client takes both for slow.
             (LOSSY_PAIR, is_faulty_pair && is_unknown && has_missed_short_deadline(request) && is_lossy()),
-            // The background task fetches the layout log from one peer at a time, so a silent peer delays it. Only a
-            // request with the new epoch starts a second fetch.
-            (SLOW_EPOCH, faulty > 0 && placement.has_switched && has_missed_short_deadline(request)),
         ])
     }
 
@@ -178,18 +208,6 @@ impl Circumstances<'_> {
         ])
     }
 
-    /// The members write to a new layout at once, but a joining node refuses them until gossip has told it of that layout.
-    fn excuse_by_join(
-        &self,
-        request: &Request,
-        placement: &Placement,
-        mut faults: Faults,
-        hosts: &BTreeSet<HostId>,
-    ) -> Option<Excuse> {
-        faults.hosts.extend(hosts.iter().filter(|host| self.timeline.is_joining(**host, &request.during)));
-        self.excuse_by_fault(request, placement, &faults, hosts).filter(|excuse| *excuse != NO_TIME).map(|_| JOINING)
-    }
-
     fn excuse_by_power_cut(&self, request: &Request, placement: &Placement) -> Option<Excuse> {
         let is_half_open = |node: &HostId| has_just_lost_power(self.scenario, *node, &request.during);
         (is_unconfirmed(request) && placement.known_primaries.iter().any(is_half_open)).then_some(HALF_OPEN)
@@ -204,25 +222,6 @@ impl Circumstances<'_> {
         first_of([
             (CLOSED_HOME, self.timeline.is_any_closed(*request.during.end())),
             (HELD_BY_FAULTY, faulty.iter().any(|node| self.timeline.may_hold_keys(*node, &request.during))),
-        ])
-    }
-
-    /// A node refuses its first transaction while it does not know the release of a member. Each refusal costs a retry.
-    fn excuse_by_release(&self, request: &Request, placement: &Placement) -> Option<Excuse> {
-        let (began, ended) = (*request.during.start(), *request.during.end());
-        let client = self.scenario.client_host(request.session);
-        let recently = began.saturating_sub(retry_budget::WITHIN.as_nanos() as u64)..=ended;
-        let refusals = self.timeline.upgrade_refusals(client, &recently);
-        if refusals == 0 {
-            return None;
-        }
-        let may_lack_member = placement.is_changing
-            || is_disturbed(self.scenario, request.session, &request.during)
-            || !self.faulty_hosts(request).is_empty();
-        let has_given_up = request.failure.is_some() && Duration::from_nanos(ended - began) < FAILOVER;
-        first_of([
-            (UNKNOWN_RELEASE, may_lack_member && self.timeline.upgrade_refusals(client, &request.during) > 0),
-            (retry_budget::NO_RETRY, may_lack_member && has_given_up && refusals >= retry_budget::FAILURES),
         ])
     }
 

@@ -8,6 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::arguments::{Campaign, Reduction, SingleRun, Twice};
+use crate::excuse::Need;
 use crate::shrink::shrink;
 use crate::summary::{Summary, TestCount};
 use crate::witness::Invariant;
@@ -16,7 +17,7 @@ use log::Log;
 /// A campaign with at least this many seeds fails unless it has tested every requirement.
 const TESTS_EVERYTHING: usize = 200;
 
-/// Returns whether all seeds have passed.
+/// Returns whether all seeds have passed, and no excuse has exceeded its ceiling.
 ///
 /// # Errors
 /// If runs cannot be started or the log cannot be written.
@@ -41,6 +42,10 @@ pub fn run(arguments: &Campaign) -> anyhow::Result<bool> {
     let failed = log.done.iter().filter(|summary| !summary.passed).min_by_key(|summary| summary.seed);
     if let Some(failed) = failed {
         show_failure(failed, template)?;
+        return Ok(false);
+    }
+    // The ceilings assume that only some runs have an operator.
+    if !arguments.operator && !check_ceilings(&log.done) {
         return Ok(false);
     }
     if let Some(fault) = arguments.fault {
@@ -90,6 +95,18 @@ pub fn run_twice(arguments: &Twice) -> anyhow::Result<bool> {
         println!("these seeds gave two different runs, or crashed: {different:?}");
     }
     Ok(different.is_empty())
+}
+
+/// Prints each excuse that exceeds its ceiling, and returns whether there is none.
+fn check_ceilings(done: &[Summary]) -> bool {
+    let mut exceeded = total_needs(done);
+    exceeded.retain(|_, need| need.exceeds_ceiling(done.len()));
+    for excuse in exceeded.keys() {
+        let most = done.iter().max_by_key(|summary| summary.excuses.get(*excuse).map(|need| need.times));
+        let seed = most.map_or(0, |summary| summary.seed);
+        println!("\nthis excuse exceeds its ceiling, and seed {seed} needs it most: {excuse}");
+    }
+    exceeded.is_empty()
 }
 
 /// Reduces a failed run, and prints the command that reproduces it.
@@ -179,6 +196,16 @@ fn total_tests(done: &[Summary]) -> BTreeMap<&str, TestCount> {
     totals
 }
 
+fn total_needs(done: &[Summary]) -> BTreeMap<&str, Need> {
+    let mut totals: BTreeMap<&str, Need> = BTreeMap::new();
+    for (excuse, need) in done.iter().flat_map(|summary| &summary.excuses) {
+        let total = totals.entry(excuse).or_insert(Need { runs: 0, times: 0, ..*need });
+        total.runs += need.runs;
+        total.times += need.times;
+    }
+    totals
+}
+
 /// How often each name occurs, the most frequent first.
 fn count_names<'a>(names: impl Iterator<Item = &'a String>) -> Vec<(&'a str, usize)> {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
@@ -218,10 +245,10 @@ impl std::fmt::Display for Report<'_> {
             let runs = self.done.iter().filter(|run| run.tested.get(name).is_some_and(TestCount::is_demanded)).count();
             writeln!(f, "{tested:>9}{violated:>9}{excused:>9}{runs:>9}  {name}")?;
         }
-        writeln!(f, "\n{:>9}{:>9}", "excused", "runs")?;
-        for (excuse, runs) in count_names(self.done.iter().flat_map(|summary| summary.excuses.keys())) {
-            let times: u64 = self.done.iter().filter_map(|summary| summary.excuses.get(excuse)).sum();
-            writeln!(f, "{times:>9}{runs:>9}  {excuse}")?;
+        writeln!(f, "\n{:>9}{:>9}{:>9}{:>9}", "excused", "ceiling", "runs", "ceiling")?;
+        for (excuse, Need { runs, times, ceiling }) in total_needs(self.done) {
+            let (most_times, most_runs) = (ceiling.total(self.done.len()), ceiling.runs(self.done.len()));
+            writeln!(f, "{times:>9}{most_times:>9}{runs:>9}{most_runs:>9}  {excuse}")?;
         }
         writeln!(f, "\n{:>9}", "injected")?;
         let faults = count_names(self.done.iter().flat_map(|summary| &summary.injected_faults));

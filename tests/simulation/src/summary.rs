@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::excuse::Need;
 use crate::scenario::Scenario;
 use crate::verdict::Verdict;
 
@@ -31,7 +32,7 @@ pub struct Summary {
     pub witness_checks: u64,
     pub tested: BTreeMap<String, TestCount>,
     /// How often the run has needed each excuse.
-    pub excuses: BTreeMap<String, u64>,
+    pub excuses: BTreeMap<String, Need>,
     pub fingerprint: String,
 }
 

@@ -57,8 +57,8 @@ const SLOW_TO_FIND: [Fault; 16] = [
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 50] = [
-    (Fault::ReadBeforeSync, 45),
+const KNOWN_SEEDS: [(Fault, u64); 52] = [
+    (Fault::ReadBeforeSync, 52),
     (Fault::MintAfterRestore, 35),
     (Fault::BatchFromOneBase, 80),
     (Fault::DropMarkerUnseen, 95),
@@ -79,9 +79,9 @@ const KNOWN_SEEDS: [(Fault, u64); 50] = [
     (Fault::LookUpOnce, 16),
     (Fault::ForgetAddresses, 6),
     (Fault::AcknowledgeWholeBulk, 15),
-    (Fault::ScanOwnCopy, 44),
+    (Fault::ScanOwnCopy, 49),
     (Fault::ShortRead, 3),
-    (Fault::RangeFromOneCopy, 5),
+    (Fault::RangeFromOneCopy, 43),
     (Fault::FeedSkipsTrimmed, 23),
     (Fault::FeedSkipsUnread, 127),
     (Fault::FeedSkipsReaped, 39),
@@ -93,7 +93,7 @@ const KNOWN_SEEDS: [(Fault, u64); 50] = [
     (Fault::RestartEpochs, 5),
     (Fault::CountCopyAsVote, 4),
     (Fault::CollectUnchosen, 4),
-    (Fault::VoteWhileRebuilding, 6),
+    (Fault::VoteWhileRebuilding, 28),
     (Fault::DamagedIsAbsent, 17),
     (Fault::NeverClose, 46),
     (Fault::TakeLockEarly, 3),
@@ -101,13 +101,15 @@ const KNOWN_SEEDS: [(Fault, u64); 50] = [
     (Fault::ShipAfterRemoval, 3),
     (Fault::SurveyOfQuorum, 11),
     (Fault::IgnoreCommitCount, 3),
-    (Fault::IgnoreRunOfPosition, 10),
+    (Fault::IgnoreRunOfPosition, 11),
     (Fault::EmptySeveralOldCopies, 10),
     (Fault::FeedIgnoresMode, 3),
     (Fault::ForgetRetries, 5),
-    (Fault::TrustAnyFingerprint, 63),
+    (Fault::TrustAnyFingerprint, 135),
     (Fault::FeedFromOneLog, 2),
-    (Fault::RangeIgnoresIntent, 6),
+    (Fault::RangeIgnoresIntent, 7),
+    (Fault::DeleteChangedObject, 2),
+    (Fault::FullDiskRefusesResolve, 2),
 ];
 
 /// The distance between the first seeds of two searches.

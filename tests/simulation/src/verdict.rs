@@ -8,7 +8,7 @@ use std::sync::MutexGuard;
 use std::time::Duration;
 
 use crate::availability::Request;
-use crate::excuse;
+use crate::excuse::{self, Ceiling, Excuse, Need};
 use crate::kernel::time::SimTime;
 use crate::names::Names;
 use crate::run::DiskLoss;
@@ -17,6 +17,11 @@ use crate::summary::TestCount;
 use crate::transcript::Transcript;
 use crate::witness::{Invariant, Violation, Witness};
 use crate::workload::{self, ClientOperation, StrictHistory};
+
+const BY_CHECKER: Excuse = Excuse(
+    "assertion of the checker: lost disks, rollbacks or late attempts excuse it",
+    Ceiling { percent: 100, times: 80 },
+);
 
 /// The state of the cluster at the end of a run.
 pub struct RunOutcome {
@@ -50,8 +55,8 @@ pub struct Verdict {
     pub violation_counts: BTreeMap<Invariant, u64>,
     /// How often each requirement was tested, apart from the checker's assertions.
     pub tested: BTreeMap<&'static str, TestCount>,
-    /// How often the run has needed each excuse, apart from the checker's.
-    pub excuses: BTreeMap<String, u64>,
+    /// How often the run has needed each excuse.
+    pub excuses: BTreeMap<String, Need>,
     pub injected_faults: Vec<&'static str>,
     pub simulated: Duration,
     pub witness_checks: u64,
@@ -79,7 +84,8 @@ impl Verdict {
             verdict.check_requests(region, regions, &transcript.of_region(region.names.region()));
             verdict.count_tests(region);
         }
-        verdict.excuses = excuse::counts();
+        (0..verdict.checker.tested.iter().map(|stats| stats.excused).sum::<u64>()).for_each(|_| BY_CHECKER.count());
+        verdict.excuses = excuse::needs();
         verdict
     }
 
@@ -153,7 +159,7 @@ impl std::fmt::Display for Verdict {
         if !self.excuses.is_empty() {
             writeln!(f, "\n{:>9}", "excused")?;
         }
-        self.excuses.iter().try_for_each(|(excuse, count)| writeln!(f, "{count:>9}  {excuse}"))?;
+        self.excuses.iter().try_for_each(|(excuse, Need { times, .. })| writeln!(f, "{times:>9}  {excuse}"))?;
         write!(f, "\nchecker: {}", self.checker)
     }
 }

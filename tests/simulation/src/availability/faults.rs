@@ -17,7 +17,7 @@ pub const RECOVERY: Duration = Duration::from_secs(5);
 const SLOW_RECOVERY: Duration = Duration::from_secs(12);
 
 /// The time within which nodes replace connections that were reset or fell silent.
-pub const RECONNECT: Duration = Duration::from_secs(3);
+const RECONNECT: Duration = Duration::from_secs(3);
 
 /// How long a silenced client connection can go unnoticed. The client notices at its next request. Without a request,
 /// TCP closes the connection after this time.

@@ -5,14 +5,18 @@
 
 use super::faults::{Faults, has_link_fault};
 use super::{Access, Circumstances, Failure, Placement, Request, first_of};
-use crate::excuse::Excuse;
+use crate::excuse::{Ceiling, Excuse};
 use crate::kernel::network::HostId;
 use crate::kernel::time::SimTime;
 
-const UNLINKED: Excuse = Excuse("failed write across regions: a region was unlinked or rolled back");
-const LINK_FAULT: Excuse = Excuse("failed write across regions: it waits for a cut, slow or paused link");
-const WAN_LOSS: Excuse = Excuse("failed write across regions: lost packets between regions");
-pub(super) const OTHER_REGION: Excuse = Excuse("failed write across regions: it waits for a region with a fault");
+const UNLINKED: Excuse =
+    Excuse("failed write across regions: a region was unlinked or rolled back", Ceiling { percent: 70, times: 4 });
+const LINK_FAULT: Excuse =
+    Excuse("failed write across regions: it waits for a cut, slow or paused link", Ceiling { percent: 70, times: 3 });
+const WAN_LOSS: Excuse =
+    Excuse("failed write across regions: lost packets between regions", Ceiling { percent: 20, times: 5 });
+pub(super) const OTHER_REGION: Excuse =
+    Excuse("failed write across regions: it waits for a region with a fault", Ceiling { percent: 20, times: 10 });
 
 /// Why a request of a client in region `home` may fail. `None` if it must succeed. `regions` has the placement of the
 /// request's key in each region.

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use super::{FAILOVER, Failure, Request};
-use crate::excuse::Excuse;
+use crate::excuse::{Ceiling, Excuse};
 
-pub(super) const NO_RETRY: Excuse =
-    Excuse("failed request: needed a retry, and many failures have spent its client's budget");
+pub(super) const NO_RETRY: Excuse = Excuse(
+    "failed request: needed a retry, and many failures have spent its client's budget",
+    Ceiling { percent: 10, times: 20 },
+);
 /// The budget begins with 20 retries, and a failed request takes several.
-pub(super) const FAILURES: usize = 5;
-pub(super) const WITHIN: Duration = Duration::from_secs(15);
+const FAILURES: usize = 5;
+const WITHIN: Duration = Duration::from_secs(15);
 
 /// `all` are the requests of the same kind of client. Only a request that has given up early is excused.
 pub fn excuse_by_budget(request: &Request, all: &[Request]) -> Option<Excuse> {

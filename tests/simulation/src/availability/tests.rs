@@ -124,17 +124,6 @@ fn a_faulty_node_with_hints_excuses_only_a_read_that_has_used_up_a_short_timeout
 }
 
 #[test]
-fn upgrade_needed_excuses_only_the_refused_request_and_only_during_a_fault() {
-    let (scenario, mut timeline) = (scenario([pause(10, 20, 4)]), Timeline::default());
-    for at in [5, 11] {
-        timeline.upgrade_needed(scenario.client_host(0), SimTime(at * SECOND));
-    }
-    let requests = [5, 11, 15].map(|at| Request { access: Access::WithIntents, ..read(at) });
-    let excuses = requests.map(|request| excuse_in(&scenario, &timeline, &[&[1, 2, 3]], &request));
-    assert_eq!(excuses, [None, Some(UNKNOWN_RELEASE), None]);
-}
-
-#[test]
 fn a_limit_of_siblings_excuses_only_its_own_refusal() {
     let limited = Scenario { max_siblings: 3, ..scenario([]) };
     let refused = Request { failure: Some(Failure::TooManySiblings), ..write(5) };
@@ -160,17 +149,6 @@ fn a_ring_change_needs_a_quorum_in_each_layout_and_a_member_to_ask() {
     let moving = |request| excuse_in(&scenario, &Timeline::default(), &[&[1, 2], &[1, 4]], &request);
     assert_eq!([write(5), write(11)].map(moving), [None, Some(NO_QUORUM)]);
     assert_eq!(moving(Request { direct: Some(node(5)), ..write(5) }), Some(NO_MEMBER));
-}
-
-#[test]
-fn a_joining_node_briefly_excuses_the_quorums_that_need_it() {
-    let (scenario, mut timeline) = (scenario([]), Timeline::default());
-    timeline.node_joining(node(4), SimTime(5 * SECOND));
-    assert_eq!(
-        [5, 9].map(|at| excuse_in(&scenario, &timeline, &[&[1, 2], &[1, 4]], &write(at))),
-        [Some(JOINING), None]
-    );
-    assert_eq!(excuse_in(&scenario, &timeline, &[&[1, 2, 3], &[1, 2, 4]], &write(5)), None);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::token::Partition;
 
-use super::faults::{RECONNECT, RECOVERY};
+use super::faults::RECOVERY;
 use crate::kernel::network::{HostId, Link};
 use crate::kernel::time::SimTime;
 use crate::workload;
@@ -22,8 +22,6 @@ pub struct Timeline {
     fills: BTreeMap<BucketName, (SimTime, SimTime)>,
     /// The first and the last time at which each node lacked data, after a lost or damaged disk.
     incomplete: BTreeMap<HostId, (SimTime, SimTime)>,
-    /// The first and the last time at which each node was a member without knowing it.
-    joining: BTreeMap<HostId, (SimTime, SimTime)>,
     /// The last time at which a node lacked a link that the operator creates late.
     unlinked_until: Option<SimTime>,
     /// The first and the last time at which each node held hints.
@@ -37,8 +35,6 @@ pub struct Timeline {
     lost_packets: Vec<(SimTime, Link)>,
     /// When a disk has synced an intent, with the coordinator of that intent.
     intents: Vec<(SimTime, HostId)>,
-    /// When a node has answered `upgrade_needed`, with the client.
-    upgrade_refusals: Vec<(SimTime, HostId)>,
 }
 
 /// Where a key was during a request.
@@ -86,10 +82,6 @@ impl Timeline {
         self.hints.entry(node).or_insert((now, now)).1 = now;
     }
 
-    pub fn node_joining(&mut self, node: HostId, now: SimTime) {
-        self.joining.entry(node).or_insert((now, now)).1 = now;
-    }
-
     pub fn partition_closed(&mut self, partition: Partition, now: SimTime) {
         self.closed.entry(partition).or_insert(now);
     }
@@ -104,14 +96,6 @@ impl Timeline {
 
     pub fn intent_synced(&mut self, coordinator: HostId, now: SimTime) {
         self.intents.push((now, coordinator));
-    }
-
-    pub fn upgrade_needed(&mut self, client: HostId, now: SimTime) {
-        self.upgrade_refusals.push((now, client));
-    }
-
-    pub(super) fn upgrade_refusals(&self, client: HostId, during: &RangeInclusive<u64>) -> usize {
-        self.upgrade_refusals.iter().filter(|(at, to)| *to == client && during.contains(&at.0)).count()
     }
 
     pub(super) fn may_hold_keys(&self, coordinator: HostId, during: &RangeInclusive<u64>) -> bool {
@@ -134,12 +118,6 @@ impl Timeline {
 
     pub(super) fn hint_holders(&self, during: &RangeInclusive<u64>) -> Vec<HostId> {
         nodes_during(&self.hints, during)
-    }
-
-    pub(super) fn is_joining(&self, node: HostId, during: &RangeInclusive<u64>) -> bool {
-        self.joining
-            .get(&node)
-            .is_some_and(|(from, to)| from.0 <= *during.end() && *during.start() <= (*to + RECONNECT).0)
     }
 
     pub(super) fn is_closed(&self, key: &ObjectKey, at: u64) -> bool {

@@ -8,7 +8,7 @@ use starling_core::name::ObjectKey;
 
 use super::{Simulation, lock};
 use crate::availability::is_disturbed;
-use crate::excuse::Excuse;
+use crate::excuse::{Ceiling, Excuse};
 use crate::kernel::host::Process;
 use crate::kernel::network::NetworkHandle;
 use crate::kernel::time;
@@ -19,15 +19,26 @@ use crate::workload::{self, Consumer, CopyState, Expiry};
 /// Short logs keep a change for at least this long.
 const SHORT_RETENTION: Duration = Duration::from_secs(4);
 
-const SLOW_CONSUMER: Excuse = Excuse("expired cursor: the consumer was further behind than the short logs last");
-const UNREAD_LOG: Excuse = Excuse("expired cursor: a recent fault may have kept it from a short log");
-const FEED_UNDONE: Excuse = Excuse("expired cursor: a rollback has turned its feed off");
-const OLDER_EVENT: Excuse = Excuse("older event: an old copy has forgotten a write of its key");
-const ONLY_SCANNED: Excuse =
-    Excuse("consumer differs: only a scan has shown the value, and a disk with its key is lost");
-const OLD_COPY: Excuse =
-    Excuse("consumer differs: an old copy that peers may have missed has an earlier state of the key");
-const LOST_STATE: Excuse = Excuse("consumer differs: the strict key is no longer checked");
+const SLOW_CONSUMER: Excuse = Excuse(
+    "expired cursor: the consumer was further behind than the short logs last",
+    Ceiling { percent: 40, times: 4 },
+);
+const UNREAD_LOG: Excuse =
+    Excuse("expired cursor: a recent fault may have kept it from a short log", Ceiling { percent: 5, times: 3 });
+const FEED_UNDONE: Excuse =
+    Excuse("expired cursor: a rollback has turned its feed off", Ceiling { percent: 5, times: 3 });
+const OLDER_EVENT: Excuse =
+    Excuse("older event: an old copy has forgotten a write of its key", Ceiling { percent: 5, times: 5 });
+const ONLY_SCANNED: Excuse = Excuse(
+    "consumer differs: only a scan has shown the value, and a disk with its key is lost",
+    Ceiling { percent: 5, times: 50 },
+);
+const OLD_COPY: Excuse = Excuse(
+    "consumer differs: an old copy that peers may have missed has an earlier state of the key",
+    Ceiling { percent: 10, times: 50 },
+);
+const LOST_STATE: Excuse =
+    Excuse("consumer differs: the strict key is no longer checked", Ceiling { percent: 15, times: 50 });
 
 impl Simulation {
     /// Starts one consumer for each bucket in a client's process. A run with strict keys follows only those.

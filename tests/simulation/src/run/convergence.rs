@@ -8,12 +8,12 @@ use std::time::Duration;
 use starling_client::{Client, ClientOptions};
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
-use starling_core::object::{GcReason, Object};
+use starling_core::object::GcReason;
 use starling_core::quorum::Level;
 use starling_proto::control::NodeStanding;
 
 use super::{Simulation, lock};
-use crate::excuse::Excuse;
+use crate::excuse::{Ceiling, Excuse};
 use crate::kernel::host::Process;
 use crate::kernel::network::{HostId, NetworkHandle};
 use crate::names;
@@ -27,10 +27,12 @@ const DISTANT: Duration = Duration::from_secs(3600);
 /// Time between two checks, and between two rounds of reads.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-const GC_WAITS: Excuse = Excuse("remaining tombstones: GC waits for a node that has lost its disk");
-const LINKED_RETRY: Excuse = Excuse("remaining tombstone: its key is linked, and holds a hidden retry");
-const DAMAGED_LEAVER: Excuse = Excuse("unfinished leave: the node has a lost or damaged disk");
-const DISTANT_EXPIRY: Excuse = Excuse("remaining value: a clock that was days ahead has set its expiry time");
+const GC_WAITS: Excuse =
+    Excuse("remaining tombstones: GC waits for a node that has lost its disk", Ceiling { percent: 5, times: 1 });
+const DAMAGED_LEAVER: Excuse =
+    Excuse("unfinished leave: the node has a lost or damaged disk", Ceiling { percent: 5, times: 1 });
+const DISTANT_EXPIRY: Excuse =
+    Excuse("remaining value: a clock that was days ahead has set its expiry time", Ceiling { percent: 5, times: 1 });
 
 impl Simulation {
     /// Waits for convergence without reading, because read repair would hide bugs in handoff and anti-entropy.
@@ -242,20 +244,10 @@ impl Simulation {
 
     fn own_garbage(&self) -> Option<String> {
         let witness = lock(&self.witness);
-        let is_kept = |key: &ObjectKey, object: &Object| {
-            let is_kept = object.gc_reason().is_some()
-                && object.siblings().iter().any(|sibling| sibling.value.is_permanent())
-                && witness.ring().is_some_and(|ring| ring.mesh().buckets.include(key.bucket()));
-            if is_kept {
-                LINKED_RETRY.count_once();
-            }
-            is_kept
-        };
         self.present_nodes().find_map(|index| {
             let key = witness
                 .disk(HostId(index))
                 .records()
-                .filter(|record| !is_kept(&record.place.key, &record.object))
                 .find_map(|record| self.must_be_removed(record.object.gc_reason()?).then_some(&record.place.key))?;
             Some(format!("n{} still holds a tombstone or an expired value of {}", index + 1, names::key(key)))
         })

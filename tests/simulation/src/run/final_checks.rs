@@ -12,7 +12,7 @@ use starling_core::quorum::Level;
 use starling_storage::Flaw;
 
 use super::{LAST_OPERATIONS, Simulation, lock};
-use crate::excuse::Excuse;
+use crate::excuse::{Ceiling, Excuse};
 use crate::kernel::network::NetworkHandle;
 use crate::kernel::time;
 use crate::names;
@@ -25,7 +25,8 @@ const BUCKET: &str = "exam";
 /// After this time, an acknowledged write has reached all replicas.
 const REPLICATION_TIME: Duration = Duration::from_secs(2);
 
-const MEMBER_AWAY: Excuse = Excuse("failed final listing or scan: a member has a lost or damaged disk");
+const MEMBER_AWAY: Excuse =
+    Excuse("failed final listing or scan: a member has a lost or damaged disk", Ceiling { percent: 5, times: 10 });
 
 struct ExpectedListings {
     /// The keys of each bucket that have a value, sorted.

@@ -16,7 +16,7 @@ use starling_proto::control::{Committed, SettingsChange, call};
 use super::convergence::CONVERGENCE_LIMIT;
 use super::settings_sync::SyncCall;
 use super::{SharedState, Simulation, buckets, lock};
-use crate::excuse::Excuse;
+use crate::excuse::{Ceiling, Excuse};
 use crate::kernel::host::Process;
 use crate::kernel::network::{HostId, NetworkHandle};
 use crate::workload;
@@ -28,7 +28,8 @@ const OPERATOR_INTERVAL: Duration = Duration::from_millis(700);
 /// The clients do not use this bucket, so its settings do not affect them.
 const UNUSED_BUCKET: &str = "set";
 
-const LOST_SETTING: Excuse = Excuse("lost setting: the node that acknowledged it has lost its disk");
+const LOST_SETTING: Excuse =
+    Excuse("lost setting: the node that acknowledged it has lost its disk", Ceiling { percent: 5, times: 10 });
 
 impl Simulation {
     pub(super) fn start_operator(&mut self) {

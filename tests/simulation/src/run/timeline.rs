@@ -28,12 +28,6 @@ impl Simulation {
                     lock(&self.witness).timeline.link_missing(self.now);
                 }
             }
-            if index >= self.scenario.members
-                && server.store().is_some_and(|store| store.ring().is_none())
-                && lock(&self.witness).is_member(server.host)
-            {
-                lock(&self.witness).timeline.node_joining(server.host, self.now);
-            }
             // One lost disk must close nothing.
             if self.disk_losses.len() > 1 {
                 for partition in server.store().map(|store| store.closed_partitions()).unwrap_or_default() {

@@ -13,7 +13,7 @@ use starling_recorder::TransactionCall;
 
 use super::indexes::connect;
 use super::{Simulation, lock};
-use crate::excuse::Excuse;
+use crate::excuse::{Ceiling, Excuse};
 use crate::kernel::network::HostId;
 use crate::kernel::rng::rng_for;
 use crate::names;
@@ -26,9 +26,16 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const OPERATOR: Session = Session(0);
 
 /// A run counts at most one of these two excuses.
-const SOME_KEYS_LOST: Excuse = Excuse("order of transactions after a lost state: checked only on the unaffected keys");
-const ALL_KEYS_LOST: Excuse = Excuse("order of transactions after a lost state: not checked, all keys are affected");
-const STARTING: Excuse = Excuse("failed range or scan of an abandoned commit: a primary is starting");
+const SOME_KEYS_LOST: Excuse = Excuse(
+    "order of transactions after a lost state: checked only on the unaffected keys",
+    Ceiling { percent: 20, times: 1 },
+);
+const ALL_KEYS_LOST: Excuse = Excuse(
+    "order of transactions after a lost state: not checked, all keys are affected",
+    Ceiling { percent: 20, times: 1 },
+);
+const STARTING: Excuse =
+    Excuse("failed range or scan of an abandoned commit: a primary is starting", Ceiling { percent: 20, times: 10 });
 
 impl Simulation {
     /// Finds an intent or an open commit on a primary. Other copies have to be handed off anyway.

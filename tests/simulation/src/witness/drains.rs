@@ -5,11 +5,12 @@ use starling_core::name::ObjectKey;
 
 use super::regions::RegionClaim;
 use super::{Invariant, Witness};
-use crate::excuse::Excuse;
+use crate::excuse::{Ceiling, Excuse};
 use crate::kernel::time::SimTime;
 use crate::names;
 
-const LOST: Excuse = Excuse("write missing after a drain: a disk with the write is lost");
+const LOST: Excuse =
+    Excuse("write missing after a drain: a disk with the write is lost", Ceiling { percent: 20, times: 10 });
 
 impl Witness {
     /// The links of this region have drained in both directions. The operator has asked for that at the time `began`.

@@ -24,7 +24,7 @@ use starling_proto::scan::ScanEntry;
 
 use super::messages::{QuorumIn, QuorumRequest};
 use super::{Invariant, Witness};
-use crate::excuse::Excuse;
+use crate::excuse::{Ceiling, Excuse};
 use crate::kernel::network::HostId;
 use crate::kernel::time::{self, SimTime};
 use crate::message_decoder::{Body, Message};
@@ -36,10 +36,20 @@ use window::{Position, Window};
 /// Clocks count milliseconds.
 const ROUNDING: Duration = Duration::from_millis(2);
 
-const REMOVAL: Excuse = Excuse("missing match: a node has removed a record or lost its disk during the page");
-const NEW_MODE: Excuse = Excuse("missing match: the sibling mode of its bucket has changed");
-const RETRIED: Excuse = Excuse("missing match: its write was applied twice, and one attempt can hide the other");
-const REMOVED_ENTRY: Excuse = Excuse("missing index entry: its node has removed a record or lost its disk meanwhile");
+const REMOVAL: Excuse = Excuse(
+    "missing match: a node has removed a record or lost its disk during the page",
+    Ceiling { percent: 10, times: 5 },
+);
+const NEW_MODE: Excuse =
+    Excuse("missing match: the sibling mode of its bucket has changed", Ceiling { percent: 10, times: 10 });
+const RETRIED: Excuse = Excuse(
+    "missing match: its write was applied twice, and one attempt can hide the other",
+    Ceiling { percent: 10, times: 10 },
+);
+const REMOVED_ENTRY: Excuse = Excuse(
+    "missing index entry: its node has removed a record or lost its disk meanwhile",
+    Ceiling { percent: 10, times: 5 },
+);
 
 /// The readable copy of a key on each node.
 type Copies = BTreeMap<usize, Object>;
@@ -200,11 +210,8 @@ impl Witness {
     /// The tags that the key has had since the call was sent, each with the reason why a query may miss it.
     fn required_tags(&self, key: &ObjectKey, before: &BucketState) -> Vec<(Tag, Option<Excuse>)> {
         if key.bucket().properties().uses_paxos() {
-            return before
-                .chosen
-                .get(key)
-                .map(|chosen| self.chosen_tags(key, *chosen, before.sent))
-                .unwrap_or_default();
+            let tags = before.chosen.get(key).map(|chosen| self.chosen_tags(key, *chosen, before.sent));
+            return tags.into_iter().flatten().map(|tag| (tag, None)).collect();
         }
         let mut merged = Object::default();
         self.disks.iter().filter_map(|disk| disk.record(key)).for_each(|record| merged.merge(&record.object));

@@ -19,13 +19,16 @@ use starling_proto::data::SiblingView;
 
 use super::Invariant;
 use super::receipts::Retries;
-use crate::excuse::Excuse;
+use crate::excuse::{Ceiling, Excuse};
 use crate::kernel::network::HostId;
 use crate::kernel::time::{self, SimTime};
 use crate::names::{self, Names};
 use crate::{run, workload};
 
-const EXPIRED_ATTEMPT: Excuse = Excuse("hidden value: another attempt of its write has a receipt, and has expired");
+const EXPIRED_ATTEMPT: Excuse = Excuse(
+    "hidden value: another attempt of its write has a receipt, and has expired",
+    Ceiling { percent: 5, times: 20 },
+);
 
 /// Which siblings a write may supersede.
 #[derive(Debug, Clone)]
@@ -268,6 +271,14 @@ impl Ledger {
         let Some(key) = self.keys.get_mut(key) else { return };
         for (_, superseded) in key.unstored.extract_if(.., |dot, _| clock.covers(dot)) {
             key.current.retain(|dot| !superseded.contains(dot));
+        }
+    }
+
+    /// The dot counts as superseded only if a write has superseded another attempt of its request.
+    pub fn retry_dropped(&mut self, key: &ObjectKey, dot: &Dot) {
+        let Some(key) = self.keys.get_mut(key) else { return };
+        if key.current.contains(dot) && key.has_other_dot(dot, &BTreeSet::new()) {
+            key.current.remove(dot);
         }
     }
 

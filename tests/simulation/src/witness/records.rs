@@ -43,6 +43,7 @@ impl Witness {
         }
         if let Some(before) = before {
             self.check_extension(key, &before.object, &after.object, &new_siblings);
+            self.note_dropped_retries(key, &before.object, &after.object);
             self.check_progress(host, key, &before.object, &after.object);
             if self.fixed_kind(key) == Some(ValueKind::LastWriteWins) {
                 self.check_last_write_wins(host, key, &before.object, &after.object, &new_siblings);
@@ -73,6 +74,15 @@ impl Witness {
             dot.history.directory == directory && !is_known
         };
         after.object.siblings().iter().filter(is_new).cloned().collect()
+    }
+
+    /// Tombstone GC drops the hidden retries of a deleted key in a linked bucket, without a write of a client (R32).
+    fn note_dropped_retries(&mut self, key: &ObjectKey, before: &Object, after: &Object) {
+        let is_linked = self.ring().is_some_and(|ring| ring.mesh().buckets.include(key.bucket()));
+        let is_dropped = |sibling: &&Sibling| before.is_hidden_retry(sibling) && !after.has(&sibling.dot);
+        if is_linked && before.gc_reason().is_some() {
+            before.siblings().iter().filter(is_dropped).for_each(|retry| self.ledger().retry_dropped(key, &retry.dot));
+        }
     }
 
     /// Checks that the clock of a record never goes backwards.

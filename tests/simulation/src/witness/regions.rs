@@ -10,12 +10,13 @@ use starling_core::ring::Membership;
 use starling_storage::Identity;
 
 use super::{Invariant, Witness};
-use crate::excuse::Excuse;
+use crate::excuse::{Ceiling, Excuse};
 use crate::kernel::network::HostId;
 use crate::kernel::time::SimTime;
 use crate::names;
 
-const OUTDATED: Excuse = Excuse("deleted value: it stays in a region that was unlinked or rolled back");
+const OUTDATED: Excuse =
+    Excuse("deleted value: it stays in a region that was unlinked or rolled back", Ceiling { percent: 40, times: 130 });
 
 /// An action of one region that is correct only in certain states of the other regions.
 pub enum RegionClaim {

@@ -17,7 +17,7 @@ use starling_core::strict::Ballot;
 use starling_storage::inspect::HeldRecord;
 
 use super::{DiskMirror, Invariant, Witness};
-use crate::excuse::Excuse;
+use crate::excuse::{Ceiling, Excuse};
 use crate::kernel::network::HostId;
 use crate::kernel::time::{self, SimTime};
 use crate::message_decoder::CallId;
@@ -26,9 +26,16 @@ use messages::StrictCall;
 use rounds::{Proposal, Rounds};
 use transactions::Acknowledgement;
 
-const REOPENED: Excuse = Excuse("strict key no longer checked: reopened without its last chosen state");
-const ROLLED_BACK: Excuse = Excuse("strict key no longer checked: its whole cluster was rolled back or replaced");
-const OLD_COPY: Excuse = Excuse("strict key no longer checked: an undetected old copy has forgotten a ballot of it");
+const REOPENED: Excuse =
+    Excuse("strict key no longer checked: reopened without its last chosen state", Ceiling { percent: 20, times: 8 });
+const ROLLED_BACK: Excuse = Excuse(
+    "strict key no longer checked: its whole cluster was rolled back or replaced",
+    Ceiling { percent: 20, times: 10 },
+);
+const OLD_COPY: Excuse = Excuse(
+    "strict key no longer checked: an undetected old copy has forgotten a ballot of it",
+    Ceiling { percent: 20, times: 50 },
+);
 
 #[derive(Default)]
 pub struct StrictKeys {

@@ -12,15 +12,23 @@ use starling_storage::inspect::{self, HeldRecord};
 use starling_storage::{Batch, Space};
 
 use super::{Invariant, RegionClaim, Witness};
-use crate::excuse::Excuse;
+use crate::excuse::{Ceiling, Excuse};
 use crate::kernel::network::HostId;
 use crate::kernel::time;
 use crate::names;
 
-const CLOCKS_AHEAD: Excuse = Excuse("value removed before its expiry: the clocks of all primaries are ahead");
-const HIDDEN_RETRY: Excuse = Excuse("unexpired value left to GC: it is a hidden duplicate of a retried write");
-const IN_TAIL: Excuse = Excuse("deleted value: the operator has sent it with a tail");
-const ON_OLD_COPY: Excuse = Excuse("deleted value has returned: an old copy that peers may have missed held it");
+const CLOCKS_AHEAD: Excuse =
+    Excuse("value removed before its expiry: the clocks of all primaries are ahead", Ceiling { percent: 5, times: 20 });
+const HIDDEN_RETRY: Excuse = Excuse(
+    "unexpired value left to GC: it is a hidden duplicate of a retried write",
+    Ceiling { percent: 20, times: 50 },
+);
+const IN_TAIL: Excuse =
+    Excuse("deleted value: the operator has sent it with a tail", Ceiling { percent: 55, times: 125 });
+const ON_OLD_COPY: Excuse = Excuse(
+    "deleted value has returned: an old copy that peers may have missed held it",
+    Ceiling { percent: 5, times: 100 },
+);
 
 /// For each host and key, the objects that GC rounds may delete without a mark, each with the epoch of its round.
 pub(super) type Unmarked = BTreeMap<(usize, ObjectKey), Vec<(Clock, Epoch)>>;

@@ -7,14 +7,11 @@ use starling_core::strict::Ballot;
 use starling_storage::{Batch, Space, inspect};
 
 use super::rounds::Proposal;
-use crate::excuse::Excuse;
 use crate::kernel::network::HostId;
 use crate::kernel::time::{self, SimTime};
 use crate::names;
 use crate::witness::{Invariant, Witness};
 use crate::workload::tags::{self, Tag};
-
-const TRANSFERRED: Excuse = Excuse("missing match: a ring change or a rebuild may have copied only an undecided state");
 
 impl Witness {
     /// A batch that replaces a state may delete the entries of that state only if a later state is chosen.
@@ -48,13 +45,8 @@ impl Witness {
         chosen.collect()
     }
 
-    /// The tags that `chosen` shares with every later chosen state, each with the reason why a query may miss it.
-    pub(in crate::witness) fn chosen_tags(
-        &self,
-        key: &ObjectKey,
-        chosen: Ballot,
-        sent: SimTime,
-    ) -> Vec<(Tag, Option<Excuse>)> {
+    /// The tags that `chosen` shares with every later chosen state.
+    pub(in crate::witness) fn chosen_tags(&self, key: &ObjectKey, chosen: Ballot, sent: SimTime) -> Vec<Tag> {
         if self.strict.excused.contains_key(key) || self.excuses_by_home(key) {
             return Vec::new();
         }
@@ -63,14 +55,10 @@ impl Witness {
             let views = self.views(key, &proposal.object, sent).into_iter();
             views.map(|view| self.shown_tags(key, &view, latest)).reduce(|old, new| &old & &new).unwrap_or_default()
         };
-        let has_new_ring = self.ring().is_some_and(|ring| ring.epoch() > chosen.epoch());
-        let gap = has_new_ring.then_some(TRANSFERRED);
-        let required = tags_of(&rounds.proposals[&chosen]).into_iter().filter_map(|tag| {
-            let without_tag = rounds.proposals.range(chosen..).filter(|(_, later)| !tags_of(later).contains(&tag));
-            let without_tag: Vec<Ballot> = without_tag.map(|(ballot, _)| *ballot).collect();
-            let is_replaced = without_tag.iter().any(|ballot| rounds.may_be_chosen(*ballot));
-            (!is_replaced).then_some((tag, gap.filter(|_| !without_tag.is_empty())))
-        });
-        required.collect()
+        let is_kept = |tag: &Tag| {
+            let mut without_tag = rounds.proposals.range(chosen..).filter(|(_, later)| !tags_of(later).contains(tag));
+            !without_tag.any(|(ballot, _)| rounds.may_be_chosen(*ballot))
+        };
+        tags_of(&rounds.proposals[&chosen]).into_iter().filter(is_kept).collect()
     }
 }

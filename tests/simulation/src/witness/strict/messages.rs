@@ -6,9 +6,7 @@ use starling_core::clock::Clock;
 use starling_core::ids::RequestId;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::strict::{Ballot, Held, Prepare};
-use starling_proto::data::{
-    DataServiceRequest as Data, DataServiceResponse as DataResponse, RequestError, UPGRADE_NEEDED, WithOptions,
-};
+use starling_proto::data::{DataServiceRequest as Data, DataServiceResponse as DataResponse, WithOptions};
 use starling_proto::feed::FeedEvent;
 use starling_proto::peer::{PeerServiceRequest as Peer, PeerServiceResponse as PeerResponse};
 use starling_proto::scan::ScanEntry;
@@ -16,7 +14,6 @@ use starling_proto::strict::{StrictAccept, StrictRead};
 use starling_proto::transaction::TransactOutcome;
 
 use crate::kernel::network::HostId;
-use crate::kernel::time;
 use crate::message_decoder::{Body, Message};
 use crate::names;
 use crate::witness::{Invariant, Witness};
@@ -48,7 +45,6 @@ impl Witness {
     pub(in crate::witness) fn check_strict_message(&mut self, message: &Message) {
         let Some(id) = message.call else { return };
         self.excuse_undetected_copy(message);
-        self.note_upgrade_needed(message);
         let call = match &message.body {
             Body::PeerRequest(Peer::StrictRead { request }) => self.read_sent(message.to, &request.body),
             Body::PeerRequest(Peer::StrictAccept { request }) => self.accept_sent(message.from, &request.body),
@@ -91,15 +87,6 @@ impl Witness {
             || matches!(body, Body::PeerResponse(PeerResponse::ReadIndex(WithOptions { body: Ok(_), .. })));
         for host in [from, to].into_iter().filter(|host| is_vote && self.rolled_back.contains(&host.0)) {
             self.strict.excuse_forgotten_keys(*host);
-        }
-    }
-
-    /// The client tries other nodes after this refusal, so its final error does not have the code.
-    fn note_upgrade_needed(&mut self, Message { to, body, .. }: &Message) {
-        if let Body::ClientResponse(DataResponse::Transact(Err(error)) | DataResponse::Snapshot(Err(error))) = body
-            && matches!(error, RequestError::Other(other) if other.kind == UPGRADE_NEEDED)
-        {
-            self.timeline.upgrade_needed(*to, time::now());
         }
     }
 

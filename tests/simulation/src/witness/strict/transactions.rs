@@ -12,14 +12,20 @@ use starling_core::object::{Object, Sibling};
 use starling_core::strict::{Ballot, Register, Version};
 use starling_core::transaction::{Obstacle, Transaction};
 
-use crate::excuse::Excuse;
+use crate::excuse::{Ceiling, Excuse};
 use crate::kernel::network::HostId;
 use crate::kernel::time::{self, SimTime};
 use crate::witness::{Invariant, Witness};
 use crate::{names, workload};
 
-const LOST_HOME: Excuse = Excuse("value not checked: the home of one of its key's intents may have lost a decision");
-const FORGOTTEN: Excuse = Excuse("outdated value in a backup: an old copy has forgotten a write of its key");
+const LOST_HOME: Excuse = Excuse(
+    "value not checked: the home of one of its key's intents may have lost a decision",
+    Ceiling { percent: 20, times: 500 },
+);
+const FORGOTTEN: Excuse = Excuse(
+    "outdated value in a backup: an old copy has forgotten a write of its key",
+    Ceiling { percent: 20, times: 50 },
+);
 
 /// A node has told a client that a write of the key is done.
 pub struct Acknowledgement {

@@ -11,14 +11,17 @@ use starling_core::name::BucketType;
 use starling_core::transaction::Transaction;
 
 use super::{Consumer, ConsumerCopy};
-use crate::excuse::Excuse;
+use crate::excuse::{Ceiling, Excuse};
 use crate::kernel::rng::rng_for;
 use crate::kernel::time::{self, SimTime};
 use crate::workload::{TRANSACTION_BEAT, bucket_name};
 
-const INCOMPLETE: Excuse = Excuse("backup not checked: a page has said that it may be incomplete");
-const FAILED: Excuse = Excuse("backup not checked: a page has failed, or the feed was still off");
-const UNLISTED: Excuse = Excuse("buckets of a backup not checked: the listing has failed");
+const INCOMPLETE: Excuse =
+    Excuse("backup not checked: a page has said that it may be incomplete", Ceiling { percent: 30, times: 5 });
+const FAILED: Excuse =
+    Excuse("backup not checked: a page has failed, or the feed was still off", Ceiling { percent: 70, times: 3 });
+const UNLISTED: Excuse =
+    Excuse("buckets of a backup not checked: the listing has failed", Ceiling { percent: 55, times: 3 });
 
 impl Consumer {
     /// Backups need a copy of their own, because their scans would repair what the feed has missed.
