@@ -105,7 +105,7 @@ const KNOWN_SEEDS: [(Fault, u64); 52] = [
     (Fault::EmptySeveralOldCopies, 10),
     (Fault::FeedIgnoresMode, 3),
     (Fault::ForgetRetries, 5),
-    (Fault::TrustAnyFingerprint, 135),
+    (Fault::TrustAnyFingerprint, 137),
     (Fault::FeedFromOneLog, 2),
     (Fault::RangeIgnoresIntent, 7),
     (Fault::DeleteChangedObject, 2),
