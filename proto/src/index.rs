@@ -1,5 +1,7 @@
 //! The messages of [secondary indexes](starling_core::index), and the [kinds](crate::data::OtherError::kind) of their errors.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use starling_core::index::{
@@ -167,4 +169,6 @@ pub struct RetainedPage {
     pub entries: Vec<(IndexId, Bytes)>,
     /// Pass this as [`ReadRetained::after`]. None on the last page.
     pub next: Option<(IndexId, Bytes)>,
+    /// The strict indexes that the node had built before it read the page. The entries of the others may be incomplete.
+    pub built: BTreeSet<IndexId>,
 }

@@ -4,6 +4,7 @@
 //! epoch, so a difference is noticed at once: a replica that is behind fetches the missing entries before it answers,
 //! and a coordinator that is refused by a newer replica fetches them and tries again.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,6 +51,8 @@ impl Cluster {
         let mut logged: BTreeMap<NodeId, String> = BTreeMap::new();
         let mut checks = FuturesUnordered::new();
         let mut asked = BTreeSet::new();
+        // How often each peer was asked since this node was last up to date. Gossip may reach a peer that TCP cannot.
+        let mut attempts: BTreeMap<NodeId, u32> = BTreeMap::new();
         let mut suspected = BTreeSet::new();
         let mut looks_at_gossip = true;
         loop {
@@ -57,12 +60,14 @@ impl Cluster {
             suspects.mark_unchanged();
             let due = suspected.extract_if(.., |peer| asked.insert(*peer));
             checks.extend(due.map(|peer| self.check_peer(peer, None)));
-            if looks_at_gossip
-                && asked.len() < MAX_GOSSIP_FETCHES
-                && let Some((epoch, peer)) = self.peer_with_longer_log(&asked)
-            {
-                asked.insert(peer);
-                checks.push(self.check_peer(peer, Some(epoch)));
+            if looks_at_gossip && asked.len() < MAX_GOSSIP_FETCHES {
+                if let Some((epoch, peer)) = self.peer_with_longer_log(&asked, &attempts) {
+                    asked.insert(peer);
+                    *attempts.entry(peer).or_default() += 1;
+                    checks.push(self.check_peer(peer, Some(epoch)));
+                } else if asked.is_empty() {
+                    attempts.clear();
+                }
             }
             let view = self.view();
             logged.retain(|peer, _| view.peer(*peer).is_some());
@@ -266,8 +271,13 @@ impl Cluster {
     }
 
     /// A peer that announces a longer log in gossip and is not being `asked`, with its epoch. Members with another cluster
-    /// id count too: they may have continued this log after a forced removal, and only their log shows that.
-    fn peer_with_longer_log(&self, asked: &BTreeSet<NodeId>) -> Option<(Epoch, NodeId)> {
+    /// id count too: they may have continued this log after a forced removal, and only their log shows that. The peers
+    /// with the fewest `attempts` come first.
+    fn peer_with_longer_log(
+        &self,
+        asked: &BTreeSet<NodeId>,
+        attempts: &BTreeMap<NodeId, u32>,
+    ) -> Option<(Epoch, NodeId)> {
         let ring = self.store.ring()?;
         let view = self.view();
         let is_member = |node: NodeId| ring.is_member(node) && !ring.is_dead(node);
@@ -278,7 +288,7 @@ impl Cluster {
         // In a large cluster, each node prefers another peer, so that no peer has to send the layout to all members.
         let salt = if self.is_large() { self.id().0 } else { 0 };
         let longer = epochs.filter(|(epoch, node)| *epoch > ring.epoch() && !asked.contains(node));
-        longer.max_by_key(|(epoch, node)| (*epoch, node.0 ^ salt))
+        longer.max_by_key(|(epoch, node)| (Reverse(attempts.get(node)), *epoch, node.0 ^ salt))
     }
 
     /// Learns from a peer which rounds of tombstone GC have ended (R11).

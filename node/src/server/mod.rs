@@ -41,6 +41,7 @@ use crate::server::data_service::Data;
 use crate::server::peer_service::Peer;
 use crate::support::security::Caller;
 
+/// A connection is closed unless its TLS handshake, its login and the exchange of hellos end within this time.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connections that have not sent a hello yet. At the limit, the oldest one is closed.
 pub const MAX_HANDSHAKES: usize = 256;
@@ -275,7 +276,7 @@ async fn catch_up_with_dialer(node: &Node, hello: &Hello) {
     let (Class::Peer | Class::Bulk, Some(cluster), Some(from)) = (hello.class, hello.cluster, &hello.from) else {
         return;
     };
-    let Some(ring) = node.cluster.store.ring() else { return node.joining.follow_hello(cluster, from.node).await };
+    let Some(ring) = node.cluster.store.ring() else { return node.joining.follow_hello(from.node).await };
     if ring.cluster() == cluster
         && ring.membership_of(from.node, from.run.directory) == Membership::Stranger
         && let Err(error) = node.cluster.catch_up_to(Epoch(ring.epoch().0 + 1), from.node).await

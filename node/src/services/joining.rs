@@ -9,16 +9,17 @@
 //!
 //! If gossip shows no cluster, the seeds are asked whether they belong to one, because gossip may be blocked.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use starling_core::ids::{ClusterId, NodeId};
+use starling_core::ids::NodeId;
 use starling_core::ring::{Epoch, LogEntry, Membership, Ring};
 use starling_gossip::{Peer, Standing};
 use tokio::sync::Semaphore;
 
 use crate::cluster::Cluster;
+use crate::runtime::lock;
 use crate::services::disk_recovery::{DiskReplacement, member_named};
 use crate::services::ring_change::init::Reservation;
 
@@ -35,11 +36,15 @@ pub struct Joining {
     reservation: Arc<Reservation>,
     disks: Arc<DiskReplacement>,
     reads_for_hellos: Semaphore,
+    /// When a hello last led to a log that does not name this node. Members keep dialling the address of a lost disk, so
+    /// hellos then start no read for [`MAX_INTERVAL`].
+    read_in_vain: Mutex<Option<Instant>>,
 }
 
 impl Joining {
     pub fn new(cluster: Arc<Cluster>, reservation: Arc<Reservation>, disks: Arc<DiskReplacement>) -> Arc<Joining> {
-        Arc::new(Joining { cluster, reservation, disks, reads_for_hellos: Semaphore::new(READS_FOR_HELLOS) })
+        let reads_for_hellos = Semaphore::new(READS_FOR_HELLOS);
+        Arc::new(Joining { cluster, reservation, disks, reads_for_hellos, read_in_vain: Mutex::default() })
     }
 
     /// Searches until this node has a layout, or has to restart with another identity.
@@ -48,8 +53,7 @@ impl Joining {
         while self.cluster.store.layout().is_none() && !self.disks.restart_is_due() {
             let view = Arc::clone(&gossip.borrow_and_update());
             let has_layout = |peer: &&Peer| peer.node != self.cluster.id() && peer.announcement.layout.is_some();
-            let serves = |peer: &&Peer| !matches!(peer.announcement.standing, Standing::Retired { .. });
-            let members: Vec<&Peer> = view.live().filter(has_layout).filter(serves).collect();
+            let members: Vec<&Peer> = view.live().filter(has_layout).filter(|peer| !is_retired(peer)).collect();
             // Members are asked in turn, because one member may grant what another refuses.
             if let Some(peer) = members.get(asked % members.len().max(1)) {
                 asked += 1;
@@ -65,18 +69,20 @@ impl Joining {
         }
     }
 
-    /// Joins the cluster of a member that dials this node, if that cluster has planned the join, and its log names this node.
-    pub async fn follow_hello(&self, cluster: ClusterId, member: NodeId) {
-        let is_expected = || self.cluster.store.ring().is_none() && self.reservation.was_last_for(cluster);
+    /// Joins the cluster of a member that dials this node, if the member's log names this node.
+    pub async fn follow_hello(&self, member: NodeId) {
         let view = self.cluster.view();
-        let Some(peer) = view.peer(member).filter(|_| is_expected()) else { return };
+        let Some(peer) = view.peer(member).filter(|peer| !is_retired(peer)) else { return };
         let address = peer.announcement.address.as_str();
         let _permit = self.reads_for_hellos.acquire().await;
-        if is_expected()
-            && let Some((ring, log)) = self.read_log_at(address).await
-            && self.is_member_of(&ring)
-        {
-            self.join(&ring, log, address).await;
+        let is_paused = lock(&self.read_in_vain).is_some_and(|at| at.elapsed() < MAX_INTERVAL);
+        if is_paused || self.cluster.store.ring().is_some() {
+            return;
+        }
+        match self.read_log_at(address).await {
+            Some((ring, log)) if self.is_member_of(&ring) => self.join(&ring, log, address).await,
+            Some(_) => *lock(&self.read_in_vain) = Some(Instant::now()),
+            None => {}
         }
     }
 
@@ -128,4 +134,8 @@ impl Joining {
             Err(error) => tracing::warn!(%error, "cannot adopt the log that names this node"),
         }
     }
+}
+
+fn is_retired(peer: &Peer) -> bool {
+    matches!(peer.announcement.standing, Standing::Retired { .. })
 }

@@ -140,14 +140,17 @@ impl PartitionCopy {
     }
 
     /// A copied state may be undecided. The entries of the chosen state are then among those that the source retains (R42).
+    /// A source that has not built an index may lack these entries, so this node's own build has to find them.
     async fn copy_retained(&self, to: &impl Destination, pull: Pull) -> Result<(), SyncError> {
+        let store = &self.cluster.store;
+        let local = |error| SyncError::Local(store_failure(error));
         let mut after = None;
         loop {
             let ring = to.ring().map_err(SyncError::Local)?;
             let read = ReadRetained { epoch: ring.epoch(), partition: pull.partition, after };
             let page = self.link_to(pull)?.read_retained(read, CALL_TIMEOUT).await.map_err(SyncError::Remote)?;
-            let retained = self.cluster.store.retain_entries(page.entries, |key| to.wants(&ring, key)).await;
-            retained.map_err(|error| SyncError::Local(store_failure(error)))?;
+            store.retain_entries(page.entries, |key| to.wants(&ring, key)).await.map_err(local)?;
+            store.restart_strict_builds_except(&page.built).await.map_err(local)?;
             after = page.next;
             if after.is_none() {
                 return Ok(());

@@ -2,6 +2,7 @@
 
 use starling_core::change::Change;
 use starling_core::index::{BucketIndexes, Definition, IndexId, Source, Term};
+use starling_core::layout::LayoutChecksum;
 use starling_core::name::{BucketName, BucketType};
 use starling_core::object::Object;
 use starling_core::quorum::Level;
@@ -9,6 +10,7 @@ use starling_core::ring::{Epoch, Phase};
 use starling_core::strict::{self, Attempt, Ballot, Moment, Precondition, Register, Vote, Write};
 use starling_proto::data::PutRequest;
 use starling_proto::trace::Trace;
+use starling_storage::store::Build;
 
 use super::paused_clock::PausedClock;
 use super::*;
@@ -34,10 +36,47 @@ async fn a_silent_peer_does_not_delay_the_layout_that_another_peer_has() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_peer_that_refuses_connections_does_not_hide_the_layout_of_another_peer() {
+    let (_clock, cluster) = (PausedClock::install(), TestCluster::default());
+    let nodes = start_three(&cluster, 3).await;
+    // Among equal logs, n1 prefers the peer with the highest id.
+    drop(cluster.network.listen(&address(3)));
+    let behind = &nodes[0].node.cluster;
+    let ring = behind.store.ring().unwrap();
+    // Without a connection to n1, no request of the peers can tell n1 of the layout.
+    drop(cluster.network.listen(&address(1)));
+    let change = Change::Weigh { name: "n1".parse().unwrap(), weight: 2 };
+    let entry = ring.entry(ring.decree_of(&[change], &BTreeMap::new()).unwrap());
+    let announces = |peer| behind.view().peer(peer).unwrap().announcement.log.is_some_and(|log| log.0 > ring.epoch());
+    nodes[2].node.cluster.store.append(&entry, None).unwrap();
+    tokio::time::timeout(TIMEOUT, wait_until(|| announces(NodeId(3)))).await.unwrap();
+
+    nodes[1].node.cluster.store.append(&entry, None).unwrap();
+    tokio::time::timeout(TIMEOUT, wait_until(|| behind.has_ring_after(ring.epoch()))).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_joining_node_takes_the_first_writes_of_its_layout() {
     let (_clock, cluster) = (PausedClock::install(), TestCluster::default());
     let nodes = start_three(&cluster, 2).await;
     commit_join(&cluster).await;
+    assert_joined_node_takes_a_write(&nodes).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_restarts_after_the_plan_takes_the_first_writes_of_its_layout() {
+    let (_clock, cluster) = (PausedClock::install(), TestCluster::default());
+    let mut nodes = start_three(&cluster, 2).await;
+    let (control, plan) = stage_join(&cluster).await;
+    stop(nodes.remove(2)).await;
+    // The new disk gets the same ids as the old one, and the old one was empty.
+    nodes.push(cluster.start(3, &MemoryDisk::default()).await);
+    tokio::time::timeout(TIMEOUT, see_each_other(&nodes[..])).await.unwrap();
+    control.commit(plan, TIMEOUT).await.unwrap();
+    assert_joined_node_takes_a_write(&nodes).await;
+}
+
+async fn assert_joined_node_takes_a_write(nodes: &[Started]) {
     let Node { cluster: member, coordinator, .. } = &*nodes[0].node;
     let ring = member.store.ring().unwrap();
     let key = keys(&"carts".parse().unwrap()).find(|key| ring.newest().is_primary_of(key, NodeId(3))).unwrap();
@@ -51,33 +90,34 @@ async fn a_joining_node_takes_the_first_writes_of_its_layout() {
 async fn a_new_primary_copies_the_index_entries_that_its_sources_retain() {
     let (_clock, cluster) = (PausedClock::install(), TestCluster::default());
     let nodes = start_three(&cluster, 2).await;
-    let bucket = "b".parse::<BucketName>().unwrap().with_type(BucketType::Strict);
-    let index = Definition { name: "i".parse().unwrap(), id: INDEX, source: Source::of_fields(["c"]).unwrap() };
-    let indexes = [(bucket.clone(), BucketIndexes { revision: 1, definitions: vec![index] })];
-    for Started { node, .. } in &nodes {
-        // A drained node makes no strict reads, so it neither decides a write nor removes a retained entry.
-        node.coordinator.drain(true);
-        node.cluster.store.learn_indexes(&indexes).unwrap();
-    }
-    // `red` is chosen. Only n1 has accepted `blue`, and n2 has a copy of it.
-    let (first, second) = (&nodes[0].node.cluster.store, &nodes[1].node.cluster.store);
-    let (red, blue) = (proposal(1, "red"), proposal(2, "blue"));
-    for key in keys(&bucket) {
-        for (store, (state, vote)) in [(first, &red), (second, &red), (first, &blue)] {
-            store.accept_proposal(Epoch(1), key.clone(), state.clone(), *vote).await.unwrap().unwrap();
-        }
-        assert_eq!(second.copy_many(Epoch(1), vec![(key, blue.0.clone())]).await, [Ok(())]);
-    }
+    let bucket = strict_bucket();
+    nodes.iter().for_each(define_built_index);
+    replace_by_undecided_states(&nodes).await;
 
-    commit_join(&cluster).await;
+    join_and_settle(&cluster, &nodes[2]).await;
     let joined = &nodes[2].node.cluster.store;
-    let is_settled = || joined.ring().is_some_and(|ring| ring.phase() == Phase::Settled);
-    tokio::time::timeout(TIMEOUT, wait_until(is_settled)).await.unwrap();
+    assert!(joined.index_build(INDEX).unwrap().is_done());
     let gained = keys(&bucket).filter(|key| joined.layout().unwrap().is_primary_of(key, NodeId(3)));
     let expected: BTreeSet<_> = gained.map(|key| (key, Term::of(&["red".into()]))).collect();
     let retained = joined.retained_entries(&bucket, INDEX, None).unwrap();
     assert!(!expected.is_empty());
     assert_eq!(retained.into_iter().map(|entry| (entry.key, entry.term)).collect::<BTreeSet<_>>(), expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_primary_builds_an_index_again_that_its_sources_have_not_built() {
+    let (_clock, cluster) = (PausedClock::install(), TestCluster::default());
+    let nodes = start_three(&cluster, 2).await;
+    replace_by_undecided_states(&nodes).await;
+    nodes[..2].iter().for_each(define_index);
+    define_built_index(&nodes[2]);
+
+    join_and_settle(&cluster, &nodes[2]).await;
+    let Node { cluster: joined, coordinator, .. } = &*nodes[2].node;
+    let is_built = || joined.store.index_build(INDEX).unwrap().is_done();
+    assert!(!is_built(), "n3 would answer queries without the entries of the chosen states");
+    coordinator.drain(false);
+    tokio::time::timeout(TIMEOUT, wait_until(is_built)).await.unwrap();
 }
 
 /// Starts three nodes, of which the first `members` form a cluster and are connected.
@@ -93,10 +133,52 @@ async fn start_three(cluster: &TestCluster, members: u16) -> Vec<Started> {
     nodes
 }
 
-async fn commit_join(cluster: &TestCluster) {
+async fn stage_join(cluster: &TestCluster) -> (ControlClient, LayoutChecksum) {
     let control = ControlClient::connect_over(&cluster.network, &address(1)).await.unwrap();
     let plan = control.stage(vec![Change::Join { name: "n3".parse().unwrap(), weight: 1 }], TIMEOUT).await.unwrap();
-    control.commit(plan.after.checksum(), TIMEOUT).await.unwrap();
+    (control, plan.after.checksum())
+}
+
+async fn commit_join(cluster: &TestCluster) {
+    let (control, plan) = stage_join(cluster).await;
+    control.commit(plan, TIMEOUT).await.unwrap();
+}
+
+async fn join_and_settle(cluster: &TestCluster, joining: &Started) {
+    commit_join(cluster).await;
+    let is_settled = || joining.node.cluster.store.ring().is_some_and(|ring| ring.phase() == Phase::Settled);
+    tokio::time::timeout(TIMEOUT, wait_until(is_settled)).await.unwrap();
+}
+
+fn strict_bucket() -> BucketName {
+    "b".parse::<BucketName>().unwrap().with_type(BucketType::Strict)
+}
+
+fn define_index(Started { node, .. }: &Started) {
+    // A drained node makes no strict reads, so it neither decides a write, builds the index, nor removes a retained entry.
+    node.coordinator.drain(true);
+    let index = Definition { name: "i".parse().unwrap(), id: INDEX, source: Source::of_fields(["c"]).unwrap() };
+    let indexes = BucketIndexes { revision: 1, definitions: vec![index] };
+    node.cluster.store.learn_indexes(&[(strict_bucket(), indexes)]).unwrap();
+}
+
+/// The node must have no keys yet.
+fn define_built_index(started: &Started) {
+    define_index(started);
+    let store = &started.node.cluster.store;
+    store.advance_build(INDEX, &store.index_build(INDEX).unwrap(), Build::Done { records: 0 }).unwrap();
+}
+
+/// Afterwards `red` is chosen. Only n1 has accepted `blue`, and n2 has a copy of it.
+async fn replace_by_undecided_states(nodes: &[Started]) {
+    let (first, second) = (&nodes[0].node.cluster.store, &nodes[1].node.cluster.store);
+    let (red, blue) = (proposal(1, "red"), proposal(2, "blue"));
+    for key in keys(&strict_bucket()) {
+        for (store, (state, vote)) in [(first, &red), (second, &red), (first, &blue)] {
+            store.accept_proposal(Epoch(1), key.clone(), state.clone(), *vote).await.unwrap().unwrap();
+        }
+        assert_eq!(second.copy_many(Epoch(1), vec![(key, blue.0.clone())]).await, [Ok(())]);
+    }
 }
 
 /// Their retained entries need more than one page.

@@ -57,7 +57,7 @@ pub fn peer_calls() -> [(Request, Response); 3] {
 pub fn retained_call() -> (Request, Response) {
     let entry = (definition().id, bytes("entry"));
     let read = ReadRetained { epoch: Epoch(3), partition: Partition(4), after: Some(entry.clone()) };
-    let page = RetainedPage { entries: vec![entry], next: None };
+    let page = RetainedPage { entries: vec![entry], next: None, built: [definition().id].into() };
     (Request::ReadRetained { request: read.into() }, Response::ReadRetained(Ok(page).into()))
 }
 

@@ -49,6 +49,8 @@ impl Build {
 pub(crate) struct IndexState {
     pub catalog: ArcSwap<Catalog>,
     builds: Mutex<BTreeMap<IndexId, Build>>,
+    /// The builds that have begun again since [`Store::unfinished_builds`] last listed them. Their running steps are outdated.
+    restarted: Mutex<BTreeSet<IndexId>>,
     changed: Notify,
 }
 
@@ -58,7 +60,12 @@ impl IndexState {
         // A salvaged store has the catalog without any builds.
         let mut builds: BTreeMap<_, _> = ids_of(&catalog).into_iter().map(|id| (id, Build::START)).collect();
         builds.extend(meta::read_builds(engine)?);
-        Ok(IndexState { catalog: ArcSwap::from_pointee(catalog), builds: Mutex::new(builds), changed: Notify::new() })
+        Ok(IndexState {
+            catalog: ArcSwap::from_pointee(catalog),
+            builds: Mutex::new(builds),
+            restarted: Mutex::default(),
+            changed: Notify::new(),
+        })
     }
 }
 
@@ -67,7 +74,7 @@ impl Store {
         self.shared.indexes.catalog.load_full()
     }
 
-    /// Returns if the catalog has changed since the last call. Only one task may call this.
+    /// Returns if the catalog has changed, or a build has begun again, since the last call. Only one task may call this.
     pub async fn catalog_changed(&self) {
         self.shared.indexes.changed.notified().await;
     }
@@ -98,6 +105,24 @@ impl Store {
         Ok(())
     }
 
+    /// Builds these indexes again from their first key. Their entries stay. Blocks on the disk.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the new state could not be made durable.
+    pub fn restart_builds(&self, mut ids: BTreeSet<IndexId>) -> Result<(), StoreError> {
+        let _one_at_a_time = lock(&self.shared.meta_change);
+        self.check_health()?;
+        let defined = ids_of(&self.catalog());
+        ids.retain(|id| defined.contains(id));
+        self.write_meta(|batch| ids.iter().for_each(|id| meta::write_build(batch, *id, Some(&Build::START))))?;
+        let state = &self.shared.indexes;
+        let mut builds = lock(&state.builds);
+        builds.extend(ids.iter().map(|id| (*id, Build::START)));
+        lock(&state.restarted).extend(ids);
+        state.changed.notify_one();
+        Ok(())
+    }
+
     pub fn index_build(&self, id: IndexId) -> Option<Build> {
         lock(&self.shared.indexes.builds).get(&id).cloned()
     }
@@ -105,6 +130,7 @@ impl Store {
     /// The indexes that are being built or deleted. Waits for the batches that may still use an older catalog.
     pub async fn unfinished_builds(&self) -> Vec<(IndexId, Build)> {
         let unfinished = |(id, build): (&IndexId, &Build)| (!build.is_done()).then(|| (*id, build.clone()));
+        lock(&self.shared.indexes.restarted).clear();
         let builds: Vec<_> = lock(&self.shared.indexes.builds).iter().filter_map(unfinished).collect();
         if !builds.is_empty() {
             self.shared.wait_for_current_batches().await;
@@ -112,7 +138,7 @@ impl Store {
         builds
     }
 
-    /// Records a step of a build, unless the index has been dropped meanwhile. Blocks on the disk.
+    /// Records a step of a build, unless the index has been dropped or the build has begun again meanwhile. Blocks on the disk.
     ///
     /// # Errors
     /// [`StoreError`] if the step could not be made durable.
@@ -129,7 +155,8 @@ impl Store {
     ) -> Result<(), StoreError> {
         let _one_at_a_time = lock(&self.shared.meta_change);
         self.check_health()?;
-        if self.index_build(id).as_ref() == Some(from) {
+        let is_outdated = lock(&self.shared.indexes.restarted).contains(&id);
+        if !is_outdated && self.index_build(id).as_ref() == Some(from) {
             meta::write_build(&mut batch, id, to.as_ref());
             self.shared.commit(batch)?;
             let mut builds = lock(&self.shared.indexes.builds);

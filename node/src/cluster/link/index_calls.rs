@@ -20,7 +20,7 @@ impl Link {
         self.timed(&self.ranges, trace, timeout, call).await?.map_err(peer_failure)
     }
 
-    /// A peer of 0.1.4 lacks this call, and counts as retaining nothing. Otherwise it would block ring changes and rebuilds.
+    /// A peer of 0.1.4 lacks this call, and counts as having built no index. An error would block ring changes and rebuilds.
     pub async fn read_retained(&self, read: ReadRetained, timeout: Duration) -> Result<RetainedPage, Failure> {
         let call = |client: Arc<PeerClient>, context| async move {
             match client.read_retained(context, read.into()).await {

@@ -67,6 +67,26 @@ fn a_build_resumes_after_a_crash() {
 }
 
 #[test]
+fn a_restarted_build_discards_its_running_step_and_survives_a_crash() {
+    let (machine, [key]) = (MemoryMachine::default(), our_keys());
+    let store = open(machine.engine());
+    write(&store, &key, 1, "red");
+    define(&store, &plain(), &[ID]);
+    let running = next_step(&store, 1 << 20);
+    store.restart_builds([ID].into()).unwrap();
+    finish_step(&store, ID, running);
+    assert_eq!(entries(&store), None);
+
+    assert_eq!(block_on(store.unfinished_builds()).len(), 1);
+    build(&store, &plain(), ID);
+    assert_entries(&store, &[("red", &key)]);
+    store.restart_builds([ID].into()).unwrap();
+    machine.disk.crash(0);
+    drop(store);
+    assert_eq!(entries(&open(machine.engine())), None);
+}
+
+#[test]
 fn a_purge_survives_a_restart_and_deletes_only_the_dropped_index() {
     let (engine, [key], dropped) = (engine(), our_keys(), IndexId(ID.0 - 1));
     let store = open_indexed(engine.clone());
