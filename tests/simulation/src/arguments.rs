@@ -74,6 +74,9 @@ pub struct SingleRun {
     /// Print a summary as one line of JSON
     #[arg(long, hide = true)]
     pub json: bool,
+    /// Exit at the first violation of an invariant. The summary then names only that invariant
+    #[arg(long, hide = true, requires = "json")]
+    pub until_violation: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -167,7 +170,8 @@ pub struct Trial {
     /// The first seed of the first search
     #[arg(long, default_value_t = 1)]
     pub first: u64,
-    /// Leave out faults that take dozens of seeds to find, and begin the other searches at known seeds
+    /// Leave out faults that take dozens of seeds to find, begin the other searches at known seeds, and end each run at its
+    /// first violation
     #[arg(long)]
     pub quick: bool,
     /// Number of searches for each fault, each from another first seed

@@ -94,6 +94,7 @@ pub struct Simulation {
     final_checks_passed: bool,
     /// The other regions. They advance with each tick of this region, and their own lists are empty.
     others: Vec<Simulation>,
+    on_violation: Option<Box<dyn Fn(Invariant)>>,
 }
 
 /// What watches and prints one cluster.
@@ -223,6 +224,7 @@ impl Simulation {
             dead_members: BTreeSet::new(),
             final_checks_passed: false,
             others: Vec::new(),
+            on_violation: None,
             scenario: Arc::new(scenario),
             names,
             network,
@@ -236,6 +238,11 @@ impl Simulation {
             simulation.start(index);
         }
         simulation
+    }
+
+    /// Calls `report` after each tick, once the witness has seen a violation.
+    pub fn on_violation(&mut self, report: impl Fn(Invariant) + 'static) {
+        self.on_violation = Some(Box::new(report));
     }
 
     pub fn run(mut self) -> Verdict {
@@ -323,6 +330,12 @@ impl Simulation {
         self.in_all_regions(Simulation::update_timeline);
         self.in_all_regions(Simulation::check_settings_sync);
         self.check_claims();
+        let violated = |region: &Simulation| lock(&region.witness).violations.first().map(|first| first.invariant);
+        if let Some(report) = &self.on_violation
+            && let Some(invariant) = self.regions().find_map(violated)
+        {
+            report(invariant);
+        }
     }
 
     fn apply_schedule(&mut self) {

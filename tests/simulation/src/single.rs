@@ -113,11 +113,17 @@ pub fn run(arguments: &SingleRun) -> anyhow::Result<bool> {
     if transcript.is_printed() {
         tracing::subscriber::set_global_default(Logs(transcript.clone())).expect("there is no other subscriber");
     }
-    let simulation = Simulation::new(&scenarios, &transcript);
+    let mut simulation = Simulation::new(&scenarios, &transcript);
+    if arguments.until_violation {
+        let seed = arguments.seed;
+        simulation.on_violation(move |invariant| {
+            print_json(&Summary::violated(seed, invariant));
+            std::process::exit(1)
+        });
+    }
     let verdict = if arguments.has_tables() { simulation.run_tables() } else { simulation.run() };
     if arguments.json {
-        let summary = Summary::of(&scenarios, &verdict);
-        println!("{}", serde_json::to_string(&summary).expect("a summary is plain data"));
+        print_json(&Summary::of(&scenarios, &verdict));
     } else {
         println!("\n{verdict}");
         println!(
@@ -128,6 +134,10 @@ pub fn run(arguments: &SingleRun) -> anyhow::Result<bool> {
         );
     }
     Ok(verdict.passed())
+}
+
+fn print_json(summary: &Summary) {
+    println!("{}", serde_json::to_string(summary).expect("a summary is plain data"));
 }
 
 /// One scenario for each cluster.
@@ -203,6 +213,7 @@ impl SingleRun {
             operator: None,
             reduction: Reduction::default(),
             json: false,
+            until_violation: false,
         }
     }
 
@@ -282,6 +293,7 @@ impl SingleRun {
         let output = Command::new(program)
             .arg("run")
             .arg("--json")
+            .args(self.until_violation.then_some("--until-violation"))
             .args(self.flags())
             .stdin(Stdio::null())
             .stderr(Stdio::piped())

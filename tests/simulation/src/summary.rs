@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::excuse::Need;
 use crate::scenario::Scenario;
 use crate::verdict::Verdict;
+use crate::witness::Invariant;
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Summary {
@@ -87,6 +88,10 @@ impl Summary {
             excuses: verdict.excuses.clone(),
             fingerprint: verdict.fingerprint.clone(),
         }
+    }
+
+    pub fn violated(seed: u64, invariant: Invariant) -> Summary {
+        Summary { seed, caught_by: vec![format!("invariant {}", invariant.number())], ..Summary::default() }
     }
 
     pub fn crashed(seed: u64, reason: &str) -> Summary {

@@ -189,7 +189,7 @@ impl Row {
         let mut row = Row { fault, searches: Vec::new(), found_by: BTreeSet::new() };
         for search in 0..arguments.searches {
             let first = arguments.first + search * SEARCH_DISTANCE;
-            let (seeds, found_by) = search_from(first + skipped, arguments.seeds, fault, jobs, clean)?;
+            let (seeds, found_by) = search_from(first + skipped, arguments, fault, jobs, clean)?;
             row.searches.push(seeds.map(|seeds| skipped + seeds));
             row.found_by.extend(found_by);
         }
@@ -200,13 +200,14 @@ impl Row {
 /// Returns how many seeds it takes to find the fault, and what finds it.
 fn search_from(
     first: u64,
-    seeds: u64,
+    arguments: &Trial,
     fault: Fault,
     jobs: usize,
     clean: &CleanSeeds,
 ) -> anyhow::Result<(Option<u64>, Vec<String>)> {
-    let seeds: Vec<u64> = (first..first + seeds).collect();
-    let done = run_seeds(&seeds, &SingleRun::of(0, Some(fault)), jobs, true, |_| Ok(()))?;
+    let seeds: Vec<u64> = (first..first + arguments.seeds).collect();
+    let run = SingleRun { until_violation: arguments.quick, ..SingleRun::of(0, Some(fault)) };
+    let done = run_seeds(&seeds, &run, jobs, true, |_| Ok(()))?;
     let failed = done.into_iter().filter(|summary| !summary.passed).min_by_key(|summary| summary.seed);
     let Some(failed) = failed else { return Ok((None, Vec::new())) };
     let (seed, caught_by) = (failed.seed, failed.caught_by.join(", "));
