@@ -1,4 +1,4 @@
-"""The browser for the tests of the dashboard, and a check that every test runs."""
+"""The browser for the tests of the dashboard, the order of the files, and a check that every test runs."""
 
 import shutil
 from collections.abc import Iterator
@@ -10,6 +10,9 @@ from cluster import WAIT_LIMIT
 
 expect.set_options(timeout=WAIT_LIMIT * 1000)
 
+# Each of these files takes a minute or more in a single worker. If one began late, the other workers would be idle at the end.
+SLOW_FILES = {"test_failover.py", "test_javascript.py", "test_openapi.py", "test_page.py"}
+
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Browser]:
@@ -20,5 +23,6 @@ def browser() -> Iterator[Browser]:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """xdist silently runs only one of several tests with the same id."""
+    items.sort(key=lambda item: item.path.name not in SLOW_FILES)
+    # xdist silently runs only one of several tests with the same id.
     assert len({item.nodeid for item in items}) == len(items), "several tests have the same id"
