@@ -19,7 +19,7 @@ STARLING_COMMIT ?= $(shell git log -1 --abbrev=12 --format=%h -- $(SOURCES) 2>/d
 PRODUCT = --package starling-cli --package starling-node
 OPTIMISED = STARLING_COMMIT=$(STARLING_COMMIT) cargo build $(PRODUCT)
 # The modules of the process tests that have long variants.
-SOAKED = $(shell cd tests/processes && grep -rl --exclude-dir harness short_or_soak | sed 's,\(/mod\)\?\.rs$$,,; s,/,::,g' | paste -sd '|')
+SOAKED = $(shell cd tests/processes && grep -rl --exclude-dir harness --exclude-dir kubernetes -e short_or_soak -e Load::on | sed 's,\(/mod\)\?\.rs$$,,; s,/,::,g' | paste -sd '|')
 SEEDS ?= 1000
 FIRST ?= 1
 SECONDS ?= 60
@@ -82,7 +82,7 @@ check: setup-test ## Uncommitted changes in a minute: format, clippy, and quick 
 
 test: setup-test ## Everything that CI checks, and how long each step takes
 	@rm -f target/skipped.txt
-	@DEMO=--small scripts/steps fmt-check lint-scripts deny test-build test-binaries build unit+simulation,lint interop+doc demo,at-rest+containers
+	@DEMO=--small scripts/steps fmt-check lint-scripts deny test-build test-binaries build unit+simulation,lint interop,demo,at-rest+containers,doc
 	@[ ! -e target/skipped.txt ] || { printf '\nSkipped on this machine:\n'; sort -u target/skipped.txt | sed 's/^/  /'; }
 
 # The steps of `make test` that start real nodes often wait. Everything is compiled first, so that other steps can run beside them.
@@ -115,7 +115,7 @@ deny: setup-test ## Licences, bans and sources of all dependencies
 # Cargo builds the binaries along with the tests of their packages.
 unit: setup-test ## Unit, property, conformance, CLI and process tests
 	cargo test --quiet --locked --manifest-path tests/mutants/Cargo.toml --target-dir target
-	older=$$(scripts/older) && STARLING_OLDER_NODE=$$older cargo nextest run $(WORKSPACE) --test-threads $$(($$(nproc) * 3))
+	older=$$(scripts/older) && STARLING_OLDER_NODE=$$older cargo nextest run $(WORKSPACE) --test-threads $$(($$(nproc) * 4))
 	@sed -n 's/.*skipped: /some tests: /p' target/nextest/default/junit.xml | sort -u | xargs -r -d '\n' scripts/skipped
 
 old-upgrades: setup-test test-binaries ## Tests with the binaries of earlier releases: clients work, peers are refused, directories open

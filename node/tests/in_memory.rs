@@ -546,8 +546,9 @@ async fn histories_after_an_unrecorded_restart() -> usize {
     histories_after_write(&member, 2).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_node_without_gossip_remembers_that_its_seed_belongs_to_a_cluster() {
+    let _clock = paused_clock::PausedClock::install();
     let (cluster, disks) = (TestCluster::default(), [(); 2].map(|()| MemoryDisk::default()));
     let seed = [cluster.start(1, &disks[0]).await];
     tokio::time::timeout(TIMEOUT, cluster.init(1, &seed)).await.unwrap();
@@ -555,7 +556,6 @@ async fn a_new_node_without_gossip_remembers_that_its_seed_belongs_to_a_cluster(
     let new = without_gossip.start(2, &disks[1]).await;
     tokio::time::timeout(TIMEOUT, wait_until(|| new.node.cluster.sees_cluster())).await.unwrap();
     join_all(seed.map(stop)).await;
-    tokio::time::pause();
     assert!(tokio::time::timeout(TIMEOUT, wait_until(|| !new.node.cluster.sees_cluster())).await.is_err());
 }
 

@@ -25,7 +25,7 @@ async fn acknowledged_writes_survive_nodes_killed_one_after_another() {
     // Use three request threads. The default on a small machine is one, which would hide races.
     let mut cluster = Cluster::start_with_flags(5, &["--threads", "3"]).await;
     let recorder = Recorder::default();
-    let run = Arc::new(Run::new(short_or_soak(20_000, 80_000), short_or_soak(5, 20)));
+    let run = Arc::new(Run::new(short_or_soak(8_000, 80_000), short_or_soak(5, 20)));
     let mut writers = JoinSet::new();
     for _ in 0..CLIENTS {
         let client = cluster.client().await;

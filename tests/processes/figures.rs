@@ -20,7 +20,7 @@ const TOLERANCE: u32 = 10;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_node_uses_little_memory() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::builder(3).huge_pages().start().await;
     for index in 1..=3 {
         let resident = cluster.status(index).await.unwrap().resident_bytes.expect("Linux reports it");
         println!(

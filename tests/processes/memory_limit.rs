@@ -13,6 +13,11 @@ const VALUE_BYTES: usize = 4 << 20;
 /// The number of concurrent requests. Their values together are larger than the memory limit.
 const AT_ONCE: u128 = 96;
 
+async fn start_limited(nodes: usize, flags: &[&str]) -> Cluster {
+    let limit = format!("{LIMIT_MIB}MiB");
+    Cluster::builder(nodes).huge_pages().flags(&[flags, &["--memory-limit", &limit]].concat()).start().await
+}
+
 fn peak_mib(cluster: &Cluster, index: usize) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.pid(index))).unwrap();
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB")).unwrap();
@@ -21,7 +26,7 @@ fn peak_mib(cluster: &Cluster, index: usize) -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bursts_of_large_reads_and_writes_are_refused_within_the_limit() {
-    let cluster = Cluster::start_with_flags(3, &["--memory-limit", &format!("{LIMIT_MIB}MiB")]).await;
+    let cluster = start_limited(3, &[]).await;
     let (direct, http) = (cluster.direct(1).await, cluster.http(1));
     let key = |n: u128| ObjectKey::new("large".parse().unwrap(), n.to_string()).unwrap();
     let first = put_request("large", "0", &"v".repeat(VALUE_BYTES), RequestId(0));
@@ -47,8 +52,7 @@ async fn bursts_of_large_reads_and_writes_are_refused_within_the_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn maps_that_are_many_times_larger_than_their_json_stay_within_the_limit() {
-    let limit = format!("{LIMIT_MIB}MiB");
-    let cluster = Cluster::start_with_flags(1, &[&PATIENT_NODES[..], &["--memory-limit", &limit]].concat()).await;
+    let cluster = start_limited(1, &PATIENT_NODES).await;
     let put_many = async |values: Vec<String>| {
         let write = |(key, value): (usize, String)| json!({ "key": key.to_string(), "value": value });
         let body = json!({ "writes": Vec::from_iter(values.into_iter().enumerate().map(write)) }).to_string();

@@ -71,6 +71,7 @@ impl FinalStateReader<'_> {
 
     /// Reads the replicas of a key until they agree. After the deadline it repairs and reads them once more.
     async fn converged_replicas(&self, key: &ObjectKey) -> Result<Vec<Replica>, VerdictError> {
+        let began = Instant::now();
         let mut is_last_attempt = false;
         loop {
             let replicas = self.replicas(key).await?;
@@ -81,7 +82,8 @@ impl FinalStateReader<'_> {
             if self.convergence == Convergence::WithReadRepair {
                 self.read_and_repair(key).await?;
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            // The pause grows, because the replicas of a broken cluster never agree.
+            tokio::time::sleep(POLL_INTERVAL + began.elapsed() / 20).await;
         }
     }
 

@@ -4,7 +4,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::{Bucket, Cluster, Recorder, eventually};
+use tokio::time::{Interval, MissedTickBehavior};
+
+use crate::{Bucket, Cluster, Recorder, eventually, short_or_soak};
+
+/// Limits the rounds of a client that runs until its test ends. Without a limit, it would take all free CPU time from other
+/// tests. In `make soak`, tests run alone, and clients are hardly limited.
+pub fn pace() -> Interval {
+    pace_of(short_or_soak(Duration::from_millis(25), Duration::from_millis(1)))
+}
+
+fn pace_of(period: Duration) -> Interval {
+    let mut pace = tokio::time::interval(period);
+    pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    pace
+}
 
 /// Running clients.
 pub struct Load {
@@ -21,29 +35,28 @@ impl Load {
         for _ in 0..4 {
             buckets.push(recorder.session(&cluster.client().await).bucket("load"));
         }
-        Load::begin(buckets, |error| panic!("{error}"), Duration::ZERO)
+        Load::begin(buckets, |error| panic!("{error}"), pace)
     }
 
     /// Starts a slow client for each bucket, which continues after a failed request.
     pub fn through_outages(buckets: Vec<Bucket>) -> Load {
-        Load::begin(buckets, drop, Duration::from_millis(100))
+        Load::begin(buckets, drop, || pace_of(Duration::from_millis(100)))
     }
 
-    fn begin(buckets: Vec<Bucket>, on_failure: fn(String), pause: Duration) -> Load {
+    fn begin(buckets: Vec<Bucket>, on_failure: fn(String), pace: fn() -> Interval) -> Load {
         let (rounds, stop) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
         let client = |(number, bucket): (usize, Bucket)| {
             let (rounds, stop) = (Arc::clone(&rounds), Arc::clone(&stop));
             tokio::spawn(async move {
+                let mut pace = pace();
                 for round in 0.. {
+                    pace.tick().await;
                     match read_and_write(&bucket, format!("k{number}-{}", round % 50), round).await {
                         Ok(()) => _ = rounds.fetch_add(1, Ordering::Relaxed),
                         Err(error) => on_failure(error),
                     }
                     if stop.load(Ordering::Relaxed) {
                         return;
-                    }
-                    if !pause.is_zero() {
-                        tokio::time::sleep(pause).await;
                     }
                 }
             })

@@ -67,6 +67,11 @@ impl Builder {
         }
     }
 
+    /// The nodes may use huge pages, as in production. Otherwise `.cargo/config.toml` turns them off.
+    pub fn huge_pages(self) -> Builder {
+        self.variables(&[("MIMALLOC_ALLOW_THP", "1".to_owned())])
+    }
+
     pub fn buckets(self, buckets: BTreeMap<BucketName, BucketRules>) -> Builder {
         Builder { buckets, ..self }
     }
