@@ -175,7 +175,8 @@ fn log_start(cluster: &Cluster) {
         tracing::warn!(%zone, %placed, "the data stays placed for another zone until `starling cluster zone {name}={zone}` and a commit");
     }
     let (id, directory, start) = (cluster.id(), run.directory, run.counter);
-    tracing::info!(%listen, %id, %directory, start, build = build_id(), "started");
+    let path = cluster.config.data_dir.display();
+    tracing::info!(%listen, %id, %directory, %path, start, build = build_id(), "started");
 }
 
 /// Returns when the store or gossip has failed, so that the node cannot continue. After a store failure, only a restart

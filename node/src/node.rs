@@ -127,10 +127,10 @@ impl Node {
         let anti_entropy = AntiEntropy::new(cluster.clone(), tree_sync.clone(), admission.clone(), counters.clone());
         let proposer = LayoutProposer::new(cluster.clone());
         let phases = Phases::new(cluster.clone(), proposer.clone());
-        let streaming = Streaming::new(cluster.clone(), tree_sync.clone(), counters.clone());
+        let indexes = Indexes::new(cluster.clone(), coordinator.clone(), admission.clone(), security.clone());
+        let streaming = Streaming::new(cluster.clone(), tree_sync.clone(), indexes.clone(), counters.clone());
         let reservation: Arc<Reservation> = Arc::default();
         let disks = DiskReplacement::new(cluster.clone(), proposer.clone());
-        let indexes = Indexes::new(cluster.clone(), coordinator.clone(), admission.clone(), security.clone());
         let transactions = Transactions::new(
             cluster.clone(),
             coordinator.clone(),
@@ -160,6 +160,7 @@ impl Node {
             security.clone(),
             environment,
         );
+        let rebuild = Rebuild::new(cluster.clone(), tree_sync.clone(), indexes.clone(), counters.clone());
         let bucket_config = BucketConfig::new(cluster.clone(), proposer.clone());
         let stats = Stats {
             health: health.clone(),
@@ -190,7 +191,7 @@ impl Node {
             joining: Joining::new(cluster.clone(), reservation, disks.clone()),
             restoration: Restoration::new(cluster.clone(), disks.clone()),
             disks,
-            rebuild: Rebuild::new(cluster.clone(), tree_sync.clone(), counters.clone()),
+            rebuild,
             overwriting: Overwriting::new(cluster.clone(), bucket_config.clone(), settings.clone(), security.clone()),
             bucket_config,
             settings,

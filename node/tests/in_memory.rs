@@ -142,6 +142,8 @@ impl Resolver for TestNames {
 struct TestCluster {
     /// Whether the nodes know each other by names.
     is_named: bool,
+    /// Further settings of all nodes.
+    flags: Vec<(&'static str, &'static str)>,
     names: TestNames,
     network: MemoryNetwork,
     gossip: ChannelTransport,
@@ -179,7 +181,8 @@ impl TestCluster {
             ("advertise", advertised(port)),
             ("seeds", advertised(1)),
         ];
-        let flags = flags.into_iter().map(|(key, value)| (key.to_owned(), value));
+        let further = self.flags.iter().map(|&(key, value)| (key, value.to_owned()));
+        let flags = flags.into_iter().chain(further).map(|(key, value)| (key.to_owned(), value));
         let config = Config::from_settings(&Settings::collect(None, std::iter::empty(), flags)).unwrap();
         let environment = Environment {
             network: Arc::new(self.network.clone()),

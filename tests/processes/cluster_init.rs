@@ -11,7 +11,7 @@ use starling_proto::call_within;
 use starling_proto::control::{ControlChannel, call};
 use starling_proto::hello::{Class, Hello};
 use starling_proto::network::{Tcp, dial};
-use starling_tests::{Cluster, short_or_soak};
+use starling_tests::{Cluster, eventually, short_or_soak};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -90,4 +90,16 @@ async fn a_repeated_init_changes_nothing_and_one_with_other_settings_is_refused(
     let refused = cluster.init_through(3, rules).await.unwrap_err().to_string();
     assert!(refused.contains("other replicas, partitions, weights or buckets"), "{refused}");
     assert_eq!(memberships(&cluster).await, [Some(layout.cluster()); 3]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_node_warns_if_no_seed_answers() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let seed = silent.local_addr().unwrap().to_string();
+    let cluster = Cluster::start_uninitialised_with(1, &["--seeds", &seed]).await;
+    eventually("the node warns", || async {
+        let log = cluster.log_of(1);
+        if log.lines().any(|line| line.contains("no seed answers") && line.contains(&seed)) { Ok(()) } else { Err(log) }
+    })
+    .await;
 }

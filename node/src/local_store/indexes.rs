@@ -1,6 +1,6 @@
 //! This node's part of [secondary indexes](starling_core::index).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use starling_core::index::{BucketIndexes, Catalog, IndexId, Term};
@@ -9,7 +9,7 @@ use starling_core::report::Refusal;
 use starling_core::strict::Ballot;
 use starling_core::token::PartitionCount;
 use starling_proto::index::{NodeEntries, ReadIndex, ReadRetained, RetainedPage};
-use starling_storage::store::{Build, Retained};
+use starling_storage::store::Retained;
 use starling_storage::{IndexWork, Store, StoreError};
 
 use super::LocalStore;
@@ -67,17 +67,6 @@ impl LocalStore {
         Ok(())
     }
 
-    /// Builds all strict indexes again, except those that are `built`.
-    pub(crate) async fn restart_strict_builds_except(&self, built: &BTreeSet<IndexId>) -> Result<(), StoreError> {
-        let others: BTreeSet<_> =
-            strict_indexes(&self.catalog()).into_keys().filter(|id| !built.contains(id)).collect();
-        if others.is_empty() { Ok(()) } else { self.change(move |store| store.restart_builds(others)).await }
-    }
-
-    pub(crate) fn has_strict_indexes(&self) -> bool {
-        self.catalog().definitions().any(|(bucket, _)| bucket.properties().uses_paxos())
-    }
-
     /// Stores those of the chosen definitions that are new to this node.
     pub(crate) async fn merge_catalog(&self, mut chosen: Vec<(BucketName, BucketIndexes)>) -> Result<(), StoreError> {
         let catalog = self.catalog();
@@ -95,7 +84,7 @@ impl LocalStore {
 fn read_retained(store: &Store, partitions: PartitionCount, read: &ReadRetained) -> Result<RetainedPage, StoreError> {
     let catalog = store.catalog();
     let indexes = strict_indexes(&catalog);
-    let built = indexes.keys().copied().filter(|id| matches!(store.index_build(*id), Some(Build::Done { .. })));
+    let built = indexes.keys().copied().filter(|id| store.index_build(*id).is_some_and(|build| build.is_done()));
     let mut page = RetainedPage { built: built.collect(), ..RetainedPage::default() };
     let mut looked_at = 0;
     for (&id, &bucket) in indexes.range(read.after.as_ref().map_or(IndexId(0), |(id, _)| *id)..) {

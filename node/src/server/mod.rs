@@ -276,7 +276,7 @@ async fn catch_up_with_dialer(node: &Node, hello: &Hello) {
     let (Class::Peer | Class::Bulk, Some(cluster), Some(from)) = (hello.class, hello.cluster, &hello.from) else {
         return;
     };
-    let Some(ring) = node.cluster.store.ring() else { return node.joining.follow_hello(from.node).await };
+    let Some(ring) = node.cluster.store.ring() else { return node.joining.follow_hello(cluster, from.node).await };
     if ring.cluster() == cluster
         && ring.membership_of(from.node, from.run.directory) == Membership::Stranger
         && let Err(error) = node.cluster.catch_up_to(Epoch(ring.epoch().0 + 1), from.node).await

@@ -9,17 +9,16 @@
 //!
 //! If gossip shows no cluster, the seeds are asked whether they belong to one, because gossip may be blocked.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use starling_core::ids::NodeId;
+use starling_core::ids::{ClusterId, NodeId};
 use starling_core::ring::{Epoch, LogEntry, Membership, Ring};
 use starling_gossip::{Peer, Standing};
 use tokio::sync::Semaphore;
 
 use crate::cluster::Cluster;
-use crate::runtime::lock;
 use crate::services::disk_recovery::{DiskReplacement, member_named};
 use crate::services::ring_change::init::Reservation;
 
@@ -27,6 +26,8 @@ use crate::services::ring_change::init::Reservation;
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
 /// Time between two searches if gossip has no news.
 const MAX_INTERVAL: Duration = Duration::from_secs(2);
+/// The nodes of a new cluster start one after another, so a node warns of silent seeds only after this time.
+const SEED_PATIENCE: Duration = Duration::from_secs(5);
 /// All members dial a joining node at once, and one log is enough. A few are read, because a member may fall silent. The
 /// other hellos wait.
 const READS_FOR_HELLOS: usize = 4;
@@ -36,30 +37,32 @@ pub struct Joining {
     reservation: Arc<Reservation>,
     disks: Arc<DiskReplacement>,
     reads_for_hellos: Semaphore,
-    /// When a hello last led to a log that does not name this node. Members keep dialling the address of a lost disk, so
-    /// hellos then start no read for [`MAX_INTERVAL`].
-    read_in_vain: Mutex<Option<Instant>>,
 }
 
 impl Joining {
     pub fn new(cluster: Arc<Cluster>, reservation: Arc<Reservation>, disks: Arc<DiskReplacement>) -> Arc<Joining> {
-        let reads_for_hellos = Semaphore::new(READS_FOR_HELLOS);
-        Arc::new(Joining { cluster, reservation, disks, reads_for_hellos, read_in_vain: Mutex::default() })
+        Arc::new(Joining { cluster, reservation, disks, reads_for_hellos: Semaphore::new(READS_FOR_HELLOS) })
     }
 
     /// Searches until this node has a layout, or has to restart with another identity.
     pub async fn look_for_cluster(self: Arc<Self>) {
         let (mut gossip, mut asked) = (self.cluster.watch_gossip(), 0);
+        let mut warn_at = Some(Instant::now() + SEED_PATIENCE);
         while self.cluster.store.layout().is_none() && !self.disks.restart_is_due() {
             let view = Arc::clone(&gossip.borrow_and_update());
             let has_layout = |peer: &&Peer| peer.node != self.cluster.id() && peer.announcement.layout.is_some();
-            let members: Vec<&Peer> = view.live().filter(has_layout).filter(|peer| !is_retired(peer)).collect();
+            let serves = |peer: &&Peer| !matches!(peer.announcement.standing, Standing::Retired { .. });
+            let members: Vec<&Peer> = view.live().filter(has_layout).filter(serves).collect();
             // Members are asked in turn, because one member may grant what another refuses.
             if let Some(peer) = members.get(asked % members.len().max(1)) {
                 asked += 1;
                 self.join_or_replace(peer.announcement.address.as_str()).await;
             } else if !self.cluster.sees_cluster() {
-                self.ask_seeds().await;
+                let are_seeds_silent = self.ask_seeds().await;
+                if are_seeds_silent && warn_at.take_if(|at| *at <= Instant::now()).is_some() {
+                    let seeds = self.cluster.config.seeds.join(",");
+                    tracing::warn!(seeds, "no seed answers: check that `seeds` has the native ports of running nodes");
+                }
             }
             tokio::select! {
                 // Gossip ends only when the node stops.
@@ -69,30 +72,29 @@ impl Joining {
         }
     }
 
-    /// Joins the cluster of a member that dials this node, if the member's log names this node.
-    pub async fn follow_hello(&self, member: NodeId) {
+    /// Joins the cluster of a member that dials this node, if that cluster has planned the join, and its log names this node.
+    pub async fn follow_hello(&self, cluster: ClusterId, member: NodeId) {
+        let is_expected = || self.cluster.store.ring().is_none() && self.reservation.was_last_for(cluster);
         let view = self.cluster.view();
-        let Some(peer) = view.peer(member).filter(|peer| !is_retired(peer)) else { return };
+        let Some(peer) = view.peer(member).filter(|_| is_expected()) else { return };
         let address = peer.announcement.address.as_str();
         let _permit = self.reads_for_hellos.acquire().await;
-        let is_paused = lock(&self.read_in_vain).is_some_and(|at| at.elapsed() < MAX_INTERVAL);
-        if is_paused || self.cluster.store.ring().is_some() {
-            return;
-        }
-        match self.read_log_at(address).await {
-            Some((ring, log)) if self.is_member_of(&ring) => self.join(&ring, log, address).await,
-            Some(_) => *lock(&self.read_in_vain) = Some(Instant::now()),
-            None => {}
+        if is_expected()
+            && let Some((ring, log)) = self.read_log_at(address).await
+            && self.is_member_of(&ring)
+        {
+            self.join(&ring, log, address).await;
         }
     }
 
-    /// Notes whether a seed belongs to a cluster.
-    async fn ask_seeds(&self) {
+    /// Notes whether a seed belongs to a cluster. Returns true if there are other seeds, and none has answered.
+    async fn ask_seeds(&self) -> bool {
         let (seeds, own) = (&self.cluster.config.seeds, &self.cluster.config.advertise);
         let asked = seeds.iter().filter(|seed| *seed != own).map(|seed| self.cluster.control_and_hello_at(seed));
         let answers = futures::future::join_all(asked).await;
         let have_cluster = answers.iter().flatten().any(|(_, hello)| hello.cluster.is_some());
         self.cluster.seeds_have_cluster.store(have_cluster, Ordering::Relaxed);
+        !answers.is_empty() && answers.iter().all(Result::is_err)
     }
 
     async fn read_log_at(&self, address: &str) -> Option<(Ring, Vec<LogEntry>)> {
@@ -134,8 +136,4 @@ impl Joining {
             Err(error) => tracing::warn!(%error, "cannot adopt the log that names this node"),
         }
     }
-}
-
-fn is_retired(peer: &Peer) -> bool {
-    matches!(peer.announcement.standing, Standing::Retired { .. })
 }

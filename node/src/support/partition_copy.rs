@@ -10,7 +10,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::FutureExt as _;
 use futures::future::join;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
@@ -23,7 +22,6 @@ use starling_core::transition::Pull;
 use starling_core::tree::{Comparison, ReplicationClass};
 use starling_proto::feed::LogEnd;
 use starling_proto::hello::Class;
-use starling_proto::index::ReadRetained;
 use starling_proto::peer::{PeerClient, PullPage};
 use starling_proto::trace::Trace;
 use tokio::sync::Mutex;
@@ -131,35 +129,8 @@ impl PartitionCopy {
         self.note_source(&*to.ring().map_err(SyncError::Local)?, pull).await
     }
 
-    /// Learns what strict keys need besides their records. Call this after a copy, and before the copy counts.
-    pub async fn finish(&self, to: &impl Destination, pull: Pull) -> Result<(), SyncError> {
-        if self.cluster.store.has_strict_indexes() {
-            self.copy_retained(to, pull).boxed().await?;
-        }
-        self.check_source(to, pull).await
-    }
-
-    /// A copied state may be undecided. The entries of the chosen state are then among those that the source retains (R42).
-    /// A source that has not built an index may lack these entries, so this node's own build has to find them.
-    async fn copy_retained(&self, to: &impl Destination, pull: Pull) -> Result<(), SyncError> {
-        let store = &self.cluster.store;
-        let local = |error| SyncError::Local(store_failure(error));
-        let mut after = None;
-        loop {
-            let ring = to.ring().map_err(SyncError::Local)?;
-            let read = ReadRetained { epoch: ring.epoch(), partition: pull.partition, after };
-            let page = self.link_to(pull)?.read_retained(read, CALL_TIMEOUT).await.map_err(SyncError::Remote)?;
-            store.retain_entries(page.entries, |key| to.wants(&ring, key)).await.map_err(local)?;
-            store.restart_strict_builds_except(&page.built).await.map_err(local)?;
-            after = page.next;
-            if after.is_none() {
-                return Ok(());
-            }
-        }
-    }
-
-    /// Records if the source may itself have lacked strict writes (R28).
-    async fn check_source(&self, to: &impl Destination, pull: Pull) -> Result<(), SyncError> {
+    /// Records if the source may itself have lacked strict writes (R28). Call this after a copy, and before the copy counts.
+    pub async fn check_source(&self, to: &impl Destination, pull: Pull) -> Result<(), SyncError> {
         let ask = (to.ring().map_err(SyncError::Local)?.epoch(), pull.partition);
         let call = |client: Arc<PeerClient>, context| async move { client.abstains(context, ask.into()).await };
         let abstains = self.link_to(pull)?.call(Trace::random(), CALL_TIMEOUT, call).await;

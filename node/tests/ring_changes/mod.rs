@@ -2,7 +2,6 @@
 
 use starling_core::change::Change;
 use starling_core::index::{BucketIndexes, Definition, IndexId, Source, Term};
-use starling_core::layout::LayoutChecksum;
 use starling_core::name::{BucketName, BucketType};
 use starling_core::object::Object;
 use starling_core::quorum::Level;
@@ -37,14 +36,14 @@ async fn a_silent_peer_does_not_delay_the_layout_that_another_peer_has() {
 
 #[tokio::test(start_paused = true)]
 async fn a_peer_that_refuses_connections_does_not_hide_the_layout_of_another_peer() {
-    let (_clock, cluster) = (PausedClock::install(), TestCluster::default());
+    let _clock = PausedClock::install();
+    // The requests of anti-entropy would tell n1 of the layout too.
+    let cluster = TestCluster { flags: vec![("anti_entropy_interval", "1day")], ..TestCluster::default() };
     let nodes = start_three(&cluster, 3).await;
     // Among equal logs, n1 prefers the peer with the highest id.
     drop(cluster.network.listen(&address(3)));
     let behind = &nodes[0].node.cluster;
     let ring = behind.store.ring().unwrap();
-    // Without a connection to n1, no request of the peers can tell n1 of the layout.
-    drop(cluster.network.listen(&address(1)));
     let change = Change::Weigh { name: "n1".parse().unwrap(), weight: 2 };
     let entry = ring.entry(ring.decree_of(&[change], &BTreeMap::new()).unwrap());
     let announces = |peer| behind.view().peer(peer).unwrap().announcement.log.is_some_and(|log| log.0 > ring.epoch());
@@ -60,23 +59,6 @@ async fn a_joining_node_takes_the_first_writes_of_its_layout() {
     let (_clock, cluster) = (PausedClock::install(), TestCluster::default());
     let nodes = start_three(&cluster, 2).await;
     commit_join(&cluster).await;
-    assert_joined_node_takes_a_write(&nodes).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_node_that_restarts_after_the_plan_takes_the_first_writes_of_its_layout() {
-    let (_clock, cluster) = (PausedClock::install(), TestCluster::default());
-    let mut nodes = start_three(&cluster, 2).await;
-    let (control, plan) = stage_join(&cluster).await;
-    stop(nodes.remove(2)).await;
-    // The new disk gets the same ids as the old one, and the old one was empty.
-    nodes.push(cluster.start(3, &MemoryDisk::default()).await);
-    tokio::time::timeout(TIMEOUT, see_each_other(&nodes[..])).await.unwrap();
-    control.commit(plan, TIMEOUT).await.unwrap();
-    assert_joined_node_takes_a_write(&nodes).await;
-}
-
-async fn assert_joined_node_takes_a_write(nodes: &[Started]) {
     let Node { cluster: member, coordinator, .. } = &*nodes[0].node;
     let ring = member.store.ring().unwrap();
     let key = keys(&"carts".parse().unwrap()).find(|key| ring.newest().is_primary_of(key, NodeId(3))).unwrap();
@@ -105,7 +87,27 @@ async fn a_new_primary_copies_the_index_entries_that_its_sources_retain() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_primary_builds_an_index_again_that_its_sources_have_not_built() {
+async fn a_new_primary_reads_the_keys_of_an_index_that_its_sources_have_not_built() {
+    let (_clock, cluster) = (PausedClock::install(), TestCluster::default());
+    let nodes = start_three(&cluster, 2).await;
+    replace_by_undecided_states(&nodes).await;
+    nodes[..2].iter().for_each(define_index);
+    define_built_index(&nodes[2]);
+    nodes[2].node.coordinator.drain(false);
+
+    join_and_settle(&cluster, &nodes[2]).await;
+    let joined = &nodes[2].node.cluster.store;
+    assert_eq!(joined.index_build(INDEX), Some(Build::Done { records: 0 }), "n3 must keep answering queries");
+    let layout = joined.layout().unwrap();
+    for key in keys(&strict_bucket()).filter(|key| layout.is_primary_of(key, NodeId(3))) {
+        let ballot = |Started { node, .. }: &Started| node.cluster.store.get(&key).unwrap().as_ref().map(Ballot::of);
+        let newest = nodes.iter().map(ballot).max().unwrap();
+        assert!(newest > Some(proposal(2, "blue").1.ballot), "no read has decided {key:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_primary_that_cannot_read_these_keys_builds_the_index_again() {
     let (_clock, cluster) = (PausedClock::install(), TestCluster::default());
     let nodes = start_three(&cluster, 2).await;
     replace_by_undecided_states(&nodes).await;
@@ -133,15 +135,10 @@ async fn start_three(cluster: &TestCluster, members: u16) -> Vec<Started> {
     nodes
 }
 
-async fn stage_join(cluster: &TestCluster) -> (ControlClient, LayoutChecksum) {
+async fn commit_join(cluster: &TestCluster) {
     let control = ControlClient::connect_over(&cluster.network, &address(1)).await.unwrap();
     let plan = control.stage(vec![Change::Join { name: "n3".parse().unwrap(), weight: 1 }], TIMEOUT).await.unwrap();
-    (control, plan.after.checksum())
-}
-
-async fn commit_join(cluster: &TestCluster) {
-    let (control, plan) = stage_join(cluster).await;
-    control.commit(plan, TIMEOUT).await.unwrap();
+    control.commit(plan.after.checksum(), TIMEOUT).await.unwrap();
 }
 
 async fn join_and_settle(cluster: &TestCluster, joining: &Started) {

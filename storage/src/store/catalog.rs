@@ -74,7 +74,7 @@ impl Store {
         self.shared.indexes.catalog.load_full()
     }
 
-    /// Returns if the catalog has changed, or a build has begun again, since the last call. Only one task may call this.
+    /// Waits until the catalog has changed, or a build has begun again, since the last call. Only one task may call this.
     pub async fn catalog_changed(&self) {
         self.shared.indexes.changed.notified().await;
     }
@@ -105,20 +105,20 @@ impl Store {
         Ok(())
     }
 
-    /// Builds these indexes again from their first key. Their entries stay. Blocks on the disk.
+    /// Builds an index again from its first key, unless it has been dropped. Its entries stay. Blocks on the disk.
     ///
     /// # Errors
     /// [`StoreError`] if the new state could not be made durable.
-    pub fn restart_builds(&self, mut ids: BTreeSet<IndexId>) -> Result<(), StoreError> {
+    pub fn restart_build(&self, id: IndexId) -> Result<(), StoreError> {
         let _one_at_a_time = lock(&self.shared.meta_change);
         self.check_health()?;
-        let defined = ids_of(&self.catalog());
-        ids.retain(|id| defined.contains(id));
-        self.write_meta(|batch| ids.iter().for_each(|id| meta::write_build(batch, *id, Some(&Build::START))))?;
+        if !ids_of(&self.catalog()).contains(&id) {
+            return Ok(());
+        }
+        self.write_meta(|batch| meta::write_build(batch, id, Some(&Build::START)))?;
         let state = &self.shared.indexes;
-        let mut builds = lock(&state.builds);
-        builds.extend(ids.iter().map(|id| (*id, Build::START)));
-        lock(&state.restarted).extend(ids);
+        lock(&state.builds).insert(id, Build::START);
+        lock(&state.restarted).insert(id);
         state.changed.notify_one();
         Ok(())
     }

@@ -24,6 +24,7 @@ use crate::cluster::Cluster;
 use crate::local_store::store_failure;
 use crate::runtime::counters::Counters;
 use crate::runtime::lock;
+use crate::services::indexes::Indexes;
 use crate::support::failing_peers::{FailedSources, FailingPeers};
 use crate::support::partition_copy::{Copies, Destination, PartitionCopy, spread};
 use crate::support::tree_sync::{SyncError, TreeSync};
@@ -35,6 +36,7 @@ pub struct Rebuild {
     cluster: Arc<Cluster>,
     sync: Arc<TreeSync>,
     copy: PartitionCopy,
+    indexes: Arc<Indexes>,
     counters: Arc<Counters>,
     failing: Mutex<FailingPeers>,
     /// Where an unfinished copy of pages continues. All peers have the same key order, so any peer can continue it.
@@ -42,9 +44,22 @@ pub struct Rebuild {
 }
 
 impl Rebuild {
-    pub fn new(cluster: Arc<Cluster>, sync: Arc<TreeSync>, counters: Arc<Counters>) -> Arc<Rebuild> {
+    pub fn new(
+        cluster: Arc<Cluster>,
+        sync: Arc<TreeSync>,
+        indexes: Arc<Indexes>,
+        counters: Arc<Counters>,
+    ) -> Arc<Rebuild> {
         let copy = PartitionCopy::new(Arc::clone(&cluster), Arc::clone(&sync));
-        Arc::new(Rebuild { cluster, sync, copy, counters, failing: Mutex::default(), cursors: Mutex::default() })
+        Arc::new(Rebuild {
+            cluster,
+            sync,
+            copy,
+            indexes,
+            counters,
+            failing: Mutex::default(),
+            cursors: Mutex::default(),
+        })
     }
 
     /// Rebuilds partitions whenever some are incomplete.
@@ -142,7 +157,8 @@ impl Rebuild {
             lock(&self.cursors).remove(&pull.partition);
         }
         self.copy.copy_differences(self, pull).await?;
-        self.copy.finish(self, pull).await
+        self.indexes.complete_copy(self, pull).await?;
+        self.copy.check_source(self, pull).await
     }
 
     /// Whether this node lacks most of the keys that it shares with the peer.

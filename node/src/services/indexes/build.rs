@@ -102,16 +102,15 @@ impl Indexes {
         if bucket.properties().uses_paxos() && !fault::is_on(Fault::DropReplacedEntries) {
             self.retain_chosen_terms(index, keys).await?;
         }
-        let is_done = next.is_done();
         store.change(move |store| store.advance_build(id, &build, next)).await?;
-        if is_done {
+        if store.index_build(id).is_some_and(|build| build.is_done()) {
             tracing::info!(bucket = %bucket.label(), index = %index.name, "built an index");
         }
         Ok(bytes)
     }
 
     /// An undecided write may have replaced the chosen value of a strict key before the index existed (R42).
-    async fn retain_chosen_terms(&self, index: &Definition, keys: Vec<ObjectKey>) -> Result<(), StoreError> {
+    pub(super) async fn retain_chosen_terms(&self, index: &Definition, keys: Vec<ObjectKey>) -> Result<(), StoreError> {
         let read = |key: ObjectKey| self.retention_work(&index.source, key).boxed();
         // Finish all reads first. An unfinished read would hold its admission permit while the work waits for a writer.
         let (mut reads, mut work) = (stream::iter(keys).map(read).buffer_unordered(READS_AT_ONCE), Vec::new());

@@ -5,11 +5,13 @@
 //! | `commands.rs` | lists, creates and drops the indexes of a bucket |
 //! | `catalog_sync.rs` | fetches the definitions that this node has missed |
 //! | `build.rs` | adds the entries of a new index, and deletes those of a dropped index |
+//! | `copies.rs` | completes the entries of a copied partition |
 //! | `retained.rs` | removes the entries that strict keys keep for replaced values |
 
 mod build;
 mod catalog_sync;
 mod commands;
+mod copies;
 mod retained;
 #[cfg(test)]
 mod tests;

@@ -44,6 +44,11 @@ impl Reservation {
         free
     }
 
+    /// Whether `cluster` has made the last reservation, however long ago.
+    pub fn was_last_for(&self, cluster: ClusterId) -> bool {
+        lock(&self.0).is_some_and(|(holder, _)| holder == cluster)
+    }
+
     fn is_for(&self, cluster: ClusterId, now: Instant) -> bool {
         let held = lock(&self.0);
         held.is_some_and(|(holder, until)| holder == cluster && until > now)

@@ -30,6 +30,7 @@ use crate::cluster::capacity::Capacity;
 use crate::local_store::store_failure;
 use crate::runtime::counters::Counters;
 use crate::runtime::lock;
+use crate::services::indexes::Indexes;
 use crate::support::failing_peers::{FailedSources, FailingPeers};
 use crate::support::partition_copy::{Copies, Destination, PartitionCopy, spread};
 use crate::support::tree_sync::{SyncError, TreeSync, encode_page, unreadable};
@@ -67,14 +68,20 @@ pub struct Streaming {
     cluster: Arc<Cluster>,
     sync: Arc<TreeSync>,
     copy: PartitionCopy,
+    indexes: Arc<Indexes>,
     counters: Arc<Counters>,
     progress: Mutex<Option<ChangeProgress>>,
 }
 
 impl Streaming {
-    pub fn new(cluster: Arc<Cluster>, sync: Arc<TreeSync>, counters: Arc<Counters>) -> Arc<Streaming> {
+    pub fn new(
+        cluster: Arc<Cluster>,
+        sync: Arc<TreeSync>,
+        indexes: Arc<Indexes>,
+        counters: Arc<Counters>,
+    ) -> Arc<Streaming> {
         let copy = PartitionCopy::new(Arc::clone(&cluster), Arc::clone(&sync));
-        Arc::new(Streaming { cluster, sync, copy, counters, progress: Mutex::default() })
+        Arc::new(Streaming { cluster, sync, copy, indexes, counters, progress: Mutex::default() })
     }
 
     /// Copies new partitions whenever a ring change needs it.
@@ -182,7 +189,8 @@ impl Streaming {
                     None if has_one => self.copy.copy_differences(&to, pull).await?,
                     after => self.copy.copy_pages(&to, pull, after).await?,
                 }
-                self.copy.finish(&to, pull).await
+                self.indexes.complete_copy(&to, pull).await?;
+                self.copy.check_source(&to, pull).await
             };
             match copy.await {
                 Ok(()) => {

@@ -73,14 +73,14 @@ fn a_restarted_build_discards_its_running_step_and_survives_a_crash() {
     write(&store, &key, 1, "red");
     define(&store, &plain(), &[ID]);
     let running = next_step(&store, 1 << 20);
-    store.restart_builds([ID].into()).unwrap();
+    store.restart_build(ID).unwrap();
     finish_step(&store, ID, running);
     assert_eq!(entries(&store), None);
 
     assert_eq!(block_on(store.unfinished_builds()).len(), 1);
     build(&store, &plain(), ID);
     assert_entries(&store, &[("red", &key)]);
-    store.restart_builds([ID].into()).unwrap();
+    store.restart_build(ID).unwrap();
     machine.disk.crash(0);
     drop(store);
     assert_eq!(entries(&open(machine.engine())), None);
