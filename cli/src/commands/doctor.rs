@@ -35,20 +35,39 @@ pub async fn run(DoctorArgs {}: DoctorArgs, global: &Global, out: &Out) -> Resul
     spinner.enable_steady_tick(Duration::from_millis(100));
     let mut examination = session.answers::<DoctorReport>(None).await?;
     spinner.finish_and_clear();
-    examination.add_processes(&local_processes());
+    let local = LocalCluster::default_dir().and_then(ClusterView::read).and_then(|view| view.status());
+    let local: Vec<_> =
+        local.unwrap_or_default().into_iter().map(|node| (node.address.to_string(), node.state)).collect();
+    examination.add_processes(&local_processes(local));
     let report = DoctorReport::combine(examination, Viewer::Asker);
     out.print(&report)?;
     warn_of_expiry(out);
     Ok(if report.healthy { ExitCode::SUCCESS } else { FAILED.into() })
 }
 
-/// The processes of `starling local`, by the addresses of their nodes.
-fn local_processes() -> BTreeMap<String, LocalProcess> {
+/// The processes of `starling local`, by the addresses of their nodes. If none is alive, the examined nodes belong to another
+/// cluster, which may use the same ports.
+fn local_processes(nodes: Vec<(String, NodeState)>) -> BTreeMap<String, LocalProcess> {
+    if !nodes.iter().any(|(_, state)| state.is_alive()) {
+        return BTreeMap::new();
+    }
     let process = |state| match state {
         NodeState::Running { .. } => LocalProcess::Running,
         NodeState::Paused { .. } => LocalProcess::Paused,
         NodeState::Stopped | NodeState::Died { .. } => LocalProcess::Stopped,
     };
-    let nodes = LocalCluster::default_dir().and_then(ClusterView::read).and_then(|view| view.status());
-    nodes.unwrap_or_default().into_iter().map(|node| (node.address.to_string(), process(node.state))).collect()
+    nodes.into_iter().map(|(address, state)| (address, process(state))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_local_cluster_that_is_down_is_not_taken_for_the_examined_cluster() {
+        let stopped = || ("127.0.0.1:7401".to_owned(), NodeState::Stopped);
+        let running = ("127.0.0.1:7402".to_owned(), NodeState::Running { pid: 1 });
+        assert!(local_processes(vec![stopped()]).is_empty());
+        assert_eq!(local_processes(vec![stopped(), running]).len(), 2);
+    }
 }
