@@ -180,8 +180,8 @@ soak-simulation: setup-test test-binaries
 	cargo nextest run $(WORKSPACE) --profile soak --run-ignored only -E 'test(/^transaction::model::/)' --no-capture
 
 soak-processes: setup-test test-binaries
-	STARLING_SOAK=1 STARLING_BACKUP_SEEDS=$(FIRST)-$$(($(FIRST) + 14)) cargo nextest run $(WORKSPACE) --profile soak \
-		-E 'package(starling-tests) & test(/^($(SOAKED))::/)' --no-capture
+	older=$$(scripts/older) && STARLING_OLDER_NODE=$$older STARLING_SOAK=1 STARLING_BACKUP_SEEDS=$(FIRST)-$$(($(FIRST) + 14)) \
+		cargo nextest run $(WORKSPACE) --profile soak -E 'package(starling-tests) & test(/^($(SOAKED))::/)' --no-capture
 
 fuzz:            ## Random bytes for what reads bytes: SECONDS=60 each (a nightly compiler, and cargo-fuzz)
 	@cargo fuzz --version >/dev/null 2>&1 || cargo install --quiet --locked cargo-fuzz

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use starling_checker::Assertion::{AcknowledgedWriteLost, DeleteUndone, ReplicasDiffer, StaleRead};
 use starling_core::change::Change;
 use starling_tests::{
-    Bucket, Cluster, PATIENT_NODES, Recorder, Starling, eventually, level, list, pace, short_or_soak, text,
+    Bucket, Cluster, PATIENT_NODES, Recorder, Starling, eventually, level, list, rate_limit, short_or_soak, text,
 };
 use tokio::task::JoinSet;
 
@@ -50,9 +50,9 @@ impl Clients {
             let (bucket, stop) = (bucket.clone(), Arc::clone(&stop));
             tasks.spawn(async move {
                 let mut round = 0;
-                let mut pace = pace();
+                let mut rate_limit = rate_limit();
                 while !stop.load(Ordering::Relaxed) {
-                    pace.tick().await;
+                    rate_limit.tick().await;
                     round += 1;
                     let key = format!("client{number}.{}", round % 10);
                     let put = bucket.put(key.clone(), format!("round {round} of {number}"));

@@ -50,7 +50,7 @@ async fn check_serves(bucket: &Bucket, round: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn malformed_input_closes_its_connection_and_does_not_affect_others() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::builder(3).huge_pages().start().await;
     let recorder = Recorder::default();
     let bucket = recorder.session(&cluster.client().await).bucket("carts");
     check_serves(&bucket, 0).await;
@@ -127,7 +127,7 @@ async fn a_node_that_is_not_a_member_is_refused_with_the_reason() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn hundreds_of_silent_connections_do_not_keep_clients_out() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::builder(3).huge_pages().start().await;
     let recorder = Recorder::default();
     let bucket = recorder.session(&cluster.client().await).bucket("carts");
     let before = resident_bytes(&cluster).await;
@@ -196,7 +196,7 @@ async fn forged_gossip(cluster: &Cluster, node: NodeId, name: &str, timing: Timi
 
 #[tokio::test(flavor = "multi_thread")]
 async fn forged_gossip_does_not_separate_a_member_from_its_peers() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::builder(3).huge_pages().start().await;
     let client = cluster.client().await;
     let recorder = Recorder::default();
     let bucket = recorder.session(&client).bucket("carts");

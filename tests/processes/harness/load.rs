@@ -10,14 +10,14 @@ use crate::{Bucket, Cluster, Recorder, eventually, short_or_soak};
 
 /// Limits the rounds of a client that runs until its test ends. Without a limit, it would take all free CPU time from other
 /// tests. In `make soak`, tests run alone, and clients are hardly limited.
-pub fn pace() -> Interval {
-    pace_of(short_or_soak(Duration::from_millis(25), Duration::from_millis(1)))
+pub fn rate_limit() -> Interval {
+    every(short_or_soak(Duration::from_millis(25), Duration::from_millis(1)))
 }
 
-fn pace_of(period: Duration) -> Interval {
-    let mut pace = tokio::time::interval(period);
-    pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    pace
+fn every(period: Duration) -> Interval {
+    let mut rate_limit = tokio::time::interval(period);
+    rate_limit.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    rate_limit
 }
 
 /// Running clients.
@@ -35,22 +35,22 @@ impl Load {
         for _ in 0..4 {
             buckets.push(recorder.session(&cluster.client().await).bucket("load"));
         }
-        Load::begin(buckets, |error| panic!("{error}"), pace)
+        Load::begin(buckets, |error| panic!("{error}"), rate_limit)
     }
 
     /// Starts a slow client for each bucket, which continues after a failed request.
     pub fn through_outages(buckets: Vec<Bucket>) -> Load {
-        Load::begin(buckets, drop, || pace_of(Duration::from_millis(100)))
+        Load::begin(buckets, drop, || every(Duration::from_millis(100)))
     }
 
-    fn begin(buckets: Vec<Bucket>, on_failure: fn(String), pace: fn() -> Interval) -> Load {
+    fn begin(buckets: Vec<Bucket>, on_failure: fn(String), rate_limit: fn() -> Interval) -> Load {
         let (rounds, stop) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
         let client = |(number, bucket): (usize, Bucket)| {
             let (rounds, stop) = (Arc::clone(&rounds), Arc::clone(&stop));
             tokio::spawn(async move {
-                let mut pace = pace();
+                let mut rate_limit = rate_limit();
                 for round in 0.. {
-                    pace.tick().await;
+                    rate_limit.tick().await;
                     match read_and_write(&bucket, format!("k{number}-{}", round % 50), round).await {
                         Ok(()) => _ = rounds.fetch_add(1, Ordering::Relaxed),
                         Err(error) => on_failure(error),

@@ -31,7 +31,7 @@ use std::path::PathBuf;
 
 pub use cluster::{Builder, Cluster, PATIENT_NODES, copy_directory, password_login};
 pub use http::{Http, HttpConnection, Reply};
-pub use load::{Load, pace};
+pub use load::{Load, rate_limit};
 pub use local::Local;
 pub use recorder::{RecordedCluster, Recorder};
 pub use relay::{Connections, Forgotten, Ways};

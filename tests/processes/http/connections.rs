@@ -71,7 +71,7 @@ async fn ten_thousand_idle_connections_cost_bounded_memory_and_keep_no_client_ou
     const IDLE: usize = 10_000;
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
-    let cluster = Cluster::start_with_flags(1, &PATIENT_NODES).await;
+    let cluster = Cluster::builder(1).huge_pages().flags(&PATIENT_NODES).start().await;
     let (http, memory) = (cluster.http(1), "process_resident_memory_bytes");
     let before = http.metric(memory).await;
     let mut idle = Vec::new();

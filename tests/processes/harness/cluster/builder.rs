@@ -60,11 +60,9 @@ impl Builder {
     }
 
     /// Environment variables for each node.
-    pub fn variables(self, variables: &[(&str, String)]) -> Builder {
-        Builder {
-            variables: variables.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect(),
-            ..self
-        }
+    pub fn variables(mut self, variables: &[(&str, String)]) -> Builder {
+        self.variables.extend(variables.iter().map(|(name, value)| ((*name).to_owned(), value.clone())));
+        self
     }
 
     /// The nodes may use huge pages, as in production. Otherwise `.cargo/config.toml` turns them off.
