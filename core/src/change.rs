@@ -81,7 +81,7 @@ pub enum ChangeError {
         "a node named `{0}` has left and may still hold copies: wait until it has handed them off, or remove it if it is lost"
     )]
     BringsHome(NodeName),
-    #[error("no node named `{0}` is known that could join")]
+    #[error("no node named `{0}` is known that could join: check that it runs, and its `seeds` and `cluster_name`")]
     Unknown(NodeName),
     #[error(transparent)]
     Layout(#[from] LayoutError),

@@ -85,7 +85,9 @@ pub enum WriteRefused {
     NoReceipt,
     #[error("the key would have {siblings} siblings, over the limit of {limit}: read it and write a resolution")]
     TooManySiblings { siblings: usize, limit: usize },
-    #[error("the key would hold {bytes} bytes in its siblings, over the limit of {limit}")]
+    #[error(
+        "the key would hold {bytes} bytes in its siblings, over the limit of {limit}: resolve them, or raise `max_object_size`"
+    )]
     TooLarge { bytes: usize, limit: usize },
     #[error(transparent)]
     ConditionNotMet(#[from] ConditionNotMet),

@@ -80,6 +80,7 @@ async fn a_write_over_a_limit_is_refused_and_the_error_names_the_limit() {
     }
     let much = refused(carts.put("much", "c".repeat(1000)).await);
     assert!(much.contains("would hold 3000 bytes in its siblings, over the limit of 2500"), "{much}");
+    assert!(much.contains("max_object_size"), "{much}");
 
     // A write that resolves siblings is never refused.
     for key in ["many", "much"] {
