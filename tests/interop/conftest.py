@@ -10,7 +10,7 @@ from cluster import WAIT_LIMIT
 
 expect.set_options(timeout=WAIT_LIMIT * 1000)
 
-# Each of these files takes a minute or more in a single worker. If one began late, the other workers would be idle at the end.
+# Each of these files keeps one worker busy for a minute or more. If it began late, the others would end early.
 SLOW_FILES = {"test_failover.py", "test_javascript.py", "test_openapi.py", "test_page.py"}
 
 
