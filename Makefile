@@ -82,10 +82,11 @@ check: setup-test ## Uncommitted changes in a minute: format, clippy, and quick 
 
 test: setup-test ## Everything that CI checks, and how long each step takes
 	@rm -f target/skipped.txt
-	@DEMO=--small scripts/steps fmt-check lint-scripts deny test-build test-binaries build unit+simulation,lint interop,demo,at-rest+containers,doc
+	@DEMO=--small scripts/steps fmt-check lint-scripts deny test-build test-binaries build unit+simulation,lint interop+doc demo,at-rest+containers
 	@[ ! -e target/skipped.txt ] || { printf '\nSkipped on this machine:\n'; sort -u target/skipped.txt | sed 's/^/  /'; }
 
 # The steps of `make test` that start real nodes often wait. Everything is compiled first, so that other steps can run beside them.
+# Containers must not run beside `interop`, because Chromium aborts its requests when a network interface appears.
 test-build: setup
 	cargo test $(WORKSPACE) --no-run
 
