@@ -81,7 +81,10 @@ pub enum ChangeError {
         "a node named `{0}` has left and may still hold copies: wait until it has handed them off, or remove it if it is lost"
     )]
     BringsHome(NodeName),
-    #[error("no node named `{0}` is known that could join: check that it runs, and its `seeds` and `cluster_name`")]
+    #[error(
+        "no node named `{0}` is available to join: check that the node is running, and that its `seeds` and `cluster_name` are \
+         correct"
+    )]
     Unknown(NodeName),
     #[error(transparent)]
     Layout(#[from] LayoutError),

@@ -86,7 +86,8 @@ pub enum WriteRefused {
     #[error("the key would have {siblings} siblings, over the limit of {limit}: read it and write a resolution")]
     TooManySiblings { siblings: usize, limit: usize },
     #[error(
-        "the key would hold {bytes} bytes in its siblings, over the limit of {limit}: resolve them, or raise `max_object_size`"
+        "the key would hold {bytes} bytes in its siblings, over the limit of {limit}: resolve the siblings, write a smaller \
+         value, or raise `max_object_size`"
     )]
     TooLarge { bytes: usize, limit: usize },
     #[error(transparent)]

@@ -10,7 +10,7 @@ from cluster import WAIT_LIMIT
 
 expect.set_options(timeout=WAIT_LIMIT * 1000)
 
-# Each of these files keeps one worker busy for a minute or more. If it began late, the others would end early.
+# Each of these files takes a minute or more. They start first, so that the other workers are not idle at the end.
 SLOW_FILES = {"test_failover.py", "test_javascript.py", "test_openapi.py", "test_page.py"}
 
 

@@ -45,8 +45,8 @@ pub async fn run(DoctorArgs {}: DoctorArgs, global: &Global, out: &Out) -> Resul
     Ok(if report.healthy { ExitCode::SUCCESS } else { FAILED.into() })
 }
 
-/// The processes of `starling local`, by the addresses of their nodes. If none is alive, the examined nodes belong to another
-/// cluster, which may use the same ports.
+/// The processes of `starling local`, by the addresses of their nodes. Returns an empty map if no process is alive. The node
+/// that answered then belongs to another cluster, which may use the same ports.
 fn local_processes(nodes: Vec<(String, NodeState)>) -> BTreeMap<String, LocalProcess> {
     if !nodes.iter().any(|(_, state)| state.is_alive()) {
         return BTreeMap::new();

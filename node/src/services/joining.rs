@@ -4,8 +4,9 @@
 //! with another directory, the disk was lost. The node then asks to replace the old directory
 //! ([`crate::services::disk_recovery`]).
 //!
-//! The members write to a joining node as soon as they have its layout, which is before gossip can tell the node. So the
-//! node also reads the log of a member that dials it, before it answers that member's hello.
+//! The members write to a joining node as soon as they have its layout, which is before gossip can tell the node. So if a
+//! cluster has reserved this node for a join, the node also reads the log of a member that dials it, before it answers that
+//! member's hello.
 //!
 //! If gossip shows no cluster, the seeds are asked whether they belong to one, because gossip may be blocked.
 
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 use starling_core::ids::{ClusterId, NodeId};
 use starling_core::ring::{Epoch, LogEntry, Membership, Ring};
 use starling_gossip::{Peer, Standing};
+use starling_proto::hello::HelloError;
 use tokio::sync::Semaphore;
 
 use crate::cluster::Cluster;
@@ -58,10 +60,12 @@ impl Joining {
                 asked += 1;
                 self.join_or_replace(peer.announcement.address.as_str()).await;
             } else if !self.cluster.sees_cluster() {
-                let are_seeds_silent = self.ask_seeds().await;
-                if are_seeds_silent && warn_at.take_if(|at| *at <= Instant::now()).is_some() {
+                let asked = self.ask_seeds().await;
+                if let Err(error) = asked
+                    && warn_at.take_if(|at| *at <= Instant::now()).is_some()
+                {
                     let seeds = self.cluster.config.seeds.join(",");
-                    tracing::warn!(seeds, "no seed answers: check that `seeds` has the native ports of running nodes");
+                    tracing::warn!(seeds, %error, "no seed answers: `seeds` must list the `advertise` addresses of running nodes");
                 }
             }
             tokio::select! {
@@ -87,14 +91,14 @@ impl Joining {
         }
     }
 
-    /// Notes whether a seed belongs to a cluster. Returns true if there are other seeds, and none has answered.
-    async fn ask_seeds(&self) -> bool {
+    /// Notes whether a seed belongs to a cluster. Fails with the first seed's error if no seed has answered.
+    async fn ask_seeds(&self) -> Result<(), HelloError> {
         let (seeds, own) = (&self.cluster.config.seeds, &self.cluster.config.advertise);
         let asked = seeds.iter().filter(|seed| *seed != own).map(|seed| self.cluster.control_and_hello_at(seed));
         let answers = futures::future::join_all(asked).await;
         let have_cluster = answers.iter().flatten().any(|(_, hello)| hello.cluster.is_some());
         self.cluster.seeds_have_cluster.store(have_cluster, Ordering::Relaxed);
-        !answers.is_empty() && answers.iter().all(Result::is_err)
+        answers.into_iter().map(|answer| answer.map(drop)).reduce(|first, later| later.or(first)).unwrap_or(Ok(()))
     }
 
     async fn read_log_at(&self, address: &str) -> Option<(Ring, Vec<LogEntry>)> {

@@ -129,7 +129,8 @@ impl PartitionCopy {
         self.note_source(&*to.ring().map_err(SyncError::Local)?, pull).await
     }
 
-    /// Records if the source may itself have lacked strict writes (R28). Call this after a copy, and before the copy counts.
+    /// Records if the source may itself have lacked strict writes (R28). Call this after the records are copied, and before
+    /// the copy is recorded as complete.
     pub async fn check_source(&self, to: &impl Destination, pull: Pull) -> Result<(), SyncError> {
         let ask = (to.ring().map_err(SyncError::Local)?.epoch(), pull.partition);
         let call = |client: Arc<PeerClient>, context| async move { client.abstains(context, ask.into()).await };

@@ -93,6 +93,7 @@ async fn a_new_primary_reads_the_keys_of_an_index_that_its_sources_have_not_buil
     replace_by_undecided_states(&nodes).await;
     nodes[..2].iter().for_each(define_index);
     define_built_index(&nodes[2]);
+    // End the drain of n3, so that n3 can make strict reads.
     nodes[2].node.coordinator.drain(false);
 
     join_and_settle(&cluster, &nodes[2]).await;
@@ -107,7 +108,7 @@ async fn a_new_primary_reads_the_keys_of_an_index_that_its_sources_have_not_buil
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_primary_that_cannot_read_these_keys_builds_the_index_again() {
+async fn a_new_primary_builds_the_index_again_if_it_cannot_read_the_copied_keys() {
     let (_clock, cluster) = (PausedClock::install(), TestCluster::default());
     let nodes = start_three(&cluster, 2).await;
     replace_by_undecided_states(&nodes).await;

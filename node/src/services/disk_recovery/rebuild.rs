@@ -157,7 +157,7 @@ impl Rebuild {
             lock(&self.cursors).remove(&pull.partition);
         }
         self.copy.copy_differences(self, pull).await?;
-        self.indexes.complete_copy(self, pull).await?;
+        self.indexes.complete_entries(self, pull).await?;
         self.copy.check_source(self, pull).await
     }
 

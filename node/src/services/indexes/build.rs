@@ -99,7 +99,7 @@ impl Indexes {
         let (name, from, max_bytes) = (bucket.clone(), build.clone(), store.pace.page_bytes());
         let BuildStep { keys, bytes, next } = store.read(move |store| store.build_step(&name, from, max_bytes)).await?;
         store.do_index_work(id, keys.iter().map(|key| (key.clone(), IndexWork::Build)).collect()).await?;
-        if bucket.properties().uses_paxos() && !fault::is_on(Fault::DropReplacedEntries) {
+        if bucket.properties().uses_paxos() {
             self.retain_chosen_terms(index, keys).await?;
         }
         store.change(move |store| store.advance_build(id, &build, next)).await?;
@@ -111,6 +111,9 @@ impl Indexes {
 
     /// An undecided write may have replaced the chosen value of a strict key before the index existed (R42).
     pub(super) async fn retain_chosen_terms(&self, index: &Definition, keys: Vec<ObjectKey>) -> Result<(), StoreError> {
+        if fault::is_on(Fault::DropReplacedEntries) {
+            return Ok(());
+        }
         let read = |key: ObjectKey| self.retention_work(&index.source, key).boxed();
         // Finish all reads first. An unfinished read would hold its admission permit while the work waits for a writer.
         let (mut reads, mut work) = (stream::iter(keys).map(read).buffer_unordered(READS_AT_ONCE), Vec::new());

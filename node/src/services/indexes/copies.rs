@@ -1,30 +1,34 @@
-//! Completes the entries of a partition that a ring change or a rebuild has copied (R42).
+//! Completes the index entries of a partition that a ring change or a rebuild has copied (R42).
 //!
-//! The copied state of a strict key may be undecided. The entries of the chosen state are then among those that the source
-//! retains. A source that has not built an index may lack them, so this node then reads the keys, as a build does.
+//! The copied state of a strict key may be undecided. The source then retains the index entries of the last chosen state,
+//! and this node copies them. A source that has not built an index may lack these entries. In that case this node reads each
+//! copied key from a majority, as a build does.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
 use starling_core::index::{Definition, IndexId};
-use starling_core::name::BucketName;
+use starling_core::name::{BucketName, ObjectKey};
 use starling_core::report::{Failure, Refusal};
 use starling_core::token::Partition;
 use starling_core::transition::Pull;
 use starling_proto::hello::Class;
 use starling_proto::index::ReadRetained;
 use starling_storage::StoreError;
-use starling_storage::store::{Build, BuildStep};
+use starling_storage::store::scans::{ScanStep, Scanned};
 
 use super::Indexes;
 use crate::local_store::store_failure;
 use crate::support::partition_copy::Destination;
 use crate::support::tree_sync::{CALL_TIMEOUT, SyncError};
 
+const KEYS_PER_STEP: usize = 1024;
+
 impl Indexes {
-    /// Call this after a copy, and before the copy counts.
-    pub(crate) async fn complete_copy(&self, to: &impl Destination, pull: Pull) -> Result<(), SyncError> {
+    /// Adds the index entries that the copied strict keys may lack. Call this after the records are copied, and before the
+    /// copy is recorded as complete.
+    pub(crate) async fn complete_entries(&self, to: &impl Destination, pull: Pull) -> Result<(), SyncError> {
         let catalog = self.cluster.store.catalog();
         let strict: Vec<_> = catalog.definitions().filter(|(bucket, _)| bucket.properties().uses_paxos()).collect();
         if strict.is_empty() {
@@ -37,7 +41,8 @@ impl Indexes {
         Ok(())
     }
 
-    /// Returns the indexes that the source had built before the first page.
+    /// Copies the source's retained entries. Returns the indexes that the source had built before it sent the first page. A
+    /// build that ends later may have added entries that the earlier pages missed.
     async fn copy_retained(&self, to: &impl Destination, pull: Pull) -> Result<BTreeSet<IndexId>, SyncError> {
         let link = self.cluster.links.get(pull.source, Class::Bulk).ok_or(SyncError::Remote(Failure::Unreachable))?;
         let mut built = None;
@@ -55,8 +60,8 @@ impl Indexes {
         }
     }
 
-    /// The copy must not wait for a majority, because the majority may be waiting for this copy. Without a majority, this node
-    /// builds the index again, and counts in no query until then (R40).
+    /// Reads the partition's keys from a majority, or restarts the build if a read fails. Further retries could deadlock,
+    /// because a majority may need this node's copy. Queries of the index ignore this node until the build is done (R40).
     async fn read_or_restart(
         &self,
         bucket: &BucketName,
@@ -80,15 +85,25 @@ impl Indexes {
         partition: Partition,
     ) -> Result<(), StoreError> {
         let store = &self.cluster.store;
-        let partitions = store.layout().ok_or(StoreError::Refused(Refusal::NotAMember))?.partitions();
-        let mut position = Build::Running { partition, from: Bytes::new(), records: 0 };
-        while matches!(position, Build::Running { partition: current, .. } if current == partition) {
-            let (bucket, max_bytes) = (bucket.clone(), store.pace.page_bytes());
-            let step = store.read(move |store| store.build_step(&bucket, position, max_bytes)).await?;
-            let BuildStep { mut keys, next, .. } = step;
-            // The last step continues into later partitions.
-            keys.retain(|key| partitions.place(key) == partition);
+        let mut position = Some(Bytes::new());
+        while let Some(from) = position {
+            let step = ScanStep {
+                partition,
+                bucket: bucket.clone(),
+                prefix: Bytes::new(),
+                from,
+                values: false,
+                records: KEYS_PER_STEP,
+                bytes: store.pace.page_bytes(),
+                oversized_up_to: None,
+            };
+            let Scanned { records, next, .. } = store.read(move |store| store.scan(&step)).await?;
+            let bytes = records.iter().map(|(key, outline)| key.len() + outline.weight()).sum();
+            let name =
+                |(key, _)| ObjectKey::new(bucket.clone(), key).map_err(|why| StoreError::Damaged(why.to_string()));
+            let keys = records.into_iter().map(name).collect::<Result<_, _>>()?;
             self.retain_chosen_terms(index, keys).await?;
+            store.pace.wait_for(bytes).await;
             position = next;
         }
         Ok(())

@@ -189,7 +189,7 @@ impl Streaming {
                     None if has_one => self.copy.copy_differences(&to, pull).await?,
                     after => self.copy.copy_pages(&to, pull, after).await?,
                 }
-                self.indexes.complete_copy(&to, pull).await?;
+                self.indexes.complete_entries(&to, pull).await?;
                 self.copy.check_source(&to, pull).await
             };
             match copy.await {
