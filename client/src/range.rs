@@ -36,7 +36,7 @@ use crate::error::invalid;
 use crate::retry::Access;
 use crate::router::Target;
 pub use crate::scan::Entry;
-use crate::{Bucket, Client, ClientError, Error};
+use crate::{Bucket, Client, ClientError, Error, Listing};
 
 /// A range or a query with a limit of up to this many keys is hedged as early as a get. A longer page can
 /// keep a healthy node busy for [`PAGE_TIME`], so a hedge would double the most expensive reads.
@@ -86,6 +86,9 @@ pub struct Page {
     pub entries: Vec<Entry>,
     /// Pass this to [`Range::after`] to continue. None if the range is known to have ended.
     pub next: Option<Cursor>,
+    /// Only for a [complete](Range::complete) range: like [`Listing::may_be_incomplete`]. It is also true if the node runs
+    /// version 0.1.4, which cannot check.
+    pub may_be_incomplete: bool,
 }
 
 impl Range {
@@ -151,6 +154,13 @@ impl Range {
         self
     }
 
+    /// Asks every member, and not only a quorum. The range then has every key that was acknowledged at the bucket's default
+    /// write quorum, or says that it [may be incomplete](Page::may_be_incomplete). A [delete](Range::delete) always does this.
+    pub fn complete(mut self) -> Range {
+        self.request.options.complete = true;
+        self
+    }
+
     /// The time limit of each page, including retries.
     pub fn timeout(self, timeout: Duration) -> Range {
         Range { timeout, ..self }
@@ -158,9 +168,10 @@ impl Range {
 
     /// Reads the range page by page. A page can be short, or even empty, and not be the last. The stream ends after an error.
     pub fn pages(self) -> BoxStream<'static, Result<Page, Error>> {
-        let page = |RangePage { entries, next, .. }| Page {
+        let page = |RangePage { entries, next, options, .. }| Page {
             entries: entries.into_iter().map(Entry).collect(),
             next: next.map(Cursor::after_key),
+            may_be_incomplete: options.may_be_incomplete == Some(true),
         };
         self.replies().map_ok(page).boxed()
     }
@@ -168,10 +179,31 @@ impl Range {
     /// Counts the keys, up to the limit. The replicas read every key for this.
     ///
     /// # Errors
+    /// The errors of a get. A [complete](Range::complete) range is refused: use [`Range::complete_count`].
+    pub async fn count(self) -> Result<u64, Error> {
+        if self.request.options.complete {
+            return Err(invalid("a number cannot say that it may be incomplete: use `complete_count`").into());
+        }
+        Ok(self.count_pages().await?.found)
+    }
+
+    /// Counts the keys as a [complete](Range::complete) range.
+    ///
+    /// # Errors
     /// The errors of a get.
-    pub async fn count(mut self) -> Result<u64, Error> {
+    pub async fn complete_count(self) -> Result<Listing<u64>, Error> {
+        self.complete().count_pages().await
+    }
+
+    async fn count_pages(mut self) -> Result<Listing<u64>, Error> {
         self.request.contents = RangeContents::Count;
-        self.replies().try_fold(0, |count, page| ready(Ok(count + page.count as u64))).await
+        let mut pages = self.replies();
+        let mut count = Listing { found: 0, may_be_incomplete: false };
+        while let Some(page) = pages.try_next().await? {
+            count.found += page.count as u64;
+            count.may_be_incomplete |= page.options.may_be_incomplete == Some(true);
+        }
+        Ok(count)
     }
 
     fn replies(self) -> BoxStream<'static, Result<RangePage, Error>> {
@@ -198,10 +230,16 @@ impl Range {
         let (group, _) = request.range.resolve(&request.bucket).map_err(invalid)?;
         let mut context = client.request(Target::Key(group), Access::Read, timeout);
         context.patience = context.patience.max(PAGE_TIME * 3 / 2);
-        let is_movable = request.limit <= SHORT_RANGE && ![request.r, request.pr].contains(&Level::All);
+        let asks_all = request.options.complete || [request.r, request.pr].contains(&Level::All);
+        let is_movable = request.limit <= SHORT_RANGE && !asks_all;
         context.movable_bytes = is_movable.then_some(0);
         let call = |node: Connection, context| async move { node.range(context, request.clone()).await };
-        Ok(client.router.call(&context, call).await?.answer)
+        let mut page: RangePage = client.router.call(&context, call).await?.answer;
+        // An older node ignores the option. Its linearizable read of strict keys is complete anyway.
+        let is_linearizable =
+            request.bucket.properties().uses_paxos() && !matches!(request.r, Level::One | Level::Count(1));
+        page.options.may_be_incomplete.get_or_insert(request.options.complete && !is_linearizable);
+        Ok(page)
     }
 }
 
@@ -212,6 +250,7 @@ impl IntoFuture for Range {
     fn into_future(self) -> Self::IntoFuture {
         let append = |mut all: Page, page: Page| {
             all.entries.extend(page.entries);
+            all.may_be_incomplete |= page.may_be_incomplete;
             ready(Ok(Page { next: page.next, ..all }))
         };
         self.pages().try_fold(Page::default(), append).boxed()

@@ -1,6 +1,6 @@
 //! Whether a read of many keys may lack acknowledged writes.
 //!
-//! Listings, scans and the feed read a majority of the primaries of each partition. But fallbacks count towards a write
+//! Paged reads and the feed read a majority of the primaries of each partition. But fallbacks count towards a write
 //! quorum, so members that are cut off can acknowledge a write that none of this majority has. A reader cannot tell a
 //! member that is cut off from a member that is down. So its result *may be incomplete* whenever the unreachable members
 //! could have formed a default write quorum among themselves. No read asks a node that has left, so such a node counts as
@@ -12,6 +12,7 @@ use std::ops::RangeInclusive;
 use crate::ids::NodeId;
 use crate::layout::Layout;
 use crate::name::{BucketName, BucketType};
+use crate::paging::Coverage;
 use crate::quorum::{Level, Quorum, ReplicaCount, Tally};
 use crate::settings::{BucketSettings, Settings};
 use crate::token::Partition;
@@ -25,8 +26,6 @@ pub struct WriteQuorums<'a> {
 }
 
 impl<'a> WriteQuorums<'a> {
-    pub const ALL_PARTITIONS: RangeInclusive<Partition> = Partition(0)..=Partition(u16::MAX);
-
     /// For some partitions of one bucket.
     pub fn of_bucket(
         layout: &'a Layout,
@@ -44,7 +43,7 @@ impl<'a> WriteQuorums<'a> {
     /// For all buckets of a type, including the buckets that have no keys yet.
     pub fn of_type(layout: &'a Layout, settings: &Settings, bucket_type: BucketType) -> WriteQuorums<'a> {
         if bucket_type.properties().uses_paxos() {
-            return WriteQuorums { layout, partitions: WriteQuorums::ALL_PARTITIONS, quorums: Vec::new() };
+            return WriteQuorums { layout, partitions: Coverage::ALL_PARTITIONS, quorums: Vec::new() };
         }
         WriteQuorums::of_buckets(layout, settings, |bucket| bucket.bucket_type() == bucket_type)
     }
@@ -55,7 +54,7 @@ impl<'a> WriteQuorums<'a> {
         settings: &Settings,
         is_selected: impl Fn(&BucketName) -> bool,
     ) -> WriteQuorums<'a> {
-        let mut all = WriteQuorums { layout, partitions: WriteQuorums::ALL_PARTITIONS, quorums: Vec::new() };
+        let mut all = WriteQuorums { layout, partitions: Coverage::ALL_PARTITIONS, quorums: Vec::new() };
         all.add(layout.replicas().at_most(layout.members().len()), &BucketSettings::default());
         let with_rules: Vec<BucketName> = layout.buckets().keys().flat_map(BucketName::sharing_rules).collect();
         let configured = with_rules.iter().chain(settings.buckets().map(|(bucket, _)| bucket));

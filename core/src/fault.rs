@@ -157,6 +157,12 @@ faults! {
     UncheckedCandidate = "unchecked-candidate",
     /// R42: an undecided strict write removes the index entries of the value that it replaces.
     DropReplacedEntries = "drop-replaced-entries",
+    /// R55: a query or a range reads a key only from a quorum, although another node has named the key.
+    DropNamedKey = "drop-named-key",
+    /// R56: a range delete asks only a quorum, and never says that it may be incomplete.
+    DeleteRangeFromQuorum = "delete-range-from-quorum",
+    /// R57: a range does not compare the strict tombstones that the primaries have left out.
+    TrustOmittedTombstones = "trust-omitted-tombstones",
     /// R17: the feed reads only the change log of the node that serves it.
     FeedFromOneLog = "feed-from-one-log",
     /// R17: a cursor continues although a log was trimmed past its position.

@@ -124,6 +124,14 @@ pub struct Answer {
     pub replicas: Vec<ReplicaReport>,
 }
 
+impl Answer {
+    /// Whether the object includes this node's copy. That need not hold for a read that waits for its repair.
+    pub fn has_merged(&self, node: NodeId) -> bool {
+        let has_replied = |report: &ReplicaReport| matches!(report.outcome, Outcome::Found { .. } | Outcome::NotFound);
+        self.replicas.iter().any(|report| report.node == node && has_replied(report))
+    }
+}
+
 /// A replica's reply, kept for the repairs.
 #[derive(Debug, Clone)]
 struct Reply {

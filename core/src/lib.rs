@@ -21,7 +21,7 @@
 //!   [`restoration`]; noticing snapshots: [`rollback`];
 //! - which values have expired: [`expiry`]; deletion of tombstones and expired values: [`tombstone_gc`], with the clocks
 //!   of [`wall`];
-//! - whether a listing may lack acknowledged writes: [`completeness`];
+//! - listings, scans, ranges and queries: [`paging`]; whether they may lack acknowledged writes: [`completeness`];
 //! - ordered buckets: [`range`]; secondary indexes: [`index`];
 //! - linearizable keys and locks: [`strict`]; changing several such keys together: [`transaction`];
 //! - the change feed: [`feed`]; replication between clusters: [`region`];
@@ -59,6 +59,7 @@ pub mod name;
 pub mod object;
 pub mod options;
 pub mod pacing;
+pub mod paging;
 pub mod paxos;
 mod placement;
 pub mod preference;

@@ -20,7 +20,8 @@ impl Token {
         key.token()
     }
 
-    pub(crate) fn of_parts(bucket: &BucketName, key: &[u8]) -> Token {
+    /// The same token, without an [`ObjectKey`].
+    pub fn of_parts(bucket: &BucketName, key: &[u8]) -> Token {
         let mut hash = Xxh3Default::new();
         for part in [bucket.bucket_type().as_str().as_bytes(), bucket.as_str().as_bytes(), key] {
             let length = u32::try_from(part.len()).expect("names are limited to 1 KiB");

@@ -16,6 +16,7 @@ mod keyring;
 mod layout;
 mod limits;
 mod merge_laws;
+mod paging;
 mod paxos;
 mod placement;
 mod put_machine;

@@ -11,9 +11,10 @@ use starling_core::ids::NodeId;
 use starling_core::name::{BucketName, BucketType, MAX_KEY_BYTES, ObjectKey};
 use starling_core::object::Object;
 use starling_core::range::{
-    Direction, GroupRange, InvalidRange, Progress, RangeRecord, ReplicaPage, Reply, Span, compare,
+    Copies, Direction, GroupRange, InvalidRange, Omit, Progress, RangeRecord, Reply, Span, SparsePage, StepEnd, compare,
 };
 use starling_core::strict::{Ballot, Held, Register, Survey, Vote};
+use starling_core::token::Token;
 use starling_core::tree::Fingerprint;
 
 use crate::support::rings::ring_of;
@@ -53,12 +54,30 @@ fn record(key: &Bytes, object: &Object) -> RangeRecord {
     RangeRecord { key: key.clone(), fingerprint, object: Some(object.clone()), held: None }
 }
 
-/// The third replica is a fallback.
+/// The third replica is a fallback. The others leave out tombstones.
 fn reply(node: u64, (records, most): &Replica, span: &Span) -> Reply {
     let mut found: Vec<_> = records.iter().filter(|(key, _)| (&span.from..&span.until).contains(key)).collect();
     found.sort_by(|one, other| span.direction.order(one.0, other.0));
-    let records = found.iter().take(*most).map(|(key, object)| record(key, object)).collect();
-    Reply { node: NodeId(node), is_primary: node < 2, page: ReplicaPage { records, has_more: found.len() >= *most } }
+    let omit = if node < 2 { Omit::Tombstones } else { Omit::Nothing };
+    let mut page = SparsePage::default();
+    for (key, object) in found {
+        match omit.check(object, None, || Token::of_parts(&bucket(BucketType::Ordered), key)) {
+            Some(token) => page.omit(token, None),
+            None => page.sent.records.push_back(record(key, object)),
+        }
+        page.sent.has_more = page.sent.records.len() == *most;
+        if page.sent.has_more {
+            break;
+        }
+    }
+    Reply { node: NodeId(node), is_primary: node < 2, page }
+}
+
+fn agreed(copies: Copies) -> Option<Object> {
+    match copies {
+        Copies::Agreed(object) => Some(object),
+        Copies::Unsettled(_) => None,
+    }
 }
 
 fn get(replicas: &[Replica], key: &Bytes) -> Object {
@@ -71,15 +90,15 @@ fn page(replicas: &[Replica], range: &GroupRange, limit: usize) -> (Vec<(Bytes, 
     'page: while let Some((span, _)) = progress.next_step() {
         let replies = (0..).zip(replicas).map(|(node, replica)| reply(node, replica, &span)).collect();
         let step = compare(replies, span.direction, None);
-        for (key, agreed) in step.keys {
+        for (key, copies) in step.keys {
             if progress.is_full() {
                 break 'page;
             }
-            let object = agreed.unwrap_or_else(|| get(replicas, &key));
+            let object = agreed(copies).unwrap_or_else(|| get(replicas, &key));
             progress.pass(key.clone(), object.may_be_present(NOW));
             found.extend(object.may_be_present(NOW).then_some((key, object)));
         }
-        progress.end_step(step.has_more);
+        progress.end_step(step.end != StepEnd::EndOfSpan);
     }
     (found, progress.into_cursor())
 }
@@ -114,11 +133,11 @@ proptest! {
 #[test]
 fn a_key_is_read_again_if_a_primary_lacks_it_but_not_if_a_fallback_does() {
     let span = Span { from: "g/".into(), until: "g0".into(), direction: Direction::Ascending };
-    let agreed = |lacking: u64| {
+    let copies = |lacking: u64| {
         let replica = |node| ((node != lacking).then(|| ("g/k".into(), version(1))).into_iter().collect(), 9);
         compare((0..3).map(|node| reply(node, &replica(node), &span)).collect(), span.direction, None).keys.remove(0).1
     };
-    assert_eq!([0, 1, 2].map(agreed), [None, None, Some(version(1))]);
+    assert_eq!([0, 1, 2].map(copies).map(agreed), [None, None, Some(version(1))]);
 }
 
 #[test]
@@ -130,12 +149,46 @@ fn equal_copies_of_a_strict_key_count_only_with_the_votes_of_a_majority() {
         let reply = |node| {
             let vote = (node <= voters).then(|| Vote::new(&object, &primaries));
             let held = Some(Held { ballot, object: None, vote, prepared });
-            let records = [RangeRecord { held, ..record(key.key(), &object) }].into();
-            Reply { node: NodeId(node), is_primary: true, page: ReplicaPage { records, has_more: false } }
+            let mut page = SparsePage::default();
+            page.sent.records.push_back(RangeRecord { held, ..record(key.key(), &object) });
+            Reply { node: NodeId(node), is_primary: true, page }
         };
-        compare(vec![reply(1), reply(2)], Direction::Ascending, Some(&Survey::of_read(&primaries))).keys[0].1.is_some()
+        let mut step = compare(vec![reply(1), reply(2)], Direction::Ascending, Some(&Survey::of_read(&primaries)));
+        agreed(step.keys.remove(0).1).is_some()
     };
     assert_eq!([is_proven(2, ballot), is_proven(1, ballot), is_proven(2, ballot.plus(1))], [true, false, false]);
+}
+
+#[test]
+fn a_strict_tombstone_is_left_out_only_with_a_sufficient_vote_for_its_own_ballot() {
+    let ballot = Ballot::default().plus(2);
+    let tombstone = Register::open(BucketType::OrderedStrict, &Object::default(), MOMENT).unwrap().into_object(ballot);
+    let is_omitted =
+        |vote, token| Omit::ChosenTombstones { voters: 2 }.check(&tombstone, vote, || Token(token)).is_some();
+    assert!(is_omitted(Some(Vote { ballot, needed: 2 }), 1));
+    assert!(!is_omitted(Some(Vote { ballot, needed: 2 }), 64), "one in 64 is always sent");
+    assert!(!is_omitted(None, 1));
+    assert!(!is_omitted(Some(Vote { ballot, needed: 3 }), 1));
+    assert!(!is_omitted(Some(Vote { ballot: Ballot::default().plus(1), needed: 2 }), 1));
+}
+
+#[test]
+fn a_step_ends_before_the_first_stretch_in_which_the_primaries_have_left_out_different_strict_tombstones() {
+    let step = |other: &[(u64, u64)]| {
+        let reply = |node, after_a: &[(u64, u64)]| {
+            let mut page = SparsePage::default();
+            page.omit(Token(9), Some(Ballot(1)));
+            page.sent.records.push_back(record(&"g/a".into(), &version(1)));
+            after_a.iter().for_each(|(key, ballot)| page.omit(Token(*key), Some(Ballot(*ballot))));
+            Reply { node: NodeId(node), is_primary: true, page }
+        };
+        let step = compare(vec![reply(1, &[(1, 5), (2, 6)]), reply(2, other)], Direction::Ascending, None);
+        (step.keys.len(), step.omitted, step.end)
+    };
+    assert_eq!(step(&[(1, 5), (2, 6)]), (1, 3, StepEnd::EndOfSpan));
+    for other in [&[][..], &[(1, 5)], &[(1, 5), (2, 7)], &[(1, 6), (2, 5)], &[(1, 5), (3, 6)]] {
+        assert_eq!(step(other), (1, 1, StepEnd::UnprovenTombstones), "{other:?}");
+    }
 }
 
 #[test]

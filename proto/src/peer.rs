@@ -36,7 +36,7 @@ use crate::feed::{LogEnd, LogEndReply, ReadLog};
 use crate::hello::Class;
 use crate::index::{BuildProgress, NodeEntries, ReadCatalog, ReadIndex, ReadRetained, RetainedPage};
 use crate::network::ByteStream;
-use crate::range::ReadRange;
+use crate::range::{ReadRange, ReadRangeOptions, ReplicaPageOptions};
 use crate::region::Inspect;
 use crate::rollback::{Exchange, Exchanged};
 use crate::strict::{Decided, Propose, StrictAccept, StrictRead};
@@ -110,7 +110,9 @@ pub trait PeerService {
     /// Whether the node has kept a watermark that a cursor or another region remembers.
     async fn check_watermark(request: WithOptions<Option<Watermark>>) -> Reply<WatermarkCheck>;
     /// A step of a range read. A node that may lack keys of the group refuses.
-    async fn read_range(request: WithOptions<ReadRange>) -> Reply<ReplicaPage>;
+    async fn read_range(
+        request: WithOptions<ReadRange, ReadRangeOptions>,
+    ) -> Reply<ReplicaPage, PeerError, ReplicaPageOptions>;
     /// A step of a query.
     async fn read_index(request: WithOptions<ReadIndex>) -> Reply<NodeEntries>;
     /// Stores the chosen indexes of a bucket, and returns how far the node has built them.

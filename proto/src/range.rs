@@ -1,11 +1,12 @@
 //! The messages of [range reads](starling_core::range).
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use starling_core::name::{BucketName, ObjectKey};
-use starling_core::options::NoOptions;
 use starling_core::quorum::Level;
-use starling_core::range::{Detail, GroupRange, Span};
+use starling_core::range::{Detail, GroupRange, Omit, Span, Stretch};
 use starling_core::ring::Epoch;
 
 use crate::scan::ScanEntry;
@@ -24,7 +25,15 @@ pub struct RangeRequest {
     pub contents: RangeContents,
     pub r: Level,
     pub pr: Level,
-    pub options: NoOptions,
+    pub options: RangeOptions,
+}
+
+starling_core::options! {
+    pub struct RangeOptions {
+        /// Asks every member, so that the page has every acknowledged key or says that it may be incomplete. An older node
+        /// ignores this, so the page [confirms](RangePageOptions::may_be_incomplete) it.
+        optional 1 => pub complete: bool,
+    }
 }
 
 impl RangeRequest {
@@ -37,7 +46,7 @@ impl RangeRequest {
             contents: RangeContents::Entries { values: true, contexts: false },
             r: Level::Default,
             pr: Level::Default,
-            options: NoOptions {},
+            options: RangeOptions::default(),
         }
     }
 }
@@ -72,7 +81,14 @@ pub struct RangePage {
     /// Pass this as [`GroupRange::after`] to continue; none at the end of the range. A page can be short, even empty,
     /// and not be the last.
     pub next: Option<Bytes>,
-    pub options: NoOptions,
+    pub options: RangePageOptions,
+}
+
+starling_core::options! {
+    pub struct RangePageOptions {
+        /// Whether the members that have not answered could have acknowledged a write. None if the node has not checked.
+        optional 1 => pub may_be_incomplete: Option<bool>,
+    }
 }
 
 /// Asks a replica for its first records in a span.
@@ -85,4 +101,17 @@ pub struct ReadRange {
     /// The replica stops after this many keys that seem to have a value, or earlier.
     pub limit: usize,
     pub detail: Detail,
+}
+
+starling_core::options! {
+    pub struct ReadRangeOptions {
+        /// An older node ignores this, and sends all tombstones.
+        optional 1 => pub omit: Omit,
+    }
+}
+
+starling_core::options! {
+    pub struct ReplicaPageOptions {
+        required 1 => pub omitted: VecDeque<Stretch>,
+    }
 }

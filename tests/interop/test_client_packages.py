@@ -51,6 +51,10 @@ async def use_ranges(client: starling.Client, other: starling.AsyncClient) -> li
     client.ordered_strict("orders").add("k", client.ordered("orders").range("ann").delete().changed)
     return [entry.key async for entry in other.ordered_strict("orders").range("ann", to=starling.sort_key(9))]
 
+def use_complete_ranges(client: starling.Client) -> bool:
+    orders = client.ordered("orders").range("ann", complete=True)
+    return orders.keys().may_be_incomplete or orders.may_be_incomplete or orders.delete().may_be_incomplete
+
 async def use_indexes(client: starling.Client, other: starling.AsyncClient) -> list[starling.Scalar]:
     name = client.strict("orders").create_index("by-id", ["paid", "id"], wait=False).name
     client.bucket("orders").query(name, b"bytes")  # type: ignore[arg-type]

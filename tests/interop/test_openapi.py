@@ -238,7 +238,7 @@ def test_answers_about_ranges_fit_the_document(cluster: Cluster, name: str) -> N
     ask(node, "GET /v1/locate", 200, query=named | {"key": "g/1"})
     group = named | {"group": "g"}
     cursor = ask(node, "GET /v1/range", 200, query=group | {"contexts": "true", "limit": 1}).json()["next"]
-    assert ask(node, "GET /v1/range", 200, query=group | {"count": "true"}).json()["count"] == 3
+    assert ask(node, "GET /v1/range", 200, query=group | {"count": "true", "complete": "true"}).json()["count"] == 3
     assert ask(node, "DELETE /v1/range", 200, query=group | {"cursor": cursor}).json()["deleted"] == 2
 
 

@@ -9,7 +9,7 @@ use starling_admin::bucket_names::NamedBucket;
 use starling_admin::units::{count, plural};
 use starling_client::range::Entry;
 
-use crate::output::{Page, Report, json_line};
+use crate::output::{Out, Page, Report, json_line};
 use crate::report::delete_all::{NotDeleted, show_dry_run, show_failures};
 use crate::report::get::Sibling;
 
@@ -27,6 +27,9 @@ pub struct RangeReport {
     pub count: u64,
     /// The text for `--cursor` if more keys may follow; otherwise, and with `--count`, `null`.
     pub next: Option<String>,
+    /// With `--complete`: `true` if unreachable members may have acknowledged writes that the range lacks; otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_incomplete: bool,
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
@@ -60,6 +63,10 @@ pub struct DeleteRangeReport {
     /// Up to 20 keys that could not be deleted. The command ends after their page. The exit code is then 4 if the range may
     /// be partly deleted, otherwise 1.
     pub failures: Vec<NotDeleted>,
+    /// `true` if unreachable members may have acknowledged writes that the command has not seen; otherwise absent. A
+    /// deletion without failures then exits with 4.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_incomplete: bool,
 }
 
 /// For a range or a query without entries: the parts of its line before the first entry and after the last entry.
@@ -67,6 +74,16 @@ pub fn json_around_entries(report: &impl Serialize) -> (String, String) {
     let line = json_line(report);
     let (before, after) = line.rsplit_once("[]").expect("no text but base64 follows the empty list");
     (format!("{before}["), format!("]{after}\n"))
+}
+
+/// `result` is the subject of the warning, such as "the range".
+pub fn warn_if_incomplete(may_be_incomplete: bool, result: &str, out: &Out) {
+    if may_be_incomplete {
+        out.warn(format!(
+            "{result} may be incomplete: unreachable members could have acknowledged writes on their own, or a node of version \
+             0.1.4 could not check. Repeat the command when `starling cluster status` shows all members up and upgraded"
+        ));
+    }
 }
 
 impl RangeEntry {
@@ -79,7 +96,17 @@ impl RangeEntry {
 impl DeleteRangeReport {
     pub fn new(bucket: NamedBucket, group: Blob, dry_run: bool) -> DeleteRangeReport {
         let (keys, failures) = (Vec::new(), Vec::new());
-        DeleteRangeReport { bucket, group, dry_run, found: 0, deleted: 0, changed: 0, keys, failures }
+        DeleteRangeReport {
+            bucket,
+            group,
+            dry_run,
+            found: 0,
+            deleted: 0,
+            changed: 0,
+            keys,
+            failures,
+            may_be_incomplete: false,
+        }
     }
 }
 
@@ -127,7 +154,14 @@ pub mod tests {
     pub fn report() -> RangeReport {
         let bucket = NamedBucket { name: "readings".to_owned(), bucket_type: Some(BucketType::Ordered) };
         let next = Some("ZDcvMTA6MDA".to_owned());
-        RangeReport { bucket, group: Blob("d7".into()), entries: vec![entry(&["21.5"])], count: 1, next }
+        RangeReport {
+            bucket,
+            group: Blob("d7".into()),
+            entries: vec![entry(&["21.5"])],
+            count: 1,
+            next,
+            may_be_incomplete: false,
+        }
     }
 
     pub fn deleted() -> DeleteRangeReport {

@@ -14,10 +14,12 @@ impl Range {
     /// Deletes the values that the range finds. A write that the range has not seen survives, unless it
     /// has overwritten a found key in a last-write-wins bucket.
     ///
+    /// Check [`Deleted::may_be_incomplete`]: unreachable members may hold further keys.
+    ///
     /// This is not atomic: after [`ErrorKind::OutcomeUnknown`], some keys may be deleted, and repeating the call continues.
     /// A range with a [limit](Range::limit) is refused. Deleting needs the permissions `list`, `read` and `write`.
     pub fn delete(self) -> DeleteRange {
-        DeleteRange { range: self.keys_only().contexts(), w: Level::Default, pw: Level::Default }
+        DeleteRange { range: self.keys_only().contexts().complete(), w: Level::Default, pw: Level::Default }
     }
 }
 
@@ -35,6 +37,8 @@ pub struct Deleted {
     pub deleted: u64,
     /// The keys that another client has changed between the read and the delete. These changes stay.
     pub changed: u64,
+    /// The range [may have further keys](super::Page::may_be_incomplete). Repeat the call when all members are reachable.
+    pub may_be_incomplete: bool,
 }
 
 impl DeleteRange {
@@ -62,6 +66,7 @@ impl DeleteRange {
         let (mut pages, mut counts) = (range.pages(), Deleted::default());
         let mut may_have_deleted = false;
         while let Some(page) = pages.try_next().await.map_err(|error| failure(error, may_have_deleted))? {
+            counts.may_be_incomplete |= page.may_be_incomplete;
             let deletes: Vec<_> = page.entries.into_iter().map(delete).collect();
             let outcomes = Many::from(deletes).await;
             may_have_deleted |= outcomes.iter().any(|outcome| !outcome.as_ref().is_err_and(is_refusal));

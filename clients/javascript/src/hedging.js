@@ -28,7 +28,7 @@ const CONDITIONS = ["if-match", "if-none-match", "x-riak-if-not-modified"];
  *   body?: Uint8Array }} request
  */
 export function mayHedge({ method, path, query, headers, body }) {
-  if ([query.r, query.pr, query.w, query.pw].includes("all")) return false;
+  if ([query.r, query.pr, query.w, query.pw].includes("all") || query.complete) return false;
   if (path === "/v1/range" || path === "/v1/query") return query.limit <= MAX_HEDGED_KEYS;
   if (method === "GET") return path === "/v1/object" || path === "/v1/datatype";
   if (path !== "/v1/object" || !isPlainType(query.type) || query.regions > 1) return false;

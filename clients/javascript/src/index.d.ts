@@ -290,18 +290,27 @@ export interface RangeOptions extends GetOptions {
   limit?: number;
   /** Continues after the entry that has this cursor. */
   cursor?: string | undefined;
+  /** Asks every member. The range then has every acknowledged key, or sets `mayBeIncomplete`. */
+  complete?: boolean;
 }
 
-/** Neighbouring keys of one group. Iterating yields the keys with their values. Each use reads the range again. */
-export interface Range extends AsyncIterable<Scanned> {
+/**
+ * Neighbouring keys of one group. Iterating yields the keys with their values.
+ *
+ * Each use reads the range again. `mayBeIncomplete` describes the latest use. Only a `complete` range and a delete
+ * can set that flag.
+ */
+export interface Range extends AsyncIterable<Scanned>, Completeness {
   /** `values` is true by default. `contexts` adds the context and the clock of each key. */
-  entries(options?: { values?: boolean; contexts?: boolean }): AsyncGenerator<Scanned, void>;
+  entries(options?: { values?: boolean; contexts?: boolean }): Listing<Scanned>;
   /** The whole keys, including their group. They are strings if they are UTF-8. */
-  keys(): AsyncGenerator<Key, void>;
+  keys(): Listing<Key>;
   /** Counts the keys, up to the limit. The replicas read every key for this. */
   count(): Promise<number>;
   /**
    * Deletes the values that the range finds. A range with a limit is refused.
+   *
+   * Check `mayBeIncomplete` of the result: unreachable members may hold further keys.
    *
    * After `OutcomeUnknown`, some keys may be deleted, and repeating the call continues.
    *
@@ -310,7 +319,8 @@ export interface Range extends AsyncIterable<Scanned> {
   delete(options?: Pick<WriteOptions, "w" | "pw">): Promise<Deleted>;
 }
 
-export interface Deleted {
+/** `mayBeIncomplete` is not enumerable, so read it before you copy or serialise the result. */
+export interface Deleted extends Completeness {
   readonly deleted: number;
   /** The keys that another client has changed between the read and the delete. These changes stay. */
   readonly changed: number;

@@ -1,20 +1,25 @@
 // Reads, counts and deletes neighbouring keys of one group.
 
 import { nameBytes, optionsOf, refuse } from "./arguments.js";
+import { isStrictType } from "./bucket-types.js";
 import { deleteMany, entriesOf } from "./bulk.js";
 import { ConditionNotMet, InvalidRequest, OutcomeUnknown, StarlingError } from "./errors.js";
+import { listingOf, withCompleteness } from "./listing.js";
 import { jsonOf } from "./objects.js";
 import { checkLimit, checkPage, flagOf, readPages } from "./paging.js";
 
 /**
  * @typedef {import("./attempt.js").Verified} Verified
  * @typedef {import("./bulk.js").Options} Options
+ * @typedef {Awaited<ReturnType<typeof pageOf>>} Page
  */
 
 export class Range {
   #target;
   #query;
   #timeout;
+  #isComplete;
+  #latestUse = { mayBeIncomplete: false };
   /** A whole key often lies beyond all sort keys, so a delete would take the whole group. */
   #hasWholeKeyAsBound;
 
@@ -24,7 +29,7 @@ export class Range {
    * @param {Options} options
    */
   constructor(target, group, options) {
-    const { from, to, prefix, reverse, limit, cursor, r, pr, timeout, ...unknown } = optionsOf(options);
+    const { from, to, prefix, reverse, limit, cursor, r, pr, timeout, complete, ...unknown } = optionsOf(options);
     refuse(unknown);
     checkLimit(limit, "range");
     const bounds = Object.entries({ from, to, prefix }).filter(([, bound]) => bound !== undefined);
@@ -38,6 +43,11 @@ export class Range {
     this.#target = target;
     this.#query = { type: target.type, bucket: target.name, ...selection, limit, cursor, r, pr };
     this.#timeout = timeout;
+    this.#isComplete = Boolean(complete);
+  }
+
+  get mayBeIncomplete() {
+    return this.#latestUse.mayBeIncomplete;
   }
 
   [Symbol.asyncIterator]() {
@@ -45,19 +55,19 @@ export class Range {
   }
 
   /** @param {Options} options */
-  async *entries(options = {}) {
+  entries(options = {}) {
     const { values = true, contexts, ...unknown } = optionsOf(options);
     refuse(unknown);
-    for await (const page of this.#pages({ values, contexts })) yield* page.entries;
+    return this.#list({ values, contexts }, (page) => page.entries);
   }
 
-  async *keys() {
-    for await (const { key } of this.entries({ values: false })) yield key;
+  keys() {
+    return this.#list({}, (page) => page.entries.map(({ key }) => key));
   }
 
   async count() {
     let total = 0;
-    for await (const page of this.#pages({ count: true })) total += page.count;
+    for await (const count of this.#list({ count: true }, (page) => [page.count])) total += count;
     return total;
   }
 
@@ -76,9 +86,10 @@ export class Range {
       throw new InvalidRequest("the bounds of a delete must not begin with the group and its `/`: give only the sort key");
     }
     const counts = { deleted: 0, changed: 0 };
+    const pages = this.#list({ contexts: true }, (page) => [page], { isComplete: true });
     let mayHaveDeleted = false;
     try {
-      for await (const { entries } of this.#pages({ contexts: true })) {
+      for await (const { entries } of pages) {
         const results = await deleteMany(this.#target, entries, { w, pw, timeout: this.#timeout });
         mayHaveDeleted ||= !results.every(isRefusal);
         for (const result of results) {
@@ -90,23 +101,51 @@ export class Range {
     } catch (error) {
       throw mayHaveDeleted && error instanceof StarlingError ? partlyDeleted(error) : error;
     }
-    return counts;
+    return withCompleteness(counts, pages);
   }
 
-  /** @param {import("./paging.js").Contents} contents */
-  #pages(contents) {
-    return readPages(this.#query, contents, (query) => this.#page(query));
+  /**
+   * @template T
+   * @param {import("./paging.js").Contents} contents
+   * @param {(page: Page) => T[]} itemsOf
+   */
+  #list(contents, itemsOf, { isComplete = this.#isComplete } = {}) {
+    const pages = readPages(this.#query, contents, async (query) => {
+      const deadline = this.#target.router.deadline(this.#timeout);
+      const page = await (isComplete ? this.#completePage(query, deadline) : this.#page(query, deadline));
+      return { ...page, items: itemsOf(page) };
+    });
+    const listing = listingOf(pages);
+    this.#latestUse = listing;
+    return listing;
   }
 
   /**
    * @param {Options} query
-   * @returns {ReturnType<typeof pageOf>}
+   * @param {import("./failover.js").Deadline} deadline
    */
-  #page(query) {
+  async #completePage(query, deadline) {
+    try {
+      return await this.#page({ ...query, complete: "true" }, deadline);
+    } catch (error) {
+      // A node of 0.1.4 refuses the parameter. Any other invalid request is refused again below.
+      if (!(error instanceof InvalidRequest)) throw error;
+    }
+    // A linearizable read of strict keys is complete without the parameter.
+    const isLinearizable = isStrictType(query.type) && !["1", "one"].includes(String(query.r));
+    return { ...(await this.#page(query, deadline)), mayBeIncomplete: !isLinearizable };
+  }
+
+  /**
+   * @param {Options} query
+   * @param {import("./failover.js").Deadline} deadline
+   * @returns {Promise<Page>}
+   */
+  #page(query, deadline) {
     const { router, resolve } = this.#target;
     const request = { method: "GET", path: "/v1/range", query, headers: {}, body: undefined, feature: "ranges" };
     const interpret = (/** @type {Verified} */ response) => pageOf(response, query.cursor, resolve);
-    return router.send(request, router.deadline(this.#timeout), interpret);
+    return router.send(request, deadline, interpret);
   }
 }
 
@@ -142,5 +181,6 @@ function partlyDeleted(cause) {
 async function pageOf(response, cursor, resolve) {
   const page = jsonOf(response);
   checkPage(page, cursor, "range");
-  return { entries: await entriesOf(page, resolve), count: page.count, next: page.next };
+  const entries = await entriesOf(page, resolve);
+  return { entries, count: page.count, next: page.next, mayBeIncomplete: page.may_be_incomplete === true };
 }

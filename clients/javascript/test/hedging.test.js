@@ -54,9 +54,10 @@ for (const winner of [0, 1]) {
 
 test("ordered writes and short ranges are hedged", () => {
   const put = (type) => mayHedge({ method: "PUT", path: "/v1/object", query: { type }, headers: {} });
-  const range = (limit) => mayHedge({ method: "GET", path: "/v1/range", query: { limit }, headers: {} });
+  const range = (query) => mayHedge({ method: "GET", path: "/v1/range", query, headers: {} });
   assert.deepEqual(["ordered", "ordered-strict"].map(put), [true, false]);
-  assert.deepEqual([100, 101, undefined].map(range), [true, false, false]);
+  assert.deepEqual([100, 101, undefined].map((limit) => range({ limit })), [true, false, false]);
+  assert.equal(range({ limit: 100, complete: "true" }), false);
 });
 
 test("a silent node is avoided until it can read and write", async (t) => {

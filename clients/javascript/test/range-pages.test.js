@@ -6,6 +6,8 @@ import { test } from "node:test";
 import { Client, Denied, InvalidRequest, UnexpectedAnswer } from "../src/index.js";
 
 const PAGES = [page("a", "1"), page("", "2"), page("bc", "3")];
+/** How a node of 0.1.4 answers `complete=true`. */
+const REFUSAL = Symbol("refusal");
 
 function page(keys, next) {
   const entries = Array.from(keys, (key) => ({ key: { utf8: key }, deleted: false, context: "AA==", cursor: key }));
@@ -16,7 +18,9 @@ function scripted(...answers) {
   const queries = [];
   async function fetch(url) {
     queries.push(new URL(url).searchParams);
-    return Response.json(answers.shift());
+    const answer = answers.shift();
+    if (answer !== REFUSAL) return Response.json(answer);
+    return new Response("there is no parameter complete", { status: 400, headers: { "x-starling-error": "invalid" } });
   }
   const client = new Client("node.invalid", { fetch });
   return { client, bucket: client.ordered("b"), queries };
@@ -35,6 +39,39 @@ test("a range continues over an empty page until its limit", async () => {
   await assert.rejects(three.delete(), /InvalidRequest.*use bounds/);
   await assert.rejects(bucket.range("g", { to: "g/1" }).delete(), /InvalidRequest.*only the sort key/);
   assert.deepEqual(await bucket.range("g").delete(), { deleted: 2, changed: 1 });
+});
+
+test("each use of a complete range says whether any of its pages may be incomplete", async () => {
+  const flagged = [{ ...page("", "1"), may_be_incomplete: true }, page("", null)];
+  const { bucket, queries } = scripted(...flagged, page("", null), ...flagged, page("", null));
+  const range = bucket.range("g", { complete: true });
+  const keys = range.keys();
+  await keys.next();
+  assert.deepEqual([keys.mayBeIncomplete, range.mayBeIncomplete], [true, true]);
+  assert.deepEqual([await range.count(), range.mayBeIncomplete, keys.mayBeIncomplete], [0, false, true]);
+  assert.deepEqual([await range.count(), range.mayBeIncomplete], [0, true]);
+  await bucket.range("g").count();
+  assert.deepEqual(queries.map((query) => query.get("complete")), [...Array(5).fill("true"), null]);
+});
+
+test("a delete reads a complete range, and its flag leaves the counts comparable", async () => {
+  const flagged = { ...page("a", "1"), may_be_incomplete: true };
+  const { bucket, queries } = scripted(flagged, { results: [{ sibling_count: 0 }] }, page("", null), page("", null));
+  const result = await bucket.range("g").delete();
+  assert.deepEqual([result, result.mayBeIncomplete], [{ deleted: 1, changed: 0 }, true]);
+  assert.equal((await bucket.range("g").delete()).mayBeIncomplete, false);
+  assert.deepEqual(queries.map((query) => query.get("complete")), ["true", null, "true", "true"]);
+});
+
+test("a page that an older node refuses is read again, and is flagged unless it is linearizable", async () => {
+  const cases = [["ordered", "all", true], ["orderedStrict", undefined, false], ["orderedStrict", 1, true]];
+  for (const [kind, r, isFlagged] of [...cases, ["orderedStrict", "one", true]]) {
+    const { client, queries } = scripted(REFUSAL, page("", "1"), page("", null));
+    assert.equal((await client[kind]("b").range("g", { r }).delete()).mayBeIncomplete, isFlagged);
+    const asked = queries.map((query) => [query.get("cursor"), query.get("complete")]);
+    assert.deepEqual(asked, [[null, "true"], [null, null], ["1", "true"]]);
+  }
+  await assert.rejects(scripted(REFUSAL, REFUSAL).bucket.range("g").delete(), InvalidRequest);
 });
 
 test("an error after a delete is an unknown outcome", async () => {

@@ -41,7 +41,7 @@ for (const [kind, type] of [["ordered", "ordered"], ["orderedStrict", "ordered-s
       return fetch(url, init);
     });
     const counts = await overtaken[kind]("range-deletes").range("g", { to: "c" }).delete({ w: "all" });
-    assert.deepEqual(counts, { deleted: 1, changed: 1 });
+    assert.deepEqual([counts, counts.mayBeIncomplete], [{ deleted: 1, changed: 1 }, false]);
     assert.equal(await texts(bucket.range("g")), "new,old");
   });
 }

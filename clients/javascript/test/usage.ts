@@ -85,6 +85,13 @@ export async function useRanges(cursor?: string): Promise<number> {
   return (await client.ordered("orders").range("ann", { prefix: sortKeyPrefix("open") }).delete({ w: "all" })).changed;
 }
 
+export async function useCompleteRanges(): Promise<(boolean | undefined)[]> {
+  const range = client.ordered("orders").range("ann", { complete: true });
+  const keys = range.keys();
+  for await (const key of keys) await bucket.get(key);
+  return [keys.mayBeIncomplete, range.mayBeIncomplete, (await range.delete()).mayBeIncomplete];
+}
+
 export async function useIndexes(): Promise<boolean> {
   const orders = client.orderedStrict("orders");
   const { name } = await orders.createIndex("by-id", ["paid", "id"], { wait: false });

@@ -206,6 +206,7 @@ def test_ordered_writes_and_short_ranges_are_hedged(monkeypatch):
     bucket = Client(["a:1", "b:1"], **PATIENT).ordered("b")
     assert bucket.put("g/k", "v") and bucket.delete("g/k", context="AA==")
     assert [bucket.range("g", limit=limit).count() for limit in [100, 101, None]] == [True, False, False]
+    assert not bucket.range("g", limit=100, complete=True).count()
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from dataclasses import astuple
 
 import httpx
 import pytest
@@ -20,6 +21,8 @@ from starling import (
 
 KINDS = ["ordered", "ordered_strict"]
 PATIENT = {"timeout": 60, "patience": 60}
+# How a node of 0.1.4 answers `complete=true`.
+REFUSAL = "there is no parameter complete"
 
 
 @pytest.fixture
@@ -55,7 +58,8 @@ def test_deleting_a_range_keeps_a_write_that_it_has_not_seen(client, proxy, kind
     bucket.put_many((key, "old") for key in [b"g/a\xff", "g/b", "g/c"])
     proxy.change_request = lambda request: "put-many" in request.line and bucket.put("g/b", "new")
     with Client(proxy.url, **PATIENT) as proxied:
-        assert getattr(proxied, kind)("range-deletes").range("g", to="c").delete(w="all") == Deleted(1, 1)
+        result = getattr(proxied, kind)("range-deletes").range("g", to="c").delete(w="all")
+    assert (result, result.may_be_incomplete) == (Deleted(1, 1), False)
     assert [(entry.key, entry.text) for entry in bucket.range("g")] == [("g/b", "new"), ("g/c", "old")]
 
 
@@ -70,15 +74,20 @@ def test_ordered_buckets_resolve_overwrite_and_add(client, name):
     assert [entry.text for entry in client.ordered_strict(name).range("g")] == ["5"]
 
 
-def scripted(*answers, kind=Client, http=httpx.Client):
+def scripted(*answers, kind=Client, http=httpx.Client, bucket="ordered"):
     """A bucket whose node gives these answers, and the queries that the node gets."""
     queries = []
 
     def handle(request):
         queries.append(request.url.params)
-        return httpx.Response(200, stream=httpx.ByteStream(json.dumps(answers[len(queries) - 1]).encode()))
+        answer = answers[len(queries) - 1]
+        if answer is REFUSAL:
+            return httpx.Response(
+                400, headers={"x-starling-error": "invalid"}, stream=httpx.ByteStream(answer.encode())
+            )
+        return httpx.Response(200, stream=httpx.ByteStream(json.dumps(answer).encode()))
 
-    return kind("node.invalid", http=http(transport=httpx.MockTransport(handle))).ordered("b"), queries
+    return getattr(kind("node.invalid", http=http(transport=httpx.MockTransport(handle))), bucket)("b"), queries
 
 
 def page(keys, cursor):
@@ -87,6 +96,7 @@ def page(keys, cursor):
 
 
 PAGES = [page("a", "1"), page("", "2"), page("bc", "3")]
+FLAGGED_PAGES = [page("", "1") | {"may_be_incomplete": True}, page("", None)]
 
 
 def test_a_range_continues_over_an_empty_page_until_its_limit():
@@ -105,6 +115,56 @@ def test_an_async_range_reads_counts_and_deletes_all_pages():
         return [key async for key in three.keys()], await three.count(), await bucket.range("g").delete()
 
     assert asyncio.run(use(bucket.range("g", limit=3))) == (["a", "b", "c"], 3, Deleted(2, 1))
+
+
+def test_each_use_of_a_complete_range_says_whether_any_of_its_pages_may_be_incomplete():
+    bucket, queries = scripted(*FLAGGED_PAGES, page("", None), *FLAGGED_PAGES, page("", None))
+    complete = bucket.range("g", complete=True)
+    keys = complete.keys()
+    assert (list(keys), keys.may_be_incomplete, complete.may_be_incomplete) == ([], True, True)
+    assert (complete.count(), complete.may_be_incomplete, keys.may_be_incomplete) == (0, False, True)
+    assert (complete.count(), complete.may_be_incomplete) == (0, True)
+    bucket.range("g").count()
+    assert [query.get("complete") for query in queries] == ["true"] * 5 + [None]
+
+
+def test_an_async_range_says_that_it_may_be_incomplete():
+    bucket, _ = scripted(*FLAGGED_PAGES * 2, REFUSAL, page("", None), kind=AsyncClient, http=httpx.AsyncClient)
+
+    async def use(complete):
+        keys = complete.keys()
+        assert ([key async for key in keys], keys.may_be_incomplete) == ([], True)
+        assert (await complete.count(), complete.may_be_incomplete) == (0, True)
+        assert (await complete.delete()).may_be_incomplete
+
+    asyncio.run(use(bucket.range("g", complete=True)))
+
+
+def test_a_delete_reads_a_complete_range_and_its_flag_leaves_the_counts_comparable():
+    flagged = page("a", "1") | {"may_be_incomplete": True}
+    bucket, queries = scripted(flagged, {"results": [{"sibling_count": 0}]}, page("", None), page("", None))
+    result = bucket.range("g").delete()
+    assert (result, astuple(result), result.may_be_incomplete) == (Deleted(1, 0), (1, 0), True)
+    assert not bucket.range("g").delete().may_be_incomplete
+    assert [query.get("complete") for query in queries] == ["true", None, "true", "true"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "r", "is_flagged"),
+    [
+        ("ordered", "all", True),
+        ("ordered_strict", None, False),
+        ("ordered_strict", 1, True),
+        ("ordered_strict", "one", True),
+    ],
+)
+def test_a_page_that_an_older_node_refuses_is_read_again_and_is_flagged_unless_it_is_linearizable(kind, r, is_flagged):
+    bucket, queries = scripted(REFUSAL, page("", "1"), page("", None), REFUSAL, REFUSAL, bucket=kind)
+    assert bucket.range("g", r=r).delete().may_be_incomplete == is_flagged
+    asked = [(query.get("cursor"), query.get("complete")) for query in queries]
+    assert asked == [(None, "true"), (None, None), ("1", "true")]
+    with pytest.raises(InvalidRequest):
+        bucket.range("g").delete()
 
 
 def test_a_range_with_a_limit_or_a_whole_key_as_a_bound_is_not_deleted():

@@ -9,6 +9,7 @@ use super::{Source, Term};
 use crate::fault::{self, Fault};
 use crate::name::ObjectKey;
 use crate::object::Object;
+use crate::paging::Horizon;
 use crate::range::Direction;
 use crate::strict::Ballot;
 
@@ -91,17 +92,20 @@ pub struct EntryPage {
 }
 
 impl EntryPage {
-    /// Merges the pages of several nodes. A node that has stopped early may have any of the later entries (R39).
-    pub fn merge(pages: Vec<EntryPage>, direction: Direction) -> EntryPage {
-        let stops = pages.iter().filter(|page| page.has_more).filter_map(|page| page.entries.last());
-        let last = stops.min_by(|one, other| direction.order(one, other)).cloned();
-        let is_valid = |entry: &Bytes| last.as_ref().is_none_or(|last| direction.order(entry, last).is_le());
-        let all: BTreeSet<Bytes> = pages.into_iter().flat_map(|page| page.entries).filter(is_valid).collect();
+    /// Merges the pages of several nodes, up to their [`Horizon`].
+    pub fn merge<'a>(pages: impl Iterator<Item = &'a EntryPage> + Clone, direction: Direction) -> EntryPage {
+        let horizon = Horizon::of(pages.clone().map(|page| (page.entries.last(), page.has_more)), direction);
+        let all: BTreeSet<&Bytes> =
+            pages.flat_map(|page| &page.entries).filter(|entry| horizon.includes(entry)).collect();
         let entries = match direction {
-            Direction::Ascending => all.into_iter().collect(),
-            Direction::Descending => all.into_iter().rev().collect(),
+            Direction::Ascending => all.into_iter().cloned().collect(),
+            Direction::Descending => all.into_iter().rev().cloned().collect(),
         };
-        EntryPage { entries, has_more: last.is_some() }
+        EntryPage { entries, has_more: horizon.last().is_some() }
+    }
+
+    pub fn contains(&self, entry: &[u8], direction: Direction) -> bool {
+        self.entries.binary_search_by(|other| direction.order(other, entry)).is_ok()
     }
 
     pub fn weight(&self) -> usize {

@@ -72,7 +72,8 @@ fn page(
 ) -> (Vec<(Vec<Scalar>, u8)>, Option<Bytes>) {
     let (mut progress, mut found) = (Progress::new(range.span(&source(&FIELDS)).unwrap(), limit), Vec::new());
     'page: while let Some((span, room)) = progress.next_step() {
-        let step = EntryPage::merge(replicas.iter().map(|replica| replica.page(&span, room)).collect(), span.direction);
+        let pages: Vec<EntryPage> = replicas.iter().map(|replica| replica.page(&span, room)).collect();
+        let step = EntryPage::merge(pages.iter(), span.direction);
         for entry in step.entries {
             if progress.is_full() {
                 break 'page;

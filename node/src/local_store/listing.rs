@@ -8,7 +8,7 @@ use bytes::Bytes;
 use starling_core::fault::{self, Fault};
 use starling_core::layout::Layout;
 use starling_core::name::BucketName;
-use starling_core::range::ReplicaPage;
+use starling_core::range::{Omit, SparsePage};
 use starling_core::report::Refusal;
 use starling_core::ring::{Epoch, Ring};
 use starling_core::token::Partition;
@@ -171,12 +171,12 @@ impl LocalStore {
     ///
     /// # Errors
     /// As for [`LocalStore::scan_in`].
-    pub async fn range_page(&self, ring: &Ring, read: ReadRange) -> Result<ReplicaPage, StoreError> {
+    pub async fn range_page(&self, ring: &Ring, read: ReadRange, omit: Omit) -> Result<SparsePage, StoreError> {
         let (epoch, group) = (read.epoch, &read.group);
         if may_lack_keys(self, group.bucket(), ring.read().partition_of(group)) {
             return Err(StoreError::Refused(Refusal::Filling));
         }
-        let page = self.batches.ranges.get(self, (read, self.wall())).await?;
+        let page = self.batches.ranges.get(self, (read, omit, self.wall())).await?;
         self.check_epoch(epoch)?;
         Ok(page)
     }

@@ -18,7 +18,7 @@ use starling_core::index::EntryPage;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::pacing::LocalWork;
-use starling_core::range::ReplicaPage;
+use starling_core::range::{Omit, SparsePage};
 use starling_core::replica::Record;
 use starling_core::report::{Failure, Refusal};
 use starling_core::ring::{Epoch, Ring};
@@ -61,14 +61,14 @@ pub struct LocalStore {
 struct Batches {
     records: Arc<ReadBatches<ObjectKey, Option<Record>>>,
     leaves: Arc<ReadBatches<ObjectKey, Option<Fingerprint>>>,
-    ranges: Arc<ReadBatches<(ReadRange, WallTime), ReplicaPage>>,
+    ranges: Arc<ReadBatches<(ReadRange, Omit, WallTime), SparsePage>>,
     entries: Arc<ReadBatches<ReadIndex, Option<EntryPage>>>,
 }
 
 impl Batches {
     fn new() -> Batches {
-        let range = |store: &Store, (read, now): &(ReadRange, WallTime)| {
-            store.read_range(&read.group, &read.span, read.limit, read.detail, *now)
+        let range = |store: &Store, (read, omit, now): &(ReadRange, Omit, WallTime)| {
+            store.read_range(&read.group, &read.span, read.limit, read.detail, *omit, *now)
         };
         let entries = |store: &Store, read: &ReadIndex| store.read_index(read.index, &read.span, read.limit);
         Batches {

@@ -12,6 +12,7 @@ use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::index::Definition;
 use starling_core::layout::{BucketRules, Layout, LayoutChecksum, LayoutVersion, Member};
 use starling_core::name::{BucketName, NodeName, ObjectKey, RegionName, UserName};
+use starling_core::paging::Coverage;
 use starling_core::region::{
     Findings, Holding, Inventory, LinkChange, LinkRequest, Patterns, Question, RegionId, Undelivered,
 };
@@ -48,7 +49,6 @@ use crate::runtime::chaos::Chaos;
 use crate::runtime::lock;
 use crate::server::compat::backups::{RecentCalls, check_backup, check_last_backup};
 use crate::server::compat::bucket_types::{KnownTypes, LogTip};
-use crate::services::coordinator::covers;
 use crate::services::coordinator::table_items::client_key;
 use crate::services::regions::Gateway;
 use crate::services::ring_change::rejoin::start_as_new_node;
@@ -147,7 +147,7 @@ impl ControlService for Control {
         let available = ring.members().into_keys().filter(|node| self.node.cluster.is_available(*node)).collect();
         let layout = ring.read();
         let copies = layout.replicas().at_most(layout.members().len());
-        !layout.partitions().all().all(|partition| covers(layout, copies, partition, &available))
+        !Coverage::of_ring(layout, copies).has_majority(&available)
     }
 
     async fn init(self, request: Init) -> Result<Layout, ControlError> {

@@ -16,7 +16,7 @@ use starling_core::index::{BucketIndexes, IndexId};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
 use starling_core::paxos::Ballot;
-use starling_core::range::ReplicaPage;
+use starling_core::range::{Omit, ReplicaPage, SparsePage};
 use starling_core::region::Holding;
 use starling_core::report::Refusal;
 use starling_core::ring::{Epoch, LogDecree, Ring};
@@ -37,9 +37,9 @@ use starling_proto::network::BoxedStream;
 use starling_proto::peer::{
     Accept, Compare, Content, Fetch, Fetched, GcStep, List, ListReply, Offer, OfferReply, PeerError,
     PeerServiceRequest as Request, PeerServiceResponse as Response, Prepare, PullPage, PulledPage, Read, ReadOptions,
-    ReadReply, Store, VoteRefused,
+    ReadReply, Reply, Store, VoteRefused,
 };
-use starling_proto::range::ReadRange;
+use starling_proto::range::{ReadRange, ReplicaPageOptions};
 use starling_proto::region::Inspect;
 use starling_proto::strict::{Decided, Propose, StrictAccept, StrictRead};
 use starling_proto::trace::{SpanKind, Trace};
@@ -99,7 +99,10 @@ impl Peer {
             Request::Forward { request } => respond(Response::Forward, self.forward(context, request.body)),
             Request::Offer { request } => respond(Response::Offer, self.offer(context, request.body)),
             Request::List { request } => respond(Response::List, self.list(context, request.body)),
-            Request::ReadRange { request } => respond(Response::ReadRange, self.read_range(context, request.body)),
+            Request::ReadRange { request } => {
+                let page = self.read_range(context, request.body, request.options.omit);
+                page.map(|page| Ok(Response::ReadRange(range_reply(page)))).boxed()
+            }
             Request::ReadIndex { request } => respond(Response::ReadIndex, self.read_index(context, request.body)),
             Request::ReadRetained { request } => respond(Response::ReadRetained, self.read_retained(request.body)),
             Request::LearnIndexes { request } => respond(Response::LearnIndexes, self.learn_indexes(request.body)),
@@ -284,12 +287,12 @@ impl Peer {
         listed.map_err(|error| span.in_scope(|| peer_error(error)))
     }
 
-    async fn read_range(self, context: CallContext, read: ReadRange) -> Result<ReplicaPage, PeerError> {
+    async fn read_range(self, context: CallContext, read: ReadRange, omit: Omit) -> Result<SparsePage, PeerError> {
         let ring = self.ring(read.epoch).await?;
         let step = self.step("read", &context);
-        let page = self.node.cluster.store.range_page(&ring, read).await.map_err(peer_error);
+        let page = self.node.cluster.store.range_page(&ring, read, omit).await.map_err(peer_error);
         step.end_with(&page);
-        page.and_then(|page| self.check_room(0, page.weight()).map(|()| page))
+        page.and_then(|page| self.check_room(0, page.sent.weight()).map(|()| page))
     }
 
     async fn read_index(self, context: CallContext, read: ReadIndex) -> Result<NodeEntries, PeerError> {
@@ -498,6 +501,13 @@ fn respond<T>(
     reply: impl Future<Output = T> + Send + 'static,
 ) -> BoxFuture<'static, Result<Response, ServerError>> {
     reply.map(|reply| Ok(method(reply.into()))).boxed()
+}
+
+fn range_reply(page: Result<SparsePage, PeerError>) -> Reply<ReplicaPage, PeerError, ReplicaPageOptions> {
+    match page {
+        Ok(SparsePage { sent, omitted }) => WithOptions { body: Ok(sent), options: ReplicaPageOptions { omitted } },
+        Err(error) => Err(error).into(),
+    }
 }
 
 fn check_bulk(keys: usize) -> Result<(), PeerError> {

@@ -19,7 +19,7 @@ pub fn keys(limit: usize) -> KeysRequest {
 }
 
 async fn list(node: &TestNode, limit: usize) -> Result<KeysPage, RequestError> {
-    node.coordinator().list_keys(node.request(), keys(limit)).await
+    node.coordinator().list_keys(node.request(), keys(limit)).await.map(|listed| listed.body)
 }
 
 /// A node with the live keys `a`, `x`, `y` and `z`, and `count` deleted keys after `a`.
@@ -92,7 +92,7 @@ async fn a_listing_asks_the_holder_of_hints_for_the_partitions_of_their_primary(
     let is_primary = |at, id| ring.read().primaries(at, ReplicaCount::DEFAULT).any(|primary| primary == id);
     let own: Vec<_> = partitions().all().filter(|at| is_primary(*at, holder.id)).collect();
     let held: Vec<_> = partitions().all().filter(|at| is_primary(*at, target) && !own.contains(at)).collect();
-    assert_eq!(holder.script().listings.iter().map(|list| list.partitions.clone()).collect::<Vec<_>>(), [own, held]);
+    assert_eq!(holder.script().listings.iter().map(|list| list.partitions.clone()).collect::<Vec<_>>(), [held, own]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -21,4 +21,5 @@ mod forwarding;
 mod listings;
 mod reads;
 mod retries;
+mod scans;
 mod writes;

@@ -146,6 +146,8 @@ impl Script {
             }
             Request::List { request } => Response::List(self.list(request.body).into()),
             Request::Buckets { request } => Response::Buckets(self.buckets(request.body).into()),
+            // No answer for a branch means that the trees differ.
+            Request::Compare { .. } => Response::Compare(Ok(Vec::new()).into()),
             Request::Clock { .. } => Response::Clock(self.clock.into()),
             Request::GcFences { .. } => {
                 self.calls.push(Call::CatchUp);

@@ -111,7 +111,7 @@ fn add_responses(table: &mut Table) {
             entries: vec![entry()],
             count: 1,
             next: Some(bytes("g/k")),
-            options: NoOptions {},
+            options: Default::default(),
         })),
         Query => DataServiceResponse::Query(Ok(crate::index::page())),
         Indexes => DataServiceResponse::Indexes(Ok(crate::index::reply())),

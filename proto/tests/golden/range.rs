@@ -3,12 +3,14 @@
 use starling_core::name::{BucketType, ObjectKey};
 use starling_core::object::Object;
 use starling_core::quorum::Level;
-use starling_core::range::{Detail, Direction, GroupRange, RangeRecord, ReplicaPage};
+use starling_core::range::{Detail, Direction, GroupRange, Omit, RangeRecord, ReplicaPage, Stretch};
 use starling_core::ring::Epoch;
 use starling_core::token::RingPosition;
 use starling_core::tree::Fingerprint;
 use starling_proto::peer::{PeerServiceRequest as Request, PeerServiceResponse as Response};
-use starling_proto::range::{RangeContents, RangeRequest, ReadRange};
+use starling_proto::range::{
+    RangeContents, RangeOptions, RangePageOptions, RangeRequest, ReadRange, ReadRangeOptions, ReplicaPageOptions,
+};
 
 use crate::examples::{bucket, bytes};
 use crate::table::{Table, every};
@@ -41,6 +43,19 @@ pub fn add_enums(table: &mut Table) {
     every!(table, RangeContents {
         Count => RangeContents::Count,
         Entries => RangeContents::Entries { values: false, contexts: true },
+    });
+    table.heading("options of ranges");
+    table.row("RangeOptions", &RangeOptions { complete: true });
+    table.row("RangePageOptions", &RangePageOptions { may_be_incomplete: Some(true) });
+    table.row("ReadRangeOptions", &ReadRangeOptions { omit: Omit::Tombstones });
+    table.row(
+        "ReplicaPageOptions",
+        &ReplicaPageOptions { omitted: [Stretch { position: 1, count: 2, hash: 3 }].into() },
+    );
+    every!(table, Omit {
+        Nothing => Omit::Nothing,
+        Tombstones => Omit::Tombstones,
+        ChosenTombstones => Omit::ChosenTombstones { voters: 2 },
     });
     table.heading("ordered keys with their positions on the ring");
     for bucket_type in [BucketType::Ordered, BucketType::OrderedStrict] {

@@ -3,8 +3,8 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use starling_core::name::ObjectKey;
-use starling_core::range::{Detail, RangeRecord, ReplicaPage, Span};
+use starling_core::name::{BucketName, ObjectKey};
+use starling_core::range::{Detail, Omit, RangeRecord, Span, SparsePage};
 use starling_core::strict::{Ballot, Held};
 use starling_core::token::Token;
 use starling_core::tree::Fingerprint;
@@ -19,6 +19,8 @@ use crate::{keys, outlines, record};
 const PAGE_BYTES: usize = 1 << 20;
 /// These bytes are added to the size of each record, which bounds the number of tombstones in a page.
 const RECORD_OVERHEAD: usize = 256;
+/// The size that counts for a tombstone which is left out. A page leaves out at most 8,192.
+const OMITTED_BYTES: usize = 128;
 
 impl Store {
     /// The first records of a span within one group, until `limit` of them have a value at the time `now`. Blocks on the
@@ -32,8 +34,9 @@ impl Store {
         span: &Span,
         limit: usize,
         detail: Detail,
+        omit: Omit,
         now: WallTime,
-    ) -> Result<ReplicaPage, StoreError> {
+    ) -> Result<SparsePage, StoreError> {
         let (bucket, partition) = (group.bucket(), self.serving_layout()?.partition_of(group));
         let start = keys::bucket_start(partition, bucket);
         let (space, start) = match detail {
@@ -41,39 +44,54 @@ impl Store {
             Detail::Outline | Detail::Nothing => (Space::Trees, outlines::key_of(&start)),
         };
         let stored_key = |key: &[u8]| Bytes::from([start.as_slice(), key].concat());
-        let span = Span { from: stored_key(&span.from), until: stored_key(&span.until), direction: span.direction };
-        let has_votes = bucket.properties().uses_paxos();
-        let mut reader = PageReader { page: ReplicaPage::default(), room: limit, bytes: 0, detail, has_votes, now };
+        let stored = Span { from: stored_key(&span.from), until: stored_key(&span.until), direction: span.direction };
+        let mut reader = PageReader {
+            page: SparsePage::default(),
+            room: limit,
+            bytes: 0,
+            bucket,
+            detail,
+            omit,
+            voted: Vec::new(),
+            now,
+        };
         let mut added = Ok(());
-        let visited = self.shared.engine.visit(space, &span, limit, &mut |key, encoded| {
+        let visited = self.shared.engine.visit(space, &stored, limit, &mut |key, encoded| {
             added = reader.add(&key[start.len()..], encoded);
-            if added.is_err() || reader.page.has_more { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            if added.is_err() || reader.page.sent.has_more { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
+        let PageReader { mut page, voted, .. } = reader;
         if let Err(damaged) = added.and(visited.map_err(StoreError::from)) {
             // This replica can still vouch for the earlier keys, which may be damaged on another replica.
-            reader.page.records.front().ok_or(damaged)?;
-            reader.page.has_more = true;
+            page.sent.records.front().ok_or(damaged)?;
+            page.sent.has_more = true;
         }
-        for RangeRecord { key, held, .. } in &mut reader.page.records {
-            let Some(held) = held else { continue };
-            let key =
-                ObjectKey::new(bucket.clone(), key.clone()).map_err(|why| StoreError::Damaged(why.to_string()))?;
-            held.prepared = self.last_prepared(partition, Token::of(&key));
+        // A higher promise shows that a write may be half done, so the coordinator has to see that tombstone.
+        if voted.into_iter().any(|(key, ballot)| self.last_prepared(partition, key) > ballot) {
+            return self.read_range(group, span, limit, detail, Omit::Nothing, now);
         }
-        Ok(reader.page)
+        for RangeRecord { key, held, .. } in &mut page.sent.records {
+            if let Some(held) = held {
+                held.prepared = self.last_prepared(partition, Token::of_parts(bucket, key));
+            }
+        }
+        Ok(page)
     }
 }
 
-struct PageReader {
-    page: ReplicaPage,
+struct PageReader<'a> {
+    page: SparsePage,
     room: usize,
     bytes: usize,
+    bucket: &'a BucketName,
     detail: Detail,
-    has_votes: bool,
+    omit: Omit,
+    /// The strict tombstones that are left out because this node has voted for them.
+    voted: Vec<(Token, Ballot)>,
     now: WallTime,
 }
 
-impl PageReader {
+impl PageReader<'_> {
     fn add(&mut self, key: &[u8], encoded: &[u8]) -> Result<(), StoreError> {
         let has_values = self.detail == Detail::Object && encoded.len() <= PAGE_BYTES;
         let record = match has_values {
@@ -81,14 +99,23 @@ impl PageReader {
             false => record::read_without_values(encoded)?,
         };
         let (object, vote) = (record.object, record.options.vote);
+        // The last record of a full page is always sent, because it tells the coordinator where this replica has stopped.
+        let is_last = self.bytes + OMITTED_BYTES >= PAGE_BYTES;
+        if !is_last && let Some(token) = self.omit.check(&object, vote, || Token::of_parts(self.bucket, key)) {
+            let chosen = matches!(self.omit, Omit::ChosenTombstones { .. }).then(|| Ballot::of(&object));
+            self.voted.extend(chosen.map(|ballot| (token, ballot)));
+            self.page.omit(token, chosen);
+            self.bytes += OMITTED_BYTES;
+            return Ok(());
+        }
         self.room = self.room.saturating_sub(usize::from(object.may_be_present(self.now)));
         self.bytes += key.len() + encoded.len() + RECORD_OVERHEAD;
-        self.page.has_more = self.room == 0 || self.bytes >= PAGE_BYTES;
+        self.page.sent.has_more = self.room == 0 || self.bytes >= PAGE_BYTES;
         let held = || Held { ballot: Ballot::of(&object), object: None, vote, prepared: Ballot::default() };
-        self.page.records.push_back(RangeRecord {
+        self.page.sent.records.push_back(RangeRecord {
             key: Bytes::copy_from_slice(key),
             fingerprint: Fingerprint::of(object.clock()),
-            held: self.has_votes.then(held),
+            held: self.bucket.properties().uses_paxos().then(held),
             object: (has_values || self.detail == Detail::Outline).then_some(object),
         });
         Ok(())

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use starling_core::coordinate::Mutation;
 use starling_core::ids::RequestId;
 use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::object::{Object, Value};
-use starling_core::range::{Detail, Direction, RangeRecord, Span, next_after};
+use starling_core::range::{Detail, Direction, Omit, RangeRecord, Span, next_after};
 use starling_core::replica::Record;
 use starling_core::strict::{Attempt, Ballot, Change, Moment, Precondition, Register, Vote, Write};
+use starling_core::token::Token;
 use starling_storage::{Batch, Flaw, Space, Store, StoreError, inspect, salvage};
 
 use crate::support::machine::{Machine, MemoryMachine, on_every_machine};
@@ -20,6 +22,8 @@ on_every_machine![
     a_range_stops_before_a_damaged_record_and_never_skips_it,
     an_ordered_record_has_an_outline_of_a_fixed_format_that_ranges_read_and_checks_verify,
     a_check_finds_an_old_outline,
+    a_range_leaves_out_most_tombstones_but_no_expired_value,
+    a_strict_tombstone_is_sent_once_a_higher_ballot_is_promised,
     a_store_remembers_the_table_catalog_after_a_restart_and_a_salvage,
     a_salvage_writes_the_outlines_of_both_ordered_types,
     the_outline_of_a_strict_key_has_the_ballot_and_the_vote_of_its_record
@@ -38,7 +42,7 @@ fn a_range_stops_before_a_damaged_record_and_never_skips_it(machine: &dyn Machin
 
     let read = |from: &'static str, direction| {
         let span = Span { from: from.into(), until: "g0".into(), direction };
-        let page = store.read_range(&keys[0], &span, 10, Detail::Object, NOW);
+        let page = store.read_range(&keys[0], &span, 10, Detail::Object, Omit::Nothing, NOW).map(|page| page.sent);
         page.map(|page| (Vec::from_iter(page.records.into_iter().map(|record| record.key)), page.has_more))
     };
     let only = |index: usize| vec![keys[index].key().clone()];
@@ -46,6 +50,34 @@ fn a_range_stops_before_a_damaged_record_and_never_skips_it(machine: &dyn Machin
     assert_eq!(read("g/", Direction::Descending), Ok((only(2), true)));
     assert!(matches!(read("g/2", Direction::Ascending), Err(StoreError::Damaged(_))));
     assert_eq!(read("g/3", Direction::Ascending), Ok((only(2), false)));
+}
+
+fn a_range_leaves_out_most_tombstones_but_no_expired_value(machine: &dyn Machine) {
+    let store = open(machine.engine());
+    let key = |number: usize| ObjectKey::new(bucket(BucketType::Ordered), format!("g/{number:03}")).unwrap();
+    for number in 0..200 {
+        let value = if number == 150 { Value::live("v".into()).expiring_at(NOW) } else { Value::Tombstone };
+        block_on(store.coordinate(EPOCH, key(number), Mutation { value, ..put(1, "") }, None)).unwrap();
+    }
+    let span = Span { from: "g/".into(), until: "g0".into(), direction: Direction::Ascending };
+    let page = store.read_range(&key(0), &span, 10, Detail::Nothing, Omit::Tombstones, NOW).unwrap();
+    let sent = (0..200).filter(|number| *number == 150 || Token::of(&key(*number)).0.is_multiple_of(64));
+    let sent: Vec<_> = sent.map(|number| key(number).key().clone()).collect();
+    assert_eq!(page.omitted.iter().map(|stretch| stretch.count as usize).sum::<usize>(), 200 - sent.len());
+    assert_eq!(Vec::from_iter(page.sent.records.into_iter().map(|record| record.key)), sent);
+}
+
+fn a_strict_tombstone_is_sent_once_a_higher_ballot_is_promised(machine: &dyn Machine) {
+    let (store, key) = (open(machine.engine()), our_key(BucketType::OrderedStrict));
+    let moment = Moment { now: NOW, retry_window: Duration::from_secs(10), lapsed: None };
+    let tombstone =
+        Register::open(BucketType::OrderedStrict, &Object::default(), moment).unwrap().into_object(VOTE.ballot);
+    block_on(store.accept_proposal(EPOCH, key.clone(), tombstone, VOTE)).unwrap().unwrap();
+    let span = Span { from: key.key().clone(), until: next_after(key.key()).into(), direction: Direction::Ascending };
+    let read = || store.read_range(&key, &span, 1, Detail::Nothing, Omit::ChosenTombstones { voters: 2 }, NOW).unwrap();
+    assert_eq!((read().sent.records.len(), read().omitted.len()), (0, 1));
+    block_on(store.promise_ballot(layout().partition_of(&key), Token::of(&key), VOTE.ballot.plus(1))).unwrap();
+    assert_eq!((read().sent.records.len(), read().omitted.len()), (1, 0));
 }
 
 fn an_ordered_record_has_an_outline_of_a_fixed_format_that_ranges_read_and_checks_verify(machine: &dyn Machine) {
@@ -63,7 +95,7 @@ fn an_ordered_record_has_an_outline_of_a_fixed_format_that_ranges_read_and_check
     batch.delete(Space::Objects, record_at.to_vec());
     engine.commit(batch).unwrap();
     let span = Span { from: "g/".into(), until: "g0".into(), direction: Direction::Ascending };
-    let page = store.read_range(&key, &span, 10, Detail::Outline, NOW).unwrap();
+    let page = store.read_range(&key, &span, 10, Detail::Outline, Omit::Nothing, NOW).unwrap().sent;
     assert_eq!(page.records[0].object, Some(object.outline()));
     assert_eq!(flaws(), vec![Flaw::LeafWithoutRecord(key.clone()); 2], "the leaf and the outline");
 
@@ -145,5 +177,5 @@ fn accept(store: &Store, key: &ObjectKey) {
 
 fn read_in_range(store: &Store, key: &ObjectKey, detail: Detail) -> RangeRecord {
     let span = Span { from: key.key().clone(), until: next_after(key.key()).into(), direction: Direction::Ascending };
-    store.read_range(key, &span, 1, detail, NOW).unwrap().records.pop_front().unwrap()
+    store.read_range(key, &span, 1, detail, Omit::Nothing, NOW).unwrap().sent.records.pop_front().unwrap()
 }

@@ -50,6 +50,39 @@ async fn a_replica_that_has_missed_changes_of_terms_adds_no_result_and_hides_non
     cluster.http(3).get("/v1/indexes?bucket=b").await.expect_saying(503, "the index definitions need 2");
 }
 
+/// n3 is the only running node with the keys, so a quorum read of n1 and n2 finds nothing.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_query_finds_the_keys_that_only_one_running_node_has() {
+    let mut cluster = Cluster::builder(4).partitions(8).start().await;
+    let bucket = cluster.patient_client().await.bucket("b").unwrap();
+    bucket.create_index("i", ["n"]).await.unwrap();
+    wait_built_everywhere(&bucket).await;
+    cluster.set_flags(&["--handoff-rate", "1", "--anti-entropy-interval", "1day"]);
+    cluster.kill_all();
+    cluster.restart_all().await;
+    for index in [1, 2] {
+        cluster.kill(index);
+        cluster.wait_noticed_dead(index).await;
+    }
+    fill(&bucket, 0..40, "red", "default").await;
+    cluster.kill(4);
+    cluster.wait_noticed_dead(4).await;
+    for index in [1, 2] {
+        cluster.restart(index).await;
+    }
+    // A query repairs what it reads, so each key is asked for once.
+    for number in 0..40 {
+        let route = format!("/v1/query?bucket=b&index=i&equal=%5B{number}%5D");
+        let count = eventually("a query is complete", || async {
+            let page = cluster.http(1 + number % 2).get(&route).await.text();
+            let count = serde_json::from_str::<serde_json::Value>(&page).ok().and_then(|json| json["count"].as_u64());
+            count.filter(|_| !page.contains("may_be_incomplete")).ok_or(page)
+        })
+        .await;
+        assert_eq!(count, 1, "key {number}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_build_survives_crashes_a_lost_disk_and_a_ring_change_and_an_absent_node_learns_a_new_definition() {
     let mut cluster = Cluster::builder(4).partitions(8).flags(&["--handoff-rate", "1"]).start().await;

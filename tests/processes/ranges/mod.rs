@@ -5,6 +5,7 @@ mod compat;
 mod faults;
 mod features;
 mod http;
+mod incomplete;
 mod large_group;
 
 use starling_client::Bucket;

@@ -30,7 +30,8 @@ const FAULTS_OF_DATA_TYPES: [Fault; 8] = [
 ];
 
 /// The deliberate faults that only strict keys and locks can reveal.
-const FAULTS_OF_STRICT_KEYS: [Fault; 15] = [
+const FAULTS_OF_STRICT_KEYS: [Fault; 16] = [
+    Fault::TrustOmittedTombstones,
     Fault::MajorityInOneLayout,
     Fault::BallotWithoutEpoch,
     Fault::RestartEpochs,
@@ -77,12 +78,23 @@ const FAULTS_OF_OPERATOR: [Fault; 7] = [
 ];
 
 /// The deliberate faults that only ordered buckets can reveal.
-const FAULTS_OF_RANGES: [Fault; 4] =
-    [Fault::ShortRead, Fault::RangeFromOneCopy, Fault::DeleteChangedObject, Fault::RangeIgnoresIntent];
+const FAULTS_OF_RANGES: [Fault; 6] = [
+    Fault::DeleteRangeFromQuorum,
+    Fault::TrustOmittedTombstones,
+    Fault::ShortRead,
+    Fault::RangeFromOneCopy,
+    Fault::DeleteChangedObject,
+    Fault::RangeIgnoresIntent,
+];
 
 /// The deliberate faults that only secondary indexes can reveal.
-const FAULTS_OF_INDEXES: [Fault; 4] =
-    [Fault::CountUnbuiltIndex, Fault::UncheckedCandidate, Fault::DropReplacedEntries, Fault::UnindexedIntent];
+const FAULTS_OF_INDEXES: [Fault; 5] = [
+    Fault::DropNamedKey,
+    Fault::CountUnbuiltIndex,
+    Fault::UncheckedCandidate,
+    Fault::DropReplacedEntries,
+    Fault::UnindexedIntent,
+];
 
 /// The deliberate faults that only transactions can reveal.
 const FAULTS_OF_TRANSACTIONS: RangeInclusive<Fault> = Fault::CheckWithoutIntent..=Fault::NeverSweep;

@@ -10,8 +10,10 @@
 //! compares the answers of reads and scans with the disks. Strict keys have ballots instead of dots, and `strict.rs` checks those.
 //!
 //! Each region has its own witness. `regions.rs`, `shipments.rs` and `drains.rs` have the checks that span regions.
-//! `rollbacks.rs` follows a whole cluster back to a snapshot. `indexes.rs` checks the queries of secondary indexes.
+//! `rollbacks.rs` follows a whole cluster back to a snapshot. `indexes.rs` checks the queries of secondary indexes, and
+//! `completeness.rs` says which values a query or a range delete must find.
 
+mod completeness;
 mod disk_mirror;
 mod drains;
 mod durability;

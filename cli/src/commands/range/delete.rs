@@ -8,14 +8,14 @@ use starling_admin::blob::Blob;
 use starling_admin::bucket_names::NamedBucket;
 use starling_admin::units::count;
 use starling_client::range::Entry;
-use starling_client::{ClientError, Delete, Many};
+use starling_client::{ClientError, Delete, Listing, Many};
 
 use super::selection::{Selected, Selection};
 use crate::args::{Global, WriteQuorum};
 use crate::commands::delete_all::{MOST_KEYS, check_can_ask, is_undecided, note_failure};
 use crate::output::{FAILED, Failure, Intent, Kind, Out, UNDECIDED};
 use crate::report::delete_all::NotDeleted;
-use crate::report::range::DeleteRangeReport;
+use crate::report::range::{DeleteRangeReport, warn_if_incomplete};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -24,7 +24,8 @@ Examples:
   starling delete-range orders alice --type ordered-strict -y
 
 The options select the same keys as in `starling range`. Each key is deleted as by `starling delete --context`, so the deletion \
-is not atomic. After a failure, the same command continues. The exit code is 4 if the range may be partly deleted.";
+is not atomic. After a failure, the same command continues. The exit code is 4 if the range may be partly deleted, or if \
+unreachable members may hold further keys.";
 
 /// Delete neighbouring keys of an ordered bucket
 #[derive(Debug, Args)]
@@ -59,6 +60,10 @@ pub async fn run(args: DeleteRangeArgs, global: &Global, out: &Out) -> Result<Ex
             .hint("`starling cluster status` shows which nodes are down; the same command continues"));
     }
     out.print(&report)?;
+    warn_if_incomplete(report.may_be_incomplete, if args.dry_run { "the list" } else { "the deletion" }, out);
+    if report.failures.is_empty() && report.may_be_incomplete {
+        return Ok(if args.dry_run { ExitCode::SUCCESS } else { UNDECIDED.into() });
+    }
     if report.failures.is_empty() {
         args.selection.note_end(&selected, report.found, None, out).await;
         return Ok(ExitCode::SUCCESS);
@@ -71,15 +76,17 @@ fn may_have_deleted(report: &DeleteRangeReport) -> bool {
     report.deleted + report.changed > 0 || report.failures.iter().any(is_undecided)
 }
 
-/// False for an empty range. The user is not asked then, so keys that arrive later must stay.
+/// False for a range that is certainly empty. The user is not asked then, so keys that arrive later must stay.
 async fn confirm(selection: &Selection, selected: &Selected, out: &Out) -> Result<bool, Failure> {
     check_can_ask(out)?;
-    let found = selected.count().await?;
-    if found > 0 {
+    let Listing { found, may_be_incomplete, .. } = selected.complete_count().await?;
+    warn_if_incomplete(may_be_incomplete, "the count", out);
+    let may_have_keys = found > 0 || may_be_incomplete;
+    if may_have_keys {
         let question = format!("Delete all keys in this range of {} ({} at present)?", selection.label(), count(found));
         out.confirm(&question, "nothing was deleted")?;
     }
-    Ok(found > 0)
+    Ok(may_have_keys)
 }
 
 /// Stops after the first page with a failed delete. Only a failed read is an error.
@@ -88,9 +95,10 @@ async fn delete_pages(
     selected: &Selected,
     report: &mut DeleteRangeReport,
 ) -> Result<(), Failure> {
-    let keys = selected.range.clone().keys_only();
+    let keys = selected.range.clone().keys_only().complete();
     let mut pages = if args.dry_run { keys.pages() } else { keys.contexts().pages() };
     while let Some(page) = pages.try_next().await.map_err(|error| selected.failure(error, Intent::Read))? {
+        report.may_be_incomplete |= page.may_be_incomplete;
         report.found += page.entries.len() as u64;
         if args.dry_run {
             let room = MOST_KEYS.saturating_sub(report.keys.len());

@@ -15,7 +15,7 @@ pub use self::selection::Selection;
 use crate::args::Global;
 use crate::commands::paging::{Paging, print_end, print_entries};
 use crate::output::{Failure, Intent, Out};
-use crate::report::range::{RangeEntry, RangeReport};
+use crate::report::range::{RangeEntry, RangeReport, warn_if_incomplete};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -38,6 +38,9 @@ pub struct RangeArgs {
     pub selection: Selection,
     #[command(flatten)]
     paging: Paging,
+    /// Ask every member, and warn if unreachable members may hold further keys
+    #[arg(long)]
+    complete: bool,
 }
 
 pub async fn run(args: RangeArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
@@ -48,9 +51,17 @@ pub async fn run(args: RangeArgs, global: &Global, out: &Out) -> Result<ExitCode
     if args.paging.reverse {
         selected.range = selected.range.reverse();
     }
+    if args.complete {
+        selected.range = selected.range.complete();
+    }
     let (bucket, group) = (NamedBucket::of(&args.selection.bucket()), Blob(args.selection.group.clone()));
-    let mut report = RangeReport { bucket, group, entries: Vec::new(), count: 0, next: None };
-    if args.paging.count {
+    let mut report = RangeReport { bucket, group, entries: Vec::new(), count: 0, next: None, may_be_incomplete: false };
+    if args.paging.count && args.complete {
+        let count = selected.complete_count().await?;
+        report.count = count.found;
+        report.may_be_incomplete = count.may_be_incomplete;
+        out.print(&report)?;
+    } else if args.paging.count {
         report.count = selected.count().await?;
         out.print(&report)?;
     } else {
@@ -73,6 +84,7 @@ pub async fn run(args: RangeArgs, global: &Global, out: &Out) -> Result<ExitCode
         }
         print_end(&report, report.count, out)?;
     }
+    warn_if_incomplete(report.may_be_incomplete, "the range", out);
     args.selection.note_end(&selected, report.count, report.next.as_deref(), out).await;
     Ok(ExitCode::SUCCESS)
 }
@@ -81,6 +93,7 @@ fn print_page(page: Page, report: &mut RangeReport, out: &Out) -> Result<(), Fai
     let entries: Vec<RangeEntry> = page.entries.iter().map(RangeEntry::of).collect();
     print_entries(&entries[..], &*report, report.count, out)?;
     report.count += entries.len() as u64;
+    report.may_be_incomplete |= page.may_be_incomplete;
     report.next = page.next.map(|cursor| cursor.to_string());
     Ok(())
 }

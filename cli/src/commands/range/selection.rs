@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use starling_admin::blob::Blob;
-use starling_client::Error;
 use starling_client::range::{Cursor, Range};
+use starling_client::{Error, Listing};
 use starling_core::bucket_type::TypeProperties;
 use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::range::GroupRange;
@@ -118,6 +118,10 @@ impl Selection {
 impl Selected {
     pub async fn count(&self) -> Result<u64, Failure> {
         self.range.clone().count().await.map_err(|error| self.failure(error, Intent::Read))
+    }
+
+    pub async fn complete_count(&self) -> Result<Listing<u64>, Failure> {
+        self.range.clone().complete_count().await.map_err(|error| self.failure(error, Intent::Read))
     }
 
     pub fn failure(&self, error: Error, intent: Intent) -> Failure {

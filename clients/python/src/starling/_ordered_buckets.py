@@ -1,9 +1,10 @@
 """Offers ordered buckets and their ranges, blocking or with asyncio."""
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncGenerator, Generator
 from typing import TYPE_CHECKING
 
 from starling._buckets import AsyncBucket, AsyncStrictBucket, Bucket, StrictBucket
+from starling._listing import AsyncListing, Completeness, Listing, Paged
 from starling._operations import Key, Quorum
 from starling._range import Deleted, RangePage, RangeQuery
 from starling._scan import Scanned
@@ -12,70 +13,92 @@ if TYPE_CHECKING:
     from starling._client import AsyncClient, Client
 
 
-class Range:
-    """Neighbouring keys of one group. Iterating yields the keys with their values. Each use reads the range again."""
+class Range(Paged):
+    """Neighbouring keys of one group. Iterating yields the keys with their values.
+
+    Each use reads the range again. `may_be_incomplete` describes the latest use. Only a `complete` range and a delete
+    can set that flag.
+    """
 
     def __init__(self, client: "Client", query: RangeQuery) -> None:
         self._client, self._query = client, query
+        self._completeness = Completeness()
 
-    def __iter__(self) -> Iterator[Scanned]:
+    def __iter__(self) -> Listing[Scanned]:
         return self.entries()
 
-    def entries(self, *, values: bool = True, contexts: bool = False) -> Iterator[Scanned]:
+    def entries(self, *, values: bool = True, contexts: bool = False) -> Listing[Scanned]:
         """The keys with their values. `contexts` adds the context and the clock of each key."""
-        rest: RangeQuery | None = self._query
-        while rest:
-            page: RangePage = self._client._run(rest.page(values=values, contexts=contexts))
-            yield from page.entries
-            rest = page.rest
+        self._completeness = completeness = Completeness()
 
-    def keys(self) -> Iterator[str]:
+        def entries(rest: RangeQuery | None) -> Generator[Scanned, None, None]:
+            while rest:
+                page: RangePage = self._client._run(rest.page(values=values, contexts=contexts))
+                completeness.may_be_incomplete |= page.may_be_incomplete
+                yield from page.entries
+                rest = page.rest
+
+        return Listing(entries(self._query), completeness)
+
+    def keys(self) -> Listing[str]:
         """The whole keys, including their group."""
-        return (entry.key for entry in self.entries(values=False))
+        return self.entries(values=False)._map(lambda entry: entry.key)
 
     def count(self) -> int:
         """Counts the keys, up to the limit. The replicas read every key for this."""
-        return self._client._run(self._query.count())
+        self._completeness = completeness = Completeness()
+        return self._client._run(self._query.count(completeness))
 
     def delete(self, *, w: Quorum | None = None, pw: Quorum | None = None) -> Deleted:
         """Deletes the values that the range finds. A range with a limit is refused.
+
+        Check `may_be_incomplete` of the result: unreachable members may hold further keys.
 
         After `OutcomeUnknown`, some keys may be deleted, and repeating the call continues.
 
         A write that the range has not seen survives, unless it has overwritten a found key in a last-write-wins bucket.
         """
-        return self._client._run(self._query.delete(w, pw))
+        self._completeness = completeness = Completeness()
+        return self._client._run(self._query.delete(w, pw, completeness))
 
 
-class AsyncRange:
+class AsyncRange(Paged):
     """`Range` for asyncio."""
 
     def __init__(self, client: "AsyncClient", query: RangeQuery) -> None:
         self._client, self._query = client, query
+        self._completeness = Completeness()
 
-    def __aiter__(self) -> AsyncIterator[Scanned]:
+    def __aiter__(self) -> AsyncListing[Scanned]:
         return self.entries()
 
-    async def entries(self, *, values: bool = True, contexts: bool = False) -> AsyncIterator[Scanned]:
+    def entries(self, *, values: bool = True, contexts: bool = False) -> AsyncListing[Scanned]:
         """See `Range.entries`."""
-        rest: RangeQuery | None = self._query
-        while rest:
-            page: RangePage = await self._client._run(rest.page(values=values, contexts=contexts))
-            for entry in page.entries:
-                yield entry
-            rest = page.rest
+        self._completeness = completeness = Completeness()
 
-    def keys(self) -> AsyncIterator[str]:
+        async def entries(rest: RangeQuery | None) -> AsyncGenerator[Scanned, None]:
+            while rest:
+                page: RangePage = await self._client._run(rest.page(values=values, contexts=contexts))
+                completeness.may_be_incomplete |= page.may_be_incomplete
+                for entry in page.entries:
+                    yield entry
+                rest = page.rest
+
+        return AsyncListing(entries(self._query), completeness)
+
+    def keys(self) -> AsyncListing[str]:
         """See `Range.keys`."""
-        return (entry.key async for entry in self.entries(values=False))
+        return self.entries(values=False)._map(lambda entry: entry.key)
 
     async def count(self) -> int:
         """See `Range.count`."""
-        return await self._client._run(self._query.count())
+        self._completeness = completeness = Completeness()
+        return await self._client._run(self._query.count(completeness))
 
     async def delete(self, *, w: Quorum | None = None, pw: Quorum | None = None) -> Deleted:
         """See `Range.delete`."""
-        return await self._client._run(self._query.delete(w, pw))
+        self._completeness = completeness = Completeness()
+        return await self._client._run(self._query.delete(w, pw, completeness))
 
 
 class OrderedBucket(Bucket):
@@ -94,6 +117,7 @@ class OrderedBucket(Bucket):
         r: Quorum | None = None,
         pr: Quorum | None = None,
         timeout: float | None = None,
+        complete: bool = False,
     ) -> Range:
         """Selects keys of one group, and sends nothing yet. A key consists of its group, a `/` and its sort key.
 
@@ -108,8 +132,9 @@ class OrderedBucket(Bucket):
             r: How many replicas have to answer.
             pr: How many primaries have to answer.
             timeout: The seconds for each page, including retries.
+            complete: Asks every member. The range then has every acknowledged key, or sets `may_be_incomplete`.
         """
-        query = RangeQuery(self._operations, group, from_, to, prefix, reverse, limit, cursor, r, pr, timeout)
+        query = RangeQuery(self._operations, group, from_, to, prefix, reverse, limit, cursor, r, pr, timeout, complete)
         return Range(self._client, query)
 
 
@@ -129,9 +154,10 @@ class AsyncOrderedBucket(AsyncBucket):
         r: Quorum | None = None,
         pr: Quorum | None = None,
         timeout: float | None = None,
+        complete: bool = False,
     ) -> AsyncRange:
         """See `OrderedBucket.range`."""
-        query = RangeQuery(self._operations, group, from_, to, prefix, reverse, limit, cursor, r, pr, timeout)
+        query = RangeQuery(self._operations, group, from_, to, prefix, reverse, limit, cursor, r, pr, timeout, complete)
         return AsyncRange(self._client, query)
 
 

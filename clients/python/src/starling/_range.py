@@ -2,11 +2,14 @@
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from contextlib import suppress
+from dataclasses import InitVar, dataclass, replace
+from functools import partial
 
 from starling._bulk import Delete, delete_many
 from starling._errors import ConditionNotMet, InvalidRequest, OutcomeUnknown, StarlingError
-from starling._objects import key_bytes
+from starling._listing import Completeness
+from starling._objects import key_bytes, may_be_incomplete
 from starling._operations import Key, Operations, Quorum
 from starling._paging import check_limit, counted_page_of, flag_parameters, rest_after
 from starling._retry import RANGE_PATH, Request
@@ -15,12 +18,17 @@ from starling._steps import Response, Steps
 
 
 @dataclass(frozen=True)
-class Deleted:
+class Deleted(Completeness):
     """The result of deleting a range."""
 
     deleted: int
     changed: int
     """The keys that another client has changed between the read and the delete. These changes stay."""
+    may_be_incomplete: InitVar[bool] = False
+    """Unreachable members may hold further keys. This is not a field, so `==` and `astuple` see only the counts."""
+
+    def __post_init__(self, may_be_incomplete: bool) -> None:
+        object.__setattr__(self, "may_be_incomplete", may_be_incomplete)
 
 
 @dataclass(frozen=True)
@@ -29,6 +37,7 @@ class RangePage:
     count: int
     rest: "RangeQuery | None"
     """None at the end of the range, and at its limit. An empty page need not be the last."""
+    may_be_incomplete: bool
 
 
 @dataclass(frozen=True)
@@ -44,6 +53,7 @@ class RangeQuery:
     r: Quorum | None
     pr: Quorum | None
     timeout: float | None
+    complete: bool
 
     def __post_init__(self) -> None:
         check_limit(self.limit, "range")
@@ -54,18 +64,29 @@ class RangeQuery:
 
     def page(self, *, values: bool = False, contexts: bool = False, count: bool = False) -> Steps[RangePage]:
         query = self._query({"values": values, "contexts": contexts, "count": count, "reverse": self.reverse})
-        router, request = self.operations.router, Request("GET", RANGE_PATH, query, feature="ranges")
-        return router.send(request, router.deadline(self.timeout), lambda response: self._parse(response, values))
+        router = self.operations.router
+        deadline = router.deadline(self.timeout)
+        parse = partial(self._parse, has_values=values)
+        if self.complete:
+            request = Request("GET", RANGE_PATH, {**query, "complete": "true"}, feature="ranges")
+            # A node of 0.1.4 refuses the parameter. Any other invalid request is refused again below.
+            with suppress(InvalidRequest):
+                return (yield from router.send(request, deadline, parse))
+        page = yield from router.send(Request("GET", RANGE_PATH, query, feature="ranges"), deadline, parse)
+        # A linearizable read of strict keys is complete without the parameter.
+        is_linearizable = self.operations.is_strict and str(self.r) not in {"1", "one"}
+        return replace(page, may_be_incomplete=True) if self.complete and not is_linearizable else page
 
-    def count(self) -> Steps[int]:
+    def count(self, completeness: Completeness) -> Steps[int]:
         rest: RangeQuery | None = self
         total = 0
         while rest:
             page: RangePage = yield from rest.page(count=True)
+            completeness.may_be_incomplete |= page.may_be_incomplete
             total, rest = total + page.count, page.rest
         return total
 
-    def delete(self, w: Quorum | None, pw: Quorum | None) -> Steps[Deleted]:
+    def delete(self, w: Quorum | None, pw: Quorum | None, completeness: Completeness) -> Steps[Deleted]:
         """Deletes with contexts, because a delayed attempt of `DELETE /v1/range` could delete later writes."""
         if self.limit is not None:
             message = "a range with a limit cannot be deleted, because a retry would delete further keys: use bounds"
@@ -75,12 +96,13 @@ class RangeQuery:
         if any(bound is not None and key_bytes(bound).startswith(start) for bound in (self.from_, self.to)):
             message = "the bounds of a delete must not begin with the group and its `/`: give only the sort key"
             raise InvalidRequest(message)
-        rest: RangeQuery | None = self
+        rest: RangeQuery | None = replace(self, complete=True)
         deleted = changed = 0
         may_have_deleted = False
         try:
             while rest:
                 page: RangePage = yield from rest.page(contexts=True)
+                completeness.may_be_incomplete |= page.may_be_incomplete
                 deletes = [Delete(entry.key, entry.context) for entry in page.entries]
                 results = yield from delete_many(self.operations, deletes, w, pw, self.timeout)
                 may_have_deleted |= not all(map(_is_refusal, results))
@@ -96,7 +118,7 @@ class RangeQuery:
             if may_have_deleted:
                 raise _partly_deleted(error) from error
             raise
-        return Deleted(deleted, changed)
+        return Deleted(deleted, changed, completeness.may_be_incomplete)
 
     def _query(self, flags: Mapping[str, bool]) -> dict[str, object]:
         bounds = {"from": self.from_, "to": self.to, "prefix": self.prefix}
@@ -116,7 +138,8 @@ class RangeQuery:
         count, cursor = page["count"], page["next"]
         entries = [scanned_of(entry, has_values, self.operations.resolve) for entry in page["entries"]]
         has_more, limit = rest_after(cursor, count, self.limit)
-        return RangePage(entries, count, replace(self, cursor=cursor, limit=limit) if has_more else None)
+        rest = replace(self, cursor=cursor, limit=limit) if has_more else None
+        return RangePage(entries, count, rest, may_be_incomplete(page))
 
 
 def _is_refusal(result: object) -> bool:

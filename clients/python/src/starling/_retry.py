@@ -174,7 +174,7 @@ class Request:
     @property
     def may_hedge(self) -> bool:
         """Whether two attempts may run at once, and a late answer says something about the node that was asked."""
-        if "all" in map(self.query.get, ("r", "pr", "w", "pw")):
+        if "all" in map(self.query.get, ("r", "pr", "w", "pw")) or "complete" in self.query:
             return False
         if self.path in {RANGE_PATH, QUERY_PATH}:
             limit = self.query.get("limit")

@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use starling_core::fault::{self, Fault};
-use starling_core::range::{Detail, ReplicaPage};
+use starling_core::range::{Detail, Omit, SparsePage};
 use starling_core::report::{Failure, Refusal};
 use starling_proto::bulk::{MAX_BULK_BYTES, MAX_BULK_KEYS, Results};
+use starling_proto::data::WithOptions;
 use starling_proto::peer::{PeerClient, Read, ReadReply, Store};
-use starling_proto::range::ReadRange;
+use starling_proto::range::{ReadRange, ReadRangeOptions};
 use starling_proto::trace::Trace;
 
 use super::{Link, is_served, peer_failure, time_to_send};
@@ -48,10 +49,20 @@ impl Link {
     }
 
     /// The peer's records for a step of a range.
-    pub async fn read_range(&self, read: ReadRange, trace: Trace, timeout: Duration) -> Result<ReplicaPage, Failure> {
+    pub async fn read_range(
+        &self,
+        read: ReadRange,
+        omit: Omit,
+        trace: Trace,
+        timeout: Duration,
+    ) -> Result<SparsePage, Failure> {
         let each = if read.detail == Detail::Object { USUAL_OBJECT_BYTES } else { USUAL_OUTLINE_BYTES };
         let link = self.link_for(read.limit.saturating_mul(each));
-        let call = |client: Arc<PeerClient>, context| async move { client.read_range(context, read.into()).await };
+        let call = |client: Arc<PeerClient>, context| async move {
+            let reply =
+                client.read_range(context, WithOptions { body: read, options: ReadRangeOptions { omit } }).await?;
+            Ok(reply.body.map(|sent| SparsePage { sent, omitted: reply.options.omitted }).into())
+        };
         link.timed(&self.ranges, trace, timeout, call).await?.map_err(peer_failure)
     }
 

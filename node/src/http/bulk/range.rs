@@ -16,7 +16,7 @@ use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Value;
 use starling_core::range::{Direction, GroupRange};
 use starling_proto::data::{PutRequest, RequestError};
-use starling_proto::range::{RangeContents, RangePage, RangeRequest};
+use starling_proto::range::{RangeContents, RangeOptions, RangePage, RangeRequest};
 use starling_proto::scan::ScanEntry;
 use starling_proto::trace::Trace;
 
@@ -43,6 +43,8 @@ struct Page {
     entries: Vec<EntryWithCursor>,
     count: usize,
     next: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    may_be_incomplete: bool,
 }
 
 #[derive(Serialize)]
@@ -51,6 +53,8 @@ struct Deleted {
     /// The keys that another client has changed between the read and the delete. These changes stay.
     changed: usize,
     next: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    may_be_incomplete: bool,
 }
 
 pub async fn get_range(
@@ -60,9 +64,11 @@ pub async fn get_range(
 ) -> Answer {
     let (head, _body) = request.into_parts();
     let mut query = Query::of(&head.uri);
-    query.allow_only(&[SHARED, &["limit", "values", "contexts", "count"]].concat())?;
+    query.allow_only(&[SHARED, &["limit", "values", "contexts", "count", "complete"]].concat())?;
     let contents = contents_of(&mut query)?;
-    let (range, parameters) = (request_of(&mut query, contents)?, Parameters::of(query)?);
+    let options = RangeOptions { complete: flag(&mut query, "complete")? == Some(true) };
+    let range = RangeRequest { options, ..request_of(&mut query, contents)? };
+    let parameters = Parameters::of(query)?;
     if contents.reveals_content() {
         api.authorize(&who, &Need::Read(range.bucket.clone()))?;
     }
@@ -72,7 +78,8 @@ pub async fn get_range(
         EntryWithCursor { entry: Entry::new(entry, contents.has_values()), cursor }
     };
     let entries = page.entries.into_iter().map(entry).collect();
-    respond(&api, &Page { entries, count: page.count, next: page.next.map(cursor_after) })
+    let may_be_incomplete = page.options.may_be_incomplete == Some(true);
+    respond(&api, &Page { entries, count: page.count, next: page.next.map(cursor_after), may_be_incomplete })
 }
 
 /// The read and the deletes are two calls within one timeout, because only the deletes can have an unknown outcome.
@@ -105,7 +112,8 @@ pub async fn delete_range(
         return Err(HttpError::invalid("this resource takes no condition and no context: leave the header out"));
     }
     let (began, trace) = (Instant::now(), api.trace(&head.headers));
-    let page = read_page(&api, trace, RangeRequest { limit: MAX_DELETES, ..range }, &parameters).await?;
+    let range = RangeRequest { limit: MAX_DELETES, options: RangeOptions { complete: true }, ..range };
+    let page = read_page(&api, trace, range, &parameters).await?;
     let timeout = Some(api.time_limit(parameters.timeout).saturating_sub(began.elapsed()));
     let call = Call { verb: Verb::PutMany, level: parameters.w, key: None, trace, timeout };
     let work = async |request| Ok((delete_page(&api, request, &bucket, page, &parameters).await?, Vec::new()));
@@ -191,7 +199,8 @@ async fn delete_page(
         Ok(PutRequest { context: entry.context, r, w, pw: parameters.pw, ..attempt.put(key, Value::Tombstone) })
     };
     let deletes = page.entries.into_iter().map(delete).collect::<Result<Vec<_>, _>>()?;
-    let mut counts = Deleted { deleted: 0, changed: 0, next: page.next.map(cursor_after) };
+    let may_be_incomplete = page.options.may_be_incomplete == Some(true);
+    let mut counts = Deleted { deleted: 0, changed: 0, next: page.next.map(cursor_after), may_be_incomplete };
     if deletes.is_empty() {
         return Ok(counts);
     }

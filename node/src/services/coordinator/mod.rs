@@ -5,14 +5,14 @@
 //! [`starling_core::write_routing`], [`starling_core::put`] and [`starling_core::get`]. A request continues after the
 //! client's answer until every replica has answered or timed out.
 //!
-//! Strict keys and locks have steps of their own, in `strict/`.
+//! Strict keys and locks have steps of their own, in `strict/`. Listings, scans, ranges and queries share `paging/`.
 //!
 //! Rare steps are boxed, because the future of each request is as large as its largest step, and is copied several times.
 
+mod buckets;
 mod bulk;
 mod calls_in_flight;
 mod catalog;
-mod completeness;
 mod coordinate;
 mod drain;
 mod fast_read;
@@ -22,10 +22,10 @@ pub mod get;
 mod hedge_budget;
 mod listing;
 mod locate;
+mod paging;
 pub mod put;
 mod query;
 mod range;
-mod ranking;
 mod read_sampler;
 mod recent_writes;
 mod refused_writes;
@@ -59,7 +59,6 @@ use starling_proto::hello::Class;
 use starling_proto::lead_timer::LeadTimer;
 use starling_proto::trace::Trace;
 
-pub(crate) use self::listing::{covers, covers_ring};
 pub(crate) use self::strict::{Absence, key_busy, majority};
 use crate::cluster::Cluster;
 use crate::cluster::link::{CallTimes, Link, READ_SILENCE};

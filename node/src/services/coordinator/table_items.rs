@@ -1,7 +1,7 @@
 //! Tables as buckets, for the native protocol and `/v1`.
 //!
-//! Clients know only *item keys*. A *stored key* also has the table's id in front. The functions here, puts, the feed
-//! and the listings in `completeness.rs` always add the id, so no client reaches the items of a deleted table. The
+//! Clients know only *item keys*. A *stored key* also has the table's id in front. The functions here, puts
+//! and the feed always add the id, so no client reaches the items of a deleted table. The
 //! other reads of the coordinator take stored keys, and never read the catalog. Contexts belong to the item key.
 
 use std::collections::BTreeMap;
@@ -18,9 +18,10 @@ use starling_dynamodb::table::{Table, TableId};
 use starling_dynamodb::value::Item;
 use starling_dynamodb::{Operation, WriteOperation};
 use starling_proto::bulk::Results;
-use starling_proto::data::{Effect, GetRequest, PutRequest, RequestError, Ttl};
+use starling_proto::data::{Effect, GetRequest, KeysPage, KeysRequest, Listed, PutRequest, RequestError, Ttl};
 use starling_proto::index::{QueryPage, QueryRequest};
 use starling_proto::range::{RangePage, RangeRequest};
+use starling_proto::scan::{ScanPage, ScanRequest};
 use starling_proto::table::NO_SUCH_TABLE;
 
 use crate::local_store::listing::MAX_BUCKETS;
@@ -57,6 +58,33 @@ impl Coordinator {
             return self.get_many_by_item_keys(request, gets).boxed().await;
         }
         self.get_many(request, gets).await
+    }
+
+    /// [`Coordinator::list_keys`] for a client.
+    pub(crate) async fn key_listing(
+        self: Arc<Self>,
+        request: Request,
+        mut keys: KeysRequest,
+    ) -> Result<Listed<KeysPage>, RequestError> {
+        let mapping = self.key_mapping(&request, &keys.bucket).await?;
+        mapping.add_id(keys.after.iter_mut().chain([&mut keys.prefix]));
+        let mut listed = Box::pin(Arc::clone(&self).list_keys(request.clone(), keys)).await?;
+        mapping.remove_id(listed.body.keys.iter_mut().chain(&mut listed.body.next));
+        mapping.confirm(&self, &request).await.map(|()| listed)
+    }
+
+    /// [`Coordinator::scan`] for a client.
+    pub(crate) async fn scan_listing(
+        self: Arc<Self>,
+        request: Request,
+        mut scan: ScanRequest,
+    ) -> Result<ScanPage, RequestError> {
+        let mapping = self.key_mapping(&request, &scan.bucket).await?;
+        mapping.add_id(scan.options.oversized_up_to.iter_mut().chain([&mut scan.prefix, &mut scan.from.key]));
+        let mut page = Box::pin(Arc::clone(&self).scan(request.clone(), scan)).await?;
+        mapping.remove_id(page.entries.iter_mut().map(|entry| &mut entry.key));
+        mapping.remove_id(page.next.as_mut().map(|next| &mut next.key));
+        mapping.confirm(&self, &request).await.map(|()| page)
     }
 
     /// [`Coordinator::range`] for a client's group.

@@ -11,6 +11,7 @@ use starling_core::completeness::WriteQuorums;
 use starling_core::fault::{self, Fault};
 use starling_core::feed::{Cursor, LogGap, LogPage, LogPosition, Selection};
 use starling_core::ids::{DirectoryId, NodeId};
+use starling_core::paging::Coverage;
 use starling_core::report::{Failure, Refusal};
 use starling_proto::data::{Effect, ListingOptions, RequestError};
 use starling_proto::feed::{LogEnd, NO_MAJORITY, ReadLog};
@@ -22,7 +23,7 @@ use super::Feed;
 use crate::cluster::Cluster;
 use crate::cluster::link::{Link, peer_failure};
 use crate::local_store::store_failure;
-use crate::services::coordinator::{Request, covers};
+use crate::services::coordinator::Request;
 
 /// Once enough members have answered, a round waits only this long for the others.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(250);
@@ -89,8 +90,8 @@ impl<T> Answers<T> {
         let layout = request.ring.read();
         let members = layout.members().iter().map(|member| member.node);
         let answered: BTreeSet<NodeId> = members.filter(|node| !self.failed.contains_key(node)).collect();
-        let mut selected = layout.partitions().all().filter(|at| (selection.first..=selection.last).contains(at));
-        selected.all(|partition| covers(layout, layout.replicas_of(&selection.bucket), partition, &answered))
+        Coverage::new(layout, layout.replicas_of(&selection.bucket), selection.first..=selection.last)
+            .has_majority(&answered)
     }
 }
 

@@ -12,13 +12,14 @@ use starling_core::ids::NodeId;
 use starling_core::index::{BucketIndexes, Definition, IndexId};
 use starling_core::name::BucketName;
 use starling_core::options::NoOptions;
+use starling_core::paging::Coverage;
 use starling_proto::data::RequestError;
 use starling_proto::hello::Class;
 use starling_proto::index::{BuildProgress, IndexCommand, IndexReply, IndexRequest, IndexStatus};
 use starling_proto::login::Denied;
 
 use super::Indexes;
-use crate::services::coordinator::{Request, covers_ring, invalid};
+use crate::services::coordinator::{Request, invalid};
 use crate::support::security::{Caller, Security};
 
 type Builds = BTreeMap<IndexId, BuildProgress>;
@@ -106,7 +107,7 @@ impl Indexes {
             let names = request.ring.members();
             let mut builds: Vec<_> = builds().map(|(node, build)| (names[node].name.clone(), build.cloned())).collect();
             builds.sort_by(|one, other| one.0.cmp(&other.0));
-            let is_ready = covers_ring(layout, layout.replicas_of(bucket), &built);
+            let is_ready = Coverage::of_ring(layout, layout.replicas_of(bucket)).has_majority(&built);
             IndexStatus { definition, is_ready, builds, options: NoOptions {} }
         };
         indexes.definitions.into_iter().map(status).collect()

@@ -205,7 +205,7 @@ impl Tables {
             after: cursors.get(&id.0).cloned(),
             ..KeysRequest::new(name.clone())
         };
-        let page = self.once(|request| Arc::clone(&self.coordinator).list_keys(request, list)).await?;
+        let page = self.once(|request| Arc::clone(&self.coordinator).list_keys(request, list)).await?.body;
         let deleted = self.delete_all(name, page.keys.into_iter().map(|key| (key, None)).collect()).await?;
         self.counters.table_items_purged.add(deleted);
         cursors.remove(&id.0);

@@ -96,6 +96,9 @@ impl Scenario {
         if has_late_outage {
             scenario.faults.extend(scenario.name_outage(&mut naming));
         }
+        if !is_strict && (workload::is_ordered() || workload::has_indexes()) {
+            scenario.add_missed_writes(&mut rng_for(seed, "missed writes"));
+        }
         if is_strict {
             scenario.make_strict();
         }
@@ -189,6 +192,28 @@ impl Scenario {
         let start = self.load - Duration::from_secs(2);
         self.faults.retain(|scheduled| !scheduled.fault.changes_ring());
         self.faults.push(self.until_load_end(start, InjectedFault::MembershipChange { joins, leaves }));
+    }
+
+    /// In a quarter of the runs, only two members run during the first half of the load. One or both go down as the others
+    /// return. Acknowledged writes are then on only one running node, or on none (R55, R56).
+    fn add_missed_writes(&mut self, rng: &mut SimRng) {
+        if self.members <= MIN_MEMBERS || !rng.random_bool(0.25) {
+            return;
+        }
+        let mut members: Vec<HostId> = (0..self.members).map(HostId).collect();
+        members.shuffle(rng);
+        let (writers, absent) = members.split_at(2);
+        let duration = self.load / 2;
+        let kill = |node: &HostId, start| ScheduledFault {
+            number: 0,
+            start,
+            duration,
+            fault: InjectedFault::Kill { node: *node },
+        };
+        let start = self.load_start();
+        self.faults = absent.iter().map(|node| kill(node, start)).collect();
+        let killed = if rng.random_bool(0.7) { &writers[..1] } else { writers };
+        self.faults.extend(killed.iter().map(|node| kill(node, start + duration)));
     }
 
     /// Draws the permanent loss of a member in a quarter of the runs, provided that [`MIN_MEMBERS`] members remain,

@@ -5,67 +5,44 @@
 
 mod window;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use starling_core::clock::Dot;
 use starling_core::index::EntryPage;
-use starling_core::name::{BucketName, ObjectKey};
-use starling_core::object::{Object, Sibling};
+use starling_core::name::ObjectKey;
+use starling_core::object::Object;
 use starling_core::range::Span;
-use starling_core::ring::Epoch;
-use starling_core::strict::Ballot;
 use starling_core::wall::WallTime;
 use starling_proto::data::{DataServiceRequest, DataServiceResponse, SiblingView};
 use starling_proto::index::{NodeEntries, QueryPage, QueryRequest};
 use starling_proto::peer::{PeerServiceRequest, PeerServiceResponse};
+use starling_proto::range::RangeRequest;
 use starling_proto::scan::ScanEntry;
 
-use super::messages::{QuorumIn, QuorumRequest};
+use super::completeness::{BucketState, Promise};
 use super::{Invariant, Witness};
 use crate::excuse::{Ceiling, Excuse};
 use crate::kernel::network::HostId;
-use crate::kernel::time::{self, SimTime};
 use crate::message_decoder::{Body, Message};
 use crate::names;
+use crate::workload::GROUP_INDEX;
 use crate::workload::tags::{self, Tag};
-use crate::workload::{GROUP_INDEX, MAJORITY};
 use window::{Position, Window};
 
 /// Clocks count milliseconds.
 const ROUNDING: Duration = Duration::from_millis(2);
 
-const REMOVAL: Excuse = Excuse(
-    "missing match: a node has removed a record or lost its disk during the page",
-    Ceiling { percent: 10, times: 5 },
-);
-const NEW_MODE: Excuse =
-    Excuse("missing match: the sibling mode of its bucket has changed", Ceiling { percent: 10, times: 10 });
-const RETRIED: Excuse = Excuse(
-    "missing match: its write was applied twice, and one attempt can hide the other",
-    Ceiling { percent: 10, times: 10 },
-);
 const REMOVED_ENTRY: Excuse = Excuse(
     "missing index entry: its node has removed a record or lost its disk meanwhile",
     Ceiling { percent: 10, times: 5 },
 );
 
-/// The readable copy of a key on each node.
-type Copies = BTreeMap<usize, Object>;
-
-/// A bucket at the time when a call was sent.
-pub struct BucketState {
-    sent: SimTime,
-    since: Epoch,
-    copies: BTreeMap<ObjectKey, Copies>,
-    chosen: BTreeMap<ObjectKey, Ballot>,
-}
-
 /// A request that has no reply yet.
 pub enum IndexCall {
     Entries(Span, BucketState),
     Query(Box<QueryRequest>, BucketState),
+    CompleteRange(Box<RangeRequest>, BucketState),
 }
 
 impl Witness {
@@ -81,6 +58,21 @@ impl Witness {
             {
                 let call = IndexCall::Query(Box::new(request.clone()), self.bucket_state(&request.bucket));
                 self.index_calls.insert(id, call);
+            }
+            Body::ClientRequest(DataServiceRequest::Range { request })
+                if request.options.complete
+                    && request.contents.has_contexts()
+                    && !request.bucket.properties().uses_paxos() =>
+            {
+                let call = IndexCall::CompleteRange(Box::new(request.clone()), self.bucket_state(&request.bucket));
+                self.index_calls.insert(id, call);
+            }
+            Body::ClientResponse(DataServiceResponse::Range(reply)) => {
+                if let Some(IndexCall::CompleteRange(range, before)) = self.index_calls.remove(&id)
+                    && let Ok(page) = reply
+                {
+                    self.check_complete_range(&range, &before, page);
+                }
             }
             Body::PeerResponse(PeerServiceResponse::ReadIndex(reply)) => {
                 if let Some(IndexCall::Entries(span, before)) = self.index_calls.remove(&id)
@@ -108,16 +100,6 @@ impl Witness {
     /// The tags of the values that a read of this copy returns.
     pub fn shown_tags(&self, key: &ObjectKey, object: &Object, at: WallTime) -> BTreeSet<Tag> {
         tags::of(object.present(self.kind(key), at))
-    }
-
-    fn bucket_state(&self, bucket: &BucketName) -> BucketState {
-        let mut copies: BTreeMap<ObjectKey, Copies> = BTreeMap::new();
-        for (node, disk) in self.disks.iter().enumerate().filter(|(node, _)| self.is_readable(*node)) {
-            for record in disk.records().filter(|record| record.place.key.bucket() == bucket) {
-                copies.entry(record.place.key.clone()).or_default().insert(node, record.object.clone());
-            }
-        }
-        BucketState { sent: time::now(), since: self.ring_log.lowest_epoch(), copies, chosen: self.chosen_in(bucket) }
     }
 
     /// A node must send the entries of each record that has not changed during the call.
@@ -164,8 +146,11 @@ impl Witness {
             let key = ObjectKey::new(bucket.clone(), name.clone()).expect("nodes store valid keys");
             self.check_match(&key, *tag, entry, before);
         }
+        // A query of one group learns of hints and outages by gossip.
+        let is_complete = !page.options.may_be_incomplete && query.index.as_str() != GROUP_INDEX;
+        let promise = if is_complete { Promise::WriteQuorum } else { Promise::Majority };
         for key in before.copies.keys() {
-            let mut required = self.required_tags(key, before);
+            let mut required = self.required_tags(key, before, promise);
             if query.index.as_str() == GROUP_INDEX {
                 // Any required value puts the key into its group. A value without an excuse sorts first.
                 let excuse = required.iter().map(|(_, excuse)| *excuse).min();
@@ -208,41 +193,12 @@ impl Witness {
     }
 
     /// The tags that the key has had since the call was sent, each with the reason why a query may miss it.
-    fn required_tags(&self, key: &ObjectKey, before: &BucketState) -> Vec<(Tag, Option<Excuse>)> {
+    fn required_tags(&self, key: &ObjectKey, before: &BucketState, promise: Promise) -> Vec<(Tag, Option<Excuse>)> {
         if key.bucket().properties().uses_paxos() {
             let tags = before.chosen.get(key).map(|chosen| self.chosen_tags(key, *chosen, before.sent));
             return tags.into_iter().flatten().map(|tag| (tag, None)).collect();
         }
-        let mut merged = Object::default();
-        self.disks.iter().filter_map(|disk| disk.record(key)).for_each(|record| merged.merge(&record.object));
-        // The value must be visible whether or not a reader takes its siblings for expired.
-        let unexpired = merged.present(self.kind(key), WallTime(0));
-        let mut required = Vec::new();
-        for sibling in merged.present(self.kind(key), time::wall().after(self.expiry_error())) {
-            if unexpired.contains(&sibling) && self.was_in_every_majority(key, &sibling.dot, before) {
-                let excuse = self.excuse_of_missing(key, sibling, before.sent);
-                required.extend(tags::of([sibling]).into_iter().map(|tag| (tag, excuse)));
-            }
-        }
-        required
-    }
-
-    /// A value that every majority held must be found even by a page with `may_be_incomplete`, because that flag covers
-    /// only hinted copies.
-    fn was_in_every_majority(&self, key: &ObjectKey, dot: &Dot, before: &BucketState) -> bool {
-        let has_dot = |object: &Object| object.siblings().iter().any(|sibling| sibling.dot == *dot);
-        let lacking =
-            self.node_indexes.iter().filter(|(_, index)| !before.copies[key].get(*index).is_some_and(has_dot));
-        let quorum = QuorumRequest { key: key.clone(), levels: MAJORITY, since: before.since };
-        !self.is_met(&quorum, &lacking.map(|(node, _)| *node).collect(), QuorumIn::ReadLayout)
-    }
-
-    fn excuse_of_missing(&self, key: &ObjectKey, sibling: &Sibling, sent: SimTime) -> Option<Excuse> {
-        let excuses = [
-            (REMOVAL, self.last_removals.values().any(|at| *at >= sent)),
-            (NEW_MODE, self.fixed_kind(key).is_none()),
-            (RETRIED, self.times_applied(key, sibling.request) > 1),
-        ];
-        excuses.into_iter().find_map(|(excuse, holds)| holds.then_some(excuse))
+        let required = self.required_values(key, before, promise).into_iter();
+        required.flat_map(|(value, excuse)| tags::of([&value]).into_iter().map(move |tag| (tag, excuse))).collect()
     }
 }

@@ -137,7 +137,7 @@ impl Invariant {
             Invariant::DrainsComplete => "after a drain, both regions have the writes that were acknowledged before it",
             Invariant::IndexEntriesKept => "a node keeps and sends the index entries that a query needs",
             Invariant::OnlyMatchesReturned => "a query returns only keys that match, in order",
-            Invariant::AllMatchesReturned => "a query returns every key that has matched during the whole page",
+            Invariant::AllMatchesReturned => "a query or a complete range returns every key that it must find",
             Invariant::CommittedValuesShown => "pages show committed values, and backups all acknowledged transactions",
             Invariant::TransactionsFinished => "an abandoned transaction is finished, and GC leaves its keys alone",
             Invariant::Serializable => "transactions and single strict requests are strictly serializable",

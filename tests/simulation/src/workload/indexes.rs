@@ -1,10 +1,11 @@
 //! Creates, drops and queries indexes while the other clients write. The witness checks the pages.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use futures::future::{join, join_all};
+use futures::future::{join, join_all, join3};
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use starling_client::index::{Query, Source};
@@ -13,8 +14,8 @@ use starling_client::{Bucket, Client};
 use super::{connect, tags};
 use crate::kernel::network::NetworkHandle;
 use crate::kernel::rng::{SimRng, rng_for};
-use crate::kernel::time;
-use crate::scenario::Scenario;
+use crate::kernel::time::{self, SimTime};
+use crate::scenario::{InjectedFault, Scenario};
 use crate::transcript::Transcript;
 
 /// The name of each bucket's index.
@@ -24,6 +25,8 @@ pub const GROUP_INDEX: &str = "by-group";
 /// A build takes only milliseconds. So several readers repeat a query while an index is created (R40).
 const RACING_READERS: usize = 3;
 const QUERIES_PER_RACE: usize = 5;
+/// A node that has missed writes is repaired within moments. So each client repeats its queries when a node returns (R55).
+const PAUSE_AFTER_RESTART_MILLIS: u64 = 100;
 
 pub struct IndexClient {
     pub number: usize,
@@ -47,7 +50,7 @@ impl IndexClient {
                 changes.push(join(self.create_and_drop(bucket.clone()), self.create_group_index(bucket)));
             }
         }
-        join(self.send_queries(&client), join_all(changes)).await;
+        join3(self.send_queries(&client), self.query_after_restarts(&client), join_all(changes)).await;
     }
 
     async fn send_queries(&self, client: &Client) {
@@ -60,6 +63,19 @@ impl IndexClient {
             }
             let bucket = client.bucket_named(buckets.choose(rng).expect("not empty").clone());
             self.read_pages(&bucket, draw_query(&bucket, rng)).await;
+        }
+    }
+
+    async fn query_after_restarts(&self, client: &Client) {
+        let kills =
+            self.scenario.faults.iter().filter(|scheduled| matches!(scheduled.fault, InjectedFault::Kill { .. }));
+        let restarts: BTreeSet<SimTime> = kills.map(|scheduled| scheduled.start + scheduled.duration).collect();
+        let buckets: Vec<Bucket> =
+            self.scenario.indexed_buckets().into_iter().map(|name| client.bucket_named(name)).collect();
+        for restart in restarts {
+            if self.pause(restart.since_start().saturating_sub(time::now().since_start()).as_millis() as u64).await {
+                join_all(buckets.iter().map(|bucket| self.repeat_query(bucket, PAUSE_AFTER_RESTART_MILLIS))).await;
+            }
         }
     }
 

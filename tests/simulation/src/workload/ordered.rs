@@ -24,6 +24,9 @@ impl WorkloadClient {
     pub(super) async fn read_random_range(&mut self, rng: &mut SimRng) {
         let mut reader = RangeReader::draw(&self.client, self.scenario.bulk_keys(), rng);
         let levels = draw_levels(rng);
+        if rng.random_bool(0.4) {
+            reader = reader.complete();
+        }
         while !reader.has_ended() && time::now() < self.scenario.load_end() {
             self.read_range_page(&mut reader, levels).await;
         }

@@ -62,6 +62,11 @@ impl RangeReader {
         if start < sort_key(back) { reader.at_least(start) } else { reader.below(just_above(&start)).reversed() }
     }
 
+    /// Reads as a range delete does.
+    pub fn complete(self) -> RangeReader {
+        RangeReader { range: self.range.complete(), timeout: LONG_TIMEOUT, ..self }
+    }
+
     pub fn has_ended(&self) -> bool {
         self.rest.is_empty()
     }

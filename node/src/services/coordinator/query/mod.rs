@@ -1,27 +1,29 @@
 //! A page of a query. [`starling_core::index`] explains the steps.
 //!
-//! `candidates.rs` asks the nodes for their entries, and `objects.rs` reads their keys. This file checks each candidate.
+//! `candidates.rs` asks the nodes for their entries, and `objects.rs` reads and checks their keys.
 
 mod candidates;
 mod objects;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
+use starling_core::expiry::ExpiryTime;
 use starling_core::index::{BucketIndexes, CursorCodec, Definition, InvalidQuery, Scalar, Term, TermRange};
 use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
+use starling_core::paging::{PageClock, PageState};
 use starling_core::token::Partition;
-use starling_proto::data::{Effect, ListingOptions, PAGE_TIME, RequestError};
+use starling_proto::data::{Effect, ListingOptions, RequestError};
 use starling_proto::index::{NO_SUCH_INDEX, QueryPage, QueryRequest};
 use starling_proto::range::RangeContents;
 
 use self::candidates::Candidates;
 use crate::services::coordinator::get::Found;
-use crate::services::coordinator::listing::{FailedNodes, HintHolders};
+use crate::services::coordinator::paging::{StepError, in_time, page_clock};
 use crate::services::coordinator::range::PageBuilder;
 use crate::services::coordinator::{Coordinator, Request, invalid};
 
@@ -36,24 +38,27 @@ struct QueryRead<'a> {
     index: &'a Definition,
     /// The partition of the query's group, if it has one.
     partition: Option<Partition>,
-    holders: &'a HintHolders,
+    clock: PageClock,
     page: PageBuilder,
     terms: Vec<Vec<Scalar>>,
-    may_be_incomplete: bool,
 }
 
-/// Why a step has no result.
-enum StepError {
-    Request(RequestError),
-    /// Some partition lacks a majority of its primaries.
-    Uncovered(FailedNodes),
+/// An index entry, and its two parts.
+struct Candidate {
+    entry: Bytes,
+    term: Term,
+    key: ObjectKey,
+}
+
+enum QueryError {
+    Step(StepError),
     /// A node knows that the index has been dropped.
     Outdated(BucketIndexes),
 }
 
-impl From<RequestError> for StepError {
-    fn from(error: RequestError) -> StepError {
-        StepError::Request(error)
+impl<E: Into<StepError>> From<E> for QueryError {
+    fn from(error: E) -> QueryError {
+        QueryError::Step(error.into())
     }
 }
 
@@ -86,20 +91,18 @@ impl Coordinator {
         {
             self.refresh_indexes(&request, bucket).boxed().await?;
         }
+        let mut state = PageState::default();
         loop {
-            let (catalog, layout) = (self.cluster.store.catalog(), request.ring.read());
+            let catalog = self.cluster.store.catalog();
             let index = catalog.of(bucket).named(&query.index).ok_or_else(|| no_such_index(&query))?;
-            let copies = layout.replicas_of(bucket);
-            let holders = self.hint_holders(layout, copies);
-            let mut read = QueryRead::new(self, &request, &query, index, group.clone(), &holders)?;
+            let mut read = QueryRead::new(self, &request, &query, index, group.clone())?;
             // After a late failure, the results so far are valid. If the failure persists, the client's next request
             // fails.
-            match read.fill().await.err().filter(|_| !read.page.progress.has_advanced()) {
-                None => return Ok(read.finish()),
-                Some(StepError::Request(error)) => return Err(error),
-                Some(StepError::Outdated(newer)) => self.learn_indexes(bucket, newer).boxed().await?,
-                Some(StepError::Uncovered(failed)) => {
-                    request = self.retry_listing(&request, Some(bucket), failed, copies, &holders).boxed().await?;
+            match read.fill(&mut state).await.err().filter(|_| !read.page.progress.has_advanced()) {
+                None => return Ok(read.finish(&state)),
+                Some(QueryError::Outdated(newer)) => self.learn_indexes(bucket, newer).boxed().await?,
+                Some(QueryError::Step(error)) => {
+                    request = self.retry_step(&request, Some(bucket), &mut state, error).boxed().await?;
                 }
             }
         }
@@ -113,7 +116,6 @@ impl<'a> QueryRead<'a> {
         query: &'a QueryRequest,
         index: &'a Definition,
         group: Option<ObjectKey>,
-        holders: &'a HintHolders,
     ) -> Result<Self, RequestError> {
         let range = TermRange { after: last_entry(query, index).map_err(invalid)?, ..query.range.clone() };
         let span = range.span(&index.source).map_err(invalid)?;
@@ -121,32 +123,20 @@ impl<'a> QueryRead<'a> {
         group.iter().for_each(|group| node.telemetry.keys.note(group, false, Instant::now()));
         let partition = group.map(|group| request.ring.read().partition_of(&group));
         let page = PageBuilder::new(query.bucket.clone(), query.contents, query.limit, span);
-        Ok(QueryRead {
-            node,
-            request,
-            query,
-            index,
-            partition,
-            holders,
-            page,
-            terms: Vec::new(),
-            may_be_incomplete: false,
-        })
+        Ok(QueryRead { node, request, query, index, partition, clock: page_clock(request), page, terms: Vec::new() })
     }
 
-    async fn fill(&mut self) -> Result<(), StepError> {
-        let until = Instant::now() + PAGE_TIME.min(self.request.time_left() / 2);
+    async fn fill(&mut self, state: &mut PageState) -> Result<(), QueryError> {
         let mut admitted = self.node.admission.admit(0)?;
-        while let Some((span, room)) = self.page.progress.next_step().filter(|_| !self.page.is_full()) {
+        while let Some((span, room)) = self.page.next_step(&mut self.clock) {
             // Each rejected candidate makes the next step larger, so that a small limit does not cost a round trip for
             // each expired key.
             let limit = room.saturating_add(self.page.skipped as usize).min(STEP_ENTRIES);
-            let step = self.page.in_time(until, self.read_candidates(span, limit)).await?;
-            self.may_be_incomplete |= step.may_be_incomplete;
+            let step = in_time(self.time_limit(), self.read_candidates(span, limit, state)).await?;
             let mut rest = step.page.entries.as_slice();
             while !rest.is_empty() && !self.page.is_full() {
                 self.node.admission.enlarge(&mut admitted, self.page.bytes + step.page.weight())?;
-                rest = &rest[self.check_first(&rest[..limit.min(rest.len())], &step, until).await?..];
+                rest = &rest[self.check_first(&rest[..limit.min(rest.len())], &step).await?..];
             }
             self.page.progress.end_step(step.page.has_more || !rest.is_empty());
         }
@@ -155,50 +145,51 @@ impl<'a> QueryRead<'a> {
 
     /// Checks one or more candidates from the start of `entries`. Returns how many were checked, including rejected
     /// candidates.
-    async fn check_first(&mut self, entries: &[Bytes], step: &Candidates, until: Instant) -> Result<usize, StepError> {
-        let (terms, keys): (Vec<Term>, Vec<ObjectKey>) =
-            entries.iter().map(|entry| self.decode(entry)).collect::<Result<_, _>>()?;
-        let (reads, mut passed) = (self.page.in_time(until, self.read_objects(&keys, &step.answered)).await?, 0);
-        for found in reads {
+    async fn check_first(&mut self, entries: &[Bytes], step: &Candidates) -> Result<usize, StepError> {
+        let candidates: Vec<Candidate> = entries.iter().map(|entry| self.decode(entry)).collect::<Result<_, _>>()?;
+        let (matches, time) = in_time(self.time_limit(), self.read_matches(&candidates, step)).await?;
+        let mut passed = 0;
+        for (candidate, found) in candidates.into_iter().zip(matches) {
             if self.page.is_full() {
                 break;
             }
-            self.check(entries[passed].clone(), &terms[passed], &keys[passed], &found?);
+            self.add(candidate, found?, &time);
             passed += 1;
         }
         Ok(passed)
     }
 
-    fn decode(&self, entry: &Bytes) -> Result<(Term, ObjectKey), RequestError> {
-        let name = |(term, key): (Term, Bytes)| Some((term, ObjectKey::new(self.query.bucket.clone(), key).ok()?));
+    fn decode(&self, entry: &Bytes) -> Result<Candidate, RequestError> {
+        let candidate = |(term, key): (Term, Bytes)| {
+            Some(Candidate { entry: entry.clone(), term, key: ObjectKey::new(self.query.bucket.clone(), key).ok()? })
+        };
         let damaged = || RequestError::Internal("an index entry is damaged: run `starling node verify`".to_owned());
-        Term::split_entry(entry).and_then(name).ok_or_else(damaged)
+        Term::split_entry(entry).and_then(candidate).ok_or_else(damaged)
     }
 
-    fn check(&mut self, entry: Bytes, term: &Term, key: &ObjectKey, found: &Found) {
-        let (object, time) = (&found.answer.object, self.node.cluster.expiry_time());
-        let kind = ValueKind::of(found.ring.read(), key);
-        if !self.index.source.matches(key, &object.present(kind, time.now), term) {
+    /// `found` is none if the candidate does not match.
+    fn add(&mut self, Candidate { entry, term, key }: Candidate, found: Option<Found>, time: &ExpiryTime) {
+        let Some(found) = found else {
             self.page.progress.pass(entry, false);
             self.page.skipped += 1;
             return;
-        }
+        };
         if self.query.contents != RangeContents::Count {
             self.page.bytes += term.as_bytes().len();
             self.terms.push(term.scalars());
         }
-        let context = |key: &ObjectKey, object: &Object| found.context(key, kind.context(object, &time));
-        self.page.add(entry, key.key().clone(), object, kind, time.now, context);
+        let kind = ValueKind::of(found.ring.read(), &key);
+        let context = |key: &ObjectKey, object: &Object| found.context(key, kind.context(object, time));
+        self.page.add(entry, key.key().clone(), &found.answer.object, kind, time.now, context);
     }
 
-    /// Leaves time to read the objects after a node has stayed silent.
-    fn time_for_call(&self) -> Duration {
-        (self.request.time_left() / 2).min(self.node.cluster.config.replica_timeout)
+    fn time_limit(&self) -> Option<Instant> {
+        self.clock.limit(self.page.progress.has_advanced())
     }
 
-    fn finish(self) -> QueryPage {
+    fn finish(self, state: &PageState) -> QueryPage {
         self.node.counters.query_candidates_rejected.add(self.page.skipped);
-        let options = ListingOptions { may_be_incomplete: self.may_be_incomplete };
+        let options = ListingOptions { may_be_incomplete: state.may_be_incomplete() };
         let codec = CursorCodec::new(&self.query.bucket, &self.index.name, &self.index.source);
         let mut found = self.page.finish();
         found.next = found.next.map(|entry| codec.encode(&entry));

@@ -1,89 +1,111 @@
-//! Reads the merged objects of a query's candidates.
+//! Reads the keys of a query's candidates, and checks that their merged objects have the candidates' terms (R41).
 //!
-//! A get asks only nearby fallbacks, and does not wait for a slow one. That would drop a candidate that exists only as a
-//! hint. So the hinted copies are read separately. They are read first, because handoff may move them to the primaries.
+//! A plain key is read from its fallbacks, and then from a quorum. If it does not match after that, it is also read from the
+//! other primaries that have named it (R55). So a query whose replicas agree reads each key only twice.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
+use starling_core::expiry::ExpiryTime;
 use starling_core::ids::NodeId;
+use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::quorum::Level;
-use starling_core::report::Failure;
 use starling_proto::bulk::Results;
 use starling_proto::data::GetRequest;
-use starling_proto::hello::Class;
-use starling_proto::peer::{Content, Read};
-use tokio::time::timeout;
 
-use super::{QueryRead, StepError};
-use crate::local_store::store_failure;
+use super::candidates::Candidates;
+use super::{Candidate, QueryRead};
 use crate::services::coordinator::get::Found;
+use crate::services::coordinator::paging::StepError;
 
 impl QueryRead<'_> {
-    /// Reads one or more keys from the start of `keys`. `answered` are the nodes that have sent their entries.
-    pub(super) async fn read_objects(
+    /// Reads one or more candidates from the start. The result of a candidate is none if it does not match at the returned
+    /// time.
+    pub(super) async fn read_matches(
         &self,
-        keys: &[ObjectKey],
-        answered: &BTreeSet<NodeId>,
-    ) -> Result<Results<Found>, StepError> {
-        let mut hinted: Vec<Option<Object>> = vec![None; keys.len()];
-        for holder in answered.iter().filter(|node| self.holders.values().any(|holders| holders.contains(node))) {
-            let added = self.add_hints(*holder, keys, &mut hinted).boxed().await;
-            added.map_err(|failure| StepError::Uncovered([(*holder, failure)].into()))?;
-        }
-        let (node, request) = (Arc::clone(self.node), self.request.clone());
-        let get = |key: &ObjectKey| GetRequest { r: Level::Quorum, pr: Level::Quorum, ..GetRequest::new(key.clone()) };
-        let mut reads = match &keys[..hinted.len()] {
-            [only] => vec![node.read(request, get(only)).await],
-            keys => node.get_many(request, keys.iter().map(get).collect()).boxed().await?,
+        candidates: &[Candidate],
+        step: &Candidates,
+    ) -> Result<(Results<Option<Found>>, ExpiryTime), StepError> {
+        let (node, request) = (self.node, self.request);
+        let of_fallbacks = candidates.iter().map(|it| (it.key.clone(), self.fallbacks_of(it, step))).collect();
+        let hinted = node.read_named(request, of_fallbacks).await?;
+        let mut reads = self.read_quorums(&candidates[..hinted.len()]).await?;
+        merge_copies(&mut reads, hinted);
+
+        let time = node.cluster.expiry_time();
+        let is_match = |candidate: &Candidate, found: &Found| {
+            let live = found.answer.object.present(ValueKind::of(found.ring.read(), &candidate.key), time.now);
+            self.index.source.matches(&candidate.key, &live, &candidate.term)
         };
-        for (found, hint) in reads.iter_mut().zip(hinted).filter_map(|(found, hint)| found.as_mut().ok().zip(hint)) {
-            found.answer.object.merge(&hint);
+        let mut matches = Vec::with_capacity(reads.len());
+        let mut of_primaries: Vec<(ObjectKey, Vec<NodeId>)> = Vec::with_capacity(reads.len());
+        for (candidate, found) in candidates.iter().zip(&reads) {
+            let rejected = found.as_ref().ok().filter(|found| !is_match(candidate, found));
+            let unread = rejected.map(|found| self.unread_primaries(candidate, found, step));
+            matches.push(rejected.is_none());
+            of_primaries.push((candidate.key.clone(), unread.unwrap_or_default()));
         }
-        Ok(reads)
+
+        let named = node.read_named(request, of_primaries).await?;
+        let has_changed: Vec<bool> = named.iter().map(Option::is_some).collect();
+        merge_copies(&mut reads, named);
+        let check = |(index, found): (usize, Result<Found, _>)| {
+            let still_matches =
+                |found: &Found| if has_changed[index] { is_match(&candidates[index], found) } else { matches[index] };
+            found.map(|found| Some(found).filter(still_matches))
+        };
+        Ok((reads.into_iter().enumerate().map(check).collect(), time))
     }
 
-    /// Merges one node's hints into `hinted`. If the node's reply is full, truncates `hinted` at the first unread key.
-    async fn add_hints(
-        &self,
-        holder: NodeId,
-        keys: &[ObjectKey],
-        hinted: &mut Vec<Option<Object>>,
-    ) -> Result<(), Failure> {
-        let asked: Vec<usize> = (0..hinted.len()).filter(|at| self.may_hold_hint(holder, &keys[*at])).collect();
-        if asked.is_empty() {
-            return Ok(());
-        }
-        let copies = self.read_copies(holder, asked.iter().map(|at| keys[*at].clone()).collect()).await?;
-        hinted.truncate(asked.get(copies.len()).copied().unwrap_or(usize::MAX));
-        for (at, copy) in asked.into_iter().zip(copies).filter_map(|(at, copy)| Some((at, copy?))) {
-            hinted[at].get_or_insert_default().merge(&copy);
-        }
-        Ok(())
+    async fn read_quorums(&self, candidates: &[Candidate]) -> Result<Results<Found>, StepError> {
+        let (node, request) = (Arc::clone(self.node), self.request.clone());
+        let get =
+            |it: &Candidate| GetRequest { r: Level::Quorum, pr: Level::Quorum, ..GetRequest::new(it.key.clone()) };
+        Ok(match candidates {
+            [only] => vec![node.read(request, get(only)).await],
+            all => node.get_many(request, all.iter().map(get).collect()).boxed().await?,
+        })
     }
 
-    fn may_hold_hint(&self, holder: NodeId, key: &ObjectKey) -> bool {
-        let primaries = self.request.ring.read().primaries_of(key);
-        // Strict keys are excluded, because a single copy may hold a state that Paxos has not chosen.
-        !key.bucket().properties().uses_paxos()
-            && !primaries.contains(&holder)
-            && primaries.iter().filter_map(|primary| self.holders.get(primary)).any(|holders| holders.contains(&holder))
+    /// The answering nodes that are no primaries of the key, and have named it or may hold a hint of it. A hint that does not
+    /// match can replace the value that has named the key.
+    fn fallbacks_of(&self, candidate: &Candidate, step: &Candidates) -> Vec<NodeId> {
+        if candidate.key.bucket().properties().uses_paxos() {
+            return Vec::new();
+        }
+        let primaries = self.request.ring.read().primaries_of(&candidate.key);
+        let may_hold_hint =
+            |node| primaries.iter().filter_map(|primary| step.hints.get(primary)).any(|all| all.contains(node));
+        let others = step.sent.iter().filter(|(node, _)| !primaries.contains(node));
+        let direction = self.query.range.direction;
+        let fallbacks = others.filter(|(node, page)| may_hold_hint(node) || page.contains(&candidate.entry, direction));
+        distinct(fallbacks.map(|(node, _)| *node))
     }
 
-    async fn read_copies(&self, node: NodeId, keys: Vec<ObjectKey>) -> Result<Vec<Option<Object>>, Failure> {
-        let (cluster, epoch, limit) = (&self.node.cluster, self.request.ring.epoch(), self.time_for_call());
-        if node == cluster.id() {
-            let copies = timeout(limit, cluster.store.read_copies(epoch, keys)).await.map_err(|_| Failure::NoAnswer)?;
-            return copies
-                .and_then(|copies| copies.into_iter().map(|copy| Ok(copy?.1)).collect())
-                .map_err(store_failure);
+    fn unread_primaries(&self, candidate: &Candidate, found: &Found, step: &Candidates) -> Vec<NodeId> {
+        if candidate.key.bucket().properties().uses_paxos() {
+            return Vec::new();
         }
-        let link = cluster.links.get(node, Class::Peer).ok_or(Failure::Unreachable)?;
-        let reads = keys.into_iter().map(|key| Read { epoch, key, digest_only: false }).collect();
-        let replies = link.read_many(reads, self.request.trace, limit).await?;
-        replies.into_iter().map(|reply| Ok(reply?.content.and_then(Content::into_object))).collect()
+        let (layout, direction) = (self.request.ring.read(), self.query.range.direction);
+        let named =
+            step.sent.iter().filter(|(_, page)| page.contains(&candidate.entry, direction)).map(|(node, _)| *node);
+        distinct(named.filter(|node| !found.answer.has_merged(*node) && layout.is_primary_of(&candidate.key, *node)))
     }
+}
+
+/// Also drops the reads that `copies` does not reach.
+fn merge_copies(reads: &mut Results<Found>, copies: Vec<Option<Object>>) {
+    reads.truncate(copies.len());
+    for (found, copy) in reads.iter_mut().zip(copies).filter_map(|(found, copy)| found.as_mut().ok().zip(copy)) {
+        found.answer.object.merge(&copy);
+    }
+}
+
+fn distinct(nodes: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
+    let mut nodes: Vec<NodeId> = nodes.collect();
+    nodes.sort_unstable();
+    nodes.dedup();
+    nodes
 }

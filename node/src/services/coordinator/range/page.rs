@@ -6,10 +6,9 @@ use bytes::Bytes;
 use starling_core::kind::ValueKind;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
+use starling_core::paging::PageClock;
 use starling_core::range::{Detail, Progress, Span};
-use starling_core::report::Refusal;
 use starling_core::wall::WallTime;
-use starling_proto::data::RequestError;
 use starling_proto::range::{MAX_RANGE_BYTES, MAX_RANGE_KEYS, RangeContents, RangePage};
 use starling_proto::scan::ScanEntry;
 
@@ -39,6 +38,12 @@ impl PageBuilder {
     /// What one of the replicas has to send.
     pub fn detail(&self) -> Detail {
         if self.contents.has_values() { Detail::Object } else { Detail::Outline }
+    }
+
+    /// The rest of the span, and how many live keys to ask for. None if the page has ended.
+    pub fn next_step(&self, clock: &mut PageClock) -> Option<(Span, usize)> {
+        let has_advanced = self.progress.has_advanced();
+        self.progress.next_step().filter(|_| !self.is_full() && clock.begin_step(Instant::now(), has_advanced))
     }
 
     pub fn is_full(&self) -> bool {
@@ -72,21 +77,6 @@ impl PageBuilder {
             clock: contexts.then(|| object.clock().clone()),
             ..ScanEntry::default()
         });
-    }
-
-    /// Applies the page's time limit once the page has advanced. Until then, only the deadline of the request applies.
-    pub async fn in_time<T, E: From<RequestError>>(
-        &self,
-        until: Instant,
-        work: impl Future<Output = Result<T, E>>,
-    ) -> Result<T, E> {
-        tokio::select! {
-            biased;
-            () = tokio::time::sleep_until(until.into()), if self.progress.has_advanced() => {
-                Err(RequestError::Refused(Refusal::DeadlinePassed).into())
-            }
-            result = work => result,
-        }
     }
 
     pub fn finish(self) -> RangePage {

@@ -14,6 +14,7 @@ use std::time::Instant;
 use futures::future::join_all;
 use starling_core::fault::{self, Fault};
 use starling_core::ids::NodeId;
+use starling_core::paging::Coverage;
 use starling_core::quorum::ReplicaCount;
 use starling_core::ring::{Epoch, Phase};
 use starling_core::token::Partition;
@@ -23,9 +24,8 @@ use starling_proto::peer::{BranchSum, Compare, MAX_BRANCHES, PeerClient};
 use starling_storage::store::scans::ScanStep;
 use starling_storage::{Store, StoreError};
 
-use super::replicas::Sources;
 use crate::local_store::listing::SCAN_TIME;
-use crate::services::coordinator::listing::{STRAGGLER_TIMEOUT, timeout};
+use crate::services::coordinator::paging::STRAGGLER_TIMEOUT;
 use crate::services::coordinator::{Coordinator, Request};
 
 /// Each comparison of a page covers this many times more partitions than the one before. So a page within one partition compares
@@ -48,15 +48,15 @@ impl EqualTrees {
         EqualTrees { last, compared: None, equal: BTreeSet::new(), batch: 1 }
     }
 
-    /// Whether this node's own records are the answer to a step. Any failure means no.
+    /// Whether this node's own records are the answer to a step without hints. Any failure means no.
     pub async fn are_equal(
         &mut self,
         node: &Coordinator,
         request: &Request,
         step: &ScanStep,
-        sources: &Sources,
+        coverage: &Coverage<'_>,
     ) -> bool {
-        let is_primary = sources.primaries.contains(&node.cluster.id());
+        let is_primary = coverage.is_primary(node.cluster.id(), step.partition);
         if fault::is_on(Fault::ScanOwnCopy) {
             return is_primary;
         }
@@ -64,8 +64,8 @@ impl EqualTrees {
         if step.bucket.properties().uses_paxos() {
             return false;
         }
-        let are_up = sources.primaries.iter().all(|primary| node.cluster.is_available(*primary));
-        if !is_primary || !are_up || sources.has_hints() || request.ring.phase() != Phase::Settled {
+        let are_up = coverage.primaries().into_iter().all(|primary| node.cluster.is_available(primary));
+        if !is_primary || !are_up || request.ring.phase() != Phase::Settled {
             return false;
         }
         let epoch = request.ring.epoch();
@@ -73,7 +73,7 @@ impl EqualTrees {
             let batch: Vec<Partition> = (step.partition.0..=self.last.0).take(self.batch).map(Partition).collect();
             self.compared = batch.last().map(|up_to| (epoch, *up_to));
             self.batch = (self.batch * GROWTH).min(MAX_BRANCHES);
-            self.equal = node.equal_partitions(request, sources.copies, batch).await;
+            self.equal = node.equal_partitions(request, coverage.copies(), batch).await;
         }
         self.equal.contains(&step.partition)
     }
@@ -109,7 +109,7 @@ impl Coordinator {
         let call = |client: Arc<PeerClient>, context| async move { client.compare(context, compare.into()).await };
         let answers = async {
             let link = self.cluster.links.get(peer, Class::Bulk)?;
-            link.call(request.trace, timeout(request), call).await.ok()?.ok()
+            link.call(request.trace, request.time_left(), call).await.ok()?.ok()
         };
         let answers = tokio::time::timeout(STRAGGLER_TIMEOUT.min(request.time_left() / 4), answers).await;
         let answers = answers.ok().flatten().unwrap_or_default();

@@ -15,6 +15,8 @@ use starling_proto::peer::ListReply;
 use starling_proto::scan::key_after;
 use starling_storage::store::scans::Scanned;
 
+use crate::services::coordinator::listing::horizon_of;
+
 pub(super) struct Merge {
     /// This node's records, and the objects that were fetched. It ends where the first replica has stopped.
     held: Scanned,
@@ -26,9 +28,8 @@ pub(super) struct Merge {
 
 impl Merge {
     pub fn new(mut own: Scanned, listed: Vec<(NodeId, ListReply)>, needs_values: bool) -> Merge {
-        let truncated = listed.iter().filter(|(_, reply)| reply.more).filter_map(|(_, reply)| reply.keys.last());
-        if let Some(end) = truncated.map(|(last, _)| key_after(last)).min() {
-            end_before(&mut own, end);
+        if let Some(last) = horizon_of(listed.iter().map(|(_, reply)| reply)).last() {
+            end_before(&mut own, key_after(last));
         }
         let mut newer: BTreeMap<Bytes, Vec<(NodeId, Object)>> = BTreeMap::new();
         for (node, reply) in listed {

@@ -118,10 +118,14 @@ impl PageBuilder {
                 options: NoOptions {},
             });
         }
-        self.page.next = match next {
-            Some(key) => Some(ScanPosition { partition: step.partition, key }),
-            None => (step.partition < self.last).then(|| ScanPosition::start_of(Partition(step.partition.0 + 1))),
-        };
+        match next {
+            Some(key) => self.page.next = Some(ScanPosition { partition: step.partition, key }),
+            None => self.end_partition(step.partition),
+        }
+    }
+
+    pub fn end_partition(&mut self, partition: Partition) {
+        self.page.next = (partition < self.last).then(|| ScanPosition::start_of(Partition(partition.0 + 1)));
     }
 
     pub fn finish(self) -> ScanPage {

@@ -1,151 +1,127 @@
 //! Reads a step of a scan from all replicas of its partition: outlines first, and then the values that this node lacks.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::future::ready;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use starling_core::codec;
+use futures::FutureExt as _;
 use starling_core::ids::NodeId;
-use starling_core::layout::Layout;
 use starling_core::name::{MAX_KEY_BYTES, ObjectKey};
-use starling_core::object::Object;
-use starling_core::quorum::ReplicaCount;
+use starling_core::paging::{Purpose, Reach, Scope};
 use starling_core::report::{Failure, Refusal};
 use starling_core::token::Partition;
-use starling_proto::connection::MAX_LARGE_BYTES;
-use starling_proto::hello::Class;
-use starling_proto::peer::{Fetch, List, PeerClient};
+use starling_proto::peer::{List, ListReply};
 use starling_storage::store::scans::{ScanStep, Scanned};
-use xxhash_rust::xxh3::xxh3_64;
 
+use super::ScanRead;
 use super::merge::Merge;
-use crate::cluster::link::peer_failure;
-use crate::services::coordinator::listing::{
-    FailedNodes, HintHolders, Part, Source, collect_answers, complete_primaries, covers, timeout,
-};
+use super::read_ahead::MAX_KEYS_AHEAD;
+use crate::services::coordinator::paging::{StepError, StepReply};
 use crate::services::coordinator::{Coordinator, Request};
 
 /// The most values that a step fetches from one replica. Outlines beyond them would be read in vain.
 const MAX_FETCHED: usize = 128;
 
-/// The nodes that may have records of a partition.
-pub(super) struct Sources {
-    pub copies: ReplicaCount,
-    pub primaries: BTreeSet<NodeId>,
-    /// For each primary, the other nodes that may hold writes that it lacks.
-    holders: HintHolders,
-}
+/// None if the coordinator's own records stand for the node's outlines.
+impl StepReply for Option<ListReply> {}
 
-impl Sources {
-    pub fn of(layout: &Layout, copies: ReplicaCount, partition: Partition, holders: &HintHolders) -> Sources {
-        let primaries: BTreeSet<NodeId> = layout.primaries(partition, copies).collect();
-        let others = |primary: &NodeId| Some((*primary, holders.get(primary)? - &primaries));
-        Sources { copies, holders: primaries.iter().filter_map(others).collect(), primaries }
+impl ScanRead<'_> {
+    pub(super) async fn merged_records(&mut self, step: &ScanStep) -> Result<Scanned, StepError> {
+        if let Some(partitions) = self.ahead.wanted(step) {
+            self.read_ahead(step, partitions).await;
+        }
+        if let Some(listed) = self.ahead.outlines(step) {
+            let scanned = self.fetch_values(step, Merge::new(Scanned::default(), listed, step.values)).await?;
+            self.admit_first(&scanned)?;
+            return Ok(scanned);
+        }
+        let merge = self.merge_outlines(step).await?;
+        let scanned = self.fetch_values(step, merge).await?;
+        self.ahead.note_step(step, &scanned);
+        Ok(scanned)
     }
 
-    pub fn has_hints(&self) -> bool {
-        self.holders.values().any(|holders| !holders.is_empty())
+    async fn read_ahead(&mut self, step: &ScanStep, partitions: RangeInclusive<Partition>) {
+        let (node, request) = (self.node, &self.request);
+        let scope = node.scan_scope(request, step, partitions.clone());
+        let list = list_of(request, step, MAX_KEYS_AHEAD);
+        let Ok(replies) = node.gather_outlines(request, &scope, &mut self.state, &list).await else {
+            return self.ahead.stop();
+        };
+        let mut listed: Vec<(NodeId, ListReply)> = replies.into_iter().map(|(ask, reply)| (ask.node, reply)).collect();
+        // A value is fetched from the first node that has it.
+        listed.sort_by_key(|(from, _)| *from != node.cluster.id());
+        let partition_of = |key: &Bytes| {
+            ObjectKey::new(step.bucket.clone(), key.clone()).ok().map(|key| request.ring.read().partition_of(&key))
+        };
+        self.ahead.fill(partitions, listed, partition_of);
     }
 
-    pub fn includes(&self, node: NodeId) -> bool {
-        self.all().any(|source| source == node)
+    async fn merge_outlines(&mut self, step: &ScanStep) -> Result<Merge, StepError> {
+        let (node, request) = (self.node, self.request.clone());
+        let (scope, own_id) = (node.scan_scope(&request, step, step.partition..=step.partition), node.cluster.id());
+        let hints = scope.hint_holders(&*node.cluster);
+        // The trees are compared before the records are read, so the records are at least as new as the trees.
+        let is_equal = hints.is_empty() && self.trees.are_equal(node, &request, step, &scope.coverage).await;
+        let has_records = scope.coverage.is_primary(own_id, step.partition)
+            || hints.values().any(|holders| holders.contains(&own_id));
+        let mut own = None;
+        if has_records {
+            // After a failure, this node is asked for outlines like the others.
+            own = node.cluster.store.scan_in(request.ring.epoch(), step.clone()).await.ok();
+        }
+        own.iter().try_for_each(|own| self.admit_first(own))?;
+        let has_own = own.is_some();
+        let own = own.unwrap_or_default();
+        let list = List { partitions: vec![step.partition], ..list_of(&request, step, outlines_wanted(step, &own)) };
+        let gathered = node
+            .gather(&request, &scope, &mut self.state, &|replica, ask, plan| {
+                // The own records were read before the fallbacks have answered, so they may lack a hint that has moved (R56).
+                let is_known = has_own && plan.hints().is_empty() && (is_equal || ask.node == own_id);
+                if is_known {
+                    ready(Ok(None)).boxed()
+                } else {
+                    replica.list(list.clone()).map(|reply| reply.map(Some)).boxed()
+                }
+            })
+            .await;
+        let listed = gathered.covered()?.into_iter().filter_map(|(ask, reply)| Some((ask.node, reply?)));
+        Ok(Merge::new(own, listed.collect(), step.values))
     }
 
-    fn all(&self) -> impl Iterator<Item = NodeId> {
-        self.primaries.iter().chain(self.holders.values().flatten()).copied()
+    async fn fetch_values(&self, step: &ScanStep, mut merge: Merge) -> Result<Scanned, StepError> {
+        for (node, keys) in merge.lacking(MAX_FETCHED) {
+            let keys: Result<Vec<_>, _> =
+                keys.into_iter().map(|key| ObjectKey::new(step.bucket.clone(), key)).collect();
+            let keys = keys.map_err(|_| StepError::Lost(node, Failure::Refused(Refusal::Damaged)))?;
+            let objects = self.node.replica(&self.request, node, Purpose::Primary).fetch(keys, step.bytes).await;
+            merge.add_values(objects.map_err(|failure| StepError::Lost(node, failure))?);
+        }
+        Ok(merge.finish())
+    }
+
+    /// Only the first record can exceed the bytes that the page has reserved.
+    fn admit_first(&mut self, scanned: &Scanned) -> Result<(), StepError> {
+        let first = scanned.records.first().map_or(0, |(_, object)| object.weight());
+        Ok(self.node.admission.enlarge_bulk(&mut self.admitted, first)?)
     }
 }
 
 impl Coordinator {
-    /// Merges the records of the other replicas with `own`, which is none if this node has no part in the partition. If a replica
-    /// cannot send its values, the step is repeated without that replica.
-    ///
-    /// # Errors
-    /// [`FailedNodes`] if the answers do not cover the partition.
-    pub(super) async fn read_replicas(
+    fn scan_scope<'a>(
         &self,
-        request: &Request,
+        request: &'a Request,
         step: &ScanStep,
-        sources: &Sources,
-        own: Option<Result<Scanned, Failure>>,
-    ) -> Result<Scanned, FailedNodes> {
-        let (own, mut failed) = match own.transpose() {
-            Ok(own) => (own.unwrap_or_default(), FailedNodes::new()),
-            Err(failure) => (Scanned::default(), FailedNodes::from([(self.cluster.id(), failure)])),
-        };
-        'step: loop {
-            let mut merge = self.merge_outlines(request, step, sources, own.clone(), &failed).await?;
-            for (node, keys) in merge.lacking(MAX_FETCHED) {
-                match self.fetch_values(request, step, node, keys).await {
-                    Ok(objects) => merge.add_values(objects),
-                    Err(failure) => {
-                        failed.insert(node, failure);
-                        continue 'step;
-                    }
-                }
-            }
-            return Ok(merge.finish());
-        }
+        partitions: RangeInclusive<Partition>,
+    ) -> Scope<'a> {
+        Scope::of_bucket(&request.ring, &self.cluster.store.settings(), &step.bucket, partitions, Reach::Listing)
     }
+}
 
-    async fn merge_outlines(
-        &self,
-        request: &Request,
-        step: &ScanStep,
-        sources: &Sources,
-        own: Scanned,
-        failed: &FailedNodes,
-    ) -> Result<Merge, FailedNodes> {
-        let is_covered = |nodes: &BTreeSet<NodeId>| covers(request.ring.read(), sources.copies, step.partition, nodes);
-        let all: BTreeSet<NodeId> = sources.all().collect();
-        // Unless they are needed, leave out the nodes that seem to be down. Each step would wait for them again.
-        let up: BTreeSet<NodeId> =
-            all.iter().copied().filter(|node| self.cluster.is_available(*node) && !failed.contains_key(node)).collect();
-        let nodes = if is_covered(&complete_primaries(&up, &up, &sources.holders)) { up } else { all };
-        let list = List {
-            epoch: request.ring.epoch(),
-            bucket: step.bucket.clone(),
-            partitions: vec![step.partition],
-            prefix: step.prefix.clone(),
-            after: key_before(&step.from),
-            limit: outlines_wanted(step, &own),
-        };
-        let ask = |node: NodeId| {
-            let (list, part) =
-                (list.clone(), if sources.primaries.contains(&node) { Part::Primary } else { Part::Hints });
-            async move {
-                let outlines = match failed.get(&node) {
-                    Some(failure) => Err(*failure),
-                    None if node == self.cluster.id() => Ok(None),
-                    None => self.list_at(node, list, request).await.map(|outlines| Some((node, outlines))),
-                };
-                (Source { node, part }, outlines)
-            }
-        };
-        let listed = collect_answers(nodes.into_iter().map(ask).collect(), &sources.holders, is_covered).await;
-        let listed = listed.map_err(|now| failed.clone().into_iter().chain(now).collect::<FailedNodes>())?;
-        Ok(Merge::new(own, listed.into_iter().flatten().collect(), step.values))
-    }
-
-    /// A replica's objects for the first of these keys, up to about the bytes of the step.
-    async fn fetch_values(
-        &self,
-        request: &Request,
-        step: &ScanStep,
-        node: NodeId,
-        keys: Vec<Bytes>,
-    ) -> Result<Vec<(ObjectKey, Object)>, Failure> {
-        let damaged = Failure::Refused(Refusal::Damaged);
-        let keys = keys.into_iter().map(|key| ObjectKey::new(step.bucket.clone(), key).map_err(|_| damaged));
-        let fetch = Fetch { epoch: request.ring.epoch(), keys: keys.collect::<Result<_, _>>()?, bytes: step.bytes };
-        let link = self.cluster.links.get(node, Class::Bulk).ok_or(Failure::Unreachable)?;
-        let call = |client: Arc<PeerClient>, context| async move { client.fetch(context, fetch.into()).await };
-        let fetched = link.call(request.trace, timeout(request), call).await?.map_err(peer_failure)?;
-        if xxh3_64(&fetched.objects) != fetched.checksum {
-            return Err(damaged);
-        }
-        codec::decode(&fetched.objects, MAX_LARGE_BYTES, "copies of a peer").map_err(|_| damaged)
-    }
+/// The listing has no partitions yet.
+fn list_of(request: &Request, step: &ScanStep, limit: usize) -> List {
+    let (bucket, prefix) = (step.bucket.clone(), step.prefix.clone());
+    List { epoch: request.ring.epoch(), bucket, partitions: Vec::new(), prefix, after: key_before(&step.from), limit }
 }
 
 /// How many outlines each replica is asked for. The step ends where this node's own records end.

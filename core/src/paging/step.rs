@@ -1,0 +1,289 @@
+//! The state machine of one step: when it asks whom, when it ends, and whether it warns.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::plan::{PlannedCall, Turn};
+use super::{FailedNodes, PageState, Plan, Purpose};
+use crate::ids::NodeId;
+use crate::report::{Failure, Refusal};
+
+#[derive(Debug, Clone, Copy)]
+pub struct Patience {
+    /// The pending nodes are slow once nothing has happened for this long.
+    pub slow_after: Duration,
+    /// After this time from its start, a covered step warns instead of waiting.
+    pub warn_after: Duration,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Event {
+    Ended(Ask, Outcome),
+    /// Time has passed.
+    Tick,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    Complete,
+    /// The node has sent what it has, but may lack keys of its own partitions (R8).
+    Partial,
+    /// The node has not built the index yet (R40).
+    Building,
+    Failed(Failure),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Action {
+    Ask(Ask),
+    /// Happens exactly once.
+    End(Result<(), Uncovered>),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Ask {
+    pub node: NodeId,
+    pub purpose: Purpose,
+    /// If one copy of each value is enough, only the sources have to send values. They are the best primary, and the
+    /// primaries that are asked later, because these may replace the best one.
+    pub is_source: bool,
+    /// The node is asked because another node is slow.
+    pub is_hedge: bool,
+}
+
+/// Why a step has no result.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Uncovered {
+    /// How many primaries count.
+    pub primaries: usize,
+    pub failed: FailedNodes,
+    /// The nodes that are building the index, if the step lacks only their answers.
+    pub building: BTreeSet<NodeId>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Grade {
+    Uncovered,
+    MayBeIncomplete,
+    Complete,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    Unasked,
+    Pending,
+    Slow,
+    Ended(Outcome),
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Call {
+    planned: PlannedCall,
+    state: State,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Fallbacks,
+    Primaries,
+    Done,
+}
+
+/// All durations count from the start of the step. Every call must end with an [`Event`], at its timeout at the latest.
+#[derive(Debug)]
+pub struct StepMachine<'a> {
+    plan: &'a Plan<'a>,
+    page: &'a mut PageState,
+    patience: Patience,
+    calls: Vec<Call>,
+    phase: Phase,
+    slow_at: Duration,
+}
+
+impl<'a> StepMachine<'a> {
+    pub fn start(plan: &'a Plan<'a>, page: &'a mut PageState, patience: Patience) -> (StepMachine<'a>, Vec<Action>) {
+        let call = |planned: &PlannedCall| {
+            let failure = page.excluded.get(&planned.node);
+            Call { planned: *planned, state: failure.map_or(State::Unasked, |why| State::Ended(Outcome::Failed(*why))) }
+        };
+        let calls = plan.calls.iter().map(call).collect();
+        let mut step = StepMachine { plan, page, patience, calls, phase: Phase::Fallbacks, slow_at: Duration::ZERO };
+        let mut actions = Vec::new();
+        step.ask(Duration::ZERO, Call::is_fallback, &mut actions);
+        step.advance(Duration::ZERO, &mut actions);
+        (step, actions)
+    }
+
+    /// Handles an event at time `now`, and returns what the caller has to do.
+    pub fn step(&mut self, now: Duration, event: Event) -> Vec<Action> {
+        match event {
+            Event::Ended(ask, outcome) => self.note(now, ask, outcome),
+            Event::Tick if now >= self.slow_at => self.change(|call| call.state == State::Pending, State::Slow),
+            Event::Tick => {}
+        }
+        let mut actions = Vec::new();
+        self.advance(now, &mut actions);
+        actions
+    }
+
+    /// When the machine needs its next [`Event::Tick`], unless another event comes first.
+    pub fn next_wake(&self, now: Duration) -> Option<Duration> {
+        let slow = self.any(|call| call.state == State::Pending).then_some(self.slow_at);
+        let warn = Some(self.patience.warn_after).filter(|at| self.plan.scope.warns() && *at > now);
+        slow.into_iter().chain(warn).min()
+    }
+
+    fn note(&mut self, now: Duration, Ask { node, purpose, .. }: Ask, outcome: Outcome) {
+        let is_it = |call: &Call| call.is_open() && call.planned.node == node && call.planned.purpose == purpose;
+        self.change(is_it, State::Ended(outcome));
+        self.slow_at = now + self.patience.slow_after;
+        if self.plan.scope.warns() && !matches!(outcome, Outcome::Failed(_)) {
+            self.page.reachable.insert(node);
+        }
+    }
+
+    fn advance(&mut self, now: Duration, actions: &mut Vec<Action>) {
+        if self.phase == Phase::Fallbacks && !self.awaits_fallbacks(now) {
+            // A later answer would prove nothing, because its hints may have moved after the primaries have answered (R56).
+            self.change(Call::is_open, State::Ended(Outcome::Failed(Failure::NoAnswer)));
+            self.phase = Phase::Primaries;
+            self.ask(now, |call| call.planned.turn == Turn::First, actions);
+        }
+        if self.phase == Phase::Primaries {
+            self.ask_more(now, actions);
+            if !self.awaits_primaries(now) {
+                self.phase = Phase::Done;
+                actions.push(Action::End(self.end()));
+            }
+        }
+    }
+
+    fn awaits_fallbacks(&self, now: Duration) -> bool {
+        let will_be_asked = |call: &Call| call.state == State::Unasked && call.planned.turn != Turn::LastResort;
+        self.any(|call| call.state == State::Pending)
+            || (self.any(Call::is_open) && self.is_worth_waiting(now, will_be_asked))
+    }
+
+    /// A punctual primary is awaited even if the step does not need it, because it may have writes with a lower quorum. A
+    /// step that fails awaits all nodes, so that its error tells the reasons.
+    fn awaits_primaries(&self, now: Duration) -> bool {
+        self.any(|call| call.state == State::Pending && call.planned.purpose == Purpose::Primary)
+            || (self.any(Call::is_open)
+                && (self.grade(|_| false) == Grade::Uncovered || self.is_worth_waiting(now, |_| false)))
+    }
+
+    /// Whether the open calls can improve the result that the `expected` answers would give.
+    fn is_worth_waiting(&self, now: Duration, expected: impl Fn(&Call) -> bool) -> bool {
+        let without = self.grade(&expected);
+        (without == Grade::Uncovered || now < self.patience.warn_after)
+            && self.grade(|call| call.is_open() || expected(call)) > without
+    }
+
+    fn ask_more(&mut self, now: Duration, actions: &mut Vec<Action>) {
+        for turn in [Turn::Spare, Turn::LastResort] {
+            let is_next = |call: &Call| call.state == State::Unasked && call.planned.turn == turn;
+            if !self.any(is_next) {
+                continue;
+            }
+            let is_needed = match self.grade(|call| call.state == State::Pending) {
+                Grade::Uncovered => true,
+                Grade::MayBeIncomplete => {
+                    turn == Turn::Spare && self.grade(|call| call.is_open() || is_next(call)) == Grade::Complete
+                }
+                Grade::Complete => false,
+            };
+            if is_needed {
+                self.ask(now, is_next, actions);
+            }
+        }
+    }
+
+    fn ask(&mut self, now: Duration, is_selected: impl Fn(&Call) -> bool, actions: &mut Vec<Action>) {
+        let has_slow = self.any(|call| call.state == State::Slow);
+        let mut is_first = true;
+        for call in self.calls.iter_mut().filter(|call| call.state == State::Unasked && is_selected(call)) {
+            let PlannedCall { node, purpose, turn } = call.planned;
+            let is_primary = purpose == Purpose::Primary;
+            let is_source = is_primary && (is_first || turn != Turn::First);
+            let is_hedge = is_primary && has_slow && turn == Turn::Spare;
+            actions.push(Action::Ask(Ask { node, purpose, is_source, is_hedge }));
+            call.state = State::Pending;
+            is_first = false;
+        }
+        self.slow_at = now + self.patience.slow_after;
+    }
+
+    /// A build ends soon. So a step is refused if only the nodes that are building may hide writes.
+    fn end(&mut self) -> Result<(), Uncovered> {
+        let grade = self.grade(|_| false);
+        let is_building = |call: &Call| call.state == State::Ended(Outcome::Building);
+        let lacks_builds = self.any(is_building) && self.grade(is_building) > grade;
+        if grade > Grade::Uncovered && !lacks_builds {
+            self.page.may_be_incomplete |= grade == Grade::MayBeIncomplete;
+            return Ok(());
+        }
+        let building = self.calls.iter().filter(|call| lacks_builds && is_building(call));
+        Err(Uncovered {
+            primaries: self.counting_primaries(&|_| false).len(),
+            failed: self.calls.iter().filter_map(|call| Some((call.planned.node, call.failure()?))).collect(),
+            building: building.map(|call| call.planned.node).collect(),
+        })
+    }
+
+    /// The result of the step if the `expected` calls succeed, and no other call does any more.
+    fn grade(&self, expected: impl Fn(&Call) -> bool) -> Grade {
+        let (scope, primaries) = (self.plan.scope, self.counting_primaries(&expected));
+        if !scope.coverage.has(scope.needed(), &primaries) {
+            return Grade::Uncovered;
+        }
+        // A page that warns already need not wait to avoid the warning.
+        if !scope.warns() || self.page.may_be_incomplete {
+            return Grade::Complete;
+        }
+        let unheard =
+            self.calls.iter().filter(|call| !call.is_heard() && !expected(call)).map(|call| call.planned.node);
+        let unheard = unheard.chain(self.plan.unreachable.iter().copied()).collect();
+        if scope.may_miss_writes(&primaries, unheard) { Grade::MayBeIncomplete } else { Grade::Complete }
+    }
+
+    fn counting_primaries(&self, expected: &dyn Fn(&Call) -> bool) -> BTreeSet<NodeId> {
+        let fallbacks = self.calls.iter().filter(|call| call.is_fallback() && (call.is_heard() || expected(call)));
+        let fallbacks: BTreeSet<NodeId> = fallbacks.map(|call| call.planned.node).collect();
+        let counts = |call: &&Call| {
+            call.planned.purpose == Purpose::Primary
+                && (call.state == State::Ended(Outcome::Complete) || expected(call))
+                && self.plan.required_holders(call.planned.node).all(|holder| fallbacks.contains(&holder))
+        };
+        self.calls.iter().filter(counts).map(|call| call.planned.node).collect()
+    }
+
+    fn any(&self, is_selected: impl Fn(&Call) -> bool) -> bool {
+        self.calls.iter().any(is_selected)
+    }
+
+    fn change(&mut self, is_selected: impl Fn(&Call) -> bool, state: State) {
+        self.calls.iter_mut().filter(|call| is_selected(call)).for_each(|call| call.state = state);
+    }
+}
+
+impl Call {
+    fn is_fallback(&self) -> bool {
+        self.planned.purpose == Purpose::Fallback
+    }
+
+    fn is_open(&self) -> bool {
+        matches!(self.state, State::Pending | State::Slow)
+    }
+
+    fn is_heard(&self) -> bool {
+        matches!(self.state, State::Ended(Outcome::Complete | Outcome::Partial))
+    }
+
+    fn failure(&self) -> Option<Failure> {
+        match self.state {
+            State::Ended(Outcome::Failed(failure)) => Some(failure),
+            State::Ended(Outcome::Partial) => Some(Failure::Refused(Refusal::Filling)),
+            State::Unasked | State::Pending | State::Slow | State::Ended(Outcome::Complete | Outcome::Building) => None,
+        }
+    }
+}
