@@ -56,6 +56,7 @@ async fn values_are_readable_until_they_expire_and_then_deleted_everywhere_despi
     cluster.wait_hints_drained().await;
     // This value expires before n4, which is down, has received it.
     cluster.kill(4);
+    let killed = now();
     let carts = client.bucket(CARTS).unwrap();
     carts.put("short", "gone soon").ttl(Duration::from_millis(300)).await.unwrap();
     eventually("the value expires", || async {
@@ -96,8 +97,9 @@ async fn values_are_readable_until_they_expire_and_then_deleted_everywhere_despi
         if list(&tombstones["rounds"]).iter().any(waits) { Ok(()) } else { Err(tombstones.to_string()) }
     })
     .await;
-    for (name, n) in expiry_times.keys() {
-        let key = format!("k{n}");
+    // On a slow machine, the first values can expire and be deleted before the last ones are written.
+    let late = expiry_times.iter().filter(|(_, until)| **until > killed).map(|((name, n), _)| (*name, format!("k{n}")));
+    for (name, key) in late.chain([(CARTS, "short".to_owned())]) {
         let left = client.bucket(name).unwrap().get(key.clone()).r(level("quorum")).await.unwrap();
         assert!(!left.clock().is_empty(), "{name}/{key} was deleted for good without n4");
     }
