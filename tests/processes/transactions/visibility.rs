@@ -77,8 +77,14 @@ async fn assert_reads_show(bucket: &Bucket, expected: &Contents, round: i64) {
             assert_eq!(contents(pages.into_iter().flat_map(|page| page.entries)), *expected);
         },
         async {
-            let page = bucket.keys().await.unwrap();
-            assert_eq!(BTreeSet::from_iter(&page.keys), keys);
+            // A page can end early, when its time is over.
+            let mut page = bucket.keys().await.unwrap();
+            let mut listed = page.keys;
+            while let Some(last) = page.next {
+                page = bucket.keys().after(last).await.unwrap();
+                listed.extend(page.keys);
+            }
+            assert_eq!(BTreeSet::from_iter(&listed), keys);
         },
     );
 }
