@@ -45,8 +45,10 @@ struct World {
     /// The other nodes are prompt.
     behaviours: Vec<(usize, Behaviour)>,
     down: Vec<usize>,
-    /// These nodes are known to hold hints for all primaries.
+    /// These nodes are known to hold hints.
     holders: Vec<usize>,
+    /// The only primary that the hints are for. None stands for all primaries.
+    lacking: Option<usize>,
     excluded: Vec<usize>,
 }
 
@@ -82,7 +84,10 @@ impl Peers for View<'_> {
         self.is_up(node)
     }
 
-    fn holders_of_hints_for(&self, _: NodeId) -> Vec<NodeId> {
+    fn holders_of_hints_for(&self, primary: NodeId) -> Vec<NodeId> {
+        if self.0.lacking.is_some_and(|only| only != self.number(primary)) {
+            return Vec::new();
+        }
         self.0.holders.iter().map(|holder| self.1[*holder]).filter(|holder| self.is_up(*holder)).collect()
     }
 
@@ -101,6 +106,10 @@ impl World {
     }
 
     fn run(&self, kind: Kind) -> Run {
+        self.run_in(&mut PageState::default(), kind)
+    }
+
+    fn run_in(&self, page: &mut PageState, kind: Kind) -> Run {
         let ring = ring_of(1..=NODES as u64);
         let group = ObjectKey::new("b".parse::<BucketName>().unwrap().with_type(BucketType::Ordered), "g/").unwrap();
         let list = ring.read().preference_list(&group);
@@ -113,12 +122,11 @@ impl World {
         };
         let scope =
             Scope::of_bucket(&ring, &Settings::default(), group.bucket(), list.partition()..=list.partition(), reach);
-        let mut page = PageState::default();
         self.excluded.iter().for_each(|node| page.exclude(view.1[*node], Failure::NoAnswer));
-        let plan = Plan::new(&scope, &view, &page);
+        let plan = Plan::new(&scope, &view, page);
         let ms = Duration::from_millis;
         let patience = Patience { slow_after: ms(SLOW_AFTER), warn_after: ms(WARN_AFTER) };
-        let (mut machine, mut actions) = StepMachine::start(&plan, &mut page, patience);
+        let (mut machine, mut actions) = StepMachine::start(&plan, page, patience);
         let mut run = Run { asked: Vec::new(), answered: BTreeMap::new(), ended: 0, result: Ok(false) };
         let mut running: BTreeMap<(u64, usize), (u64, Ask, Outcome)> = BTreeMap::new();
         loop {
@@ -219,6 +227,29 @@ fn a_query_is_refused_if_it_lacks_only_nodes_that_are_building_the_index() {
     assert_eq!(World { down: vec![3, 4], ..World::with(&[(0, building)]) }.run(Kind::Query).end(), (2, true));
 }
 
+#[test]
+fn a_step_that_lacks_only_a_fallback_which_it_has_not_awaited_is_worth_repeating() {
+    let world = |fallback| World { holders: vec![3], lacking: Some(0), ..World::with(&[(3, fallback), (2, REFUSES)]) };
+    assert!(world(SLOW).run(Kind::Scan).result.unwrap_err().is_worth_repeating);
+    assert!(!world(REFUSES).run(Kind::Scan).result.unwrap_err().is_worth_repeating);
+    let mut page = PageState::default();
+    assert!(world(SLOW).run_in(&mut page, Kind::Scan).result.is_err());
+    assert_eq!(world(SLOW).run_in(&mut page, Kind::Scan).end(), (51, false));
+}
+
+#[test]
+fn a_primary_that_is_rebuilding_counts_towards_the_warning() {
+    let rebuilding = World::with(&[(1, (1, Outcome::Partial))]);
+    assert!(!rebuilding.run(Kind::Query).end().1);
+    assert!(World { down: vec![3], ..rebuilding }.run(Kind::Query).end().1);
+}
+
+#[test]
+fn a_delete_gets_outlines_although_its_best_primary_fails() {
+    let run = World::with(&[(0, REFUSES)]).run(Kind::Delete);
+    assert!(run.asked.iter().any(|(_, node, ask)| ask.is_source && run.answered.contains_key(node)));
+}
+
 fn worlds() -> impl Strategy<Value = World> {
     let behaviours = vec(select(vec![PROMPT, PROMPT, PROMPT, (12, Outcome::Complete), SLOW, REFUSES, SILENT]), NODES);
     (behaviours, vec(1..NODES, 0..3), vec(3..NODES, 0..3), vec(0..NODES, 0..2)).prop_map(
@@ -226,6 +257,7 @@ fn worlds() -> impl Strategy<Value = World> {
             behaviours: all.into_iter().enumerate().collect(),
             down,
             holders,
+            lacking: None,
             excluded,
         },
     )

@@ -192,6 +192,26 @@ fn a_step_ends_before_the_first_stretch_in_which_the_primaries_have_left_out_dif
 }
 
 #[test]
+fn a_value_is_also_read_from_a_primary_that_may_have_left_out_its_tombstone() {
+    let span = Span { from: "g/".into(), until: "g0".into(), direction: Direction::Ascending };
+    let holding = |node, object| reply(node, &([("g/k".into(), object)].into(), 9), &span);
+    let mut step = compare(vec![holding(0, deleted(version(2))), holding(1, version(1))], span.direction, None);
+    let (1, Copies::Unsettled(named)) = (step.omitted, step.keys.remove(0).1) else { panic!("{step:?}") };
+    assert_eq!(Vec::from_iter(named.iter().map(|copy| copy.node)), [NodeId(0), NodeId(1)]);
+}
+
+#[test]
+fn a_step_is_read_in_full_if_one_primary_sends_many_tombstones_that_another_has_left_out() {
+    let span = Span { from: "g/".into(), until: "g0".into(), direction: Direction::Ascending };
+    let is_cheaper_in_full = |count| {
+        let replica = ((0..count).map(|number| (format!("g/{number}").into(), deleted(version(2)))).collect(), 99);
+        let older = Reply { is_primary: true, ..reply(2, &replica, &span) };
+        compare(vec![reply(0, &replica, &span), older], span.direction, None).is_cheaper_in_full()
+    };
+    assert_eq!([3, 50].map(is_cheaper_in_full), [false, true]);
+}
+
+#[test]
 fn impossible_ranges_are_refused() {
     let error = |change: fn(&mut GroupRange)| {
         let mut range = GroupRange { group: "g".into(), ..GroupRange::default() };

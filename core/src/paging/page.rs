@@ -14,6 +14,7 @@ pub struct PageState {
     /// The nodes that have answered during this page, and so need no ping.
     pub(super) reachable: BTreeSet<NodeId>,
     pub(super) excluded: FailedNodes,
+    pub(super) awaits_all_fallbacks: bool,
     pub(super) may_be_incomplete: bool,
 }
 

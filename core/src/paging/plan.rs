@@ -115,7 +115,7 @@ impl<'a> Scope<'a> {
         Scope { ring, coverage, reach: Reach::Listing, has_fallbacks: true, quorums }
     }
 
-    /// A node counts as a holder only if it is not a primary itself of some partition of that primary.
+    /// A node is a holder for a primary only if that primary has a partition of which the node is no primary.
     pub fn hint_holders(&self, peers: &impl Peers) -> HintHolders {
         if !self.has_fallbacks {
             return HintHolders::new();
@@ -142,6 +142,11 @@ impl<'a> Scope<'a> {
             Reach::Quorum { needed, .. } | Reach::AllMembers { needed } => needed,
             Reach::Listing | Reach::Query => usize::from(self.coverage.copies().majority()),
         }
+    }
+
+    /// How many of the first primaries send values. Without a spare primary, a second source stands in for a failed one.
+    pub(super) fn sources(&self) -> usize {
+        if matches!(self.reach, Reach::AllMembers { .. }) { 2 } else { 1 }
     }
 
     pub(super) fn warns(&self) -> bool {

@@ -44,8 +44,8 @@ pub enum Action {
 pub struct Ask {
     pub node: NodeId,
     pub purpose: Purpose,
-    /// If one copy of each value is enough, only the sources have to send values. They are the best primary, and the
-    /// primaries that are asked later, because these may replace the best one.
+    /// If one copy of each value is enough, only the sources have to send values. They are the best one or two
+    /// primaries, and the primaries that are asked later, because these may replace a source.
     pub is_source: bool,
     /// The node is asked because another node is slow.
     pub is_hedge: bool,
@@ -59,6 +59,8 @@ pub struct Uncovered {
     pub failed: FailedNodes,
     /// The nodes that are building the index, if the step lacks only their answers.
     pub building: BTreeSet<NodeId>,
+    /// The step lacks only slow fallbacks that it has not awaited. The further steps of the page await all fallbacks.
+    pub is_worth_repeating: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,6 +75,8 @@ enum State {
     Unasked,
     Pending,
     Slow,
+    /// A slow fallback that was not needed when the primaries were asked.
+    Abandoned,
     Ended(Outcome),
 }
 
@@ -145,7 +149,7 @@ impl<'a> StepMachine<'a> {
     fn advance(&mut self, now: Duration, actions: &mut Vec<Action>) {
         if self.phase == Phase::Fallbacks && !self.awaits_fallbacks(now) {
             // A later answer would prove nothing, because its hints may have moved after the primaries have answered (R56).
-            self.change(Call::is_open, State::Ended(Outcome::Failed(Failure::NoAnswer)));
+            self.change(Call::is_open, State::Abandoned);
             self.phase = Phase::Primaries;
             self.ask(now, |call| call.planned.turn == Turn::First, actions);
         }
@@ -161,7 +165,8 @@ impl<'a> StepMachine<'a> {
     fn awaits_fallbacks(&self, now: Duration) -> bool {
         let will_be_asked = |call: &Call| call.state == State::Unasked && call.planned.turn != Turn::LastResort;
         self.any(|call| call.state == State::Pending)
-            || (self.any(Call::is_open) && self.is_worth_waiting(now, will_be_asked))
+            || (self.any(Call::is_open)
+                && (self.page.awaits_all_fallbacks || self.is_worth_waiting(now, will_be_asked)))
     }
 
     /// A punctual primary is awaited even if the step does not need it, because it may have writes with a lower quorum. A
@@ -200,15 +205,15 @@ impl<'a> StepMachine<'a> {
 
     fn ask(&mut self, now: Duration, is_selected: impl Fn(&Call) -> bool, actions: &mut Vec<Action>) {
         let has_slow = self.any(|call| call.state == State::Slow);
-        let mut is_first = true;
+        let mut sources = self.plan.scope.sources();
         for call in self.calls.iter_mut().filter(|call| call.state == State::Unasked && is_selected(call)) {
             let PlannedCall { node, purpose, turn } = call.planned;
             let is_primary = purpose == Purpose::Primary;
-            let is_source = is_primary && (is_first || turn != Turn::First);
+            let is_source = is_primary && (sources > 0 || turn != Turn::First);
             let is_hedge = is_primary && has_slow && turn == Turn::Spare;
             actions.push(Action::Ask(Ask { node, purpose, is_source, is_hedge }));
             call.state = State::Pending;
-            is_first = false;
+            sources = sources.saturating_sub(1);
         }
         self.slow_at = now + self.patience.slow_after;
     }
@@ -222,17 +227,21 @@ impl<'a> StepMachine<'a> {
             self.page.may_be_incomplete |= grade == Grade::MayBeIncomplete;
             return Ok(());
         }
+        let is_worth_repeating = self.grade(|call| call.state == State::Abandoned) > grade;
+        self.page.awaits_all_fallbacks |= is_worth_repeating;
         let building = self.calls.iter().filter(|call| lacks_builds && is_building(call));
         Err(Uncovered {
             primaries: self.counting_primaries(&|_| false).len(),
             failed: self.calls.iter().filter_map(|call| Some((call.planned.node, call.failure()?))).collect(),
             building: building.map(|call| call.planned.node).collect(),
+            is_worth_repeating,
         })
     }
 
     /// The result of the step if the `expected` calls succeed, and no other call does any more.
     fn grade(&self, expected: impl Fn(&Call) -> bool) -> Grade {
-        let (scope, primaries) = (self.plan.scope, self.counting_primaries(&expected));
+        let scope = self.plan.scope;
+        let primaries = self.counting_primaries(&expected);
         if !scope.coverage.has(scope.needed(), &primaries) {
             return Grade::Uncovered;
         }
@@ -241,17 +250,18 @@ impl<'a> StepMachine<'a> {
             return Grade::Complete;
         }
         let unheard =
-            self.calls.iter().filter(|call| !call.is_heard() && !expected(call)).map(|call| call.planned.node);
+            self.calls.iter().filter(|call| !call.is_complete() && !expected(call)).map(|call| call.planned.node);
         let unheard = unheard.chain(self.plan.unreachable.iter().copied()).collect();
         if scope.may_miss_writes(&primaries, unheard) { Grade::MayBeIncomplete } else { Grade::Complete }
     }
 
     fn counting_primaries(&self, expected: &dyn Fn(&Call) -> bool) -> BTreeSet<NodeId> {
-        let fallbacks = self.calls.iter().filter(|call| call.is_fallback() && (call.is_heard() || expected(call)));
+        let fallbacks =
+            self.calls.iter().filter(|call| call.is_fallback() && (call.has_sent_hints() || expected(call)));
         let fallbacks: BTreeSet<NodeId> = fallbacks.map(|call| call.planned.node).collect();
         let counts = |call: &&Call| {
             call.planned.purpose == Purpose::Primary
-                && (call.state == State::Ended(Outcome::Complete) || expected(call))
+                && (call.is_complete() || expected(call))
                 && self.plan.required_holders(call.planned.node).all(|holder| fallbacks.contains(&holder))
         };
         self.calls.iter().filter(counts).map(|call| call.planned.node).collect()
@@ -275,13 +285,18 @@ impl Call {
         matches!(self.state, State::Pending | State::Slow)
     }
 
-    fn is_heard(&self) -> bool {
+    fn is_complete(&self) -> bool {
+        self.state == State::Ended(Outcome::Complete)
+    }
+
+    fn has_sent_hints(&self) -> bool {
         matches!(self.state, State::Ended(Outcome::Complete | Outcome::Partial))
     }
 
     fn failure(&self) -> Option<Failure> {
         match self.state {
             State::Ended(Outcome::Failed(failure)) => Some(failure),
+            State::Abandoned => Some(Failure::NoAnswer),
             State::Ended(Outcome::Partial) => Some(Failure::Refused(Refusal::Filling)),
             State::Unasked | State::Pending | State::Slow | State::Ended(Outcome::Complete | Outcome::Building) => None,
         }

@@ -6,12 +6,16 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Direction, SparsePage, Stretch};
+use crate::clock::Clock;
 use crate::fault::{self, Fault};
 use crate::ids::NodeId;
 use crate::object::Object;
 use crate::paging::Horizon;
 use crate::strict::{Held, Survey};
 use crate::tree::Fingerprint;
+
+/// With more unsettled keys than this, another step costs less than reading each key by itself.
+const MAX_UNSETTLED_BESIDE_OMITTED: usize = 16;
 
 /// What a replica sends of each record, besides its key and its fingerprint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,6 +92,15 @@ pub enum StepEnd {
     UnprovenTombstones,
 }
 
+impl Step {
+    /// Whether to discard the step, and to omit nothing. A primary of 0.1.4 sends all its tombstones, and each of them is
+    /// unsettled if another primary has left it out.
+    pub fn is_cheaper_in_full(&self) -> bool {
+        let unsettled = self.keys.iter().filter(|(_, copies)| matches!(copies, Copies::Unsettled(_)));
+        self.omitted > 0 && unsettled.count() > MAX_UNSETTLED_BESIDE_OMITTED
+    }
+}
+
 /// Merges the replies of a quorum. For a linearizable read, pass the empty `survey` of the group's primaries: equal
 /// copies of a strict key count only if their votes prove that the state is chosen (R25).
 pub fn compare(replies: Vec<Reply>, direction: Direction, survey: Option<&Survey>) -> Step {
@@ -95,7 +108,10 @@ pub fn compare(replies: Vec<Reply>, direction: Direction, survey: Option<&Survey
     let ends = pages().map(|page| (page.records.back().map(|record| &record.key), page.has_more));
     let horizon = Horizon::of(ends, direction);
     let mut keys = Vec::with_capacity(pages().next().map_or(0, |page| page.records.len()));
-    let mut readers: Vec<Reader> = replies.into_iter().map(|reply| Reader { reply, position: 0 }).collect();
+    let mut readers: Vec<Reader> = replies
+        .into_iter()
+        .map(|reply| Reader { has_omitted: !reply.page.omitted.is_empty(), reply, position: 0 })
+        .collect();
     let mut omitted = 0;
     let mut named = Vec::new();
     let end = loop {
@@ -119,6 +135,7 @@ struct Reader {
     reply: Reply,
     /// How many records are taken.
     position: usize,
+    has_omitted: bool,
 }
 
 impl Reader {
@@ -157,6 +174,10 @@ fn take_copies(readers: &mut [Reader], key: &Bytes, mut survey: Option<Survey>, 
         let Reply { node, is_primary, .. } = reader.reply;
         let Some(record) = reader.take_record(key) else {
             is_same &= !is_primary;
+            // The primary may have left out a tombstone that replaces the other copies.
+            if reader.has_omitted {
+                named.push(NamedCopy { node, is_primary, fingerprint: Fingerprint::of(&Clock::default()) });
+            }
             continue;
         };
         is_same &= named.first().is_none_or(|first| first.fingerprint == record.fingerprint);

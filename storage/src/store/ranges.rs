@@ -19,7 +19,7 @@ use crate::{keys, outlines, record};
 const PAGE_BYTES: usize = 1 << 20;
 /// These bytes are added to the size of each record, which bounds the number of tombstones in a page.
 const RECORD_OVERHEAD: usize = 256;
-/// The size that counts for a tombstone which is left out. A page leaves out at most 8,192.
+/// The size that counts for a tombstone which is left out. So a page ends after about 8,000 of them.
 const OMITTED_BYTES: usize = 128;
 
 impl Store {
@@ -99,8 +99,9 @@ impl PageReader<'_> {
             false => record::read_without_values(encoded)?,
         };
         let (object, vote) = (record.object, record.options.vote);
-        // The last record of a full page is always sent, because it tells the coordinator where this replica has stopped.
-        let is_last = self.bytes + OMITTED_BYTES >= PAGE_BYTES;
+        // A page ends with a record that it sends. That should be a record which the other replicas send too, but keys can be
+        // chosen so that no such record comes.
+        let is_last = self.bytes >= 2 * PAGE_BYTES;
         if !is_last && let Some(token) = self.omit.check(&object, vote, || Token::of_parts(self.bucket, key)) {
             let chosen = matches!(self.omit, Omit::ChosenTombstones { .. }).then(|| Ballot::of(&object));
             self.voted.extend(chosen.map(|ballot| (token, ballot)));

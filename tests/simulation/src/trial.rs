@@ -10,7 +10,7 @@ use crate::arguments::{SingleRun, Trial};
 use crate::campaign::{jobs, run_on_threads, run_seeds};
 
 /// Deliberate faults that need coincidences too rare for the simulator, each with the test that finds it instead.
-const FOUND_BY_OTHER_TESTS: [(Fault, &str); 22] = [
+const FOUND_BY_OTHER_TESTS: [(Fault, &str); 24] = [
     (Fault::ForgetSilentForward, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetRoundsOver, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetfulAcceptor, "core/tests/deliberate_faults.rs"),
@@ -21,6 +21,8 @@ const FOUND_BY_OTHER_TESTS: [(Fault, &str); 22] = [
     (Fault::WriteOfOldEpoch, "storage/tests/store/ring_change.rs"),
     (Fault::CountUnrecordedRun, "node/tests/in_memory.rs"),
     (Fault::BulkReadOwnCopy, "node/tests/coordinator/bulk_reads.rs"),
+    (Fault::DropNamedKey, "tests/processes/indexes/faults.rs"),
+    (Fault::TrustOmittedTombstones, "core/tests/range.rs"),
     (Fault::CopyDueTombstone, "core/tests/deliberate_faults.rs"),
     (Fault::SurveyOnce, "core/tests/deliberate_faults.rs"),
     (Fault::SurveyWithoutFence, "core/tests/deliberate_faults.rs"),
@@ -57,7 +59,7 @@ const SLOW_TO_FIND: [Fault; 16] = [
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 52] = [
+const KNOWN_SEEDS: [(Fault, u64); 53] = [
     (Fault::ReadBeforeSync, 52),
     (Fault::MintAfterRestore, 35),
     (Fault::BatchFromOneBase, 80),
@@ -82,6 +84,7 @@ const KNOWN_SEEDS: [(Fault, u64); 52] = [
     (Fault::ScanOwnCopy, 49),
     (Fault::ShortRead, 3),
     (Fault::RangeFromOneCopy, 43),
+    (Fault::DeleteRangeFromQuorum, 17),
     (Fault::FeedSkipsTrimmed, 23),
     (Fault::FeedSkipsUnread, 127),
     (Fault::FeedSkipsReaped, 39),

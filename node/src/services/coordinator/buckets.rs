@@ -85,7 +85,8 @@ impl Coordinator {
         selection: Selection<'_>,
         page: &mut PageState,
     ) -> Result<BTreeSet<BucketName>, StepError> {
-        let (layout, settings) = (request.ring.read(), self.cluster.store.settings());
+        let layout = request.ring.read();
+        let settings = self.cluster.store.settings();
         let quorums = match selection {
             Selection::All => None,
             Selection::OfType(bucket_type) => Some(WriteQuorums::of_type(layout, &settings, bucket_type)),

@@ -104,7 +104,8 @@ impl Coordinator {
         records: usize,
         state: &mut PageState,
     ) -> Result<KeysPage, StepError> {
-        let (ring, settings) = (&request.ring, self.cluster.store.settings());
+        let ring = &request.ring;
+        let settings = self.cluster.store.settings();
         let scope = Scope::of_bucket(ring, &settings, &keys.bucket, Coverage::ALL_PARTITIONS, Reach::Listing);
         let list = List {
             epoch: ring.epoch(),
@@ -227,7 +228,8 @@ mod tests {
             );
             (page.keys, page.next)
         };
-        let (dead, live) = (true, false);
+        let dead = true;
+        let live = false;
         // One node has missed that `b` was deleted, and another one that `c` was written.
         let one = reply(&[("a", dead), ("b", live), ("c", live), ("d", live), ("e", live)], true);
         let other = reply(&[("a", dead), ("b", dead), ("d", live)], true);

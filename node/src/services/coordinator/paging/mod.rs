@@ -21,7 +21,7 @@ use starling_core::report::{Failure, Refusal};
 use starling_proto::data::{PAGE_TIME, RequestError};
 use starling_proto::hello::Class;
 
-pub(super) use self::replica::Replica;
+use self::replica::ReplicaHandle;
 use crate::runtime::latency::Latency;
 use crate::services::coordinator::calls_in_flight::CallsInFlight;
 use crate::services::coordinator::{Coordinator, MAX_HEDGE_DELAY, Request};
@@ -32,7 +32,7 @@ pub(super) const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(250);
 const WARN_AFTER: Duration = Duration::from_secs(2);
 
 /// Makes the call of a step to one node.
-type Read<'a, 'f, T> = &'f (dyn Fn(Replica<'a>, Ask, &Plan<'_>) -> BoxFuture<'a, Result<T, Failure>> + Sync + 'f);
+type Read<'a, 'f, T> = &'f (dyn Fn(ReplicaHandle<'a>, Ask, &Plan<'_>) -> BoxFuture<'a, Result<T, Failure>> + Sync + 'f);
 
 /// What a node sends for a step.
 pub(super) trait StepReply: Send {
@@ -69,7 +69,8 @@ impl<T> Gathered<T> {
 }
 
 impl Coordinator {
-    /// Runs one step. It is repeated if it fails while the holders of hints change, for example because a holder has died.
+    /// Runs one step. A failed step is repeated if it has not awaited a fallback that it needed, or if the holders of hints
+    /// have changed, for example because a holder has died.
     pub(super) async fn gather<'a, T: StepReply + 'a>(
         &'a self,
         request: &'a Request,
@@ -80,8 +81,10 @@ impl Coordinator {
         loop {
             let plan = Plan::new(scope, &*self.cluster, page);
             let gathered = self.run_step(request, &plan, page, read).await;
-            let has_time = || !request.time_left().is_zero();
-            if gathered.result.is_ok() || !has_time() || scope.hint_holders(&*self.cluster) == gathered.hints {
+            let may_succeed = |uncovered: &Uncovered| {
+                uncovered.is_worth_repeating || scope.hint_holders(&*self.cluster) != gathered.hints
+            };
+            if !gathered.result.as_ref().is_err_and(may_succeed) || request.time_left().is_zero() {
                 return gathered;
             }
         }
@@ -122,7 +125,7 @@ impl Coordinator {
         read: Read<'a, '_, T>,
     ) -> Gathered<T> {
         let call = |ask: Ask| {
-            let replica = self.replica(request, ask.node, ask.purpose);
+            let replica = self.replica(request, ask.node).asked_as(ask.purpose);
             match ask.purpose {
                 Purpose::Ping => replica.ping().map(move |answer| (ask, answer.map(|()| None))).boxed(),
                 Purpose::Fallback | Purpose::Primary => {

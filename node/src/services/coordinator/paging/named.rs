@@ -6,17 +6,20 @@
 
 use std::collections::BTreeMap;
 
+use futures::{FutureExt as _, StreamExt as _, stream};
 use starling_core::fault::{self, Fault};
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
-use starling_core::paging::Purpose;
 
 use super::StepError;
 use crate::services::coordinator::{Coordinator, Request};
 
+/// Each node may send a full reply, so this number bounds the memory of a read.
+const NODES_AT_ONCE: usize = 4;
+
 impl Coordinator {
-    /// For the first of the `wanted` keys, and at least for one, the merged copies of that key's nodes.
+    /// Returns the merged copies of each key. A full reply can cut the result short, but never to zero keys.
     pub(in crate::services::coordinator) async fn read_named(
         &self,
         request: &Request,
@@ -27,17 +30,17 @@ impl Coordinator {
             nodes.iter().for_each(|node| by_node.entry(*node).or_default().push(index));
         }
         let mut merged: Vec<Option<Object>> = vec![None; wanted.len()];
-        for (node, mut asked) in by_node {
-            asked.retain(|index| *index < merged.len());
-            if asked.is_empty() {
-                continue;
-            }
+        let read = |(node, asked): (NodeId, Vec<usize>)| {
             let keys = asked.iter().map(|index| wanted[*index].0.clone()).collect();
-            let copies = Box::pin(self.replica(request, node, Purpose::Fallback).copies(keys)).await;
+            self.replica(request, node).copies(keys).map(move |copies| (node, asked, copies)).boxed()
+        };
+        let reads: Vec<_> = by_node.into_iter().map(read).collect();
+        let mut reads = stream::iter(reads).buffer_unordered(NODES_AT_ONCE);
+        while let Some((node, asked, copies)) = reads.next().await {
             let copies = copies.map_err(|failure| StepError::Lost(node, failure))?;
             merged.truncate(asked.get(copies.len()).copied().unwrap_or(usize::MAX));
             for (index, copy) in asked.into_iter().zip(copies).filter_map(|(index, copy)| Some((index, copy?))) {
-                merged[index].get_or_insert_default().merge(&copy);
+                merged.get_mut(index).into_iter().for_each(|object| object.get_or_insert_default().merge(&copy));
             }
         }
         Ok(merged)

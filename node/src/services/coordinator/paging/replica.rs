@@ -26,23 +26,29 @@ use crate::services::coordinator::{Coordinator, Request};
 use crate::support::telemetry::labels::LegCall;
 
 #[derive(Clone, Copy)]
-pub(crate) struct Replica<'a> {
+pub(crate) struct ReplicaHandle<'a> {
     coordinator: &'a Coordinator,
     request: &'a Request,
     node: NodeId,
+    /// A fallback gets less time, because the primaries are asked after it.
     purpose: Purpose,
 }
 
 impl Coordinator {
-    pub(crate) fn replica<'a>(&'a self, request: &'a Request, node: NodeId, purpose: Purpose) -> Replica<'a> {
-        Replica { coordinator: self, request, node, purpose }
+    pub(crate) fn replica<'a>(&'a self, request: &'a Request, node: NodeId) -> ReplicaHandle<'a> {
+        ReplicaHandle { coordinator: self, request, node, purpose: Purpose::Primary }
     }
 }
 
-impl<'a> Replica<'a> {
+impl<'a> ReplicaHandle<'a> {
+    pub(super) fn asked_as(self, purpose: Purpose) -> ReplicaHandle<'a> {
+        ReplicaHandle { purpose, ..self }
+    }
+
     /// The first keys of some partitions, with their outlines.
     pub async fn list(self, list: List) -> Result<ListReply, Failure> {
-        let (store, limit) = (&self.cluster().store, self.time_for_listing());
+        let store = &self.cluster().store;
+        let limit = self.time_for_listing();
         let Some(link) = self.link(Class::Bulk)? else {
             let scan = ScanLimits::new(self.request.deadline, store.wall(), Instant::now);
             return within(limit, store.read_in(list.epoch, move |store| list_partitions(store, &list, &scan))).await;
@@ -52,7 +58,8 @@ impl<'a> Replica<'a> {
     }
 
     pub async fn buckets(self) -> Result<Vec<BucketName>, Failure> {
-        let (epoch, limit) = (self.request.ring.epoch(), self.time_for_listing());
+        let epoch = self.request.ring.epoch();
+        let limit = self.time_for_listing();
         let Some(link) = self.link(Class::Bulk)? else {
             let layout = Arc::clone(self.request.ring.read());
             return within(limit, self.cluster().store.read_in(epoch, move |store| stored_buckets(store, &layout)))
@@ -64,7 +71,8 @@ impl<'a> Replica<'a> {
 
     /// The objects of the first keys, up to about `bytes`. Leaves out the keys that the node does not hold.
     pub async fn fetch(self, keys: Vec<ObjectKey>, bytes: usize) -> Result<Vec<(ObjectKey, Object)>, Failure> {
-        let (epoch, limit) = (self.request.ring.epoch(), self.time_for_listing());
+        let epoch = self.request.ring.epoch();
+        let limit = self.time_for_listing();
         let Some(link) = self.link(Class::Bulk)? else {
             let read = move |store: &Store| {
                 let objects = store.get_many(&keys, bytes)?.into_iter().collect::<Result<Vec<_>, _>>()?;
@@ -108,7 +116,8 @@ impl<'a> Replica<'a> {
 
     /// The node's copies of the first keys: at least one, and no more than fit into a reply.
     pub async fn copies(self, keys: Vec<ObjectKey>) -> Result<Vec<Option<Object>>, Failure> {
-        let (epoch, limit) = (self.request.ring.epoch(), self.time_for_read(false));
+        let epoch = self.request.ring.epoch();
+        let limit = self.time_for_read(false);
         let Some(link) = self.link(Class::Peer)? else {
             let copies = within(limit, self.cluster().store.read_copies(epoch, keys)).await?;
             return copies.into_iter().map(|copy| Ok(copy.map_err(store_failure)?.1)).collect();
@@ -124,7 +133,7 @@ impl<'a> Replica<'a> {
         link.call(self.request.trace, self.request.time_left() / 2, call).await.map(drop)
     }
 
-    /// A fifth of the time is left for the answer to the client. A fallback also leaves time for the primaries.
+    /// A fifth of the time is left for the answer to the client.
     fn time_for_listing(self) -> Duration {
         self.request.time_left().mul_f64(if self.purpose == Purpose::Primary { 0.8 } else { 0.5 })
     }

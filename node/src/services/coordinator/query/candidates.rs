@@ -36,7 +36,8 @@ impl QueryRead<'_> {
         state: &mut PageState,
     ) -> Result<Candidates, QueryError> {
         let QueryRead { node, request, query, partition, .. } = *self;
-        let (store, bucket) = (&node.cluster.store, &query.bucket);
+        let store = &node.cluster.store;
+        let bucket = &query.bucket;
         let read = ReadIndex {
             epoch: request.ring.epoch(),
             bucket: bucket.clone(),

@@ -1,7 +1,7 @@
 //! Reads the keys of a query's candidates, and checks that their merged objects have the candidates' terms (R41).
 //!
 //! A plain key is read from its fallbacks, and then from a quorum. If it does not match after that, it is also read from the
-//! other primaries that have named it (R55). So a query whose replicas agree reads each key only twice.
+//! other primaries that have named it (R55). So a key that matches costs no more than a get.
 
 use std::sync::Arc;
 
@@ -28,7 +28,8 @@ impl QueryRead<'_> {
         candidates: &[Candidate],
         step: &Candidates,
     ) -> Result<(Results<Option<Found>>, ExpiryTime), StepError> {
-        let (node, request) = (self.node, self.request);
+        let node = self.node;
+        let request = self.request;
         let of_fallbacks = candidates.iter().map(|it| (it.key.clone(), self.fallbacks_of(it, step))).collect();
         let hinted = node.read_named(request, of_fallbacks).await?;
         let mut reads = self.read_quorums(&candidates[..hinted.len()]).await?;
@@ -60,7 +61,8 @@ impl QueryRead<'_> {
     }
 
     async fn read_quorums(&self, candidates: &[Candidate]) -> Result<Results<Found>, StepError> {
-        let (node, request) = (Arc::clone(self.node), self.request.clone());
+        let node = Arc::clone(self.node);
+        let request = self.request.clone();
         let get =
             |it: &Candidate| GetRequest { r: Level::Quorum, pr: Level::Quorum, ..GetRequest::new(it.key.clone()) };
         Ok(match candidates {
@@ -88,7 +90,8 @@ impl QueryRead<'_> {
         if candidate.key.bucket().properties().uses_paxos() {
             return Vec::new();
         }
-        let (layout, direction) = (self.request.ring.read(), self.query.range.direction);
+        let layout = self.request.ring.read();
+        let direction = self.query.range.direction;
         let named =
             step.sent.iter().filter(|(_, page)| page.contains(&candidate.entry, direction)).map(|(node, _)| *node);
         distinct(named.filter(|node| !found.answer.has_merged(*node) && layout.is_primary_of(&candidate.key, *node)))

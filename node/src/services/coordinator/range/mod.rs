@@ -115,9 +115,7 @@ impl<'a> RangeRead<'a> {
         while let Some((span, limit)) = page.next_step(&mut self.clock) {
             let time_limit = self.clock.limit(page.progress.has_advanced());
             let step = in_time(time_limit, self.read_step(page, span, limit, state, admitted)).await?;
-            // A primary of 0.1.4 sends all its tombstones. Each would be read by itself if the other primaries left it out.
-            let unsettled = || step.keys.iter().filter(|(_, copies)| matches!(copies, Copies::Unsettled(_))).count();
-            if step.omitted > 0 && unsettled() > READS_AT_ONCE {
+            if step.is_cheaper_in_full() {
                 self.omit = Omit::Nothing;
                 continue;
             }
@@ -139,7 +137,8 @@ impl<'a> RangeRead<'a> {
         admitted: &mut Admitted,
     ) -> Result<Step, StepError> {
         let RangeRead { node, request, omit, .. } = *self;
-        let (ring, group) = (&request.ring, &self.get.key);
+        let ring = &request.ring;
+        let group = &self.get.key;
         let needed = self.quorum.replicas().max(self.quorum.primaries());
         let asks_all = self.is_complete && !fault::is_on(Fault::DeleteRangeFromQuorum);
         let reach = if asks_all { Reach::AllMembers { needed } } else { Reach::Quorum { needed, group } };
@@ -148,10 +147,12 @@ impl<'a> RangeRead<'a> {
             Scope::of_bucket(ring, &node.cluster.store.settings(), group.bucket(), partition..=partition, reach);
         let read = ReadRange { epoch: ring.epoch(), group: group.clone(), span, limit, detail: page.detail() };
         let gathered = node
-            .gather(request, &scope, state, &|replica, ask, _| {
+            .gather(request, &scope, state, &|replica, ask, plan| {
                 let detail = if ask.is_source { read.detail } else { Detail::Nothing };
-                // A key that a fallback lacks is no disagreement. So a fallback sends its tombstones, or a deleted value would show.
-                let omit = if ask.purpose == Purpose::Primary { omit } else { Omit::Nothing };
+                // A key that a fallback lacks is no disagreement, so a fallback has to send its tombstones. While there are
+                // hints, the primaries send theirs too, or each hinted tombstone would be read by itself.
+                let omit =
+                    if ask.purpose == Purpose::Primary && plan.hints().is_empty() { omit } else { Omit::Nothing };
                 replica.range(ReadRange { detail, ..read.clone() }, omit).boxed()
             })
             .await;
@@ -165,7 +166,8 @@ impl<'a> RangeRead<'a> {
     }
 
     async fn add_step(&self, page: &mut PageBuilder, mut step: Step) -> Result<(), StepError> {
-        let (ring, time) = (&self.request.ring, self.node.cluster.expiry_time());
+        let ring = &self.request.ring;
+        let time = self.node.cluster.expiry_time();
         let kind = ValueKind::of(ring.read(), &self.get.key);
         let context =
             |key: &ObjectKey, object: &Object| self.node.client_context(ring, key, kind.context(object, &time));

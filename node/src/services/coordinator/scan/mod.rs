@@ -74,6 +74,7 @@ impl Coordinator {
             if !clock.begin_step(Instant::now(), has_advanced) {
                 break;
             }
+            let has_warned = read.state.may_be_incomplete();
             let scanned = match in_time(clock.limit(has_advanced), read.records(&step)).await {
                 Ok(scanned) => scanned,
                 // The entries so far are valid. The next request begins with this step.
@@ -81,8 +82,13 @@ impl Coordinator {
                 Err(error) => return Err(error),
             };
             has_advanced = true;
+            // Only the step that sets the warning waits for silent members. That wait must not use up the page's time.
+            if read.state.may_be_incomplete() && !has_warned {
+                clock = page_clock(&read.request);
+            }
             let ring = &read.request.ring;
-            let (kind, time) = (ValueKind::of_bucket(ring.read(), &step.bucket), self.cluster.expiry_time());
+            let kind = ValueKind::of_bucket(ring.read(), &step.bucket);
+            let time = self.cluster.expiry_time();
             let context =
                 |key: &ObjectKey, object: &Object| self.client_context(ring, key, kind.context(object, &time));
             page.add(&step, scanned, kind, time.now, context);

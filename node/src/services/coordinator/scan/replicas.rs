@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use starling_core::ids::NodeId;
 use starling_core::name::{MAX_KEY_BYTES, ObjectKey};
-use starling_core::paging::{Purpose, Reach, Scope};
+use starling_core::paging::{Reach, Scope};
 use starling_core::report::{Failure, Refusal};
 use starling_core::token::Partition;
 use starling_proto::peer::{List, ListReply};
@@ -42,7 +42,8 @@ impl ScanRead<'_> {
     }
 
     async fn read_ahead(&mut self, step: &ScanStep, partitions: RangeInclusive<Partition>) {
-        let (node, request) = (self.node, &self.request);
+        let node = self.node;
+        let request = &self.request;
         let scope = node.scan_scope(request, step, partitions.clone());
         let list = list_of(request, step, MAX_KEYS_AHEAD);
         let Ok(replies) = node.gather_outlines(request, &scope, &mut self.state, &list).await else {
@@ -58,8 +59,10 @@ impl ScanRead<'_> {
     }
 
     async fn merge_outlines(&mut self, step: &ScanStep) -> Result<Merge, StepError> {
-        let (node, request) = (self.node, self.request.clone());
-        let (scope, own_id) = (node.scan_scope(&request, step, step.partition..=step.partition), node.cluster.id());
+        let node = self.node;
+        let request = self.request.clone();
+        let scope = node.scan_scope(&request, step, step.partition..=step.partition);
+        let own_id = node.cluster.id();
         let hints = scope.hint_holders(&*node.cluster);
         // The trees are compared before the records are read, so the records are at least as new as the trees.
         let is_equal = hints.is_empty() && self.trees.are_equal(node, &request, step, &scope.coverage).await;
@@ -94,7 +97,7 @@ impl ScanRead<'_> {
             let keys: Result<Vec<_>, _> =
                 keys.into_iter().map(|key| ObjectKey::new(step.bucket.clone(), key)).collect();
             let keys = keys.map_err(|_| StepError::Lost(node, Failure::Refused(Refusal::Damaged)))?;
-            let objects = self.node.replica(&self.request, node, Purpose::Primary).fetch(keys, step.bytes).await;
+            let objects = self.node.replica(&self.request, node).fetch(keys, step.bytes).await;
             merge.add_values(objects.map_err(|failure| StepError::Lost(node, failure))?);
         }
         Ok(merge.finish())
@@ -120,7 +123,8 @@ impl Coordinator {
 
 /// The listing has no partitions yet.
 fn list_of(request: &Request, step: &ScanStep, limit: usize) -> List {
-    let (bucket, prefix) = (step.bucket.clone(), step.prefix.clone());
+    let bucket = step.bucket.clone();
+    let prefix = step.prefix.clone();
     List { epoch: request.ring.epoch(), bucket, partitions: Vec::new(), prefix, after: key_before(&step.from), limit }
 }
 
