@@ -60,7 +60,7 @@ const SLOW_TO_FIND: [Fault; 16] = [
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
 const KNOWN_SEEDS: [(Fault, u64); 53] = [
-    (Fault::ReadBeforeSync, 52),
+    (Fault::ReadBeforeSync, 62),
     (Fault::MintAfterRestore, 35),
     (Fault::BatchFromOneBase, 80),
     (Fault::DropMarkerUnseen, 95),
@@ -81,9 +81,9 @@ const KNOWN_SEEDS: [(Fault, u64); 53] = [
     (Fault::LookUpOnce, 16),
     (Fault::ForgetAddresses, 6),
     (Fault::AcknowledgeWholeBulk, 15),
-    (Fault::ScanOwnCopy, 49),
-    (Fault::ShortRead, 3),
-    (Fault::RangeFromOneCopy, 43),
+    (Fault::ScanOwnCopy, 71),
+    (Fault::ShortRead, 4),
+    (Fault::RangeFromOneCopy, 101),
     (Fault::DeleteRangeFromQuorum, 17),
     (Fault::FeedSkipsTrimmed, 23),
     (Fault::FeedSkipsUnread, 127),
@@ -94,7 +94,7 @@ const KNOWN_SEEDS: [(Fault, u64); 53] = [
     (Fault::DropExpiredAtOnce, 5),
     (Fault::MajorityInOneLayout, 5),
     (Fault::RestartEpochs, 5),
-    (Fault::CountCopyAsVote, 4),
+    (Fault::CountCopyAsVote, 18),
     (Fault::CollectUnchosen, 4),
     (Fault::VoteWhileRebuilding, 28),
     (Fault::DamagedIsAbsent, 17),
@@ -111,7 +111,7 @@ const KNOWN_SEEDS: [(Fault, u64); 53] = [
     (Fault::TrustAnyFingerprint, 137),
     (Fault::FeedFromOneLog, 2),
     (Fault::RangeIgnoresIntent, 7),
-    (Fault::DeleteChangedObject, 2),
+    (Fault::DeleteChangedObject, 3),
     (Fault::FullDiskRefusesResolve, 2),
 ];
 
