@@ -26,7 +26,7 @@ use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use starling_core::name::BucketType;
 use starling_core::quorum::Level;
 use starling_core::range::{Direction, GroupRange};
-use starling_proto::data::PAGE_TIME;
+use starling_proto::data::{PAGE_TIME, SILENT_MEMBER_WAIT};
 use starling_proto::range::{RangeContents, RangePage, RangeRequest};
 
 pub use self::cursor::{Cursor, InvalidCursor};
@@ -230,6 +230,10 @@ impl Range {
         let (group, _) = request.range.resolve(&request.bucket).map_err(invalid)?;
         let mut context = client.request(Target::Key(group), Access::Read, timeout);
         context.patience = context.patience.max(PAGE_TIME * 3 / 2);
+        if request.options.complete {
+            // Another node would have to wait for the same silent members.
+            context.patience = context.patience.saturating_add(SILENT_MEMBER_WAIT);
+        }
         let asks_all = request.options.complete || [request.r, request.pr].contains(&Level::All);
         let is_movable = request.limit <= SHORT_RANGE && !asks_all;
         context.movable_bytes = is_movable.then_some(0);

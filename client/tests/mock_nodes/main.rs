@@ -7,6 +7,7 @@ mod denials;
 mod failover;
 mod hedging;
 mod node;
+mod ranges;
 mod regions;
 mod ring;
 mod ring_change;

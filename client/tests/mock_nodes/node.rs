@@ -311,7 +311,7 @@ impl DataService for MockNode {
     }
 
     async fn range(self, _: CallContext, _: RangeRequest) -> Result<RangePage, RequestError> {
-        unreachable!("no test calls this")
+        self.respond(RangePage::default()).await
     }
 
     async fn query(self, _: CallContext, _: QueryRequest) -> Result<QueryPage, RequestError> {

@@ -135,6 +135,7 @@ export class Router {
     const encoded = encodeHeaders({ ...headers, traceparent: this.#options.traceparent?.() ?? undefined });
     const request = { method, path, query: encodeQuery(query), headers: encoded, body, interpret, poll, ...traits };
     if (query.regions > 1) request.waitsForRegions = true;
+    request.waitsForMembers = Boolean(poll || query.complete);
     const [failures, pauses] = [[], backOff()];
     const isStrict = headers?.[FIRST_ATTEMPT] !== undefined;
     const [idempotencyKey, isTransaction] = [headers?.[IDEMPOTENCY_KEY], path === "/v1/transact"];
@@ -233,10 +234,10 @@ export class Router {
   }
 
   #start(slot, { path, query, poll, wait, waitsForRegions, ...rest }, authorization, patience, deadline) {
-    const { isWrite, isRetry, ...request } = rest;
+    const { isWrite, isRetry, waitsForMembers, ...request } = rest;
     const left = Math.max(deadline.left(), 1);
-    // The node of a poll waits for every member of the cluster, even a silent one, so the answer may be late.
-    if (poll) patience = Math.max(patience, (left * 2) / 3);
+    // For a poll or a complete range, the node waits for every member of the cluster, even a silent one.
+    if (waitsForMembers) patience = Math.max(patience, (left * 2) / 3);
     if (waitsForRegions) patience = Math.max(patience, left / 2);
     if (this.#nodes.length === 1) patience = left;
     const nodeTime = waitsForRegions ? Math.min(patience, left) : left;

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import { Client, Denied, InvalidRequest, UnexpectedAnswer } from "../src/index.js";
 
@@ -61,6 +62,17 @@ test("a delete reads a complete range, and its flag leaves the counts comparable
   assert.deepEqual([result, result.mayBeIncomplete], [{ deleted: 1, changed: 0 }, true]);
   assert.equal((await bucket.range("g").delete()).mayBeIncomplete, false);
   assert.deepEqual(queries.map((query) => query.get("complete")), ["true", null, "true", "true"]);
+});
+
+test("a delete gives its node time to wait for silent members", async () => {
+  let requests = 0;
+  function fetch(_url, { signal }) {
+    requests += 1;
+    return sleep(50, Response.json(page("", null)), { signal });
+  }
+  const client = new Client(["a.invalid", "b.invalid"], { fetch, patience: 1, timeout: 60_000 });
+  await client.ordered("b").range("g").delete();
+  assert.equal(requests, 1);
 });
 
 test("a page that an older node refuses is read again, and is flagged unless it is linearizable", async () => {

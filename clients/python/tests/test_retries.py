@@ -210,6 +210,12 @@ def test_a_slow_node_gets_half_of_the_timeout_for_an_increment(nodes):
     assert nodes.times == [0, 2.5] and nodes.requests[0].extensions["timeout"]["connect"] == 1
 
 
+def test_a_range_delete_gives_its_node_time_to_wait_for_silent_members(nodes):
+    with pytest.raises(Unavailable):
+        nodes.client("silent", "silent").ordered("b").range("g").delete()
+    assert nodes.times[:2] == pytest.approx([0, 5 * 2 / 3])
+
+
 def test_an_update_without_an_increment_is_retried_like_a_put(nodes):
     with pytest.raises(OutcomeUnknown):
         nodes.client("outcome_unknown").maps("b").update("k", set={"coupon": "X"}, remove="figs")

@@ -89,6 +89,8 @@ counters! {
     records_scrubbed,
     /// Read repairs sent to stale replicas.
     read_repairs,
+    /// Pages of listings, scans, queries and complete ranges that may have missed acknowledged keys.
+    incomplete_pages,
     /// Keys that ranges have read one by one, mostly because their replicas differed.
     range_keys_reread,
     /// Deleted and expired keys that ranges have read and left out.

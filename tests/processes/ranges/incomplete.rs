@@ -14,7 +14,10 @@ async fn a_range_delete_warns_in_every_interface_while_a_zone_is_cut_off_and_fin
     let bucket = cluster.client_reaching(&[2, 3]).await.ordered("b").unwrap();
     cluster.cut(&ZONE);
     cluster.http(ZONE[0]).put("/types/ordered/buckets/b/keys/g%2Flate", "figs").await.expect(204);
+    let flagged = async |index| cluster.http(index).metric("starling_incomplete_pages_total").await as u64;
+    assert_eq!(flagged(2).await + flagged(3).await, 0);
     assert!(bucket.range("g").delete().await.unwrap().may_be_incomplete);
+    assert!(flagged(2).await + flagged(3).await > 0);
     assert!(bucket.range("g").complete_count().await.unwrap().may_be_incomplete);
     assert!(!bucket.range("g").await.unwrap().may_be_incomplete, "an ordinary range does not check");
     assert_eq!(cluster.http(2).delete(RANGE).await.expect(200).json()["may_be_incomplete"], true);

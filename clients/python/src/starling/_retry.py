@@ -422,9 +422,10 @@ def _answer_patience(request: Request, patience: float, left: float) -> float:
     """How long to wait for the answer.
 
     The time allows for a large body that is still in transit, but leaves a third of the remaining time for another
-    node. A poll gets all of that time, because its node waits for every member of the cluster, even a silent one.
+    node. A poll or a complete range gets all of that time, because its node waits for every member of the cluster, even
+    a silent one.
     """
-    if request.poll:
+    if request.poll or "complete" in request.query:
         return max(patience, left * 2 / 3)
     if request.has_increment:
         patience = max(patience, left / 2)

@@ -18,7 +18,7 @@ use starling_core::paging::{
     StepMachine, Uncovered,
 };
 use starling_core::report::{Failure, Refusal};
-use starling_proto::data::{PAGE_TIME, RequestError};
+use starling_proto::data::{PAGE_TIME, RequestError, SILENT_MEMBER_WAIT};
 use starling_proto::hello::Class;
 
 use self::replica::ReplicaHandle;
@@ -28,8 +28,6 @@ use crate::services::coordinator::{Coordinator, MAX_HEDGE_DELAY, Request};
 
 /// A node is slow after this time, in a step that asks all primaries anyway. Such steps have no usual duration.
 pub(super) const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(250);
-/// A member that is silent for this long, or for half of the request's time, counts as unreachable.
-const WARN_AFTER: Duration = Duration::from_secs(2);
 
 /// Makes the call of a step to one node.
 type Read<'a, 'f, T> = &'f (dyn Fn(ReplicaHandle<'a>, Ask, &Plan<'_>) -> BoxFuture<'a, Result<T, Failure>> + Sync + 'f);
@@ -80,7 +78,9 @@ impl Coordinator {
     ) -> Gathered<T> {
         loop {
             let plan = Plan::new(scope, &*self.cluster, page);
+            let has_warned = page.may_be_incomplete();
             let gathered = self.run_step(request, &plan, page, read).await;
+            self.counters.incomplete_pages.add(u64::from(page.may_be_incomplete() && !has_warned));
             let may_succeed = |uncovered: &Uncovered| {
                 uncovered.is_worth_repeating || scope.hint_holders(&*self.cluster) != gathered.hints
             };
@@ -170,7 +170,7 @@ impl Coordinator {
             Reach::Quorum { .. } | Reach::Query if self.hedges.earn() => self.usual_delay(plan).min(MAX_HEDGE_DELAY),
             Reach::Quorum { .. } | Reach::Query => MAX_HEDGE_DELAY,
         };
-        Patience { slow_after: slow_after.min(half), warn_after: WARN_AFTER.min(half) }
+        Patience { slow_after: slow_after.min(half), warn_after: SILENT_MEMBER_WAIT.min(half) }
     }
 
     fn usual_delay(&self, plan: &Plan<'_>) -> Duration {
