@@ -10,7 +10,7 @@ use crate::arguments::{SingleRun, Trial};
 use crate::campaign::{jobs, run_on_threads, run_seeds};
 
 /// Deliberate faults that need coincidences too rare for the simulator, each with the test that finds it instead.
-const FOUND_BY_OTHER_TESTS: [(Fault, &str); 24] = [
+const FOUND_BY_OTHER_TESTS: [(Fault, &str); 22] = [
     (Fault::ForgetSilentForward, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetRoundsOver, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetfulAcceptor, "core/tests/deliberate_faults.rs"),
@@ -21,8 +21,6 @@ const FOUND_BY_OTHER_TESTS: [(Fault, &str); 24] = [
     (Fault::WriteOfOldEpoch, "storage/tests/store/ring_change.rs"),
     (Fault::CountUnrecordedRun, "node/tests/in_memory.rs"),
     (Fault::BulkReadOwnCopy, "node/tests/coordinator/bulk_reads.rs"),
-    (Fault::DropNamedKey, "tests/processes/indexes/faults.rs"),
-    (Fault::TrustOmittedTombstones, "core/tests/range.rs"),
     (Fault::CopyDueTombstone, "core/tests/deliberate_faults.rs"),
     (Fault::SurveyOnce, "core/tests/deliberate_faults.rs"),
     (Fault::SurveyWithoutFence, "core/tests/deliberate_faults.rs"),
@@ -59,7 +57,7 @@ const SLOW_TO_FIND: [Fault; 16] = [
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 53] = [
+const KNOWN_SEEDS: [(Fault, u64); 55] = [
     (Fault::ReadBeforeSync, 62),
     (Fault::MintAfterRestore, 35),
     (Fault::BatchFromOneBase, 80),
@@ -85,6 +83,8 @@ const KNOWN_SEEDS: [(Fault, u64); 53] = [
     (Fault::ShortRead, 4),
     (Fault::RangeFromOneCopy, 101),
     (Fault::DeleteRangeFromQuorum, 17),
+    (Fault::DropNamedKey, 5),
+    (Fault::TrustOmittedTombstones, 5),
     (Fault::FeedSkipsTrimmed, 23),
     (Fault::FeedSkipsUnread, 127),
     (Fault::FeedSkipsReaped, 39),

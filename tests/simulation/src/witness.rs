@@ -108,6 +108,7 @@ pub struct Witness {
     confirmed_drops: BTreeMap<(usize, ObjectKey), Clock>,
     /// When each node last removed a record or lost its disk.
     last_removals: BTreeMap<usize, SimTime>,
+    last_disk_loss: Option<SimTime>,
     node_indexes: BTreeMap<NodeId, usize>,
     identities: Vec<Identity>,
     ledger: Arc<Mutex<Ledger>>,
@@ -181,6 +182,7 @@ impl Witness {
             originals: BTreeMap::new(),
             confirmed_drops: BTreeMap::new(),
             last_removals: BTreeMap::new(),
+            last_disk_loss: None,
             node_indexes: identities.iter().enumerate().map(|(index, identity)| (identity.node, index)).collect(),
             identities: identities.to_vec(),
             ledger,
@@ -350,6 +352,7 @@ impl Witness {
     /// Remembers the contents of a disk that is about to be lost.
     fn disk_lost(&mut self, host: HostId) -> LostDisks {
         self.last_removals.insert(host.0, time::now());
+        self.last_disk_loss = Some(time::now());
         self.strict.disk_lost(host);
         let disk = &self.disks[host.0];
         let mut clocks = disk.lost_clocks();

@@ -22,6 +22,8 @@ const SETUP: Duration = Duration::from_secs(4);
 /// The setup time of a run with early faults. These faults occur during the first [`EARLY_FAULTS`] of the setup.
 const SETUP_WITH_FAULTS: Duration = Duration::from_secs(45);
 const EARLY_FAULTS: Duration = Duration::from_secs(8);
+/// The indexes exist after this much of the load. Creating one needs a majority of the members.
+const INDEX_CREATION: Duration = Duration::from_secs(3);
 /// The ring never shrinks below this size, so that each key keeps three replicas.
 const MIN_MEMBERS: usize = 3;
 
@@ -194,8 +196,8 @@ impl Scenario {
         self.faults.push(self.until_load_end(start, InjectedFault::MembershipChange { joins, leaves }));
     }
 
-    /// In a quarter of the runs, only two members run during the first half of the load. One or both go down as the others
-    /// return. Acknowledged writes are then on only one running node, or on none (R55, R56).
+    /// In a quarter of the runs, only two members run for a while. One or both go down as the others return. Acknowledged
+    /// writes are then on only one running node, or on none (R55, R56).
     fn add_missed_writes(&mut self, rng: &mut SimRng) {
         if self.members <= MIN_MEMBERS || !rng.random_bool(0.25) {
             return;
@@ -203,14 +205,14 @@ impl Scenario {
         let mut members: Vec<HostId> = (0..self.members).map(HostId).collect();
         members.shuffle(rng);
         let (writers, absent) = members.split_at(2);
-        let duration = self.load / 2;
+        let duration = (self.load - INDEX_CREATION) / 2;
         let kill = |node: &HostId, start| ScheduledFault {
             number: 0,
             start,
             duration,
             fault: InjectedFault::Kill { node: *node },
         };
-        let start = self.load_start();
+        let start = self.load_start() + INDEX_CREATION;
         self.faults = absent.iter().map(|node| kill(node, start)).collect();
         let killed = if rng.random_bool(0.7) { &writers[..1] } else { writers };
         self.faults.extend(killed.iter().map(|node| kill(node, start + duration)));

@@ -52,6 +52,8 @@ impl Scenario {
         }
         if workload::has_transactions() {
             self.add_faults_during_commits(rng);
+        } else if workload::is_ordered() {
+            self.add_unchosen_tombstones(&mut rng_for(self.seed, "unchosen tombstones"));
         }
         let allows_damage =
             !self.faults.iter().any(|ScheduledFault { fault, .. }| fault.loses_data() || fault.is_permanent());
@@ -76,6 +78,19 @@ impl Scenario {
         let nodes = (0..self.nodes).filter(|node| *node != spared).map(HostId).collect();
         let duration = Duration::from_millis(rng.random_range(1_000..6_000));
         self.add(self.any_start(duration, rng), duration, InjectedFault::WriteStall { nodes });
+    }
+
+    /// In a quarter of the runs, one member stores none of the first values. Then only one member accepts proposals. So a
+    /// majority may show no value for a key whose delete is not chosen (R57).
+    fn add_unchosen_tombstones(&mut self, rng: &mut SimRng) {
+        if !rng.random_bool(0.25) {
+            return;
+        }
+        let mut members: Vec<HostId> = (0..self.members).map(HostId).collect();
+        members.shuffle(rng);
+        let step = Duration::from_secs(4);
+        self.add(Duration::ZERO, step * 2, InjectedFault::WriteStall { nodes: [members[0]].into() });
+        self.add(step, step, InjectedFault::WriteStall { nodes: members[2..].iter().copied().collect() });
     }
 
     /// The nodes are back while the rounds that they have promised are still running.

@@ -21,10 +21,8 @@ use crate::kernel::time::{self, SimTime};
 use crate::names;
 use crate::workload::MAJORITY;
 
-const REMOVAL: Excuse = Excuse(
-    "missing match: a node has removed a record or lost its disk during the page",
-    Ceiling { percent: 10, times: 5 },
-);
+const LOST_DISK: Excuse =
+    Excuse("missing match: a node has lost its disk during the page", Ceiling { percent: 10, times: 5 });
 const NEW_MODE: Excuse =
     Excuse("missing match: the sibling mode of its bucket has changed", Ceiling { percent: 10, times: 10 });
 const RETRIED: Excuse = Excuse(
@@ -123,7 +121,7 @@ impl Witness {
 
     fn excuse_of_missing(&self, key: &ObjectKey, value: &Sibling, sent: SimTime) -> Option<Excuse> {
         let excuses = [
-            (REMOVAL, self.last_removals.values().any(|at| *at >= sent)),
+            (LOST_DISK, self.last_disk_loss >= Some(sent)),
             (NEW_MODE, self.fixed_kind(key).is_none()),
             (RETRIED, self.times_applied(key, value.request) > 1),
         ];

@@ -8,7 +8,7 @@ mod direct;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures::future::{join, join_all};
+use futures::future::{join, join_all, join3};
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use starling_checker::{Answer, Call, Expected, Session, StrictOperation};
@@ -26,7 +26,7 @@ use crate::kernel::network::NetworkHandle;
 use crate::kernel::rng::{SimRng, rng_for};
 use crate::kernel::time::{self, SimTime};
 use crate::names;
-use crate::scenario::Scenario;
+use crate::scenario::{InjectedFault, Scenario, ScheduledFault};
 use crate::transcript::Transcript;
 
 pub const STRICT_TTL: Duration = Duration::from_millis(700);
@@ -127,7 +127,42 @@ impl StrictClient {
         for key in quiet_keys(&self.log.workload) {
             quiet.push(self.use_quiet_key(&client, key));
         }
-        join(self.use_busy_keys(&client), join_all(quiet)).await;
+        let mut stalls = Vec::new();
+        for scheduled in self.scenario.faults.iter().filter(|_| is_ordered()) {
+            if matches!(scheduled.fault, InjectedFault::WriteStall { .. }) {
+                stalls.push(self.use_stall(&client, scheduled));
+            }
+        }
+        join3(self.use_busy_keys(&client), join_all(quiet), join_all(stalls)).await;
+    }
+
+    /// A write stall leaves deletes half done, and a range must not take them for chosen (R57).
+    async fn use_stall(&self, client: &Client, stall: &ScheduledFault) {
+        let rng = &mut rng_for(self.scenario.seed, &format!("client {} in stall at {}", self.number, stall.start.0));
+        let writes =
+            quiet_keys(&self.log.workload).into_iter().map(|key| self.write_in_stall(client, stall.start, key));
+        let read = async {
+            while time::now() < stall.start + stall.duration
+                && self.wait_until((time::now() + BEAT).max(stall.start)).await
+            {
+                self.read_range(client, rng).await;
+            }
+        };
+        join(join_all(writes), read).await;
+    }
+
+    /// The first client fills the quiet registers in a stall that begins with the load, and deletes them in each later stall.
+    async fn write_in_stall(&self, client: &Client, start: SimTime, key: ObjectKey) {
+        let (expected, timeout) = (Expected::Anything, Duration::from_secs(1));
+        if self.number == 0 && self.wait_until(start + BEAT).await {
+            let call = if start == self.scenario.load_start() {
+                Call::Put { value: self.log.workload.next_value(), expected, has_ttl: false }
+            } else {
+                Call::Delete { expected }
+            };
+            let mut session = self.log.workload.session(self.session());
+            self.note_step(&session.perform(client, &key, call, timeout).await, timeout);
+        }
     }
 
     async fn use_busy_keys(&self, client: &Client) {
