@@ -7,9 +7,10 @@ use bytes::Bytes;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 use proptest::sample::select;
+use starling_core::codec;
 use starling_core::ids::NodeId;
 use starling_core::name::{BucketName, BucketType, MAX_KEY_BYTES, ObjectKey};
-use starling_core::object::Object;
+use starling_core::object::{BorrowedObject, Object};
 use starling_core::range::{
     Copies, Direction, GroupRange, InvalidRange, Omit, Progress, RangeRecord, Reply, Span, SparsePage, StepEnd, compare,
 };
@@ -54,6 +55,10 @@ fn record(key: &Bytes, object: &Object) -> RangeRecord {
     RangeRecord { key: key.clone(), fingerprint, object: Some(object.clone()), held: None }
 }
 
+fn borrowed(encoded: &[u8]) -> BorrowedObject<'_> {
+    codec::decode(encoded, encoded.len(), "an object").unwrap()
+}
+
 /// The third replica is a fallback. The others leave out tombstones.
 fn reply(node: u64, (records, most): &Replica, span: &Span) -> Reply {
     let mut found: Vec<_> = records.iter().filter(|(key, _)| (&span.from..&span.until).contains(key)).collect();
@@ -61,7 +66,8 @@ fn reply(node: u64, (records, most): &Replica, span: &Span) -> Reply {
     let omit = if node < 2 { Omit::Tombstones } else { Omit::Nothing };
     let mut page = SparsePage::default();
     for (key, object) in found {
-        match omit.check(object, None, || Token::of_parts(&bucket(BucketType::Ordered), key)) {
+        match omit.check(&borrowed(&codec::encode(object)), None, || Token::of_parts(&bucket(BucketType::Ordered), key))
+        {
             Some(token) => page.omit(token, None),
             None => page.sent.records.push_back(record(key, object)),
         }
@@ -163,8 +169,9 @@ fn equal_copies_of_a_strict_key_count_only_with_the_votes_of_a_majority() {
 fn a_strict_tombstone_is_left_out_only_with_a_sufficient_vote_for_its_own_ballot() {
     let ballot = Ballot::default().plus(2);
     let tombstone = Register::open(BucketType::OrderedStrict, &Object::default(), MOMENT).unwrap().into_object(ballot);
+    let encoded = codec::encode(&tombstone);
     let is_omitted =
-        |vote, token| Omit::ChosenTombstones { voters: 2 }.check(&tombstone, vote, || Token(token)).is_some();
+        |vote, token| Omit::ChosenTombstones { voters: 2 }.check(&borrowed(&encoded), vote, || Token(token)).is_some();
     assert!(is_omitted(Some(Vote { ballot, needed: 2 }), 1));
     assert!(!is_omitted(Some(Vote { ballot, needed: 2 }), 64), "one in 64 is always sent");
     assert!(!is_omitted(None, 1));

@@ -20,7 +20,7 @@ use starling_core::dot_generator::OwnCounter;
 use starling_core::ids::NodeId;
 use starling_core::object::{BorrowedObject, InvalidObject, Object};
 use starling_core::options::{EncodedOptions, InvalidOption};
-use starling_core::replica::Record;
+use starling_core::replica::{Record, RecordOptions};
 use starling_core::ring::Epoch;
 use starling_core::tombstone_gc::RoundId;
 use starling_core::tree::ReplicationClass;
@@ -38,6 +38,48 @@ pub(crate) type Body<'a> = (Option<ReplicationClass>, Option<RoundId>, Option<Ep
 type Fields<'a> = (BorrowedObject<'a>, Option<OwnCounter>, BTreeSet<NodeId>, BTreeSet<NodeId>);
 /// The start of a [`Body`]. An object begins with its clock.
 type Head = (Option<ReplicationClass>, Option<RoundId>, Option<Epoch>, Clock);
+
+/// A record whose values are still in the buffer. A reader that skips it saves building an [`Object`].
+pub(crate) struct BorrowedRecord<'a> {
+    body: Body<'a>,
+    pub options: RecordOptions,
+}
+
+impl<'a> BorrowedRecord<'a> {
+    pub fn read(bytes: &'a [u8]) -> Result<BorrowedRecord<'a>, StoreError> {
+        BorrowedRecord::decode(bytes).map_err(damaged)
+    }
+
+    pub fn object(&self) -> &BorrowedObject<'a> {
+        let (.., (object, ..)) = &self.body;
+        object
+    }
+
+    /// Copies the values, or leaves them out.
+    pub fn into_object(self, has_values: bool) -> Result<Object, StoreError> {
+        let own = |value: &[u8]| if has_values { Bytes::copy_from_slice(value) } else { Bytes::new() };
+        Ok(self.into_record(own).map_err(damaged)?.object)
+    }
+
+    fn decode(bytes: &'a [u8]) -> Result<BorrowedRecord<'a>, UnreadableRecord> {
+        let (&format, rest) = bytes.split_first().ok_or(UnreadableRecord::Empty)?;
+        let (body, options): (Body, EncodedOptions) = match format {
+            WITHOUT_OPTIONS => (decode_body(rest)?, EncodedOptions::default()),
+            WITH_OPTIONS => decode_body(rest)?,
+            _ => {
+                let body = compat::decode_old_record(format, rest).ok_or(UnreadableRecord::NewerFormat(format))?;
+                (body?, EncodedOptions::default())
+            }
+        };
+        Ok(BorrowedRecord { body, options: options.decode().map_err(InvalidObject::Option)? })
+    }
+
+    fn into_record(self, own: impl Fn(&[u8]) -> Bytes) -> Result<Record, UnreadableRecord> {
+        let (class, marked_by, hinted_in, (object, own_counter, hints_for, confirmed_by)) = self.body;
+        let (object, options) = (object.into_object(own)?, self.options);
+        Ok(Record { object, own_counter, hints_for, confirmed_by, hinted_in, class, marked_by, options })
+    }
+}
 
 /// A record that this build cannot read.
 #[derive(Debug, thiserror::Error)]
@@ -77,16 +119,12 @@ fn encode_with(record: &Record, options: Option<&impl Serialize>) -> Bytes {
 
 /// A record that was read from the store. Its values share the memory of `bytes`.
 pub(crate) fn read(bytes: &Bytes) -> Result<Record, StoreError> {
-    decode_with(bytes, |value| bytes.slice_ref(value)).map_err(damaged)
+    BorrowedRecord::read(bytes)?.into_record(|value| bytes.slice_ref(value)).map_err(damaged)
 }
 
 /// Like [`read`], for the object's outline alone.
 pub(crate) fn read_outline(bytes: &[u8]) -> Result<Object, StoreError> {
-    Ok(read_without_values(bytes)?.object)
-}
-
-pub(crate) fn read_without_values(bytes: &[u8]) -> Result<Record, StoreError> {
-    decode_with(bytes, |_value| Bytes::new()).map_err(damaged)
+    BorrowedRecord::read(bytes)?.into_object(false)
 }
 
 /// The clock, without decoding the rest. None if the record has another format or a damaged start; [`read`] handles those.
@@ -97,23 +135,7 @@ pub(crate) fn read_clock(bytes: &[u8]) -> Option<Clock> {
 }
 
 pub(crate) fn decode(bytes: &[u8]) -> Result<Record, UnreadableRecord> {
-    decode_with(bytes, Bytes::copy_from_slice)
-}
-
-fn decode_with(bytes: &[u8], own: impl Fn(&[u8]) -> Bytes) -> Result<Record, UnreadableRecord> {
-    let (&format, rest) = bytes.split_first().ok_or(UnreadableRecord::Empty)?;
-    let (body, options): (Body, EncodedOptions) = match format {
-        WITHOUT_OPTIONS => (decode_body(rest)?, EncodedOptions::default()),
-        WITH_OPTIONS => decode_body(rest)?,
-        _ => {
-            let body = compat::decode_old_record(format, rest).ok_or(UnreadableRecord::NewerFormat(format))?;
-            (body?, EncodedOptions::default())
-        }
-    };
-    let (class, marked_by, hinted_in, (object, own_counter, hints_for, confirmed_by)) = body;
-    let options = options.decode().map_err(InvalidObject::Option)?;
-    let object = object.into_object(own)?;
-    Ok(Record { object, own_counter, hints_for, confirmed_by, hinted_in, class, marked_by, options })
+    BorrowedRecord::decode(bytes)?.into_record(Bytes::copy_from_slice)
 }
 
 pub(crate) fn decode_body<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, DecodeError> {

@@ -13,10 +13,9 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::ReplicaPage;
-use crate::object::Object;
+use crate::object::BorrowedObject;
 use crate::strict::{Ballot, Involvement, Vote};
 use crate::token::Token;
-use crate::wall::WallTime;
 
 /// One tombstone in this many is sent anyway. All replicas choose the same ones, so their stretches are short and equal, and a
 /// page without live keys has a place to end.
@@ -54,18 +53,21 @@ pub struct SparsePage {
 impl Omit {
     /// The token of the record's key if the record may be left out. For a chosen tombstone, the caller must also check that it
     /// has promised no higher ballot.
-    pub fn check(self, object: &Object, vote: Option<Vote>, token: impl FnOnce() -> Token) -> Option<Token> {
+    pub fn check(
+        self,
+        object: &BorrowedObject<'_>,
+        vote: Option<Vote>,
+        token: impl FnOnce() -> Token,
+    ) -> Option<Token> {
         let is_proven = match self {
             Omit::Nothing => false,
             Omit::Tombstones => true,
             Omit::ChosenTombstones { voters } => {
-                vote.is_some_and(|vote| vote.ballot == Ballot::of(object) && vote.needed <= voters)
-                    && Involvement::of(object) != Involvement::Intent
+                vote.is_some_and(|vote| vote.ballot == Ballot::in_clock(object.clock()) && vote.needed <= voters)
+                    && Involvement::in_second_sibling(object.second_sibling()) != Involvement::Intent
             }
         };
-        (is_proven && !object.may_be_present(WallTime(0)))
-            .then(token)
-            .filter(|token| !token.0.is_multiple_of(SENT_ONE_IN))
+        (is_proven && !object.has_value()).then(token).filter(|token| !token.0.is_multiple_of(SENT_ONE_IN))
     }
 }
 

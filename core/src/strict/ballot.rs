@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::clock::History;
+use crate::clock::{Clock, History};
 use crate::fault::{self, Fault};
 use crate::ids::{Birth, DirectoryId};
 use crate::object::Object;
@@ -26,7 +26,11 @@ pub struct Ballot(pub u64);
 impl Ballot {
     /// The ballot under which a strict object was proposed.
     pub fn of(object: &Object) -> Ballot {
-        Ballot(object.clock().counter(&VALUE))
+        Ballot::in_clock(object.clock())
+    }
+
+    pub fn in_clock(clock: &Clock) -> Ballot {
+        Ballot(clock.counter(&VALUE))
     }
 
     pub fn epoch(self) -> Epoch {

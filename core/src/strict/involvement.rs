@@ -3,7 +3,7 @@
 use super::ballot::{RECEIPTS, VALUE};
 use super::register::decode_bookkeeping;
 use super::{Register, Version};
-use crate::clock::Clock;
+use crate::clock::{Clock, Dot};
 use crate::codec::DecodeError;
 use crate::fault::{self, Fault};
 use crate::object::{Object, Sibling};
@@ -25,11 +25,13 @@ pub enum Involvement {
 impl Involvement {
     /// Takes an object of any bucket type.
     pub fn of(object: &Object) -> Involvement {
-        let Some(second) = object.siblings().get(1).filter(|second| second.dot.history == RECEIPTS) else {
-            return Involvement::None;
-        };
+        Involvement::in_second_sibling(object.siblings().get(1).map(|second| (second.dot, second.value_hash)))
+    }
+
+    pub(crate) fn in_second_sibling(second: Option<(Dot, ValueHash)>) -> Involvement {
+        let Some((_, mark)) = second.filter(|(dot, _)| dot.history == RECEIPTS) else { return Involvement::None };
         let marked = [Involvement::Finished, Involvement::OpenCommits, Involvement::Intent];
-        marked.into_iter().find(|known| known.mark() == second.value_hash).unwrap_or(Involvement::None)
+        marked.into_iter().find(|known| known.mark() == mark).unwrap_or(Involvement::None)
     }
 
     pub fn is_unfinished(self) -> bool {

@@ -13,7 +13,8 @@ use starling_core::wall::WallTime;
 use super::Store;
 use crate::engine::Space;
 use crate::error::StoreError;
-use crate::{keys, outlines, record};
+use crate::record::BorrowedRecord;
+use crate::{keys, outlines};
 
 /// A page ends once its records have this size. A larger record is sent without its object.
 const PAGE_BYTES: usize = 1 << 20;
@@ -93,22 +94,20 @@ struct PageReader<'a> {
 
 impl PageReader<'_> {
     fn add(&mut self, key: &[u8], encoded: &[u8]) -> Result<(), StoreError> {
-        let has_values = self.detail == Detail::Object && encoded.len() <= PAGE_BYTES;
-        let record = match has_values {
-            true => record::read(&Bytes::copy_from_slice(encoded))?,
-            false => record::read_without_values(encoded)?,
-        };
-        let (object, vote) = (record.object, record.options.vote);
-        // A page ends with a record that it sends. That should be a record which the other replicas send too, but keys can be
-        // chosen so that no such record comes.
+        let record = BorrowedRecord::read(encoded)?;
+        let (stored, vote) = (record.object(), record.options.vote);
+        // A page can end only at a record that it sends, ideally one that the other replicas send too. A client could
+        // choose keys whose tombstones are all omitted, so at twice the usual size the next record is sent anyway.
         let is_last = self.bytes >= 2 * PAGE_BYTES;
-        if !is_last && let Some(token) = self.omit.check(&object, vote, || Token::of_parts(self.bucket, key)) {
-            let chosen = matches!(self.omit, Omit::ChosenTombstones { .. }).then(|| Ballot::of(&object));
+        if !is_last && let Some(token) = self.omit.check(stored, vote, || Token::of_parts(self.bucket, key)) {
+            let chosen = matches!(self.omit, Omit::ChosenTombstones { .. }).then(|| Ballot::in_clock(stored.clock()));
             self.voted.extend(chosen.map(|ballot| (token, ballot)));
             self.page.omit(token, chosen);
             self.bytes += OMITTED_BYTES;
             return Ok(());
         }
+        let has_values = self.detail == Detail::Object && encoded.len() <= PAGE_BYTES;
+        let object = record.into_object(has_values)?;
         self.room = self.room.saturating_sub(usize::from(object.may_be_present(self.now)));
         self.bytes += key.len() + encoded.len() + RECORD_OVERHEAD;
         self.page.sent.has_more = self.room == 0 || self.bytes >= PAGE_BYTES;
