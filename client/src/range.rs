@@ -182,7 +182,7 @@ impl Range {
     /// The errors of a get. A [complete](Range::complete) range is refused: use [`Range::complete_count`].
     pub async fn count(self) -> Result<u64, Error> {
         if self.request.options.complete {
-            return Err(invalid("a number cannot say that it may be incomplete: use `complete_count`").into());
+            return Err(invalid("`count` cannot return the flag `may_be_incomplete`: use `complete_count`").into());
         }
         Ok(self.count_pages().await?.found)
     }

@@ -125,7 +125,7 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// Whether the object includes this node's copy. That need not hold for a read that waits for its repair.
+    /// Whether the object includes this node's copy. The result is unreliable for a read with `wait_for_repair`.
     pub fn has_merged(&self, node: NodeId) -> bool {
         let has_replied = |report: &ReplicaReport| matches!(report.outcome, Outcome::Found { .. } | Outcome::NotFound);
         self.replicas.iter().any(|report| report.node == node && has_replied(report))

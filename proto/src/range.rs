@@ -31,7 +31,7 @@ pub struct RangeRequest {
 starling_core::options! {
     pub struct RangeOptions {
         /// Asks every member, so that the page has every acknowledged key or says that it may be incomplete. An older node
-        /// ignores this, so the page [confirms](RangePageOptions::may_be_incomplete) it.
+        /// ignores this option, and its page has no [`RangePageOptions::may_be_incomplete`].
         optional 1 => pub complete: bool,
     }
 }

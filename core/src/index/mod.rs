@@ -4,13 +4,14 @@
 //! order. An *entry* is a [`Term`] followed by a key. Indexes are local: each node has the entries of its own records, and
 //! changes them in the same batch as the record ([`EntryChanges`]). The definitions are in the [`Catalog`].
 //!
-//! A query is read in steps, like a [range](crate::range):
+//! A query is a [paged read](crate::paging) with these steps:
 //!
 //! 1. The nodes send their next entries in the [`TermRange`]. The nodes that have built the index must include a majority
 //!    of each partition's primaries (R40).
 //! 2. [`EntryPage::merge`] combines these *candidates*, up to the first point where a node has stopped early (R39).
 //! 3. Each candidate's key is read like a get, and must still have the term ([`Source::matches`], R41). Comparing entries
-//!    would not be enough, because a newer replica has no entry with which to contradict an older replica.
+//!    would not be enough, because a newer replica has no entry with which to contradict an older replica. Before a
+//!    plain key is rejected, it is also read from the nodes that have sent its entry (R55).
 //!
 //! `docs/internals/indexes.md` gives the reasons.
 

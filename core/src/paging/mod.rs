@@ -10,8 +10,11 @@
 //!    the members that have not answered could form a write quorum ([`crate::completeness`]). The machine waits for a slow
 //!    node only while that node's answer would change one of these two results.
 //! 4. The merge ends at the [`Horizon`], the first point where a node has stopped early (R39).
-//! 5. A key whose value the replies do not settle is read by itself, from a quorum and from the nodes that have named it
-//!    (R55). If such a node fails, the step is repeated without that node ([`PageState::exclude`]).
+//! 5. If the replies do not settle a key's value, the key is read separately. It is read from a quorum, and from the
+//!    nodes that have *named* it, which means sent it in their replies (R55). If such a node fails, the step is
+//!    repeated without that node ([`PageState::exclude`]).
+//!
+//! A step *warns* by marking its page as possibly incomplete ([`PageState::may_be_incomplete`]).
 //!
 //! Steps follow each other until the page is full, or its [`PageClock`] has run out.
 

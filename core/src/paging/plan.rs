@@ -60,7 +60,8 @@ pub struct Scope<'a> {
 pub enum Purpose {
     Fallback,
     Primary,
-    /// Gossip says that the node has no hints. The ping shows that the node is not cut off, so that gossip is current.
+    /// Gossip says that the node has no hints. That may be outdated if the node is cut off, so a ping checks that the
+    /// node is reachable.
     Ping,
 }
 
@@ -115,7 +116,8 @@ impl<'a> Scope<'a> {
         Scope { ring, coverage, reach: Reach::Listing, has_fallbacks: true, quorums }
     }
 
-    /// A node is a holder for a primary only if that primary has a partition of which the node is no primary.
+    /// The nodes that may hold hints for each primary. A holder is included only if the scope has a partition where it
+    /// is a fallback for that primary.
     pub fn hint_holders(&self, peers: &impl Peers) -> HintHolders {
         if !self.has_fallbacks {
             return HintHolders::new();
@@ -144,7 +146,8 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// How many of the first primaries send values. Without a spare primary, a second source stands in for a failed one.
+    /// How many of the first primaries send values. A complete range asks all primaries at once, so no spare primary
+    /// can replace a failed source. It therefore gets values from two primaries.
     pub(super) fn sources(&self) -> usize {
         if matches!(self.reach, Reach::AllMembers { .. }) { 2 } else { 1 }
     }
@@ -210,7 +213,8 @@ impl<'a> Plan<'a> {
         self.scope.coverage.partitions().filter(is_wanted).collect()
     }
 
-    /// The nodes without whose hints a primary does not count. A node that is joining or leaving affects only the warning.
+    /// The holders of hints that must answer before this primary counts. A holder that is joining or leaving is not
+    /// required, and affects only the warning.
     pub(super) fn required_holders(&self, primary: NodeId) -> impl Iterator<Item = NodeId> {
         let are_required = matches!(self.scope.reach, Reach::Listing | Reach::Query);
         let holders = self.hints.get(&primary).filter(|_| are_required).into_iter().flatten().copied();

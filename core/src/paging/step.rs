@@ -169,8 +169,8 @@ impl<'a> StepMachine<'a> {
                 && (self.page.awaits_all_fallbacks || self.is_worth_waiting(now, will_be_asked)))
     }
 
-    /// A punctual primary is awaited even if the step does not need it, because it may have writes with a lower quorum. A
-    /// step that fails awaits all nodes, so that its error tells the reasons.
+    /// A primary that is not slow yet is awaited even if the step does not need it, because it may have writes that
+    /// were acknowledged at a lower quorum. A failing step awaits all nodes, so that its error has each node's reason.
     fn awaits_primaries(&self, now: Duration) -> bool {
         self.any(|call| call.state == State::Pending && call.planned.purpose == Purpose::Primary)
             || (self.any(Call::is_open)
@@ -218,7 +218,8 @@ impl<'a> StepMachine<'a> {
         self.slow_at = now + self.patience.slow_after;
     }
 
-    /// A build ends soon. So a step is refused if only the nodes that are building may hide writes.
+    /// If the step would warn only because some nodes are still building the index, it is refused instead. A build ends
+    /// soon, and a retry then gets a complete page.
     fn end(&mut self) -> Result<(), Uncovered> {
         let grade = self.grade(|_| false);
         let is_building = |call: &Call| call.state == State::Ended(Outcome::Building);
@@ -245,7 +246,7 @@ impl<'a> StepMachine<'a> {
         if !scope.coverage.has(scope.needed(), &primaries) {
             return Grade::Uncovered;
         }
-        // A page that warns already need not wait to avoid the warning.
+        // If an earlier step has set the page's warning, waiting cannot prevent that warning.
         if !scope.warns() || self.page.may_be_incomplete {
             return Grade::Complete;
         }

@@ -93,8 +93,8 @@ pub enum StepEnd {
 }
 
 impl Step {
-    /// Whether to discard the step, and to omit nothing. A primary of 0.1.4 sends all its tombstones, and each of them is
-    /// unsettled if another primary has left it out.
+    /// Whether repeating the step with all tombstones costs less than reading each unsettled key. A primary of version
+    /// 0.1.4 sends all its tombstones, and each of them is unsettled if another primary has left it out.
     pub fn is_cheaper_in_full(&self) -> bool {
         let unsettled = self.keys.iter().filter(|(_, copies)| matches!(copies, Copies::Unsettled(_)));
         self.omitted > 0 && unsettled.count() > MAX_UNSETTLED_BESIDE_OMITTED

@@ -76,7 +76,8 @@ fn may_have_deleted(report: &DeleteRangeReport) -> bool {
     report.deleted + report.changed > 0 || report.failures.iter().any(is_undecided)
 }
 
-/// False for a range that is certainly empty. The user is not asked then, so keys that arrive later must stay.
+/// Asks the user, and returns whether to delete. Returns false without asking if the range is certainly empty, so that
+/// keys which arrive later are not deleted without confirmation.
 async fn confirm(selection: &Selection, selected: &Selected, out: &Out) -> Result<bool, Failure> {
     check_can_ask(out)?;
     let Listing { found, may_be_incomplete, .. } = selected.complete_count().await?;

@@ -44,7 +44,7 @@ pub struct BucketState {
 pub(super) enum Promise {
     /// Those that every majority of the primaries held. Even a page that may be incomplete has these.
     Majority,
-    /// Also those that any members held which are enough for the default write quorum.
+    /// Also the values whose holders, including fallbacks, were enough for the default write quorum.
     WriteQuorum,
 }
 

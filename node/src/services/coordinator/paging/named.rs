@@ -19,7 +19,8 @@ use crate::services::coordinator::{Coordinator, Request};
 const NODES_AT_ONCE: usize = 4;
 
 impl Coordinator {
-    /// Returns the merged copies of each key. A full reply can cut the result short, but never to zero keys.
+    /// Returns the merged copies of each key. If a node's reply reaches its size limit, the result has only the first
+    /// keys, but at least one.
     pub(in crate::services::coordinator) async fn read_named(
         &self,
         request: &Request,

@@ -71,8 +71,8 @@ impl QueryRead<'_> {
         })
     }
 
-    /// The answering nodes that are no primaries of the key, and have named it or may hold a hint of it. A hint that does not
-    /// match can replace the value that has named the key.
+    /// The fallbacks that have answered, and have named the key or may hold a hint of it. A hint matters even if it
+    /// lacks the term, because it may supersede the value that has the term.
     fn fallbacks_of(&self, candidate: &Candidate, step: &Candidates) -> Vec<NodeId> {
         if candidate.key.bucket().properties().uses_paxos() {
             return Vec::new();
