@@ -243,6 +243,8 @@ pub struct Ring {
     handing_off: BTreeMap<NodeId, NodeName>,
     /// Directories that belonged to a member and no longer do.
     retired: BTreeSet<DirectoryId>,
+    /// When each node was declared dead, or last got a new directory.
+    losses: BTreeMap<NodeId, Epoch>,
     /// The nodes that have had each name, the latest one last.
     name_holders: BTreeMap<NodeName, Vec<NodeId>>,
     mesh: Mesh,
@@ -274,6 +276,7 @@ impl Ring {
             departed: BTreeMap::new(),
             handing_off: BTreeMap::new(),
             retired: BTreeSet::new(),
+            losses: BTreeMap::new(),
             mesh: Mesh::default(),
         })
     }
@@ -431,6 +434,11 @@ impl Ring {
         self.dead.contains(&node)
     }
 
+    /// The nodes whose copies were given up after an epoch, or at any time if the epoch is unknown.
+    pub fn lost_after(&self, epoch: Option<Epoch>) -> impl Iterator<Item = NodeId> {
+        self.losses.iter().filter(move |(_, lost_in)| Some(**lost_in) > epoch).map(|(node, _)| *node)
+    }
+
     /// The registered directory of a member.
     pub fn directory_of(&self, node: NodeId) -> Option<DirectoryId> {
         self.directories.get(&node).copied()
@@ -547,6 +555,7 @@ impl Ring {
         let mut known = self.names();
         known.extend(self.handing_off.clone());
         self.dead.extend(dead);
+        self.losses.extend(dead.iter().map(|node| (*node, self.epoch)));
         self.coming = Some(Arc::new(layout.clone()));
         self.directories.extend(directories_of(layout));
         for member in layout.members() {
@@ -604,6 +613,7 @@ impl Ring {
         }
         self.check_new(directory)?;
         self.retired.extend(self.directories.insert(node, directory));
+        self.losses.insert(node, self.epoch);
         Ok(())
     }
 

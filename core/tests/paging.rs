@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
-use starling_core::ids::NodeId;
+use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::paging::{
     Action, Ask, Event, Outcome, PageClock, PageState, Patience, Peers, Plan, Purpose, Reach, Scope, StepMachine,
     Uncovered,
 };
 use starling_core::report::Failure;
+use starling_core::ring::{Epoch, LogDecree};
 use starling_core::settings::Settings;
 
 use crate::support::cases;
@@ -50,6 +51,10 @@ struct World {
     /// The only primary that the hints are for. None stands for all primaries.
     lacking: Option<usize>,
     excluded: Vec<usize>,
+    /// This node has got a new disk in the second epoch.
+    lost_disk: Option<usize>,
+    /// These nodes were last heard of in the first epoch.
+    long_absent: Vec<usize>,
 }
 
 struct View<'a>(&'a World, Vec<NodeId>);
@@ -95,6 +100,10 @@ impl Peers for View<'_> {
         false
     }
 
+    fn last_epoch(&self, node: NodeId) -> Option<Epoch> {
+        Some(Epoch(if self.0.long_absent.contains(&self.number(node)) { 1 } else { 2 }))
+    }
+
     fn rank(&self, nodes: &mut [NodeId]) {
         nodes.sort_by_key(|node| self.number(*node));
     }
@@ -110,10 +119,14 @@ impl World {
     }
 
     fn run_in(&self, page: &mut PageState, kind: Kind) -> Run {
-        let ring = ring_of(1..=NODES as u64);
+        let mut ring = ring_of(1..=NODES as u64);
         let group = ObjectKey::new("b".parse::<BucketName>().unwrap().with_type(BucketType::Ordered), "g/").unwrap();
         let list = ring.read().preference_list(&group);
         let view = View(self, [list.primaries(), list.fallbacks()].concat());
+        if let Some(lost) = self.lost_disk {
+            let register = LogDecree::Register { node: view.1[lost], directory: DirectoryId(1) };
+            ring = ring.after(&ring.entry(register)).unwrap();
+        }
         let reach = match kind {
             Kind::Range => Reach::Quorum { needed: 2, group: &group },
             Kind::Delete => Reach::AllMembers { needed: 2 },
@@ -245,6 +258,19 @@ fn a_primary_that_is_rebuilding_counts_towards_the_warning() {
 }
 
 #[test]
+fn a_lost_disk_counts_towards_the_warning_beside_a_node_that_has_been_away_since_before_the_loss() {
+    for (lost, away) in [(1, 3), (3, 1)] {
+        for kind in [Kind::Delete, Kind::Scan, Kind::Query] {
+            let warns = |lost_disk, long_absent| {
+                World { down: vec![away], lost_disk, long_absent, ..World::default() }.run(kind).result.unwrap()
+            };
+            let results = [warns(Some(lost), vec![away]), warns(Some(lost), vec![]), warns(None, vec![away])];
+            assert_eq!(results, [true, false, false], "{kind:?} with {lost} lost and {away} away");
+        }
+    }
+}
+
+#[test]
 fn a_delete_gets_outlines_although_its_best_primary_fails() {
     let run = World::with(&[(0, REFUSES)]).run(Kind::Delete);
     assert!(run.asked.iter().any(|(_, node, ask)| ask.is_source && run.answered.contains_key(node)));
@@ -257,8 +283,8 @@ fn worlds() -> impl Strategy<Value = World> {
             behaviours: all.into_iter().enumerate().collect(),
             down,
             holders,
-            lacking: None,
             excluded,
+            ..World::default()
         },
     )
 }

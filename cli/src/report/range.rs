@@ -80,8 +80,8 @@ pub fn json_around_entries(report: &impl Serialize) -> (String, String) {
 pub fn warn_if_incomplete(may_be_incomplete: bool, result: &str, out: &Out) {
     if may_be_incomplete {
         out.warn(format!(
-            "{result} may be incomplete: unreachable members could have acknowledged writes on their own, or a node of version \
-             0.1.4 could not check. Repeat the command when `starling cluster status` shows all members up and upgraded"
+            "{result} may be incomplete: unreachable members may hold further keys. Repeat the command when `starling cluster \
+             status` shows all members up. If they are up, finish the upgrade: a node of version 0.1.4 always causes this warning"
         ));
     }
 }

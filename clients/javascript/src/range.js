@@ -101,7 +101,8 @@ export class Range {
     } catch (error) {
       throw mayHaveDeleted && error instanceof StarlingError ? partlyDeleted(error) : error;
     }
-    return withCompleteness(counts, pages);
+    // A result that is printed or copied must not look complete.
+    return pages.mayBeIncomplete ? { ...counts, mayBeIncomplete: true } : withCompleteness(counts, pages);
   }
 
   /**

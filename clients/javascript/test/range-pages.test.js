@@ -55,11 +55,11 @@ test("each use of a complete range says whether any of its pages may be incomple
   assert.deepEqual(queries.map((query) => query.get("complete")), [...Array(5).fill("true"), null]);
 });
 
-test("a delete reads a complete range, and its flag leaves the counts comparable", async () => {
+test("a delete reads a complete range, and shows its flag only if that is set", async () => {
   const flagged = { ...page("a", "1"), may_be_incomplete: true };
   const { bucket, queries } = scripted(flagged, { results: [{ sibling_count: 0 }] }, page("", null), page("", null));
   const result = await bucket.range("g").delete();
-  assert.deepEqual([result, result.mayBeIncomplete], [{ deleted: 1, changed: 0 }, true]);
+  assert.deepEqual(result, { deleted: 1, changed: 0, mayBeIncomplete: true });
   assert.equal((await bucket.range("g").delete()).mayBeIncomplete, false);
   assert.deepEqual(queries.map((query) => query.get("complete")), ["true", null, "true", "true"]);
 });

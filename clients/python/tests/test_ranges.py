@@ -145,6 +145,7 @@ def test_a_delete_reads_a_complete_range_and_its_flag_leaves_the_counts_comparab
     bucket, queries = scripted(flagged, {"results": [{"sibling_count": 0}]}, page("", None), page("", None))
     result = bucket.range("g").delete()
     assert (result, astuple(result), result.may_be_incomplete) == (Deleted(1, 0), (1, 0), True)
+    assert str(result) == "Deleted(deleted=1, changed=0, may_be_incomplete=True)"
     assert not bucket.range("g").delete().may_be_incomplete
     assert [query.get("complete") for query in queries] == ["true", None, "true", "true"]
 

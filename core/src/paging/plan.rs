@@ -1,6 +1,7 @@
 //! Whom a step asks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::repeat;
 use std::ops::RangeInclusive;
 
 use super::{Coverage, PageState};
@@ -8,7 +9,7 @@ use crate::completeness::WriteQuorums;
 use crate::get::FALLBACKS_PER_PRIMARY;
 use crate::ids::NodeId;
 use crate::name::{BucketName, ObjectKey};
-use crate::ring::Ring;
+use crate::ring::{Epoch, Ring};
 use crate::settings::Settings;
 use crate::token::Partition;
 
@@ -25,6 +26,8 @@ pub trait Peers {
     fn holders_of_hints_for(&self, primary: NodeId) -> Vec<NodeId>;
     /// Whether the node has started so recently that it has not announced its hints yet.
     fn may_hold_unknown_hints(&self, node: NodeId) -> bool;
+    /// The last epoch that the node has announced, even if it is down now.
+    fn last_epoch(&self, node: NodeId) -> Option<Epoch>;
     /// Puts the best node first.
     fn rank(&self, nodes: &mut [NodeId]);
 }
@@ -90,7 +93,9 @@ pub struct Plan<'a> {
     pub(super) calls: Vec<PlannedCall>,
     hints: HintHolders,
     /// The other nodes that are down or have left. Gossip does not tell their hints.
-    pub(super) unreachable: BTreeSet<NodeId>,
+    unreachable: BTreeSet<NodeId>,
+    /// Pairs of a node, and a node whose copies were given up since the first node was last heard of.
+    unseen_losses: Vec<(NodeId, NodeId)>,
 }
 
 impl<'a> Scope<'a> {
@@ -156,13 +161,6 @@ impl<'a> Scope<'a> {
         self.quorums.is_some()
     }
 
-    /// Whether a step with the answers of these `primaries` may have missed an acknowledged write (R56). Members that are
-    /// declared dead do not count, because their writes never arrive.
-    pub(super) fn may_miss_writes(&self, primaries: &BTreeSet<NodeId>, mut unheard: BTreeSet<NodeId>) -> bool {
-        unheard.retain(|node| !self.ring.is_dead(*node));
-        self.quorums.as_ref().is_some_and(|all| !self.coverage.has_majority(primaries) || all.may_hide_writes(&unheard))
-    }
-
     fn stands_in(&self, holder: NodeId, primary: NodeId, partition: Partition) -> bool {
         self.coverage.is_primary(primary, partition) && !self.coverage.is_primary(holder, partition)
     }
@@ -170,8 +168,9 @@ impl<'a> Scope<'a> {
 
 impl<'a> Plan<'a> {
     pub fn new(scope: &'a Scope<'a>, peers: &impl Peers, page: &PageState) -> Plan<'a> {
+        let hints = scope.hint_holders(peers);
         let mut plan =
-            Plan { scope, calls: Vec::new(), hints: scope.hint_holders(peers), unreachable: BTreeSet::new() };
+            Plan { scope, calls: Vec::new(), hints, unreachable: BTreeSet::new(), unseen_losses: Vec::new() };
         let primaries = scope.coverage.primaries();
         let mut others = Vec::new();
         if scope.warns() {
@@ -179,6 +178,10 @@ impl<'a> Plan<'a> {
             let (up, down): (Vec<NodeId>, Vec<NodeId>) =
                 ring.members().into_keys().partition(|node| peers.is_up(*node));
             plan.unreachable.extend(down.into_iter().chain(ring.handing_off().keys().copied()));
+            if ring.lost_after(None).next().is_some() {
+                let losses = |node: &NodeId| repeat(*node).zip(ring.lost_after(peers.last_epoch(*node)));
+                plan.unseen_losses.extend(up.iter().chain(&plan.unreachable).flat_map(losses));
+            }
             others.extend(up.into_iter().filter(|node| !primaries.contains(node)));
         }
         let fallbacks = plan.fallbacks(peers, &others);
@@ -219,6 +222,20 @@ impl<'a> Plan<'a> {
         let are_required = matches!(self.scope.reach, Reach::Listing | Reach::Query);
         let holders = self.hints.get(&primary).filter(|_| are_required).into_iter().flatten().copied();
         holders.filter(|holder| self.scope.ring.read().member(*holder).is_some())
+    }
+
+    /// Whether a step may have missed an acknowledged write, if these `primaries` count and the `silent` nodes have not
+    /// answered (R56).
+    ///
+    /// A lost disk or a dead member hides nothing by itself, because its writes never arrive. But it may have formed a write
+    /// quorum with a node that has been away since before the loss, and that node can still bring the write back.
+    pub(super) fn may_miss_writes(&self, primaries: &BTreeSet<NodeId>, silent: impl Iterator<Item = NodeId>) -> bool {
+        let Scope { ring, coverage, quorums, .. } = self.scope;
+        let unheard = silent.chain(self.unreachable.iter().copied());
+        let mut unheard: BTreeSet<NodeId> = unheard.filter(|node| !ring.is_dead(*node)).collect();
+        let lost = self.unseen_losses.iter().filter(|(away, _)| unheard.contains(away)).map(|(_, lost)| *lost);
+        unheard.extend(lost.collect::<Vec<NodeId>>());
+        quorums.as_ref().is_some_and(|all| !coverage.has_majority(primaries) || all.may_hide_writes(&unheard))
     }
 
     /// `others` are the members that are up, and are no primaries.

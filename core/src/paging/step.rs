@@ -250,10 +250,9 @@ impl<'a> StepMachine<'a> {
         if !scope.warns() || self.page.may_be_incomplete {
             return Grade::Complete;
         }
-        let unheard =
-            self.calls.iter().filter(|call| !call.is_complete() && !expected(call)).map(|call| call.planned.node);
-        let unheard = unheard.chain(self.plan.unreachable.iter().copied()).collect();
-        if scope.may_miss_writes(&primaries, unheard) { Grade::MayBeIncomplete } else { Grade::Complete }
+        let silent = self.calls.iter().filter(|call| !call.is_complete() && !expected(call));
+        let may_miss_writes = self.plan.may_miss_writes(&primaries, silent.map(|call| call.planned.node));
+        if may_miss_writes { Grade::MayBeIncomplete } else { Grade::Complete }
     }
 
     fn counting_primaries(&self, expected: &dyn Fn(&Call) -> bool) -> BTreeSet<NodeId> {

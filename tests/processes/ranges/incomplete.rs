@@ -61,6 +61,29 @@ async fn the_cli_exits_with_4_if_the_members_that_are_down_could_have_acknowledg
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn removing_one_of_two_dead_members_keeps_the_warning_until_the_other_is_back() {
+    let mut cluster = Cluster::builder(5).partitions(8).start().await;
+    let starling = Starling::of_node(&cluster, 2);
+    for node in ZONE {
+        cluster.kill(node);
+        cluster.wait_noticed_dead(node).await;
+    }
+    starling.json(0, &["cluster", "remove", "n4"]);
+    starling.json(0, &["cluster", "commit"]);
+    cluster.mark_left(4);
+    assert_eq!(cluster.http(2).delete(RANGE).await.expect(200).json()["may_be_incomplete"], true);
+    let empty = starling.run(&["range", "b", "g", "--complete"]);
+    assert!(empty.stderr.contains("may be incomplete") && !empty.stderr.contains("has no keys"), "{}", empty.stderr);
+
+    cluster.restart(1).await;
+    eventually("the delete is complete", || async {
+        let deleted = starling.run(&["delete-range", "b", "g", "-y"]);
+        if deleted.code == Some(0) { Ok(()) } else { Err(deleted.stderr) }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_delete_through_a_node_of_the_last_release_says_that_it_may_be_incomplete() {
     let Some(older) = previous_release() else { return };
     let cluster = Cluster::start_build(1, older).await;

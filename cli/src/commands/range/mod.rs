@@ -85,7 +85,9 @@ pub async fn run(args: RangeArgs, global: &Global, out: &Out) -> Result<ExitCode
         print_end(&report, report.count, out)?;
     }
     warn_if_incomplete(report.may_be_incomplete, "the range", out);
-    args.selection.note_end(&selected, report.count, report.next.as_deref(), out).await;
+    if report.count > 0 || report.next.is_some() || !report.may_be_incomplete {
+        args.selection.note_end(&selected, report.count, report.next.as_deref(), out).await;
+    }
     Ok(ExitCode::SUCCESS)
 }
 

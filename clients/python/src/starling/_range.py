@@ -30,6 +30,10 @@ class Deleted(Completeness):
     def __post_init__(self, may_be_incomplete: bool) -> None:
         object.__setattr__(self, "may_be_incomplete", may_be_incomplete)
 
+    def __repr__(self) -> str:
+        flag = ", may_be_incomplete=True" if self.may_be_incomplete else ""
+        return f"Deleted(deleted={self.deleted}, changed={self.changed}{flag})"
+
 
 @dataclass(frozen=True)
 class RangePage:

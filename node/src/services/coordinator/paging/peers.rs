@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use starling_core::ids::NodeId;
 use starling_core::paging::Peers;
+use starling_core::ring::Epoch;
 use starling_proto::hello::Class;
 use starling_proto::liveness::SILENCE;
 
@@ -29,6 +30,13 @@ impl Peers for Cluster {
 
     fn may_hold_unknown_hints(&self, node: NodeId) -> bool {
         Cluster::may_hold_unknown_hints(self, node)
+    }
+
+    fn last_epoch(&self, node: NodeId) -> Option<Epoch> {
+        if node == self.id() {
+            return self.store.ring().map(|ring| ring.epoch());
+        }
+        self.view().peer(node)?.announcement.log.map(|(epoch, _)| epoch)
     }
 
     /// Among equals, this node comes first, followed by the next higher ids. So the calls of a node share one connection,
