@@ -78,6 +78,7 @@ pub mod rollback;
 pub mod secret;
 pub mod settings;
 pub mod silence;
+pub mod skim;
 pub mod strict;
 pub mod token;
 pub mod tombstone_gc;

@@ -10,13 +10,16 @@ use proptest::sample::select;
 use starling_core::codec;
 use starling_core::ids::NodeId;
 use starling_core::name::{BucketName, BucketType, MAX_KEY_BYTES, ObjectKey};
-use starling_core::object::{BorrowedObject, Object};
+use starling_core::object::Object;
 use starling_core::range::{
-    Copies, Direction, GroupRange, InvalidRange, Omit, Progress, RangeRecord, Reply, Span, SparsePage, StepEnd, compare,
+    Copies, Direction, GroupRange, InvalidRange, Omit, Progress, RangeRecord, Reply, Span, SparsePage, StepEnd,
+    Tombstone, compare,
 };
+use starling_core::skim::Skimmer;
 use starling_core::strict::{Ballot, Held, Register, Survey, Vote};
 use starling_core::token::Token;
 use starling_core::tree::Fingerprint;
+use starling_core::wall::WallTime;
 
 use crate::support::rings::ring_of;
 use crate::support::strict_model::MOMENT;
@@ -55,8 +58,13 @@ fn record(key: &Bytes, object: &Object) -> RangeRecord {
     RangeRecord { key: key.clone(), fingerprint, object: Some(object.clone()), held: None }
 }
 
-fn borrowed(encoded: &[u8]) -> BorrowedObject<'_> {
-    codec::decode(encoded, encoded.len(), "an object").unwrap()
+fn skimmed(object: &Object) -> Option<Tombstone> {
+    let encoded = codec::encode(object);
+    let mut rest = Skimmer(&encoded);
+    let tombstone = Tombstone::skim(&mut rest);
+    assert_eq!(tombstone.is_none(), object.may_be_present(WallTime(0)));
+    assert!(tombstone.is_none() || rest.0.is_empty());
+    tombstone
 }
 
 /// The third replica is a fallback. The others leave out tombstones.
@@ -66,8 +74,8 @@ fn reply(node: u64, (records, most): &Replica, span: &Span) -> Reply {
     let omit = if node < 2 { Omit::Tombstones } else { Omit::Nothing };
     let mut page = SparsePage::default();
     for (key, object) in found {
-        match omit.check(&borrowed(&codec::encode(object)), None, || Token::of_parts(&bucket(BucketType::Ordered), key))
-        {
+        let token = || Token::of_parts(&bucket(BucketType::Ordered), key);
+        match skimmed(object).and_then(|tombstone| omit.check(tombstone, None, token)) {
             Some(token) => page.omit(token, None),
             None => page.sent.records.push_back(record(key, object)),
         }
@@ -169,12 +177,17 @@ fn equal_copies_of_a_strict_key_count_only_with_the_votes_of_a_majority() {
 fn a_strict_tombstone_is_left_out_only_with_a_sufficient_vote_for_its_own_ballot() {
     let ballot = Ballot::default().plus(2);
     let tombstone = Register::open(BucketType::OrderedStrict, &Object::default(), MOMENT).unwrap().into_object(ballot);
-    let encoded = codec::encode(&tombstone);
+    let tombstone = skimmed(&tombstone).unwrap();
     let is_omitted =
-        |vote, token| Omit::ChosenTombstones { voters: 2 }.check(&borrowed(&encoded), vote, || Token(token)).is_some();
+        |vote, token| Omit::ChosenTombstones { voters: 2 }.check(tombstone, vote, || Token(token)).is_some();
     assert!(is_omitted(Some(Vote { ballot, needed: 2 }), 1));
     assert!(!is_omitted(Some(Vote { ballot, needed: 2 }), 64), "one in 64 is always sent");
     assert!(!is_omitted(None, 1));
+    let with_intent = Tombstone { has_intent: true, ..tombstone };
+    assert_eq!(
+        Omit::ChosenTombstones { voters: 2 }.check(with_intent, Some(Vote { ballot, needed: 2 }), || Token(1)),
+        None
+    );
     assert!(!is_omitted(Some(Vote { ballot, needed: 3 }), 1));
     assert!(!is_omitted(Some(Vote { ballot: Ballot::default().plus(1), needed: 2 }), 1));
 }

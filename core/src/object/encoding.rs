@@ -48,26 +48,6 @@ enum EncodedValue<'a, O> {
 }
 
 impl BorrowedObject<'_> {
-    pub fn clock(&self) -> &Clock {
-        &self.clock
-    }
-
-    /// Whether any sibling is a value, even an expired one.
-    pub(crate) fn has_value(&self) -> bool {
-        self.siblings.iter().any(|sibling| match sibling.value {
-            EncodedValue::Plain(_) => true,
-            EncodedValue::Tombstone => false,
-            EncodedValue::Expiring { until, .. } => until != Value::NEVER_LIVE,
-            EncodedValue::WithMetadata { until, .. } | EncodedValue::WithOptions { until, .. } => {
-                until != Some(Value::NEVER_LIVE)
-            }
-        })
-    }
-
-    pub(crate) fn second_sibling(&self) -> Option<(Dot, ValueHash)> {
-        self.siblings.get(1).map(|second| (second.dot, second.value_hash))
-    }
-
     /// `own` is called for each value and for its metadata. It can share the bytes, copy them or drop them.
     ///
     /// # Errors

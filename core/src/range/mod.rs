@@ -16,11 +16,13 @@ mod compare;
 mod omission;
 mod progress;
 mod span;
+mod tombstone;
 
 pub use self::compare::{Copies, Detail, NamedCopy, RangeRecord, ReplicaPage, Reply, Step, StepEnd, compare};
 pub use self::omission::{Omit, SparsePage, Stretch};
 pub use self::progress::Progress;
 pub use self::span::{Direction, GroupRange, InvalidRange, Span, after_prefix, next_after};
+pub use self::tombstone::Tombstone;
 use crate::bucket_type::KeyPlacement;
 use crate::name::{BucketName, ObjectKey};
 

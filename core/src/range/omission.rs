@@ -12,9 +12,8 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::ReplicaPage;
-use crate::object::BorrowedObject;
-use crate::strict::{Ballot, Involvement, Vote};
+use super::{ReplicaPage, Tombstone};
+use crate::strict::{Ballot, Vote};
 use crate::token::Token;
 
 /// One tombstone in this many is sent anyway. All replicas choose the same ones, so their stretches are short and equal, and a
@@ -51,23 +50,18 @@ pub struct SparsePage {
 }
 
 impl Omit {
-    /// The token of the record's key if the record may be left out. For a chosen tombstone, the caller must also check that it
+    /// The token of the key if its tombstone may be left out. For a chosen tombstone, the caller must also check that it
     /// has promised no higher ballot.
-    pub fn check(
-        self,
-        object: &BorrowedObject<'_>,
-        vote: Option<Vote>,
-        token: impl FnOnce() -> Token,
-    ) -> Option<Token> {
+    pub fn check(self, tombstone: Tombstone, vote: Option<Vote>, token: impl FnOnce() -> Token) -> Option<Token> {
         let is_proven = match self {
             Omit::Nothing => false,
             Omit::Tombstones => true,
             Omit::ChosenTombstones { voters } => {
-                vote.is_some_and(|vote| vote.ballot == Ballot::in_clock(object.clock()) && vote.needed <= voters)
-                    && Involvement::in_second_sibling(object.second_sibling()) != Involvement::Intent
+                vote.is_some_and(|vote| vote.ballot == tombstone.ballot && vote.needed <= voters)
+                    && !tombstone.has_intent
             }
         };
-        (is_proven && !object.has_value()).then(token).filter(|token| !token.0.is_multiple_of(SENT_ONE_IN))
+        is_proven.then(token).filter(|token| !token.0.is_multiple_of(SENT_ONE_IN))
     }
 }
 

@@ -10,8 +10,19 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::receipts::Receipts;
 use super::{InvalidRing, RING_SIZE, RequestRing, RequestTrace};
+use crate::skim::Skimmer;
 
 const WITH_RECEIPTS: usize = u32::MAX as usize;
+
+impl RequestRing {
+    /// A trace has three numbers, and a receipt has a mark besides.
+    pub(crate) fn skip(ring: &mut Skimmer<'_>) -> Option<()> {
+        match ring.number()? {
+            marker if marker == WITH_RECEIPTS as u64 => ring.skip_list(3).and_then(|()| ring.skip_list(4)),
+            traces => ring.skip(traces.checked_mul(3)?),
+        }
+    }
+}
 
 impl Serialize for RequestRing {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::clock::{Clock, History};
+use crate::clock::{Dot, History};
 use crate::fault::{self, Fault};
 use crate::ids::{Birth, DirectoryId};
 use crate::object::Object;
@@ -26,11 +26,12 @@ pub struct Ballot(pub u64);
 impl Ballot {
     /// The ballot under which a strict object was proposed.
     pub fn of(object: &Object) -> Ballot {
-        Ballot::in_clock(object.clock())
+        Ballot(object.clock().counter(&VALUE))
     }
 
-    pub fn in_clock(clock: &Clock) -> Ballot {
-        Ballot(clock.counter(&VALUE))
+    /// The ballot in an entry of a clock. None for all entries but one of a strict key.
+    pub(crate) fn in_dot(dot: Dot) -> Option<Ballot> {
+        (dot.history == VALUE).then_some(Ballot(dot.counter))
     }
 
     pub fn epoch(self) -> Epoch {

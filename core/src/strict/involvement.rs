@@ -25,13 +25,13 @@ pub enum Involvement {
 impl Involvement {
     /// Takes an object of any bucket type.
     pub fn of(object: &Object) -> Involvement {
-        Involvement::in_second_sibling(object.siblings().get(1).map(|second| (second.dot, second.value_hash)))
+        let second = object.siblings().get(1);
+        second.map_or(Involvement::None, |second| Involvement::in_sibling(second.dot, second.value_hash))
     }
 
-    pub(crate) fn in_second_sibling(second: Option<(Dot, ValueHash)>) -> Involvement {
-        let Some((_, mark)) = second.filter(|(dot, _)| dot.history == RECEIPTS) else { return Involvement::None };
+    pub(crate) fn in_sibling(dot: Dot, hash: ValueHash) -> Involvement {
         let marked = [Involvement::Finished, Involvement::OpenCommits, Involvement::Intent];
-        marked.into_iter().find(|known| known.mark() == mark).unwrap_or(Involvement::None)
+        marked.into_iter().find(|known| dot.history == RECEIPTS && known.mark() == hash).unwrap_or(Involvement::None)
     }
 
     pub fn is_unfinished(self) -> bool {

@@ -13,8 +13,7 @@ use starling_core::wall::WallTime;
 use super::Store;
 use crate::engine::Space;
 use crate::error::StoreError;
-use crate::record::BorrowedRecord;
-use crate::{keys, outlines};
+use crate::{keys, outlines, record};
 
 /// A page ends once its records have this size. A larger record is sent without its object.
 const PAGE_BYTES: usize = 1 << 20;
@@ -94,20 +93,18 @@ struct PageReader<'a> {
 
 impl PageReader<'_> {
     fn add(&mut self, key: &[u8], encoded: &[u8]) -> Result<(), StoreError> {
-        let record = BorrowedRecord::read(encoded)?;
-        let (stored, vote) = (record.object(), record.options.vote);
         // A page can end only at a record that it sends, ideally one that the other replicas send too. A client could
         // choose keys whose tombstones are all omitted, so at twice the usual size the next record is sent anyway.
         let is_last = self.bytes >= 2 * PAGE_BYTES;
-        if !is_last && let Some(token) = self.omit.check(stored, vote, || Token::of_parts(self.bucket, key)) {
-            let chosen = matches!(self.omit, Omit::ChosenTombstones { .. }).then(|| Ballot::in_clock(stored.clock()));
-            self.voted.extend(chosen.map(|ballot| (token, ballot)));
-            self.page.omit(token, chosen);
-            self.bytes += OMITTED_BYTES;
+        if !is_last && self.omit != Omit::Nothing && self.leave_out(key, encoded) {
             return Ok(());
         }
         let has_values = self.detail == Detail::Object && encoded.len() <= PAGE_BYTES;
-        let object = record.into_object(has_values)?;
+        let record = match has_values {
+            true => record::read(&Bytes::copy_from_slice(encoded))?,
+            false => record::read_without_values(encoded)?,
+        };
+        let (object, vote) = (record.object, record.options.vote);
         self.room = self.room.saturating_sub(usize::from(object.may_be_present(self.now)));
         self.bytes += key.len() + encoded.len() + RECORD_OVERHEAD;
         self.page.sent.has_more = self.room == 0 || self.bytes >= PAGE_BYTES;
@@ -119,5 +116,16 @@ impl PageReader<'_> {
             object: (has_values || self.detail == Detail::Outline).then_some(object),
         });
         Ok(())
+    }
+
+    /// Returns whether the record is a tombstone that is left out.
+    fn leave_out(&mut self, key: &[u8], encoded: &[u8]) -> bool {
+        let Some((tombstone, vote)) = record::skim_tombstone(encoded) else { return false };
+        let Some(token) = self.omit.check(tombstone, vote, || Token::of_parts(self.bucket, key)) else { return false };
+        let chosen = matches!(self.omit, Omit::ChosenTombstones { .. }).then_some(tombstone.ballot);
+        self.voted.extend(chosen.map(|ballot| (token, ballot)));
+        self.page.omit(token, chosen);
+        self.bytes += OMITTED_BYTES;
+        true
     }
 }
