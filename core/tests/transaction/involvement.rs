@@ -1,7 +1,10 @@
 //! What stores and feeds see of a transaction.
 
+use starling_core::codec;
 use starling_core::name::BucketType;
 use starling_core::object::Object;
+use starling_core::range::Tombstone;
+use starling_core::skim::Skimmer;
 use starling_core::strict::{Ballot, Involvement, Moment, Register};
 
 use super::{advance, begin, increments, run, transaction};
@@ -26,6 +29,15 @@ fn an_outline_shows_the_unfinished_work() {
     use Involvement::{Finished, Intent, None, OpenCommits};
     let shown = stages().map(|stage| stage.map(|object| Involvement::of(&object.outline())));
     assert_eq!(shown, [[None, None], [Intent, None], [Intent, OpenCommits], [None, Finished]]);
+}
+
+#[test]
+fn a_range_sees_the_intent_of_a_key_without_a_value() {
+    let keys = &mut Keys::new([None; 3], None);
+    let mut coordination = begin(keys, 1, transaction(&[(0, Op::Put(1)), (1, Op::Put(1))]));
+    advance(keys, &mut coordination);
+    let encoded = codec::encode(&keys.read(&NAMES[0]).object.outline());
+    assert!(Tombstone::skim(&mut Skimmer(&encoded)).unwrap().has_intent);
 }
 
 #[test]
