@@ -7,8 +7,7 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use smallvec::SmallVec;
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::name::{BucketName, ObjectKey};
 
@@ -23,14 +22,13 @@ impl Token {
 
     /// The same token, without an [`ObjectKey`].
     pub fn of_parts(bucket: &BucketName, key: &[u8]) -> Token {
-        // A streaming hash costs more for such short input.
-        let mut input = SmallVec::<[u8; 128]>::new();
+        let mut hash = Xxh3Default::new();
         for part in [bucket.bucket_type().as_str().as_bytes(), bucket.as_str().as_bytes(), key] {
             let length = u32::try_from(part.len()).expect("names are limited to 1 KiB");
-            input.extend_from_slice(&length.to_le_bytes());
-            input.extend_from_slice(part);
+            hash.update(&length.to_le_bytes());
+            hash.update(part);
         }
-        Token(xxh3_64(&input))
+        Token(hash.digest())
     }
 }
 
