@@ -81,7 +81,7 @@ pub fn warn_if_incomplete(may_be_incomplete: bool, result: &str, out: &Out) {
     if may_be_incomplete {
         out.warn(format!(
             "{result} may be incomplete: unreachable members may hold further keys. Repeat the command when `starling cluster \
-             status` shows all members up. If they are up, finish the upgrade: a node of version 0.1.4 always causes this warning"
+             status` shows that they are back. During an upgrade, a node of version 0.1.4 can also cause this warning"
         ));
     }
 }

@@ -319,7 +319,7 @@ export interface Range extends AsyncIterable<Scanned>, Completeness {
   delete(options?: Pick<WriteOptions, "w" | "pw">): Promise<Deleted>;
 }
 
-/** `mayBeIncomplete` is enumerable only if it is true, so a complete result equals its two counts. */
+/** `mayBeIncomplete` is enumerable only if it is true, so a complete result deep-equals `{ deleted, changed }`. */
 export interface Deleted extends Completeness {
   readonly deleted: number;
   /** The keys that another client has changed between the read and the delete. These changes stay. */

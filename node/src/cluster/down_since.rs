@@ -1,11 +1,12 @@
-//! Records since when each member is down, and whether it was ever up. Gossip cannot tell, because it forgets a dead
-//! node after 15 minutes.
+//! Records since when each member is down, whether it was ever up, and its last epoch. Gossip cannot tell, because it
+//! forgets a dead node after 15 minutes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use starling_core::ids::NodeId;
+use starling_core::ring::Epoch;
 
 use crate::cluster::Cluster;
 use crate::runtime::lock;
@@ -19,14 +20,17 @@ struct Seen {
     up: BTreeSet<NodeId>,
     /// Members that are down.
     down: BTreeMap<NodeId, Instant>,
+    /// The last epoch that each member has announced since the start of this node.
+    epochs: BTreeMap<NodeId, Epoch>,
 }
 
 impl DownSince {
-    /// Updates the records. `members` lists all other members, and whether each is up now.
-    fn update(&self, members: impl Iterator<Item = (NodeId, bool)>, now: Instant) {
+    /// Updates the records. `members` lists all other members, whether each is up now, and its epoch in gossip.
+    fn update(&self, members: impl Iterator<Item = (NodeId, bool, Option<Epoch>)>, now: Instant) {
         let mut seen = lock(&self.0);
         let before = std::mem::take(&mut *seen);
-        for (member, is_up) in members {
+        for (member, is_up, epoch) in members {
+            seen.epochs.extend(epoch.or(before.epochs.get(&member).copied()).map(|epoch| (member, epoch)));
             if is_up || before.up.contains(&member) {
                 seen.up.insert(member);
             }
@@ -41,6 +45,10 @@ impl DownSince {
         lock(&self.0).up.contains(&member)
     }
 
+    pub fn last_epoch(&self, member: NodeId) -> Option<Epoch> {
+        lock(&self.0).epochs.get(&member).copied()
+    }
+
     /// For each member that is down: how long it has been down.
     pub fn durations(&self, now: Instant) -> BTreeMap<NodeId, Duration> {
         let down = |(node, since): (&NodeId, &Instant)| (*node, now.saturating_duration_since(*since));
@@ -53,7 +61,8 @@ impl Cluster {
     pub fn update_down_since(&self) {
         let (Some(ring), view) = (self.store.ring(), self.view()) else { return };
         let others = ring.members().into_keys().filter(|member| *member != self.id() && !ring.is_dead(*member));
-        self.down_since.update(others.map(|member| (member, view.is_alive(member))), Instant::now());
+        let epoch = |member| view.peer(member)?.announcement.log.map(|(epoch, _)| epoch);
+        self.down_since.update(others.map(|member| (member, view.is_alive(member), epoch(member))), Instant::now());
     }
 }
 
@@ -62,11 +71,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_epoch_of_a_member_is_kept_when_gossip_forgets_the_member() {
+        let down_since = DownSince::default();
+        for epoch in [Some(Epoch(4)), Some(Epoch(5)), None] {
+            down_since.update([(NodeId(2), epoch.is_some(), epoch)].into_iter(), Instant::now());
+        }
+        assert_eq!(down_since.last_epoch(NodeId(2)), Some(Epoch(5)));
+    }
+
+    #[test]
     fn a_downtime_lasts_from_its_discovery_until_the_node_is_back() {
         let (down_since, begun) = (DownSince::default(), Instant::now());
         let at = |seconds| begun + Duration::from_secs(seconds);
         let update = |up: &[u64], seconds| {
-            down_since.update([2, 3].map(|node| (NodeId(node), up.contains(&node))).into_iter(), at(seconds));
+            down_since.update([2, 3].map(|node| (NodeId(node), up.contains(&node), None)).into_iter(), at(seconds));
         };
         update(&[3], 0);
         update(&[], 5);

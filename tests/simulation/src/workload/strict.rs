@@ -136,7 +136,7 @@ impl StrictClient {
         join3(self.use_busy_keys(&client), join_all(quiet), join_all(stalls)).await;
     }
 
-    /// A write stall leaves deletes half done, and a range must not take them for chosen (R57).
+    /// A write stall leaves deletes that only a minority has accepted. A range must not treat them as chosen (R57).
     async fn use_stall(&self, client: &Client, stall: &ScheduledFault) {
         let rng = &mut rng_for(self.scenario.seed, &format!("client {} in stall at {}", self.number, stall.start.0));
         let writes =

@@ -36,7 +36,8 @@ impl Peers for Cluster {
         if node == self.id() {
             return self.store.ring().map(|ring| ring.epoch());
         }
-        self.view().peer(node)?.announcement.log.map(|(epoch, _)| epoch)
+        let announced = self.view().peer(node).and_then(|peer| peer.announcement.log);
+        announced.map(|(epoch, _)| epoch).or_else(|| self.down_since.last_epoch(node))
     }
 
     /// Among equals, this node comes first, followed by the next higher ids. So the calls of a node share one connection,
