@@ -16,6 +16,7 @@
 //! Numbers are big-endian, and the values begin with a format byte. The other kinds of entries are in `gc_index.rs`,
 //! `index_entries.rs`, `outlines.rs` and `unfinished_index.rs`.
 
+mod recount;
 mod sum_cache;
 
 use std::collections::BTreeMap;
@@ -86,11 +87,56 @@ impl Leaf {
     }
 }
 
-/// The changes of one batch to the hash trees.
+/// What one version of a leaf adds to the sums. The hash covers the key and the clock, so it identifies that version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Addend {
+    position: Position,
+    key: SumKey,
+    hash: u128,
+}
+
+impl Addend {
+    fn of(partition: Partition, leaf: &Leaf) -> Addend {
+        Addend { position: leaf.position, key: SumKey::of(partition, leaf), hash: leaf.sum().hash }
+    }
+
+    fn sum(self) -> Sum {
+        Sum { keys: 1, hash: self.hash }
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+enum LeafChange {
+    Added(Addend),
+    Removed(Addend),
+}
+
+impl LeafChange {
+    fn addend(self) -> Addend {
+        let (LeafChange::Added(addend) | LeafChange::Removed(addend)) = self;
+        addend
+    }
+
+    /// What has to be added to the sums.
+    fn difference(self) -> Sum {
+        match self {
+            LeafChange::Added(addend) => addend.sum(),
+            LeafChange::Removed(addend) => Sum::default().minus(addend.sum()),
+        }
+    }
+
+    fn inverse(self) -> LeafChange {
+        match self {
+            LeafChange::Added(addend) => LeafChange::Removed(addend),
+            LeafChange::Removed(addend) => LeafChange::Added(addend),
+        }
+    }
+}
+
+/// The changes of one batch to the hash trees, in their order.
 #[derive(Default)]
 pub(crate) struct TreeChanges {
-    /// What has to be added to the sums.
-    sums: Vec<(SumKey, Sum)>,
+    leaves: Vec<LeafChange>,
 }
 
 impl TreeChanges {
@@ -110,8 +156,8 @@ impl TreeChanges {
     }
 
     pub fn change_sums(&mut self, partition: Partition, before: Option<&Leaf>, after: Option<&Leaf>) {
-        self.sums.extend(before.map(|leaf| (SumKey::of(partition, leaf), Sum::default().minus(leaf.sum()))));
-        self.sums.extend(after.map(|leaf| (SumKey::of(partition, leaf), leaf.sum())));
+        self.leaves.extend(before.map(|leaf| LeafChange::Removed(Addend::of(partition, leaf))));
+        self.leaves.extend(after.map(|leaf| LeafChange::Added(Addend::of(partition, leaf))));
     }
 
     /// Adds new leaves to the saved sums of an engine that no store has opened yet.
@@ -120,7 +166,7 @@ impl TreeChanges {
     /// The saved sums cannot be read.
     pub fn save(self, engine: &dyn Engine, batch: &mut Batch) -> Result<(), EngineError> {
         let mut changes = BTreeMap::new();
-        self.sums.into_iter().for_each(|(key, change)| add(&mut changes, key, change));
+        self.leaves.into_iter().for_each(|change| add(&mut changes, change.addend().key, change.difference()));
         for (key, change) in changes {
             let saved = engine.get(Space::Trees, &key.encode())?.map(|bytes| decode_sum(&bytes)).transpose()?;
             batch.put(Space::Trees, key.encode(), sum_value(saved.unwrap_or_default().plus(change)));

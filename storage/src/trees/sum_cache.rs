@@ -3,22 +3,22 @@
 //! Keeping the sums on disk would add a second index write to each put, and a scan to each comparison.
 //!
 //! 1. A clean stop saves the sums, and the next start loads them.
-//! 2. After a crash the sums are unknown. The first read of a branch adds up its leaves.
+//! 2. After a crash the sums are unknown. The first read of a partition adds up its leaves (`recount.rs`).
 //! 3. A commit adds its changes to the sums that are known.
-//! 4. A scan that overlaps a commit of the branch may or may not include that commit. The result of such a scan is used
-//!    once, and is not cached.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use starling_core::name::ObjectKey;
 use starling_core::region::Patterns;
 use starling_core::token::Partition;
-use starling_core::tree::{Branch, ReplicationClass, Sum};
+use starling_core::tree::{Branch, Position, ReplicationClass, Sum};
 
+use super::recount::{Page, Recount};
 use super::{
-    CACHED_LEVEL, SUM, SumKey, TreeChanges, add, entries_start, first_position, leaves, saved_sums, sum_value,
+    Addend, CACHED_LEVEL, LeafChange, SUM, SumKey, TreeChanges, add, entries_start, first_position, leaves, saved_sums,
+    sum_value,
 };
 use crate::engine::{Batch, Engine, EngineError, Space};
 use crate::key_range::KeyRange;
@@ -27,6 +27,8 @@ use crate::shared::lock;
 
 const BRANCHES: usize = 256;
 const ALL_BRANCHES: RangeInclusive<u8> = 0..=u8::MAX;
+/// The leaves in a page of a recount. One scan of the engine returns these leaves and the first leaf after them.
+const PAGE_LEAVES: usize = 500;
 
 pub(crate) struct SumCache {
     /// The sums were loaded at the start, so a partition without an entry is empty.
@@ -38,23 +40,19 @@ pub(crate) struct SumCache {
 
 struct PartitionSums {
     branches: [BranchState; BRANCHES],
-    /// The sums of each replication class. Unknown branches have the sum zero.
+    /// The sums of each replication class, over the positions that are counted.
     classes: Vec<(ReplicationClass, Box<[Sum; BRANCHES]>)>,
+    recount: Recount,
+    /// The thread that counts holds this lock. Other readers of the partition wait for its result.
+    counting: Arc<Mutex<()>>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// Tells a check whether a commit has overlapped its scan of the branch.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct BranchState {
-    is_known: bool,
     /// A partition has one writer, so commits of a branch never overlap.
     is_changing: bool,
     changes: u32,
-}
-
-/// The result of adding up leaves.
-struct Scan {
-    sums: BTreeMap<SumKey, Sum>,
-    /// Branches whose cached sums differ.
-    wrong: Vec<u8>,
 }
 
 impl SumCache {
@@ -88,13 +86,18 @@ impl SumCache {
 
     /// Keeps the sums in step with a batch, which `commit` makes durable.
     pub fn write_through<E>(&self, changes: &TreeChanges, commit: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
-        self.each_change(changes, |sums, key, _| sums.state(key.branch).is_changing = true);
+        self.each_change(changes, |sums, change| {
+            sums.state(change.addend().key.branch).is_changing = true;
+            sums.recount.begin_change(change);
+        });
         let committed = commit();
-        self.each_change(changes, |sums, key, change| {
+        self.each_change(changes, |sums, change| {
+            let key = change.addend().key;
             let state = sums.state(key.branch);
-            (state.is_changing, state.changes) = (false, state.changes.wrapping_add(1));
-            if state.is_known && committed.is_ok() {
-                sums.add(key, change);
+            state.is_changing = false;
+            state.changes = state.changes.wrapping_add(1);
+            if sums.recount.end_change(change, committed.is_ok()) {
+                sums.add(key, change.difference());
             }
         });
         committed
@@ -106,8 +109,26 @@ impl SumCache {
     /// # Errors
     /// The leaves cannot be read.
     pub fn wrong_branches(&self, engine: &dyn Engine, partition: Partition) -> Result<Vec<Branch>, EngineError> {
-        let wrong = self.scan(engine, partition, ALL_BRANCHES)?.wrong;
-        Ok(wrong.into_iter().map(|number| branch(partition, number)).collect())
+        self.count(engine, partition, Position(u64::MAX))?;
+        let before = self.with(partition, |sums| sums.branches);
+        let scanned = self.sums_of_leaves(engine, partition)?;
+        let mut wrong = Vec::new();
+        self.with(partition, |sums| {
+            for number in ALL_BRANCHES {
+                let state = *sums.state(number);
+                if state.is_changing || state != before[usize::from(number)] {
+                    continue;
+                }
+                let key = |class| SumKey { partition, branch: number, class };
+                let right = scanned.range(key(ReplicationClass::ANY)..=key(ReplicationClass::ALL));
+                if right.clone().ne(&sums.of(partition, number).collect::<BTreeMap<_, _>>()) {
+                    wrong.push(branch(partition, number));
+                    sums.reset(number);
+                    right.for_each(|(key, sum)| sums.add(*key, *sum));
+                }
+            }
+        });
+        Ok(wrong)
     }
 
     /// Adds to a batch those sums of a partition that differ from the saved sums. No writer may be running.
@@ -135,56 +156,77 @@ impl SumCache {
         partition: Partition,
         branches: RangeInclusive<u8>,
     ) -> Result<Vec<(SumKey, Sum)>, EngineError> {
-        let (mut found, unknown): (Vec<_>, Vec<u8>) = self.with(partition, |sums| {
-            let known = branches.clone().flat_map(|number| sums.of(partition, number)).collect();
-            (known, branches.filter(|number| !sums.state(*number).is_known).collect())
-        });
-        for adjacent in unknown.chunk_by(|one, next| one + 1 == *next) {
-            found.extend(self.scan(engine, partition, adjacent[0]..=adjacent[adjacent.len() - 1])?.sums);
-        }
-        Ok(found)
+        self.count(engine, partition, *branch(partition, *branches.end()).positions().end())?;
+        Ok(self.with(partition, |sums| branches.flat_map(|number| sums.of(partition, number)).collect()))
     }
 
-    /// Adds up the leaves of these branches, and caches the result.
-    fn scan(
+    /// Adds up the leaves up to the position `last`, unless they are counted already.
+    fn count(&self, engine: &dyn Engine, partition: Partition, last: Position) -> Result<(), EngineError> {
+        let counting =
+            self.with(partition, |sums| (!sums.recount.has_counted(last)).then(|| Arc::clone(&sums.counting)));
+        let Some(counting) = counting else { return Ok(()) };
+        let _counting = lock(&counting);
+        while let Some(positions) = self.with(partition, |sums| sums.recount.begin_page(last)) {
+            let page = self.read_page(engine, partition, positions);
+            self.with(partition, |sums| {
+                let counted = sums.recount.end_page(page);
+                counted.map(|leaves| leaves.into_iter().for_each(|leaf| sums.add(leaf.key, leaf.sum())))
+            })?;
+        }
+        Ok(())
+    }
+
+    /// A page never ends between two leaves with the same position.
+    fn read_page(
         &self,
         engine: &dyn Engine,
         partition: Partition,
-        branches: RangeInclusive<u8>,
-    ) -> Result<Scan, EngineError> {
-        let before = self.with(partition, |sums| sums.branches);
-        let mut scan =
-            Scan { sums: sums_of_leaves(engine, partition, &branches, |key| self.covers(key))?, wrong: Vec::new() };
-        self.with(partition, |sums| {
-            for number in branches {
-                let state = *sums.state(number);
-                if state.is_changing || state != before[usize::from(number)] {
-                    continue;
-                }
-                let key = |class| SumKey { partition, branch: number, class };
-                let scanned = scan.sums.range(key(ReplicationClass::ANY)..=key(ReplicationClass::ALL));
-                if state.is_known && scanned.clone().ne(&sums.of(partition, number).collect::<BTreeMap<_, _>>()) {
-                    scan.wrong.push(number);
-                }
-                sums.reset(number);
-                scanned.for_each(|(key, sum)| sums.add(*key, *sum));
+        positions: RangeInclusive<Position>,
+    ) -> Result<Page, EngineError> {
+        let mut page = Page { leaves: BTreeSet::new(), next: positions.end().0.checked_add(1).map(Position) };
+        let mut previous = *positions.start();
+        for (read, leaf) in leaves(engine, partition, positions).enumerate() {
+            let leaf = leaf?;
+            if read >= PAGE_LEAVES && leaf.position > previous {
+                page.next = Some(leaf.position);
+                break;
             }
-        });
-        Ok(scan)
+            previous = leaf.position;
+            if self.covers(&leaf.key) {
+                page.leaves.insert(Addend::of(partition, &leaf));
+            }
+        }
+        Ok(page)
     }
 
-    fn each_change(&self, changes: &TreeChanges, visit: impl Fn(&mut PartitionSums, SumKey, Sum)) {
+    fn sums_of_leaves(&self, engine: &dyn Engine, partition: Partition) -> Result<BTreeMap<SumKey, Sum>, EngineError> {
+        let mut sums = BTreeMap::new();
+        for leaf in leaves(engine, partition, Branch::root(partition).positions()) {
+            let leaf = leaf?;
+            if self.covers(&leaf.key) {
+                add(&mut sums, SumKey::of(partition, &leaf), leaf.sum());
+            }
+        }
+        Ok(sums)
+    }
+
+    fn each_change(&self, changes: &TreeChanges, visit: impl Fn(&mut PartitionSums, LeafChange)) {
+        let partition = |change: &LeafChange| change.addend().key.partition;
         // The old and the new leaf of a record change under one lock.
-        for changes in changes.sums.chunk_by(|(one, _), (next, _)| one.partition == next.partition) {
-            self.with(changes[0].0.partition, |sums| {
-                changes.iter().for_each(|(key, change)| visit(sums, *key, *change))
-            });
+        for changes in changes.leaves.chunk_by(|one, next| partition(one) == partition(next)) {
+            self.with(partition(&changes[0]), |sums| changes.iter().for_each(|change| visit(sums, *change)));
         }
     }
 
     fn with<T>(&self, partition: Partition, visit: impl FnOnce(&mut PartitionSums) -> T) -> T {
-        let state = BranchState { is_known: self.is_complete, is_changing: false, changes: 0 };
-        let new = || Box::new(PartitionSums { branches: [state; BRANCHES], classes: Vec::new() });
+        let new = || {
+            Box::new(PartitionSums {
+                branches: [BranchState::default(); BRANCHES],
+                classes: Vec::new(),
+                recount: Recount::new(self.is_complete),
+                counting: Arc::default(),
+            })
+        };
         visit(lock(&self.partitions).entry(partition).or_insert_with(new))
     }
 }
@@ -201,9 +243,7 @@ impl PartitionSums {
         all.filter(|(_, sum)| *sum != Sum::default())
     }
 
-    /// Notes that the branch is known to be empty.
     fn reset(&mut self, branch: u8) {
-        self.state(branch).is_known = true;
         self.classes.iter_mut().for_each(|(_, sums)| sums[usize::from(branch)] = Sum::default());
     }
 
@@ -217,31 +257,13 @@ impl PartitionSums {
     }
 }
 
-fn sums_of_leaves(
-    engine: &dyn Engine,
-    partition: Partition,
-    branches: &RangeInclusive<u8>,
-    counts: impl Fn(&ObjectKey) -> bool,
-) -> Result<BTreeMap<SumKey, Sum>, EngineError> {
-    let positions = first_position(*branches.start())..=*branch(partition, *branches.end()).positions().end();
-    let mut sums = BTreeMap::new();
-    for leaf in leaves(engine, partition, positions) {
-        let leaf = leaf?;
-        if counts(&leaf.key) {
-            add(&mut sums, SumKey::of(partition, &leaf), leaf.sum());
-        }
-    }
-    Ok(sums)
-}
-
 fn branch(partition: Partition, number: u8) -> Branch {
     Branch::around(partition, CACHED_LEVEL, first_position(number))
 }
 
 #[cfg(test)]
 mod tests {
-    use starling_core::name::ObjectKey;
-    use starling_core::tree::{Fingerprint, Position};
+    use starling_core::tree::Fingerprint;
 
     use super::*;
     use crate::keys::RecordKey;
@@ -250,12 +272,16 @@ mod tests {
 
     const PARTITION: Partition = Partition(1);
 
-    fn new_leaf(name: &'static str) -> (Batch, TreeChanges) {
-        let (mut batch, mut changes) = (Batch::default(), TreeChanges::default());
-        let key = ObjectKey::new("carts".parse().unwrap(), name).unwrap();
+    fn new_leaf(name: &str) -> (Batch, TreeChanges) {
+        new_leaf_at(name, Position(u64::MAX))
+    }
+
+    fn new_leaf_at(name: &str, position: Position) -> (Batch, TreeChanges) {
+        let mut batch = Batch::default();
+        let mut changes = TreeChanges::default();
+        let key = ObjectKey::new("carts".parse().unwrap(), name.to_owned()).unwrap();
         let record = RecordKey::new(PARTITION, &key);
-        let leaf =
-            Leaf { key, position: Position(u64::MAX), class: ReplicationClass::ALL, fingerprint: Fingerprint(1) };
+        let leaf = Leaf { key, position, class: ReplicationClass::ALL, fingerprint: Fingerprint(1) };
         changes.replace(&mut batch, &record, None, Some(leaf));
         (batch, changes)
     }
@@ -275,6 +301,26 @@ mod tests {
             cache.write_through(&changes, commit).unwrap();
             assert_eq!(keys(&cache, &engine), expected);
         }
+    }
+
+    #[test]
+    fn a_branch_that_is_written_while_it_is_counted_is_not_counted_again() {
+        let engine = MemoryEngine::open(MemoryDisk::default());
+        let cache = SumCache::open(&engine).unwrap();
+        let (batch, changes) = new_leaf("a");
+        cache.write_through(&changes, || engine.commit(batch).map(|()| keys(&cache, &engine)).map(drop)).unwrap();
+        let without_leaves = MemoryEngine::open(MemoryDisk::default());
+        assert_eq!(keys(&cache, &without_leaves), 1);
+    }
+
+    #[test]
+    fn leaves_with_equal_positions_are_counted_once_across_pages() {
+        let engine = MemoryEngine::open(MemoryDisk::default());
+        let count = 3 * PAGE_LEAVES as u64;
+        (0..count).for_each(|n| engine.commit(new_leaf_at(&n.to_string(), Position(n / 7)).0).unwrap());
+        let cache = SumCache::open(&engine).unwrap();
+        assert_eq!(keys(&cache, &engine), count);
+        assert_eq!(cache.wrong_branches(&engine, PARTITION).unwrap(), []);
     }
 
     #[test]
