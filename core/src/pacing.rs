@@ -1,187 +1,191 @@
-//! Throttling of background work, so that client requests take priority.
+//! Shares a node's time between requests and background work.
 //!
-//! Handoff and data transfers use the capacity that requests leave over. A node that serves no requests applies only
-//! the configured limit. Otherwise the method is that of LEDBAT (RFC 6817):
+//! 1. The node notes how long its local reads and writes for requests take ([`Pacing::note_request`]).
+//! 2. While more than 1 % of the last second's reads and writes exceed the latency budget, the *share* of background work
+//!    falls. Otherwise the share rises until it is one.
+//! 3. After each step, background work rests in proportion to the step's duration ([`Pacing::note_step`]). So the share
+//!    holds on any machine, and needs no estimate of the machine's capacity.
 //!
-//! 1. The node measures how long requests take ([`Pacing::note`]), and how many bytes it moves ([`Pacing::note_moved`]).
-//! 2. At the end of each [`WINDOW`] it compares the mean delay with the *base*, which is the usual delay without
-//!    background work.
-//! 3. Any delay above the base is attributed to background work. If this delay exceeds the allowance, the rate falls at
-//!    once. Otherwise the rate rises slowly.
-//! 4. A reduced rate is a share of the *capacity*, which is the throughput that the node has reached while the rate
-//!    was not reduced. The share never falls below [`LEAST_SHARE`], because background work has to finish too.
-//!
-//! A low rate does not help a request that arrives behind a large batch. So while the node serves requests, background
-//! work also takes smaller steps ([`Pacing::step`]).
-//!
-//! Each kind of [`LocalWork`] has its own base. Otherwise a larger share of writes would look like a slower node.
+//! The share has a floor, because background work has to finish at any load. The floor depends on the [`Priority`].
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Background work always gets at least this share of the capacity. The share is small, because one half can saturate a
-/// busy node's CPUs and multiply the latency of requests.
-pub const LEAST_SHARE: f64 = 1.0 / 8.0;
-/// Period over which delays and throughput are averaged.
-pub const WINDOW: Duration = Duration::from_millis(200);
-/// The capacity in bytes per second, unless the node has measured more.
-const LEAST_CAPACITY: f64 = (32 << 20) as f64;
-/// A window with a lower throughput reduces the capacity by at most this factor, because the work may just have ended.
-const CAPACITY_DECAY: f64 = 0.95;
-/// A node is idle once it has served no request for this long.
-const IDLE_AFTER: Duration = Duration::from_secs(1);
-/// While the node serves requests, a step of background work is divided by the first number. As the rate falls, the divisor
-/// grows to the second number. Still smaller steps would spend most of their time on syncs.
-const STEP_DIVISORS: (f64, f64) = (4.0, 16.0);
-/// A window with fewer measured delays than this is combined with the next window.
-const MIN_DELAYS: u32 = 5;
-/// The share takes at least this many windows to rise from zero to one.
-const WINDOWS_TO_RISE: f64 = 25.0;
-/// The base follows the delays within about this many windows.
-const WINDOWS_TO_FOLLOW: f64 = 8.0;
-/// During background work, the base follows higher delays only within this many windows, which are ten minutes.
-const WINDOWS_TO_FORGET: f64 = 3000.0;
+use crate::ring::Ring;
 
-/// The work of a node for a request.
+/// The share changes at most once in this period.
+pub const WINDOW: Duration = Duration::from_millis(200);
+/// The share depends on the requests of this period. A node without requests in this period is idle.
+const HISTORY: Duration = Duration::from_secs(1);
+/// One request in this many may exceed the budget.
+const REQUESTS_PER_SLOW_REQUEST: u64 = 100;
+/// The share rises by this much in a window, so it recovers within two seconds.
+const RISE: f64 = 0.1;
+/// A shorter rest is added to the next rest, because a timer can be late by more than a short step takes.
+const MIN_REST: Duration = Duration::from_millis(5);
+/// The longest rest. A peer that waits for a page must not time out, and one long step must not stop all other jobs.
+const MAX_REST: Duration = Duration::from_secs(1);
+/// Writes in flight make fewer keys than this differ in an average partition.
+const DIFFERENCES_IN_FLIGHT: u64 = 8;
+/// The throughput in bytes per second that is assumed until the node has measured more.
+const LEAST_THROUGHPUT: f64 = (32 << 20) as f64;
+/// A window with fewer bytes reduces the throughput by at most this factor, because the work may just have ended.
+const THROUGHPUT_DECAY: f64 = 0.95;
+
+/// How urgent a background job is. All jobs of one priority share their time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LocalWork {
-    /// A read from the disk.
-    Read,
-    /// A write to the disk, including the wait for the writer.
-    Write,
-    /// A whole get. Most gets need no disk, so their delay shows a shortage of CPU time.
-    Get,
+pub enum Priority {
+    /// The job restores a missing copy. Such jobs get at least half of the time.
+    Repair,
+    /// All other jobs. They get at least an eighth of the time.
+    Routine,
 }
 
-impl LocalWork {
-    /// Background work may double the time that this work takes, or add this much time, whichever is more.
-    fn least_allowance(self) -> Duration {
+impl Priority {
+    /// The priority of the copies for a ring change. They are a repair if the change replaces a dead member.
+    pub fn of_ring_change(ring: &Ring) -> Priority {
+        let has_dead_member = ring.read().members().iter().any(|member| ring.is_dead(member.node));
+        if has_dead_member { Priority::Repair } else { Priority::Routine }
+    }
+
+    /// The priority of a comparison that has finished this many partitions, and has found this many differences. The
+    /// comparison is a repair if it finds more differences than writes in flight can explain.
+    pub fn of_comparison(partitions: u64, differences: u64) -> Priority {
+        let in_flight = partitions.saturating_add(1).saturating_mul(DIFFERENCES_IN_FLIGHT);
+        if differences > in_flight { Priority::Repair } else { Priority::Routine }
+    }
+
+    fn least_share(self) -> f64 {
         match self {
-            LocalWork::Read | LocalWork::Write => Duration::from_millis(2),
-            LocalWork::Get => Duration::from_millis(1),
+            Priority::Repair => 1.0 / 2.0,
+            Priority::Routine => 1.0 / 8.0,
         }
     }
 }
 
-/// Controls the rate of one node's background work. Rates are in bytes per second, and `now` is the time since any fixed
-/// moment.
+/// Paces one node's background work. `now` is the time since any fixed moment.
 #[derive(Debug, Clone)]
 pub struct Pacing {
-    limit: f64,
-    measured: f64,
-    /// Below 1, the rate is this share of the capacity.
+    budget: Duration,
     share: f64,
-    window_began: Duration,
-    /// The bytes that were moved in the current window.
-    moved: usize,
+    current: Window,
+    /// The windows that have ended within [`HISTORY`], with the time of their end.
+    recent: VecDeque<(Duration, Window)>,
     last_request: Option<Duration>,
-    delays: [Delays; 3],
+    repair: Schedule,
+    routine: Schedule,
+    throughput: f64,
 }
 
-/// The delays of one kind of work.
-#[derive(Debug, Clone)]
-struct Delays {
-    of: LocalWork,
-    /// The sum of the delays in the current window.
-    sum: Duration,
-    count: u32,
-    /// In seconds.
-    base: Option<f64>,
+#[derive(Debug, Clone, Copy, Default)]
+struct Window {
+    began: Duration,
+    requests: u64,
+    slow_requests: u64,
+    moved_bytes: usize,
+}
+
+/// The work and the rest of one priority.
+#[derive(Debug, Clone, Copy, Default)]
+struct Schedule {
+    /// The end of the last step. Steps can overlap, and the time before this moment is counted already.
+    counted_until: Duration,
+    rests_until: Duration,
 }
 
 impl Pacing {
-    /// The rate starts at `limit`, and never exceeds it.
-    pub fn new(limit: f64) -> Pacing {
-        let delays = |of| Delays { of, sum: Duration::ZERO, count: 0, base: None };
+    /// A local read or write that takes longer than `budget` is slow.
+    pub fn new(budget: Duration) -> Pacing {
         Pacing {
-            limit,
-            measured: LEAST_CAPACITY,
+            budget,
             share: 1.0,
-            window_began: Duration::ZERO,
-            moved: 0,
+            current: Window::default(),
+            recent: VecDeque::new(),
             last_request: None,
-            delays: [LocalWork::Read, LocalWork::Write, LocalWork::Get].map(delays),
+            repair: Schedule::default(),
+            routine: Schedule::default(),
+            throughput: LEAST_THROUGHPUT,
         }
     }
 
-    /// Records how long some work for a request took.
-    pub fn note(&mut self, now: Duration, work: LocalWork, took: Duration) {
+    /// Records how long a local read or write for a request took.
+    pub fn note_request(&mut self, now: Duration, took: Duration) {
         self.advance(now);
         self.last_request = Some(now);
-        for delays in self.delays.iter_mut().filter(|delays| delays.of == work) {
-            delays.sum = delays.sum.saturating_add(took);
-            delays.count = delays.count.saturating_add(1);
-        }
+        self.current.requests += 1;
+        self.current.slow_requests += u64::from(took > self.budget);
+    }
+
+    /// How long a job has to rest before it begins its next step.
+    pub fn rest(&mut self, now: Duration, priority: Priority) -> Option<Duration> {
+        self.advance(now);
+        let rest = self.schedule(priority).rests_until.saturating_sub(now);
+        (rest >= MIN_REST && self.share < 1.0).then_some(rest)
+    }
+
+    /// Records a step that ends now.
+    pub fn note_step(&mut self, now: Duration, priority: Priority, took: Duration) {
+        self.advance(now);
+        let share = self.share.max(priority.least_share());
+        let schedule = self.schedule(priority);
+        let worked = took.min(now.saturating_sub(schedule.counted_until));
+        let began = schedule.rests_until.max(now.saturating_sub(worked));
+        schedule.counted_until = now;
+        schedule.rests_until = (began + worked.div_f64(share)).min(now + MAX_REST);
     }
 
     /// Records that background work sends or receives this many bytes.
     pub fn note_moved(&mut self, now: Duration, bytes: usize) {
         self.advance(now);
-        self.moved = self.moved.saturating_add(bytes);
+        self.current.moved_bytes = self.current.moved_bytes.saturating_add(bytes);
     }
 
-    /// The rate that background work may use now.
-    pub fn rate(&mut self, now: Duration) -> f64 {
-        self.advance(now);
-        if self.share < 1.0 { self.share * self.capacity() } else { self.limit }
+    /// The bytes per second that a transfer can be expected to reach without rests. This is only for estimates.
+    pub fn throughput(&self) -> u64 {
+        self.throughput as u64
     }
 
-    /// The rate that background work can be expected to reach while it does not give way to requests.
-    pub fn capacity(&self) -> f64 {
-        self.measured.min(self.limit)
+    /// Whether the node has done no local read or write for a request recently.
+    pub fn is_idle(&self, now: Duration) -> bool {
+        self.last_request.is_none_or(|last| now.saturating_sub(last) >= HISTORY)
     }
 
-    /// How much longer the source of a transfer takes for this many bytes, to give way to its own requests.
-    pub fn delay_for(&mut self, now: Duration, bytes: usize) -> Duration {
-        self.advance(now);
-        Duration::from_secs_f64(bytes as f64 / self.capacity() * (1.0 / self.share - 1.0))
-    }
-
-    /// The size of one step of background work, in bytes or records, if an idle node takes steps of `most`.
-    pub fn step(&self, now: Duration, most: usize) -> usize {
-        let divisor = (STEP_DIVISORS.0 / self.share).min(STEP_DIVISORS.1);
-        if self.is_idle(now) { most } else { (most as f64 / divisor).ceil() as usize }
-    }
-
-    fn is_idle(&self, now: Duration) -> bool {
-        self.last_request.is_none_or(|last| now.saturating_sub(last) >= IDLE_AFTER)
+    fn schedule(&mut self, priority: Priority) -> &mut Schedule {
+        match priority {
+            Priority::Repair => &mut self.repair,
+            Priority::Routine => &mut self.routine,
+        }
     }
 
     /// Ends the window if its time is over.
     fn advance(&mut self, now: Duration) {
-        let length = now.saturating_sub(self.window_began);
+        let length = now.saturating_sub(self.current.began);
         if length < WINDOW {
             return;
         }
-        self.window_began = now;
-        let moved = std::mem::take(&mut self.moved);
-        if moved > 0 && self.share >= 1.0 {
-            let throughput = moved as f64 / length.as_secs_f64();
-            self.measured = throughput.max(self.measured * CAPACITY_DECAY).max(LEAST_CAPACITY);
+        let ended = std::mem::replace(&mut self.current, Window { began: now, ..Window::default() });
+        if ended.moved_bytes > 0 && self.share >= 1.0 {
+            let measured = ended.moved_bytes as f64 / length.as_secs_f64();
+            self.throughput = measured.max(self.throughput * THROUGHPUT_DECAY).max(LEAST_THROUGHPUT);
         }
-        let unused = self.delays.iter_mut().filter_map(|delays| delays.close(moved > 0)).reduce(f64::min);
-        let share = match unused {
-            None if self.is_idle(now) => 1.0,
-            Some(unused) if unused < 0.0 => self.share * (1.0 + unused).max(0.5),
-            unused => self.share + unused.unwrap_or(1.0) / WINDOWS_TO_RISE,
-        };
-        self.share = share.clamp(LEAST_SHARE, 1.0);
+        self.recent.push_back((ended.began + WINDOW, ended));
+        self.recent.retain(|(end, _)| now.saturating_sub(*end) < HISTORY);
+        self.share = self.next_share(now, ended).clamp(Priority::Routine.least_share(), 1.0);
     }
-}
 
-impl Delays {
-    /// Ends the window. Returns the unused share of the allowed delay, which is negative if the allowance was exceeded.
-    /// Returns none if the window has too few delays.
-    fn close(&mut self, has_moved_data: bool) -> Option<f64> {
-        if self.count < MIN_DELAYS {
-            return None;
+    /// A burst of slow requests stays in the history for several windows, but halves the share only once.
+    fn next_share(&self, now: Duration, ended: Window) -> f64 {
+        let requests: u64 = self.recent.iter().map(|(_, window)| window.requests).sum();
+        let slow_requests: u64 = self.recent.iter().map(|(_, window)| window.slow_requests).sum();
+        if self.is_idle(now) {
+            1.0
+        } else if slow_requests * REQUESTS_PER_SLOW_REQUEST <= requests {
+            self.share + RISE
+        } else if ended.slow_requests > 0 {
+            self.share / 2.0
+        } else {
+            self.share
         }
-        let mean = (self.sum / self.count).as_secs_f64();
-        (self.sum, self.count) = (Duration::ZERO, 0);
-        let base = self.base.unwrap_or(mean);
-        let windows = if has_moved_data && mean > base { WINDOWS_TO_FORGET } else { WINDOWS_TO_FOLLOW };
-        self.base = Some(base + (mean - base) / windows);
-        let allowed = base.max(self.of.least_allowance().as_secs_f64());
-        Some(1.0 - (mean - base).max(0.0) / allowed)
     }
 }
 
@@ -189,41 +193,51 @@ impl Delays {
 mod tests {
     use proptest::prelude::*;
 
-    use super::LocalWork::{Get, Read, Write};
+    use super::Priority::{Repair, Routine};
     use super::*;
 
-    const LIMIT: f64 = 1000.0;
-    const NO_LIMIT: f64 = u64::MAX as f64;
+    const BUDGET: Duration = Duration::from_millis(30);
 
     /// A node and its clock.
     struct Node {
         pacing: Pacing,
         now: Duration,
-        /// The throughput of the running transfer if nothing limits it.
-        speed: f64,
     }
 
     impl Node {
-        fn new(limit: f64) -> Node {
-            Node { pacing: Pacing::new(limit), now: Duration::ZERO, speed: 200e6 }
+        fn new() -> Node {
+            Node { pacing: Pacing::new(BUDGET), now: Duration::ZERO }
         }
 
-        /// Lets `count` windows pass with ten requests each.
-        fn windows(&mut self, count: u32, work: LocalWork, took: Duration) -> f64 {
-            for _ in 0..count {
-                (0..10).for_each(|_| self.pacing.note(self.now, work, took));
-                self.idle(1);
-            }
-            self.idle(0)
+        /// A node whose share is at the floor.
+        fn overloaded() -> Node {
+            let mut node = Node::new();
+            node.windows(5, 100);
+            node
         }
 
-        fn idle(&mut self, count: u32) -> f64 {
+        /// Lets `count` windows pass with 100 requests each, of which `slow` exceed the budget. Returns the share.
+        fn windows(&mut self, count: u32, slow: u64) -> f64 {
             for _ in 0..count {
-                let bytes = self.pacing.rate(self.now).min(self.speed) * WINDOW.as_secs_f64();
-                self.pacing.note_moved(self.now, bytes as usize);
+                (0..100).for_each(|n| self.pacing.note_request(self.now, BUDGET + ms(u64::from(n < slow))));
                 self.now += WINDOW;
             }
-            self.pacing.rate(self.now)
+            self.pacing.advance(self.now);
+            self.pacing.share
+        }
+
+        /// Lets time pass, in which all requests are slow.
+        fn pass(&mut self, time: Duration) {
+            self.now += time;
+            self.pacing.note_request(self.now, BUDGET * 2);
+        }
+
+        /// Rests if necessary, and then runs `jobs` steps at once.
+        fn step(&mut self, priority: Priority, took: Duration, jobs: usize) {
+            let rest = self.pacing.rest(self.now, priority);
+            self.pass(rest.unwrap_or_default());
+            self.pass(took);
+            (0..jobs).for_each(|_| self.pacing.note_step(self.now, priority, took));
         }
     }
 
@@ -232,122 +246,79 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_node_applies_only_the_limit_and_takes_full_steps() {
-        for limit in [LIMIT, NO_LIMIT] {
-            let mut node = Node::new(limit);
-            node.windows(10, Write, ms(5));
-            assert_eq!(node.pacing.step(node.now, 1024), 256);
-            assert!(node.windows(10, Write, ms(50)) < limit);
-            assert_eq!(node.pacing.step(node.now, 1024), 64);
-            assert_eq!(node.idle(5), limit);
-            assert_eq!((node.pacing.step(node.now, 1024), node.pacing.delay_for(node.now, 1024)), (1024, ms(0)));
-        }
+    fn background_work_does_not_rest_while_at_most_one_request_in_a_hundred_is_slow() {
+        let mut node = Node::new();
+        assert_eq!(node.windows(20, 1), 1.0);
+        node.pacing.note_step(node.now, Routine, ms(500));
+        assert_eq!(node.pacing.rest(node.now, Routine), None);
+        assert_eq!(node.windows(1, 2), 0.5);
     }
 
     #[test]
-    fn the_rate_falls_at_once_when_requests_slow_down_and_recovers_slowly() {
-        let mut node = Node::new(LIMIT);
-        assert_eq!(node.windows(10, Write, ms(5)), LIMIT);
-        assert_eq!(node.windows(1, Write, ms(20)), LIMIT / 2.0);
-        assert_eq!(node.pacing.delay_for(node.now, 1000), ms(1000), "a source takes twice as long");
-        assert_eq!(node.windows(10, Write, ms(20)), LIMIT * LEAST_SHARE, "the least share");
-        let soon = node.windows(2, Write, ms(5));
-        assert!(soon > LIMIT * LEAST_SHARE && soon < LIMIT / 2.0, "{soon}");
-        assert_eq!(node.windows(30, Write, ms(5)), LIMIT);
+    fn a_burst_halves_the_share_once_and_the_share_recovers_within_two_seconds() {
+        let mut node = Node::new();
+        assert_eq!(node.windows(1, 50), 0.5);
+        assert_eq!(node.windows(4, 0), 0.5);
+        assert_eq!(node.windows(6, 0), 1.0);
     }
 
     #[test]
-    fn without_a_limit_a_reduced_rate_is_a_share_of_the_measured_throughput() {
-        let mut node = Node::new(NO_LIMIT);
-        assert_eq!(node.windows(10, Write, ms(5)), NO_LIMIT);
-        assert_eq!(node.windows(1, Write, ms(20)).round(), 100e6);
-        assert_eq!(node.windows(20, Write, ms(20)).round(), 25e6, "a reduced rate is no measure of the capacity");
-        node.speed = 80e6;
-        node.idle(50);
-        assert_eq!(node.pacing.capacity().round(), 80e6);
+    fn an_idle_node_does_not_rest() {
+        let mut node = Node::overloaded();
+        node.pacing.note_step(node.now, Routine, ms(500));
+        assert!(!node.pacing.is_idle(node.now));
+        node.now += HISTORY - WINDOW;
+        assert!(node.pacing.is_idle(node.now));
+        assert_eq!(node.pacing.rest(node.now, Routine), None);
     }
 
     #[test]
-    fn a_small_delay_does_not_reduce_the_rate() {
-        let mut node = Node::new(LIMIT);
-        node.windows(10, Write, ms(10));
-        assert_eq!(node.windows(10, Write, ms(19)), LIMIT);
-        node.windows(10, Read, Duration::from_micros(100));
-        assert_eq!(node.windows(10, Read, ms(2)), LIMIT, "fast reads may take up to 2 ms longer");
-        assert!(node.windows(10, Read, ms(4)) < LIMIT);
+    fn routine_work_does_not_delay_a_repair() {
+        let mut node = Node::overloaded();
+        node.step(Routine, ms(10), 1);
+        assert_eq!([Routine, Repair].map(|priority| node.pacing.rest(node.now, priority)), [Some(ms(70)), None]);
     }
 
     #[test]
-    fn slow_gets_reduce_the_rate_although_the_disk_is_not_used() {
-        let mut node = Node::new(LIMIT);
-        node.windows(10, Get, Duration::from_micros(100));
-        assert!(node.windows(1, Get, ms(2)) < LIMIT);
+    fn a_long_step_causes_a_limited_rest() {
+        let mut node = Node::overloaded();
+        (0..300).for_each(|_| node.pass(WINDOW));
+        node.pacing.note_step(node.now, Routine, WINDOW * 300);
+        assert_eq!(node.pacing.rest(node.now, Routine), Some(MAX_REST));
     }
 
     #[test]
-    fn reads_and_writes_are_compared_separately() {
-        let mut node = Node::new(LIMIT);
-        node.windows(10, Read, ms(1));
-        assert_eq!(node.windows(10, Write, ms(10)), LIMIT);
-        assert_eq!(node.windows(10, Read, ms(1)), LIMIT);
+    fn a_comparison_is_a_repair_once_it_finds_more_than_the_writes_in_flight() {
+        assert_eq!(Priority::of_comparison(0, 0), Routine);
+        assert_eq!(Priority::of_comparison(0, 100), Repair);
+        assert_eq!(Priority::of_comparison(100, 200), Routine);
+        assert_eq!(Priority::of_comparison(100, 1000), Repair);
     }
 
     #[test]
-    fn a_window_with_few_requests_is_extended() {
-        let mut node = Node::new(LIMIT);
-        node.windows(10, Write, ms(5));
-        let mut one = |took| {
-            node.pacing.note(node.now, Write, took);
-            node.idle(1)
-        };
-        assert_eq!([one(ms(50)), one(ms(50)), one(ms(50)), one(ms(50))], [LIMIT; 4]);
-        assert_eq!(one(ms(50)), LIMIT / 2.0);
-    }
-
-    #[test]
-    fn a_delay_that_began_before_the_transfer_is_not_attributed_to_it() {
-        let mut node = Node { speed: 0.0, ..Node::new(LIMIT) };
-        node.windows(10, Write, ms(1));
-        node.windows(50, Write, ms(8));
-        node.speed = LIMIT;
-        assert_eq!(node.windows(10, Write, ms(12)), LIMIT);
-    }
-
-    #[test]
-    fn during_a_long_transfer_an_old_base_is_forgotten() {
-        let mut node = Node::new(LIMIT);
-        node.windows(10, Write, ms(1));
-        assert!(node.windows(300, Write, ms(8)) < LIMIT, "after a minute");
-        assert_eq!(node.windows(3000, Write, ms(8)), LIMIT, "after ten minutes");
+    fn the_throughput_is_measured_only_while_nothing_rests() {
+        let mut node = Node::new();
+        node.pacing.note_moved(node.now, 40_000_000);
+        node.windows(1, 100);
+        assert_eq!(node.pacing.throughput(), 200_000_000);
+        node.pacing.note_moved(node.now, 1);
+        node.windows(1, 100);
+        assert_eq!(node.pacing.throughput(), 200_000_000);
     }
 
     proptest! {
         #[test]
-        fn the_rate_stays_between_the_least_share_and_the_limit(
-            limit in prop_oneof![1.0..1e10, Just(NO_LIMIT)],
-            windows in prop::collection::vec((0.0..1e10, prop::option::of(0..100_u64)), 1..50),
+        fn under_overload_each_priority_works_for_its_least_share_of_the_time(
+            priority in prop_oneof![Just(Repair), Just(Routine)],
+            micros in 100..100_000_u64,
+            jobs in 1..5_usize,
         ) {
-            let mut node = Node::new(limit);
-            for (speed, took) in windows {
-                node.speed = speed;
-                let rate = match took {
-                    Some(took) => node.windows(1, Write, ms(took)),
-                    None => node.idle(1),
-                };
-                prop_assert!(limit.min(LEAST_CAPACITY) * LEAST_SHARE <= rate && rate <= limit, "{rate}");
-            }
-        }
-
-        /// In this model the delay grows with the throughput, and doubles at the share `doubles_at` of the full speed.
-        #[test]
-        fn the_rate_settles_where_requests_take_twice_as_long(speed in 50e6..2e9_f64, doubles_at in 0.3..0.9_f64) {
-            let mut node = Node { speed: 0.0, ..Node::new(NO_LIMIT) };
-            let mut rate = node.windows(10, Write, ms(5));
-            node.speed = speed;
-            for _ in 0..100 {
-                rate = node.windows(1, Write, ms(5).mul_f64(1.0 + rate.min(speed) / speed / doubles_at));
-            }
-            prop_assert!((rate / speed / doubles_at - 1.0).abs() < 0.1, "{rate}");
+            let mut node = Node::overloaded();
+            let began = node.now;
+            let took = Duration::from_micros(micros);
+            (0..1000).for_each(|_| node.step(priority, took, jobs));
+            let share = (took * 1000).div_duration_f64(node.now - began);
+            prop_assert!((0.999..1.05).contains(&(share / priority.least_share())), "{share}");
         }
     }
 }

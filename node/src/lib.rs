@@ -7,7 +7,7 @@
 //! Each directory is a layer. No layer uses one below it in this list:
 //!
 //! 1. [`runtime`] and [`config`]: clock, network, tasks, memory budgets, logs, settings.
-//! 2. [`local_store`]: reads and changes of this node's store, and the pace of background transfers.
+//! 2. [`local_store`]: reads and changes of this node's store, and the pacer of background work.
 //! 3. [`cluster`]: the ring, connections, who is alive, whether this node may serve.
 //! 4. [`support`]: what several services share, such as security and telemetry.
 //! 5. [`services`]: coordinating requests, storing replicas, hinted handoff, anti-entropy, tombstone GC, ring changes.

@@ -280,7 +280,7 @@ mod tests {
         let store = LocalStore::new(
             open(),
             Environment::production(),
-            1 << 20,
+            crate::local_store::pacer::Pacer::new(1 << 20, Duration::MAX),
             &crate::runtime::memory::MemoryBudgets::of(1 << 30),
         );
         assert!(store.is_read_only());

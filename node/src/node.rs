@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::local_store::LocalStore;
+use crate::local_store::pacer::Pacer;
 use crate::runtime::chaos::Chaos;
 use crate::runtime::counters::Counters;
 use crate::runtime::environment::Environment;
@@ -109,7 +110,8 @@ impl Node {
             None => Arc::new(named),
         };
         let network = secured.as_ref().map_or_else(|| below_tls.clone(), |secured| secured.network(below_tls.clone()));
-        let store = LocalStore::new(store, environment.clone(), config.handoff_rate, &config.memory);
+        let pacer = Pacer::new(config.handoff_rate, config.background_latency);
+        let store = LocalStore::new(store, environment.clone(), pacer, &config.memory);
         let counters: Arc<Counters> = Arc::default();
         let admission = Admission::new(config.max_requests, config.max_request_bytes, &counters);
         let cluster = Cluster::new(config, store, names, network, gossip);
@@ -124,7 +126,7 @@ impl Node {
         );
         let handoff = HintedHandoff::new(cluster.clone(), counters.clone());
         let tree_sync = TreeSync::new(cluster.clone(), counters.clone());
-        let anti_entropy = AntiEntropy::new(cluster.clone(), tree_sync.clone(), admission.clone(), counters.clone());
+        let anti_entropy = AntiEntropy::new(cluster.clone(), tree_sync.clone(), counters.clone());
         let proposer = LayoutProposer::new(cluster.clone());
         let phases = Phases::new(cluster.clone(), proposer.clone());
         let indexes = Indexes::new(cluster.clone(), coordinator.clone(), admission.clone(), security.clone());
@@ -183,7 +185,7 @@ impl Node {
             tables,
             regions: Regions::new(cluster.clone(), coordinator.clone(), proposer.clone(), security.clone()),
             repairs: Repairs::new(cluster.clone(), anti_entropy.clone()),
-            disk_check: DiskCheck::new(cluster.clone(), admission.clone(), counters.clone()),
+            disk_check: DiskCheck::new(cluster.clone(), counters.clone()),
             tombstone_gc: TombstoneGc::new(cluster.clone(), coordinator.clone(), proposer.clone(), counters.clone()),
             ring_changes: RingChanges::new(cluster.clone(), proposer.clone(), phases.clone(), streaming.clone()),
             forced_removal: ForcedRemoval::new(cluster.clone(), proposer.clone()),

@@ -181,11 +181,6 @@ impl Link {
         self.timed(&self.reads, trace, timeout, call).await?.map_err(peer_failure)
     }
 
-    /// Whether the peer can receive an object.
-    pub fn can_carry(&self, key: &ObjectKey, object: &Object) -> bool {
-        self.carrier_of(key, object).is_some()
-    }
-
     fn carrier_of(&self, key: &ObjectKey, object: &Object) -> Option<&Link> {
         let links = [Some(self), self.bulk.as_deref()];
         links.into_iter().flatten().find(|link| Capacity::of(link.class).takes(key, object))

@@ -167,6 +167,11 @@ pub const KEYS: &[Key] = &[
             "`auto` sets no limit, so an idle node moves data as fast as it can. With any value, the node uses less \
              while requests are slowed down",
         ),
+    key("background_latency", "30ms", "The latency of local reads and writes above which background work slows down")
+        .with_details(
+            "Background work rests while more than 1 % of them take longer. It always gets an eighth of the time, and \
+             the repair of a missing copy gets half",
+        ),
     key("anti_entropy_interval", "10s", "The pause between two comparisons of replicas"),
     key("reap_after", "1h", "The minimum age of a tombstone before tombstone GC starts for it")
         .with_details("A request that is retried later than this may bring back what it wrote"),

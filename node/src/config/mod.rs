@@ -74,6 +74,8 @@ pub struct Config {
     pub max_clock_drift: Duration,
     /// The rate limit of background transfers, in bytes per second; `u64::MAX` for `auto`.
     pub handoff_rate: u64,
+    /// Background work slows down while more than 1 % of the local reads and writes take longer than this.
+    pub background_latency: Duration,
     pub anti_entropy_interval: Duration,
     pub scrub_interval: Duration,
     /// How long a member has to be down before a node with its name and a new directory replaces it. Zero replaces it
@@ -191,6 +193,7 @@ impl Config {
             retry_receipts: read.one_of("retry_receipts", &["on", "off"]) == Some(0),
             max_clock_drift: read.duration("max_clock_drift"),
             handoff_rate: read.rate("handoff_rate"),
+            background_latency: read.duration("background_latency"),
             anti_entropy_interval: read.duration("anti_entropy_interval"),
             scrub_interval: read.duration("scrub_interval"),
             replace_disk_after: read.any_duration("replace_disk_after"),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use starling_core::index::{BucketIndexes, Catalog, IndexId, Term};
 use starling_core::name::{BucketName, ObjectKey};
+use starling_core::pacing::Priority;
 use starling_core::report::Refusal;
 use starling_core::strict::Ballot;
 use starling_core::token::PartitionCount;
@@ -77,7 +78,7 @@ impl LocalStore {
     /// Gives the work to the writers, in batches that yield to requests. It is safe to repeat after an error.
     pub(crate) async fn do_index_work(&self, id: IndexId, work: Vec<(ObjectKey, IndexWork)>) -> Result<(), StoreError> {
         let epoch = self.ring().ok_or(StoreError::Refused(Refusal::NotAMember))?.epoch();
-        self.in_batches(work, |batch| self.index_many(epoch, id, batch)).await.into_iter().collect()
+        self.in_batches(Priority::Routine, work, |batch| self.index_many(epoch, id, batch)).await.into_iter().collect()
     }
 }
 

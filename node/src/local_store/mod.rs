@@ -5,8 +5,8 @@ mod change_log;
 mod digests;
 mod indexes;
 pub(crate) mod listing;
+pub(crate) mod pacer;
 mod read_batches;
-pub(crate) mod transfer_pace;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -17,7 +17,6 @@ use starling_core::ids::NodeId;
 use starling_core::index::EntryPage;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
-use starling_core::pacing::LocalWork;
 use starling_core::range::{Omit, SparsePage};
 use starling_core::replica::Record;
 use starling_core::report::{Failure, Refusal};
@@ -34,9 +33,9 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 use self::read_batches::ReadBatches;
-use crate::local_store::transfer_pace::TransferPace;
+use crate::local_store::pacer::Pacer;
 use crate::runtime::environment::Environment;
-use crate::runtime::memory::{ByteBudget, MemoryBudgets, Share};
+use crate::runtime::memory::{ByteBudget, MemoryBudgets};
 
 /// Maximum number of concurrent disk reads. In production, each occupies a thread. Further reads wait until their
 /// deadline.
@@ -55,7 +54,7 @@ pub struct LocalStore {
     object_reads: Arc<Semaphore>,
     background_sends: ByteBudget,
     batches: Arc<Batches>,
-    pub pace: Arc<TransferPace>,
+    pub pacer: Arc<Pacer>,
 }
 
 struct Batches {
@@ -89,15 +88,15 @@ impl Deref for LocalStore {
 }
 
 impl LocalStore {
-    pub fn new(store: Arc<Store>, environment: Environment, bytes_a_second: u64, memory: &MemoryBudgets) -> LocalStore {
+    pub fn new(store: Arc<Store>, environment: Environment, pacer: Pacer, memory: &MemoryBudgets) -> LocalStore {
         if let Ok(runtime) = Handle::try_current() {
             store.answer_on(runtime);
         }
         let disk_reads = Arc::new(Semaphore::new(MAX_DISK_READS));
         let object_reads = Arc::new(Semaphore::new(memory.object_reads));
         let background_sends = ByteBudget::new(memory.background_sends);
-        let (batches, pace) = (Arc::new(Batches::new()), Arc::new(TransferPace::new(bytes_a_second)));
-        LocalStore { store, environment, disk_reads, object_reads, background_sends, batches, pace }
+        let batches = Arc::new(Batches::new());
+        LocalStore { store, environment, disk_reads, object_reads, background_sends, batches, pacer: Arc::new(pacer) }
     }
 
     /// This node's id.
@@ -207,7 +206,7 @@ impl LocalStore {
         }
         let began = Instant::now();
         let record = Box::pin(self.batches.records.get(self, key.clone())).await?;
-        self.pace.note_request(LocalWork::Read, began);
+        self.pacer.note_request(began);
         Ok(record)
     }
 
@@ -218,26 +217,6 @@ impl LocalStore {
             Some(ring) if is_read_from(ring) && !self.may_lack_writes(ring, key) => ReplicaState::Complete,
             Some(_) | None => ReplicaState::Rebuilding,
         }
-    }
-
-    /// Reads an object for a background transfer, once the memory budget has room for it. Keep the returned share until
-    /// the object is sent.
-    ///
-    /// # Errors
-    ///
-    /// The store cannot read the object.
-    pub async fn read_to_send(&self, key: &ObjectKey) -> Result<Option<(Object, Share)>, StoreError> {
-        let read = |key: ObjectKey| self.read_objects(move |store| store.get(&key));
-        let Some(object) = read(key.clone()).await? else { return Ok(None) };
-        let bytes = object.weight();
-        if let Some(share) = self.background_sends.try_take(bytes) {
-            return Ok(Some((object, share)));
-        }
-        // Free the object while waiting for memory, and read it again afterwards. The wait ends, because sends have
-        // deadlines.
-        drop(object);
-        let share = self.background_sends.take(bytes).await;
-        Ok(read(key.clone()).await?.map(|object| (object, share)))
     }
 
     /// Runs a change of the node's own state that may block.

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use starling_core::pacing::Priority;
 use starling_core::ring::Ring;
 use starling_core::token::Partition;
 use starling_proto::control::{ControlError, Flaw, FlawKind, FlawedIndex, VerifiedIndexes, VerifiedPage};
@@ -17,7 +18,6 @@ use starling_storage::{Flaw as StoreFlaw, StoreError, Verified};
 use crate::cluster::Cluster;
 use crate::runtime::counters::Counters;
 use crate::runtime::lock;
-use crate::support::admission::Admission;
 
 /// A check returns a page of results after this long, or once it has found this many flaws.
 const PAGE_TIME: Duration = Duration::from_secs(1);
@@ -27,7 +27,6 @@ const MAX_CURSORS: usize = 64;
 
 pub struct DiskCheck {
     cluster: Arc<Cluster>,
-    admission: Arc<Admission>,
     counters: Arc<Counters>,
     /// Where each check of indexes continues. The caller gets only the number, because the permission `operate` does not
     /// allow reading keys and terms.
@@ -35,8 +34,8 @@ pub struct DiskCheck {
 }
 
 impl DiskCheck {
-    pub fn new(cluster: Arc<Cluster>, admission: Arc<Admission>, counters: Arc<Counters>) -> Arc<DiskCheck> {
-        Arc::new(DiskCheck { cluster, admission, counters, cursors: Mutex::default() })
+    pub fn new(cluster: Arc<Cluster>, counters: Arc<Counters>) -> Arc<DiskCheck> {
+        Arc::new(DiskCheck { cluster, counters, cursors: Mutex::default() })
     }
 
     /// Checks each partition once in `scrub_interval`. It starts with a random one, so that a node that restarts often
@@ -51,7 +50,7 @@ impl DiskCheck {
         for partition in partitions.all().cycle().skip(first) {
             tokio::time::sleep(pause).await;
             if self.cluster.serving_ring().is_ok() {
-                self.admission.yield_to_requests().await;
+                let _step = self.cluster.store.pacer.begin_step(Priority::Routine).await;
                 self.scrub_partition(partition).await;
             }
         }

@@ -5,7 +5,6 @@ use std::time::Instant;
 
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
-use starling_core::pacing::LocalWork;
 use starling_core::report::{Failure, Refusal, Role};
 use starling_core::ring::{Epoch, Ring};
 use starling_core::strict::Declined;
@@ -46,7 +45,7 @@ impl Replica {
         let _share = self.waiting.try_take(object.weight()).ok_or(StoreError::Refused(Refusal::Overloaded))?;
         let began = Instant::now();
         self.store.merge(epoch, gc_fence, key, object, role).await?;
-        self.store.pace.note_request(LocalWork::Write, began);
+        self.store.pacer.note_request(began);
         if matches!(role, Role::Fallback { .. }) {
             self.counters.hints_taken.add(1);
         }
@@ -55,7 +54,7 @@ impl Replica {
 
     /// [`Replica::store`] for many objects. Returns the result of each object when all are durable.
     ///
-    /// The pace of transfers does not learn how long this takes, because a bulk is slower than a request on any disk.
+    /// The pacer does not learn how long this takes, because a bulk is slower than a request on any disk.
     ///
     /// # Errors
     /// [`Refusal::Overloaded`] if too many bytes are waiting to be stored.
@@ -78,7 +77,7 @@ impl Replica {
         let _share = self.waiting.try_take(accept.object.weight()).ok_or(Failure::Refused(Refusal::Overloaded))?;
         let began = Instant::now();
         self.store.strict_accept(ring, accept).await?;
-        self.store.pace.note_request(LocalWork::Write, began);
+        self.store.pacer.note_request(began);
         Ok(())
     }
 

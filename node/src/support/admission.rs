@@ -15,10 +15,6 @@ use crate::runtime::counters::Counters;
 use crate::runtime::latency::Latency;
 use crate::runtime::memory::{ByteBudget, Share};
 
-/// With this many requests in flight, background work waits.
-const BUSY: usize = 16;
-/// The longest time for which background work waits for requests.
-const MAX_YIELD: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 pub struct Admission {
@@ -164,14 +160,6 @@ impl Admission {
     /// answered.
     pub fn retry_after(&self) -> Duration {
         self.latency.slow_after()
-    }
-
-    /// Delays background work for a while if many requests are in flight.
-    pub async fn yield_to_requests(&self) {
-        let began = Instant::now();
-        while self.in_flight() >= BUSY && began.elapsed() < MAX_YIELD {
-            tokio::time::sleep(CHECK_INTERVAL).await;
-        }
     }
 }
 

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use futures::future::join;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
+use starling_core::pacing::Priority;
 use starling_core::report::{Failure, Refusal};
 use starling_core::ring::{Epoch, Ring};
 use starling_core::settings::Settings;
@@ -46,6 +47,8 @@ pub trait Destination: Sync {
     /// The copy cannot continue now.
     fn ring(&self) -> Result<Arc<Ring>, Failure>;
 
+    fn priority(&self, ring: &Ring) -> Priority;
+
     /// Whether this node needs the key.
     fn wants(&self, ring: &Ring, key: &ObjectKey) -> bool;
 
@@ -59,6 +62,7 @@ pub trait Destination: Sync {
 /// Objects of one partition that a peer has sent.
 pub struct Copies {
     pub epoch: Epoch,
+    pub priority: Priority,
     /// This node's GC fence before it asked for the objects (R11).
     pub gc_fence: GcFence,
     pub objects: Vec<(ObjectKey, Object)>,
@@ -92,7 +96,7 @@ impl PartitionCopy {
             if turn.is_none() {
                 turn = Some(self.turn.lock().await);
             }
-            self.cluster.store.pace.wait_for(page.bytes).await;
+            self.cluster.store.pacer.wait_for(page.bytes).await;
             let Some(last) = next else { return to.store(page).await.map_err(SyncError::Local) };
             let reads_ahead = page.bytes <= MAX_BYTES_TO_READ_AHEAD;
             let (store, fetch) = (to.store(page), self.fetch_page(to, pull, Some(last.clone())));
@@ -158,7 +162,7 @@ impl PartitionCopy {
         let (ring, link) = (to.ring().map_err(SyncError::Local)?, self.link_to(pull)?);
         let (epoch, partition) = (ring.epoch(), pull.partition);
         let gc_fence = self.cluster.store.rounds_over(epoch, partition);
-        let request = PullPage { epoch, partition, after, bytes: self.cluster.store.pace.page_bytes() };
+        let request = PullPage { epoch, partition, after, bytes: self.cluster.store.pacer.page_bytes() };
         let call = |client: Arc<PeerClient>, context| async move { client.pull(context, request.into()).await };
         let page = link.call(Trace::random(), CALL_TIMEOUT, call).await;
         let page = page.and_then(|page| page.map_err(peer_failure)).map_err(SyncError::Remote)?;
@@ -166,7 +170,7 @@ impl PartitionCopy {
         let mut objects = self.sync.decode(page.objects, page.checksum).await.map_err(SyncError::Remote)?;
         objects.retain(|(key, _)| to.wants(&ring, key));
         self.note_source(&ring, pull).await?;
-        Ok((Copies { epoch, gc_fence, objects, bytes }, page.next))
+        Ok((Copies { epoch, priority: to.priority(&ring), gc_fence, objects, bytes }, page.next))
     }
 
     /// Copies as many of the keys as fit into one page, and removes them from the list.
@@ -174,10 +178,11 @@ impl PartitionCopy {
         let (ring, link) = (to.ring().map_err(SyncError::Local)?, self.link_to(pull)?);
         let epoch = ring.epoch();
         let gc_fence = self.cluster.store.rounds_over(epoch, pull.partition);
-        let found = self.sync.fetch(&link, epoch, keys).await.map_err(SyncError::Remote)?;
+        let priority = to.priority(&ring);
+        let found = self.sync.fetch(&link, epoch, keys, priority).await.map_err(SyncError::Remote)?;
         keys.drain(..found.looked_at);
         self.note_source(&ring, pull).await?;
-        let copies = Copies { epoch, gc_fence, objects: found.objects, bytes: found.bytes };
+        let copies = Copies { epoch, priority, gc_fence, objects: found.objects, bytes: found.bytes };
         to.store(copies).await.map_err(SyncError::Local)
     }
 

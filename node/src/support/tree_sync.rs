@@ -10,6 +10,7 @@ use bytes::Bytes;
 use starling_core::codec;
 use starling_core::name::ObjectKey;
 use starling_core::object::{BorrowedObject, Object};
+use starling_core::pacing::Priority;
 use starling_core::report::{Failure, Refusal};
 use starling_core::ring::Epoch;
 use starling_core::tombstone_gc::GcFence;
@@ -26,6 +27,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::cluster::Cluster;
 use crate::cluster::capacity::Capacity;
 use crate::cluster::link::{Link, peer_failure};
+use crate::local_store::pacer::PAGE_BYTES;
 use crate::local_store::store_failure;
 use crate::runtime::counters::Counters;
 
@@ -140,17 +142,25 @@ impl TreeSync {
     ///
     /// The call fails, or the peer cannot send its copy of the first key. In the second case, the other keys can still
     /// be fetched.
-    pub async fn fetch(&self, link: &Link, epoch: Epoch, keys: &[ObjectKey]) -> Result<Lookup, Failure> {
+    pub async fn fetch(
+        &self,
+        link: &Link,
+        epoch: Epoch,
+        keys: &[ObjectKey],
+        priority: Priority,
+    ) -> Result<Lookup, Failure> {
         let asked = keys.len().min(KEYS_PER_FETCH);
-        let request = Fetch { epoch, keys: keys[..asked].to_vec(), bytes: self.cluster.store.pace.page_bytes() };
+        let request = Fetch { epoch, keys: keys[..asked].to_vec(), bytes: self.cluster.store.pacer.page_bytes() };
         let call = |client: Arc<PeerClient>, context| async move { client.fetch(context, request.into()).await };
+        let fetching = self.cluster.store.pacer.begin_step(priority).await;
         let fetched = link.call(Trace::random(), CALL_TIMEOUT, call).await?.map_err(peer_failure)?;
+        drop(fetching);
         if fetched.looked_at == 0 {
             tracing::error!("a peer has looked up none of the requested keys");
             return Err(Failure::Refused(Refusal::Damaged));
         }
         let bytes = fetched.objects.len();
-        self.cluster.store.pace.wait_for(bytes).await;
+        self.cluster.store.pacer.wait_for(bytes).await;
         let objects = self.decode(fetched.objects, fetched.checksum).await?;
         Ok(Lookup { objects, bytes, looked_at: fetched.looked_at.min(asked) })
     }
@@ -183,9 +193,11 @@ impl TreeSync {
         gc_fence: GcFence,
         objects: Vec<(ObjectKey, Object)>,
         arrival: Arrival,
+        priority: Priority,
     ) -> Result<usize, Failure> {
         let store = &self.cluster.store;
-        let results = store.in_batches(objects, |batch| store.merge_many(epoch, gc_fence, batch, arrival)).await;
+        let results =
+            store.in_batches(priority, objects, |batch| store.merge_many(epoch, gc_fence, batch, arrival)).await;
         let mut unmerged = 0;
         for error in results.into_iter().filter_map(Result::err) {
             match error {
@@ -200,7 +212,7 @@ impl TreeSync {
         Ok(unmerged)
     }
 
-    /// Answers a peer's [`TreeSync::fetch`].
+    /// Answers a peer's [`TreeSync::fetch`]. This node does not rest first, because scans make the same call.
     ///
     /// # Errors
     /// As for [`TreeSync::answer_exchange`].
@@ -208,15 +220,13 @@ impl TreeSync {
         let Fetch { epoch, mut keys, bytes } = request;
         self.check_adopted(epoch)?;
         keys.truncate(KEYS_PER_FETCH);
-        let bytes = self.cluster.store.pace.page_bytes_for_peer(bytes);
+        let bytes = bytes.min(PAGE_BYTES);
         let read = move |store: &Store| {
             let Lookup { objects, looked_at, .. } = store.look_up(keys, bytes)?;
             let (objects, checksum) = encode_page(&objects, capacity)?;
             Ok(Fetched { objects, checksum, looked_at })
         };
-        let fetched = self.cluster.store.read_in(epoch, read).await.map_err(unreadable)?;
-        self.cluster.store.pace.yield_to_requests(fetched.objects.len()).await;
-        Ok(fetched)
+        self.cluster.store.read_in(epoch, read).await.map_err(unreadable)
     }
 
     /// Checks that a peer in `epoch` would get a complete copy of this node's data (R16).

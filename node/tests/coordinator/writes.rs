@@ -1,6 +1,7 @@
 //! Writes that this node coordinates: quorums, fallbacks, limits.
 
 use futures::future::join_all;
+use starling_core::pacing::Priority;
 use starling_core::quorum::Level;
 use starling_core::report::Refusal;
 use starling_proto::data::{PutRequest, RequestError};
@@ -142,19 +143,22 @@ async fn a_write_reaches_all_replicas_although_its_client_has_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn transfers_slow_down_when_syncs_do_and_a_repeated_write_is_no_sync() {
+async fn background_work_rests_when_syncs_exceed_the_budget_and_a_repeated_write_is_no_sync() {
     let node = TestNode::start().await;
     let key = node.own_key().key;
-    let delays_transfers = async |writes: [PutRequest; 5], sync| {
+    let pacer = &node.node.cluster.store.pacer;
+    let rest_after = async |writes: [PutRequest; 5], sync| {
         node.slow_down_disk(ms(sync));
         join_all(writes.map(|write| node.write(write))).await;
-        settle().await;
-        timed(node.node.cluster.store.pace.yield_to_requests(1 << 20)).await.1 > 0
+        let step = pacer.begin_step(Priority::Repair).await;
+        tokio::time::sleep(ms(200)).await;
+        drop(step);
+        timed(pacer.begin_step(Priority::Repair)).await.1
     };
     let [first, later] = ["apples", "pears"].map(|value| [(); 5].map(|()| put(&key, value)));
-    assert!(!delays_transfers(first.clone(), 1).await);
-    assert!(!delays_transfers(first, 30).await);
-    assert!(delays_transfers(later, 30).await);
+    assert_eq!(rest_after(first.clone(), 10).await, 0);
+    assert_eq!(rest_after(first, 40).await, 0);
+    assert_eq!(rest_after(later, 40).await, 200);
 }
 
 #[tokio::test(start_paused = true)]

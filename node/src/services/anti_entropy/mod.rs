@@ -4,8 +4,8 @@
 //!
 //! For each partition, one node of each pair starts the comparison. The node ids and the partition decide which node,
 //! so that both start about equally many. If a partition is in sync, the comparison exchanges only its root hash.
-//! Objects that differ are sent within the budget for background transfers, and are delayed while many requests are in
-//! flight. A partition that a rebuild has yet to copy is left to the rebuild.
+//! A comparison is routine work for the pacer, until it finds that a replica has missed many writes. A partition that a
+//! rebuild has yet to copy is left to the rebuild.
 
 pub mod repair;
 
@@ -14,10 +14,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use futures::{StreamExt, TryStreamExt, stream};
 use starling_core::fault::{self, Fault};
 use starling_core::ids::NodeId;
 use starling_core::name::{BucketName, ObjectKey};
+use starling_core::pacing::Priority;
 use starling_core::rebuild::PartitionSizes;
 use starling_core::report::{Failure, Role};
 use starling_core::ring::{Epoch, Ring};
@@ -33,14 +33,11 @@ use crate::cluster::link::Link;
 use crate::local_store::store_failure;
 use crate::runtime::counters::Counters;
 use crate::runtime::lock;
-use crate::support::admission::Admission;
 use crate::support::fence_retry::retry_with_new_fence;
 use crate::support::tree_sync::{PartitionSync, TreeSync};
 
-/// Differences that are repaired in one step. Anti-entropy is not urgent, so its steps are small.
+/// Differences that are repaired together, so that they share messages and syncs.
 const REPAIRS_PER_STEP: usize = 128;
-/// Objects sent at once, so that they share syncs.
-const PARALLEL_SENDS: usize = 16;
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What one comparison looks for, and what it has found so far.
@@ -57,6 +54,10 @@ pub struct Scope {
 }
 
 impl Scope {
+    fn priority(&self) -> Priority {
+        Priority::of_comparison(self.compared.load(Ordering::Relaxed), self.differences.load(Ordering::Relaxed))
+    }
+
     fn includes(&self, key: &ObjectKey) -> bool {
         self.bucket.as_ref().is_none_or(|bucket| {
             if bucket.explicit_type().is_some() {
@@ -100,19 +101,13 @@ impl LastCompared {
 pub struct AntiEntropy {
     cluster: Arc<Cluster>,
     sync: Arc<TreeSync>,
-    admission: Arc<Admission>,
     counters: Arc<Counters>,
     last_compared: LastCompared,
 }
 
 impl AntiEntropy {
-    pub fn new(
-        cluster: Arc<Cluster>,
-        sync: Arc<TreeSync>,
-        admission: Arc<Admission>,
-        counters: Arc<Counters>,
-    ) -> Arc<AntiEntropy> {
-        Arc::new(AntiEntropy { cluster, sync, admission, counters, last_compared: LastCompared::default() })
+    pub fn new(cluster: Arc<Cluster>, sync: Arc<TreeSync>, counters: Arc<Counters>) -> Arc<AntiEntropy> {
+        Arc::new(AntiEntropy { cluster, sync, counters, last_compared: LastCompared::default() })
     }
 
     /// The age of the stalest comparison. A comparison's age counts from its last completion, or else from when it
@@ -184,9 +179,9 @@ impl AntiEntropy {
         ring: &Ring,
         scope: &Scope,
     ) -> Result<(), Failure> {
-        self.admission.yield_to_requests().await;
         let roots = partitions.iter().map(|(partition, least)| (Branch::root(*partition), *least)).collect();
-        for (BranchSum { branch: root, least, sum }, answer) in self.sync.exchange(link, ring.epoch(), roots).await? {
+        let answers = self.in_step(scope, self.sync.exchange(link, ring.epoch(), roots)).await?;
+        for (BranchSum { branch: root, least, sum }, answer) in answers {
             let sizes = PartitionSizes::of(sum, &answer);
             if !scope.is_requested && self.is_left_to_rebuild(link.node, root.partition, sizes) {
                 continue;
@@ -229,14 +224,17 @@ impl AntiEntropy {
             found.retain(|difference| scope.includes(&difference.key) && self.is_shared(link, ring, &difference.key));
             scope.differences.fetch_add(found.len() as u64, Ordering::Relaxed);
             for chunk in found.chunks(REPAIRS_PER_STEP) {
-                self.admission.yield_to_requests().await;
                 retry_with_new_fence(&self.cluster, link.node, || self.repair_objects(link, ring, chunk, scope))
                     .await?;
             }
-            self.admission.yield_to_requests().await;
-            differences = partition.next(ring.epoch()).await?;
+            differences = self.in_step(scope, partition.next(ring.epoch())).await?;
         }
         Ok(())
+    }
+
+    async fn in_step<T>(&self, scope: &Scope, work: impl Future<Output = T>) -> T {
+        let _step = self.cluster.store.pacer.begin_step(scope.priority()).await;
+        work.await
     }
 
     /// Whether both nodes are primaries of the key. Hints are left to handoff.
@@ -252,15 +250,23 @@ impl AntiEntropy {
         found: &[Difference],
         scope: &Scope,
     ) -> Result<(), Failure> {
-        let note = |is_repaired: bool| {
-            scope.skipped.fetch_add(u64::from(!is_repaired), Ordering::Relaxed);
-            std::future::ready(Ok(()))
-        };
+        self.fetch_from_peer(link, ring, found, scope).await?;
+        self.send_to_peer(link, ring.epoch(), found, scope).await
+    }
+
+    async fn fetch_from_peer(
+        &self,
+        link: &Link,
+        ring: &Ring,
+        found: &[Difference],
+        scope: &Scope,
+    ) -> Result<(), Failure> {
+        let priority = scope.priority();
         let theirs = found.iter().filter(|difference| difference.theirs.is_some());
         let mut wanted: Vec<ObjectKey> = theirs.map(|difference| difference.key.clone()).collect();
         while !wanted.is_empty() {
             let gc_fence = self.cluster.store.gc_rounds_over(ring.epoch(), &wanted[0]).map_err(store_failure)?;
-            let page = match self.sync.fetch(link, ring.epoch(), &wanted).await {
+            let page = match self.sync.fetch(link, ring.epoch(), &wanted, priority).await {
                 // The peer cannot send the first object. Continue with the next one.
                 Err(Failure::Refused(refusal)) if refusal.concerns_the_object() => {
                     scope.skipped.fetch_add(1, Ordering::Relaxed);
@@ -271,44 +277,64 @@ impl AntiEntropy {
             };
             wanted.drain(..page.looked_at);
             let fetched = page.objects.len();
-            let unmerged = self.sync.merge_fetched(ring.epoch(), gc_fence, page.objects, Arrival::Replicated).await?;
+            let unmerged =
+                self.sync.merge_fetched(ring.epoch(), gc_fence, page.objects, Arrival::Replicated, priority).await?;
             self.counters.objects_repaired.add((fetched - unmerged) as u64);
             scope.skipped.fetch_add(unmerged as u64, Ordering::Relaxed);
         }
-        let ours = found.iter().filter(|difference| difference.own.is_some());
-        let send = |difference: &Difference| self.send_to_peer(link, ring.epoch(), difference.clone());
-        let sent = stream::iter(ours.map(send).collect::<Vec<_>>()).buffer_unordered(PARALLEL_SENDS);
-        sent.try_for_each(note).await
+        Ok(())
     }
 
-    /// Sends this node's object, unless the peer already has the same version. Returns false if the object cannot be
-    /// sent, or the peer cannot merge it.
-    async fn send_to_peer(&self, link: &Link, epoch: Epoch, difference: Difference) -> Result<bool, Failure> {
-        let Difference { key, theirs, .. } = difference;
-        let gc_fence = self.cluster.store.gc_rounds_over(epoch, &key).map_err(store_failure)?;
-        let held = match self.cluster.store.read_to_send(&key).await {
-            Err(StoreError::Damaged(reason)) => {
-                tracing::error!(reason, "cannot read an object that a peer lacks");
-                return Ok(false);
-            }
-            held => held.map_err(store_failure)?,
-        };
-        let is_needed = |own| Some(own) != theirs && !self.cluster.store.will_delete_unmarked(epoch, &key, own);
-        let Some((object, _share)) = held.filter(|(object, _)| is_needed(Fingerprint::of(object.clock()))) else {
-            return Ok(true);
-        };
-        if !link.can_carry(&key, &object) {
-            return Ok(false);
+    /// Sends this node's objects, except for those of which the peer already has the same version.
+    async fn send_to_peer(
+        &self,
+        link: &Link,
+        epoch: Epoch,
+        found: &[Difference],
+        scope: &Scope,
+    ) -> Result<(), Failure> {
+        let store = &self.cluster.store;
+        let ours = found.iter().filter(|difference| difference.own.is_some());
+        let theirs: BTreeMap<_, _> = ours.map(|difference| (&difference.key, difference.theirs)).collect();
+        let mut keys: Vec<ObjectKey> = theirs.keys().map(|key| (*key).clone()).collect();
+        while let Some(first) = keys.first() {
+            let gc_fence = store.gc_rounds_over(epoch, first).map_err(store_failure)?;
+            let (page, _share) = match store.read_page_to_send(&keys).await {
+                Err(StoreError::Damaged(reason)) => {
+                    tracing::error!(reason, "cannot read an object that a peer lacks");
+                    scope.skipped.fetch_add(1, Ordering::Relaxed);
+                    keys.remove(0);
+                    continue;
+                }
+                read => read.map_err(store_failure)?,
+            };
+            keys.drain(..page.looked_at);
+            let needed = page.objects.into_iter().filter(|(key, object)| {
+                let own = Fingerprint::of(object.clock());
+                Some(own) != theirs[key] && !store.will_delete_unmarked(epoch, key, own)
+            });
+            let requests = needed.map(|(key, object)| Store { epoch, key, object, role: Role::Primary, gc_fence });
+            self.send(link, requests.collect(), scope).await?;
         }
-        self.cluster.store.pace.wait_for(object.weight()).await;
-        let store = Store { epoch, key, object, role: Role::Primary, gc_fence };
-        match link.store(store, Trace::random(), CALL_TIMEOUT).await {
-            Ok(()) => {
-                self.counters.objects_repaired.add(1);
-                Ok(true)
-            }
-            Err(Failure::Refused(refusal)) if refusal.concerns_the_object() => Ok(false),
-            Err(failure) => Err(failure),
+        Ok(())
+    }
+
+    /// Skips the objects that are too large to be sent, or that the peer cannot merge.
+    async fn send(&self, link: &Link, requests: Vec<Store>, scope: &Scope) -> Result<(), Failure> {
+        if requests.is_empty() {
+            return Ok(());
         }
+        self.cluster.store.pacer.wait_for(requests.iter().map(|request| request.object.weight()).sum()).await;
+        let mut outcome = Ok(());
+        for result in self.in_step(scope, link.store_many(requests, Trace::random(), CALL_TIMEOUT)).await {
+            match result {
+                Ok(()) => self.counters.objects_repaired.add(1),
+                Err(Failure::Refused(refusal)) if refusal.concerns_the_object() => {
+                    scope.skipped.fetch_add(1, Ordering::Relaxed);
+                }
+                Err(_) => outcome = outcome.and(result),
+            }
+        }
+        outcome
     }
 }

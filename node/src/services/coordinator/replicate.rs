@@ -9,7 +9,6 @@ use starling_core::coordinate::{Coordinated, Mutation, WriteRefused};
 use starling_core::datatype::UpdateRefused;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
-use starling_core::pacing::LocalWork;
 use starling_core::put::{Action, Answer, Candidate, Event, PutMachine, PutPlan};
 use starling_core::replica::Minted;
 use starling_core::report::{Failure, Refusal, Role};
@@ -172,7 +171,7 @@ impl Task {
             // Measure only new writes. A refused or repeated write waits for no sync, and would make the disk look
             // fast.
             if minted.as_ref().is_ok_and(|minted| minted.how == Coordinated::Minted) {
-                store.pace.note_request(LocalWork::Write, began);
+                store.pacer.note_request(began);
             }
             StepResult::OwnCopy(minted)
         }

@@ -7,7 +7,7 @@
 //!
 //! Targets are served in parallel, so that a slow target does not delay the others. An unreachable target is tried
 //! again later. An object that the target refuses is skipped for a while, so that it does not block the objects after
-//! it. Objects use the bulk connection and the shared budget ([`crate::local_store::transfer_pace`]).
+//! it. Objects use the bulk connection and the shared budget ([`crate::local_store::pacer`]).
 //!
 //! `retarget.rs` assigns hints to new primaries after a ring change.
 
@@ -24,6 +24,7 @@ use starling_core::backoff::Backoff;
 use starling_core::fault::{self, Fault};
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
+use starling_core::pacing::Priority;
 use starling_core::report::{Failure, Role};
 use starling_core::ring::{Epoch, Ring};
 use starling_proto::hello::Class;
@@ -194,7 +195,9 @@ impl HintedHandoff {
         let hints = page.iter().map(|hint| (hint.key.clone(), hint.clock.clone())).collect();
         let offer = Offer { epoch: ring.epoch(), hints };
         let call = |client: Arc<PeerClient>, context| async move { client.offer(context, offer.into()).await };
+        let offering = self.cluster.store.pacer.begin_step(Priority::Repair).await;
         let reply = link.call(Trace::random(), CALL_TIMEOUT, call).await?.map_err(peer_failure)?;
+        drop(offering);
         let (mut present, mut wanted, now) = (Vec::new(), Vec::new(), Instant::now());
         for (hint, is_wanted) in page.into_iter().zip(reply.wanted) {
             if !is_wanted {
@@ -231,7 +234,7 @@ impl HintedHandoff {
             };
             keys = &keys[page.looked_at..];
             if wait == RateLimitWait::BeforeSending {
-                self.cluster.store.pace.wait_for(page.bytes).await;
+                self.cluster.store.pacer.wait_for(page.bytes).await;
             }
             let request = |(key, object)| {
                 let gc_fence = fences.over(epoch, ring.read().partition_of(&key));
@@ -240,7 +243,7 @@ impl HintedHandoff {
             let sent = self.send(link, epoch, page.objects.into_iter().map(request).collect()).await;
             drop(share);
             if wait == RateLimitWait::AfterSending {
-                self.cluster.store.pace.wait_for(page.bytes).await;
+                self.cluster.store.pacer.wait_for(page.bytes).await;
             }
             sent?;
         }
@@ -252,7 +255,9 @@ impl HintedHandoff {
             (Hint { key: key.clone(), clock: object.clock().clone() }, object.weight())
         };
         let sent: Vec<(Hint, usize)> = requests.iter().map(describe).collect();
+        let sending = self.cluster.store.pacer.begin_step(Priority::Repair).await;
         let results = link.store_many(requests, Trace::random(), CALL_TIMEOUT).await;
+        drop(sending);
         let (mut stored, mut outcome) = (Vec::new(), Ok(()));
         for ((hint, bytes), result) in sent.into_iter().zip(results) {
             match result {
@@ -284,7 +289,7 @@ impl HintedHandoff {
     async fn confirm(&self, epoch: Epoch, target: NodeId, hints: Vec<Hint>) -> Result<(), Failure> {
         let store = &self.cluster.store;
         let confirm = |Hint { key, clock }| store.confirm(epoch, key, target, clock);
-        let results = store.in_batches(hints, |batch| join_all(batch.into_iter().map(confirm))).await;
+        let results = store.in_batches(Priority::Repair, hints, |batch| join_all(batch.into_iter().map(confirm))).await;
         if let Some(delivery) = lock(&self.deliveries).get_mut(&target) {
             let confirmed = results.iter().filter(|result| result.is_ok()).count();
             delivery.confirmed = delivery.confirmed.saturating_add(confirmed as u32);

@@ -1,7 +1,7 @@
 //! Adds the entries of new indexes, and deletes those of dropped indexes.
 //!
 //! The indexes take turns, so a small bucket never waits for a large one. Each step is durable, and the work shares the
-//! [pace](crate::local_store::transfer_pace) of transfers.
+//! [pacer](crate::local_store::pacer) with transfers.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -10,6 +10,7 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use starling_core::fault::{self, Fault};
 use starling_core::index::{Definition, IndexId, Source};
 use starling_core::name::{BucketName, ObjectKey};
+use starling_core::pacing::Priority;
 use starling_core::report::Refusal;
 use starling_proto::index::BuildProgress;
 use starling_storage::store::{Build, BuildStep};
@@ -85,10 +86,13 @@ impl Indexes {
 
     async fn step(&self, id: IndexId, build: Build) -> Result<(), StoreError> {
         let bytes = match build {
-            Build::Dropped { deleted } => self.cluster.store.change(move |store| store.purge_step(id, deleted)).await?,
+            Build::Dropped { deleted } => {
+                let _step = self.cluster.store.pacer.begin_step(Priority::Routine).await;
+                self.cluster.store.change(move |store| store.purge_step(id, deleted)).await?
+            }
             Build::Running { .. } | Build::Done { .. } => self.add_entries(id, build).await?,
         };
-        self.cluster.store.pace.wait_for(bytes).await;
+        self.cluster.store.pacer.wait_for(bytes).await;
         Ok(())
     }
 
@@ -96,8 +100,10 @@ impl Indexes {
     async fn add_entries(&self, id: IndexId, build: Build) -> Result<usize, StoreError> {
         let (store, catalog) = (&self.cluster.store, self.cluster.store.catalog());
         let Some((bucket, index)) = catalog.definitions().find(|(_, index)| index.id == id) else { return Ok(0) };
-        let (name, from, max_bytes) = (bucket.clone(), build.clone(), store.pace.page_bytes());
+        let (name, from, max_bytes) = (bucket.clone(), build.clone(), store.pacer.page_bytes());
+        let reading = store.pacer.begin_step(Priority::Routine).await;
         let BuildStep { keys, bytes, next } = store.read(move |store| store.build_step(&name, from, max_bytes)).await?;
+        drop(reading);
         store.do_index_work(id, keys.iter().map(|key| (key.clone(), IndexWork::Build)).collect()).await?;
         if bucket.properties().uses_paxos() {
             self.retain_chosen_terms(index, keys).await?;

@@ -94,7 +94,7 @@ impl Indexes {
                 from,
                 values: false,
                 records: KEYS_PER_STEP,
-                bytes: store.pace.page_bytes(),
+                bytes: store.pacer.page_bytes(),
                 oversized_up_to: None,
             };
             let Scanned { records, next, .. } = store.read(move |store| store.scan(&step)).await?;
@@ -103,7 +103,7 @@ impl Indexes {
                 |(key, _)| ObjectKey::new(bucket.clone(), key).map_err(|why| StoreError::Damaged(why.to_string()));
             let keys = records.into_iter().map(name).collect::<Result<_, _>>()?;
             self.retain_chosen_terms(index, keys).await?;
-            store.pace.wait_for(bytes).await;
+            store.pacer.wait_for(bytes).await;
             position = next;
         }
         Ok(())

@@ -17,6 +17,7 @@ use starling_core::fault::{self, Fault};
 use starling_core::ids::NodeId;
 use starling_core::layout::LayoutVersion;
 use starling_core::name::ObjectKey;
+use starling_core::pacing::Priority;
 use starling_core::report::{Failure, Refusal};
 use starling_core::ring::{Phase, Ring};
 use starling_core::token::Partition;
@@ -27,6 +28,7 @@ use starling_storage::{Pulled, Store};
 
 use crate::cluster::Cluster;
 use crate::cluster::capacity::Capacity;
+use crate::local_store::pacer::PAGE_BYTES;
 use crate::local_store::store_failure;
 use crate::runtime::counters::Counters;
 use crate::runtime::lock;
@@ -132,7 +134,7 @@ impl Streaming {
         // A node that has left must stay up until the log says that it holds nothing.
         let is_needed = ring.as_ref().is_some_and(|ring| ring.handing_off().contains_key(&self.cluster.id()));
         let held = held.max(u64::from(is_needed));
-        let most_bytes_a_second = self.cluster.store.pace.capacity();
+        let most_bytes_a_second = self.cluster.store.pacer.capacity();
         Transfers { epoch: ring.map(|ring| ring.epoch()), copying, held, most_bytes_a_second }
     }
 
@@ -241,7 +243,8 @@ impl Streaming {
         capacity: Capacity,
     ) -> Result<PulledPage, PeerError> {
         let PullPage { epoch, partition, after, bytes } = request;
-        let bytes = self.cluster.store.pace.page_bytes_for_peer(bytes);
+        let bytes = bytes.min(PAGE_BYTES);
+        let _step = self.cluster.store.pacer.begin_step(self.priority_of_pull(to)?).await;
         self.sync.check_adopted(epoch)?;
         let ring = self.cluster.serving_ring()?;
         let read = move |store: &Store| {
@@ -252,9 +255,13 @@ impl Streaming {
             let (objects, checksum) = encode_page(&page.objects, capacity)?;
             Ok(PulledPage { objects, checksum, next: page.next })
         };
-        let page = self.cluster.store.read_in(epoch, read).await.map_err(unreadable)?;
-        self.cluster.store.pace.yield_to_requests(page.objects.len()).await;
-        Ok(page)
+        self.cluster.store.read_in(epoch, read).await.map_err(unreadable)
+    }
+
+    fn priority_of_pull(&self, to: NodeId) -> Result<Priority, PeerError> {
+        let ring = self.cluster.serving_ring()?;
+        let is_rebuilding = self.cluster.view().peer(to).is_some_and(|peer| peer.announcement.is_rebuilding);
+        Ok(if is_rebuilding { Priority::Repair } else { Priority::of_ring_change(&ring) })
     }
 
     fn update_progress(&self, change: impl FnOnce(&mut ChangeProgress)) {
@@ -281,17 +288,21 @@ impl Destination for NextLayout<'_> {
         if is_under_way && adopted >= ring.epoch() { Ok(ring) } else { Err(Failure::Refused(Refusal::OtherLayout)) }
     }
 
+    fn priority(&self, ring: &Ring) -> Priority {
+        Priority::of_ring_change(ring)
+    }
+
     fn wants(&self, ring: &Ring, key: &ObjectKey) -> bool {
         ring.is_pulled(key, self.streaming.cluster.id())
     }
 
-    async fn store(&self, Copies { epoch, objects, bytes, .. }: Copies) -> Result<(), Failure> {
+    async fn store(&self, Copies { epoch, priority, objects, bytes, .. }: Copies) -> Result<(), Failure> {
         self.streaming.count_copied(objects.len(), bytes);
         if fault::is_on(Fault::LosePage) && objects.first().is_some_and(|(key, _)| key.key().len() % 2 == 0) {
             return Ok(());
         }
         let store = &self.streaming.cluster.store;
-        let results = store.in_batches(objects, |batch| store.copy_many(epoch, batch)).await;
+        let results = store.in_batches(priority, objects, |batch| store.copy_many(epoch, batch)).await;
         results.into_iter().collect::<Result<(), _>>().map_err(store_failure)
     }
 

@@ -12,6 +12,7 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use starling_core::index::TermRange;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Value;
+use starling_core::pacing::Priority;
 use starling_core::strict::{Change, Outcome, Version};
 use starling_core::wall::WallTime;
 use starling_dynamodb::catalog::Entry;
@@ -199,7 +200,7 @@ impl Tables {
 
     /// Returns whether this was the table's last page.
     async fn purge_page(&self, name: &BucketName, id: TableId, cursors: &mut PurgeCursors) -> Result<bool> {
-        self.admission.yield_to_requests().await;
+        let _step = self.cluster.store.pacer.begin_step(Priority::Routine).await;
         let list = KeysRequest {
             prefix: id.key_prefix(),
             after: cursors.get(&id.0).cloned(),

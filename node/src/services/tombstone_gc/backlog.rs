@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use starling_core::pacing::Priority;
 use starling_core::ring::Ring;
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::Round;
@@ -34,8 +35,6 @@ const QUIET_EVERY: usize = 4;
 const SLOW_RATE: u64 = 8 << 20;
 /// Turns that remove nothing take about `1 / FUTILE_DIVISOR` of the time.
 const FUTILE_DIVISOR: u32 = 10;
-/// The pacing of background work counts each removed key as this many bytes.
-const PACED_BYTES_PER_KEY: usize = 128;
 
 #[derive(Default)]
 pub struct Backlogs {
@@ -58,7 +57,7 @@ impl TombstoneGc {
             *backlogs = Backlogs::default();
             return tokio::time::sleep(self.interval()).await;
         }
-        let has_slow_transfers = self.has_links() || self.cluster.store.pace.capacity() < SLOW_RATE;
+        let has_slow_transfers = self.has_links() || self.cluster.store.pacer.capacity() < SLOW_RATE;
         if backlogs.next_interval_is_quiet(has_slow_transfers) {
             return tokio::time::sleep(self.interval()).await;
         }
@@ -68,6 +67,7 @@ impl TombstoneGc {
                 break;
             }
             tokio::time::sleep_until(turn.at.into()).await;
+            let _step = self.cluster.store.pacer.begin_step(Priority::Routine).await;
             let Some(ring) = self.cluster.serving_ring().ok().filter(|ring| self.may_drain(ring, partition)) else {
                 break;
             };
@@ -79,7 +79,6 @@ impl TombstoneGc {
                 };
             let (keys, delay) = plan_next(keys, removed, began.elapsed(), backlogs.turns.len());
             backlogs.turns.insert(partition, Turn { at: Instant::now() + delay.max(self.pause()), keys });
-            self.cluster.store.pace.yield_to_requests(removed * PACED_BYTES_PER_KEY).await;
         }
         tokio::time::sleep_until(until.into()).await;
     }

@@ -19,7 +19,6 @@ use std::time::Instant;
 
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
-use starling_core::pacing::LocalWork;
 use starling_core::report::{Failure, ReplicaReport};
 use starling_proto::trace::{SpanKind, Trace};
 
@@ -97,9 +96,6 @@ impl Observation<'_> {
         self.has_ended = true;
         self.span.end(outcome.as_str(), outcome.is_failure());
         telemetry.metrics.note_request(self.labels, outcome, took);
-        if self.labels.verb == Verb::Get && matches!(outcome, Outcome::Ok | Outcome::NotFound) {
-            telemetry.cluster.store.pace.note_request(LocalWork::Get, self.began);
-        }
         if telemetry.slow.is_slow(took) {
             telemetry.slow.log(&telemetry.cluster, self.labels, self.trace(), (outcome, took), replicas);
         }
