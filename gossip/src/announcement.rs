@@ -46,6 +46,8 @@ pub struct Announcement {
     pub settings: SettingsChecksum,
     /// Checksum of the node's index catalog. None while the catalog is empty.
     pub catalog: Option<u64>,
+    /// An operator has drained the node. It still serves as a replica, but coordinates no requests.
+    pub is_drained: bool,
     pub standing: Standing,
 }
 

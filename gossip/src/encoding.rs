@@ -21,6 +21,7 @@
 //! these keys, so an announcement that lacks one has not arrived completely.
 //!
 //! `v1.catalog` is such a later key: the checksum of the index catalog, in hexadecimal. It is absent until the first index.
+//! `v1.drained` is another later key, with the value `drained` or `-`.
 
 use std::ops::RangeInclusive;
 
@@ -38,6 +39,7 @@ pub const MAX_VALUE_BYTES: usize = 8 * 1024;
 const NONE: &str = "-";
 const ANY: &str = "*";
 const FILLING: &str = "filling";
+const DRAINED: &str = "drained";
 
 /// Why the announcement of a live node cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -66,6 +68,7 @@ pub(crate) fn encode(announcement: &Announcement) -> Vec<(&'static str, String)>
         is_rebuilding,
         settings,
         catalog,
+        is_drained,
         standing,
     } = announcement;
     let mut values = vec![
@@ -83,6 +86,7 @@ pub(crate) fn encode(announcement: &Announcement) -> Vec<(&'static str, String)>
         ("v1.standing", write_standing(standing)),
         ("v1.filling", if *is_rebuilding { FILLING } else { NONE }.to_owned()),
         ("v1.settings", settings.to_string()),
+        ("v1.drained", if *is_drained { DRAINED } else { NONE }.to_owned()),
     ];
     values.extend(catalog.map(|checksum| ("v1.catalog", format!("{checksum:016x}"))));
     values
@@ -107,6 +111,7 @@ pub(crate) fn decode<'a>(get: impl Fn(&str) -> Option<&'a str>) -> Result<Announ
         is_rebuilding: fields.read("v1.filling", |text| Some(text == FILLING))?,
         settings: SettingsChecksum(fields.read("v1.settings", hexadecimal)?),
         catalog: (fields.get)("v1.catalog").and_then(hexadecimal),
+        is_drained: (fields.get)("v1.drained") == Some(DRAINED),
     })
 }
 

@@ -141,6 +141,7 @@ pub async fn gossip_parts(
         hints_for: store.hints().into_keys().collect::<HintTargets>(),
         is_rebuilding: store.rebuilding_count() > 0,
         catalog: store.catalog().checksum(),
+        is_drained: false,
         settings: store.settings_checksum(),
         standing: Standing::Starting,
     };

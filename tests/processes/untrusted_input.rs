@@ -178,6 +178,7 @@ async fn forged_gossip(cluster: &Cluster, node: NodeId, name: &str, timing: Timi
         hints_for: HintTargets::anyone(),
         is_rebuilding: false,
         catalog: None,
+        is_drained: false,
         settings: SettingsChecksum(0),
         standing: Standing::Serving,
     };

@@ -23,6 +23,7 @@ fn example() -> Announcement {
         is_rebuilding: true,
         settings: SettingsChecksum(0x5e7),
         catalog: None,
+        is_drained: false,
         standing: Standing::Retired { reason: ShortText::new("sync failed") },
     }
 }
@@ -48,6 +49,7 @@ fn the_format_has_not_changed() {
         ("v1.standing", "retired sync failed"),
         ("v1.filling", "filling"),
         ("v1.settings", "00000000000005e7"),
+        ("v1.drained", "-"),
     ];
     assert_eq!(encode(&example()), expected.map(|(key, value)| (key, value.to_owned())));
 }
@@ -93,8 +95,16 @@ fn an_announcement_without_a_required_key_has_not_arrived() {
     for index in 0..encode(&example()).len() {
         let mut values = encode(&example());
         let (key, _) = values.remove(index);
-        assert_eq!(read_back(&values), Err(Unreadable::Missing(key)));
+        let expected = if key == "v1.drained" { Ok(example()) } else { Err(Unreadable::Missing(key)) };
+        assert_eq!(read_back(&values), expected);
     }
+}
+
+#[test]
+fn a_drained_node_says_so() {
+    let drained = Announcement { is_drained: true, ..example() };
+    assert!(encode(&drained).contains(&("v1.drained", "drained".to_owned())));
+    assert_eq!(read_back(&encode(&drained)), Ok(drained));
 }
 
 #[test]
@@ -150,7 +160,7 @@ prop_compose! {
         build in any_text(),
         (cluster, layout, log, settings) in any::<(Option<u64>, Option<u64>, Option<(u64, u64)>, u64)>(),
         hints_for in any_targets(),
-        (is_rebuilding, catalog) in any::<(bool, Option<u64>)>(),
+        (is_rebuilding, catalog, is_drained) in any::<(bool, Option<u64>, bool)>(),
         standing in any_standing(),
     ) -> Announcement {
         Announcement {
@@ -168,6 +178,7 @@ prop_compose! {
             is_rebuilding,
             settings: SettingsChecksum(settings),
             catalog,
+            is_drained,
             standing,
         }
     }

@@ -73,6 +73,7 @@ fn announcement(name: &str) -> Announcement {
         hints_for: HintTargets::none(),
         is_rebuilding: false,
         catalog: None,
+        is_drained: false,
         settings: SettingsChecksum(0),
         standing: Standing::Serving,
     }

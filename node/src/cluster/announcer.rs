@@ -1,6 +1,7 @@
 //! Keeps this node's gossip announcement up to date, and tells gossip where to look for the other nodes.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use starling_gossip::{Gossip, HintTargets, ShortText, Standing};
@@ -55,6 +56,7 @@ impl Cluster {
             announcement.is_rebuilding = is_rebuilding;
             announcement.settings = settings;
             announcement.catalog = self.store.catalog().checksum();
+            announcement.is_drained = self.drained.load(Ordering::Relaxed);
             announcement.standing = standing;
         });
     }

@@ -23,7 +23,7 @@ mod watermarks;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -66,6 +66,8 @@ pub struct Cluster {
     catching_up: AsyncMutex<()>,
     /// Whether a seed has said that it belongs to a cluster. Gossip may be blocked, and so may never show that.
     pub seeds_have_cluster: AtomicBool,
+    /// Whether an operator has drained this node.
+    pub drained: AtomicBool,
     /// Why this node must not serve even though its store is healthy.
     excluded: watch::Sender<Option<String>>,
     /// True once the peers have had the time to check this run.
@@ -94,6 +96,7 @@ impl Cluster {
             suspects: watch::Sender::new(BTreeSet::new()),
             catching_up: AsyncMutex::new(()),
             seeds_have_cluster: AtomicBool::new(false),
+            drained: AtomicBool::new(false),
             excluded: watch::Sender::new(None),
             introduced: watch::Sender::new(false),
             witness: LivingWitness::default(),
@@ -159,6 +162,14 @@ impl Cluster {
         let has_new_run = || self.connected_run(node).is_some_and(|run| Some(run) != known_run);
         let answers = || self.links.get(node, Class::Peer).is_some_and(|link| link.problem().is_none());
         is_willing || (has_new_run() && answers())
+    }
+
+    /// Whether a node can probably coordinate the requests of background work. A drained node cannot.
+    pub fn can_coordinate(&self, node: NodeId) -> bool {
+        if node == self.id() {
+            return !self.drained.load(Ordering::Relaxed);
+        }
+        self.is_available(node) && !self.view().peer(node).is_some_and(|peer| peer.announcement.is_drained)
     }
 
     /// Whether the connected run of a node is so new that gossip has not yet announced the targets of its hints.

@@ -166,6 +166,7 @@ async fn gossip_as_c5a66c9(cluster: &Cluster, index: usize, member: NodeStatus) 
         hints_for: HintTargets::none(),
         is_rebuilding: false,
         catalog: None,
+        is_drained: false,
         settings: SettingsChecksum(0),
         standing: Standing::Serving,
     };

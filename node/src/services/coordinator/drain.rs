@@ -4,6 +4,7 @@
 //!    It still serves as a replica, so no quorum gets smaller.
 //! 2. The requests in flight are finished.
 //! 3. Hints are delivered meanwhile, as always.
+//! 4. Gossip tells the other nodes, which take over the background work on tables.
 //!
 //! Then the node can be stopped. Hints for nodes that are down stay on its disk and are delivered after the next start;
 //! the status reports their number. Draining ends with a restart, or when the operator ends it.
@@ -17,7 +18,7 @@ use crate::services::coordinator::Coordinator;
 impl Coordinator {
     /// Starts or ends draining, and returns its progress.
     pub fn drain(&self, wanted: bool) -> DrainStatus {
-        if self.drained.swap(wanted, Ordering::Relaxed) != wanted {
+        if self.cluster.drained.swap(wanted, Ordering::Relaxed) != wanted {
             tracing::info!(wanted, "draining was started or ended");
         }
         let view = self.cluster.view();
@@ -27,6 +28,6 @@ impl Coordinator {
     }
 
     pub fn is_drained(&self) -> bool {
-        self.drained.load(Ordering::Relaxed)
+        self.cluster.drained.load(Ordering::Relaxed)
     }
 }

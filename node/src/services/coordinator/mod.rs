@@ -42,7 +42,6 @@ mod typed;
 mod validate;
 
 use std::fmt::Display;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -100,8 +99,6 @@ pub struct Coordinator {
     pub reads: ResponseTimes,
     pub writes: ResponseTimes,
     pub refused_writes: RecentRefusals,
-    /// Set while this node takes no new requests because it will be stopped.
-    drained: AtomicBool,
 }
 
 /// A request while its client waits.
@@ -151,7 +148,6 @@ impl Coordinator {
             reads: ResponseTimes::default(),
             writes: ResponseTimes::default(),
             refused_writes: RecentRefusals::default(),
-            drained: AtomicBool::default(),
         })
     }
 

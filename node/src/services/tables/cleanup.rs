@@ -1,7 +1,7 @@
-//! Deletes expired items, and the items of deleted tables.
+//! Runs the background work on tables, and deletes the items of deleted tables.
 //!
-//! The first available primary of the catalog does this work. Two nodes may do it at once, because each delete is either
-//! conditional or concerns a table that no request can reach.
+//! Each node expires its share of the items. The first primary of the catalog that can coordinate also purges and counts
+//! items. Two nodes may purge at once, because no request can reach a deleted table.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,25 +9,21 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, stream};
-use starling_core::index::TermRange;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Value;
 use starling_core::pacing::Priority;
 use starling_core::strict::{Change, Outcome, Version};
 use starling_core::wall::WallTime;
 use starling_dynamodb::catalog::Entry;
-use starling_dynamodb::request::due_items;
 use starling_dynamodb::table::TableId;
 use starling_dynamodb::{Error, Result};
 use starling_proto::control::SettingsChange;
 use starling_proto::data::{KeysRequest, RequestError};
-use starling_proto::index::{INDEX_BUILDING, NO_SUCH_INDEX, QueryRequest};
-use starling_proto::range::RangePage;
-use starling_proto::scan::ScanEntry;
 use starling_proto::trace::Trace;
 
 use super::Tables;
 use super::census::Censuses;
+use super::expiry::Sweeps;
 use super::patience::{outcome_unknown, translate};
 use crate::runtime::lock;
 use crate::services::coordinator::Request;
@@ -37,10 +33,10 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// The pause after a pass that has finished its work, as a multiple of that pass's duration.
 const PAUSE_PER_PASS: u32 = 10;
 /// After this time, the other tables get their turn.
-const TURN: Duration = Duration::from_secs(5);
+pub(super) const TURN: Duration = Duration::from_secs(5);
 /// The items of a deleted table stay for this many times `request_timeout`, so that no late write follows the purge.
 const TIMEOUTS_BEFORE_PURGE: u32 = 3;
-const DELETES_AT_ONCE: usize = 32;
+pub(super) const DELETES_AT_ONCE: usize = 32;
 /// A cleanup that fails for this long is reported as a health problem of the node.
 const STUCK: Duration = Duration::from_secs(300);
 
@@ -56,11 +52,16 @@ impl Tables {
     /// Runs until the node stops.
     pub async fn clean_up(self: Arc<Self>) {
         let passes = async {
-            let (mut pause, mut cursors, mut census) = (MIN_PAUSE, PurgeCursors::new(), Censuses::default());
+            let mut pause = MIN_PAUSE;
+            let mut sweeps = Sweeps::new();
+            let mut cursors = PurgeCursors::new();
+            let mut census = Censuses::default();
             loop {
                 tokio::time::sleep(pause).await;
-                let (began, mut failure) = (Instant::now(), None);
-                let has_more = self.is_in_charge() && self.pass(&mut cursors, &mut census, &mut failure).boxed().await;
+                let began = Instant::now();
+                let mut failure = None;
+                let mut has_more = self.expire_all(&mut sweeps, &mut failure).boxed().await;
+                has_more |= self.is_in_charge() && self.pass(&mut cursors, &mut census, &mut failure).boxed().await;
                 pause = if has_more {
                     Duration::ZERO
                 } else {
@@ -78,7 +79,7 @@ impl Tables {
             return false;
         };
         let primaries = ring.read().primaries_of(&Entry::group());
-        primaries.into_iter().find(|node| self.cluster.is_available(*node)) == Some(self.cluster.id())
+        primaries.into_iter().find(|node| self.cluster.can_coordinate(*node)) == Some(self.cluster.id())
     }
 
     /// Gives each table a turn, even if another table fails. Returns whether work is left.
@@ -94,7 +95,7 @@ impl Tables {
             for (name, entry) in page {
                 match self.take_turn(&name, &entry, cursors).await {
                     Ok(of_table) => has_more |= of_table,
-                    Err(error) => *failure = Some(Error::new(error.kind, format!("table {name}: {error}"))),
+                    Err(error) => *failure = Some(in_table(&name, error)),
                 }
                 if let Some(due) =
                     entry.live_table().filter(|table| table.is_census_due(self.cluster.expiry_time().now))
@@ -117,9 +118,7 @@ impl Tables {
         if entry.table.is_none() && entry.deleted.iter().all(|(_, at)| self.may_purge(*at)) {
             self.clear_settings(name).await?;
         }
-        let has_deleted_items = self.purge_all(name, &entry.deleted, cursors).await;
-        let has_due_items = entry.live_table().is_some_and(|table| table.ttl.is_some()) && self.expire(name).await?;
-        Ok(has_deleted_items? || has_due_items)
+        self.purge_all(name, &entry.deleted, cursors).await
     }
 
     fn may_purge(&self, deleted_at: WallTime) -> bool {
@@ -138,45 +137,6 @@ impl Tables {
             return Ok(());
         }
         self.settings.set(change).await.map(drop).map_err(outcome_unknown)
-    }
-
-    /// Returns whether due items are left.
-    async fn expire(&self, name: &BucketName) -> Result<bool> {
-        let (time, began) = (self.cluster.expiry_time(), Instant::now());
-        // One wrong clock must not delete items (R12).
-        if !time.is_confirmed() {
-            return Ok(false);
-        }
-        let mut range = due_items(time.now);
-        while began.elapsed() < TURN {
-            let Some(due) = self.once(|request| self.read_due(request, name, range.clone())).await? else {
-                return Ok(false);
-            };
-            // Each delete is conditional on the version, so an item that was renewed since the query survives.
-            let with_version = |entry: ScanEntry| Some((entry.key, Some(Version(entry.siblings.first()?.dot.counter))));
-            let deleted = self.delete_all(name, due.entries.into_iter().filter_map(with_version).collect()).await?;
-            self.counters.table_items_expired.add(deleted);
-            let Some(next) = due.next else { return Ok(false) };
-            range.after = Some(next);
-        }
-        Ok(true)
-    }
-
-    /// None if the TTL was turned off, or its index is not built yet.
-    async fn read_due(
-        &self,
-        request: Request,
-        name: &BucketName,
-        range: TermRange,
-    ) -> Result<Option<RangePage>, RequestError> {
-        let table = self.coordinator.table(&request, name).await?;
-        let Some(index) = table.and_then(|table| table.ttl_definition()) else { return Ok(None) };
-        match self.coordinator.query_in(request, QueryRequest::new(name.clone(), index.name, range), None).await {
-            Err(RequestError::Other(error)) if [INDEX_BUILDING, NO_SUCH_INDEX].contains(&error.kind.as_str()) => {
-                Ok(None)
-            }
-            page => Ok(Some(page?.found)),
-        }
     }
 
     /// Returns whether items are left.
@@ -207,25 +167,19 @@ impl Tables {
             ..KeysRequest::new(name.clone())
         };
         let page = self.once(|request| Arc::clone(&self.coordinator).list_keys(request, list)).await?.body;
-        let deleted = self.delete_all(name, page.keys.into_iter().map(|key| (key, None)).collect()).await?;
+        let deleted = self.delete_all(name, page.keys).await?;
         self.counters.table_items_purged.add(deleted);
         cursors.remove(&id.0);
         cursors.extend(page.next.map(|last| (id.0, last)));
         Ok(!cursors.contains_key(&id.0))
     }
 
-    /// Deletes each stored key, if it still has its version. Returns how many keys were deleted.
-    async fn delete_all(&self, table: &BucketName, keys: Vec<(Bytes, Option<Version>)>) -> Result<u64> {
-        let delete = |(key, version): (Bytes, Option<Version>)| {
+    /// Returns how many keys were deleted.
+    async fn delete_all(&self, table: &BucketName, keys: Vec<Bytes>) -> Result<u64> {
+        let delete = |key: Bytes| {
             async move {
                 let key = ObjectKey::new(table.clone(), key).map_err(Error::validation)?;
-                let mut write = self.new_write(Change::Set(Value::Tombstone));
-                write.precondition.one_of = version.map(|version| vec![version]);
-                match self.write_key(&key, &write, &self.patience(Trace::random(), None)).await?.0 {
-                    Outcome::Done { .. } => Ok(1),
-                    Outcome::ConditionNotMet => Ok(0),
-                    refusal => Err(outcome_unknown(format!("{refusal:?}"))),
-                }
+                self.delete_item(&key, None).await.map(u64::from)
             }
             .boxed()
         };
@@ -233,6 +187,17 @@ impl Tables {
         let deleted: Vec<Result<u64>> =
             stream::iter(keys).map(delete).buffer_unordered(DELETES_AT_ONCE).collect().await;
         deleted.into_iter().sum()
+    }
+
+    /// Deletes an item, unless a `version` is given and the item has another version. Returns whether the item was deleted.
+    pub(super) async fn delete_item(&self, key: &ObjectKey, version: Option<Version>) -> Result<bool> {
+        let mut write = self.new_write(Change::Set(Value::Tombstone));
+        write.precondition.one_of = version.map(|version| vec![version]);
+        match self.write_key(key, &write, &self.patience(Trace::random(), None)).await?.0 {
+            Outcome::Done { .. } => Ok(true),
+            Outcome::ConditionNotMet => Ok(false),
+            refusal => Err(outcome_unknown(format!("{refusal:?}"))),
+        }
     }
 
     /// Makes one attempt, because the next pass is the retry.
@@ -243,4 +208,8 @@ impl Tables {
         let request = self.coordinator.request(Trace::random(), Instant::now() + self.cluster.config.request_timeout);
         work(request.map_err(|not_serving| translate(not_serving.into()))?).await.map_err(translate)
     }
+}
+
+pub(super) fn in_table(name: &BucketName, error: Error) -> Error {
+    Error::new(error.kind, format!("table {name}: {error}"))
 }

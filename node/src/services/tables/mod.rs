@@ -6,12 +6,14 @@
 //! | `control.rs` | creates, describes, changes and deletes tables |
 //! | `reads.rs`, `writes.rs`, `pages.rs` | gets, writes and transactions, and queries and scans |
 //! | `patience.rs` | waits out failovers, because SDKs give up quickly |
-//! | `cleanup.rs` | deletes expired items, and the items of deleted tables |
+//! | `cleanup.rs` | runs the background work, and deletes the items of deleted tables |
+//! | `expiry.rs` | deletes expired items |
 //! | `census.rs` | counts the items of tables |
 
 mod census;
 mod cleanup;
 mod control;
+mod expiry;
 mod pages;
 mod patience;
 mod reads;

@@ -128,6 +128,7 @@ fn announcement(name: &str, address: SocketAddr) -> Announcement {
         hints_for: HintTargets::none(),
         is_rebuilding: false,
         catalog: None,
+        is_drained: false,
         settings: SettingsChecksum(0),
         standing: Standing::Starting,
     }
