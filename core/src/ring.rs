@@ -434,7 +434,7 @@ impl Ring {
         self.dead.contains(&node)
     }
 
-    /// The nodes whose copies were given up after an epoch, or at any time if the epoch is unknown.
+    /// The nodes that got a new directory or were declared dead after `epoch`. Returns all of them if `epoch` is none.
     pub fn lost_after(&self, epoch: Option<Epoch>) -> impl Iterator<Item = NodeId> {
         self.losses.iter().filter(move |(_, lost_in)| Some(**lost_in) > epoch).map(|(node, _)| *node)
     }

@@ -41,7 +41,8 @@ use crate::transaction::{SnapshotRequest, TransactOutcome, TransactRequest};
 pub const MAX_PAGE: usize = 1000;
 /// How long a node works on a page of a listing. If it has skipped many deleted keys by then, the page ends early.
 pub const PAGE_TIME: Duration = Duration::from_millis(500);
-/// How long a page waits for silent members before it says that it may be incomplete. It waits for at most half of its time.
+/// How long a page waits for silent members before it says that it may be incomplete.
+/// The wait is limited to half of the request's timeout.
 pub const SILENT_MEMBER_WAIT: Duration = Duration::from_secs(2);
 
 /// The [kind](OtherError::kind) of the error for a removal whose coordinator lacks writes that the context covers (R21).

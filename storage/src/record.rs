@@ -102,7 +102,7 @@ pub(crate) fn read_clock(bytes: &[u8]) -> Option<Clock> {
 }
 
 /// What a range needs of a deleted key, at a fraction of the cost of [`read`]. None if the record has a value, another format or
-/// an unknown option, or is damaged.
+/// an unknown option, or ends early.
 pub(crate) fn skim_tombstone(bytes: &[u8]) -> Option<(Tombstone, Option<Vote>)> {
     let mut record = Skimmer(bytes);
     let format = record.byte().filter(|format| [WITHOUT_OPTIONS, WITH_OPTIONS].contains(format))?;

@@ -94,7 +94,7 @@ pub struct Plan<'a> {
     hints: HintHolders,
     /// The other nodes that are down or have left. Gossip does not tell their hints.
     unreachable: BTreeSet<NodeId>,
-    /// Pairs of a node, and a node whose copies were given up since the first node was last heard of.
+    /// Pairs (away, lost): `lost` has lost its disk or was declared dead after the last epoch that `away` has announced.
     unseen_losses: Vec<(NodeId, NodeId)>,
 }
 

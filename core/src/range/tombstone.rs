@@ -14,13 +14,14 @@ const EXPIRING: u64 = 2;
 /// What decides whether a replica may leave a deleted key out of its reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Tombstone {
-    /// The default for a plain key.
+    /// Zero for a plain key.
     pub ballot: Ballot,
     pub has_intent: bool,
 }
 
 impl Tombstone {
     /// Reads past an [`Object`](crate::object::Object). None if any sibling is a value, even an expired one.
+    /// Siblings that are never live count as tombstones.
     pub fn skim(object: &mut Skimmer<'_>) -> Option<Tombstone> {
         let mut tombstone = Tombstone::default();
         let clock_entries = object.number()?;

@@ -15,7 +15,7 @@ use crate::skim::Skimmer;
 const WITH_RECEIPTS: usize = u32::MAX as usize;
 
 impl RequestRing {
-    /// A trace has three numbers, and a receipt has a mark besides.
+    /// Skips an encoded ring. A trace has three numbers, and a receipt has a trace and a boolean.
     pub(crate) fn skip(ring: &mut Skimmer<'_>) -> Option<()> {
         match ring.number()? {
             marker if marker == WITH_RECEIPTS as u64 => ring.skip_list(3).and_then(|()| ring.skip_list(4)),

@@ -29,7 +29,7 @@ impl Ballot {
         Ballot(object.clock().counter(&VALUE))
     }
 
-    /// The ballot in an entry of a clock. None for all entries but one of a strict key.
+    /// The ballot, if this clock entry belongs to the value of a strict key.
     pub(crate) fn in_dot(dot: Dot) -> Option<Ballot> {
         (dot.history == VALUE).then_some(Ballot(dot.counter))
     }
