@@ -2,10 +2,12 @@
 
 use bytes::Bytes;
 use starling_core::report::Refusal;
+use starling_proto::data::RequestError;
 use starling_proto::scan::{ScanPage, ScanRequest};
 
+use crate::clock::ms;
 use crate::mock_peer::SILENT;
-use crate::test_node::{Placed, TestNode, key, object, partitions};
+use crate::test_node::{Placed, TestNode, get, key, object, partitions};
 
 async fn scan(node: &TestNode, change: impl FnOnce(&mut ScanRequest)) -> ScanPage {
     let mut scan = ScanRequest::new("carts".parse().unwrap());
@@ -61,4 +63,18 @@ async fn a_primary_that_answers_pings_but_sends_no_keys_counts_towards_the_warni
     assert!(!scan(&node, only).await.options.may_be_incomplete);
     primaries[0].script().refusal = Some(Refusal::Overloaded);
     assert!(scan(&node, only).await.options.may_be_incomplete);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_leaves_during_a_scan_or_a_get_says_that_it_does_not_serve() {
+    let node = TestNode::start().await;
+    for peer in &node.peers {
+        peer.script().delay = ms(100);
+        peer.script().refusal = Some(Refusal::OtherLayout);
+    }
+    let scan = node.coordinator().scan(node.request(), ScanRequest::new("carts".parse().unwrap()));
+    let (scanned, read, ()) = tokio::join!(scan, node.read(get(&node.own_key().key)), node.leave());
+    for error in [scanned.map(drop), read.map(drop)] {
+        assert!(matches!(error, Err(RequestError::NotServing(_))), "{error:?}");
+    }
 }

@@ -253,6 +253,14 @@ impl TestNode {
         self.adopt(self.ring().decree_of(&[Change::Leave(member(5).name)], &BTreeMap::new()).unwrap()).await;
     }
 
+    /// Adopts all phases of a change in which this node leaves.
+    pub async fn leave(&self) {
+        self.adopt(self.ring().decree_of(&[Change::Leave(member(1).name)], &BTreeMap::new()).unwrap()).await;
+        let version = self.ring().newest().version();
+        self.adopt(LogDecree::Switch(version)).await;
+        self.adopt(LogDecree::End(version)).await;
+    }
+
     pub async fn adopt(&self, decree: LogDecree) {
         self.node.cluster.append(self.ring().entry(decree), None).await.unwrap();
     }

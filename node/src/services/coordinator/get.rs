@@ -91,7 +91,7 @@ impl Coordinator {
             let read = self.coordinate_read(&request, get).await;
             match self.retry_by_newer_ring(&request, read.as_ref().err()).await {
                 Some(newer) => request = newer,
-                None => return read,
+                None => return read.map_err(|error| self.error_of_read(error)),
             }
         }
     }

@@ -184,6 +184,16 @@ impl Coordinator {
         Some(Request { ring, fences: self.cluster.store.fences(), ..request.clone() })
     }
 
+    /// The error for a read that will not be repeated. If this node has left the cluster during the read, the error says
+    /// so. A client gives up after two missed quorums, but passes over any number of nodes that do not serve.
+    fn error_of_read(&self, error: RequestError) -> RequestError {
+        let has_missed_quorum = matches!(error, RequestError::ReadQuorumNotMet { .. } | RequestError::Incomplete(_));
+        match self.cluster.serving_ring() {
+            Err(not_serving) if has_missed_quorum => not_serving.into(),
+            Ok(_) | Err(_) => error,
+        }
+    }
+
     /// Whether this node has adopted a newer ring during the request, which has time for another attempt.
     fn is_overtaken(&self, request: &Request) -> bool {
         self.cluster.has_ring_after(request.ring.epoch()) && !request.time_left().is_zero()

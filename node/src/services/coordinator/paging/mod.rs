@@ -114,7 +114,7 @@ impl Coordinator {
         let outdated = is_outdated.then_some(RequestError::Refused(Refusal::OtherLayout));
         page.forget_failures();
         let newer = self.retry_by_newer_ring(request, outdated.as_ref()).boxed().await;
-        newer.ok_or_else(|| incomplete(request, bucket, &failed))
+        newer.ok_or_else(|| self.error_of_read(incomplete(request, bucket, &failed)))
     }
 
     async fn run_step<'a, T: StepReply + 'a>(

@@ -77,7 +77,8 @@ impl Coordinator {
                 StepError::Request(error) => error,
             };
             state.forget_failures();
-            request = Box::pin(self.retry_by_newer_ring(&request, Some(&error))).await.ok_or(error)?;
+            let newer = Box::pin(self.retry_by_newer_ring(&request, Some(&error))).await;
+            request = newer.ok_or_else(|| self.error_of_read(error))?;
         }
         self.counters.range_keys_skipped.add(page.skipped);
         let options = RangePageOptions { may_be_incomplete: is_complete.then_some(state.may_be_incomplete()) };
