@@ -6,7 +6,7 @@
 //! 3. After each step, background work rests in proportion to the step's duration ([`Pacing::note_step`]). So the share
 //!    holds on any machine, and needs no estimate of the machine's capacity.
 //!
-//! The share has a floor, because background work has to finish at any load. The floor depends on the [`Priority`].
+//! The share has a floor, because background work has to finish at any load. The floor depends on the [`Urgency`].
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -25,40 +25,40 @@ const RISE: f64 = 0.1;
 const MIN_REST: Duration = Duration::from_millis(5);
 /// The longest rest. A peer that waits for a page must not time out, and one long step must not stop all other jobs.
 const MAX_REST: Duration = Duration::from_secs(1);
-/// Writes in flight make fewer keys than this differ in an average partition.
+/// In an average partition, writes in flight cause at most this many differences.
 const DIFFERENCES_IN_FLIGHT: u64 = 8;
 /// The throughput in bytes per second that is assumed until the node has measured more.
 const LEAST_THROUGHPUT: f64 = (32 << 20) as f64;
 /// A window with fewer bytes reduces the throughput by at most this factor, because the work may just have ended.
 const THROUGHPUT_DECAY: f64 = 0.95;
 
-/// How urgent a background job is. All jobs of one priority share their time.
+/// How urgent a background job is. All jobs of one urgency share their time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Priority {
+pub enum Urgency {
     /// The job restores a missing copy. Such jobs get at least half of the time.
     Repair,
     /// All other jobs. They get at least an eighth of the time.
     Routine,
 }
 
-impl Priority {
-    /// The priority of the copies for a ring change. They are a repair if the change replaces a dead member.
-    pub fn of_ring_change(ring: &Ring) -> Priority {
+impl Urgency {
+    /// The urgency of the copies for a ring change. They are a repair if the change replaces a dead member.
+    pub fn of_ring_change(ring: &Ring) -> Urgency {
         let has_dead_member = ring.read().members().iter().any(|member| ring.is_dead(member.node));
-        if has_dead_member { Priority::Repair } else { Priority::Routine }
+        if has_dead_member { Urgency::Repair } else { Urgency::Routine }
     }
 
-    /// The priority of a comparison that has finished this many partitions, and has found this many differences. The
+    /// The urgency of a comparison that has finished this many partitions, and has found this many differences. The
     /// comparison is a repair if it finds more differences than writes in flight can explain.
-    pub fn of_comparison(partitions: u64, differences: u64) -> Priority {
+    pub fn of_comparison(partitions: u64, differences: u64) -> Urgency {
         let in_flight = partitions.saturating_add(1).saturating_mul(DIFFERENCES_IN_FLIGHT);
-        if differences > in_flight { Priority::Repair } else { Priority::Routine }
+        if differences > in_flight { Urgency::Repair } else { Urgency::Routine }
     }
 
     fn least_share(self) -> f64 {
         match self {
-            Priority::Repair => 1.0 / 2.0,
-            Priority::Routine => 1.0 / 8.0,
+            Urgency::Repair => 1.0 / 2.0,
+            Urgency::Routine => 1.0 / 8.0,
         }
     }
 }
@@ -85,7 +85,7 @@ struct Window {
     moved_bytes: usize,
 }
 
-/// The work and the rest of one priority.
+/// The work and the rest of one urgency.
 #[derive(Debug, Clone, Copy, Default)]
 struct Schedule {
     /// The end of the last step. Steps can overlap, and the time before this moment is counted already.
@@ -117,17 +117,18 @@ impl Pacing {
     }
 
     /// How long a job has to rest before it begins its next step.
-    pub fn rest(&mut self, now: Duration, priority: Priority) -> Option<Duration> {
+    pub fn rest(&mut self, now: Duration, urgency: Urgency) -> Option<Duration> {
         self.advance(now);
-        let rest = self.schedule(priority).rests_until.saturating_sub(now);
+        let rest = self.schedule(urgency).rests_until.saturating_sub(now);
         (rest >= MIN_REST && self.share < 1.0).then_some(rest)
     }
 
-    /// Records a step that ends now.
-    pub fn note_step(&mut self, now: Duration, priority: Priority, took: Duration) {
+    /// Records a step that ends now. Only the time since the end of the last step counts, so a long step that overlaps
+    /// shorter ones gets more than its share. A call to a frozen peer therefore does not slow the other jobs.
+    pub fn note_step(&mut self, now: Duration, urgency: Urgency, took: Duration) {
         self.advance(now);
-        let share = self.share.max(priority.least_share());
-        let schedule = self.schedule(priority);
+        let share = self.share.max(urgency.least_share());
+        let schedule = self.schedule(urgency);
         let worked = took.min(now.saturating_sub(schedule.counted_until));
         let began = schedule.rests_until.max(now.saturating_sub(worked));
         schedule.counted_until = now;
@@ -150,10 +151,10 @@ impl Pacing {
         self.last_request.is_none_or(|last| now.saturating_sub(last) >= HISTORY)
     }
 
-    fn schedule(&mut self, priority: Priority) -> &mut Schedule {
-        match priority {
-            Priority::Repair => &mut self.repair,
-            Priority::Routine => &mut self.routine,
+    fn schedule(&mut self, urgency: Urgency) -> &mut Schedule {
+        match urgency {
+            Urgency::Repair => &mut self.repair,
+            Urgency::Routine => &mut self.routine,
         }
     }
 
@@ -170,7 +171,7 @@ impl Pacing {
         }
         self.recent.push_back((ended.began + WINDOW, ended));
         self.recent.retain(|(end, _)| now.saturating_sub(*end) < HISTORY);
-        self.share = self.next_share(now, ended).clamp(Priority::Routine.least_share(), 1.0);
+        self.share = self.next_share(now, ended).clamp(Urgency::Routine.least_share(), 1.0);
     }
 
     /// A burst of slow requests stays in the history for several windows, but halves the share only once.
@@ -193,7 +194,7 @@ impl Pacing {
 mod tests {
     use proptest::prelude::*;
 
-    use super::Priority::{Repair, Routine};
+    use super::Urgency::{Repair, Routine};
     use super::*;
 
     const BUDGET: Duration = Duration::from_millis(30);
@@ -233,11 +234,11 @@ mod tests {
         }
 
         /// Rests if necessary, and then runs `jobs` steps at once.
-        fn step(&mut self, priority: Priority, took: Duration, jobs: usize) {
-            let rest = self.pacing.rest(self.now, priority);
+        fn step(&mut self, urgency: Urgency, took: Duration, jobs: usize) {
+            let rest = self.pacing.rest(self.now, urgency);
             self.pass(rest.unwrap_or_default());
             self.pass(took);
-            (0..jobs).for_each(|_| self.pacing.note_step(self.now, priority, took));
+            (0..jobs).for_each(|_| self.pacing.note_step(self.now, urgency, took));
         }
     }
 
@@ -276,7 +277,7 @@ mod tests {
     fn routine_work_does_not_delay_a_repair() {
         let mut node = Node::overloaded();
         node.step(Routine, ms(10), 1);
-        assert_eq!([Routine, Repair].map(|priority| node.pacing.rest(node.now, priority)), [Some(ms(70)), None]);
+        assert_eq!([Routine, Repair].map(|urgency| node.pacing.rest(node.now, urgency)), [Some(ms(70)), None]);
     }
 
     #[test]
@@ -289,10 +290,10 @@ mod tests {
 
     #[test]
     fn a_comparison_is_a_repair_once_it_finds_more_than_the_writes_in_flight() {
-        assert_eq!(Priority::of_comparison(0, 0), Routine);
-        assert_eq!(Priority::of_comparison(0, 100), Repair);
-        assert_eq!(Priority::of_comparison(100, 200), Routine);
-        assert_eq!(Priority::of_comparison(100, 1000), Repair);
+        assert_eq!(Urgency::of_comparison(0, 0), Routine);
+        assert_eq!(Urgency::of_comparison(0, 100), Repair);
+        assert_eq!(Urgency::of_comparison(100, 200), Routine);
+        assert_eq!(Urgency::of_comparison(100, 1000), Repair);
     }
 
     #[test]
@@ -308,17 +309,17 @@ mod tests {
 
     proptest! {
         #[test]
-        fn under_overload_each_priority_works_for_its_least_share_of_the_time(
-            priority in prop_oneof![Just(Repair), Just(Routine)],
+        fn under_overload_each_urgency_works_for_its_least_share_of_the_time(
+            urgency in prop_oneof![Just(Repair), Just(Routine)],
             micros in 100..100_000_u64,
             jobs in 1..5_usize,
         ) {
             let mut node = Node::overloaded();
             let began = node.now;
             let took = Duration::from_micros(micros);
-            (0..1000).for_each(|_| node.step(priority, took, jobs));
+            (0..1000).for_each(|_| node.step(urgency, took, jobs));
             let share = (took * 1000).div_duration_f64(node.now - began);
-            prop_assert!((0.999..1.05).contains(&(share / priority.least_share())), "{share}");
+            prop_assert!((0.999..1.05).contains(&(share / urgency.least_share())), "{share}");
         }
     }
 }

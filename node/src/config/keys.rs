@@ -169,8 +169,8 @@ pub const KEYS: &[Key] = &[
         ),
     key("background_latency", "30ms", "The latency of local reads and writes above which background work slows down")
         .with_details(
-            "Background work rests while more than 1 % of them take longer. It always gets an eighth of the time, and \
-             the repair of a missing copy gets half",
+            "Background work rests while more than 1 % of the disk's reads and writes take longer. It gets at least an \
+             eighth of the time, and the repair of a missing copy gets at least half",
         ),
     key("anti_entropy_interval", "10s", "The pause between two comparisons of replicas"),
     key("reap_after", "1h", "The minimum age of a tombstone before tombstone GC starts for it")

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use starling_core::index::{BucketIndexes, Catalog, IndexId, Term};
 use starling_core::name::{BucketName, ObjectKey};
-use starling_core::pacing::Priority;
+use starling_core::pacing::Urgency;
 use starling_core::report::Refusal;
 use starling_core::strict::Ballot;
 use starling_core::token::PartitionCount;
@@ -51,6 +51,7 @@ impl LocalStore {
     pub(crate) async fn retain_entries(
         &self,
         entries: Vec<(IndexId, Bytes)>,
+        urgency: Urgency,
         is_wanted: impl Fn(&ObjectKey) -> bool,
     ) -> Result<(), StoreError> {
         let catalog = self.catalog();
@@ -63,7 +64,7 @@ impl LocalStore {
             }
         }
         for (id, work) in work {
-            self.do_index_work(id, work).await?;
+            self.do_index_work(id, work, urgency).await?;
         }
         Ok(())
     }
@@ -76,9 +77,14 @@ impl LocalStore {
     }
 
     /// Gives the work to the writers, in batches that yield to requests. It is safe to repeat after an error.
-    pub(crate) async fn do_index_work(&self, id: IndexId, work: Vec<(ObjectKey, IndexWork)>) -> Result<(), StoreError> {
+    pub(crate) async fn do_index_work(
+        &self,
+        id: IndexId,
+        work: Vec<(ObjectKey, IndexWork)>,
+        urgency: Urgency,
+    ) -> Result<(), StoreError> {
         let epoch = self.ring().ok_or(StoreError::Refused(Refusal::NotAMember))?.epoch();
-        self.in_batches(Priority::Routine, work, |batch| self.index_many(epoch, id, batch)).await.into_iter().collect()
+        self.in_batches(urgency, work, |batch| self.index_many(epoch, id, batch)).await.into_iter().collect()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Paces all background work of this node ([`starling_core::pacing`]).
 //!
-//! A job calls [`Pacer::begin_step`] before each step. A step includes the wait for a peer, unless the peer rests itself.
-//! Otherwise the shares of the two nodes would multiply.
+//! A job calls [`Pacer::begin_step`] before each step. A step usually includes the wait for a peer. If the peer rests too,
+//! the step excludes the wait, because the two shares would multiply.
 //!
 //! Transfers also share one rate limit in bytes per second, a part of the writers' queues, and a memory budget.
 
@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use starling_core::name::ObjectKey;
-use starling_core::pacing::{Pacing, Priority, WINDOW};
+use starling_core::pacing::{Pacing, Urgency, WINDOW};
 use starling_storage::StoreError;
 use starling_storage::store::pages::Lookup;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore};
@@ -22,7 +22,7 @@ use crate::runtime::memory::Share;
 pub const PAGE_BYTES: usize = 1 << 20;
 /// The most changes of background work that wait for the writers at once.
 const BATCH_RECORDS: usize = 1024;
-/// The same while the node serves requests, because a write waits for the batch ahead of it.
+/// The largest batch while the node serves requests, because a write waits for the batch ahead of it.
 const BUSY_BATCH_RECORDS: usize = 256;
 
 pub struct Pacer {
@@ -40,7 +40,7 @@ pub struct Pacer {
 #[must_use]
 pub struct Step<'a> {
     pacer: &'a Pacer,
-    priority: Priority,
+    urgency: Urgency,
     began: Instant,
 }
 
@@ -57,12 +57,12 @@ impl Pacer {
     }
 
     /// Rests for up to a second if requests are slow, and then begins a step.
-    pub async fn begin_step(&self, priority: Priority) -> Step<'_> {
-        let rest = lock(&self.pacing).rest(self.began.elapsed(), priority);
+    pub async fn begin_step(&self, urgency: Urgency) -> Step<'_> {
+        let rest = lock(&self.pacing).rest(self.began.elapsed(), urgency);
         if let Some(rest) = rest {
             tokio::time::sleep(rest).await;
         }
-        Step { pacer: self, priority, began: Instant::now() }
+        Step { pacer: self, urgency, began: Instant::now() }
     }
 
     /// Waits until the rate limit allows that many bytes to be sent or stored. Do not call this within a step.
@@ -73,8 +73,13 @@ impl Pacer {
         if *next > now {
             tokio::time::sleep_until((*next).into()).await;
         }
-        lock(&self.pacing).note_moved(self.began.elapsed(), bytes);
+        self.note_moved(bytes);
         *next = now.max(*next) + Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
+    }
+
+    /// Counts bytes towards the [capacity](Pacer::capacity), but not towards the rate limit.
+    pub fn note_moved(&self, bytes: usize) {
+        lock(&self.pacing).note_moved(self.began.elapsed(), bytes);
     }
 
     /// The size of the next page that counts against this node's rate limit. With a low limit pages are small, so that the
@@ -105,7 +110,7 @@ impl Pacer {
 
 impl Drop for Step<'_> {
     fn drop(&mut self) {
-        lock(&self.pacer.pacing).note_step(self.pacer.began.elapsed(), self.priority, self.began.elapsed());
+        lock(&self.pacer.pacing).note_step(self.pacer.began.elapsed(), self.urgency, self.began.elapsed());
     }
 }
 
@@ -114,13 +119,13 @@ impl LocalStore {
     /// room in the queue of its writer, and waits behind one batch at most.
     pub async fn in_batches<I, T, F: Future<Output = Vec<T>>>(
         &self,
-        priority: Priority,
+        urgency: Urgency,
         mut changes: Vec<I>,
         submit: impl Fn(Vec<I>) -> F,
     ) -> Vec<T> {
         let mut results = Vec::with_capacity(changes.len());
         while !changes.is_empty() {
-            let _step = self.pacer.begin_step(priority).await;
+            let _step = self.pacer.begin_step(urgency).await;
             let most = self.pacer.batch_records().min(self.room_for_pages());
             let batch: Vec<I> = changes.drain(..most.min(changes.len())).collect();
             // The semaphore is never closed.

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use starling_core::pacing::Priority;
+use starling_core::pacing::Urgency;
 use starling_core::ring::Ring;
 use starling_core::token::Partition;
 use starling_proto::control::{ControlError, Flaw, FlawKind, FlawedIndex, VerifiedIndexes, VerifiedPage};
@@ -50,7 +50,7 @@ impl DiskCheck {
         for partition in partitions.all().cycle().skip(first) {
             tokio::time::sleep(pause).await;
             if self.cluster.serving_ring().is_ok() {
-                let _step = self.cluster.store.pacer.begin_step(Priority::Routine).await;
+                let _step = self.cluster.store.pacer.begin_step(Urgency::Routine).await;
                 self.scrub_partition(partition).await;
             }
         }

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use futures::future::join;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
-use starling_core::pacing::Priority;
+use starling_core::pacing::Urgency;
 use starling_core::report::{Failure, Refusal};
 use starling_core::ring::{Epoch, Ring};
 use starling_core::settings::Settings;
@@ -47,7 +47,7 @@ pub trait Destination: Sync {
     /// The copy cannot continue now.
     fn ring(&self) -> Result<Arc<Ring>, Failure>;
 
-    fn priority(&self, ring: &Ring) -> Priority;
+    fn urgency(&self, ring: &Ring) -> Urgency;
 
     /// Whether this node needs the key.
     fn wants(&self, ring: &Ring, key: &ObjectKey) -> bool;
@@ -62,7 +62,7 @@ pub trait Destination: Sync {
 /// Objects of one partition that a peer has sent.
 pub struct Copies {
     pub epoch: Epoch,
-    pub priority: Priority,
+    pub urgency: Urgency,
     /// This node's GC fence before it asked for the objects (R11).
     pub gc_fence: GcFence,
     pub objects: Vec<(ObjectKey, Object)>,
@@ -170,7 +170,7 @@ impl PartitionCopy {
         let mut objects = self.sync.decode(page.objects, page.checksum).await.map_err(SyncError::Remote)?;
         objects.retain(|(key, _)| to.wants(&ring, key));
         self.note_source(&ring, pull).await?;
-        Ok((Copies { epoch, priority: to.priority(&ring), gc_fence, objects, bytes }, page.next))
+        Ok((Copies { epoch, urgency: to.urgency(&ring), gc_fence, objects, bytes }, page.next))
     }
 
     /// Copies as many of the keys as fit into one page, and removes them from the list.
@@ -178,11 +178,11 @@ impl PartitionCopy {
         let (ring, link) = (to.ring().map_err(SyncError::Local)?, self.link_to(pull)?);
         let epoch = ring.epoch();
         let gc_fence = self.cluster.store.rounds_over(epoch, pull.partition);
-        let priority = to.priority(&ring);
-        let found = self.sync.fetch(&link, epoch, keys, priority).await.map_err(SyncError::Remote)?;
+        let urgency = to.urgency(&ring);
+        let found = self.sync.fetch(&link, epoch, keys, urgency).await.map_err(SyncError::Remote)?;
         keys.drain(..found.looked_at);
         self.note_source(&ring, pull).await?;
-        let copies = Copies { epoch, priority, gc_fence, objects: found.objects, bytes: found.bytes };
+        let copies = Copies { epoch, urgency, gc_fence, objects: found.objects, bytes: found.bytes };
         to.store(copies).await.map_err(SyncError::Local)
     }
 

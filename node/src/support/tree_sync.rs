@@ -10,7 +10,7 @@ use bytes::Bytes;
 use starling_core::codec;
 use starling_core::name::ObjectKey;
 use starling_core::object::{BorrowedObject, Object};
-use starling_core::pacing::Priority;
+use starling_core::pacing::Urgency;
 use starling_core::report::{Failure, Refusal};
 use starling_core::ring::Epoch;
 use starling_core::tombstone_gc::GcFence;
@@ -147,12 +147,12 @@ impl TreeSync {
         link: &Link,
         epoch: Epoch,
         keys: &[ObjectKey],
-        priority: Priority,
+        urgency: Urgency,
     ) -> Result<Lookup, Failure> {
         let asked = keys.len().min(KEYS_PER_FETCH);
         let request = Fetch { epoch, keys: keys[..asked].to_vec(), bytes: self.cluster.store.pacer.page_bytes() };
         let call = |client: Arc<PeerClient>, context| async move { client.fetch(context, request.into()).await };
-        let fetching = self.cluster.store.pacer.begin_step(priority).await;
+        let fetching = self.cluster.store.pacer.begin_step(urgency).await;
         let fetched = link.call(Trace::random(), CALL_TIMEOUT, call).await?.map_err(peer_failure)?;
         drop(fetching);
         if fetched.looked_at == 0 {
@@ -193,11 +193,11 @@ impl TreeSync {
         gc_fence: GcFence,
         objects: Vec<(ObjectKey, Object)>,
         arrival: Arrival,
-        priority: Priority,
+        urgency: Urgency,
     ) -> Result<usize, Failure> {
         let store = &self.cluster.store;
         let results =
-            store.in_batches(priority, objects, |batch| store.merge_many(epoch, gc_fence, batch, arrival)).await;
+            store.in_batches(urgency, objects, |batch| store.merge_many(epoch, gc_fence, batch, arrival)).await;
         let mut unmerged = 0;
         for error in results.into_iter().filter_map(Result::err) {
             match error {

@@ -1,7 +1,7 @@
 //! Writes that this node coordinates: quorums, fallbacks, limits.
 
 use futures::future::join_all;
-use starling_core::pacing::Priority;
+use starling_core::pacing::Urgency;
 use starling_core::quorum::Level;
 use starling_core::report::Refusal;
 use starling_proto::data::{PutRequest, RequestError};
@@ -150,10 +150,10 @@ async fn background_work_rests_when_syncs_exceed_the_budget_and_a_repeated_write
     let rest_after = async |writes: [PutRequest; 5], sync| {
         node.slow_down_disk(ms(sync));
         join_all(writes.map(|write| node.write(write))).await;
-        let step = pacer.begin_step(Priority::Repair).await;
+        let step = pacer.begin_step(Urgency::Repair).await;
         tokio::time::sleep(ms(200)).await;
         drop(step);
-        timed(pacer.begin_step(Priority::Repair)).await.1
+        timed(pacer.begin_step(Urgency::Repair)).await.1
     };
     let [first, later] = ["apples", "pears"].map(|value| [(); 5].map(|()| put(&key, value)));
     assert_eq!(rest_after(first.clone(), 10).await, 0);

@@ -4,8 +4,8 @@
 //! positions that are counted already, and only when the commit ends.
 //!
 //! A page may or may not show a commit that overlaps the read. So the page is corrected to the state after the last
-//! commit that has ended. The page is a set, so a correction does no harm if the page was right already. No page has to
-//! be read twice, and the writer never waits for a read.
+//! commit that has ended. The page holds its leaves as a set, so a correction changes nothing if the page already shows
+//! it. No page has to be read twice, and the writer never waits for a read.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::RangeInclusive;

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use starling_core::fault::{self, Fault};
 use starling_core::ids::NodeId;
 use starling_core::name::{BucketName, ObjectKey};
-use starling_core::pacing::Priority;
+use starling_core::pacing::Urgency;
 use starling_core::rebuild::PartitionSizes;
 use starling_core::report::{Failure, Role};
 use starling_core::ring::{Epoch, Ring};
@@ -54,8 +54,8 @@ pub struct Scope {
 }
 
 impl Scope {
-    fn priority(&self) -> Priority {
-        Priority::of_comparison(self.compared.load(Ordering::Relaxed), self.differences.load(Ordering::Relaxed))
+    fn urgency(&self) -> Urgency {
+        Urgency::of_comparison(self.compared.load(Ordering::Relaxed), self.differences.load(Ordering::Relaxed))
     }
 
     fn includes(&self, key: &ObjectKey) -> bool {
@@ -233,7 +233,7 @@ impl AntiEntropy {
     }
 
     async fn in_step<T>(&self, scope: &Scope, work: impl Future<Output = T>) -> T {
-        let _step = self.cluster.store.pacer.begin_step(scope.priority()).await;
+        let _step = self.cluster.store.pacer.begin_step(scope.urgency()).await;
         work.await
     }
 
@@ -261,12 +261,12 @@ impl AntiEntropy {
         found: &[Difference],
         scope: &Scope,
     ) -> Result<(), Failure> {
-        let priority = scope.priority();
+        let urgency = scope.urgency();
         let theirs = found.iter().filter(|difference| difference.theirs.is_some());
         let mut wanted: Vec<ObjectKey> = theirs.map(|difference| difference.key.clone()).collect();
         while !wanted.is_empty() {
             let gc_fence = self.cluster.store.gc_rounds_over(ring.epoch(), &wanted[0]).map_err(store_failure)?;
-            let page = match self.sync.fetch(link, ring.epoch(), &wanted, priority).await {
+            let page = match self.sync.fetch(link, ring.epoch(), &wanted, urgency).await {
                 // The peer cannot send the first object. Continue with the next one.
                 Err(Failure::Refused(refusal)) if refusal.concerns_the_object() => {
                     scope.skipped.fetch_add(1, Ordering::Relaxed);
@@ -278,7 +278,7 @@ impl AntiEntropy {
             wanted.drain(..page.looked_at);
             let fetched = page.objects.len();
             let unmerged =
-                self.sync.merge_fetched(ring.epoch(), gc_fence, page.objects, Arrival::Replicated, priority).await?;
+                self.sync.merge_fetched(ring.epoch(), gc_fence, page.objects, Arrival::Replicated, urgency).await?;
             self.counters.objects_repaired.add((fetched - unmerged) as u64);
             scope.skipped.fetch_add(unmerged as u64, Ordering::Relaxed);
         }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::{StreamExt, TryStreamExt, stream};
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
-use starling_core::pacing::Priority;
+use starling_core::pacing::Urgency;
 use starling_core::rebuild::PartitionSizes;
 use starling_core::report::{Failure, Refusal};
 use starling_core::ring::Ring;
@@ -181,8 +181,8 @@ impl Destination for Rebuild {
         if adopted >= ring.epoch() { Ok(ring) } else { Err(Failure::Refused(Refusal::OtherLayout)) }
     }
 
-    fn priority(&self, _: &Ring) -> Priority {
-        Priority::Repair
+    fn urgency(&self, _: &Ring) -> Urgency {
+        Urgency::Repair
     }
 
     /// Hints that the peer holds for others are left to handoff.
@@ -190,10 +190,10 @@ impl Destination for Rebuild {
         ring.read().is_primary_of(key, self.cluster.id())
     }
 
-    async fn store(&self, Copies { epoch, priority, gc_fence, objects, .. }: Copies) -> Result<(), Failure> {
+    async fn store(&self, Copies { epoch, urgency, gc_fence, objects, .. }: Copies) -> Result<(), Failure> {
         self.counters.objects_filled.add(objects.len() as u64);
         // If this disk cannot merge an object, the disk has to be replaced. Until then the partition stays incomplete.
-        let unmerged = self.sync.merge_fetched(epoch, gc_fence, objects, Arrival::BulkCopy, priority).await?;
+        let unmerged = self.sync.merge_fetched(epoch, gc_fence, objects, Arrival::BulkCopy, urgency).await?;
         if unmerged == 0 { Ok(()) } else { Err(Failure::Refused(Refusal::Damaged)) }
     }
 

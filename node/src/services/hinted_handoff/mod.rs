@@ -24,7 +24,7 @@ use starling_core::backoff::Backoff;
 use starling_core::fault::{self, Fault};
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
-use starling_core::pacing::Priority;
+use starling_core::pacing::Urgency;
 use starling_core::report::{Failure, Role};
 use starling_core::ring::{Epoch, Ring};
 use starling_proto::hello::Class;
@@ -195,7 +195,7 @@ impl HintedHandoff {
         let hints = page.iter().map(|hint| (hint.key.clone(), hint.clock.clone())).collect();
         let offer = Offer { epoch: ring.epoch(), hints };
         let call = |client: Arc<PeerClient>, context| async move { client.offer(context, offer.into()).await };
-        let offering = self.cluster.store.pacer.begin_step(Priority::Repair).await;
+        let offering = self.cluster.store.pacer.begin_step(Urgency::Repair).await;
         let reply = link.call(Trace::random(), CALL_TIMEOUT, call).await?.map_err(peer_failure)?;
         drop(offering);
         let (mut present, mut wanted, now) = (Vec::new(), Vec::new(), Instant::now());
@@ -255,7 +255,7 @@ impl HintedHandoff {
             (Hint { key: key.clone(), clock: object.clock().clone() }, object.weight())
         };
         let sent: Vec<(Hint, usize)> = requests.iter().map(describe).collect();
-        let sending = self.cluster.store.pacer.begin_step(Priority::Repair).await;
+        let sending = self.cluster.store.pacer.begin_step(Urgency::Repair).await;
         let results = link.store_many(requests, Trace::random(), CALL_TIMEOUT).await;
         drop(sending);
         let (mut stored, mut outcome) = (Vec::new(), Ok(()));
@@ -289,7 +289,7 @@ impl HintedHandoff {
     async fn confirm(&self, epoch: Epoch, target: NodeId, hints: Vec<Hint>) -> Result<(), Failure> {
         let store = &self.cluster.store;
         let confirm = |Hint { key, clock }| store.confirm(epoch, key, target, clock);
-        let results = store.in_batches(Priority::Repair, hints, |batch| join_all(batch.into_iter().map(confirm))).await;
+        let results = store.in_batches(Urgency::Repair, hints, |batch| join_all(batch.into_iter().map(confirm))).await;
         if let Some(delivery) = lock(&self.deliveries).get_mut(&target) {
             let confirmed = results.iter().filter(|result| result.is_ok()).count();
             delivery.confirmed = delivery.confirmed.saturating_add(confirmed as u32);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use starling_core::name::{BucketName, ObjectKey};
-use starling_core::pacing::Priority;
+use starling_core::pacing::Urgency;
 use starling_core::report::Failure;
 use starling_core::ring::{Phase, Ring};
 use starling_core::token::Partition;
@@ -131,7 +131,7 @@ impl HintedHandoff {
     async fn retarget_keys(&self, ring: &Ring, keys: Vec<ObjectKey>) -> Result<(), Failure> {
         let store = &self.cluster.store;
         let retarget = |key| store.retarget_hints(ring.epoch(), key);
-        let results = store.in_batches(Priority::Repair, keys, |batch| join_all(batch.into_iter().map(retarget))).await;
+        let results = store.in_batches(Urgency::Repair, keys, |batch| join_all(batch.into_iter().map(retarget))).await;
         let mut failures = results.into_iter().filter_map(Result::err).map(store_failure);
         // One unreadable object must not stop the others.
         let stops = |failure: &Failure| !matches!(failure, Failure::Refused(refusal) if refusal.concerns_the_object());

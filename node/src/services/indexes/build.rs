@@ -10,7 +10,7 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use starling_core::fault::{self, Fault};
 use starling_core::index::{Definition, IndexId, Source};
 use starling_core::name::{BucketName, ObjectKey};
-use starling_core::pacing::Priority;
+use starling_core::pacing::Urgency;
 use starling_core::report::Refusal;
 use starling_proto::index::BuildProgress;
 use starling_storage::store::{Build, BuildStep};
@@ -87,7 +87,7 @@ impl Indexes {
     async fn step(&self, id: IndexId, build: Build) -> Result<(), StoreError> {
         let bytes = match build {
             Build::Dropped { deleted } => {
-                let _step = self.cluster.store.pacer.begin_step(Priority::Routine).await;
+                let _step = self.cluster.store.pacer.begin_step(Urgency::Routine).await;
                 self.cluster.store.change(move |store| store.purge_step(id, deleted)).await?
             }
             Build::Running { .. } | Build::Done { .. } => self.add_entries(id, build).await?,
@@ -101,12 +101,14 @@ impl Indexes {
         let (store, catalog) = (&self.cluster.store, self.cluster.store.catalog());
         let Some((bucket, index)) = catalog.definitions().find(|(_, index)| index.id == id) else { return Ok(0) };
         let (name, from, max_bytes) = (bucket.clone(), build.clone(), store.pacer.page_bytes());
-        let reading = store.pacer.begin_step(Priority::Routine).await;
+        let reading = store.pacer.begin_step(Urgency::Routine).await;
         let BuildStep { keys, bytes, next } = store.read(move |store| store.build_step(&name, from, max_bytes)).await?;
         drop(reading);
-        store.do_index_work(id, keys.iter().map(|key| (key.clone(), IndexWork::Build)).collect()).await?;
+        store
+            .do_index_work(id, keys.iter().map(|key| (key.clone(), IndexWork::Build)).collect(), Urgency::Routine)
+            .await?;
         if bucket.properties().uses_paxos() {
-            self.retain_chosen_terms(index, keys).await?;
+            self.retain_chosen_terms(index, keys, Urgency::Routine).await?;
         }
         store.change(move |store| store.advance_build(id, &build, next)).await?;
         if store.index_build(id).is_some_and(|build| build.is_done()) {
@@ -116,7 +118,12 @@ impl Indexes {
     }
 
     /// An undecided write may have replaced the chosen value of a strict key before the index existed (R42).
-    pub(super) async fn retain_chosen_terms(&self, index: &Definition, keys: Vec<ObjectKey>) -> Result<(), StoreError> {
+    pub(super) async fn retain_chosen_terms(
+        &self,
+        index: &Definition,
+        keys: Vec<ObjectKey>,
+        urgency: Urgency,
+    ) -> Result<(), StoreError> {
         if fault::is_on(Fault::DropReplacedEntries) {
             return Ok(());
         }
@@ -126,7 +133,7 @@ impl Indexes {
         while let Some(of_key) = reads.next().await {
             work.extend(of_key?);
         }
-        self.cluster.store.do_index_work(index.id, work).await
+        self.cluster.store.do_index_work(index.id, work, urgency).await
     }
 
     async fn retention_work(&self, source: &Source, key: ObjectKey) -> Result<Vec<(ObjectKey, IndexWork)>, StoreError> {

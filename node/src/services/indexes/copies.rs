@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use starling_core::index::{Definition, IndexId};
 use starling_core::name::{BucketName, ObjectKey};
+use starling_core::pacing::Urgency;
 use starling_core::report::{Failure, Refusal};
 use starling_core::token::Partition;
 use starling_core::transition::Pull;
@@ -35,8 +36,9 @@ impl Indexes {
             return Ok(());
         }
         let built = self.copy_retained(to, pull).boxed().await?;
+        let urgency = to.urgency(&*to.ring().map_err(SyncError::Local)?);
         for (bucket, index) in strict.into_iter().filter(|(_, index)| !built.contains(&index.id)) {
-            self.read_or_restart(bucket, index, pull.partition).boxed().await.map_err(local_error)?;
+            self.read_or_restart(bucket, index, pull.partition, urgency).boxed().await.map_err(local_error)?;
         }
         Ok(())
     }
@@ -51,7 +53,8 @@ impl Indexes {
             let ring = to.ring().map_err(SyncError::Local)?;
             let read = ReadRetained { epoch: ring.epoch(), partition: pull.partition, after };
             let page = link.read_retained(read, CALL_TIMEOUT).await.map_err(SyncError::Remote)?;
-            self.cluster.store.retain_entries(page.entries, |key| to.wants(&ring, key)).await.map_err(local_error)?;
+            let retain = self.cluster.store.retain_entries(page.entries, to.urgency(&ring), |key| to.wants(&ring, key));
+            retain.await.map_err(local_error)?;
             built.get_or_insert(page.built);
             after = page.next;
             if after.is_none() {
@@ -67,8 +70,9 @@ impl Indexes {
         bucket: &BucketName,
         index: &Definition,
         partition: Partition,
+        urgency: Urgency,
     ) -> Result<(), StoreError> {
-        match self.retain_chosen_terms_in(bucket, index, partition).await {
+        match self.retain_chosen_terms_in(bucket, index, partition, urgency).await {
             Err(StoreError::Refused(Refusal::DeadlinePassed)) => {
                 let (id, index) = (index.id, &index.name);
                 tracing::info!(bucket = %bucket.label(), %index, "building an index again: a copied key cannot be read");
@@ -83,6 +87,7 @@ impl Indexes {
         bucket: &BucketName,
         index: &Definition,
         partition: Partition,
+        urgency: Urgency,
     ) -> Result<(), StoreError> {
         let store = &self.cluster.store;
         let mut position = Some(Bytes::new());
@@ -102,7 +107,7 @@ impl Indexes {
             let name =
                 |(key, _)| ObjectKey::new(bucket.clone(), key).map_err(|why| StoreError::Damaged(why.to_string()));
             let keys = records.into_iter().map(name).collect::<Result<_, _>>()?;
-            self.retain_chosen_terms(index, keys).await?;
+            self.retain_chosen_terms(index, keys, urgency).await?;
             store.pacer.wait_for(bytes).await;
             position = next;
         }

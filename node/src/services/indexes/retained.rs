@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use futures::{FutureExt as _, StreamExt as _, stream};
 use starling_core::index::{IndexId, Release, Source};
 use starling_core::name::{BucketName, ObjectKey};
+use starling_core::pacing::Urgency;
 use starling_proto::data::GetRequest;
 use starling_proto::trace::Trace;
 use starling_storage::store::Retained;
@@ -116,7 +117,7 @@ impl Indexes {
             let released = if is_backlog {
                 self.release_without_yielding(id, work).await
             } else {
-                self.cluster.store.do_index_work(id, work).await
+                self.cluster.store.do_index_work(id, work, Urgency::Routine).await
             };
             // The pass continues. If a full queue ended the pass, a busy node would never reach the later entries.
             if let Err(error) = released {

@@ -17,7 +17,7 @@ use starling_core::index::{BucketIndexes, Definition, IndexId, Source, Term};
 use starling_core::layout::{FirstLayout, Layout, Member};
 use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::object::{Object, Value};
-use starling_core::pacing::Priority;
+use starling_core::pacing::Urgency;
 use starling_core::quorum::ReplicaCount;
 use starling_core::ring::{Epoch, Ring};
 use starling_core::strict::{Attempt, Ballot, Change, Held, Moment, Precondition, Register, Vote, Write};
@@ -79,7 +79,7 @@ async fn only_a_backlog_is_removed_without_waiting_for_other_background_work() {
     replica.build().await;
     let store = &replica.node.cluster.store;
     let mut transfer =
-        pin!(store.in_batches(Priority::Routine, vec![(); store.room_for_pages()], |_| pending::<Vec<()>>()));
+        pin!(store.in_batches(Urgency::Routine, vec![(); store.room_for_pages()], |_| pending::<Vec<()>>()));
     assert!(timeout(TIMEOUT, &mut transfer).await.is_err());
     replica.retain_obsolete_terms(1).await;
     assert!(timeout(TIMEOUT, replica.clean_up()).await.is_err());

@@ -17,7 +17,7 @@ use starling_core::fault::{self, Fault};
 use starling_core::ids::NodeId;
 use starling_core::layout::LayoutVersion;
 use starling_core::name::ObjectKey;
-use starling_core::pacing::Priority;
+use starling_core::pacing::Urgency;
 use starling_core::report::{Failure, Refusal};
 use starling_core::ring::{Phase, Ring};
 use starling_core::token::Partition;
@@ -244,7 +244,7 @@ impl Streaming {
     ) -> Result<PulledPage, PeerError> {
         let PullPage { epoch, partition, after, bytes } = request;
         let bytes = bytes.min(PAGE_BYTES);
-        let _step = self.cluster.store.pacer.begin_step(self.priority_of_pull(to)?).await;
+        let _step = self.cluster.store.pacer.begin_step(self.urgency_of_pull(to)?).await;
         self.sync.check_adopted(epoch)?;
         let ring = self.cluster.serving_ring()?;
         let read = move |store: &Store| {
@@ -255,13 +255,15 @@ impl Streaming {
             let (objects, checksum) = encode_page(&page.objects, capacity)?;
             Ok(PulledPage { objects, checksum, next: page.next })
         };
-        self.cluster.store.read_in(epoch, read).await.map_err(unreadable)
+        let page = self.cluster.store.read_in(epoch, read).await.map_err(unreadable)?;
+        self.cluster.store.pacer.note_moved(page.objects.len());
+        Ok(page)
     }
 
-    fn priority_of_pull(&self, to: NodeId) -> Result<Priority, PeerError> {
+    fn urgency_of_pull(&self, to: NodeId) -> Result<Urgency, PeerError> {
         let ring = self.cluster.serving_ring()?;
         let is_rebuilding = self.cluster.view().peer(to).is_some_and(|peer| peer.announcement.is_rebuilding);
-        Ok(if is_rebuilding { Priority::Repair } else { Priority::of_ring_change(&ring) })
+        Ok(if is_rebuilding { Urgency::Repair } else { Urgency::of_ring_change(&ring) })
     }
 
     fn update_progress(&self, change: impl FnOnce(&mut ChangeProgress)) {
@@ -288,21 +290,21 @@ impl Destination for NextLayout<'_> {
         if is_under_way && adopted >= ring.epoch() { Ok(ring) } else { Err(Failure::Refused(Refusal::OtherLayout)) }
     }
 
-    fn priority(&self, ring: &Ring) -> Priority {
-        Priority::of_ring_change(ring)
+    fn urgency(&self, ring: &Ring) -> Urgency {
+        Urgency::of_ring_change(ring)
     }
 
     fn wants(&self, ring: &Ring, key: &ObjectKey) -> bool {
         ring.is_pulled(key, self.streaming.cluster.id())
     }
 
-    async fn store(&self, Copies { epoch, priority, objects, bytes, .. }: Copies) -> Result<(), Failure> {
+    async fn store(&self, Copies { epoch, urgency, objects, bytes, .. }: Copies) -> Result<(), Failure> {
         self.streaming.count_copied(objects.len(), bytes);
         if fault::is_on(Fault::LosePage) && objects.first().is_some_and(|(key, _)| key.key().len() % 2 == 0) {
             return Ok(());
         }
         let store = &self.streaming.cluster.store;
-        let results = store.in_batches(priority, objects, |batch| store.copy_many(epoch, batch)).await;
+        let results = store.in_batches(urgency, objects, |batch| store.copy_many(epoch, batch)).await;
         results.into_iter().collect::<Result<(), _>>().map_err(store_failure)
     }
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use starling_core::pacing::Priority;
+use starling_core::pacing::Urgency;
 use starling_dynamodb::Result;
 use starling_dynamodb::catalog::Entry;
 use starling_dynamodb::request::MAX_PAGE_BYTES;
@@ -47,7 +47,7 @@ impl Tables {
 
     /// Returns whether the census has ended. After an error, the step can be repeated.
     async fn continue_census(&self, RunningCensus { table, next, census }: &mut RunningCensus) -> Result<bool> {
-        let _step = self.cluster.store.pacer.begin_step(Priority::Routine).await;
+        let _step = self.cluster.store.pacer.begin_step(Urgency::Routine).await;
         let page = self.once(|request| Arc::clone(&self.coordinator).scan(request, next.clone())).await?;
         let mut counted = census.clone();
         for sibling in page.entries.iter().flat_map(|entry| &entry.siblings) {

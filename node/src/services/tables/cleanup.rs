@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Value;
-use starling_core::pacing::Priority;
+use starling_core::pacing::Urgency;
 use starling_core::strict::{Change, Outcome, Version};
 use starling_core::wall::WallTime;
 use starling_dynamodb::catalog::Entry;
@@ -160,7 +160,7 @@ impl Tables {
 
     /// Returns whether this was the table's last page.
     async fn purge_page(&self, name: &BucketName, id: TableId, cursors: &mut PurgeCursors) -> Result<bool> {
-        let _step = self.cluster.store.pacer.begin_step(Priority::Routine).await;
+        let _step = self.cluster.store.pacer.begin_step(Urgency::Routine).await;
         let list = KeysRequest {
             prefix: id.key_prefix(),
             after: cursors.get(&id.0).cloned(),

@@ -13,13 +13,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, stream};
+use starling_core::expiry::ExpiryTime;
 use starling_core::index::{Definition, EntryPage, IndexId, Source, Term};
 use starling_core::name::{BucketName, ObjectKey};
-use starling_core::pacing::Priority;
+use starling_core::pacing::Urgency;
 use starling_core::range::Span;
 use starling_core::ring::Ring;
 use starling_core::strict::{Register, Version};
-use starling_core::wall::WallTime;
 use starling_dynamodb::request::due_items;
 use starling_dynamodb::{Error, ErrorKind, Result};
 use starling_proto::data::GetRequest;
@@ -50,7 +50,9 @@ enum Items {
 type Candidate = (ObjectKey, Term);
 
 impl Sweep {
-    fn new(items: Items, index: &Definition, now: WallTime) -> Option<Sweep> {
+    /// None unless the peers confirm the time, because one wrong clock must not delete items (R12).
+    fn new(items: Items, index: &Definition, time: &ExpiryTime) -> Option<Sweep> {
+        let now = time.is_confirmed().then_some(time.now)?;
         let due = match items {
             Items::Own => due_items(now),
             Items::Overdue => due_items(now.before(OVERDUE)),
@@ -58,11 +60,11 @@ impl Sweep {
         Some(Sweep { items, unread: due.span(&index.source).ok()? })
     }
 
-    /// What follows a page of this sweep.
-    fn after(self, page: &EntryPage, index: &Definition, now: WallTime) -> Option<Sweep> {
+    /// The rest of the sweep after this page. None if the sweep has ended.
+    fn after(self, page: &EntryPage, index: &Definition, time: &ExpiryTime) -> Option<Sweep> {
         match (page.entries.last().filter(|_| page.has_more), self.items) {
             (Some(last), items) => Some(Sweep { items, unread: self.unread.after(last) }),
-            (None, Items::Own) => Sweep::new(Items::Overdue, index, now),
+            (None, Items::Own) => Sweep::new(Items::Overdue, index, time),
             (None, Items::Overdue) => None,
         }
     }
@@ -76,8 +78,8 @@ impl Tables {
         let indexes: Vec<_> = catalog.definitions().filter(|(_, index)| is_ttl_index(index)).collect();
         for (table, index) in indexes {
             let began = Instant::now();
-            let now = self.cluster.expiry_time().now;
-            let mut sweep = unfinished.remove(&index.id).or_else(|| Sweep::new(Items::Own, index, now));
+            let time = self.cluster.expiry_time();
+            let mut sweep = unfinished.remove(&index.id).or_else(|| Sweep::new(Items::Own, index, &time));
             while let Some(current) = sweep.take_if(|_| began.elapsed() < TURN) {
                 match self.expire_page(table, index, current, failure).await {
                     Ok(next) => sweep = next,
@@ -97,15 +99,18 @@ impl Tables {
         sweep: Sweep,
         failure: &mut Option<Error>,
     ) -> Result<Option<Sweep>> {
-        let time = self.cluster.expiry_time();
-        // One wrong clock must not delete items (R12).
-        let may_expire = time.is_confirmed() && self.cluster.can_coordinate(self.cluster.id());
+        let may_expire = self.cluster.can_coordinate(self.cluster.id());
         let Some(ring) = self.cluster.serving_ring().ok().filter(|_| may_expire) else { return Ok(None) };
         let Some(page) = self.read_entries(index.id, sweep.unread.clone()).await? else { return Ok(None) };
-        let mut candidates = page.entries.iter().map(|entry| decode(table, entry)).collect::<Result<Vec<_>>>()?;
+        let mut candidates: Vec<Candidate> = page.entries.iter().filter_map(|entry| decode(table, entry)).collect();
+        if candidates.len() < page.entries.len() {
+            let damaged =
+                Error::new(ErrorKind::InternalServerError, "an index entry is damaged: run `starling node verify`");
+            *failure = Some(in_table(table, damaged));
+        }
         candidates.retain(|(key, _)| self.is_responsible(&ring, key, sweep.items));
         if !candidates.is_empty() {
-            let _step = self.cluster.store.pacer.begin_step(Priority::Routine).await;
+            let _step = self.cluster.store.pacer.begin_step(Urgency::Routine).await;
             if !self.is_in_force(table, index).await? {
                 return Ok(None);
             }
@@ -116,7 +121,7 @@ impl Tables {
                 *failure = Some(in_table(table, error));
             }
         }
-        Ok(sweep.after(&page, index, time.now))
+        Ok(sweep.after(&page, index, &self.cluster.expiry_time()))
     }
 
     /// None until this node has built the index.
@@ -157,9 +162,8 @@ fn is_ttl_index(index: &Definition) -> bool {
     matches!(&index.source, Source::Attributes(attributes) if attributes.hashed.is_empty())
 }
 
-fn decode(table: &BucketName, entry: &Bytes) -> Result<Candidate> {
-    let candidate = |(term, key): (Term, Bytes)| Some((ObjectKey::new(table.clone(), key).ok()?, term));
-    let damaged =
-        || Error::new(ErrorKind::InternalServerError, "an index entry is damaged: run `starling node verify`");
-    Term::split_entry(entry).and_then(candidate).ok_or_else(damaged)
+/// None if the entry is damaged.
+fn decode(table: &BucketName, entry: &Bytes) -> Option<Candidate> {
+    let (term, key) = Term::split_entry(entry)?;
+    Some((ObjectKey::new(table.clone(), key).ok()?, term))
 }

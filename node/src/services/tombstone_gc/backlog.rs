@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use starling_core::pacing::Priority;
+use starling_core::pacing::Urgency;
 use starling_core::ring::Ring;
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::Round;
@@ -67,7 +67,7 @@ impl TombstoneGc {
                 break;
             }
             tokio::time::sleep_until(turn.at.into()).await;
-            let _step = self.cluster.store.pacer.begin_step(Priority::Routine).await;
+            let _step = self.cluster.store.pacer.begin_step(Urgency::Routine).await;
             let Some(ring) = self.cluster.serving_ring().ok().filter(|ring| self.may_drain(ring, partition)) else {
                 break;
             };

@@ -2,12 +2,12 @@
 //! share it.
 //!
 //! `remote.rs` keeps a connection and a ticket, `shipping.rs` sends objects, and `survey.rs` asks about tombstones.
-//! `connection.rs` and `pacer.rs` decide when a call is sent, and `upload.rs` splits a large object.
+//! `connection.rs` and `bandwidth.rs` decide when a call is sent, and `upload.rs` splits a large object.
 //! `members.rs` has the calls within this region, and `rollbacks.rs` stops a region that has gone back to snapshots.
 
+mod bandwidth;
 mod connection;
 pub mod members;
-mod pacer;
 pub mod packing;
 mod remote;
 mod rollbacks;

@@ -17,9 +17,9 @@ use starling_proto::network::dial;
 use starling_proto::region::{RegionError, Terms};
 use tokio::sync::{Mutex, Notify, watch};
 
+use super::bandwidth::BandwidthLimiter;
 use super::connection::Connection;
 use super::members::confirm_ring;
-use super::pacer::Pacer;
 use super::{LinkFailure, Purpose};
 use crate::cluster::Cluster;
 use crate::support::security::Security;
@@ -43,7 +43,7 @@ pub struct Remote {
     security: Arc<Security>,
     session: watch::Sender<Result<Session, LinkFailure>>,
     wants_heartbeat: Notify,
-    pacer: Pacer,
+    limiter: BandwidthLimiter,
 }
 
 /// A connection, and the result of its last heartbeat.
@@ -71,7 +71,7 @@ impl Remote {
             security,
             session: watch::Sender::new(Err(LinkFailure::Connecting)),
             wants_heartbeat: Notify::new(),
-            pacer: Pacer::default(),
+            limiter: BandwidthLimiter::default(),
         })
     }
 
@@ -148,7 +148,7 @@ impl Remote {
     /// Makes a call within the bandwidth limit and the send window.
     pub async fn ask<T>(&self, session: &Session, call: Call<Result<T, RegionError>>) -> Result<T, LinkFailure> {
         let (priority, bytes) = (session.purpose.priority(), call.request().size() as u64);
-        self.pacer.wait_for_turn(priority, bytes, || self.rate()).await;
+        self.limiter.wait_for_turn(priority, bytes, || self.rate()).await;
         self.sent_bytes.fetch_add(bytes, Ordering::Relaxed);
         session.connection.ask_in_turn(priority, call).await
     }

@@ -14,14 +14,14 @@ use tokio::time::Instant;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
-pub(super) struct Pacer {
+pub(super) struct BandwidthLimiter {
     /// The time and the size of the last call of each priority.
     last: [Mutex<Option<(Instant, u64)>>; 2],
     /// The bytes of the awaited calls since the last background call.
     awaited: AtomicU64,
 }
 
-impl Pacer {
+impl BandwidthLimiter {
     /// `rate` returns the present limit in bytes per second.
     pub async fn wait_for_turn(&self, priority: Priority, mut bytes: u64, rate: impl Fn() -> Option<u64>) {
         let mut last = self.last[priority as usize].lock().await;
@@ -47,19 +47,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_awaited_call_passes_at_the_cost_of_the_background() {
         use Priority::{Awaited, Background};
-        let (pacer, began) = (Pacer::default(), Instant::now());
+        let (limiter, began) = (BandwidthLimiter::default(), Instant::now());
         for (priority, sent_after) in [(Background, 0), (Awaited, 0), (Background, 1), (Background, 3)] {
-            pacer.wait_for_turn(priority, 100, || Some(100)).await;
+            limiter.wait_for_turn(priority, 100, || Some(100)).await;
             assert_eq!(began.elapsed().as_secs(), sent_after);
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn calls_are_paced_until_the_limit_is_removed() {
-        let (pacer, began) = (Pacer::default(), Instant::now());
+        let (limiter, began) = (BandwidthLimiter::default(), Instant::now());
         let rate = || (began.elapsed() < Duration::from_secs(5)).then_some(100);
         for (bytes, sent_after) in [(200, 0), (1 << 20, 2), (1, 5)] {
-            pacer.wait_for_turn(Priority::Background, bytes, rate).await;
+            limiter.wait_for_turn(Priority::Background, bytes, rate).await;
             assert_eq!(began.elapsed().as_secs(), sent_after);
         }
     }
