@@ -126,6 +126,10 @@ impl<'a> StepMachine<'a> {
             Event::Tick => {}
         }
         let mut actions = Vec::new();
+        // A complete answer is what the step has expected, so it is no reason to ask more nodes.
+        if self.phase == Phase::Primaries && !matches!(event, Event::Ended(_, Outcome::Complete)) {
+            self.ask_more(now, &mut actions);
+        }
         self.advance(now, &mut actions);
         actions
     }
@@ -152,13 +156,11 @@ impl<'a> StepMachine<'a> {
             self.change(Call::is_open, State::Abandoned);
             self.phase = Phase::Primaries;
             self.ask(now, |call| call.planned.turn == Turn::First, actions);
-        }
-        if self.phase == Phase::Primaries {
             self.ask_more(now, actions);
-            if !self.awaits_primaries(now) {
-                self.phase = Phase::Done;
-                actions.push(Action::End(self.end()));
-            }
+        }
+        if self.phase == Phase::Primaries && !self.awaits_primaries(now) {
+            self.phase = Phase::Done;
+            actions.push(Action::End(self.end()));
         }
     }
 

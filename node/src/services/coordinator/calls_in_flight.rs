@@ -11,17 +11,19 @@ use tokio::time::{Sleep, sleep_until};
 
 use crate::runtime::latency::Latency;
 
-/// A request has few calls, so all of them are polled whenever one is ready.
+/// A request for one key has few calls, so all of them are polled whenever one is ready.
 pub struct CallsInFlight<'a, T> {
     calls: Vec<BoxFuture<'a, T>>,
-    /// The timer is first set to the earliest time at which a replica can count as slow. A healthy request ends before
-    /// that time, so it never resets the timer.
-    timer: Pin<Box<Sleep>>,
+    timer: WakeTimer,
 }
+
+/// The timer is first set to the earliest time at which a replica can count as slow. A healthy request ends before that
+/// time, so it never resets the timer.
+pub struct WakeTimer(Pin<Box<Sleep>>);
 
 impl<'a, T> CallsInFlight<'a, T> {
     pub fn new(begun: Instant) -> Self {
-        CallsInFlight { calls: Vec::new(), timer: Box::pin(sleep_until((begun + Latency::LEAST).into())) }
+        CallsInFlight { calls: Vec::new(), timer: WakeTimer::new(begun) }
     }
 
     pub fn push(&mut self, call: BoxFuture<'a, T>) {
@@ -34,32 +36,46 @@ impl<'a, T> CallsInFlight<'a, T> {
 
     /// Waits for the next result. Returns none if the time `wake` comes first.
     pub async fn next(&mut self, wake: Option<Instant>) -> Option<T> {
-        let poll = |cx: &mut Context<'_>| match (self.poll_calls(cx), wake) {
+        self.timer.race(wake, |cx| poll_all(&mut self.calls, cx)).await
+    }
+}
+
+impl WakeTimer {
+    pub fn new(begun: Instant) -> WakeTimer {
+        WakeTimer(Box::pin(sleep_until((begun + Latency::LEAST).into())))
+    }
+
+    /// Waits for a result of the calls. Returns none if the time `wake` comes first.
+    pub fn race<T>(
+        &mut self,
+        wake: Option<Instant>,
+        mut poll_calls: impl FnMut(&mut Context<'_>) -> Poll<T>,
+    ) -> impl Future<Output = Option<T>> {
+        poll_fn(move |cx| match (poll_calls(cx), wake) {
             (Poll::Ready(result), _) => Poll::Ready(Some(result)),
-            (Poll::Pending, Some(wake)) => self.poll_timer(wake.into(), cx).map(|()| None),
+            (Poll::Pending, Some(wake)) => self.poll(wake.into(), cx).map(|()| None),
             // No timer is needed, because each call has its own timeout.
             (Poll::Pending, None) => Poll::Pending,
-        };
-        poll_fn(poll).await
+        })
     }
 
-    fn poll_calls(&mut self, cx: &mut Context<'_>) -> Poll<T> {
-        for (index, call) in self.calls.iter_mut().enumerate() {
-            if let Poll::Ready(result) = call.poll_unpin(cx) {
-                drop(self.calls.remove(index));
-                return Poll::Ready(result);
-            }
+    fn poll(&mut self, wake: tokio::time::Instant, cx: &mut Context<'_>) -> Poll<()> {
+        if self.0.deadline() < wake {
+            std::task::ready!(self.0.poll_unpin(cx));
         }
-        Poll::Pending
+        if self.0.deadline() != wake {
+            self.0.as_mut().reset(wake);
+        }
+        self.0.poll_unpin(cx)
     }
+}
 
-    fn poll_timer(&mut self, wake: tokio::time::Instant, cx: &mut Context<'_>) -> Poll<()> {
-        if self.timer.deadline() < wake {
-            std::task::ready!(self.timer.poll_unpin(cx));
+fn poll_all<T>(calls: &mut Vec<BoxFuture<'_, T>>, cx: &mut Context<'_>) -> Poll<T> {
+    for (index, call) in calls.iter_mut().enumerate() {
+        if let Poll::Ready(result) = call.poll_unpin(cx) {
+            drop(calls.remove(index));
+            return Poll::Ready(result);
         }
-        if self.timer.deadline() != wake {
-            self.timer.as_mut().reset(wake);
-        }
-        self.timer.poll_unpin(cx)
     }
+    Poll::Pending
 }

@@ -7,10 +7,12 @@ mod named;
 mod peers;
 mod replica;
 
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use starling_core::ids::NodeId;
 use starling_core::name::BucketName;
 use starling_core::paging::{
@@ -23,7 +25,7 @@ use starling_proto::hello::Class;
 
 use self::replica::ReplicaHandle;
 use crate::runtime::latency::Latency;
-use crate::services::coordinator::calls_in_flight::CallsInFlight;
+use crate::services::coordinator::calls_in_flight::WakeTimer;
 use crate::services::coordinator::{Coordinator, MAX_HEDGE_DELAY, Request};
 
 /// A node is slow after this time, in a step that asks all primaries anyway. Such steps have no usual duration.
@@ -126,16 +128,19 @@ impl Coordinator {
     ) -> Gathered<T> {
         let call = |ask: Ask| {
             let replica = self.replica(request, ask.node).asked_as(ask.purpose);
-            match ask.purpose {
-                Purpose::Ping => replica.ping().map(move |answer| (ask, answer.map(|()| None))).boxed(),
+            let reply = match ask.purpose {
+                Purpose::Ping => replica.ping().map(|answer| answer.map(|()| None)).boxed().left_future(),
                 Purpose::Fallback | Purpose::Primary => {
-                    read(replica, ask, plan).map(move |reply| (ask, reply.map(Some))).boxed()
+                    read(replica, ask, plan).map(|reply| reply.map(Some)).right_future()
                 }
-            }
+            };
+            reply.map(move |reply| (ask, reply))
         };
         let began = Instant::now();
         let (mut machine, mut actions) = StepMachine::start(plan, page, self.patience(request, plan));
-        let mut running = CallsInFlight::new(began);
+        // A step may ask all members, so only the calls that are ready are polled.
+        let mut running = FuturesUnordered::new();
+        let mut timer = WakeTimer::new(began);
         let mut replies = Vec::new();
         loop {
             for action in actions {
@@ -150,7 +155,11 @@ impl Coordinator {
                 }
             }
             let wake = machine.next_wake(began.elapsed()).map(|at| began + at);
-            let event = match running.next(wake).await {
+            let poll_calls = |cx: &mut Context<'_>| match running.poll_next_unpin(cx) {
+                Poll::Ready(Some(ended)) => Poll::Ready(ended),
+                Poll::Ready(None) | Poll::Pending => Poll::Pending,
+            };
+            let event = match timer.race(wake, poll_calls).await {
                 Some((ask, Ok(reply))) => {
                     let outcome = reply.as_ref().map_or(Outcome::Complete, T::outcome);
                     replies.extend(reply.map(|reply| (ask, reply)));

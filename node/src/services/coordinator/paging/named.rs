@@ -31,6 +31,9 @@ impl Coordinator {
             nodes.iter().for_each(|node| by_node.entry(*node).or_default().push(index));
         }
         let mut merged: Vec<Option<Object>> = vec![None; wanted.len()];
+        if by_node.is_empty() {
+            return Ok(merged);
+        }
         let read = |(node, asked): (NodeId, Vec<usize>)| {
             let keys = asked.iter().map(|index| wanted[*index].0.clone()).collect();
             self.replica(request, node).copies(keys).map(move |copies| (node, asked, copies)).boxed()

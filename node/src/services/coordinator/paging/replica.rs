@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt as _;
 use starling_core::codec;
 use starling_core::ids::NodeId;
 use starling_core::name::{BucketName, ObjectKey};
@@ -161,6 +162,10 @@ impl<'a> ReplicaHandle<'a> {
     }
 }
 
-async fn within<T>(limit: Duration, read: impl Future<Output = Result<T, StoreError>>) -> Result<T, Failure> {
-    tokio::time::timeout(limit, read).await.map_err(|_| Failure::NoAnswer)?.map_err(store_failure)
+/// An `async fn` would hold two copies of `read` in its future.
+fn within<T>(
+    limit: Duration,
+    read: impl Future<Output = Result<T, StoreError>>,
+) -> impl Future<Output = Result<T, Failure>> {
+    tokio::time::timeout(limit, read).map(|read| read.map_err(|_| Failure::NoAnswer)?.map_err(store_failure))
 }
