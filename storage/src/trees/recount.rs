@@ -49,11 +49,16 @@ impl Recount {
     /// Call this for the same changes in the same order, after the commit. Returns whether the caller has to add the
     /// change to the sums.
     pub fn end_change(&mut self, change: LeafChange, is_committed: bool) -> bool {
+        if !is_committed {
+            // No page shows any change of this batch, so none of them may be undone.
+            self.committing.clear();
+            return false;
+        }
         self.committing.pop_front();
-        if let Some(committed) = self.committed.as_mut().filter(|_| is_committed) {
+        if let Some(committed) = &mut self.committed {
             committed.push(change);
         }
-        is_committed && self.has_counted(change.addend().position)
+        self.has_counted(change.addend().position)
     }
 
     /// Call this before a page is read. Returns the positions up to `last` that are not counted yet, if there are any.
