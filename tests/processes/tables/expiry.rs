@@ -3,7 +3,6 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::json;
-use starling_client::Client;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_tests::{Cluster, Starling, eventually};
 
@@ -23,7 +22,7 @@ async fn each_node_expires_items_and_neither_a_drain_nor_a_kill_stops_expiry() {
 
     for name in ["n1", "n2", "n3"] {
         starling.json(0, &["node", "drain", name]);
-        expire_items(&client).await;
+        expire_items(&cluster).await;
         starling.json(0, &["node", "drain", name, "--undo"]);
     }
     for index in 1..=3 {
@@ -31,7 +30,7 @@ async fn each_node_expires_items_and_neither_a_drain_nor_a_kill_stops_expiry() {
     }
     cluster.kill(1);
     cluster.wait_noticed_dead(1).await;
-    expire_items(&client).await;
+    expire_items(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -51,7 +50,9 @@ async fn the_last_node_that_is_not_drained_purges_a_deleted_table() {
 }
 
 /// Puts items that are due at once, and waits until they are gone.
-async fn expire_items(client: &Client) {
+async fn expire_items(cluster: &Cluster) {
+    // An older client would still avoid the nodes that were drained before.
+    let client = &cluster.patient_client().await;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
     for id in 0..ITEMS {
         put_item(client, TABLE, json!({ "id": { "N": id.to_string() }, "until": { "N": now.to_string() } })).await;

@@ -96,7 +96,7 @@ const KNOWN_SEEDS: [(Fault, u64); 55] = [
     (Fault::RestartEpochs, 5),
     (Fault::CountCopyAsVote, 18),
     (Fault::CollectUnchosen, 4),
-    (Fault::VoteWhileRebuilding, 28),
+    (Fault::VoteWhileRebuilding, 44),
     (Fault::DamagedIsAbsent, 17),
     (Fault::NeverClose, 46),
     (Fault::TakeLockEarly, 3),
