@@ -48,7 +48,12 @@ fn requests_that_wait_for_a_new_epoch_share_one_fetch_of_the_layout_log() {
 #[test]
 fn a_drain_waits_for_a_due_tombstone_that_its_stalled_coordinator_has_not_stored() {
     assert!(passes(&["--regions", "--seed=70081"]));
-    let misses_fault = passes(&["--regions", "--seed=70081", "--fault=withhold-due-tombstone"]);
+}
+
+#[test]
+fn a_drain_waits_for_a_due_tombstone_during_a_ring_change_and_a_partition() {
+    assert!(passes(&["--regions", "--seed=70263"]));
+    let misses_fault = passes(&["--regions", "--seed=70263", "--fault=withhold-due-tombstone"]);
     assert!(!misses_fault, "the seed has another scenario now, so choose a new one");
 }
 
@@ -86,4 +91,9 @@ fn a_round_of_an_old_epoch_does_not_block_its_key_while_an_acceptor_is_silent() 
 #[test]
 fn a_new_client_falls_back_to_the_seed_that_has_answered_it() {
     assert!(passes(&["--ordered", "--indexes", "--seed=169233"]));
+}
+
+#[test]
+fn a_scan_finds_a_member_although_the_first_two_nodes_have_just_left() {
+    assert!(passes(&["--ordered", "--indexes", "--strict", "--seed=961116"]));
 }
