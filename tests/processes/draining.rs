@@ -63,3 +63,14 @@ async fn drain_lists_undelivered_hints_and_they_are_delivered_after_a_restart() 
     cluster.restart(index).await;
     recorder.judge_without_read_repair(&mut cluster, &[AcknowledgedWriteLost, ReplicasDiffer]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_of_the_dynamodb_api_avoid_a_drained_node() {
+    let cluster = Cluster::start(3).await;
+    let client = cluster.patient_client().await;
+    Starling::of(&cluster).json(0, &["node", "drain", "n1"]);
+    // If every third call needed a retry, the client's retry budget would be used up after about 150 calls.
+    for _ in 0..500 {
+        client.dynamodb("ListTables", &serde_json::json!({})).await.unwrap();
+    }
+}

@@ -443,6 +443,8 @@ impl DataService for Data {
             let message = format!("the request has {bytes} bytes, over the limit of {limit}");
             return Err(request_error(starling_dynamodb::Error::validation(message)));
         }
+        // Unlike the errors of DynamoDB's API, this refusal makes the client avoid a node that does not serve.
+        self.node.coordinator.request(Trace::of_call(&context), context.deadline)?;
         let id = asked.invocation.to_string();
         let call = TableCall {
             caller: &self.caller,

@@ -51,7 +51,7 @@ async fn the_last_node_that_is_not_drained_purges_a_deleted_table() {
 
 /// Puts items that are due at once, and waits until they are gone.
 async fn expire_items(cluster: &Cluster) {
-    // An older client would still avoid the nodes that were drained before.
+    // A client from before the last drain would still avoid the node that was drained then.
     let client = &cluster.patient_client().await;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
     for id in 0..ITEMS {
