@@ -22,6 +22,8 @@ pub(crate) const PENALTY: Duration = Duration::from_secs(2);
 pub(crate) enum AttemptError {
     /// Try another node. This node could not be reached, so the attempt put no load on it.
     Unreachable(String),
+    /// Try another node. This node has left the cluster, or is drained or starting, so it has asked no replica.
+    NotServing(String),
     /// Try another node. Nothing was done.
     NotDone(String),
     /// Try another node. The request may have been carried out.
@@ -58,7 +60,13 @@ impl AttemptError {
     /// Whether the attempt put load on a node, so that its retry is charged to the retry budget. A retry after an ended
     /// login is free: the login ends for all requests on the connection at once, and none of them has reached a replica.
     pub fn is_costly(&self) -> bool {
-        !matches!(self, AttemptError::Unreachable(_) | AttemptError::Insecure(_) | AttemptError::LoginEnded(_))
+        !matches!(
+            self,
+            AttemptError::Unreachable(_)
+                | AttemptError::NotServing(_)
+                | AttemptError::Insecure(_)
+                | AttemptError::LoginEnded(_)
+        )
     }
 }
 
@@ -71,9 +79,8 @@ pub(crate) fn classify(error: RequestError, address: &str) -> (AttemptError, Opt
         RequestError::Refused(refusal) if refusal.concerns_the_object() => {
             (AttemptError::Fault(client_error(error, address).into()), None)
         }
-        RequestError::Refused(_) | RequestError::NotServing(_) => {
-            (AttemptError::NotDone(error.to_string()), Some(PENALTY))
-        }
+        RequestError::Refused(_) => (AttemptError::NotDone(error.to_string()), Some(PENALTY)),
+        RequestError::NotServing(_) => (AttemptError::NotServing(error.to_string()), Some(PENALTY)),
         RequestError::Overloaded { retry_after } => overloaded(retry_after.min(PENALTY)),
         RequestError::ReadQuorumNotMet { .. } | RequestError::WriteOutcomeUnknown { .. } => {
             (AttemptError::MissedQuorum { error: client_error(error, address), unreached: Vec::new() }, None)

@@ -273,7 +273,9 @@ impl Retry {
         self.overloaded = None;
         self.is_costly = error.is_costly();
         match error {
-            AttemptError::Unreachable(reason) | AttemptError::NotDone(reason) => self.can_retry(address, reason),
+            AttemptError::Unreachable(reason) | AttemptError::NotServing(reason) | AttemptError::NotDone(reason) => {
+                self.can_retry(address, reason)
+            }
             AttemptError::Overloaded { retry_after } => {
                 self.health = Some(Health::Serving);
                 self.overloaded = Some(retry_after);

@@ -170,6 +170,18 @@ fn a_used_up_budget_is_not_reported_as_a_passed_deadline() {
 }
 
 #[test]
+fn trying_the_next_node_after_one_that_has_left_is_free() {
+    let mut request =
+        Request { budget: RetryBudget(0.0), ..Request::new(Access::Write, &["left:1", "left:2", "c:1", "d:1"]) };
+    let has_left = starling_proto::data::RequestError::NotServing("it has left".to_owned());
+    let (error, _) = crate::attempt::classify(has_left, "left:1");
+    request.fails(error.clone());
+    request.fails(error);
+    request.fails(refused());
+    assert!(matches!(request.gives_up(), ClientError::RetriesSpent { tried } if tried.len() == 3));
+}
+
+#[test]
 fn trying_the_next_node_after_an_unreachable_one_is_free() {
     let mut request =
         Request { budget: RetryBudget(0.0), ..Request::new(Access::Write, &["down:1", "down:2", "c:1", "d:1"]) };
