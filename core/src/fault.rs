@@ -109,6 +109,8 @@ faults! {
     GcByAge = "gc-by-age",
     /// R11: a primary agrees to the deletion of a tombstone that it does not have.
     GcWhilePrimaryLacks = "gc-while-primary-lacks",
+    /// R11: a member that is no primary agrees without checking that it has no copy.
+    AgreeWithoutSeek = "agree-without-seek",
     /// R11: a member forgets that it has agreed to a round.
     ForgetBindingAnswer = "forget-binding-answer",
     /// R11: an object that was read before the end of a round is merged after it.

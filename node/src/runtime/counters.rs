@@ -121,6 +121,10 @@ counters! {
     table_items_purged,
     /// Tombstones deleted here by tombstone GC.
     tombstones_reaped,
+    /// Jobs that tombstone GC has given to this node's writers.
+    tombstone_gc_jobs,
+    /// Calls of other nodes' background work that this node has answered.
+    background_calls,
     /// Entries in the longest clock of any object that was read or written here.
     longest_clock,
 }

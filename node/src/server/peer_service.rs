@@ -86,6 +86,9 @@ impl Peer {
             if !matches!(request, Request::ExchangeWatermarks { .. }) && std::mem::take(&mut is_first) {
                 self.node.health.note_call(self.from);
             }
+            if class == Class::Bulk && !matches!(request, Request::Clock { .. } | Request::ExchangeWatermarks { .. }) {
+                self.node.counters.background_calls.add(1);
+            }
             self.clone().answer(context, request)
         };
         serve(stream, class, budget, answer).await;

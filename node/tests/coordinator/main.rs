@@ -22,4 +22,5 @@ mod listings;
 mod reads;
 mod retries;
 mod scans;
+mod tombstone_gc;
 mod writes;

@@ -104,7 +104,7 @@ impl Store {
         self.write_meta(|batch| meta::write(batch, &comparison_key(region), comparison))
     }
 
-    /// Waits for the batches that the writers have begun. These batches may have checked an earlier GC fence.
+    /// Waits for the batches that the writers have begun. These batches may have checked an earlier GC fence or promise.
     pub async fn wait_for_writers(&self) {
         self.shared.wait_for_current_batches().await;
     }

@@ -4,7 +4,8 @@
 //!
 //! 1. [`Store::promise_gc`] makes the promise durable and shows it to the writers.
 //! 2. The step `Agree` looks at each key. [`Store::collect`] runs all steps on the writers, so no other change of the
-//!    record can interleave.
+//!    record can interleave. A member that is no primary needs no such step if it has no record in the partition, once the
+//!    batches from before its promise have ended.
 //! 3. The step `Mark` marks what all members have agreed to delete. Expired objects of the type `ordered`
 //!    [skip this step](starling_core::tombstone_gc::skips_mark).
 //!

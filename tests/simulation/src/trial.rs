@@ -57,7 +57,7 @@ const SLOW_TO_FIND: [Fault; 16] = [
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 55] = [
+const KNOWN_SEEDS: [(Fault, u64); 56] = [
     (Fault::ReadBeforeSync, 62),
     (Fault::MintAfterRestore, 35),
     (Fault::BatchFromOneBase, 80),
@@ -73,6 +73,7 @@ const KNOWN_SEEDS: [(Fault, u64); 55] = [
     (Fault::NeverCompare, 38),
     (Fault::ConfirmByOldRing, 2),
     (Fault::GcByAge, 4),
+    (Fault::AgreeWithoutSeek, 44),
     (Fault::ReviveDeparted, 15),
     (Fault::ExpireByWriting, 5),
     (Fault::HideByOwnClock, 5),

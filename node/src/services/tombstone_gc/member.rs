@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
+use starling_core::fault::{self, Fault};
 use starling_core::name::ObjectKey;
 use starling_core::replica::GcStep as KeyStep;
 use starling_core::report::Refusal;
@@ -75,12 +76,30 @@ impl TombstoneGc {
         }
         let expired = self.expired();
         let round = self.cluster.store.change(move |store| store.promise_gc(&round).map(|()| round)).await?;
+        if self.holds_nothing_of(ring, &round).await? {
+            return Ok(round.tombstones.into_keys().collect());
+        }
         let agree = |key: &ObjectKey| KeyStep::Agree {
             standing: self.cluster.store.gc_role(ring, key),
             tombstone: round.tombstones[key].clone(),
             expired: expired.of(key),
         };
         self.apply(round.id.epoch, round.tombstones.keys().cloned().collect(), agree).await
+    }
+
+    /// Whether this node is no primary of the round's keys, and has no record in their partition. Most members of a large
+    /// cluster agree this way, without their writers.
+    ///
+    /// Call this after the promise (R11). A batch from before the promise may store an older version without the guard, so
+    /// the seek waits for these batches.
+    async fn holds_nothing_of(&self, ring: &Ring, round: &Round) -> Result<bool, StoreError> {
+        if round.tombstones.keys().any(|key| ring.primaries(key).contains(self.cluster.id())) {
+            return Ok(false);
+        }
+        let RoundId { epoch, partition, .. } = round.id;
+        self.cluster.store.wait_for_writers().await;
+        let first = self.cluster.store.read_in(epoch, move |store| store.buckets(partition, 1)).await?;
+        Ok(first.is_empty() || fault::is_on(Fault::AgreeWithoutSeek))
     }
 
     async fn mark(
@@ -139,6 +158,7 @@ impl TombstoneGc {
         keys: Vec<ObjectKey>,
         step_of: impl Fn(&ObjectKey) -> KeyStep + Send + Sync,
     ) -> Result<BTreeSet<ObjectKey>, StoreError> {
+        self.counters.tombstone_gc_jobs.add(keys.len() as u64);
         let (store, step_of) = (&self.cluster.store, &step_of);
         if keys.len() <= MAX_SINGLE_KEYS {
             let single = |key: ObjectKey| async move {
