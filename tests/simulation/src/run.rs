@@ -287,7 +287,7 @@ impl Simulation {
                 let contexts = Arc::clone(&self.typed_contexts);
                 process.spawn(TypedClient { number: client, scenario, log, contexts, transcript }.run(network.clone()))
             });
-            let strict = scenario.strict.map(|_| {
+            let strict = scenario.has_strict_client(client).then(|| {
                 let (scenario, log, transcript) = (Arc::clone(&scenario), self.strict_log.clone(), transcript.clone());
                 process
                     .spawn(StrictClient { number: client, scenario, network: network.clone(), log, transcript }.run())

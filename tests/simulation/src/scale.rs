@@ -25,12 +25,29 @@ pub use traffic::{CONNECT, GOSSIP, Traffic, TrafficCounter};
 /// Fewer than in production, because the final scans visit each partition.
 const PARTITIONS_PER_MEMBER: usize = 4;
 
+/// By how much the writer jobs for a removed tombstone may exceed those of the first size.
+const MAX_GC_GROWTH: f64 = 1.5;
+
 #[derive(Serialize, Deserialize)]
 struct Measurement {
     members: usize,
     /// The verdict, if the run has failed.
     failure: Option<String>,
     traffic: Traffic,
+    gc_work: GcWork,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct GcWork {
+    pub writer_jobs: u64,
+    /// Tombstones and expired values, once for each replica.
+    pub removed_copies: u64,
+}
+
+impl GcWork {
+    fn jobs_per_copy(&self) -> f64 {
+        self.writer_jobs as f64 / self.removed_copies.max(1) as f64
+    }
 }
 
 /// Returns whether all sizes have kept the invariants and the bounds.
@@ -52,7 +69,14 @@ pub fn run(arguments: &Scale) -> anyhow::Result<bool> {
     }
     println!("Sent per node and second: messages (mean, busiest node), then bytes (mean, busiest node)");
     ScalePhase::ALL.into_iter().for_each(|phase| print_phase(phase, &runs));
-    let failures: Vec<String> = runs.iter().flat_map(Measurement::failures).collect();
+    let mut failures: Vec<String> = runs.iter().flat_map(Measurement::failures).collect();
+    println!("\nWriter jobs of tombstone GC for each removed copy");
+    for Measurement { members, gc_work, .. } in &runs {
+        println!("{members:>4} nodes: {:.2}, of {} copies", gc_work.jobs_per_copy(), gc_work.removed_copies);
+        if gc_work.jobs_per_copy() > MAX_GC_GROWTH * runs[0].gc_work.jobs_per_copy() {
+            failures.push(format!("{members} nodes: the writer jobs of tombstone GC grow with the cluster"));
+        }
+    }
     println!(
         "\n{}",
         if failures.is_empty() { "all invariants and bounds hold".to_owned() } else { failures.join("\n") }
@@ -67,9 +91,10 @@ fn measure(members: usize, arguments: &Scale) -> Measurement {
     if arguments.trace {
         tracing::subscriber::set_global_default(Logs(transcript.clone())).expect("there is no other subscriber");
     }
-    let (verdict, traffic) = Simulation::new(&[Scenario::large(arguments.seed, members)], &transcript).run_large();
+    let (verdict, traffic, gc_work) =
+        Simulation::new(&[Scenario::large(arguments.seed, members)], &transcript).run_large();
     eprintln!("{members} nodes: {:.1?} simulated, {} checks by the witness", verdict.simulated, verdict.witness_checks);
-    Measurement { members, failure: (!verdict.passed()).then(|| verdict.to_string()), traffic }
+    Measurement { members, failure: (!verdict.passed()).then(|| verdict.to_string()), traffic, gc_work }
 }
 
 fn measure_in_subprocess(members: usize, seed: u64) -> anyhow::Result<Measurement> {

@@ -330,6 +330,10 @@ impl Scenario {
         rng_for(self.run_seed(), "extension of a TTL").random_bool(0.5)
     }
 
+    pub fn keys_without_paxos(&self) -> &[ObjectKey] {
+        &self.keys[..self.keys.len() - self.strict_keys().len()]
+    }
+
     pub fn strict_keys(&self) -> &[ObjectKey] {
         &self.keys[self.keys.partition_point(|key| !key.bucket().properties().uses_paxos())..]
     }
@@ -345,6 +349,7 @@ impl Scenario {
     pub fn plain_clients(&self) -> usize {
         match self.strict {
             None => self.clients,
+            Some(_) if self.is_large() => self.clients,
             Some(StrictRun::Ordinary) => usize::from(!workload::has_transactions()),
             Some(StrictRun::TwoLostDisks | StrictRun::RestoredCopies) => 0,
         }

@@ -218,8 +218,7 @@ impl WorkloadClient {
             let mut of_bulk = rng_for(self.scenario.seed, &format!("client {} bulk {number}", self.number));
             match of_bulk.random_range(0..100) {
                 0..8 => self.run_bulk_operation(number, &mut of_bulk).await,
-                // The work of a scan grows with the cluster, and would hide the growth of everything else.
-                8..11 if !self.scenario.is_large() => self.scan(&mut of_bulk).await,
+                8..11 => self.scan(&mut of_bulk).await,
                 11..31 if self.scenario.is_linked_at(time::now()) => self.write_across_regions(number, &mut rng).await,
                 31..51 if is_ordered() => self.read_random_range(&mut rng).await,
                 51..56 if is_ordered() => self.delete_during_ranges(number, &mut rng).await,

@@ -43,7 +43,8 @@ const LOST_STATE: Excuse =
 impl Simulation {
     /// Starts one consumer for each bucket in a client's process. A run with strict keys follows only those.
     pub(super) fn start_consumers(&mut self, process: &Process, network: &NetworkHandle) {
-        let keys = if self.scenario.strict.is_some() { self.scenario.strict_keys() } else { &self.scenario.keys };
+        let is_strict_run = self.scenario.strict.is_some() && !self.scenario.is_large();
+        let keys = if is_strict_run { self.scenario.strict_keys() } else { self.scenario.keys_without_paxos() };
         for bucket in keys.iter().map(workload::bucket).collect::<BTreeSet<_>>() {
             let consumer = Consumer::new(
                 bucket,

@@ -20,7 +20,7 @@ struct Bound {
 }
 
 /// The last service also has all kinds that are not listed, so a new kind of call is bounded too.
-pub const SERVICES: [Service; 9] = [
+pub const SERVICES: [Service; 10] = [
     // Each digest lists all nodes.
     Service { name: "gossip", kinds: &[GOSSIP], mean: fixed(60), busiest: fixed(80), bytes: linear(10_000, 2_000) },
     // Each connection is checked once a second, and each peer is a witness (R34).
@@ -77,6 +77,14 @@ pub const SERVICES: [Service; 9] = [
         mean: fixed(25),
         busiest: fixed(80),
         bytes: fixed(6_000),
+    },
+    // The same clients use the same strict keys at every size.
+    Service {
+        name: "strict keys",
+        kinds: &["strict_read", "strict_accept", "strict_propose"],
+        mean: fixed(30),
+        busiest: fixed(60),
+        bytes: fixed(30_000),
     },
     // The busiest node also repairs keys for the feed.
     Service { name: "requests", kinds: &[], mean: fixed(45), busiest: linear(100, 3), bytes: linear(12_000, 150) },

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use starling_core::name::ObjectKey;
 
-use super::{InjectedFault, Scenario, ScheduledFault};
+use super::{InjectedFault, Scenario, ScheduledFault, StrictRun};
 use crate::kernel::network::{HostId, LinkQuality};
 use crate::kernel::time::SimTime;
 use crate::server::ZONES;
@@ -18,6 +18,8 @@ pub const MIN_LARGE: usize = 10;
 pub const MAX_LARGE: usize = 190;
 const KEYS_PER_MEMBER: usize = 3;
 const MEMBERS_PER_CLIENT: usize = 5;
+/// The strict keys are the same at every size, so further clients would only add contention.
+const STRICT_CLIENTS: usize = 2;
 const OPERATIONS_PER_SECOND: usize = 10;
 
 /// The parts of the run, in their order. Clients work in all phases but the first.
@@ -65,6 +67,7 @@ impl Scenario {
         let key = |number| ObjectKey::new(workload::bucket_name(workload::CARTS), format!("k{number}"));
         let mut keys: Vec<_> = (0..members * KEYS_PER_MEMBER).map(|number| key(number).expect("a valid key")).collect();
         keys.extend(workload::neighbours(&keys[0]));
+        keys.extend(workload::strict_keys());
         let join = InjectedFault::MembershipChange { joins: (members..nodes).map(HostId).collect(), leaves: [].into() };
         let zone = (ZONES - 1..nodes).step_by(ZONES).map(HostId).collect();
         let outage = InjectedFault::PowerLoss { nodes: zone, unsynced_kept: 0.5 };
@@ -83,16 +86,20 @@ impl Scenario {
             active_clients: clients,
             active_operations: operations,
             keys,
-            strict: None,
+            strict: Some(StrictRun::Ordinary),
             region: None,
             max_siblings: 100,
-            expiring_puts: 0.0,
+            expiring_puts: 0.2,
             has_names: false,
             link_quality: LinkQuality::HEALTHY,
             setup,
             load,
             faults: vec![during(0, ScalePhase::Join, join), during(1, ScalePhase::ZoneDown, outage)],
         }
+    }
+
+    pub fn has_strict_client(&self, client: usize) -> bool {
+        self.strict.is_some() && (!self.is_large() || client < STRICT_CLIENTS)
     }
 
     pub fn is_large(&self) -> bool {

@@ -90,6 +90,8 @@ impl WorkloadClient {
         let included = self.scenario.plain_keys().choose(rng).expect("not empty");
         let (Partition(middle), highest) = (partition_of(included), partitions().all().last().expect("not empty").0);
         let reach = *[0, 0, 0, 1, 1, 2, highest].choose(rng).expect("not empty");
+        // The work of a full scan grows with the cluster, and would hide the growth of everything else.
+        let reach = if self.scenario.is_large() { reach.min(2) } else { reach };
         let range = middle.saturating_sub(reach)..=highest.min(middle + reach);
         let prefix = included.key().slice(..usize::from(rng.random_bool(0.2)));
         let is_in_range = |key: &&ObjectKey| {
