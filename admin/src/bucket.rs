@@ -11,6 +11,7 @@ use starling_core::object::SiblingMode;
 use starling_core::settings::{AnySetting, Registers, Settings};
 
 use crate::bucket_names::NamedBucket;
+use crate::bucket_sizes::SizesReport;
 use crate::declaration::{Declaration, Declared, Parameters, Right, Topic};
 use crate::names::Names;
 use crate::units::moment;
@@ -22,6 +23,8 @@ pub struct BucketsReport {
     pub buckets: Vec<BucketReport>,
     /// The rules of all other buckets.
     pub others: Rules,
+    /// The sizes of all buckets; `null` if the node cannot estimate them, and over HTTP without `sizes=true`.
+    pub sizes: Option<SizesReport>,
 }
 
 /// `bucket set` prints this report after a change of settings. After a change of rules, it prints a plan, as `cluster
@@ -69,7 +72,8 @@ pub struct BucketSetting {
 
 impl Declared for BucketsReport {
     const DECLARATION: Declaration =
-        Declaration::new("buckets", "List the rules and settings of buckets", Topic::Buckets, Right::Login)
+        Declaration::new("buckets", "List the rules, settings and sizes of buckets", Topic::Buckets, Right::Login)
+            .parameters(Parameters::Sizes)
             .command("bucket list");
 }
 
@@ -91,6 +95,7 @@ impl BucketsReport {
         BucketsReport {
             buckets: own.into_iter().map(report).collect(),
             others: Rules { replicas, siblings: SiblingMode::default().flag() },
+            sizes: None,
         }
     }
 }

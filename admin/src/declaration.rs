@@ -104,6 +104,8 @@ pub enum Parameters {
     Bucket,
     /// `bucket` and `key`, in the query.
     Key,
+    /// The switch `sizes`, in the query.
+    Sizes,
 }
 
 /// The report needs a layout, and `starling cluster init` has not run yet.
@@ -156,7 +158,7 @@ impl Declaration {
 
     pub fn path(&self) -> String {
         match self.parameters {
-            Parameters::None | Parameters::Key => format!("/v1/{}", self.name),
+            Parameters::None | Parameters::Key | Parameters::Sizes => format!("/v1/{}", self.name),
             Parameters::Bucket => format!("/v1/{}/{{bucket}}", self.name),
         }
     }

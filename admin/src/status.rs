@@ -20,6 +20,7 @@ use crate::hints::hint_count;
 use crate::identity::ClusterIds;
 use crate::names::{Names, natural};
 use crate::probe::{Answer, STATUS_LIMIT, is_denial};
+use crate::repairs::PendingRepair;
 use crate::ring::share_of;
 use crate::security::warnings;
 use crate::state::State;
@@ -62,6 +63,8 @@ pub struct StatusReport {
     pub nodes: Vec<Node>,
     /// For each target, the hints that all nodes hold for it.
     pub kept: Vec<PendingHints>,
+    /// The background jobs that are restoring missing copies.
+    pub repairs: Vec<PendingRepair>,
     /// Nodes whose configured zone differs from the layout, or that run while the member uses another data directory.
     #[serde(skip)]
     pub misplaced: Vec<String>,
@@ -202,6 +205,7 @@ impl StatusReport {
             writes: layout.map(|layout| Writes::new(layout, answers)),
             nodes,
             kept: pending_hints(answers, &Names::of_view(view)),
+            repairs: PendingRepair::all(&statuses),
             misplaced: answers
                 .iter()
                 .filter_map(|(peer, _)| misplaced(peer, layout?))
@@ -343,6 +347,7 @@ impl StatusReport {
         if !self.kept.is_empty() {
             remarks.push(self.kept.iter().map(PendingHints::describe).collect::<Vec<_>>().join("\n"));
         }
+        remarks.extend(self.repairs.iter().map(PendingRepair::describe));
         remarks.extend(self.security_warnings.iter().cloned());
         remarks.extend(self.misplaced.iter().cloned());
         remarks.extend(self.other_clusters());

@@ -26,7 +26,8 @@
 //! - linearizable keys and locks: [`strict`]; changing several such keys together: [`transaction`];
 //! - the change feed: [`feed`]; replication between clusters: [`region`];
 //! - how messages and records gain fields: [`options`](mod@options);
-//! - settings of buckets: [`settings`]; the rate of background work: [`pacing`];
+//! - settings of buckets: [`settings`], and their sizes: [`estimate`];
+//! - the rate of background work: [`pacing`], and how much of it is left: [`progress`];
 //! - users, roles and tokens: [`access`]; the keys that seal gossip and sign contexts: [`keyring`].
 
 pub mod access;
@@ -44,6 +45,7 @@ pub mod context;
 pub mod coordinate;
 pub mod datatype;
 pub mod dot_generator;
+pub mod estimate;
 pub mod expiry;
 pub mod fault;
 pub mod feed;
@@ -63,6 +65,7 @@ pub mod paging;
 pub mod paxos;
 mod placement;
 pub mod preference;
+pub mod progress;
 pub mod put;
 pub mod quorum;
 pub mod range;

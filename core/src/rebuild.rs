@@ -108,6 +108,11 @@ impl PartitionSizes {
         PartitionSizes { own: own.keys, theirs }
     }
 
+    /// A lower bound for the keys that differ.
+    pub fn gap(self) -> u64 {
+        self.own.abs_diff(self.theirs)
+    }
+
     /// The sizes as the peer sees them.
     pub fn reversed(self) -> PartitionSizes {
         PartitionSizes { own: self.theirs, theirs: self.own }

@@ -35,6 +35,8 @@ use crate::token::{Partition, PartitionCount, Token};
 
 /// Children of each branch.
 pub const CHILDREN: usize = 16;
+/// A [`Tree`] keeps the sums down to this level, which has 256 branches. Any deeper sum costs a scan of the branch's keys.
+pub const CACHED_LEVEL: u8 = 2;
 const BITS_A_LEVEL: u32 = 4;
 /// Branches with at most this many keys on both sides are compared key by key.
 const FEW_KEYS: u64 = 16;
@@ -239,7 +241,13 @@ pub enum Answer {
 /// # Errors
 /// The tree cannot be read.
 pub fn answer<T: Tree>(tree: &T, branch: Branch, asked: Sum) -> Result<Answer, T::Error> {
-    let own = tree.sum(branch)?;
+    // One scan gives both the sum of the branch and the sums of its children.
+    let needs_scan = branch.level() > CACHED_LEVEL && branch.level() < Branch::DEEPEST;
+    let below = needs_scan.then(|| tree.sums_below(branch)).transpose()?;
+    let own = match &below {
+        Some(sums) => sums.iter().copied().fold(Sum::default(), Sum::plus),
+        None => tree.sum(branch)?,
+    };
     if own == asked {
         return Ok(Answer::Same);
     }
@@ -247,7 +255,7 @@ pub fn answer<T: Tree>(tree: &T, branch: Branch, asked: Sum) -> Result<Answer, T
     if few || branch.level() >= Branch::DEEPEST {
         return Ok(Answer::Keys(tree.keys(branch)?));
     }
-    Ok(Answer::Below(tree.sums_below(branch)?))
+    Ok(Answer::Below(below.map_or_else(|| tree.sums_below(branch), Ok)?))
 }
 
 /// A key whose state differs between two nodes.
@@ -264,18 +272,46 @@ pub struct Difference {
 pub struct Comparison {
     /// Branches that may differ. The deepest branches are at the end and are asked about first, which keeps the list
     /// short.
-    open: Vec<Branch>,
+    open: Vec<Question>,
+}
+
+/// A branch to ask about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Question {
+    pub branch: Branch,
+    /// The asker's sum, if the scan of the parent has given it. A cached sum is read again instead, because a write that was
+    /// in flight has usually arrived by then.
+    scanned: Option<Sum>,
+}
+
+impl Question {
+    pub fn about(branch: Branch) -> Question {
+        Question { branch, scanned: None }
+    }
+
+    /// The sum that the asker sends.
+    ///
+    /// # Errors
+    /// The asker's own tree cannot be read.
+    pub fn sum<T: Tree>(self, own: &T) -> Result<Sum, T::Error> {
+        self.scanned.map_or_else(|| own.sum(self.branch), Ok)
+    }
 }
 
 impl Comparison {
     pub fn of(partition: Partition) -> Comparison {
-        Comparison { open: vec![Branch::root(partition)] }
+        Comparison { open: vec![Question::about(Branch::root(partition))] }
     }
 
     /// The next branches to ask about, at most `most`. Empty when the comparison is finished.
-    pub fn next(&mut self, most: usize) -> Vec<Branch> {
+    pub fn next(&mut self, most: usize) -> Vec<Question> {
         let from = self.open.len().saturating_sub(most);
         self.open.split_off(from)
+    }
+
+    /// The share of the partition that is still to be compared.
+    pub fn open_share(&self) -> f64 {
+        self.open.iter().map(|question| (CHILDREN as f64).powi(-i32::from(question.branch.level()))).sum()
     }
 
     /// Handles an answer and returns the keys that differ. If the answer has the wrong number of sums, the comparison
@@ -289,8 +325,10 @@ impl Comparison {
             Answer::Below(theirs) => {
                 let own = own.sums_below(branch)?;
                 let differs = |place: usize| theirs.get(place) != own.get(place) || theirs.len() != own.len();
-                let below = branch.children().into_iter().enumerate();
-                self.open.extend(below.filter(|(place, _)| differs(*place)).map(|(_, child)| child));
+                for (place, child) in branch.children().into_iter().enumerate().filter(|(place, _)| differs(*place)) {
+                    let scanned = own.get(place).copied().filter(|_| child.level() > CACHED_LEVEL);
+                    self.open.push(Question { branch: child, scanned });
+                }
                 Ok(Vec::new())
             }
             Answer::Keys(theirs) => Ok(differences(own.keys(branch)?, theirs)),

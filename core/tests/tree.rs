@@ -10,7 +10,9 @@ use starling_core::codec;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::token::{Partition, PartitionCount};
-use starling_core::tree::{Answer, Branch, Comparison, Difference, Fingerprint, Position, Sum, Tree, answer};
+use starling_core::tree::{
+    Answer, Branch, CACHED_LEVEL, Comparison, Difference, Fingerprint, Position, Sum, Tree, answer,
+};
 
 use crate::support::rings::ring_of;
 
@@ -59,7 +61,7 @@ struct Outcome {
     bytes: usize,
 }
 
-fn compare(asker: &Held, asked: &Held) -> Outcome {
+fn compare<T: Tree<Error = Infallible>>(asker: &T, asked: &T) -> Outcome {
     let mut comparison = Comparison::of(Partition(0));
     let mut outcome = Outcome { found: Vec::new(), exchanges: 0, bytes: 0 };
     loop {
@@ -68,8 +70,9 @@ fn compare(asker: &Held, asked: &Held) -> Outcome {
             return outcome;
         }
         outcome.exchanges += 1;
-        for branch in branches {
-            let Ok(own) = asker.sum(branch);
+        for question in branches {
+            let branch = question.branch;
+            let Ok(own) = question.sum(asker);
             let Ok(reply) = answer(asked, branch, own);
             outcome.bytes += codec::encode(&(branch, own)).len() + codec::encode(&reply).len();
             let Ok(found) = comparison.hear(asker, branch, reply);
@@ -141,6 +144,40 @@ fn keys_are_sent_if_both_sides_have_few_or_the_branch_has_no_children() {
     assert!(!sends_keys(root, 17, 16) && !sends_keys(root, 16, 17));
     let deepest = Branch::around(Partition(0), Branch::DEEPEST, Position(0));
     assert!(sends_keys(deepest, 0, 17));
+}
+
+/// Records the branches whose sums cost a scan.
+struct Scanned<'a>(&'a Held, std::cell::RefCell<Vec<Branch>>);
+
+impl Tree for Scanned<'_> {
+    type Error = Infallible;
+
+    fn sum(&self, branch: Branch) -> Result<Sum, Infallible> {
+        self.1.borrow_mut().extend((branch.level() > CACHED_LEVEL).then_some(branch));
+        self.0.sum(branch)
+    }
+
+    fn sums_below(&self, branch: Branch) -> Result<Vec<Sum>, Infallible> {
+        self.1.borrow_mut().extend((branch.level() >= CACHED_LEVEL).then_some(branch));
+        self.0.sums_below(branch)
+    }
+
+    fn keys(&self, branch: Branch) -> Result<BTreeMap<ObjectKey, Fingerprint>, Infallible> {
+        self.0.keys(branch)
+    }
+}
+
+#[test]
+fn each_side_scans_a_branch_once() {
+    let crowded = Branch::around(Partition(0), CACHED_LEVEL + 1, Position(0));
+    let numbers = (0..).filter(|number| crowded.positions().contains(&position(&object(*number)))).take(20);
+    let full = Held::of(&numbers.map(|number| (number, 1)).collect());
+    let empty = Held::default();
+    let (asker, asked) = (Scanned(&empty, Default::default()), Scanned(&full, Default::default()));
+    assert_eq!(compare(&asker, &asked).found.len(), 20);
+    for Scanned(_, scans) in [asker, asked] {
+        assert_eq!(scans.borrow().iter().filter(|branch| **branch == crowded).count(), 1);
+    }
 }
 
 #[test]

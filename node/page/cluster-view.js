@@ -20,7 +20,7 @@ import { empty, icon, notice, sentence } from "./widgets.js";
 /** The last answer for each resource under `/v1/`: `{value}` or `{error}`. */
 const reports = { cluster: {}, ring: {}, transfers: {}, regions: {}, hints: {}, top: {}, "busiest-keys": {} };
 /** Remarks that a card shows too. Those on hints come and go, which would make the page jump. */
-const REPEATED_REMARK = /^([\d,]+ hints? for |layout \d+ is coming)/;
+const REPEATED_REMARK = /^([\d,]+ hints? for |handoff has |layout \d+ is coming)/;
 
 let selected;
 let drawnRing;

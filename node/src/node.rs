@@ -3,7 +3,7 @@
 //! Each service holds the few parts that it uses. All services build on [`Cluster`], which builds on [`LocalStore`].
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use futures::FutureExt as _;
@@ -43,6 +43,7 @@ use crate::services::ring_change::force_remove::ForcedRemoval;
 use crate::services::ring_change::init::{ClusterInit, Reservation};
 use crate::services::ring_change::phases::Phases;
 use crate::services::ring_change::streaming::Streaming;
+use crate::services::sizes::Sizes;
 use crate::services::stats::Stats;
 use crate::services::tables::Tables;
 use crate::services::tombstone_gc::TombstoneGc;
@@ -63,6 +64,7 @@ pub struct Node {
     pub indexes: Arc<Indexes>,
     pub transactions: Arc<Transactions>,
     pub tables: Arc<Tables>,
+    pub sizes: Arc<Sizes>,
     pub regions: Arc<Regions>,
     pub handoff: Arc<HintedHandoff>,
     pub tree_sync: Arc<TreeSync>,
@@ -141,6 +143,7 @@ impl Node {
             telemetry.clone(),
         );
         let settings = SettingsSync::new(cluster.clone());
+        let sizes = Sizes::new(cluster.clone(), coordinator.clone());
         let tables = Arc::new(Tables {
             cluster: cluster.clone(),
             coordinator: coordinator.clone(),
@@ -151,17 +154,9 @@ impl Node {
             indexes: indexes.clone(),
             transactions: transactions.clone(),
             settings: settings.clone(),
-            cleanup_failure: Mutex::default(),
+            sizes: sizes.clone(),
         });
-        let health = Health::new(
-            cluster.clone(),
-            coordinator.clone(),
-            indexes.clone(),
-            transactions.clone(),
-            tables.clone(),
-            security.clone(),
-            environment,
-        );
+        let health = Health::new(cluster.clone(), coordinator.clone(), security.clone(), environment);
         let rebuild = Rebuild::new(cluster.clone(), tree_sync.clone(), indexes.clone(), counters.clone());
         let bucket_config = BucketConfig::new(cluster.clone(), proposer.clone());
         let stats = Stats {
@@ -183,6 +178,7 @@ impl Node {
             indexes,
             transactions,
             tables,
+            sizes,
             regions: Regions::new(cluster.clone(), coordinator.clone(), proposer.clone(), security.clone()),
             repairs: Repairs::new(cluster.clone(), anti_entropy.clone()),
             disk_check: DiskCheck::new(cluster.clone(), counters.clone()),
@@ -245,6 +241,7 @@ impl Node {
         tasks.spawn_until_stopped(Arc::clone(&self.tombstone_gc).announce_empty());
         tasks.spawn_until_stopped(Arc::clone(&self.feed).trim_log());
         tasks.spawn_until_stopped(Arc::clone(&self.regions).follow_links());
+        tasks.spawn_until_stopped(Arc::clone(&self.tables).take_censuses());
         let (indexes, transactions) = (Arc::clone(&self.indexes).run(), Arc::clone(&self.transactions).sweep());
         tasks.spawn(join3(indexes, transactions, Arc::clone(&self.tables).clean_up()).map(drop));
     }

@@ -13,6 +13,7 @@ mod message;
 mod metrics;
 mod recovery;
 mod ring;
+mod sizes;
 mod status;
 
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,7 @@ pub use self::message::{Call, ControlRequest, ControlResponse};
 pub use self::metrics::*;
 pub use self::recovery::*;
 pub use self::ring::*;
+pub use self::sizes::*;
 pub use self::status::*;
 #[doc(hidden)]
 pub use crate::compat::control::former_names::*;

@@ -50,6 +50,7 @@ pub mod peer;
 pub mod problems;
 pub mod range;
 pub mod region;
+pub mod repairs;
 pub mod rollback;
 pub mod scan;
 pub mod silence;

@@ -11,7 +11,7 @@
 
 use bytes::Bytes;
 use starling_core::ids::NodeId;
-use starling_core::name::{BucketName, ObjectKey};
+use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::token::Partition;
 
 use crate::key_range::KeyRange;
@@ -57,6 +57,11 @@ impl RecordKey {
 pub(crate) fn records_of(partition: Partition, last: Option<&ObjectKey>) -> KeyRange {
     let last = last.map(|last| RecordKey::new(partition, last).0);
     KeyRange::with_prefix(partition.0.to_be_bytes()).after(last)
+}
+
+/// The records of a partition that belong to buckets of this type.
+pub(crate) fn records_of_type(partition: Partition, bucket_type: BucketType) -> KeyRange {
+    KeyRange::with_prefix([&partition.0.to_be_bytes(), bucket_type.as_str().as_bytes(), &[END_OF_NAME]].concat())
 }
 
 /// The prefix of all records of a bucket in a partition.

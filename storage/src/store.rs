@@ -10,6 +10,7 @@
 //! | `close.rs` | stops the writers, and prepares the next start |
 //! | `requests.rs` | sends changes of records to the writers |
 //! | `reads.rs`, `scans.rs`, `pages.rs`, `hints.rs` | reads records, listings, scans, pages for other nodes, and hints |
+//! | `samples.rs` | reads samples of records and leaves, for the sizes of buckets |
 //! | `multi_get.rs` | reads the records of many keys |
 //! | `layout_log.rs`, `ring_change.rs` | adopts layouts, votes on them, and remembers the progress of a ring change |
 //! | `peer_runs.rs`, `watermarks.rs` | recognizes old copies of directories |
@@ -65,6 +66,7 @@ mod rebuild;
 mod regions;
 mod requests;
 mod ring_change;
+mod samples;
 pub mod scans;
 mod settings;
 pub(crate) mod strict;

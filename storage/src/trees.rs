@@ -27,7 +27,7 @@ use starling_core::fault::{self, Fault};
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::token::{Partition, PartitionCount};
-use starling_core::tree::{Branch, CHILDREN, Fingerprint, Position, ReplicationClass, Sum, Tree};
+use starling_core::tree::{Branch, CACHED_LEVEL, CHILDREN, Fingerprint, Position, ReplicationClass, Sum, Tree};
 
 pub(crate) use self::sum_cache::SumCache;
 use crate::engine::{Batch, Engine, EngineError, Space};
@@ -35,8 +35,6 @@ use crate::error::StoreError;
 use crate::key_range::KeyRange;
 use crate::keys::{self, RecordKey};
 
-/// The level whose sums are cached. It has 256 branches in each partition.
-const CACHED_LEVEL: u8 = 2;
 const FORMAT: u8 = 1;
 const SUM: u8 = 0;
 const LEAF: u8 = 1;
@@ -188,8 +186,13 @@ impl<'a> PartitionTree<'a> {
         PartitionTree { engine, sums, least }
     }
 
+    /// The leaves of all buckets in a branch, by position.
+    pub(crate) fn leaves(&self, branch: Branch) -> impl Iterator<Item = Result<Leaf, EngineError>> {
+        self.sums.leaves(self.engine, branch.partition, branch.positions())
+    }
+
     fn each_leaf(&self, branch: Branch, mut visit: impl FnMut(Leaf)) -> Result<(), StoreError> {
-        for leaf in leaves(self.engine, branch.partition, branch.positions()) {
+        for leaf in self.leaves(branch) {
             let leaf = leaf?;
             if leaf.class >= self.least && self.sums.covers(&leaf.key) {
                 visit(leaf);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use clap::{Args, Subcommand, ValueEnum};
 use starling_admin::bucket::{BucketReport, BucketsReport};
+use starling_admin::bucket_sizes::SizesReport;
 use starling_admin::names::Names;
 use starling_admin::probe::STATUS_LIMIT;
 use starling_admin::units::millis;
@@ -21,7 +22,7 @@ use starling_core::quorum::{Level, Quorum, ReplicaCount};
 use starling_core::settings::{AnySetting, Changes, Registers, Setting, Settings};
 use starling_core::wall::Lifetime;
 use starling_proto::access::WhoamiReply;
-use starling_proto::control::{SYNC_TIMEOUT, SettingsChange, call};
+use starling_proto::control::{SIZES_TIMEOUT, SYNC_TIMEOUT, SettingsChange, call};
 
 use crate::args::{BucketArg, Global, parse_duration, type_parser_where};
 use crate::commands::cluster::{parse_replicas, run_stage};
@@ -68,7 +69,7 @@ pub struct BucketArgs {
 
 #[derive(Debug, Subcommand)]
 enum BucketCommand {
-    /// Show the buckets that have their own rules or settings, and the default rules
+    /// Show the rules and settings of buckets, and their estimated keys and bytes
     #[command(after_help = "Examples:\n  starling bucket list\n  \
                             starling bucket list -o json | jq '.buckets[] | {bucket, replicas}'")]
     List,
@@ -168,12 +169,18 @@ enum Siblings {
 pub async fn run(args: BucketArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     match args.command {
         BucketCommand::List => {
-            let (layout, settings, names) = current_settings(global, None).await?;
-            out.print(&BucketsReport::new(&layout, &settings, &names))?;
+            let member = MemberConnection::open(global, STATUS_LIMIT).await?;
+            let sizes = member.control.try_ask(call::bucket_sizes(), SIZES_TIMEOUT + STATUS_LIMIT).await;
+            let (layout, settings, names) = current_settings(member).await?;
+            let sizes = sizes.inspect_err(|error| out.note(format!("the sizes of the buckets are unknown: {error}")));
+            let sizes = sizes.ok().map(|sizes| SizesReport::new(&sizes, |_| true));
+            out.print(&BucketsReport { sizes, ..BucketsReport::new(&layout, &settings, &names) })?;
         }
         BucketCommand::Show(bucket) => {
             let bucket = bucket.name();
-            let (layout, settings, names) = current_settings(global, Some(&bucket)).await?;
+            let member = MemberConnection::open(global, STATUS_LIMIT).await?;
+            check_visible(&member.control, &bucket).await?;
+            let (layout, settings, names) = current_settings(member).await?;
             out.print(&BucketReport::new(&layout, &bucket, settings.registers(&bucket), &names))?;
         }
         BucketCommand::Set(args) => stage_or_set(args, global, out).await?,
@@ -226,23 +233,16 @@ async fn overwrite(args: OverwriteArgs, global: &Global, out: &Out) -> Result<()
     Ok(())
 }
 
-/// The settings of the buckets that the user may see. Fails if the user may not see `wanted`, because that bucket would
-/// seem to have no settings.
-async fn current_settings(
-    global: &Global,
-    wanted: Option<&BucketName>,
-) -> Result<(Arc<Layout>, Settings, Names), Failure> {
-    let member = MemberConnection::open(global, STATUS_LIMIT).await?;
+/// The settings of the buckets that the user may see.
+async fn current_settings(member: MemberConnection) -> Result<(Arc<Layout>, Settings, Names), Failure> {
     let layout = Arc::clone(&member.layout);
-    if let Some(bucket) = wanted {
-        check_visible(&member.control, bucket).await?;
-    }
     let settings = member.control.settings(STATUS_LIMIT).await;
     let settings = settings.map_err(|error| member.failure(error, Intent::Read))?;
     Ok((layout, settings, names_of(member).await))
 }
 
-/// Fails if the user may not see the bucket. Errors of `whoami` are ignored, because the node still hides the settings.
+/// Fails if the user may not see the bucket, because the bucket would seem to have no settings. Errors of `whoami` are
+/// ignored, because the node still hides the settings.
 async fn check_visible(control: &ControlClient, bucket: &BucketName) -> Result<(), Failure> {
     match control.ask(call::whoami(), STATUS_LIMIT).await {
         Ok(WhoamiReply { user: Some(user), grants, .. }) if !Rights::of_user(grants.iter().cloned()).sees(bucket) => {

@@ -1,4 +1,4 @@
-//! The rules and settings of buckets.
+//! The rules, settings and sizes of buckets.
 
 use std::slice;
 use std::time::Duration;
@@ -7,7 +7,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::bucket::{BucketReport, BucketSetting, BucketsReport};
 use starling_admin::bucket_names::NamedBucket;
-use starling_admin::units::size;
+use starling_admin::bucket_sizes::SizesReport;
+use starling_admin::units::{age, count, plural, size};
 use starling_core::settings::{AnySetting, Setting};
 
 use crate::output::{Page, Report, Table, Tone};
@@ -67,6 +68,31 @@ impl Report for BucketsReport {
             set.map(|setting| format!("{}={}", setting.setting, readable(setting))).collect::<Vec<_>>().join(" ")
         };
         rules_table(&rows).left("settings", settings).show(page);
+        if let Some(sizes) = &self.sizes {
+            show_sizes(sizes, page);
+        }
+    }
+}
+
+fn show_sizes(sizes: &SizesReport, page: &mut Page) {
+    if !sizes.buckets.is_empty() {
+        page.blank();
+        Table::of(&sizes.buckets)
+            .left("bucket", |it| Tone::Strong.cell(&it.bucket))
+            .right("keys", |it| it.qualified(count(it.keys)))
+            .right("size", |it| it.qualified(size(it.bytes)))
+            .show(page);
+    }
+    page.blank();
+    if sizes.buckets.is_empty() && sizes.missing_partitions > 0 {
+        return page.prose("no sample of the keys is ready yet, or too many nodes are down");
+    }
+    let when = age(Duration::from_millis(sizes.age_ms));
+    let found = if sizes.buckets.is_empty() { "no keys were found" } else { "the keys were sampled" };
+    page.prose(format!("{found} {when} ago; nodes take a new sample at most once a minute"));
+    if sizes.missing_partitions > 0 {
+        let missing = plural(sizes.missing_partitions, "partition");
+        page.prose(format!("the sample lacks {missing}, whose primaries are down or still sampling"));
     }
 }
 
@@ -98,6 +124,7 @@ pub mod tests {
     use std::collections::BTreeMap;
 
     use crate::examples::layout;
+    use starling_admin::bucket_sizes::BucketSize;
     use starling_admin::names::Names;
     use starling_core::ids::DirectoryId;
     use starling_core::layout::{BucketRules, Layout, NextLayout};
@@ -141,7 +168,10 @@ pub mod tests {
 
     pub fn all() -> BucketsReport {
         let (layout, names) = ruled();
-        BucketsReport::new(&layout, &set(), &names)
+        let of = |name, keys, bytes, accuracy| BucketSize { bucket: NamedBucket::plain(name), keys, bytes, accuracy };
+        let buckets = vec![of("carts", 1_204_000, 5 << 30, "estimated"), of("sessions", 312, 40 << 10, "exact")];
+        let sizes = Some(SizesReport { buckets, age_ms: 12_000, missing_partitions: 0 });
+        BucketsReport { sizes, ..BucketsReport::new(&layout, &set(), &names) }
     }
 
     pub fn overwriting() -> OverwriteReport {
@@ -155,11 +185,17 @@ pub mod tests {
     }
 
     #[test]
-    fn buckets_with_their_own_rules_are_listed() {
+    fn the_list_has_the_buckets_with_their_own_rules_and_the_sizes_of_all() {
         let expected = "\
 bucket      replicas  siblings         settings
 sessions           2  last-write-wins  feed=on max_object_size=64.0KiB r=one ttl=1h30m
 all others         3  keep
+
+bucket               keys           size
+carts     about 1,204,000  about 5.0 GiB
+sessions              312       40.0 KiB
+
+the keys were sampled 12s ago; nodes take a new sample at most once a minute
 ";
         assert_eq!(all().text(), expected);
     }

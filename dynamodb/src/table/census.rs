@@ -1,24 +1,19 @@
-//! The item counts and sizes that DescribeTable shows. As in DynamoDB, they come from an occasional scan, because a running
+//! The item counts and sizes that DescribeTable shows. They are [estimates](starling_core::estimate), because a running
 //! total would make every write of a table change one key.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use starling_core::index::IndexId;
+use starling_core::estimate::{Estimate, Part};
 use starling_core::wall::WallTime;
 
 use super::{Index, Table};
 use crate::request::Target;
 use crate::value::Item;
 
-const MIN_INTERVAL: Duration = Duration::from_secs(10);
-const MAX_INTERVAL: Duration = Duration::from_secs(6 * 3600);
-
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Census {
-    /// The table's own totals have no index id.
-    totals: BTreeMap<Option<IndexId>, Totals>,
+pub(super) struct Census {
+    totals: BTreeMap<Part, Totals>,
     ended: Option<WallTime>,
 }
 
@@ -29,28 +24,33 @@ pub(super) struct Totals {
 }
 
 impl Census {
-    pub fn count(&mut self, table: &Table, item: &Item) {
-        let indexes = table.indexes.iter().filter(|index| index.key.has_types_in(item));
-        for index in indexes.map(Some).chain([None]) {
-            let totals = self.totals.entry(index.map(|index| index.id)).or_default();
-            totals.items += 1;
-            totals.bytes += Target { table, index }.size_of(item) as u64;
-        }
-    }
-
-    pub(super) fn of(&self, index: Option<&Index>) -> Totals {
+    pub fn of(&self, index: Option<&Index>) -> Totals {
         self.totals.get(&index.map(|index| index.id)).copied().unwrap_or_default()
     }
 }
 
 impl Table {
-    /// A young table is counted each time its age has doubled, because its first load changes the totals most.
-    pub fn is_census_due(&self, now: WallTime) -> bool {
-        let last = self.census.ended.unwrap_or(self.created);
-        last.until(now) >= self.created.until(last).clamp(MIN_INTERVAL, MAX_INTERVAL)
+    /// The size of an item in the table, and in each index that contains the item.
+    pub fn sizes_of(&self, item: &Item) -> Vec<(Part, u64)> {
+        let indexes = self.indexes.iter().filter(|index| index.key.has_types_in(item));
+        let size =
+            |index: Option<&Index>| (index.map(|index| index.id), Target { table: self, index }.size_of(item) as u64);
+        indexes.map(Some).chain([None]).map(size).collect()
     }
 
-    pub fn record_census(&mut self, census: Census, now: WallTime) {
-        self.census = Census { ended: Some(now), ..census };
+    /// Whether this estimate is newer than the stored totals, and differs from them. A sample from before the table's creation
+    /// may have counted an earlier table.
+    pub fn needs_census(&self, estimate: &Estimate, sampled: WallTime) -> bool {
+        sampled >= self.census.ended.unwrap_or(self.created) && totals_of(estimate) != self.census.totals
     }
+
+    pub fn record_census(&mut self, estimate: &Estimate, sampled: WallTime) {
+        if self.needs_census(estimate, sampled) {
+            self.census = Census { totals: totals_of(estimate), ended: Some(sampled) };
+        }
+    }
+}
+
+fn totals_of(estimate: &Estimate) -> BTreeMap<Part, Totals> {
+    estimate.sizes().iter().map(|(part, size)| (*part, Totals { items: size.keys, bytes: size.bytes })).collect()
 }

@@ -7,7 +7,7 @@
 //! | `settings.rs` | capacity, billing and deletion protection |
 //! | `tags.rs` | parses and checks tags |
 //! | `update.rs` | changes an existing table |
-//! | `census.rs` | counts the items |
+//! | `census.rs` | keeps the item counts |
 //! | `describe.rs` | writes the responses |
 
 mod census;
@@ -26,7 +26,7 @@ use starling_core::index::{Attribute, Attributes, Definition, IndexId, ScalarKin
 use starling_core::name::{BucketName, BucketType};
 use starling_core::wall::WallTime;
 
-pub use self::census::Census;
+use self::census::Census;
 pub use self::describe::Report;
 pub use self::request::{Context, ControlRequest, ListTables, TableChange};
 use self::settings::Capacity;

@@ -44,12 +44,14 @@ use crate::cluster::links::Links;
 use crate::cluster::watermarks::LivingWitness;
 use crate::config::{Config, TlsMode};
 use crate::local_store::LocalStore;
+use crate::runtime::jobs::Jobs;
 use crate::runtime::tasks::Tasks;
 
 pub struct Cluster {
     pub config: Config,
     pub store: LocalStore,
     pub tasks: Tasks,
+    pub jobs: Jobs,
     pub links: Links,
     pub down_since: DownSince,
     started: Instant,
@@ -85,6 +87,7 @@ impl Cluster {
     ) -> Arc<Cluster> {
         Arc::new(Cluster {
             tasks: Tasks::of_node(&config.name),
+            jobs: Jobs::default(),
             links: Links::default(),
             down_since: DownSince::default(),
             started: Instant::now(),

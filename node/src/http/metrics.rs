@@ -14,6 +14,7 @@ use starling_core::ring::Phase;
 use starling_proto::build_id;
 use starling_proto::conditions::Protection;
 use starling_proto::region::LinkStatus;
+use starling_proto::repairs::RepairBacklog;
 
 use crate::http::{Api, response};
 use crate::node::Node;
@@ -46,6 +47,7 @@ pub async fn scrape(State(api): State<Arc<Api>>) -> Response {
     scrape.counters(node);
     scrape.cluster(node);
     scrape.hints(node);
+    scrape.repairs(node);
     scrape.store(node);
     scrape.indexes(node);
     scrape.transactions(node);
@@ -200,7 +202,22 @@ impl Scrape {
         );
     }
 
+    fn repairs(&mut self, node: &Node) {
+        let backlogs = node.cluster.jobs.backlogs();
+        let mut gauge = |name: &str, help: &str, value: fn(&RepairBacklog) -> f64| {
+            let series = backlogs.iter().map(|(job, backlog)| ([job.name(), job.unit()], value(backlog)));
+            self.gauges(name, help, ["repair", "unit"], series);
+        };
+        gauge("starling_repair_backlog", "Keys or partitions that lack a copy", |backlog| backlog.left as f64);
+        gauge("starling_repair_rate", "By how much the backlog falls each second", |backlog| backlog.per_second);
+        gauge("starling_repair_time_left_seconds", "Time until the backlog ends, or NaN", |backlog| {
+            backlog.time_left().map_or(f64::NAN, |left| left.as_secs_f64())
+        });
+    }
+
     fn store(&mut self, node: &Node) {
+        let leaves = node.cluster.store.leaves_read() as f64;
+        self.counter("starling_tree_leaves_read_total", "Leaves of hash trees that were scanned", leaves);
         let metrics = node.cluster.store.metrics();
         self.0.extend(
             [&metrics.batch_changes, &metrics.sync_seconds].into_iter().flat_map(|histogram| histogram.collect()),
@@ -232,6 +249,8 @@ impl Scrape {
 
     fn feed(&mut self, node: &Node) {
         self.0.extend(node.feed.metrics.collect());
+        let items = node.cluster.store.watch_log().borrow().number as f64;
+        self.counter("starling_feed_log_items_total", "Items appended to the change log", items);
         self.gauge("starling_feed_consumers", "Consumers that wait for a page", node.feed.consumers() as f64);
     }
 

@@ -132,7 +132,7 @@ impl LocalStore {
     }
 
     /// As [`LocalStore::read`], for objects of unknown size. With little memory, few of these reads run at once.
-    async fn read_objects<T: Send + 'static>(
+    pub(crate) async fn read_objects<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {

@@ -1,4 +1,4 @@
-//! What every other layer runs on: the clock, the network, tasks, memory budgets, logs and counters.
+//! What every other layer runs on: the clock, the network, tasks, memory budgets, logs, counters and the state of jobs.
 
 pub mod chaos;
 pub(crate) mod connection_limit;
@@ -6,6 +6,7 @@ pub mod counters;
 pub mod environment;
 #[cfg(feature = "http")]
 pub(crate) mod http_client;
+pub mod jobs;
 pub(crate) mod latency;
 pub(crate) mod log_throttle;
 pub mod logging;

@@ -29,11 +29,12 @@ use starling_proto::calls::refusal;
 use starling_proto::compat::control::audit_name;
 use starling_proto::control::call::ControlService;
 use starling_proto::control::{
-    Accepted, BucketRefusals, BusiestKeys, ClusterView, Committed, ControlError, ControlRequest, ControlResponse,
-    DrainStatus, ForceRemove, ForceRemoved, Init, InjectedFaults, NodeMetrics, NodeStatus, OverwriteError, PeerHealth,
-    PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress, RefusedWrites, Registration, RegistrationError,
-    RepairProgress, RepairScope, Requirement, RestoreCopies, RestoredCopies, SettingsChange, SilencedConnections,
-    Tombstones, Transfers, Transition, UnfinishedTransactions, VerifiedIndexes, VerifiedPage,
+    Accepted, BucketRefusals, BucketSizes, BusiestKeys, ClusterView, Committed, ControlError, ControlRequest,
+    ControlResponse, DrainStatus, ForceRemove, ForceRemoved, Init, InjectedFaults, NodeMetrics, NodeStatus,
+    OverwriteError, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress, RefusedWrites, Registration,
+    RegistrationError, RepairProgress, RepairScope, Requirement, RestoreCopies, RestoredCopies, SampleScope,
+    SettingsChange, SilencedConnections, Tombstones, Transfers, Transition, UnfinishedTransactions, VerifiedIndexes,
+    VerifiedPage,
 };
 use starling_proto::problems::NodeProblem;
 use starling_proto::region::{
@@ -247,6 +248,17 @@ impl ControlService for Control {
     async fn index_definitions(self) -> Result<Vec<(BucketName, Definition)>, ControlError> {
         let (all, rights) = (self.node.indexes.definitions().await?, self.rights());
         Ok(all.into_iter().filter(|(bucket, _)| rights.sees(bucket)).collect())
+    }
+
+    async fn bucket_sizes(self) -> Result<BucketSizes, ControlError> {
+        let mut sizes = self.node.sizes.of_cluster(None).await?;
+        let rights = self.rights();
+        sizes.buckets.retain(|bucket, _| self.types.include(bucket) && rights.allows(&Need::List(bucket.clone())));
+        Ok(sizes)
+    }
+
+    async fn sample_sizes(self, scope: SampleScope) -> Option<BucketSizes> {
+        self.node.sizes.sampler.sizes(scope).await
     }
 
     async fn ensure_overwriting(self, bucket: BucketName, ttl: Option<Duration>) -> Result<bool, OverwriteError> {

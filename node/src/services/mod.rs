@@ -16,6 +16,7 @@ pub mod overwriting;
 pub(crate) mod regions;
 pub mod replica;
 pub mod ring_change;
+pub(crate) mod sizes;
 pub(crate) mod stats;
 pub(crate) mod tables;
 pub(crate) mod tombstone_gc;

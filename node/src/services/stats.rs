@@ -81,12 +81,13 @@ impl Stats {
         index.and_then(|index| layout.shares().get(index).copied()).unwrap_or(0) as usize
     }
 
-    /// The counters since the start, the conditions, the problems, the index builds, and the age of the oldest comparison.
+    /// The counters since the start, the conditions, the problems, and the state of background work.
     fn all_counters(&self) -> BTreeMap<String, u64> {
         let mut counters = self.counters.snapshot();
         counters.extend(self.conditions().counters());
         counters.extend(self.security.conditions().counters());
         counters.extend(problems::counters(self.health.problems().iter().map(|found| found.kind.declaration().name)));
+        counters.extend(self.cluster.jobs.backlogs().into_iter().flat_map(|(job, backlog)| backlog.counters(job)));
         let builds = self.indexes.running_builds() as u64;
         counters.extend((builds > 0).then(|| (INDEX_BUILDS.to_owned(), builds)));
         if let Some(age) = self.anti_entropy.oldest_comparison() {

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use starling_core::ids::NodeId;
 use starling_core::report::Failure;
+use starling_proto::repairs::RepairJob;
 use tokio::time::Instant;
 
+use crate::cluster::Cluster;
 use crate::runtime::lock;
 
 /// A peer is reported after this long. Shorter failures are normal, such as a connection that is not established yet.
@@ -51,6 +53,13 @@ impl FailingPeers {
     pub fn end_round(&mut self, failures: &BTreeMap<NodeId, Failure>) {
         self.0.retain(|peer, _| failures.contains_key(peer));
         failures.iter().for_each(|(peer, failure)| self.note(*peer, *failure));
+    }
+
+    /// Why a round has not finished: a peer that keeps failing, or else the failure that has ended the round.
+    pub fn obstacle(&self, cluster: &Cluster, job: RepairJob, failure: Option<Failure>) -> Option<String> {
+        let of_peer = self.report().pop_first().map(|(peer, failure)| format!("{} {failure}", cluster.name_of(peer)));
+        let reason = of_peer.or_else(|| Some(format!("it {}", failure?)))?;
+        Some(format!("{} cannot continue: {reason}", job.label()))
     }
 
     /// The peers that have failed for some time, and why.

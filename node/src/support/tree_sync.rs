@@ -14,7 +14,7 @@ use starling_core::pacing::Urgency;
 use starling_core::report::{Failure, Refusal};
 use starling_core::ring::Epoch;
 use starling_core::tombstone_gc::GcFence;
-use starling_core::tree::{Answer, Branch, Comparison, Difference, ReplicationClass, Tree, answer};
+use starling_core::tree::{Answer, Branch, Comparison, Difference, Question, ReplicationClass, answer};
 use starling_proto::connection::MAX_LARGE_BYTES;
 use starling_proto::peer::{BranchSum, Compare, Fetch, Fetched, MAX_BRANCHES, PeerClient, PeerError};
 use starling_proto::trace::Trace;
@@ -73,11 +73,13 @@ impl TreeSync {
         &self,
         link: &Link,
         epoch: Epoch,
-        branches: Vec<(Branch, ReplicationClass)>,
+        questions: Vec<(Question, ReplicationClass)>,
     ) -> Result<Vec<(BranchSum, Answer)>, SyncError> {
         let sums = move |store: &Store| -> Result<Vec<BranchSum>, StoreError> {
-            let compared = |(branch, least)| Ok(BranchSum { branch, least, sum: store.tree(least)?.sum(branch)? });
-            branches.into_iter().map(compared).collect()
+            let compared = |(question, least): (Question, ReplicationClass)| {
+                Ok(BranchSum { branch: question.branch, least, sum: question.sum(&store.tree(least)?)? })
+            };
+            questions.into_iter().map(compared).collect()
         };
         let branches = self.read_trees(epoch, sums).await;
         let branches = branches.map_err(|error| SyncError::Local(store_failure(error)))?;
@@ -263,14 +265,19 @@ impl<'a> PartitionSync<'a> {
     /// Makes one exchange with the peer, and returns the differences that it shows. None when the comparison is
     /// complete.
     pub async fn next(&mut self, epoch: Epoch) -> Result<Option<Vec<Difference>>, SyncError> {
-        let branches = self.comparison.next(BRANCHES_PER_REQUEST);
-        if branches.is_empty() {
+        let questions = self.comparison.next(BRANCHES_PER_REQUEST);
+        if questions.is_empty() {
             return Ok(None);
         }
-        let asked = branches.into_iter().map(|branch| (branch, self.least)).collect();
+        let asked = questions.into_iter().map(|question| (question, self.least)).collect();
         let answers = self.sync.exchange(self.link, epoch, asked).await?;
         let answers = answers.into_iter().map(|(asked, answer)| (asked.branch, answer)).collect();
         self.apply(epoch, answers).await.map(Some)
+    }
+
+    /// See [`Comparison::open_share`].
+    pub fn open_share(&self) -> f64 {
+        self.comparison.open_share()
     }
 
     /// Applies a peer's answers, and returns the differences that they show.

@@ -139,6 +139,10 @@ calls! {
     50 => fn ensure_overwriting(bucket: BucketName, ttl: Option<Duration>) -> Result<bool, OverwriteError> { needs: Login }
     /// The secondary indexes of all buckets that the caller may see. The node first catches up with its peers.
     88 => fn index_definitions() -> Result<Vec<(BucketName, Definition)>, ControlError> { needs: Login }
+    /// The estimated sizes of the buckets that the caller may list.
+    92 => fn bucket_sizes() -> Result<BucketSizes, ControlError> { needs: Login }
+    /// This node's part of [`bucket_sizes`]. None until its first sample of this scope has ended.
+    93 => fn sample_sizes(scope: SampleScope) -> Option<BucketSizes> { needs: Peer }
 
     // Maintenance.
 

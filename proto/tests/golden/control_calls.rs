@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use serde::Serialize;
 use starling_core::codec;
+use starling_core::estimate::{Estimate, Tally};
 use starling_core::ids::ClusterId;
 use starling_core::index::{Definition, IndexId, Source};
 use starling_core::layout::{BucketRules, LayoutChecksum, LayoutVersion};
+use starling_core::name::BucketType;
 use starling_core::options::NoOptions;
 use starling_core::ring::{Epoch, Ring};
 use starling_core::token::Partition;
@@ -15,8 +17,9 @@ use starling_core::wall::WallTime;
 use starling_proto::access::AccessReply;
 use starling_proto::compat::control::{ControlServiceRequest, ControlServiceResponse, audit_name};
 use starling_proto::control::{
-    BucketRefusals, Call, ControlRequest, ControlResponse, FlawedIndex, ForceRemove, KeyLimit, OverwriteError,
-    RepairScope, RestoreCopies, SettingsChange, TransactionPart, UnfinishedTransactions, VerifiedIndexes, call,
+    BucketRefusals, BucketSizes, Call, ControlRequest, ControlResponse, FlawedIndex, ForceRemove, KeyLimit,
+    OverwriteError, RepairScope, RestoreCopies, SampleScope, SettingsChange, TransactionPart, UnfinishedTransactions,
+    VerifiedIndexes, call,
 };
 use starling_proto::login::{Denied, DeniedKind};
 use starling_proto::problems::{Impact, NodeProblem};
@@ -62,6 +65,7 @@ fn the_control_calls_have_not_changed() {
         UnfinishedTransactions { parts: vec![TransactionPart { attempt, is_commit: true, keys }], more: false };
     calls.add(&call::unfinished_transactions([Partition(3)].into()), &Ok(unfinished));
     calls.add(&call::create_access_key("alice".parse().unwrap(), first, text()), &Ok(AccessReply::default()));
+    size_calls(&mut calls);
 
     let mut table = calls.into_table();
     table.heading("Impact");
@@ -81,6 +85,16 @@ fn the_control_calls_have_not_changed() {
     });
     region::add_control_parts(&mut table);
     table.compare("control.golden");
+}
+
+fn size_calls(calls: &mut Examples) {
+    let mut tally = Tally::default();
+    tally.add(40, [(None, 30), (Some(IndexId(7)), 20)]);
+    let buckets = [(bucket(), Estimate::exact(tally))].into();
+    let sizes = BucketSizes { buckets, age: Duration::from_secs(5), missing: [Partition(3)].into() };
+    calls.add(&call::bucket_sizes(), &Ok(sizes.clone()));
+    let scope = SampleScope { partitions: [Partition(3), Partition(4)].into(), only: Some(BucketType::Tables) };
+    calls.add(&call::sample_sizes(scope), &Some(sizes));
 }
 
 fn index_calls(calls: &mut Examples) {

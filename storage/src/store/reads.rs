@@ -2,7 +2,7 @@
 //! disk, except [`Store::get_in_memory`].
 
 use bytes::Bytes;
-use starling_core::name::{BucketName, ObjectKey};
+use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::object::Object;
 use starling_core::replica::Record;
 use starling_core::token::Partition;
@@ -94,6 +94,11 @@ impl Store {
         Ok(PartitionTree::new(&*self.shared.engine, &self.shared.sums, least))
     }
 
+    /// The leaves that comparisons, samples and the recount after a crash have read since the store was opened.
+    pub fn leaves_read(&self) -> u64 {
+        self.shared.sums.leaves_read()
+    }
+
     /// Up to `limit` keys of a bucket in a partition that start with `prefix` and come after `after`, ascending.
     /// Deleted keys are included.
     ///
@@ -133,8 +138,22 @@ impl Store {
     /// # Errors
     /// [`StoreError`] if the store does not serve, or is damaged.
     pub fn buckets(&self, partition: Partition, limit: usize) -> Result<Vec<BucketName>, StoreError> {
+        self.buckets_of(partition, None, limit)
+    }
+
+    /// Like [`Store::buckets`], for one type if a type is given.
+    ///
+    /// # Errors
+    /// As for [`Store::buckets`].
+    pub fn buckets_of(
+        &self,
+        partition: Partition,
+        only: Option<BucketType>,
+        limit: usize,
+    ) -> Result<Vec<BucketName>, StoreError> {
         self.serving_layout()?;
-        let mut rest = Some(keys::records_of(partition, None));
+        let mut rest =
+            Some(only.map_or_else(|| keys::records_of(partition, None), |it| keys::records_of_type(partition, it)));
         let mut buckets = Vec::new();
         while let Some(range) = rest.take_if(|_| buckets.len() < limit) {
             let found = range.first(&*self.shared.engine, Space::Objects, 1)?;

@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use starling_core::name::ObjectKey;
@@ -17,8 +18,8 @@ use starling_core::tree::{Branch, Position, ReplicationClass, Sum};
 
 use super::recount::{Page, Recount};
 use super::{
-    Addend, CACHED_LEVEL, LeafChange, SUM, SumKey, TreeChanges, add, entries_start, first_position, leaves, saved_sums,
-    sum_value,
+    Addend, CACHED_LEVEL, Leaf, LeafChange, SUM, SumKey, TreeChanges, add, entries_start, first_position, leaves,
+    saved_sums, sum_value,
 };
 use crate::engine::{Batch, Engine, EngineError, Space};
 use crate::key_range::KeyRange;
@@ -36,6 +37,7 @@ pub(crate) struct SumCache {
     /// None if the sums cover all buckets.
     pub only: Option<Patterns>,
     partitions: Mutex<BTreeMap<Partition, Box<PartitionSums>>>,
+    leaves_read: AtomicU64,
 }
 
 struct PartitionSums {
@@ -59,12 +61,12 @@ impl SumCache {
     /// # Errors
     /// The engine cannot be read. Damaged sums are no error, because the leaves can replace them.
     pub fn open(engine: &dyn Engine) -> Result<SumCache, EngineError> {
-        let unknown = SumCache { is_complete: false, only: None, partitions: Mutex::default() };
+        let unknown = SumCache::new(false, None);
         // If the engine has lost changes, one of them may be the marker that says that the saved sums are outdated.
         if !meta::read_sums_saved(engine)? || engine.lost().is_some() {
             return Ok(unknown);
         }
-        let cache = SumCache { is_complete: true, only: None, partitions: Mutex::default() };
+        let cache = SumCache::new(true, None);
         for saved in saved_sums(engine) {
             match saved {
                 Ok((key, sum)) => cache.with(key.partition, |sums| sums.add(key, sum)),
@@ -77,7 +79,27 @@ impl SumCache {
 
     /// The sums of only the linked buckets. They are never saved, so linking a bucket rewrites nothing on the disk.
     pub fn of_linked(buckets: Patterns) -> SumCache {
-        SumCache { is_complete: false, only: Some(buckets), partitions: Mutex::default() }
+        SumCache::new(false, Some(buckets))
+    }
+
+    fn new(is_complete: bool, only: Option<Patterns>) -> SumCache {
+        SumCache { is_complete, only, partitions: Mutex::default(), leaves_read: AtomicU64::new(0) }
+    }
+
+    /// Scans leaves, and counts them.
+    pub(super) fn leaves(
+        &self,
+        engine: &dyn Engine,
+        partition: Partition,
+        positions: RangeInclusive<Position>,
+    ) -> impl Iterator<Item = Result<Leaf, EngineError>> {
+        leaves(engine, partition, positions).inspect(|_| {
+            self.leaves_read.fetch_add(1, Ordering::Relaxed);
+        })
+    }
+
+    pub fn leaves_read(&self) -> u64 {
+        self.leaves_read.load(Ordering::Relaxed)
     }
 
     pub fn covers(&self, key: &ObjectKey) -> bool {
@@ -185,7 +207,7 @@ impl SumCache {
     ) -> Result<Page, EngineError> {
         let mut page = Page { leaves: BTreeSet::new(), next: positions.end().0.checked_add(1).map(Position) };
         let mut previous = *positions.start();
-        for (read, leaf) in leaves(engine, partition, positions).enumerate() {
+        for (read, leaf) in self.leaves(engine, partition, positions).enumerate() {
             let leaf = leaf?;
             if read >= PAGE_LEAVES && leaf.position > previous {
                 page.next = Some(leaf.position);
@@ -268,7 +290,6 @@ mod tests {
     use super::*;
     use crate::keys::RecordKey;
     use crate::memory::{MemoryDisk, MemoryEngine};
-    use crate::trees::Leaf;
 
     const PARTITION: Partition = Partition(1);
 

@@ -94,6 +94,26 @@ async fn a_prefix_grants_the_buckets_that_begin_with_it_and_a_name_only_itself()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_user_sees_only_the_sizes_of_buckets_that_the_user_may_list() {
+    let cluster = Cluster::start_secure(2).await;
+    cluster.add_user("alice", &["list:carts", "read:salaries"], None).await;
+    let root = cluster.patient_client().await;
+    for bucket in BUCKETS {
+        root.bucket(bucket).unwrap().put("k", "v").await.unwrap();
+    }
+    let control = control_of(&cluster, "alice").await;
+    let sizes = starling_tests::eventually("both nodes have sampled their partitions", || async {
+        let sizes = control.try_ask(starling_proto::control::call::bucket_sizes(), WITHIN).await.unwrap();
+        if sizes.missing.is_empty() { Ok(sizes) } else { Err(format!("{sizes:?}")) }
+    })
+    .await;
+    assert_eq!(names(sizes.buckets.keys()), ["carts"]);
+    let served = cluster.http(1).over(cluster.tls_of("alice")).get("/v1/buckets?sizes=true").await.json();
+    let served = starling_tests::list(&served["sizes"]["buckets"]);
+    assert_eq!(Vec::from_iter(served.iter().map(|size| &size["bucket"])), ["carts"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn listings_the_layout_and_settings_show_only_the_buckets_of_the_user() {
     let rules = BucketRules { replicas: None, mode: SiblingMode::LastWriteWins };
     let rules = BUCKETS.into_iter().map(|bucket| (bucket.parse().unwrap(), rules)).collect();

@@ -1,6 +1,7 @@
 //! Tables through the native protocol and the CLI. `tests/interop/` tests DynamoDB's API with boto3.
 
 mod backup;
+mod census;
 mod expiry;
 mod files;
 mod native;

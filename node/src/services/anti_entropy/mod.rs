@@ -7,6 +7,7 @@
 //! A comparison is routine work for the pacer, until it finds that a replica has missed many writes. A partition that a
 //! rebuild has yet to copy is left to the rebuild.
 
+mod backlog;
 pub mod repair;
 
 use std::collections::BTreeMap;
@@ -18,20 +19,24 @@ use starling_core::fault::{self, Fault};
 use starling_core::ids::NodeId;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::pacing::Urgency;
+use starling_core::progress::DifferenceEstimate;
 use starling_core::rebuild::PartitionSizes;
 use starling_core::report::{Failure, Role};
 use starling_core::ring::{Epoch, Ring};
 use starling_core::token::Partition;
-use starling_core::tree::{Answer, Branch, Comparison, Difference, Fingerprint, Pairs, ReplicationClass};
+use starling_core::tree::{Answer, Branch, Comparison, Difference, Fingerprint, Pairs, Question, ReplicationClass};
 use starling_proto::hello::Class;
 use starling_proto::peer::{BranchSum, MAX_BRANCHES, Store};
+use starling_proto::repairs::RepairJob;
 use starling_proto::trace::Trace;
 use starling_storage::{Arrival, StoreError};
 
+use self::backlog::Backlogs;
 use crate::cluster::Cluster;
 use crate::cluster::link::Link;
 use crate::local_store::store_failure;
 use crate::runtime::counters::Counters;
+use crate::runtime::jobs::Job;
 use crate::runtime::lock;
 use crate::support::fence_retry::retry_with_new_fence;
 use crate::support::tree_sync::{PartitionSync, TreeSync};
@@ -103,11 +108,18 @@ pub struct AntiEntropy {
     sync: Arc<TreeSync>,
     counters: Arc<Counters>,
     last_compared: LastCompared,
+    backlogs: Mutex<Backlogs>,
 }
 
 impl AntiEntropy {
     pub fn new(cluster: Arc<Cluster>, sync: Arc<TreeSync>, counters: Arc<Counters>) -> Arc<AntiEntropy> {
-        Arc::new(AntiEntropy { cluster, sync, counters, last_compared: LastCompared::default() })
+        Arc::new(AntiEntropy {
+            cluster,
+            sync,
+            counters,
+            last_compared: LastCompared::default(),
+            backlogs: Mutex::default(),
+        })
     }
 
     /// The age of the stalest comparison. A comparison's age counts from its last completion, or else from when it
@@ -120,19 +132,36 @@ impl AntiEntropy {
     pub async fn compare_regularly(self: Arc<Self>) {
         loop {
             tokio::time::sleep(self.cluster.config.anti_entropy_interval).await;
-            let Ok(ring) = self.cluster.serving_ring() else { continue };
+            let Ok(ring) = self.cluster.serving_ring() else {
+                self.change_backlogs(Backlogs::clear);
+                self.cluster.jobs.report_obstacle(Job::Repair(RepairJob::AntiEntropy), None);
+                continue;
+            };
             if fault::is_on(Fault::NeverCompare) {
                 continue;
             }
-            let pairs = ring.read().compared_by(self.cluster.id());
-            self.last_compared.retain(&pairs);
-            for (peer, partitions) in pairs.into_iter().filter(|(peer, _)| self.cluster.view().is_alive(*peer)) {
-                if let Err(failure) = self.compare_with(peer, &partitions, &ring, &Scope::default()).await {
-                    tracing::debug!(%peer, %failure, "a comparison failed and will be repeated");
-                    self.cluster.note_failure(peer, failure);
-                }
+            self.compare_with_all(&ring).await;
+        }
+    }
+
+    async fn compare_with_all(&self, ring: &Ring) {
+        let pairs = ring.read().compared_by(self.cluster.id());
+        self.last_compared.retain(&pairs);
+        let is_alive = |peer: &NodeId| self.cluster.view().is_alive(*peer);
+        self.change_backlogs(|backlogs| backlogs.retain(|peer, _| pairs.contains_key(peer) && is_alive(peer)));
+        let mut obstacle = None;
+        for (peer, partitions) in pairs.into_iter().filter(|(peer, _)| is_alive(peer)) {
+            let scope = Scope::default();
+            if let Err(failure) = self.compare_with(peer, &partitions, ring, &scope).await {
+                tracing::debug!(%peer, %failure, "a comparison failed and will be repeated");
+                self.cluster.note_failure(peer, failure);
+                obstacle = Some(format!("anti-entropy with {} keeps failing: {failure}", self.cluster.name_of(peer)));
+            } else if scope.urgency() == Urgency::Repair && obstacle.is_none() {
+                let (peer, found) = (self.cluster.name_of(peer), scope.differences.into_inner());
+                obstacle = Some(format!("each comparison finds new differences, the last one {found} with {peer}"));
             }
         }
+        self.cluster.jobs.report_obstacle(Job::Repair(RepairJob::AntiEntropy), obstacle);
     }
 
     /// Compares partitions with a peer, and repairs what differs.
@@ -148,15 +177,17 @@ impl AntiEntropy {
     ) -> Result<(), Failure> {
         let link = self.cluster.links.get(peer, Class::Bulk).ok_or(Failure::Unreachable)?;
         let mut damaged = Ok(());
+        let mut unseen = partitions.len();
         for chunk in partitions.chunks(MAX_BRANCHES) {
+            unseen -= chunk.len();
             let before = scope.compared.load(Ordering::Relaxed);
-            match self.compare_partitions(&link, chunk, ring, scope).await {
+            match self.compare_partitions(&link, chunk, unseen, ring, scope).await {
                 // One partition is unreadable. Compare the partitions one by one, so that the others are still
                 // repaired.
                 Err(Failure::Refused(refusal)) if refusal.concerns_the_object() => {
                     scope.compared.store(before, Ordering::Relaxed);
                     for one in chunk.chunks(1) {
-                        match self.compare_partitions(&link, one, ring, scope).await {
+                        match self.compare_partitions(&link, one, 0, ring, scope).await {
                             Err(failure @ Failure::Refused(refusal)) if refusal.concerns_the_object() => {
                                 let peer = self.cluster.name_of(peer);
                                 tracing::error!(%peer, partition = %one[0].0, %failure, "cannot compare a partition");
@@ -172,23 +203,41 @@ impl AntiEntropy {
         damaged
     }
 
+    /// `unseen` is the number of further partitions that are compared with this peer afterwards.
     async fn compare_partitions(
         &self,
         link: &Link,
         partitions: &[(Partition, ReplicationClass)],
+        unseen: usize,
         ring: &Ring,
         scope: &Scope,
     ) -> Result<(), Failure> {
-        let roots = partitions.iter().map(|(partition, least)| (Branch::root(*partition), *least)).collect();
-        let answers = self.in_step(scope, self.sync.exchange(link, ring.epoch(), roots)).await?;
-        for (BranchSum { branch: root, least, sum }, answer) in answers {
-            let sizes = PartitionSizes::of(sum, &answer);
-            if !scope.is_requested && self.is_left_to_rebuild(link.node, root.partition, sizes) {
-                continue;
-            }
+        let root_of =
+            |(partition, least): &(Partition, ReplicationClass)| (Question::about(Branch::root(*partition)), *least);
+        let roots = partitions.iter().map(root_of).collect();
+        let mut answers = self.in_step(scope, self.sync.exchange(link, ring.epoch(), roots)).await?;
+        let sizes_of = |(root, answer): &(BranchSum, Answer)| PartitionSizes::of(root.sum, answer);
+        answers.retain(|it| {
+            scope.is_requested || !self.is_left_to_rebuild(link.node, it.0.branch.partition, sizes_of(it))
+        });
+        let differing = answers.iter().filter(|(_, answer)| *answer != Answer::Same);
+        let gaps: Vec<u64> = differing.map(|it| sizes_of(it).gap()).collect();
+        let equal = answers.len() - gaps.len();
+        let mut estimate = DifferenceEstimate::new(gaps, equal, unseen);
+        let report = |estimate: &DifferenceEstimate| {
+            self.report_differences(link.node, scope, partitions.len() + unseen, estimate.left())
+        };
+        report(&estimate);
+        for (BranchSum { branch: root, least, .. }, answer) in answers {
             if answer != Answer::Same {
                 self.counters.partitions_differing.add(1);
-                self.repair_partition(link, ring, (root, least), answer, scope).await?;
+                let note = |found, open| {
+                    estimate.note(found, open);
+                    report(&estimate);
+                };
+                self.repair_partition(link, ring, (root, least), answer, scope, note).await?;
+                estimate.end_partition();
+                report(&estimate);
             }
             scope.compared.fetch_add(1, Ordering::Relaxed);
             self.counters.partitions_compared.add(1);
@@ -206,7 +255,8 @@ impl AntiEntropy {
             || (sizes.reversed().is_left_to_rebuild() && peer_rebuilds())
     }
 
-    /// Follows the differences down the tree, and merges the objects on both sides.
+    /// Follows the differences down the tree, and merges the objects on both sides. After each step, `note` gets the
+    /// number of repaired keys, and the share of the partition that is left.
     async fn repair_partition(
         &self,
         link: &Link,
@@ -214,6 +264,7 @@ impl AntiEntropy {
         (root, least): (Branch, ReplicationClass),
         answer: Answer,
         scope: &Scope,
+        mut note: impl FnMut(u64, f64),
     ) -> Result<(), Failure> {
         let mut comparison = Comparison::of(root.partition);
         // The peer has already answered for the root.
@@ -227,6 +278,7 @@ impl AntiEntropy {
                 retry_with_new_fence(&self.cluster, link.node, || self.repair_objects(link, ring, chunk, scope))
                     .await?;
             }
+            note(found.len() as u64, partition.open_share());
             differences = self.in_step(scope, partition.next(ring.epoch())).await?;
         }
         Ok(())

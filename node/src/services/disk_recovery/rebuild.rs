@@ -17,13 +17,15 @@ use starling_core::report::{Failure, Refusal};
 use starling_core::ring::Ring;
 use starling_core::token::Partition;
 use starling_core::transition::Pull;
-use starling_core::tree::{Branch, ReplicationClass};
+use starling_core::tree::{Branch, Question, ReplicationClass};
 use starling_proto::control::RebuildProgress;
+use starling_proto::repairs::RepairJob;
 use starling_storage::Arrival;
 
 use crate::cluster::Cluster;
 use crate::local_store::store_failure;
 use crate::runtime::counters::Counters;
+use crate::runtime::jobs::Job;
 use crate::runtime::lock;
 use crate::services::indexes::Indexes;
 use crate::support::failing_peers::{FailedSources, FailingPeers};
@@ -70,10 +72,10 @@ impl Rebuild {
         loop {
             rings.mark_unchanged();
             let is_incomplete = self.cluster.store.rebuilding_count() > 0;
-            if is_incomplete && let Err(failure) = self.rebuild_round().await {
-                tracing::debug!(%failure, "a round of the rebuild failed and will be repeated");
+            if is_incomplete {
+                self.run_round().await;
             }
-            let left = self.cluster.store.rebuilding_count();
+            let left = self.report_backlog();
             if left > 0 && !was_incomplete {
                 tracing::info!(partitions = left, "rebuilding lost data from other replicas");
             }
@@ -95,6 +97,26 @@ impl Rebuild {
         left.values().flatten().for_each(|peer| *by_peer.entry(*peer).or_default() += 1);
         let stalled = if left.is_empty() { BTreeMap::new() } else { lock(&self.failing).report() };
         RebuildProgress { partitions: left.len(), left: by_peer, stalled }
+    }
+
+    /// Returns the number of incomplete partitions.
+    fn report_backlog(&self) -> usize {
+        let left = self.cluster.store.rebuilding_count();
+        self.cluster.jobs.report_backlog(RepairJob::Rebuild, left as u64);
+        left
+    }
+
+    async fn run_round(&self) {
+        self.report_backlog();
+        let failure = self.rebuild_round().await.err();
+        if let Some(failure) = failure {
+            tracing::debug!(%failure, "a round of the rebuild failed and will be repeated");
+        }
+        let obstacle = lock(&self.failing).obstacle(&self.cluster, RepairJob::Rebuild, failure);
+        let obstacle =
+            obstacle.or_else(|| Some("the rebuild cannot finish some partitions: its log says why".to_owned()));
+        let is_needed = self.cluster.store.rebuilding_count() > 0;
+        self.cluster.jobs.report_obstacle(Job::Repair(RepairJob::Rebuild), obstacle.filter(|_| is_needed));
     }
 
     async fn rebuild_round(&self) -> Result<(), Failure> {
@@ -126,6 +148,7 @@ impl Rebuild {
                 Ok(()) => {
                     let noted = self.cluster.store.change(move |store| store.note_compared(partition, peer)).await;
                     noted.map_err(store_failure)?;
+                    self.report_backlog();
                 }
                 // A round of tombstone GC has ended in this partition meanwhile (R11). The other partitions continue.
                 Err(SyncError::Local(Failure::Refused(Refusal::Reaped))) => break,
@@ -168,7 +191,8 @@ impl Rebuild {
         let layout = ring.read();
         let place = |node| layout.primaries(pull.partition, layout.replicas()).take_while(|at| *at != node).count();
         let shared = ReplicationClass::shared_by(place(self.cluster.id()), place(pull.source));
-        let roots = self.sync.exchange(&link, ring.epoch(), vec![(Branch::root(pull.partition), shared)]).await?;
+        let root = Question::about(Branch::root(pull.partition));
+        let roots = self.sync.exchange(&link, ring.epoch(), vec![(root, shared)]).await?;
         Ok(roots.iter().any(|(own, answer)| PartitionSizes::of(own.sum, answer).lacks_most()))
     }
 }

@@ -54,6 +54,8 @@ kinds! {
         "start the members that are down, and fix full disks and closed partitions: the transactions then finish by themselves";
     TableCleanupStuck = "table_cleanup_stuck", Store, Warning,
         "start the members that are down, and fix closed partitions: the deletions then continue by themselves";
+    FallingBehind = "falling_behind", Store, Warning,
+        "fix the member that the finding names; otherwise write less, add nodes, or raise `background_latency` or `handoff_rate`";
     ClockSkew = "clock_skew", Clocks, Critical, "synchronise it (chrony, or systemd-timesyncd)";
     DescriptorsLow = "descriptors_low", Limits, Critical,
         "raise the limit (`ulimit -n`, or LimitNOFILE= of its systemd unit), or have fewer clients connect";

@@ -25,26 +25,19 @@ use self::peers::{Member, PeerContact};
 use self::watch::{DiskState, Inspection};
 use crate::cluster::Cluster;
 use crate::runtime::environment::Environment;
+use crate::runtime::jobs::Job;
 use crate::runtime::lock;
 use crate::services::coordinator::Coordinator;
-use crate::services::indexes::Indexes;
-use crate::services::tables::Tables;
-use crate::services::transactions::{Backlog, Transactions};
 use crate::support::security::Security;
 
 /// The disk counts as hung if it takes longer than this to report its free space or to finish a commit.
 const DISK_PATIENCE: Duration = Duration::from_secs(10);
 /// No load balancer watches a node whose readiness was not probed for this long.
 const PROBE_WINDOW: Duration = Duration::from_secs(60);
-/// The sweeper normally finishes an abandoned transaction much sooner.
-const STUCK_TRANSACTION: Duration = Duration::from_secs(30);
 
 pub struct Health {
     cluster: Arc<Cluster>,
     coordinator: Arc<Coordinator>,
-    indexes: Arc<Indexes>,
-    transactions: Arc<Transactions>,
-    tables: Arc<Tables>,
     security: Arc<Security>,
     environment: Environment,
     /// When the node first served as a member. This is not the start time, because a new node may run for a long time
@@ -67,18 +60,12 @@ impl Health {
     pub fn new(
         cluster: Arc<Cluster>,
         coordinator: Arc<Coordinator>,
-        indexes: Arc<Indexes>,
-        transactions: Arc<Transactions>,
-        tables: Arc<Tables>,
         security: Arc<Security>,
         environment: Environment,
     ) -> Arc<Health> {
         Arc::new(Health {
             cluster,
             coordinator,
-            indexes,
-            transactions,
-            tables,
             security,
             environment,
             serving_since: OnceLock::new(),
@@ -100,9 +87,7 @@ impl Health {
                 .flatten()
                 .collect();
         problems.extend(self.too_old_members());
-        problems.extend(self.indexes.stuck_build().map(|cause| Kind::IndexBuildStuck.because(cause)));
-        problems.extend(self.stuck_transactions());
-        problems.extend(self.stuck_table_cleanup());
+        problems.extend(self.cluster.jobs.problems().into_iter().map(|(job, cause)| kind_of(job).because(cause)));
         problems.extend(security::problems(&self.security, self.environment.wall.now()));
         problems.extend(lock(&self.inspected).iter().cloned());
         problems.extend(lock(&self.of_feed).iter().cloned());
@@ -204,22 +189,6 @@ impl Health {
         })
     }
 
-    fn stuck_transactions(&self) -> Option<Problem> {
-        let Backlog { keys, oldest } = self.transactions.backlog();
-        (oldest >= STUCK_TRANSACTION).then(|| {
-            Kind::TransactionsStuck.because(format!(
-                "it cannot finish the transactions on {keys} of its keys, and the oldest began {} s ago: requests for keys \
-                 with their intents may fail",
-                oldest.as_secs()
-            ))
-        })
-    }
-
-    fn stuck_table_cleanup(&self) -> Option<Problem> {
-        let error = self.tables.stuck_cleanup()?;
-        Some(Kind::TableCleanupStuck.because(format!("it cannot expire, purge or count the items of tables: {error}")))
-    }
-
     fn clock(&self) -> Option<Problem> {
         let skew = self.cluster.clock_skew()?;
         let (by, way) = if skew.ahead.is_zero() { (skew.behind, "behind") } else { (skew.ahead, "ahead") };
@@ -230,5 +199,14 @@ impl Health {
                 by.as_secs_f64()
             ))
         })
+    }
+}
+
+fn kind_of(job: Job) -> Kind {
+    match job {
+        Job::Repair(_) | Job::TableExpiry => Kind::FallingBehind,
+        Job::IndexBuild => Kind::IndexBuildStuck,
+        Job::TransactionSweep => Kind::TransactionsStuck,
+        Job::TableCleanup | Job::Census => Kind::TableCleanupStuck,
     }
 }

@@ -29,6 +29,7 @@ use starling_core::report::{Failure, Role};
 use starling_core::ring::{Epoch, Ring};
 use starling_proto::hello::Class;
 use starling_proto::peer::{Offer, PeerClient, Store};
+use starling_proto::repairs::RepairJob;
 use starling_proto::trace::Trace;
 use starling_storage::Hint;
 
@@ -36,6 +37,7 @@ use crate::cluster::Cluster;
 use crate::cluster::link::{Link, peer_failure};
 use crate::local_store::store_failure;
 use crate::runtime::counters::Counters;
+use crate::runtime::jobs::Job;
 use crate::runtime::lock;
 use crate::support::fence_retry::retry_with_new_fence;
 
@@ -131,13 +133,19 @@ impl HintedHandoff {
     pub async fn deliver_hints(self: Arc<Self>) {
         let (mut served, mut running) = (BTreeSet::new(), FuturesUnordered::new());
         let mut intervals: BTreeMap<NodeId, Backoff> = BTreeMap::new();
+        let mut failures = BTreeMap::new();
         loop {
-            for target in self.cluster.store.hints().into_keys().filter(|target| served.insert(*target)) {
+            let hints = self.cluster.store.hints();
+            failures.retain(|target, _| hints.contains_key(target));
+            self.report(&hints, &failures);
+            for target in hints.into_keys().filter(|target| served.insert(*target)) {
                 let interval = intervals.remove(&target).unwrap_or(BACKOFF);
                 running.push(self.serve_target(target, interval));
             }
             tokio::select! {
-                Some((target, interval)) = running.next() => {
+                Some((target, interval, failure)) = running.next() => {
+                    failures.remove(&target);
+                    failures.extend(failure.map(|failure| (target, failure)));
                     served.remove(&target);
                     intervals.insert(target, interval);
                 }
@@ -146,14 +154,25 @@ impl HintedHandoff {
         }
     }
 
-    /// Delivers to a target once and pauses. Returns the next pause.
-    async fn serve_target(&self, target: NodeId, mut interval: Backoff) -> (NodeId, Backoff) {
+    /// Hints for a node that is down are left out, because handoff cannot deliver them.
+    fn report(&self, hints: &BTreeMap<NodeId, u64>, failures: &BTreeMap<NodeId, Failure>) {
+        let view = self.cluster.view();
+        let deliverable = hints.iter().filter(|(target, _)| view.is_alive(**target)).map(|(_, count)| count).sum();
+        self.cluster.jobs.report_backlog(RepairJob::Handoff, deliverable);
+        let cause = |(target, failure): (&NodeId, &Failure)| {
+            format!("handoff to {} keeps failing: {failure}", self.cluster.name_of(*target))
+        };
+        self.cluster.jobs.report_obstacle(Job::Repair(RepairJob::Handoff), failures.first_key_value().map(cause));
+    }
+
+    /// Delivers to a target once and pauses. Returns the next pause, and the failure if there was one.
+    async fn serve_target(&self, target: NodeId, mut interval: Backoff) -> (NodeId, Backoff, Option<Failure>) {
         let delivered = self.deliver_to(target).await;
         if let Err(failure) = &delivered {
             tracing::debug!(%target, %failure, "handoff failed and will be repeated");
         }
         tokio::time::sleep(interval.advance()).await;
-        (target, if delivered.is_ok() { BACKOFF } else { interval })
+        (target, if delivered.is_ok() { BACKOFF } else { interval }, delivered.err())
     }
 
     async fn deliver_to(&self, target: NodeId) -> Result<(), Failure> {

@@ -18,6 +18,7 @@ use starling_storage::{IndexWork, StoreError};
 
 use super::Indexes;
 use super::retained::READS_AT_ONCE;
+use crate::runtime::jobs::Job;
 use crate::runtime::lock;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -77,6 +78,7 @@ impl Indexes {
                     .inspect_err(|error| tracing::debug!(%error, "a step of an index failed"));
                 has_advanced |= step.is_ok();
                 self.note_result(id, step);
+                self.cluster.jobs.report_obstacle(Job::IndexBuild, self.stuck_build());
             }
             if !has_advanced {
                 tokio::time::sleep(RETRY_PAUSE).await;

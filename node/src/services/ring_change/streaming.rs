@@ -24,6 +24,7 @@ use starling_core::token::Partition;
 use starling_core::transition::Pull;
 use starling_proto::control::{CopyProgress, Transfers};
 use starling_proto::peer::{PeerError, PullPage, PulledPage};
+use starling_proto::repairs::RepairJob;
 use starling_storage::{Pulled, Store};
 
 use crate::cluster::Cluster;
@@ -31,6 +32,7 @@ use crate::cluster::capacity::Capacity;
 use crate::local_store::pacer::PAGE_BYTES;
 use crate::local_store::store_failure;
 use crate::runtime::counters::Counters;
+use crate::runtime::jobs::Job;
 use crate::runtime::lock;
 use crate::services::indexes::Indexes;
 use crate::support::failing_peers::{FailedSources, FailingPeers};
@@ -54,6 +56,7 @@ struct ChangeProgress {
     version: LayoutVersion,
     since: Instant,
     finished: usize,
+    partitions_left: u64,
     keys: u64,
     bytes: u64,
     failing: FailingPeers,
@@ -62,7 +65,7 @@ struct ChangeProgress {
 impl ChangeProgress {
     fn begin(version: LayoutVersion) -> ChangeProgress {
         let failing = FailingPeers::default();
-        ChangeProgress { version, since: Instant::now(), finished: 0, keys: 0, bytes: 0, failing }
+        ChangeProgress { version, since: Instant::now(), finished: 0, partitions_left: 0, keys: 0, bytes: 0, failing }
     }
 }
 
@@ -95,6 +98,7 @@ impl Streaming {
             if let Err(failure) = &copied {
                 tracing::debug!(%failure, "streaming failed and will be repeated");
             }
+            self.report_round(copied.err());
             tokio::select! {
                 Ok(()) = rings.changed() => {}
                 () = tokio::time::sleep(RETRY_INTERVAL), if copied.is_err() => {}
@@ -138,6 +142,26 @@ impl Streaming {
         Transfers { epoch: ring.map(|ring| ring.epoch()), copying, held, most_bytes_a_second }
     }
 
+    fn report_round(&self, failure: Option<Failure>) {
+        let (job, jobs) = (RepairJob::RingChange, &self.cluster.jobs);
+        if failure.is_none() || self.cluster.serving_ring().is_err() {
+            jobs.report_backlog(job, 0);
+            return jobs.report_obstacle(Job::Repair(job), None);
+        }
+        let progress = lock(&self.progress);
+        jobs.report_obstacle(
+            Job::Repair(job),
+            progress.as_ref().and_then(|it| it.failing.obstacle(&self.cluster, job, failure)),
+        );
+    }
+
+    fn count_partitions(&self, left: impl FnOnce(u64) -> u64) {
+        self.update_progress(|progress| {
+            progress.partitions_left = left(progress.partitions_left);
+            self.cluster.jobs.report_backlog(RepairJob::RingChange, progress.partitions_left);
+        });
+    }
+
     async fn copy_for_next_layout(&self) -> Result<(), Failure> {
         let ring = self.cluster.serving_ring()?;
         let version = ring.newest().version();
@@ -162,6 +186,7 @@ impl Streaming {
         if !partitions.is_empty() {
             tracing::info!(%version, partitions = partitions.len(), "copying new partitions");
         }
+        self.count_partitions(|_| partitions.len() as u64);
         let failed = FailedSources::default();
         let copy = |remaining| self.copy_partition(version, remaining, &failed);
         let at_once = self.cluster.config.memory.parallel_partitions;
@@ -182,6 +207,7 @@ impl Streaming {
     ) -> Result<(), Failure> {
         let Remaining { pulls, mut has_one } = remaining;
         let to = NextLayout { streaming: self, version };
+        let mut pulls_left = pulls.len();
         for (pull, after) in pulls {
             if failed.contains(pull.source) {
                 continue;
@@ -198,6 +224,7 @@ impl Streaming {
                 Ok(()) => {
                     self.record_pull(version, pull, Pulled::All).await?;
                     has_one = true;
+                    pulls_left -= 1;
                 }
                 Err(SyncError::Local(failure)) => return Err(failure),
                 Err(SyncError::Remote(failure)) => {
@@ -206,6 +233,9 @@ impl Streaming {
                     self.update_progress(|progress| progress.failing.note(pull.source, failure));
                 }
             }
+        }
+        if pulls_left == 0 {
+            self.count_partitions(|left| left.saturating_sub(1));
         }
         Ok(())
     }

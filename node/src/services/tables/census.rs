@@ -1,69 +1,60 @@
-//! Counts the items of tables. Each pass of the cleanup reads one page, so a large table delays no expiry.
+//! Stores the [estimated](crate::services::sizes) sizes of tables in the catalog, where DescribeTable finds them.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
-use starling_core::pacing::Urgency;
-use starling_dynamodb::Result;
+use starling_core::estimate::Estimate;
+use starling_core::name::{BucketName, BucketType};
+use starling_core::wall::WallTime;
 use starling_dynamodb::catalog::Entry;
-use starling_dynamodb::request::MAX_PAGE_BYTES;
-use starling_dynamodb::table::{Census, Table};
-use starling_dynamodb::value::Item;
-use starling_proto::scan::{ScanContents, ScanRequest};
+use starling_dynamodb::{Error, ErrorKind, Result};
 
 use super::Tables;
+use crate::runtime::jobs::Job;
 
-/// Further tables wait until a census has ended.
-const MAX_RUNNING: usize = 64;
-
-/// The running censuses take turns, so that a small table never waits for a large one.
-#[derive(Default)]
-pub(super) struct Censuses(VecDeque<RunningCensus>);
-
-struct RunningCensus {
-    table: Table,
-    next: ScanRequest,
-    census: Census,
-}
-
-impl Censuses {
-    pub fn add(&mut self, table: &Table) {
-        if self.0.len() == MAX_RUNNING || self.0.iter().any(|running| running.table.id == table.id) {
-            return;
-        }
-        let (prefix, contents) = (table.id.key_prefix(), ScanContents { values: true, ..ScanContents::default() });
-        let next = ScanRequest { prefix, contents, bytes: MAX_PAGE_BYTES, ..ScanRequest::new(table.name.clone()) };
-        self.0.push_back(RunningCensus { table: table.clone(), next, census: Census::default() });
-    }
-}
+/// The primaries keep a sample for a minute, so most passes read no items.
+const INTERVAL: Duration = Duration::from_secs(20);
 
 impl Tables {
-    pub(super) async fn continue_a_census(&self, Censuses(all): &mut Censuses) -> Result<()> {
-        let Some(mut running) = all.pop_front() else { return Ok(()) };
-        let has_ended = self.continue_census(&mut running).await;
-        all.extend((has_ended != Ok(true)).then_some(running));
-        has_ended.map(drop)
+    /// Runs until the node stops.
+    pub async fn take_censuses(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let failure = if self.is_in_charge() { self.take_census().await.err() } else { None };
+            let cause = failure.map(|error| format!("it cannot count the items of tables: {error}"));
+            self.cluster.jobs.report_obstacle(Job::Census, cause);
+        }
     }
 
-    /// Returns whether the census has ended. After an error, the step can be repeated.
-    async fn continue_census(&self, RunningCensus { table, next, census }: &mut RunningCensus) -> Result<bool> {
-        let _step = self.cluster.store.pacer.begin_step(Urgency::Routine).await;
-        let page = self.once(|request| Arc::clone(&self.coordinator).scan(request, next.clone())).await?;
-        let mut counted = census.clone();
-        for sibling in page.entries.iter().flat_map(|entry| &entry.siblings) {
-            counted.count(table, &Item::parse(&sibling.value)?);
+    async fn take_census(&self) -> Result<()> {
+        let mut page = self.entries_after(None).await?;
+        if page.is_empty() {
+            return Ok(());
         }
-        if let Some(position) = page.next {
-            (next.from, *census) = (position, counted);
-            return Ok(false);
+        let unavailable = |reason: String| Error::new(ErrorKind::ServiceUnavailable, reason);
+        let sizes =
+            self.sizes.of_cluster(Some(BucketType::Tables)).await.map_err(|error| unavailable(error.to_string()))?;
+        if !sizes.missing.is_empty() {
+            return Err(unavailable(format!("no primary has sampled {} partitions", sizes.missing.len())));
         }
-        let (name, now) = (&table.name, self.cluster.expiry_time().now);
-        let record = |entry: &mut Entry| {
-            if let Some(current) = entry.table.as_mut().filter(|current| current.id == table.id) {
-                current.record_census(counted.clone(), now);
+        let sampled = self.cluster.expiry_time().now.before(sizes.age);
+        let empty = Estimate::default();
+        while let Some((last, _)) = page.last() {
+            for (name, entry) in &page {
+                self.record_census(name, entry, sizes.buckets.get(name).unwrap_or(&empty), sampled).await?;
             }
-        };
-        self.once(|request| async move { self.coordinator.change_table_entry(&request, name, record).await }).await?;
-        Ok(true)
+            page = self.entries_after(Some(last)).await?;
+        }
+        Ok(())
+    }
+
+    async fn record_census(&self, name: &BucketName, seen: &Entry, size: &Estimate, sampled: WallTime) -> Result<()> {
+        if !seen.live_table().is_some_and(|table| table.needs_census(size, sampled)) {
+            return Ok(());
+        }
+        let record = |entry: &mut Entry| entry.table.iter_mut().for_each(|table| table.record_census(size, sampled));
+        self.once(|request| async move { self.coordinator.change_table_entry(&request, name, record).await })
+            .await
+            .map(drop)
     }
 }

@@ -22,10 +22,9 @@ use starling_proto::data::{KeysRequest, RequestError};
 use starling_proto::trace::Trace;
 
 use super::Tables;
-use super::census::Censuses;
 use super::expiry::Sweeps;
 use super::patience::{outcome_unknown, translate};
-use crate::runtime::lock;
+use crate::runtime::jobs::Job;
 use crate::services::coordinator::Request;
 
 const MIN_PAUSE: Duration = Duration::from_secs(2);
@@ -37,44 +36,39 @@ pub(super) const TURN: Duration = Duration::from_secs(5);
 /// The items of a deleted table stay for this many times `request_timeout`, so that no late write follows the purge.
 const TIMEOUTS_BEFORE_PURGE: u32 = 3;
 pub(super) const DELETES_AT_ONCE: usize = 32;
-/// A cleanup that fails for this long is reported as a health problem of the node.
-const STUCK: Duration = Duration::from_secs(300);
 
 /// The last key that was purged of each deleted table. Without it, each turn would begin by reading all the tombstones.
 type PurgeCursors = BTreeMap<u64, Bytes>;
 
 impl Tables {
-    /// Why the cleanup has been failing for a long time.
-    pub fn stuck_cleanup(&self) -> Option<Error> {
-        lock(&self.cleanup_failure).clone().filter(|(since, _)| since.elapsed() >= STUCK).map(|(_, error)| error)
-    }
-
     /// Runs until the node stops.
     pub async fn clean_up(self: Arc<Self>) {
         let passes = async {
             let mut pause = MIN_PAUSE;
             let mut sweeps = Sweeps::new();
             let mut cursors = PurgeCursors::new();
-            let mut census = Censuses::default();
             loop {
                 tokio::time::sleep(pause).await;
                 let began = Instant::now();
                 let mut failure = None;
                 let mut has_more = self.expire_all(&mut sweeps, &mut failure).boxed().await;
-                has_more |= self.is_in_charge() && self.pass(&mut cursors, &mut census, &mut failure).boxed().await;
+                let backlog =
+                    has_more.then(|| "it has had a backlog of expired items in tables for 5 minutes".to_owned());
+                self.cluster.jobs.report_obstacle(Job::TableExpiry, backlog);
+                has_more |= self.is_in_charge() && self.pass(&mut cursors, &mut failure).boxed().await;
                 pause = if has_more {
                     Duration::ZERO
                 } else {
                     (PAUSE_PER_PASS * began.elapsed()).clamp(MIN_PAUSE, MAX_PAUSE)
                 };
-                let mut noted = lock(&self.cleanup_failure);
-                *noted = failure.map(|error| (noted.as_ref().map_or(began, |(since, _)| *since), error));
+                let cause = failure.map(|error| format!("it cannot expire or purge the items of tables: {error}"));
+                self.cluster.jobs.report_obstacle(Job::TableCleanup, cause);
             }
         };
         self.cluster.tasks.stopping.run_until_cancelled(Box::pin(passes)).await;
     }
 
-    fn is_in_charge(&self) -> bool {
+    pub(super) fn is_in_charge(&self) -> bool {
         let Some(ring) = self.cluster.store.ring().filter(|_| self.cluster.store.has_table_catalog()) else {
             return false;
         };
@@ -83,12 +77,11 @@ impl Tables {
     }
 
     /// Gives each table a turn, even if another table fails. Returns whether work is left.
-    async fn pass(&self, cursors: &mut PurgeCursors, census: &mut Censuses, failure: &mut Option<Error>) -> bool {
+    async fn pass(&self, cursors: &mut PurgeCursors, failure: &mut Option<Error>) -> bool {
         let (mut last, mut has_more) = (None, false);
         loop {
-            let after = last.as_ref();
-            let page = self.once(|request| async move { self.coordinator.table_entries(&request, after).await }).await;
-            let page = page.map_err(|error| *failure = Some(error)).unwrap_or_default();
+            let page =
+                self.entries_after(last.as_ref()).await.map_err(|error| *failure = Some(error)).unwrap_or_default();
             if page.is_empty() {
                 break;
             }
@@ -97,18 +90,15 @@ impl Tables {
                     Ok(of_table) => has_more |= of_table,
                     Err(error) => *failure = Some(in_table(&name, error)),
                 }
-                if let Some(due) =
-                    entry.live_table().filter(|table| table.is_census_due(self.cluster.expiry_time().now))
-                {
-                    census.add(due);
-                }
                 last = Some(name);
             }
         }
-        if !has_more && let Err(error) = self.continue_a_census(census).await {
-            *failure = Some(error);
-        }
         has_more
+    }
+
+    /// The next page of the catalog. It is empty only at the end.
+    pub(super) async fn entries_after(&self, last: Option<&BucketName>) -> Result<Vec<(BucketName, Entry)>> {
+        self.once(|request| async move { self.coordinator.table_entries(&request, last).await }).await
     }
 
     async fn take_turn(&self, name: &BucketName, entry: &Entry, cursors: &mut PurgeCursors) -> Result<bool> {

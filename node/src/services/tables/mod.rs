@@ -8,7 +8,7 @@
 //! | `patience.rs` | waits out failovers, because SDKs give up quickly |
 //! | `cleanup.rs` | runs the background work, and deletes the items of deleted tables |
 //! | `expiry.rs` | deletes expired items |
-//! | `census.rs` | counts the items of tables |
+//! | `census.rs` | stores the item counts of tables |
 
 mod census;
 mod cleanup;
@@ -19,7 +19,7 @@ mod patience;
 mod reads;
 mod writes;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Instant;
 
 use futures::FutureExt as _;
@@ -37,6 +37,7 @@ use crate::runtime::counters::Counters;
 use crate::services::bucket_settings::SettingsSync;
 use crate::services::coordinator::Coordinator;
 use crate::services::indexes::Indexes;
+use crate::services::sizes::Sizes;
 use crate::services::transactions::Transactions;
 use crate::support::admission::Admission;
 use crate::support::security::{Caller, Security};
@@ -53,8 +54,7 @@ pub struct Tables {
     pub(crate) settings: Arc<SettingsSync>,
     pub(crate) indexes: Arc<Indexes>,
     pub(crate) transactions: Arc<Transactions>,
-    /// When the cleanup's current run of failures began, and its last error.
-    pub(crate) cleanup_failure: Mutex<Option<(Instant, Error)>>,
+    pub(crate) sizes: Arc<Sizes>,
 }
 
 pub struct TableCall<'a> {

@@ -16,6 +16,7 @@ use starling_proto::trace::Trace;
 use starling_storage::{Store, StoreError};
 
 use super::Transactions;
+use crate::runtime::jobs::Job;
 use crate::runtime::lock;
 use crate::services::coordinator::{Absence, is_refused_for};
 
@@ -25,6 +26,8 @@ const MAX_PAUSE: Duration = Duration::from_secs(20);
 /// The pause after a pass, as a multiple of the time spent reading the index. Under load, those reads are slow, because
 /// they skip many deleted entries.
 const PAUSE_PER_READ: u32 = 100;
+/// The sweeper normally finishes an abandoned transaction much sooner.
+const STUCK: Duration = Duration::from_secs(30);
 const PAGE: usize = 256;
 const KEYS_AT_ONCE: usize = 16;
 
@@ -100,14 +103,27 @@ impl Transactions {
                 backlog.oldest = backlog.oldest.max(stuck.unwrap_or_default());
                 // Each stuck key can take a whole timeout, so a growing backlog is reported before the pass ends.
                 if backlog.keys > self.backlog().keys {
-                    *lock(&self.backlog) = backlog;
+                    self.report(backlog);
                 }
             }
             if after.is_none() {
-                *lock(&self.backlog) = backlog;
+                self.report(backlog);
                 return Ok(reading);
             }
         }
+    }
+
+    fn report(&self, backlog: Backlog) {
+        *lock(&self.backlog) = backlog;
+        let Backlog { keys, oldest } = backlog;
+        let cause = (oldest >= STUCK).then(|| {
+            format!(
+                "it cannot finish the transactions on {keys} of its keys, and the oldest began {} s ago: requests for keys \
+                 with their intents may fail",
+                oldest.as_secs()
+            )
+        });
+        self.cluster.jobs.report_obstacle(Job::TransactionSweep, cause);
     }
 
     /// Returns the age of the key's oldest attempt if the work fails.

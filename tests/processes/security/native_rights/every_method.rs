@@ -166,7 +166,7 @@ impl Right {
     fn of_control(request: &ControlRequest) -> Right {
         match request.name().strip_prefix("ControlService.").unwrap() {
             "whoami" | "oidc_login" | "layout" | "settings" | "time" | "former_cluster_ids" | "lacks_majority"
-            | "sync_bucket" | "index_definitions" => Right::Login,
+            | "sync_bucket" | "index_definitions" | "bucket_sizes" => Right::Login,
             // The reply has the refusals that depend on what changes. `overwriting.rs` tests them.
             "ensure_overwriting" => Right::Login,
             "change_settings" => Right::Settings,
@@ -196,7 +196,7 @@ impl Right {
             "accounts" | "export_accounts" | "change_access" | "create_access_key" | "link_region"
             | "unlink_region" | "region_tail" => Right::Admin,
             "mark_copied" | "drain_links" => Right::Write,
-            "drain_member" => Right::Node,
+            "drain_member" | "sample_sizes" => Right::Node,
             "link_drain" | "link_copied" | "link_upload" | "link_ship_upload" => Right::Replicate,
             "link_inventory" | "link_heartbeat" | "link_ship" | "link_offer" | "link_sums" | "link_survey"
             | "link_audit" | "link_filled" => Right::Replicate,

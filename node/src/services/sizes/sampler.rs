@@ -1,0 +1,208 @@
+//! Samples the buckets in this node's partitions, on demand and at most once a minute.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use starling_core::estimate::{Estimate, Part};
+use starling_core::kind::ValueKind;
+use starling_core::layout::Layout;
+use starling_core::name::{BucketName, BucketType, ObjectKey};
+use starling_core::object::Object;
+use starling_core::pacing::Urgency;
+use starling_core::report::Refusal;
+use starling_core::token::Partition;
+use starling_core::wall::WallTime;
+use starling_dynamodb::table::Table;
+use starling_dynamodb::value::Item;
+use starling_proto::control::{BucketSizes, SampleScope};
+use starling_proto::trace::Trace;
+use starling_storage::{Store, StoreError};
+use tokio::time::timeout;
+
+use crate::cluster::Cluster;
+use crate::local_store::listing::MAX_BUCKETS;
+use crate::runtime::lock;
+use crate::services::coordinator::Coordinator;
+
+const MAX_AGE: Duration = Duration::from_secs(60);
+/// A caller waits this long for a new sample, and otherwise gets the previous sample.
+const PATIENCE: Duration = Duration::from_millis(1500);
+/// A node is asked for one set of partitions at each place of the preference lists, for all buckets and for tables.
+const MAX_SAMPLES: usize = 16;
+
+pub struct Sampler {
+    cluster: Arc<Cluster>,
+    coordinator: Arc<Coordinator>,
+    /// The oldest sample is first.
+    samples: Mutex<VecDeque<Sample>>,
+    /// Held while a sample is taken.
+    sampling: Arc<tokio::sync::Mutex<()>>,
+}
+
+struct Sample {
+    scope: SampleScope,
+    began: Instant,
+    ended: Instant,
+    sizes: BucketSizes,
+}
+
+/// How the keys of one bucket are measured.
+#[derive(Clone)]
+struct Measure {
+    bucket: BucketName,
+    kind: ValueKind,
+    now: WallTime,
+    table: Option<Arc<Table>>,
+}
+
+/// The measure of each bucket that a sample has met. None if the bucket does not count.
+type Measures = BTreeMap<BucketName, Option<Measure>>;
+
+impl Sampler {
+    pub fn new(cluster: Arc<Cluster>, coordinator: Arc<Coordinator>) -> Arc<Sampler> {
+        Arc::new(Sampler { cluster, coordinator, samples: Mutex::default(), sampling: Arc::default() })
+    }
+
+    /// The sizes of the buckets in this scope. None until its first sample has ended.
+    pub async fn sizes(self: &Arc<Self>, scope: SampleScope) -> Option<BucketSizes> {
+        let _elapsed = timeout(PATIENCE, self.refresh(&scope)).await;
+        let samples = lock(&self.samples);
+        let sample = samples.iter().find(|sample| sample.scope == scope)?;
+        Some(BucketSizes { age: sample.began.elapsed(), ..sample.sizes.clone() })
+    }
+
+    /// The sample continues if the caller stops waiting.
+    async fn refresh(self: &Arc<Self>, scope: &SampleScope) {
+        let turn = Arc::clone(&self.sampling).lock_owned().await;
+        let is_fresh = |sample: &Sample| sample.scope == *scope && sample.ended.elapsed() < MAX_AGE;
+        if lock(&self.samples).iter().any(is_fresh) {
+            return;
+        }
+        let (this, scope) = (Arc::clone(self), scope.clone());
+        self.cluster.tasks.spawn_until_stopped(async move {
+            this.take_sample(scope).await;
+            drop(turn);
+        });
+        drop(self.sampling.lock().await);
+    }
+
+    async fn take_sample(&self, scope: SampleScope) {
+        let began = Instant::now();
+        let mut sizes = BucketSizes::default();
+        let mut measures = Measures::new();
+        for partition in &scope.partitions {
+            match self.estimate_partition(*partition, scope.only, &mut measures).await {
+                Ok(estimates) => {
+                    estimates.into_iter().for_each(|(bucket, it)| sizes.buckets.entry(bucket).or_default().add(&it));
+                }
+                Err(error) => {
+                    tracing::debug!(%partition, %error, "cannot estimate the sizes of buckets");
+                    sizes.missing.insert(*partition);
+                }
+            }
+        }
+        let mut samples = lock(&self.samples);
+        samples.retain(|sample| sample.scope != scope);
+        if samples.len() == MAX_SAMPLES {
+            samples.pop_front();
+        }
+        samples.push_back(Sample { scope, began, ended: Instant::now(), sizes });
+    }
+
+    async fn estimate_partition(
+        &self,
+        partition: Partition,
+        only: Option<BucketType>,
+        measures: &mut Measures,
+    ) -> Result<Vec<(BucketName, Estimate)>, StoreError> {
+        let layout = self.layout_with_copy_of(partition).ok_or(StoreError::Refused(Refusal::NotAMember))?;
+        let buckets = self.step(move |store| store.buckets_of(partition, only, MAX_BUCKETS + 1)).await?;
+        if buckets.len() > MAX_BUCKETS || measures.len() > MAX_BUCKETS {
+            return Err(StoreError::Refused(Refusal::TooLarge));
+        }
+        let mut estimates = Vec::new();
+        let mut large = Vec::new();
+        for bucket in buckets {
+            if !measures.contains_key(&bucket) {
+                measures.insert(bucket.clone(), self.measure_of(&layout, &bucket).await?);
+            }
+            let Some(measure) = measures[&bucket].clone() else { continue };
+            let read = move |store: &Store| {
+                let parts = |key: &ObjectKey, object: &Object| measure.parts(key, object);
+                Ok((store.tally_first(partition, &measure.bucket, &measure.prefix(), parts)?, measure))
+            };
+            match self.step(read).await? {
+                (first, measure) if first.is_full() => large.push((measure, first)),
+                (all, _) => estimates.push((bucket, Estimate::exact(all))),
+            }
+        }
+        if large.is_empty() {
+            return Ok(estimates);
+        }
+        let wanted = large.iter().map(|(measure, _)| (measure.bucket.clone(), measure.prefix())).collect();
+        let leaves = self.step(move |store| store.sample_leaves(partition, wanted)).await?;
+        for (measure, first) in large {
+            let bucket = measure.bucket.clone();
+            let keys = Vec::from_iter(leaves.keys_of(&bucket).iter().take(first.records_to_sample()).cloned());
+            let sampled = self.step(move |store| store.tally_keys(&keys, |key, it| measure.parts(key, it))).await?;
+            let estimate = leaves.estimate(&bucket, first, &sampled);
+            estimates.push((bucket, estimate));
+        }
+        Ok(estimates)
+    }
+
+    /// None unless this node is a primary of the partition, and has all its data.
+    fn layout_with_copy_of(&self, partition: Partition) -> Option<Arc<Layout>> {
+        let ring = self.cluster.serving_ring().ok()?;
+        let layout = ring.read();
+        let is_primary = u32::from(partition.0) < layout.partitions().get()
+            && layout.primaries(partition, layout.replicas()).any(|primary| primary == self.cluster.id());
+        (is_primary && !self.cluster.store.is_rebuilding(partition)).then(|| Arc::clone(layout))
+    }
+
+    /// None for an internal bucket, and for the items of a deleted table.
+    async fn measure_of(&self, layout: &Layout, bucket: &BucketName) -> Result<Option<Measure>, StoreError> {
+        let kind = ValueKind::of_bucket(layout, bucket);
+        let plain = Measure { bucket: bucket.clone(), kind, now: self.cluster.expiry_time().now, table: None };
+        if !bucket.properties().holds_items() {
+            return Ok((!bucket.is_internal()).then_some(plain));
+        }
+        let deadline = Instant::now() + self.cluster.config.request_timeout;
+        let request = self.coordinator.request(Trace::random(), deadline);
+        let request = request.map_err(|_| StoreError::Refused(Refusal::NotAMember))?;
+        let table = self.coordinator.table(&request, bucket).await;
+        let table = table.map_err(|_| StoreError::Refused(Refusal::DeadlinePassed))?;
+        Ok(table.is_some().then_some(Measure { table, ..plain }))
+    }
+
+    async fn step<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let _step = self.cluster.store.pacer.begin_step(Urgency::Routine).await;
+        self.cluster.store.read_objects(read).await
+    }
+}
+
+impl Measure {
+    fn prefix(&self) -> Vec<u8> {
+        self.table.as_ref().map(|table| table.id.key_prefix().to_vec()).unwrap_or_default()
+    }
+
+    /// The bytes of a key in each part of the bucket.
+    fn parts(&self, key: &ObjectKey, object: &Object) -> Vec<(Part, u64)> {
+        let values = object.present(self.kind, self.now);
+        match (values.first(), &self.table) {
+            (None, _) => Vec::new(),
+            (Some(_), None) => {
+                let bytes: usize = values.iter().map(|sibling| sibling.value.size()).sum();
+                vec![(None, (key.key().len() + bytes) as u64)]
+            }
+            (Some(sibling), Some(table)) => {
+                let item = sibling.value.bytes().and_then(|bytes| Item::parse(bytes).ok());
+                item.map(|item| table.sizes_of(&item)).unwrap_or_default()
+            }
+        }
+    }
+}

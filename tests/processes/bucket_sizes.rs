@@ -1,0 +1,65 @@
+//! The estimated keys and bytes of buckets.
+
+use serde_json::{Value, json};
+use starling_client::Bucket;
+use starling_core::name::{BucketName, BucketType};
+use starling_tests::{Cluster, Starling, eventually, level, list, short_or_soak};
+
+/// Each key has 10 bytes, and each value has 90.
+async fn fill(bucket: &Bucket, keys: std::ops::Range<u64>) {
+    let puts = bucket.put_many(keys.map(|n| (format!("g/{n:08}"), vec![b'v'; 90]))).each(|put| put.w(level("all")));
+    puts.await.into_iter().for_each(|put| drop(put.unwrap()));
+}
+
+/// Waits until no partition is missing.
+async fn complete_sizes(starling: &Starling) -> Vec<Value> {
+    eventually("all partitions are sampled", || async {
+        let sizes = starling.json(0, &["bucket", "list"])["sizes"].clone();
+        if sizes["missing_partitions"] == 0 { Ok(list(&sizes["buckets"]).to_vec()) } else { Err(sizes.to_string()) }
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_key_counts_once_while_any_of_its_primaries_is_up() {
+    let mut cluster = Cluster::start(3).await;
+    let client = cluster.patient_client().await;
+    let (carts, emptied) = (client.bucket("carts").unwrap(), client.bucket("emptied").unwrap());
+    fill(&carts, 0..300).await;
+    fill(&emptied, 0..1).await;
+    for bucket in [&carts, &emptied] {
+        bucket.delete("g/00000000").w(level("all")).await.unwrap();
+    }
+    let expected = [json!({ "bucket": "carts", "keys": 299, "bytes": 29_900, "accuracy": "exact" })];
+    let starling = Starling::of_node(&cluster, 1);
+    assert_eq!(complete_sizes(&starling).await, expected);
+    assert_eq!(list(&cluster.http(2).get("/v1/buckets?sizes=true").await.json()["sizes"]["buckets"]), expected);
+    assert_eq!(cluster.http(2).get("/v1/buckets").await.json()["sizes"], Value::Null);
+    cluster.kill(2);
+    cluster.kill(3);
+    assert_eq!(complete_sizes(&starling).await, expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bucket_whose_only_replicas_are_down_has_a_lower_bound() {
+    let one = starling_core::layout::BucketRules { replicas: Some(1.try_into().unwrap()), ..Default::default() };
+    let mut cluster = Cluster::start_with_buckets(3, [("cache".parse().unwrap(), one)].into()).await;
+    fill(&cluster.patient_client().await.bucket("cache").unwrap(), 0..300).await;
+    cluster.kill(3);
+    let sizes = complete_sizes(&Starling::of_node(&cluster, 1)).await;
+    assert!(sizes[0]["accuracy"] == "at_least" && sizes[0]["keys"].as_u64() < Some(300), "{sizes:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_group_is_estimated_within_a_tenth_from_a_fixed_number_of_leaves() {
+    let cluster = Cluster::start_without_anti_entropy(1).await;
+    let name = "readings".parse::<BucketName>().unwrap().with_type(BucketType::Ordered);
+    let keys = short_or_soak(10_000, 1_000_000);
+    fill(&cluster.patient_client().await.bucket_named(name), 0..keys).await;
+    let leaves_read = || cluster.http(1).metric("starling_tree_leaves_read_total");
+    let sizes = complete_sizes(&Starling::of(&cluster)).await;
+    assert_eq!(sizes[0]["accuracy"], "estimated");
+    assert!(sizes[0]["keys"].as_u64().unwrap().abs_diff(keys) < keys / 10, "{sizes:?}");
+    assert!(sizes[0]["bytes"].as_u64().unwrap().abs_diff(100 * keys) < 10 * keys, "{sizes:?}");
+    assert_eq!(leaves_read().await, 1024.0);
+}
