@@ -74,3 +74,4 @@ mod transactions;
 mod typed_commands;
 mod untrusted_input;
 mod upgrades;
+mod work_per_key;
