@@ -273,8 +273,11 @@ impl Retry {
         self.overloaded = None;
         self.is_costly = error.is_costly();
         match error {
-            AttemptError::Unreachable(reason) | AttemptError::NotServing(reason) | AttemptError::NotDone(reason) => {
-                self.can_retry(address, reason)
+            AttemptError::Unreachable(reason) | AttemptError::NotDone(reason) => self.can_retry(address, reason),
+            AttemptError::NotServing(reason) => {
+                // Only the next node of this round is free, so the budget still limits the rounds.
+                self.is_costly = self.round.waiting.is_empty();
+                self.can_retry(address, reason);
             }
             AttemptError::Overloaded { retry_after } => {
                 self.health = Some(Health::Serving);
