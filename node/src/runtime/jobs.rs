@@ -14,6 +14,7 @@ use crate::runtime::lock;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Job {
     Repair(RepairJob),
+    TombstoneGc,
     IndexBuild,
     TransactionSweep,
     TableCleanup,
@@ -40,7 +41,7 @@ impl Job {
         match self {
             // These jobs report only obstacles that need an operator.
             Job::IndexBuild | Job::TransactionSweep => Duration::ZERO,
-            Job::Repair(_) | Job::TableCleanup | Job::TableExpiry | Job::Census => HISTORY,
+            Job::Repair(_) | Job::TombstoneGc | Job::TableCleanup | Job::TableExpiry | Job::Census => HISTORY,
         }
     }
 }

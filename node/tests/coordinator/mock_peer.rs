@@ -45,6 +45,7 @@ pub enum Call {
     ForwardMany,
     List,
     LogEnd,
+    GcStep,
     /// The coordinator suspects that it is behind this peer.
     CatchUp,
 }
@@ -153,6 +154,10 @@ impl Script {
                 self.calls.push(Call::CatchUp);
                 let fences = partitions().all().map(|at| (at, GcFence(self.gc_round)));
                 Response::GcFences(Ok(fences.collect()).into())
+            }
+            // The peer agrees to remove no key.
+            Request::GcStep { .. } => {
+                Response::GcStep(self.accept(Call::GcStep, Epoch(self.epoch)).map(|()| BTreeSet::new()).into())
             }
             Request::LogEnd { request } => {
                 let end = LogEndReply { end: LOG_START.plus(self.log.len()), settings: Settings::default() };

@@ -1,10 +1,12 @@
-//! How a member that is no primary answers a round of tombstone GC (R11).
+//! How a member that is no primary answers a round of tombstone GC (R11), and what the leader of a stuck round reports.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use starling_core::name::ObjectKey;
 use starling_core::object::Value;
-use starling_core::report::Role;
+use starling_core::progress::HISTORY;
+use starling_core::report::{Refusal, Role};
 use starling_core::tombstone_gc::{GcFence, Round, RoundId};
 use starling_proto::peer::GcStep;
 
@@ -41,4 +43,28 @@ async fn a_member_does_not_agree_while_it_syncs_a_hint_from_before_its_promise()
     };
     let (stored, agreed) = tokio::join!(hint, round);
     assert_eq!((stored, agreed), (Ok(()), BTreeSet::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_running_member_that_fails_in_a_round_for_five_minutes_is_a_problem_until_it_answers() {
+    let node = TestNode::with(&[("reap_after", "10s")]).await;
+    let Placed { key, fallbacks, .. } = node.own_key();
+    let member = &fallbacks[0];
+    let problems_after = async |time| {
+        tokio::time::sleep(time).await;
+        Vec::from_iter(node.node.cluster.jobs.problems().into_values())
+    };
+    node.replicate(&key, &overwritten(&object("apples"), Value::Tombstone)).await;
+    member.script().refusal = Some(Refusal::StorageFailed);
+    tokio::spawn(Arc::clone(&node.node.tombstone_gc).lead_rounds());
+    assert_eq!(problems_after(HISTORY / 2).await, [""; 0]);
+    let problems = problems_after(HISTORY).await;
+    let start = format!("tombstone GC with {} keeps failing", node.node.cluster.name_of(member.id));
+    assert!(matches!(&problems[..], [problem] if problem.starts_with(&start)), "{problems:?}");
+    member.script().refusal = None;
+    assert_eq!(problems_after(HISTORY / 10).await, [""; 0]);
+
+    member.script().refusal = Some(Refusal::StorageFailed);
+    node.gossip(member, |peer| peer.alive = false);
+    assert_eq!(problems_after(HISTORY * 2).await, [""; 0], "a member that is down has a problem of its own");
 }

@@ -204,7 +204,7 @@ impl Health {
 
 fn kind_of(job: Job) -> Kind {
     match job {
-        Job::Repair(_) | Job::TableExpiry => Kind::FallingBehind,
+        Job::Repair(_) | Job::TombstoneGc | Job::TableExpiry => Kind::FallingBehind,
         Job::IndexBuild => Kind::IndexBuildStuck,
         Job::TransactionSweep => Kind::TransactionsStuck,
         Job::TableCleanup | Job::Census => Kind::TableCleanupStuck,

@@ -46,6 +46,7 @@ use crate::cluster::Cluster;
 use crate::cluster::link::peer_failure;
 use crate::local_store::store_failure;
 use crate::runtime::counters::Counters;
+use crate::runtime::jobs::Job;
 use crate::runtime::lock;
 use crate::services::coordinator::Coordinator;
 use crate::services::internal;
@@ -160,7 +161,10 @@ impl TombstoneGc {
             self.drain_for_interval(&mut search, &mut backlogs).await;
             // The clock has to be watched even while no round runs.
             self.expired();
-            let Ok(ring) = self.cluster.serving_ring() else { continue };
+            let Ok(ring) = self.cluster.serving_ring() else {
+                self.cluster.jobs.report_obstacle(Job::TombstoneGc, None);
+                continue;
+            };
             self.release_outdated(&ring).await;
             self.rounds.lock().retain(|_, round| round.leader.id().epoch == ring.epoch());
             // Start about one round for each partition, so that a round that removed nothing is not repeated at once.
@@ -175,7 +179,16 @@ impl TombstoneGc {
                     break;
                 }
             }
+            self.cluster.jobs.report_obstacle(Job::TombstoneGc, self.obstacle());
         }
+    }
+
+    /// A running member that fails in a round. A member that is down is reported as a problem of its own.
+    fn obstacle(&self) -> Option<String> {
+        let failures: Vec<_> = self.rounds.lock().values().flat_map(|round| round.failures.clone()).collect();
+        let view = self.cluster.view();
+        let (member, failure) = failures.into_iter().find(|(member, _)| view.is_alive(*member))?;
+        Some(format!("tombstone GC with {} keeps failing: {failure}", self.cluster.name_of(member)))
     }
 
     /// The tombstones and expired values in the partitions that this node leads, and what their GC waits for.
