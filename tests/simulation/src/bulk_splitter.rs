@@ -18,7 +18,7 @@ pub struct BulkSplitter {
 impl BulkSplitter {
     /// Returns a message for each key of a bulk message. Any other message is returned as it is.
     pub fn split(&mut self, message: Message) -> Vec<Message> {
-        let Message { from, to, call: Some(call), body } = message else { return vec![message] };
+        let Message { from, to, call: Some(call), trace, body } = message else { return vec![message] };
         let bodies = match body {
             Body::PeerRequest(Peer::ReadMany { request }) => {
                 self.requests(call, request, |read| Body::PeerRequest(Peer::Read { request: read.into() }))
@@ -57,9 +57,9 @@ impl BulkSplitter {
             Body::Rejected(reason) if self.unanswered.contains_key(&call) => {
                 (0..self.answered(call)).map(|_| Body::Rejected(reason.clone())).collect()
             }
-            body => return vec![Message { from, to, call: Some(call), body }],
+            body => return vec![Message { from, to, call: Some(call), trace, body }],
         };
-        let single = |(item, body)| Message { from, to, call: Some(CallId { item: Some(item), ..call }), body };
+        let single = |(item, body)| Message { from, to, call: Some(CallId { item: Some(item), ..call }), trace, body };
         bodies.into_iter().enumerate().map(single).collect()
     }
 

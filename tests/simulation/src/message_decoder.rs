@@ -11,6 +11,7 @@ use starling_proto::control::ControlRequest;
 use starling_proto::data::{DataServiceRequest, DataServiceResponse};
 use starling_proto::hello::{Class, Hello, Reply};
 use starling_proto::peer::{PeerServiceRequest, PeerServiceResponse};
+use tarpc::trace::TraceId;
 use tarpc::{ClientMessage, Response};
 
 use crate::kernel::network::HostId;
@@ -27,6 +28,8 @@ pub struct Message {
     pub to: HostId,
     /// The call to which the message belongs. `None` for the handshake.
     pub call: Option<CallId>,
+    /// Only a request has one. All calls that serve one request of a client share it.
+    pub trace: Option<TraceId>,
     pub body: Body,
 }
 
@@ -135,11 +138,14 @@ impl Connection {
         let body = buffer.next()?;
         let is_handshake = !std::mem::replace(&mut buffer.handshake_done, true);
         let size = body.len() + if is_handshake { HELLO_HEADER } else { FRAME_HEADER };
-        let (number, body) =
-            if is_handshake { (None, self.handshake(from_dialer, &body)) } else { self.call(from_dialer, &body) };
+        let Decoded { number, trace, body } = if is_handshake {
+            Decoded { number: None, trace: None, body: self.handshake(from_dialer, &body) }
+        } else {
+            self.call(from_dialer, &body)
+        };
         let (from, to) = if from_dialer { (self.dialer, self.acceptor) } else { (self.acceptor, self.dialer) };
         let call = number.map(|number| CallId { connection: self.id, number, item: None });
-        Some((Message { from, to, call, body }, size))
+        Some((Message { from, to, call, trace, body }, size))
     }
 
     fn handshake(&mut self, from_dialer: bool, body: &[u8]) -> Body {
@@ -151,7 +157,7 @@ impl Connection {
         Body::Hello { connection: self.id, hello }
     }
 
-    fn call(&self, from_dialer: bool, body: &[u8]) -> (Option<u64>, Body) {
+    fn call(&self, from_dialer: bool, body: &[u8]) -> Decoded {
         match (self.class.expect("the hello comes first"), from_dialer) {
             (Class::Peer | Class::Bulk, true) => request(body, Body::PeerRequest),
             (Class::Peer | Class::Bulk, false) => response(body, Body::PeerResponse),
@@ -163,21 +169,32 @@ impl Connection {
     }
 }
 
-fn request<T: DeserializeOwned>(body: &[u8], wrap: impl FnOnce(T) -> Body) -> (Option<u64>, Body) {
+struct Decoded {
+    /// The number of the call on its connection.
+    number: Option<u64>,
+    trace: Option<TraceId>,
+    body: Body,
+}
+
+fn request<T: DeserializeOwned>(body: &[u8], wrap: impl FnOnce(T) -> Body) -> Decoded {
     match decode::<ClientMessage<T>>(body) {
-        ClientMessage::Request(request) => (Some(request.id), wrap(request.message)),
-        ClientMessage::Cancel { request_id, .. } => (Some(request_id), Body::Cancelled),
-        _ => (None, Body::Cancelled),
+        ClientMessage::Request(request) => {
+            Decoded { number: Some(request.id), trace: Some(*request.context.trace_id()), body: wrap(request.message) }
+        }
+        ClientMessage::Cancel { request_id, .. } => {
+            Decoded { number: Some(request_id), trace: None, body: Body::Cancelled }
+        }
+        _ => Decoded { number: None, trace: None, body: Body::Cancelled },
     }
 }
 
-fn response<T: DeserializeOwned>(body: &[u8], wrap: impl FnOnce(T) -> Body) -> (Option<u64>, Body) {
+fn response<T: DeserializeOwned>(body: &[u8], wrap: impl FnOnce(T) -> Body) -> Decoded {
     let response: Response<T> = decode(body);
     let body = match response.message {
         Ok(message) => wrap(message),
         Err(error) => Body::Rejected(error.to_string()),
     };
-    (Some(response.request_id), body)
+    Decoded { number: Some(response.request_id), trace: None, body }
 }
 
 fn decode<T: DeserializeOwned>(body: &[u8]) -> T {

@@ -1,7 +1,7 @@
 //! How much each service may send per node and second, in any phase. A bound grows with the cluster only if the service's
 //! job involves every member.
 
-use super::traffic::{CONNECT, GOSSIP, Rates};
+use super::traffic::{CONNECT, GOSSIP, Rates, SCAN_PING};
 
 pub struct Service {
     pub name: &'static str,
@@ -20,7 +20,7 @@ struct Bound {
 }
 
 /// The last service also has all kinds that are not listed, so a new kind of call is bounded too.
-pub const SERVICES: [Service; 10] = [
+pub const SERVICES: [Service; 11] = [
     // Each digest lists all nodes.
     Service { name: "gossip", kinds: &[GOSSIP], mean: fixed(60), busiest: fixed(80), bytes: linear(10_000, 2_000) },
     // Each connection is checked once a second, and each peer is a witness (R34).
@@ -30,6 +30,14 @@ pub const SERVICES: [Service; 10] = [
         mean: linear(0, 6),
         busiest: linear(10, 7),
         bytes: linear(1_000, 400),
+    },
+    // Each page pings each member once (R56). The busiest node serves up to three pages a second.
+    Service {
+        name: "pings of scans",
+        kinds: &[SCAN_PING],
+        mean: linear(5, 1),
+        busiest: linear(10, 3),
+        bytes: linear(1_000, 100),
     },
     // A node that starts connects to each member, and fetches its settings.
     Service {

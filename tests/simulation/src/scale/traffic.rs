@@ -1,10 +1,11 @@
 //! Counts what each node sends. A reply or a cancellation has the kind of its call.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
 use tarpc::RequestName as _;
+use tarpc::trace::TraceId;
 
 use crate::kernel::network::HostId;
 use crate::kernel::time;
@@ -14,6 +15,8 @@ use crate::scenario::ScalePhase;
 pub const GOSSIP: &str = "gossip";
 /// Attempts to connect, and handshakes.
 pub const CONNECT: &str = "connect";
+/// A `clock` call for a page of a scan. All other `clock` calls are heartbeats.
+pub const SCAN_PING: &str = "scan_ping";
 
 /// What the nodes have sent, by phase, kind and node.
 #[derive(Default, Serialize, Deserialize)]
@@ -70,6 +73,8 @@ struct State {
     traffic: Traffic,
     /// The kind of each call.
     calls: BTreeMap<CallId, String>,
+    /// The traces of the requests that ping members.
+    scans: HashSet<TraceId>,
 }
 
 impl TrafficCounter {
@@ -78,7 +83,7 @@ impl TrafficCounter {
     }
 
     pub fn count_message(&self, message: &Message, bytes: usize) {
-        let kind = message.call.and_then(|call| self.kind_of(call, &message.body));
+        let kind = message.call.and_then(|call| self.kind_of(call, message));
         self.count(message.from, kind.as_deref().unwrap_or(CONNECT), bytes);
     }
 
@@ -98,9 +103,9 @@ impl TrafficCounter {
         std::mem::take(&mut self.lock().traffic)
     }
 
-    fn kind_of(&self, call: CallId, body: &Body) -> Option<String> {
-        let calls = &mut self.lock().calls;
-        let kind = match body {
+    fn kind_of(&self, call: CallId, message: &Message) -> Option<String> {
+        let State { calls, scans, .. } = &mut *self.lock();
+        let mut kind = match &message.body {
             Body::PeerRequest(request) => request.name().replace("PeerService.", ""),
             Body::ClientRequest(request) => request.name().replace("DataService", "client"),
             Body::ControlRequest(request) => request.name().replace("ControlService", "control"),
@@ -114,6 +119,11 @@ impl TrafficCounter {
             }
             Body::Hello { .. } | Body::HelloReply { .. } => return None,
         };
+        match (kind.as_str(), message.trace) {
+            ("client.scan" | "client.feed", Some(trace)) => scans.extend([trace]),
+            ("clock", Some(trace)) if scans.contains(&trace) => SCAN_PING.clone_into(&mut kind),
+            _ => {}
+        }
         calls.insert(call, kind.clone());
         Some(kind)
     }
