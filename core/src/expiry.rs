@@ -21,7 +21,8 @@
 //!   the next write adds a sibling, and other nodes still show the hidden value. Values that were written since the
 //!   node started are an exception. The node has measured their whole TTL, so its contexts cover them once they have
 //!   expired, and they do not pile up as siblings. They belong to new histories (R3), so a context can cover them
-//!   without covering the older values.
+//!   without covering the older values. If a context cannot cover a live value without a hidden one, the node refuses
+//!   the read, because a delete with that context would leave the live value.
 //! - **New values.** A value can be lost if a wrong clock sets its expiry time. So a node sets an expiry time only if
 //!   its own clock agrees with the common time ([`ExpiryTime::own_error`]). If only two clocks are known and they
 //!   differ, neither node knows which one is right. A node that is alone sets expiry times by its own clock, because it

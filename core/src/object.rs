@@ -218,6 +218,16 @@ impl Object {
         self.seen_up_to(clock)
     }
 
+    /// Whether [`Object::seen_at`] covers all live siblings.
+    pub fn is_fully_seen_at(&self, time: &ExpiryTime) -> bool {
+        if time.is_confirmed() {
+            return true;
+        }
+        let seen = self.seen_at(time).clock;
+        let now = time.for_siblings_of(self).now;
+        self.siblings().iter().filter(|sibling| sibling.is_live(now)).all(|sibling| seen.covers(&sibling.dot))
+    }
+
     fn seen_up_to(&self, clock: Clock) -> CausalContext {
         let mut requests = self.0.requests.clone();
         for sibling in self.siblings() {

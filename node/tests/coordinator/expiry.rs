@@ -7,7 +7,7 @@ use starling_proto::data::{Expiry, PutRequest, RequestError, Ttl};
 
 use crate::clock::ms;
 use crate::conditions::if_absent;
-use crate::test_node::{NOON, SESSIONS, TestNode, delete, object, overwritten, put};
+use crate::test_node::{NOON, SESSIONS, TestNode, delete, get, live, object, overwritten, put, siblings_of};
 
 const CLOCK_DRIFT: Result<(), RequestError> = Err(RequestError::Refused(Refusal::ClockDrift));
 
@@ -72,4 +72,14 @@ async fn a_value_that_only_the_own_clock_calls_expired_does_not_make_a_key_absen
     assert_eq!(node.write(if_absent(put(&key, "pears"))).await.map(drop), CLOCK_DRIFT);
     node.be_ahead(ms(0)).await;
     assert!(node.write(if_absent(put(&key, "pears"))).await.is_ok(), "the clocks of the peers agree");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_alone_refuses_a_read_whose_context_would_not_cover_a_live_value() {
+    let node = TestNode::start().await;
+    let key = node.own_key().key;
+    node.replicate(&key, &siblings_of([live("apples").expiring_at(NOON), live("pears")])).await;
+    assert_eq!(node.read(get(&key)).await.map(drop), CLOCK_DRIFT);
+    node.be_ahead(ms(0)).await;
+    assert_eq!(node.values(&key).await, ["pears"], "the clocks of the peers agree");
 }

@@ -10,13 +10,13 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
 use starling_core::change::Change;
 use starling_core::coordinate::{self, ObjectLimits};
-use starling_core::dot_generator::{DotGenerator, TrustedCounters};
+use starling_core::dot_generator::{DotGenerator, OwnCounter, TrustedCounters};
 use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, ClusterId, DirectoryId, NodeId, RequestId, Run};
 use starling_core::kind::ValueKind;
 use starling_core::layout::{BucketRules, FirstLayout, Layout, Member};
 use starling_core::name::ObjectKey;
-use starling_core::object::{Object, SiblingMode, Value};
+use starling_core::object::{CausalContext, Object, SiblingMode, Value};
 use starling_core::quorum::ReplicaCount;
 use starling_core::report::Role;
 use starling_core::ring::{LogDecree, Ring};
@@ -296,9 +296,21 @@ pub fn object(value: &str) -> Object {
 
 /// The object after a write that another node has coordinated.
 pub fn overwritten(before: &Object, value: Value) -> Object {
+    written(before, before.seen(), value, &mut None)
+}
+
+/// The object after another node has written each value without a context, all in one history.
+pub fn siblings_of(values: impl IntoIterator<Item = Value>) -> Object {
+    let mut counter = None;
+    values
+        .into_iter()
+        .fold(Object::default(), |before, value| written(&before, CausalContext::default(), value, &mut counter))
+}
+
+fn written(before: &Object, seen: CausalContext, value: Value, counter: &mut Option<OwnCounter>) -> Object {
     let write = coordinate::Mutation {
         value,
-        seen: before.seen(),
+        seen,
         request: RequestId(rand::random()),
         condition: None,
         kind: ValueKind::Siblings,
@@ -310,8 +322,8 @@ pub fn overwritten(before: &Object, value: Value) -> Object {
         fresh_birth: Birth(rand::random()),
     };
     let minter = DotGenerator { directory: DirectoryId(102), run: 1, trusted: TrustedCounters::OfThisRun };
-    let (mut after, limits) = (before.clone(), ObjectLimits { siblings: 1, bytes: 1 << 20 });
-    coordinate::coordinate(&mut after, &mut None, write, &minter, &limits).unwrap();
+    let (mut after, limits) = (before.clone(), ObjectLimits { siblings: 2, bytes: 1 << 20 });
+    coordinate::coordinate(&mut after, counter, write, &minter, &limits).unwrap();
     after
 }
 
