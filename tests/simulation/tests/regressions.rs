@@ -97,3 +97,13 @@ fn a_new_client_falls_back_to_the_seed_that_has_answered_it() {
 fn a_scan_finds_a_member_although_the_first_two_nodes_have_just_left() {
     assert!(passes(&["--ordered", "--indexes", "--strict", "--seed=961116"]));
 }
+
+#[test]
+fn a_node_that_is_alone_shows_no_value_that_its_context_cannot_cover() {
+    assert!(passes(&["--ordered", "--indexes", "--seed=2000030"]));
+}
+
+#[test]
+fn the_witness_forgets_the_gc_promises_that_a_rollback_has_undone() {
+    assert!(passes(&["--ordered", "--indexes", "--seed=2000046"]));
+}

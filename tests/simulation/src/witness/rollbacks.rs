@@ -13,6 +13,7 @@ use starling_storage::Identity;
 
 use super::ledger::CurrentDots;
 use super::ring_log::RingLog;
+use super::tombstones::Unmarked;
 use super::{Clocks, DiskMirror, Invariant, Witness};
 use crate::kernel::network::HostId;
 use crate::kernel::time::{self, SimTime};
@@ -28,6 +29,7 @@ pub struct ClusterState {
     confirmed_drops: BTreeMap<(usize, ObjectKey), Clock>,
     acknowledged: BTreeMap<ObjectKey, BTreeMap<RequestId, usize>>,
     removed_here: Clocks,
+    unmarked: Unmarked,
     /// None in a region, whose undone writes can live on in other regions.
     dots: Option<CurrentDots>,
 }
@@ -42,6 +44,7 @@ impl Witness {
             confirmed_drops: self.confirmed_drops.clone(),
             acknowledged: self.acknowledged.clone(),
             removed_here: self.removed_here.clone(),
+            unmarked: self.unmarked.clone(),
             dots: self.names.region().is_none().then(|| self.ledger().current_dots()),
         }
     }
@@ -71,21 +74,24 @@ impl Witness {
             confirmed_drops: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
             removed_here: BTreeMap::new(),
+            unmarked: BTreeMap::new(),
             dots: None,
         });
         (self.identities, self.is_outdated) = (identities, false);
     }
 
     fn return_to(&mut self, state: ClusterState) {
-        let ClusterState { at: _, ring_log, held_at_layout, disks, confirmed_drops, acknowledged, removed_here, dots } =
-            state;
-        self.ring_log.return_to(ring_log);
-        (self.held_at_layout, self.disks) = (held_at_layout, disks);
-        (self.confirmed_drops, self.acknowledged, self.removed_here) = (confirmed_drops, acknowledged, removed_here);
+        self.ring_log.return_to(state.ring_log);
+        self.held_at_layout = state.held_at_layout;
+        self.disks = state.disks;
+        self.confirmed_drops = state.confirmed_drops;
+        self.acknowledged = state.acknowledged;
+        self.removed_here = state.removed_here;
+        self.unmarked = state.unmarked;
         self.pending_calls.clear();
         self.index_calls.clear();
         self.strict.cluster_rolled_back();
-        if let Some(dots) = dots {
+        if let Some(dots) = state.dots {
             self.ledger().return_to(dots);
         }
     }
