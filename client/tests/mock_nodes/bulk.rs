@@ -168,6 +168,13 @@ async fn a_lost_call_costs_one_retry_and_leaves_the_outcome_of_a_refused_key_unk
 }
 
 #[tokio::test]
+async fn the_retry_budget_limits_the_rounds_over_nodes_that_do_not_serve() {
+    let cluster = cluster(1, PATIENCE, |_, _| Some(Err(RequestError::NotServing("it is drained".to_owned())))).await;
+    let results = cluster.puts(2).await;
+    assert!(results.iter().all(|result| matches!(result, Err(ClientError::RetriesSpent { .. }))), "{results:?}");
+}
+
+#[tokio::test]
 async fn each_key_keeps_its_deadline() {
     let cluster = cluster(1, PATIENCE, |number, call| accept(number, call).filter(|_| call.keys[0].key() != "0")).await;
     let mut timeouts = [Duration::from_millis(200), PATIENCE, PATIENCE].into_iter();

@@ -73,6 +73,14 @@ impl<Q: BulkRequest> Entry<Q> {
         }
     }
 
+    /// Whether the round has no further node after the attempt at this one.
+    pub fn ends_round_at(&self, address: &str) -> bool {
+        match &self.retrying {
+            Some(retrying) => retrying.retry.untried().next().is_none(),
+            None => self.candidates().iter().all(|candidate| candidate == address),
+        }
+    }
+
     /// Records the failure of the attempt that began at `began`.
     pub fn failed(&mut self, address: &str, began: Instant, error: AttemptError, allowance: RetryBudget) {
         if !matches!(error, AttemptError::Unreachable(_)) {

@@ -184,7 +184,7 @@ impl<Q: BulkRequest> Queues<Q> {
         }
         let Batch { address, entries, began, .. } = batch;
         *self.sent.get_mut(&address).expect("the batch was counted when it was sent") -= entries.len();
-        let allowance = allowance(&entries[0].client.router, &attempts);
+        let allowance = allowance(&address, &entries, &attempts);
         let (is_partial, mut entries, mut failed) = (!attempts.is_empty(), entries.into_iter(), Vec::new());
         for (attempt, mut entry) in attempts.into_iter().zip(&mut entries) {
             match attempt {
@@ -251,12 +251,15 @@ impl<Q: BulkRequest> Lane<Q> {
 
 /// Pays for the retries after a call. The call costs one retry, however many requests it had. A retry after overload is
 /// free, because the window shrinks instead.
-fn allowance<T>(router: &Router, attempts: &Attempts<T>) -> RetryBudget {
-    let is_charged = |error: &AttemptError| {
-        error.is_costly() && !matches!(error, AttemptError::Overloaded { .. } | AttemptError::Final(_))
+fn allowance<Q: BulkRequest>(address: &str, entries: &[Box<Entry<Q>>], attempts: &Attempts<Q::Reply>) -> RetryBudget {
+    let is_charged = |entry: &Entry<Q>, error: &AttemptError| match error {
+        AttemptError::Overloaded { .. } | AttemptError::Final(_) => false,
+        AttemptError::NotServing(_) => entry.ends_round_at(address),
+        error => error.is_costly(),
     };
-    match attempts.iter().any(|attempt| attempt.as_ref().is_err_and(is_charged)) {
-        true => lock(&router.budget).split_off_one(),
+    let mut outcomes = entries.iter().zip(attempts);
+    match outcomes.any(|(entry, attempt)| attempt.as_ref().is_err_and(|error| is_charged(entry, error))) {
+        true => lock(&entries[0].client.router.budget).split_off_one(),
         false => RetryBudget::ONE_RETRY,
     }
 }
