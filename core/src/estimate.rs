@@ -157,7 +157,7 @@ impl LeafSample {
         // Both counts get one more hit, because a sample without hits does not prove that there are no keys.
         let of_leaves = (leaves + 1.0) * keys_per_leaf * (keys_per_leaf - 1.0) * live_share.powi(2);
         let of_records = (live + 1.0) * keys_per_record * (keys_per_record - 1.0) * (1.0 - live_share);
-        // Even without these errors, the mean size comes from a sample.
+        // The variance is at least 1 if any record was left unread, because the mean size then comes from a sample.
         let variance = ((of_leaves + of_records) as u64).max(u64::from(keys_per_record > 1.0));
         let scaled = sampled.sizes.iter().map(|(part, size)| (*part, size.scaled(keys_per_record))).collect();
         Estimate { scaled, counted: first.sizes, variance, is_partial: false }
@@ -168,6 +168,11 @@ impl Estimate {
     /// For a bucket whose records were all read.
     pub fn exact(all: Tally) -> Estimate {
         Estimate { counted: all.sizes.clone(), scaled: all.sizes, variance: 0, is_partial: false }
+    }
+
+    /// For a bucket whose records cannot be measured.
+    pub fn unknown() -> Estimate {
+        Estimate { is_partial: true, ..Estimate::default() }
     }
 
     /// Adds the estimate of other partitions.

@@ -1,9 +1,13 @@
 //! The estimated keys and bytes of buckets.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 use starling_client::Bucket;
 use starling_core::name::{BucketName, BucketType};
-use starling_tests::{Cluster, Starling, eventually, level, list, short_or_soak};
+use starling_tests::{Cluster, Starling, eventually, level, list, previous_release, short_or_soak};
+
+use crate::tables::{create_table, put_item};
 
 /// Each key has 10 bytes, and each value has 90.
 async fn fill(bucket: &Bucket, keys: std::ops::Range<u64>) {
@@ -38,6 +42,52 @@ async fn each_key_counts_once_while_any_of_its_primaries_is_up() {
     cluster.kill(2);
     cluster.kill(3);
     assert_eq!(complete_sizes(&starling).await, expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_without_a_readable_definition_hides_no_other_bucket() {
+    let mut cluster = Cluster::start(3).await;
+    let client = cluster.patient_client().await;
+    fill(&client.bucket("carts").unwrap(), 0..300).await;
+    create_table(&client, "orders", &[("id", "N")]).await;
+    for id in 0..20 {
+        put_item(&client, "orders", json!({ "id": { "N": id.to_string() } })).await;
+    }
+    cluster.kill_all();
+    cluster.restart(1).await;
+    let sizes = complete_sizes(&Starling::of_node(&cluster, 1)).await;
+    let shown: Vec<_> = sizes.iter().map(|size| json!([size["bucket"], size["keys"], size["accuracy"]])).collect();
+    assert_eq!(shown, [json!(["carts", 300, "exact"]), json!(["orders", 0, "at_least"])]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expired_strict_key_does_not_count() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.patient_client().await;
+    let (sessions, clock) = (client.strict("sessions").unwrap(), client.bucket("clock").unwrap());
+    sessions.put("kept", "v").await.unwrap();
+    // A strict read would delete the expired key, so a later plain key shows when it has expired.
+    for bucket in [&sessions, &clock] {
+        bucket.put("brief", "v").ttl(Duration::from_secs(1)).await.unwrap();
+    }
+    eventually("the keys have expired", || async {
+        if clock.get("brief").await.unwrap().is_found() { Err("the key is live".to_owned()) } else { Ok(()) }
+    })
+    .await;
+    let sizes = complete_sizes(&Starling::of(&cluster)).await;
+    assert!(sizes.len() == 1 && sizes[0]["keys"] == 1, "{sizes:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upgraded_primary_counts_the_partitions_of_older_primaries() {
+    let Some(previous_release) = previous_release() else { return };
+    let mut cluster = Cluster::start_build(3, previous_release).await;
+    fill(&cluster.patient_client().await.bucket("carts").unwrap(), 0..300).await;
+    cluster.set_build(None);
+    cluster.stop(1);
+    cluster.restart(1).await;
+    let sizes = complete_sizes(&Starling::of_node(&cluster, 1)).await;
+    assert_eq!(sizes, [json!({ "bucket": "carts", "keys": 300, "bytes": 30_000, "accuracy": "exact" })]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -92,7 +92,9 @@ fn show_sizes(sizes: &SizesReport, page: &mut Page) {
     page.prose(format!("{found} {when} ago; nodes take a new sample at most once a minute"));
     if sizes.missing_partitions > 0 {
         let missing = plural(sizes.missing_partitions, "partition");
-        page.prose(format!("the sample lacks {missing}, whose primaries are down or still sampling"));
+        page.prose(format!(
+            "the sample lacks {missing}, whose primaries are down, are still sampling, or hold over 10,000 buckets"
+        ));
     }
 }
 

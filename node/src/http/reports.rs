@@ -46,7 +46,8 @@ pub async fn buckets(State(api): State<Arc<Api>>, Extension(who): Extension<Auth
     let (ring, rights) = (known_ring(&api)?, api.node.security.rights(&who.caller));
     let layout = ring.read().with_rules_of(|bucket| rights.sees(bucket));
     let settings = api.node.cluster.store.settings().only_of(|bucket| rights.sees(bucket));
-    let sizes = if wants_sizes { api.node.sizes.of_cluster(None).await.ok() } else { None };
+    let sizes =
+        if wants_sizes { Some(api.node.sizes.of_cluster().await.map_err(HttpError::unavailable)?) } else { None };
     let sizes = sizes.map(|sizes| SizesReport::new(&sizes, |bucket| rights.allows(&Need::List(bucket.clone()))));
     Ok(json(&BucketsReport { sizes, ..BucketsReport::new(&layout, &settings, &Names::of_layout(&layout)) }))
 }

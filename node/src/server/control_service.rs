@@ -251,7 +251,7 @@ impl ControlService for Control {
     }
 
     async fn bucket_sizes(self) -> Result<BucketSizes, ControlError> {
-        let mut sizes = self.node.sizes.of_cluster(None).await?;
+        let mut sizes = self.node.sizes.of_cluster().await?;
         let rights = self.rights();
         sizes.buckets.retain(|bucket, _| self.types.include(bucket) && rights.allows(&Need::List(bucket.clone())));
         Ok(sizes)

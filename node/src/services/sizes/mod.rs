@@ -13,9 +13,9 @@ use futures::future::join_all;
 use starling_core::ids::NodeId;
 use starling_core::layout::Layout;
 use starling_core::name::{BucketName, BucketType};
-use starling_core::report::Failure;
 use starling_core::token::Partition;
 use starling_proto::call_within;
+use starling_proto::calls::not_understood;
 use starling_proto::control::{BucketSizes, ControlError, SIZES_TIMEOUT, SampleScope, call};
 use tokio::time::{Instant, timeout_at};
 
@@ -33,28 +33,55 @@ pub struct Sizes {
     pub sampler: Arc<Sampler>,
 }
 
+struct Gathered {
+    sizes: BucketSizes,
+    has_older_primary: bool,
+}
+
+#[derive(PartialEq, Eq)]
+enum NoSample {
+    Silent,
+    /// The member's release does not know the call.
+    TooOld,
+}
+
 impl Sizes {
     pub fn new(cluster: Arc<Cluster>, coordinator: Arc<Coordinator>) -> Arc<Sizes> {
         Arc::new(Sizes { sampler: Sampler::new(Arc::clone(&cluster), coordinator), cluster })
     }
 
-    /// The sizes of all buckets, or of those of one type, from the primaries' last samples.
+    /// The sizes of all buckets, from the primaries' last samples.
     ///
     /// # Errors
     /// [`ControlError::Invalid`] if this node does not serve, or there are too many buckets.
-    pub async fn of_cluster(&self, only: Option<BucketType>) -> Result<BucketSizes, ControlError> {
+    pub async fn of_cluster(&self) -> Result<BucketSizes, ControlError> {
+        Ok(self.gather(None).await?.sizes)
+    }
+
+    /// The sizes of all tables. None while a rolling upgrade has left some partition without an upgraded primary.
+    ///
+    /// # Errors
+    /// As for [`Sizes::of_cluster`].
+    pub async fn of_tables(&self) -> Result<Option<BucketSizes>, ControlError> {
+        let Gathered { sizes, has_older_primary } = self.gather(Some(BucketType::Tables)).await?;
+        Ok((sizes.missing.is_empty() || !has_older_primary).then_some(sizes))
+    }
+
+    async fn gather(&self, only: Option<BucketType>) -> Result<Gathered, ControlError> {
         let ring = self.cluster.serving_ring().map_err(|not| ControlError::Invalid(not.reason))?;
         let layout = ring.read();
         let deadline = Instant::now() + SIZES_TIMEOUT;
         let mut sum = BucketSizes { missing: layout.partitions().all().collect(), ..BucketSizes::default() };
         let mut unassigned = sum.missing.clone();
         let mut last_place = 0;
+        let mut has_older_primary = false;
         for place in 0..layout.replicas().get() {
             let shares = self.shares(layout, &unassigned, place);
             let asked = shares
                 .iter()
                 .map(|(node, share)| self.ask(*node, SampleScope { partitions: share.clone(), only }, deadline));
             let replies = join_all(asked).await;
+            has_older_primary |= replies.contains(&Err(NoSample::TooOld));
             for (share, reply) in shares.values().zip(replies) {
                 let Ok(reply) = reply else { continue };
                 // A primary without a result is still sampling, so the next primary would not be faster.
@@ -75,9 +102,9 @@ impl Sizes {
             sum.buckets.entry(bucket.clone()).or_default();
         }
         for (bucket, estimate) in &mut sum.buckets {
-            estimate.is_partial = !sum.missing.is_empty() || lacks_copies(bucket);
+            estimate.is_partial |= !sum.missing.is_empty() || lacks_copies(bucket);
         }
-        Ok(sum)
+        Ok(Gathered { sizes: sum, has_older_primary })
     }
 
     /// Gives each partition to its primary at this place of the preference list, if that primary is available.
@@ -97,16 +124,22 @@ impl Sizes {
         shares
     }
 
-    /// The reply of [`Sampler::sizes`]. A member that is too old for the call counts as silent.
-    async fn ask(&self, member: NodeId, scope: SampleScope, deadline: Instant) -> Result<Option<BucketSizes>, Failure> {
+    /// The reply of [`Sampler::sizes`].
+    async fn ask(
+        &self,
+        member: NodeId,
+        scope: SampleScope,
+        deadline: Instant,
+    ) -> Result<Option<BucketSizes>, NoSample> {
         let ask = async {
             if member == self.cluster.id() {
                 return Ok(self.sampler.sizes(scope).await);
             }
-            let (control, _) = self.cluster.control_of(member).await.ok_or(Failure::Unreachable)?;
-            control.ask(call_within(CALL_TIMEOUT), &call::sample_sizes(scope)).await.map_err(|_| Failure::NoAnswer)
+            let (control, _) = self.cluster.control_of(member).await.ok_or(NoSample::Silent)?;
+            let reply = control.ask(call_within(CALL_TIMEOUT), &call::sample_sizes(scope)).await;
+            reply.map_err(|error| if not_understood(&error).is_some() { NoSample::TooOld } else { NoSample::Silent })
         };
-        timeout_at(deadline.min(Instant::now() + CALL_TIMEOUT), ask).await.unwrap_or(Err(Failure::NoAnswer))
+        timeout_at(deadline.min(Instant::now() + CALL_TIMEOUT), ask).await.unwrap_or(Err(NoSample::Silent))
     }
 }
 

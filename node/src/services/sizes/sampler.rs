@@ -11,6 +11,7 @@ use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::object::Object;
 use starling_core::pacing::Urgency;
 use starling_core::report::Refusal;
+use starling_core::strict::Register;
 use starling_core::token::Partition;
 use starling_core::wall::WallTime;
 use starling_dynamodb::table::Table;
@@ -26,6 +27,8 @@ use crate::runtime::lock;
 use crate::services::coordinator::Coordinator;
 
 const MAX_AGE: Duration = Duration::from_secs(60);
+/// A sample is also kept for this multiple of its duration, so that thousands of large buckets cannot keep a node sampling.
+const AGE_PER_DURATION: u32 = 10;
 /// A caller waits this long for a new sample, and otherwise gets the previous sample.
 const PATIENCE: Duration = Duration::from_millis(1500);
 /// A node is asked for one set of partitions at each place of the preference lists, for all buckets and for tables.
@@ -56,8 +59,18 @@ struct Measure {
     table: Option<Arc<Table>>,
 }
 
-/// The measure of each bucket that a sample has met. None if the bucket does not count.
-type Measures = BTreeMap<BucketName, Option<Measure>>;
+/// How a sample treats a bucket.
+#[derive(Clone)]
+enum Treatment {
+    Measure(Measure),
+    /// An internal bucket, or the items of a deleted table.
+    Ignore,
+    /// A table whose entry in the catalog cannot be read.
+    Unknown,
+}
+
+/// The treatment of each bucket that a sample has met.
+type Treatments = BTreeMap<BucketName, Treatment>;
 
 impl Sampler {
     pub fn new(cluster: Arc<Cluster>, coordinator: Arc<Coordinator>) -> Arc<Sampler> {
@@ -75,7 +88,7 @@ impl Sampler {
     /// The sample continues if the caller stops waiting.
     async fn refresh(self: &Arc<Self>, scope: &SampleScope) {
         let turn = Arc::clone(&self.sampling).lock_owned().await;
-        let is_fresh = |sample: &Sample| sample.scope == *scope && sample.ended.elapsed() < MAX_AGE;
+        let is_fresh = |sample: &Sample| sample.scope == *scope && sample.is_fresh();
         if lock(&self.samples).iter().any(is_fresh) {
             return;
         }
@@ -90,9 +103,9 @@ impl Sampler {
     async fn take_sample(&self, scope: SampleScope) {
         let began = Instant::now();
         let mut sizes = BucketSizes::default();
-        let mut measures = Measures::new();
+        let mut treatments = Treatments::new();
         for partition in &scope.partitions {
-            match self.estimate_partition(*partition, scope.only, &mut measures).await {
+            match self.estimate_partition(*partition, scope.only, &mut treatments).await {
                 Ok(estimates) => {
                     estimates.into_iter().for_each(|(bucket, it)| sizes.buckets.entry(bucket).or_default().add(&it));
                 }
@@ -114,20 +127,28 @@ impl Sampler {
         &self,
         partition: Partition,
         only: Option<BucketType>,
-        measures: &mut Measures,
+        treatments: &mut Treatments,
     ) -> Result<Vec<(BucketName, Estimate)>, StoreError> {
         let layout = self.layout_with_copy_of(partition).ok_or(StoreError::Refused(Refusal::NotAMember))?;
         let buckets = self.step(move |store| store.buckets_of(partition, only, MAX_BUCKETS + 1)).await?;
-        if buckets.len() > MAX_BUCKETS || measures.len() > MAX_BUCKETS {
+        if buckets.len() > MAX_BUCKETS || treatments.len() > MAX_BUCKETS {
             return Err(StoreError::Refused(Refusal::TooLarge));
         }
         let mut estimates = Vec::new();
         let mut large = Vec::new();
         for bucket in buckets {
-            if !measures.contains_key(&bucket) {
-                measures.insert(bucket.clone(), self.measure_of(&layout, &bucket).await?);
+            if !treatments.contains_key(&bucket) {
+                let treatment = self.treatment_of(&layout, &bucket, treatments).await;
+                treatments.insert(bucket.clone(), treatment);
             }
-            let Some(measure) = measures[&bucket].clone() else { continue };
+            let measure = match treatments[&bucket].clone() {
+                Treatment::Measure(measure) => measure,
+                Treatment::Ignore => continue,
+                Treatment::Unknown => {
+                    estimates.push((bucket, Estimate::unknown()));
+                    continue;
+                }
+            };
             let read = move |store: &Store| {
                 let parts = |key: &ObjectKey, object: &Object| measure.parts(key, object);
                 Ok((store.tally_first(partition, &measure.bucket, &measure.prefix(), parts)?, measure))
@@ -141,7 +162,10 @@ impl Sampler {
             return Ok(estimates);
         }
         let wanted = large.iter().map(|(measure, _)| (measure.bucket.clone(), measure.prefix())).collect();
-        let leaves = self.step(move |store| store.sample_leaves(partition, wanted)).await?;
+        let step = self.cluster.store.pacer.begin_step(Urgency::Routine).await;
+        // After a crash, this read waits for the recount of the partition. So it takes no permit for reading objects.
+        let leaves = self.cluster.store.read(move |store| store.sample_leaves(partition, wanted)).await?;
+        drop(step);
         for (measure, first) in large {
             let bucket = measure.bucket.clone();
             let keys = Vec::from_iter(leaves.keys_of(&bucket).iter().take(first.records_to_sample()).cloned());
@@ -161,19 +185,23 @@ impl Sampler {
         (is_primary && !self.cluster.store.is_rebuilding(partition)).then(|| Arc::clone(layout))
     }
 
-    /// None for an internal bucket, and for the items of a deleted table.
-    async fn measure_of(&self, layout: &Layout, bucket: &BucketName) -> Result<Option<Measure>, StoreError> {
+    async fn treatment_of(&self, layout: &Layout, bucket: &BucketName, earlier: &Treatments) -> Treatment {
         let kind = ValueKind::of_bucket(layout, bucket);
         let plain = Measure { bucket: bucket.clone(), kind, now: self.cluster.expiry_time().now, table: None };
         if !bucket.properties().holds_items() {
-            return Ok((!bucket.is_internal()).then_some(plain));
+            return if bucket.is_internal() { Treatment::Ignore } else { Treatment::Measure(plain) };
+        }
+        // The catalog is one group, so each further table would wait for the same timeout.
+        if earlier.values().any(|treatment| matches!(treatment, Treatment::Unknown)) {
+            return Treatment::Unknown;
         }
         let deadline = Instant::now() + self.cluster.config.request_timeout;
-        let request = self.coordinator.request(Trace::random(), deadline);
-        let request = request.map_err(|_| StoreError::Refused(Refusal::NotAMember))?;
-        let table = self.coordinator.table(&request, bucket).await;
-        let table = table.map_err(|_| StoreError::Refused(Refusal::DeadlinePassed))?;
-        Ok(table.is_some().then_some(Measure { table, ..plain }))
+        let Ok(request) = self.coordinator.request(Trace::random(), deadline) else { return Treatment::Unknown };
+        match self.coordinator.table(&request, bucket).await {
+            Ok(None) => Treatment::Ignore,
+            Ok(table) => Treatment::Measure(Measure { table, ..plain }),
+            Err(_) => Treatment::Unknown,
+        }
     }
 
     async fn step<T: Send + 'static>(
@@ -185,6 +213,12 @@ impl Sampler {
     }
 }
 
+impl Sample {
+    fn is_fresh(&self) -> bool {
+        self.ended.elapsed() < MAX_AGE.max(AGE_PER_DURATION * (self.ended - self.began))
+    }
+}
+
 impl Measure {
     fn prefix(&self) -> Vec<u8> {
         self.table.as_ref().map(|table| table.id.key_prefix().to_vec()).unwrap_or_default()
@@ -192,6 +226,10 @@ impl Measure {
 
     /// The bytes of a key in each part of the bucket.
     fn parts(&self, key: &ObjectKey, object: &Object) -> Vec<(Part, u64)> {
+        // A strict value stays present until a round of Paxos deletes it.
+        if self.kind == ValueKind::Strict && Register::has_expired(object, self.now) {
+            return Vec::new();
+        }
         let values = object.present(self.kind, self.now);
         match (values.first(), &self.table) {
             (None, _) => Vec::new(),

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use starling_core::estimate::Estimate;
-use starling_core::name::{BucketName, BucketType};
+use starling_core::name::BucketName;
 use starling_core::wall::WallTime;
 use starling_dynamodb::catalog::Entry;
 use starling_dynamodb::{Error, ErrorKind, Result};
 
 use super::Tables;
+use super::cleanup::in_table;
 use crate::runtime::jobs::Job;
 
 /// The primaries keep a sample for a minute, so most passes read no items.
@@ -32,23 +33,29 @@ impl Tables {
             return Ok(());
         }
         let unavailable = |reason: String| Error::new(ErrorKind::ServiceUnavailable, reason);
-        let sizes =
-            self.sizes.of_cluster(Some(BucketType::Tables)).await.map_err(|error| unavailable(error.to_string()))?;
+        let sizes = self.sizes.of_tables().await.map_err(|error| unavailable(error.to_string()))?;
+        let Some(sizes) = sizes else { return Ok(()) };
         if !sizes.missing.is_empty() {
             return Err(unavailable(format!("no primary has sampled {} partitions", sizes.missing.len())));
         }
         let sampled = self.cluster.expiry_time().now.before(sizes.age);
         let empty = Estimate::default();
+        let mut outcome = Ok(());
         while let Some((last, _)) = page.last() {
             for (name, entry) in &page {
-                self.record_census(name, entry, sizes.buckets.get(name).unwrap_or(&empty), sampled).await?;
+                let recorded =
+                    self.record_census(name, entry, sizes.buckets.get(name).unwrap_or(&empty), sampled).await;
+                outcome = outcome.and(recorded.map_err(|error| in_table(name, error)));
             }
             page = self.entries_after(Some(last)).await?;
         }
-        Ok(())
+        outcome
     }
 
     async fn record_census(&self, name: &BucketName, seen: &Entry, size: &Estimate, sampled: WallTime) -> Result<()> {
+        if size.is_partial {
+            return Err(Error::new(ErrorKind::ServiceUnavailable, "a primary cannot read the table's definition"));
+        }
         if !seen.live_table().is_some_and(|table| table.needs_census(size, sampled)) {
             return Ok(());
         }
