@@ -1,16 +1,21 @@
 //! Counts the background work for each repaired, removed and expired key. `make soak` raises the keys of a partition, the
 //! requests in flight and the buckets tenfold and a hundredfold. Only the leaves may grow, and only with the keys.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use futures::{StreamExt as _, stream};
+use serde_json::json;
 use starling_client::{Bucket, Client, Many, Put};
 use starling_proto::control::SettingsChange;
 use starling_tests::{Cluster, eventually, level, short_or_soak};
 use tokio::task::JoinSet;
 
+use crate::tables::{call, create_table, put_item};
+
 const PARTITIONS: usize = 8;
 /// The keys that are repaired, removed and expired.
 const CHANGED: usize = 400;
+const ITEMS_AT_ONCE: usize = 16;
 const FLAGS: [&str; 6] = ["--anti-entropy-interval", "1s", "--reap-after", "4s", "--expiry-margin", "4s"];
 const SMALL: Size = Size { keys_per_partition: 500, requests: 2, buckets: 2 };
 
@@ -52,6 +57,37 @@ async fn no_work_grows_with_the_requests_in_flight_or_with_the_buckets() {
     for size in all {
         check(size).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_expiry_of_an_item_costs_the_same_in_a_larger_table() {
+    for factor in short_or_soak(&[1][..], &[1, 10, 100]) {
+        check_table(Size { keys_per_partition: factor * 25, requests: ITEMS_AT_ONCE, buckets: 1 }).await;
+    }
+}
+
+/// The counts include the puts of the due items, as for [`PER_REMOVAL`].
+async fn check_table(size: Size) {
+    let cluster = Cluster::builder(3).partitions(PARTITIONS as u32).start().await;
+    let client = cluster.patient_client().await;
+    create_table(&client, "sessions", &[("id", "S")]).await;
+    let ttl = json!({ "AttributeName": "until", "Enabled": true });
+    call(&client, "UpdateTimeToLive", json!({ "TableName": "sessions", "TimeToLiveSpecification": ttl })).await;
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+    put_items(&client, size.keys_per_partition * PARTITIONS, now + 86_400).await;
+    let before = Work::of(&cluster).await;
+    put_items(&client, CHANGED, now).await;
+    eventually("the due items have expired", || async {
+        let expired = sum(&cluster, "starling_table_items_expired_total").await;
+        if expired >= CHANGED as f64 { Ok(()) } else { Err(format!("{expired} items have expired")) }
+    })
+    .await;
+    Work::of(&cluster).await.check_since(before, "expired", size, PER_REMOVAL);
+}
+
+async fn put_items(client: &Client, count: usize, until: u64) {
+    let item = |n| json!({ "id": { "S": format!("{until}-{n}") }, "until": { "N": until.to_string() } });
+    stream::iter(0..count).for_each_concurrent(ITEMS_AT_ONCE, |n| put_item(client, "sessions", item(n))).await;
 }
 
 async fn check(size: Size) {
@@ -103,7 +139,7 @@ async fn buckets_with_feeds(cluster: &Cluster, client: &Client, count: usize) ->
 }
 
 async fn put_all(puts: impl Iterator<Item = Put> + Send) {
-    Many::of(futures::stream::iter(puts)).await.into_iter().for_each(|put| drop(put.unwrap()));
+    Many::of(stream::iter(puts)).await.into_iter().for_each(|put| drop(put.unwrap()));
 }
 
 /// Reads each key until the result is dropped. The keys are equal on all replicas, so the reads cause no work that is counted.
@@ -155,7 +191,8 @@ impl Work {
             log_items: per_key(|work| work.log_items),
         };
         println!("{size:?}, for each {what} key: {work:.2?}");
-        // To find a difference, both replicas of a pair scan a 256th of the partition.
+        // To find a difference, both replicas of a pair scan a 256th of the partition. The allowance is for eight such searches:
+        // a key can differ in two pairs, and in several comparisons.
         assert!(work.leaves <= limit.leaves + size.keys_per_partition as f64 / 16.0, "too many leaves");
         assert!(work.writer_jobs <= limit.writer_jobs, "too many writer jobs");
         assert!(work.calls <= limit.calls, "too many calls");
