@@ -54,7 +54,8 @@ impl PendingRepair {
         } else if self.per_second > 0.0 {
             text += &format!(", {:.1} per minute", self.per_second * 60.0);
         }
-        if let Some(left) = self.left_ms {
+        // The remark on hints gives the time left for each target.
+        if let Some(left) = self.left_ms.filter(|_| self.job != RepairJob::Handoff.name()) {
             text += &format!(": about {} left", age(Duration::from_secs(left.div_ceil(1000))));
         }
         text
@@ -96,7 +97,12 @@ mod tests {
 
     #[test]
     fn a_repair_that_stands_still_on_one_node_has_no_end() {
-        let backlogs = [(RepairJob::Handoff, 500, 50.0), (RepairJob::Handoff, 1, 0.0)];
-        assert_eq!(described(&backlogs), ["handoff has 501 keys to copy, 50 per second"]);
+        let backlogs = [(RepairJob::AntiEntropy, 500, 50.0), (RepairJob::AntiEntropy, 1, 0.0)];
+        assert_eq!(described(&backlogs), ["anti-entropy has 501 keys to copy, 50 per second"]);
+    }
+
+    #[test]
+    fn handoff_leaves_its_time_left_to_the_remark_on_hints() {
+        assert_eq!(described(&[(RepairJob::Handoff, 500, 50.0)]), ["handoff has 500 keys to copy, 50 per second"]);
     }
 }

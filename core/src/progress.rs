@@ -5,6 +5,8 @@ use std::time::Duration;
 
 /// The period over which a [`BacklogHistory`] is judged.
 pub const HISTORY: Duration = Duration::from_secs(300);
+/// A backlog that is larger than this long ago is growing, even if it falls at the moment.
+const TREND: Duration = Duration::from_secs(60);
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How much work a job has left, and how that has changed since the job last had none.
@@ -50,15 +52,23 @@ impl BacklogHistory {
         self.left
     }
 
-    /// By how much the backlog has fallen per second since it first reached its peak.
+    /// By how much the backlog has fallen per second since it first reached its peak. Zero while the backlog is growing.
     pub fn rate(&self, now: Duration) -> f64 {
-        let Some((at, peak)) = self.samples.iter().rev().max_by_key(|(_, left)| *left) else { return 0.0 };
-        peak.saturating_sub(self.left) as f64 / now.saturating_sub(*at).max(SAMPLE_INTERVAL).as_secs_f64()
+        let earlier = self.samples.iter().rfind(|(at, _)| *at + TREND <= now);
+        let is_growing = earlier.is_some_and(|(_, then)| self.left > *then);
+        let Some((at, peak)) = self.peak().filter(|_| !is_growing) else { return 0.0 };
+        peak.saturating_sub(self.left) as f64 / now.saturating_sub(at).max(SAMPLE_INTERVAL).as_secs_f64()
     }
 
-    /// Whether the backlog has lasted for [`HISTORY`], and is no smaller than it was then.
+    /// Whether the backlog has lasted for [`HISTORY`], is no smaller than it was then, and has not fallen by a quarter from
+    /// its peak since.
     pub fn is_behind(&self, now: Duration) -> bool {
-        self.samples.front().is_some_and(|(at, then)| *at + HISTORY <= now && self.left >= *then)
+        let is_near_peak = self.peak().is_some_and(|(_, peak)| self.left >= peak - peak / 4);
+        is_near_peak && self.samples.front().is_some_and(|(at, then)| *at + HISTORY <= now && self.left >= *then)
+    }
+
+    fn peak(&self) -> Option<(Duration, u64)> {
+        self.samples.iter().rev().max_by_key(|(_, left)| *left).copied()
     }
 }
 
@@ -130,6 +140,18 @@ mod tests {
         let draining = backlog(30, |second| 1000 - 30 * second.saturating_sub(20));
         assert_eq!((draining.left(), draining.rate(seconds(30))), (700, 10.0));
         assert_eq!(backlog(30, |second| second + 1).rate(seconds(30)), 0.0);
+    }
+
+    #[test]
+    fn a_backlog_that_grows_in_bursts_has_no_rate_and_is_behind() {
+        let growing = backlog(310, |second| 100 * (second / 20 + 1) - second % 20);
+        assert_eq!((growing.rate(seconds(310)), growing.is_behind(seconds(310))), (0.0, true));
+    }
+
+    #[test]
+    fn a_backlog_that_falls_after_a_burst_is_not_behind() {
+        let falling = backlog(300, |second| if second < 10 { 50 } else { 800 - second });
+        assert!(!falling.is_behind(seconds(300)) && falling.rate(seconds(300)) == 1.0);
     }
 
     #[test]

@@ -76,3 +76,21 @@ async fn a_rebuild_is_shown_in_partitions() {
     assert!(backlog(&cluster, "rebuild").await > 0.0);
     finish(&mut cluster).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hints_are_shown_in_keys_and_a_ring_change_in_partitions() {
+    let flags = ["--handoff-rate", "16KiB", "--anti-entropy-interval", "1day"];
+    let mut cluster = Cluster::builder(5).members(4).partitions(16).flags(&flags).start().await;
+    cluster.kill(3);
+    fill(&cluster, "all").await;
+    cluster.restart(3).await;
+    let repair = wait_for_progress(&cluster, "handoff").await;
+    // A key has a hint for each primary that has not confirmed it.
+    assert!(repair["unit"] == "key" && repair["left"].as_u64() < Some(3 * KEYS), "{repair}");
+
+    let starling = Starling::of(&cluster);
+    starling.json(0, &["cluster", "join", "n5"]);
+    starling.json(0, &["cluster", "commit", "-y"]);
+    let repair = wait_for_progress(&cluster, "ring_change").await;
+    assert!(repair["unit"] == "partition" && repair["left"].as_u64() < Some(16), "{repair}");
+}

@@ -54,8 +54,8 @@ pub struct DoctorReport {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Finding {
-    /// `nodes`, `state`, `network`, `requests`, `siblings`, `gossip`, `clocks`, `disks`, `limits`, `restart`, `versions`,
-    /// `zones`, `backups` or `security`. A cluster with links also has `regions`, `indexes` appears during a build,
+    /// `nodes`, `state`, `network`, `requests`, `siblings`, `gossip`, `clocks`, `disks`, `background`, `limits`, `restart`,
+    /// `versions`, `zones`, `backups` or `security`. A cluster with links also has `regions`, `indexes` appears during a build,
     /// and `transactions` appears if many transactions conflict.
     pub check: &'static str,
     pub verdict: Verdict,
@@ -187,6 +187,7 @@ fn diagnose(examination: &Examination, viewer: Viewer<'_>) -> Vec<Finding> {
         ("gossip", gossip::unseen_nodes(probes), "every running node is seen by all others (UDP)".into()),
         ("clocks", hosts::clocks(probes), "the clocks agree".into()),
         ("disks", hosts::disks(probes), "every disk has free space".into()),
+        ("background", Vec::new(), "no node reports that its background work falls behind".into()),
         ("limits", hosts::limits(probes), "the limits for open files and connections are high enough".into()),
         ("restart", Vec::new(), "no node reports that it would not start again".into()),
         ("versions", hosts::versions(probes), "all nodes run the same build".into()),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use starling_admin::units::plural;
 use starling_core::progress::{BacklogHistory, HISTORY};
 use starling_proto::repairs::{RepairBacklog, RepairJob};
 use tokio::time::Instant;
@@ -53,8 +54,8 @@ impl Default for Jobs {
 }
 
 impl Jobs {
-    /// Reports how much a repair has left. A finished partition ends its obstacle. Fewer keys do not, because they may be
-    /// those of another peer.
+    /// Reports how much a repair has left. Finishing a partition clears the job's obstacle. A falling number of keys does not,
+    /// because another peer may have received those keys.
     pub fn report_backlog(&self, job: RepairJob, left: u64) {
         let mut backlogs = lock(&self.backlogs);
         let backlog = backlogs.entry(job).or_default();
@@ -74,8 +75,14 @@ impl Jobs {
     /// The backlog of each repair, even if it is empty.
     pub fn backlogs(&self) -> Vec<(RepairJob, RepairBacklog)> {
         let backlogs = lock(&self.backlogs);
-        let summary = |backlog: &BacklogHistory| RepairBacklog::new(backlog.left(), backlog.rate(self.began.elapsed()));
-        RepairJob::ALL.iter().map(|job| (*job, backlogs.get(job).map(summary).unwrap_or_default())).collect()
+        let obstacles = lock(&self.obstacles);
+        let summary = |job: RepairJob| {
+            let backlog = backlogs.get(&job)?;
+            // Each finished partition clears the obstacle, so a job that has one is standing still.
+            let is_stalled = !job.counts_keys() && obstacles.contains_key(&Job::Repair(job));
+            Some(RepairBacklog::new(backlog.left(), if is_stalled { 0.0 } else { backlog.rate(self.began.elapsed()) }))
+        };
+        RepairJob::ALL.iter().map(|job| (*job, summary(*job).unwrap_or_default())).collect()
     }
 
     /// The jobs that are stuck or falling behind, each with the cause.
@@ -86,7 +93,8 @@ impl Jobs {
             lock(&self.backlogs).get(&RepairJob::Handoff).filter(|it| it.is_behind(self.began.elapsed()))
         {
             let minutes = HISTORY.as_secs() / 60;
-            let cause = format!("handoff has {} keys left, no fewer than {minutes} minutes ago", hints.left());
+            let left = plural(hints.left(), "key");
+            let cause = format!("handoff has {left} left, no fewer than {minutes} minutes ago");
             problems.insert(Job::Repair(RepairJob::Handoff), cause);
         }
         let obstacles = lock(&self.obstacles);
@@ -117,6 +125,19 @@ mod tests {
         jobs.report_backlog(RepairJob::Rebuild, 8);
         fail();
         assert!(jobs.problems().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stalled_rebuild_has_no_time_left_until_it_finishes_another_partition() {
+        let jobs = Jobs::default();
+        let time_left = || jobs.backlogs().into_iter().find(|(job, _)| *job == RepairJob::Rebuild)?.1.time_left();
+        jobs.report_backlog(RepairJob::Rebuild, 9);
+        advance(Duration::from_secs(2)).await;
+        jobs.report_backlog(RepairJob::Rebuild, 8);
+        jobs.report_obstacle(REBUILD, Some("n2 is silent".to_owned()));
+        assert_eq!(time_left(), None);
+        jobs.report_backlog(RepairJob::Rebuild, 7);
+        assert_eq!(time_left(), Some(Duration::from_secs(7)));
     }
 
     #[tokio::test(start_paused = true)]

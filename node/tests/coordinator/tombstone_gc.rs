@@ -8,6 +8,7 @@ use starling_core::object::Value;
 use starling_core::progress::HISTORY;
 use starling_core::report::{Refusal, Role};
 use starling_core::tombstone_gc::{GcFence, Round, RoundId};
+use starling_node::services::health::kinds::Kind;
 use starling_proto::peer::GcStep;
 
 use crate::clock::ms;
@@ -52,14 +53,15 @@ async fn a_running_member_that_fails_in_a_round_for_five_minutes_is_a_problem_un
     let member = &fallbacks[0];
     let problems_after = async |time| {
         tokio::time::sleep(time).await;
-        Vec::from_iter(node.node.cluster.jobs.problems().into_values())
+        let problems = node.node.health.problems().into_iter();
+        Vec::from_iter(problems.filter(|problem| problem.kind == Kind::FallingBehind).map(|problem| problem.cause))
     };
     node.replicate(&key, &overwritten(&object("apples"), Value::Tombstone)).await;
     member.script().refusal = Some(Refusal::StorageFailed);
     tokio::spawn(Arc::clone(&node.node.tombstone_gc).lead_rounds());
     assert_eq!(problems_after(HISTORY / 2).await, [""; 0]);
     let problems = problems_after(HISTORY).await;
-    let start = format!("tombstone GC with {} keeps failing", node.node.cluster.name_of(member.id));
+    let start = format!("tombstone GC keeps failing: {} ", node.node.cluster.name_of(member.id));
     assert!(matches!(&problems[..], [problem] if problem.starts_with(&start)), "{problems:?}");
     member.script().refusal = None;
     assert_eq!(problems_after(HISTORY / 10).await, [""; 0]);

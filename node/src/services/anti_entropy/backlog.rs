@@ -7,13 +7,15 @@ use starling_core::pacing::Urgency;
 use starling_proto::repairs::RepairJob;
 
 use super::{AntiEntropy, Scope};
+use crate::runtime::jobs::Job;
 use crate::runtime::lock;
 
 /// The differences with each peer, as the running or the last failed comparison has estimated them.
 pub(super) type Backlogs = BTreeMap<NodeId, u64>;
 
 impl AntiEntropy {
-    /// `left` is the estimate for this many partitions. It counts only if writes in flight cannot explain it.
+    /// `left` is the estimated number of differing keys in `partitions` partitions. A number that writes in flight can explain is
+    /// reported as 0.
     pub(super) fn report_differences(&self, peer: NodeId, scope: &Scope, partitions: usize, left: u64) {
         if scope.is_requested {
             return;
@@ -22,6 +24,13 @@ impl AntiEntropy {
         self.change_backlogs(|backlogs| {
             backlogs.insert(peer, if is_repair { left } else { 0 });
         });
+    }
+
+    /// A comparison can take hours, so the failure of the last comparison ends as soon as keys are repaired with that peer.
+    pub(super) fn report_repaired(&self, peer: NodeId, keys: u64) {
+        if keys > 0 && lock(&self.failing_peer).take_if(|failing| *failing == peer).is_some() {
+            self.cluster.jobs.report_obstacle(Job::Repair(RepairJob::AntiEntropy), None);
+        }
     }
 
     pub(super) fn change_backlogs(&self, change: impl FnOnce(&mut Backlogs)) {

@@ -109,6 +109,8 @@ pub struct AntiEntropy {
     counters: Arc<Counters>,
     last_compared: LastCompared,
     backlogs: Mutex<Backlogs>,
+    /// The peer that the reported obstacle names, if that obstacle ends with the next repaired key.
+    failing_peer: Mutex<Option<NodeId>>,
 }
 
 impl AntiEntropy {
@@ -119,6 +121,7 @@ impl AntiEntropy {
             counters,
             last_compared: LastCompared::default(),
             backlogs: Mutex::default(),
+            failing_peer: Mutex::default(),
         })
     }
 
@@ -150,17 +153,23 @@ impl AntiEntropy {
         let is_alive = |peer: &NodeId| self.cluster.view().is_alive(*peer);
         self.change_backlogs(|backlogs| backlogs.retain(|peer, _| pairs.contains_key(peer) && is_alive(peer)));
         let mut obstacle = None;
+        let mut failing_peer = None;
         for (peer, partitions) in pairs.into_iter().filter(|(peer, _)| is_alive(peer)) {
             let scope = Scope::default();
             if let Err(failure) = self.compare_with(peer, &partitions, ring, &scope).await {
                 tracing::debug!(%peer, %failure, "a comparison failed and will be repeated");
                 self.cluster.note_failure(peer, failure);
-                obstacle = Some(format!("anti-entropy with {} keeps failing: {failure}", self.cluster.name_of(peer)));
+                let is_damage = matches!(failure, Failure::Refused(refusal) if refusal.concerns_the_object());
+                failing_peer = (!is_damage).then_some(peer);
+                obstacle = Some(format!("anti-entropy keeps failing: {} {failure}", self.cluster.name_of(peer)));
             } else if scope.urgency() == Urgency::Repair && obstacle.is_none() {
                 let (peer, found) = (self.cluster.name_of(peer), scope.differences.into_inner());
-                obstacle = Some(format!("each comparison finds new differences, the last one {found} with {peer}"));
+                obstacle = Some(format!(
+                    "each comparison finds new differences; the last comparison with {peer} found {found}"
+                ));
             }
         }
+        *lock(&self.failing_peer) = failing_peer;
         self.cluster.jobs.report_obstacle(Job::Repair(RepairJob::AntiEntropy), obstacle);
     }
 
@@ -233,6 +242,7 @@ impl AntiEntropy {
                 self.counters.partitions_differing.add(1);
                 let note = |found, open| {
                     estimate.note(found, open);
+                    self.report_repaired(link.node, found);
                     report(&estimate);
                 };
                 self.repair_partition(link, ring, (root, least), answer, scope, note).await?;

@@ -151,7 +151,10 @@ impl Rebuild {
                     self.report_backlog();
                 }
                 // A round of tombstone GC has ended in this partition meanwhile (R11). The other partitions continue.
-                Err(SyncError::Local(Failure::Refused(Refusal::Reaped))) => break,
+                Err(SyncError::Local(Failure::Refused(Refusal::Reaped))) => {
+                    tracing::info!(%partition, "tombstone GC has interrupted the rebuild of a partition, which is repeated");
+                    break;
+                }
                 Err(SyncError::Local(failure)) => return Err(failure),
                 // The unreadable object may be the only copy that is left, so this partition stays incomplete. The
                 // other partitions continue.

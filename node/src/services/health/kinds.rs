@@ -53,8 +53,8 @@ kinds! {
     TransactionsStuck = "transactions_stuck", Requests, Warning,
         "start the members that are down, and fix full disks and closed partitions: the transactions then finish by themselves";
     TableCleanupStuck = "table_cleanup_stuck", Store, Warning,
-        "start the members that are down, and fix closed partitions: the deletions then continue by themselves";
-    FallingBehind = "falling_behind", Store, Warning,
+        "start the members that are down, and fix closed partitions: the work then continues by itself";
+    FallingBehind = "falling_behind", Background, Warning,
         "fix the member that the finding names; otherwise write less, add nodes, or raise `background_latency` or `handoff_rate`";
     ClockSkew = "clock_skew", Clocks, Critical, "synchronise it (chrony, or systemd-timesyncd)";
     DescriptorsLow = "descriptors_low", Limits, Critical,
@@ -104,6 +104,7 @@ pub enum Area {
     Limits,
     Restart,
     Versions,
+    Background,
 }
 
 /// A problem that the node has now.
@@ -132,6 +133,7 @@ impl Area {
             Area::Limits => "limits",
             Area::Restart => "restart",
             Area::Versions => "versions",
+            Area::Background => "background",
         }
     }
 }

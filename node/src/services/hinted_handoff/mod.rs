@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt, stream};
+use starling_admin::units::plural;
 use starling_core::backoff::Backoff;
 use starling_core::fault::{self, Fault};
 use starling_core::ids::NodeId;
@@ -58,6 +59,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// An object of this size that gets no answer has probably timed out while it was sent.
 const LARGE: usize = 1 << 20;
+/// The hints of a target that is down stay in the backlog for this long, so that a short pause does not hide the trend.
+const SHORT_OUTAGE: Duration = Duration::from_secs(30);
 /// Skipped objects that are remembered.
 const MAX_SKIPPED: usize = 10_000;
 
@@ -109,13 +112,29 @@ impl Skipped {
         self.0.insert((target, key), now);
     }
 
-    fn is_recent(&mut self, target: NodeId, key: &ObjectKey, now: Instant) -> bool {
-        let place = (target, key.clone());
-        let recent = self.0.get(&place).is_some_and(|at| now.saturating_duration_since(*at) < RETRY_AFTER);
-        if !recent {
-            self.0.remove(&place);
-        }
-        recent
+    fn is_recent(&self, target: NodeId, key: &ObjectKey, now: Instant) -> bool {
+        self.0.get(&(target, key.clone())).is_some_and(|at| now.saturating_duration_since(*at) < RETRY_AFTER)
+    }
+
+    /// Forgets the objects that have not failed again at their next attempt. Returns the first target with others, and their
+    /// number.
+    fn lasting(&mut self, now: Instant) -> Option<(NodeId, usize)> {
+        self.0.retain(|_, at| now.saturating_duration_since(*at) < 2 * RETRY_AFTER);
+        let ((first, _), _) = self.0.first_key_value()?;
+        Some((*first, self.0.keys().take_while(|(target, _)| target == first).count()))
+    }
+}
+
+/// When each target of hints was last seen alive.
+#[derive(Default)]
+struct ReachableTargets(BTreeMap<NodeId, Instant>);
+
+impl ReachableTargets {
+    /// The number of hints, without those for nodes that are down, because handoff cannot deliver them.
+    fn backlog(&mut self, hints: &BTreeMap<NodeId, u64>, is_alive: impl Fn(NodeId) -> bool, now: Instant) -> u64 {
+        self.0.extend(hints.keys().filter(|target| is_alive(**target)).map(|target| (*target, now)));
+        self.0.retain(|_, seen| now.saturating_duration_since(*seen) < SHORT_OUTAGE);
+        self.0.keys().filter_map(|target| hints.get(target)).sum()
     }
 }
 
@@ -134,10 +153,12 @@ impl HintedHandoff {
         let (mut served, mut running) = (BTreeSet::new(), FuturesUnordered::new());
         let mut intervals: BTreeMap<NodeId, Backoff> = BTreeMap::new();
         let mut failures = BTreeMap::new();
+        let mut reachable = ReachableTargets::default();
         loop {
             let hints = self.cluster.store.hints();
             failures.retain(|target, _| hints.contains_key(target));
-            self.report(&hints, &failures);
+            let view = self.cluster.view();
+            self.report(reachable.backlog(&hints, |target| view.is_alive(target), Instant::now()), &failures);
             for target in hints.into_keys().filter(|target| served.insert(*target)) {
                 let interval = intervals.remove(&target).unwrap_or(BACKOFF);
                 running.push(self.serve_target(target, interval));
@@ -154,15 +175,17 @@ impl HintedHandoff {
         }
     }
 
-    /// Hints for a node that is down are left out, because handoff cannot deliver them.
-    fn report(&self, hints: &BTreeMap<NodeId, u64>, failures: &BTreeMap<NodeId, Failure>) {
-        let view = self.cluster.view();
-        let deliverable = hints.iter().filter(|(target, _)| view.is_alive(**target)).map(|(_, count)| count).sum();
-        self.cluster.jobs.report_backlog(RepairJob::Handoff, deliverable);
+    fn report(&self, backlog: u64, failures: &BTreeMap<NodeId, Failure>) {
+        self.cluster.jobs.report_backlog(RepairJob::Handoff, backlog);
         let cause = |(target, failure): (&NodeId, &Failure)| {
-            format!("handoff to {} keeps failing: {failure}", self.cluster.name_of(*target))
+            format!("handoff keeps failing: {} {failure}", self.cluster.name_of(*target))
         };
-        self.cluster.jobs.report_obstacle(Job::Repair(RepairJob::Handoff), failures.first_key_value().map(cause));
+        let skipped = lock(&self.skipped).lasting(Instant::now()).map(|(target, objects)| {
+            let objects = plural(objects as u64, "object");
+            format!("handoff cannot deliver {objects} to {}: too large, or damaged", self.cluster.name_of(target))
+        });
+        let obstacle = failures.first_key_value().map(cause).or(skipped);
+        self.cluster.jobs.report_obstacle(Job::Repair(RepairJob::Handoff), obstacle);
     }
 
     /// Delivers to a target once and pauses. Returns the next pause, and the failure if there was one.
@@ -346,6 +369,16 @@ mod tests {
     }
 
     #[test]
+    fn the_hints_of_a_target_leave_the_backlog_only_after_a_long_outage() {
+        let hints = BTreeMap::from([(NodeId(1), 5), (NodeId(2), 70)]);
+        let mut targets = ReachableTargets::default();
+        let now = Instant::now();
+        assert_eq!(targets.backlog(&hints, |target| target == NodeId(1), now), 5);
+        assert_eq!(targets.backlog(&hints, |_| false, now + SHORT_OUTAGE / 2), 5);
+        assert_eq!(targets.backlog(&hints, |_| false, now + SHORT_OUTAGE), 0);
+    }
+
+    #[test]
     fn a_refused_object_is_skipped_for_a_while() {
         let key = |text: &'static str| ObjectKey::new("b".parse().unwrap(), text).unwrap();
         let (mut skipped, now) = (Skipped::default(), Instant::now());
@@ -353,6 +386,8 @@ mod tests {
         assert!(skipped.is_recent(NodeId(1), &key("a"), now));
         assert!(!skipped.is_recent(NodeId(2), &key("a"), now) && !skipped.is_recent(NodeId(1), &key("b"), now));
         assert!(!skipped.is_recent(NodeId(1), &key("a"), now + RETRY_AFTER));
+        assert_eq!(skipped.lasting(now + RETRY_AFTER), Some((NodeId(1), 1)), "the next attempt is still to come");
+        assert_eq!(skipped.lasting(now + 2 * RETRY_AFTER), None);
         assert!(skipped.0.is_empty(), "old entries are removed");
     }
 }

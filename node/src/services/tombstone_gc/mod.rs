@@ -188,7 +188,7 @@ impl TombstoneGc {
         let failures: Vec<_> = self.rounds.lock().values().flat_map(|round| round.failures.clone()).collect();
         let view = self.cluster.view();
         let (member, failure) = failures.into_iter().find(|(member, _)| view.is_alive(*member))?;
-        Some(format!("tombstone GC with {} keeps failing: {failure}", self.cluster.name_of(member)))
+        Some(format!("tombstone GC keeps failing: {} {failure}", self.cluster.name_of(member)))
     }
 
     /// The tombstones and expired values in the partitions that this node leads, and what their GC waits for.
