@@ -39,7 +39,8 @@ pub enum Refusal {
     /// The object does not fit into a message.
     TooLarge,
     /// The replica's clock differs too much from the clocks of its peers. It cannot set an expiry time, or it is too
-    /// far ahead to set the timestamp of a last-write-wins write (R6).
+    /// far ahead to set the timestamp of a last-write-wins write (R6). Or the replica has compared no clocks yet, and the
+    /// request depends on whether a value has expired (R12).
     ClockDrift,
     /// The replica cannot read its record of the key.
     Damaged,
@@ -85,7 +86,9 @@ impl fmt::Display for Refusal {
             Refusal::OtherLayout => "has another layout",
             Refusal::DeadlinePassed => "received the request after its deadline",
             Refusal::TooLarge => "cannot send or take an object this large",
-            Refusal::ClockDrift => "has a clock too far from its peers'",
+            Refusal::ClockDrift => {
+                "has a clock that is too far from its peers' clocks, or was not compared with them yet"
+            }
             Refusal::Damaged => "cannot read its record of the key",
             Refusal::Filling => "is recovering its data",
             Refusal::Reaped => "has deleted tombstones since the object was read",

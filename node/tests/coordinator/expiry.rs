@@ -83,3 +83,12 @@ async fn a_node_that_is_alone_refuses_a_read_whose_context_would_not_cover_a_liv
     node.be_ahead(ms(0)).await;
     assert_eq!(node.values(&key).await, ["pears"], "the clocks of the peers agree");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_delete_without_a_context_at_a_node_that_is_alone_covers_live_and_hidden_values() {
+    let node = TestNode::start().await;
+    let key = node.own_key().key;
+    node.replicate(&key, &siblings_of([live("apples").expiring_at(NOON), live("pears")])).await;
+    node.write(delete(&key)).await.unwrap();
+    assert_eq!(node.values(&key).await, [""; 0]);
+}

@@ -15,11 +15,10 @@ use starling_core::get::Answer;
 use starling_core::name::ObjectKey;
 use starling_core::object::{CausalContext, Object};
 use starling_core::quorum::{Level, Quorum};
-use starling_core::report::Refusal;
 use starling_core::ring::Ring;
 use starling_proto::data::{GetReply, GetRequest, RequestError};
 
-use crate::services::coordinator::response::{context_of, reply_to_get};
+use crate::services::coordinator::response::{check_context_covers, context_of, reply_to_get};
 use crate::services::coordinator::{Coordinator, Request, invalid};
 use crate::support::security::ContextSigner;
 
@@ -57,7 +56,11 @@ impl Coordinator {
         let found = Arc::clone(&self).read(request, get).await;
         self.reads.note(began.elapsed());
         self.note_siblings(&key, &found);
-        found
+        let found = found?;
+        if found.answer.object.siblings().len() > 1 {
+            check_context_covers(&found.answer.object, &self.cluster.expiry_time())?;
+        }
+        Ok(found)
     }
 
     /// The siblings of a typed key are its entries, and not conflicts.
@@ -134,14 +137,7 @@ impl Coordinator {
             self.counters.quorums_missed.add(1);
             return Err(RequestError::ReadQuorumNotMet { quorum, counted: answer.counted, replicas: answer.replicas });
         }
-        self.check_context_covers(&answer.object)?;
         Ok(Found { ring: Arc::clone(&request.ring), answer, quorum, signer: self.signer.clone() })
-    }
-
-    /// Refuses to show a value that the reader's context would not cover (R12).
-    pub(super) fn check_context_covers(&self, object: &Object) -> Result<(), RequestError> {
-        let is_covered = object.siblings().len() < 2 || object.is_fully_seen_at(&self.cluster.expiry_time());
-        if is_covered { Ok(()) } else { Err(RequestError::Refused(Refusal::ClockDrift)) }
     }
 }
 

@@ -19,7 +19,7 @@ use crate::support::security::{ContextSigner, without_signature};
 /// The reply that shows an object to a reader at that time. The caller adds what the replicas did.
 ///
 /// # Errors
-/// [`Refusal::TooLarge`] if it does not fit a message of `max_bytes`.
+/// [`Refusal::TooLarge`] if it does not fit a message of `max_bytes`, or the error of [`check_context_covers`].
 pub fn reply_to_get(
     ring: &Ring,
     key: &ObjectKey,
@@ -31,6 +31,7 @@ pub fn reply_to_get(
     if !Capacity::of_client(max_bytes).takes(key, object) {
         return Err(RequestError::Refused(Refusal::TooLarge));
     }
+    check_context_covers(object, time)?;
     let kind = ValueKind::of(ring.read(), key);
     let adds_up_puts = key.bucket().properties().data_type().is_some_and(|of| of.adds_up_puts(object, time.now));
     Ok(GetReply {
@@ -41,6 +42,14 @@ pub fn reply_to_get(
         options: GetReplyOptions { adds_up_puts },
         ..GetReply::default()
     })
+}
+
+/// Checks that a reader's context would cover all values that the reader sees (R12).
+///
+/// # Errors
+/// [`Refusal::ClockDrift`] if this node has compared no clocks, and cannot cover a live value without one that it hides.
+pub fn check_context_covers(object: &Object, time: &ExpiryTime) -> Result<(), RequestError> {
+    if object.is_fully_seen_at(time) { Ok(()) } else { Err(RequestError::Refused(Refusal::ClockDrift)) }
 }
 
 /// Whether a read returns a context. A missing strict key has a context, so that the write after the read is conditional.

@@ -153,7 +153,9 @@ impl<'a> QueryRead<'a> {
             if self.page.is_full() {
                 break;
             }
-            self.add(candidate, found?, &time);
+            let found = found?;
+            found.iter().try_for_each(|found| self.page.check(&found.answer.object, &time))?;
+            self.add(candidate, found, &time);
             passed += 1;
         }
         Ok(passed)

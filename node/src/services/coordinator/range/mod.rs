@@ -203,7 +203,7 @@ impl<'a> RangeRead<'a> {
                     in_time(self.clock.limit(page.progress.has_advanced()), read).await?
                 }
             };
-            self.node.check_context_covers(&object)?;
+            page.check(&object, &time)?;
             page.add(key.clone(), key, &object, kind, time.now, context);
         }
         page.progress.end_step(step.end != StepEnd::EndOfSpan);

@@ -3,16 +3,18 @@
 use std::time::Instant;
 
 use bytes::Bytes;
+use starling_core::expiry::ExpiryTime;
 use starling_core::kind::ValueKind;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
 use starling_core::paging::PageClock;
 use starling_core::range::{Detail, Progress, Span};
 use starling_core::wall::WallTime;
+use starling_proto::data::RequestError;
 use starling_proto::range::{MAX_RANGE_BYTES, MAX_RANGE_KEYS, RangeContents, RangePage};
 use starling_proto::scan::ScanEntry;
 
-use crate::services::coordinator::response::views;
+use crate::services::coordinator::response::{check_context_covers, views};
 
 pub(crate) struct PageBuilder {
     bucket: BucketName,
@@ -48,6 +50,15 @@ impl PageBuilder {
 
     pub fn is_full(&self) -> bool {
         self.progress.is_full() || self.bytes >= MAX_RANGE_BYTES
+    }
+
+    /// # Errors
+    /// The page has contexts, and the context of this object would not cover its values.
+    pub fn check(&self, object: &Object, time: &ExpiryTime) -> Result<(), RequestError> {
+        match self.contents {
+            RangeContents::Entries { contexts: true, .. } => check_context_covers(object, time),
+            RangeContents::Entries { contexts: false, .. } | RangeContents::Count => Ok(()),
+        }
     }
 
     /// Adds the next key, as a reader sees it at the time `now`. A cursor continues after `position`.

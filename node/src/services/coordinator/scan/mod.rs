@@ -91,7 +91,7 @@ impl Coordinator {
             let time = self.cluster.expiry_time();
             let context =
                 |key: &ObjectKey, object: &Object| self.client_context(ring, key, kind.context(object, &time));
-            scanned.records.iter().try_for_each(|(_, object)| self.check_context_covers(object))?;
+            page.check(&scanned, &time)?;
             page.add(&step, scanned, kind, time.now, context);
         }
         Ok(ScanPage { options: ListingOptions { may_be_incomplete: read.state.may_be_incomplete() }, ..page.finish() })

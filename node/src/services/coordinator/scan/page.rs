@@ -1,6 +1,7 @@
 //! Fills a page of a scan: decides what each step reads, which records become entries, and where the next page begins.
 
 use bytes::Bytes;
+use starling_core::expiry::ExpiryTime;
 use starling_core::kind::ValueKind;
 use starling_core::name::{MAX_KEY_BYTES, ObjectKey};
 use starling_core::object::Object;
@@ -12,7 +13,7 @@ use starling_proto::scan::{MAX_SCAN_BYTES, MAX_SCAN_KEYS, ScanEntry, ScanPage, S
 use starling_storage::store::scans::{ScanStep, Scanned};
 
 use crate::services::coordinator::invalid;
-use crate::services::coordinator::response::views;
+use crate::services::coordinator::response::{check_context_covers, views};
 
 /// About the memory of an entry without its key and values.
 const ENTRY_OVERHEAD: usize = 256;
@@ -81,6 +82,13 @@ impl PageBuilder {
             bytes: self.scan.bytes.saturating_sub(self.bytes),
             oversized_up_to: if is_empty { self.scan.options.oversized_up_to.clone() } else { Some(Bytes::new()) },
         })
+    }
+
+    /// # Errors
+    /// The page has contexts, and the context of some record would not cover its values.
+    pub fn check(&self, scanned: &Scanned, time: &ExpiryTime) -> Result<(), RequestError> {
+        let mut records = scanned.records.iter().filter(|_| self.scan.contents.clocks);
+        records.try_for_each(|(_, object)| check_context_covers(object, time))
     }
 
     /// Adds the records of a step, as a reader sees them at time `now`, until the page is full.
