@@ -15,7 +15,8 @@ pub struct SizesReport {
     pub buckets: Vec<BucketSize>,
     /// The age of the oldest sample. Nodes take new samples on demand, at most once a minute.
     pub age_ms: u64,
-    /// The number of partitions that are left out, because their primaries are down or still sampling.
+    /// The number of partitions that are left out, because their primaries are down, rebuilding or still sampling, or
+    /// hold over 10,000 buckets.
     pub missing_partitions: usize,
 }
 
@@ -28,7 +29,7 @@ pub struct BucketSize {
     /// The size of one copy of these keys and their values, before compression.
     pub bytes: u64,
     /// `exact` if all keys were read, and `estimated` for a sample. `at_least` if the sample has too few of the bucket's
-    /// keys, or if partitions are missing.
+    /// keys, if partitions are missing, or if a table's definition cannot be read.
     #[schemars(extend("enum" = ["exact", "estimated", "at_least"]))]
     pub accuracy: &'static str,
 }

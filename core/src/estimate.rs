@@ -79,7 +79,7 @@ pub struct Estimate {
     counted: BTreeMap<Part, Size>,
     /// The variance of the number of keys. It is 0 if all records were read.
     variance: u64,
-    /// Some partitions are missing.
+    /// Some partitions are missing, or the bucket's records could not be measured.
     pub is_partial: bool,
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// The period over which a [`BacklogHistory`] is judged.
 pub const HISTORY: Duration = Duration::from_secs(300);
-/// A backlog that is larger than this long ago is growing, even if it falls at the moment.
+/// The period that [`BacklogHistory::is_falling`] looks at.
 const TREND: Duration = Duration::from_secs(60);
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -52,11 +52,14 @@ impl BacklogHistory {
         self.left
     }
 
-    /// By how much the backlog has fallen per second since it first reached its peak. Zero while the backlog is growing.
+    /// Whether the backlog is smaller than a minute ago, or is younger than a minute.
+    pub fn is_falling(&self, now: Duration) -> bool {
+        self.samples.iter().rfind(|(at, _)| *at + TREND <= now).is_none_or(|(_, then)| self.left < *then)
+    }
+
+    /// By how much the backlog has fallen per second since it first reached its peak.
     pub fn rate(&self, now: Duration) -> f64 {
-        let earlier = self.samples.iter().rfind(|(at, _)| *at + TREND <= now);
-        let is_growing = earlier.is_some_and(|(_, then)| self.left > *then);
-        let Some((at, peak)) = self.peak().filter(|_| !is_growing) else { return 0.0 };
+        let Some((at, peak)) = self.peak() else { return 0.0 };
         peak.saturating_sub(self.left) as f64 / now.saturating_sub(at).max(SAMPLE_INTERVAL).as_secs_f64()
     }
 
@@ -143,15 +146,15 @@ mod tests {
     }
 
     #[test]
-    fn a_backlog_that_grows_in_bursts_has_no_rate_and_is_behind() {
+    fn a_backlog_that_grows_in_bursts_is_not_falling_and_is_behind() {
         let growing = backlog(310, |second| 100 * (second / 20 + 1) - second % 20);
-        assert_eq!((growing.rate(seconds(310)), growing.is_behind(seconds(310))), (0.0, true));
+        assert!(!growing.is_falling(seconds(310)) && growing.is_behind(seconds(310)));
     }
 
     #[test]
     fn a_backlog_that_falls_after_a_burst_is_not_behind() {
         let falling = backlog(300, |second| if second < 10 { 50 } else { 800 - second });
-        assert!(!falling.is_behind(seconds(300)) && falling.rate(seconds(300)) == 1.0);
+        assert!(!falling.is_behind(seconds(300)) && falling.is_falling(seconds(300)));
     }
 
     #[test]

@@ -93,7 +93,7 @@ fn show_sizes(sizes: &SizesReport, page: &mut Page) {
     if sizes.missing_partitions > 0 {
         let missing = plural(sizes.missing_partitions, "partition");
         page.prose(format!(
-            "the sample lacks {missing}, whose primaries are down, are still sampling, or hold over 10,000 buckets"
+            "the sample lacks {missing}, whose primaries are down, rebuilding or still sampling, or hold over 10,000 buckets"
         ));
     }
 }

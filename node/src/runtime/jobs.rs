@@ -72,15 +72,29 @@ impl Jobs {
         obstacles.extend(cause.map(|cause| (job, Obstacle { cause, since, lasting: since.elapsed() })));
     }
 
+    /// Hides a job's obstacle while a new attempt makes progress. If that attempt fails too, the obstacle keeps its age.
+    pub fn suspend_obstacle(&self, job: Job) {
+        if let Some(obstacle) = lock(&self.obstacles).get_mut(&job) {
+            obstacle.lasting = Duration::ZERO;
+        }
+    }
+
+    /// See [`BacklogHistory::is_falling`].
+    pub fn is_falling(&self, job: RepairJob) -> bool {
+        lock(&self.backlogs).get(&job).is_none_or(|backlog| backlog.is_falling(self.began.elapsed()))
+    }
+
     /// The backlog of each repair, even if it is empty.
     pub fn backlogs(&self) -> Vec<(RepairJob, RepairBacklog)> {
         let backlogs = lock(&self.backlogs);
         let obstacles = lock(&self.obstacles);
+        let now = self.began.elapsed();
         let summary = |job: RepairJob| {
             let backlog = backlogs.get(&job)?;
-            // Each finished partition clears the obstacle, so a job that has one is standing still.
-            let is_stalled = !job.counts_keys() && obstacles.contains_key(&Job::Repair(job));
-            Some(RepairBacklog::new(backlog.left(), if is_stalled { 0.0 } else { backlog.rate(self.began.elapsed()) }))
+            // A partition can take hours, so only an obstacle shows that a job for partitions stands still.
+            let is_advancing =
+                if job.counts_keys() { backlog.is_falling(now) } else { !obstacles.contains_key(&Job::Repair(job)) };
+            Some(RepairBacklog::new(backlog.left(), if is_advancing { backlog.rate(now) } else { 0.0 }))
         };
         RepairJob::ALL.iter().map(|job| (*job, summary(*job).unwrap_or_default())).collect()
     }
@@ -138,6 +152,29 @@ mod tests {
         assert_eq!(time_left(), None);
         jobs.report_backlog(RepairJob::Rebuild, 7);
         assert_eq!(time_left(), Some(Duration::from_secs(7)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_suspended_obstacle_is_a_problem_again_at_the_next_failure() {
+        let (jobs, job) = (Jobs::default(), Job::Repair(RepairJob::AntiEntropy));
+        let fail = || jobs.report_obstacle(job, Some("n2 is silent".to_owned()));
+        fail();
+        advance(HISTORY).await;
+        fail();
+        jobs.suspend_obstacle(job);
+        assert!(jobs.problems().is_empty());
+        fail();
+        assert_eq!(jobs.problems().len(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn keys_that_stand_still_for_a_minute_have_no_time_left() {
+        let jobs = Jobs::default();
+        for left in [90, 50, 50] {
+            advance(Duration::from_secs(60)).await;
+            jobs.report_backlog(RepairJob::Handoff, left);
+        }
+        assert_eq!(jobs.backlogs()[0].1.time_left(), None);
     }
 
     #[tokio::test(start_paused = true)]

@@ -73,7 +73,7 @@ impl<Q: BulkRequest> Entry<Q> {
         }
     }
 
-    /// Whether the round has no further node after the attempt at this one.
+    /// Whether `address` is the last node of the current round.
     pub fn ends_round_at(&self, address: &str) -> bool {
         match &self.retrying {
             Some(retrying) => retrying.retry.untried().next().is_none(),

@@ -26,10 +26,10 @@ impl AntiEntropy {
         });
     }
 
-    /// A comparison can take hours, so the failure of the last comparison ends as soon as keys are repaired with that peer.
+    /// Hides the obstacle as soon as a key is repaired with the failing peer, because the comparison may take hours to end.
     pub(super) fn report_repaired(&self, peer: NodeId, keys: u64) {
         if keys > 0 && lock(&self.failing_peer).take_if(|failing| *failing == peer).is_some() {
-            self.cluster.jobs.report_obstacle(Job::Repair(RepairJob::AntiEntropy), None);
+            self.cluster.jobs.suspend_obstacle(Job::Repair(RepairJob::AntiEntropy));
         }
     }
 

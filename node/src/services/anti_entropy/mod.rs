@@ -109,7 +109,8 @@ pub struct AntiEntropy {
     counters: Arc<Counters>,
     last_compared: LastCompared,
     backlogs: Mutex<Backlogs>,
-    /// The peer that the reported obstacle names, if that obstacle ends with the next repaired key.
+    /// The peer whose failed comparison is the reported obstacle. None if the cause is a damaged object, because repairing
+    /// other keys does not fix that object.
     failing_peer: Mutex<Option<NodeId>>,
 }
 

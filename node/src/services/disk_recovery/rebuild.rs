@@ -152,7 +152,7 @@ impl Rebuild {
                 }
                 // A round of tombstone GC has ended in this partition meanwhile (R11). The other partitions continue.
                 Err(SyncError::Local(Failure::Refused(Refusal::Reaped))) => {
-                    tracing::info!(%partition, "tombstone GC has interrupted the rebuild of a partition, which is repeated");
+                    tracing::info!(%partition, "tombstone GC has interrupted the rebuild of a partition; the partition will be copied again");
                     break;
                 }
                 Err(SyncError::Local(failure)) => return Err(failure),

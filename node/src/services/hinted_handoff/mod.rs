@@ -26,7 +26,7 @@ use starling_core::fault::{self, Fault};
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::pacing::Urgency;
-use starling_core::report::{Failure, Role};
+use starling_core::report::{Failure, Refusal, Role};
 use starling_core::ring::{Epoch, Ring};
 use starling_proto::hello::Class;
 use starling_proto::peer::{Offer, PeerClient, Store};
@@ -99,29 +99,31 @@ impl RateLimitWait {
     }
 }
 
-/// Objects that a target refused or did not answer for, and when.
+/// Objects that a target refused or did not answer for, with the time and the failure.
 #[derive(Default)]
-struct Skipped(BTreeMap<(NodeId, ObjectKey), Instant>);
+struct Skipped(BTreeMap<(NodeId, ObjectKey), (Instant, Failure)>);
 
 impl Skipped {
-    fn note(&mut self, target: NodeId, key: ObjectKey, now: Instant) {
+    fn note(&mut self, target: NodeId, key: ObjectKey, now: Instant, failure: Failure) {
         if self.0.len() >= MAX_SKIPPED {
             // Forgetting a skipped object is harmless: it is only tried again sooner.
             self.0.pop_first();
         }
-        self.0.insert((target, key), now);
+        self.0.insert((target, key), (now, failure));
     }
 
     fn is_recent(&self, target: NodeId, key: &ObjectKey, now: Instant) -> bool {
-        self.0.get(&(target, key.clone())).is_some_and(|at| now.saturating_duration_since(*at) < RETRY_AFTER)
+        self.0.get(&(target, key.clone())).is_some_and(|(at, _)| now.saturating_duration_since(*at) < RETRY_AFTER)
     }
 
-    /// Forgets the objects that have not failed again at their next attempt. Returns the first target with others, and their
-    /// number.
+    /// Forgets the objects that last failed more than twice [`RETRY_AFTER`] ago. Returns the first target for which objects
+    /// are too large or damaged, and the number of those objects.
     fn lasting(&mut self, now: Instant) -> Option<(NodeId, usize)> {
-        self.0.retain(|_, at| now.saturating_duration_since(*at) < 2 * RETRY_AFTER);
-        let ((first, _), _) = self.0.first_key_value()?;
-        Some((*first, self.0.keys().take_while(|(target, _)| target == first).count()))
+        self.0.retain(|_, (at, _)| now.saturating_duration_since(*at) < 2 * RETRY_AFTER);
+        let is_lasting = |failure: &Failure| matches!(failure, Failure::Refused(Refusal::TooLarge | Refusal::Damaged));
+        let mut targets = self.0.iter().filter(|(_, (_, failure))| is_lasting(failure)).map(|((target, _), _)| *target);
+        let first = targets.next()?;
+        Some((first, 1 + targets.take_while(|target| *target == first).count()))
     }
 }
 
@@ -130,7 +132,7 @@ impl Skipped {
 struct ReachableTargets(BTreeMap<NodeId, Instant>);
 
 impl ReachableTargets {
-    /// The number of hints, without those for nodes that are down, because handoff cannot deliver them.
+    /// The number of hints for the targets that were alive within [`SHORT_OUTAGE`]. Handoff cannot deliver the other hints.
     fn backlog(&mut self, hints: &BTreeMap<NodeId, u64>, is_alive: impl Fn(NodeId) -> bool, now: Instant) -> u64 {
         self.0.extend(hints.keys().filter(|target| is_alive(**target)).map(|target| (*target, now)));
         self.0.retain(|_, seen| now.saturating_duration_since(*seen) < SHORT_OUTAGE);
@@ -143,9 +145,11 @@ impl HintedHandoff {
         Arc::new(HintedHandoff { cluster, counters, skipped: Mutex::default(), deliveries: Mutex::default() })
     }
 
-    /// How long the delivery of this number of hints takes at the present speed. None if there is no delivery.
+    /// How long the delivery of this number of hints takes at the present speed. None if there is no delivery, or if
+    /// new hints arrive at least as fast.
     pub fn time_left(&self, target: NodeId, hints: u64, now: Instant) -> Option<Duration> {
-        lock(&self.deliveries).get(&target)?.time_left(hints, now)
+        let left = lock(&self.deliveries).get(&target)?.time_left(hints, now);
+        left.filter(|_| self.cluster.jobs.is_falling(RepairJob::Handoff))
     }
 
     /// Delivers hints to all targets.
@@ -306,7 +310,7 @@ impl HintedHandoff {
                 Ok(()) => stored.push(hint),
                 Err(Failure::NoAnswer) if bytes >= LARGE => {
                     // Skip this object next time, so that the objects after it get through.
-                    lock(&self.skipped).note(link.node, hint.key, Instant::now());
+                    lock(&self.skipped).note(link.node, hint.key, Instant::now(), Failure::NoAnswer);
                     outcome = result;
                 }
                 Err(failure) => outcome = outcome.and(self.skip_or_fail(link.node, hint.key, failure)),
@@ -323,7 +327,7 @@ impl HintedHandoff {
         }
         self.counters.hints_not_taken.add(1);
         tracing::debug!(%target, %failure, ?key, "a hinted object cannot be delivered");
-        lock(&self.skipped).note(target, key, Instant::now());
+        lock(&self.skipped).note(target, key, Instant::now(), failure);
         Ok(())
     }
 
@@ -382,7 +386,8 @@ mod tests {
     fn a_refused_object_is_skipped_for_a_while() {
         let key = |text: &'static str| ObjectKey::new("b".parse().unwrap(), text).unwrap();
         let (mut skipped, now) = (Skipped::default(), Instant::now());
-        skipped.note(NodeId(1), key("a"), now);
+        skipped.note(NodeId(1), key("a"), now, Failure::Refused(Refusal::Damaged));
+        skipped.note(NodeId(1), key("c"), now, Failure::Refused(Refusal::BeingReaped));
         assert!(skipped.is_recent(NodeId(1), &key("a"), now));
         assert!(!skipped.is_recent(NodeId(2), &key("a"), now) && !skipped.is_recent(NodeId(1), &key("b"), now));
         assert!(!skipped.is_recent(NodeId(1), &key("a"), now + RETRY_AFTER));

@@ -58,7 +58,7 @@ impl Sizes {
         Ok(self.gather(None).await?.sizes)
     }
 
-    /// The sizes of all tables. None while a rolling upgrade has left some partition without an upgraded primary.
+    /// The sizes of all tables. None if partitions are missing, and some primary runs a release that cannot sample.
     ///
     /// # Errors
     /// As for [`Sizes::of_cluster`].

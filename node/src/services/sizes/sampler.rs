@@ -27,7 +27,8 @@ use crate::runtime::lock;
 use crate::services::coordinator::Coordinator;
 
 const MAX_AGE: Duration = Duration::from_secs(60);
-/// A sample is also kept for this multiple of its duration, so that thousands of large buckets cannot keep a node sampling.
+/// A slow sample is kept for this many times as long as it took, so that a node with thousands of large buckets does not
+/// sample all the time.
 const AGE_PER_DURATION: u32 = 10;
 /// A caller waits this long for a new sample, and otherwise gets the previous sample.
 const PATIENCE: Duration = Duration::from_millis(1500);
@@ -66,7 +67,9 @@ enum Treatment {
     /// An internal bucket, or the items of a deleted table.
     Ignore,
     /// A table whose entry in the catalog cannot be read.
-    Unknown,
+    Unknown {
+        has_timed_out: bool,
+    },
 }
 
 /// The treatment of each bucket that a sample has met.
@@ -144,7 +147,7 @@ impl Sampler {
             let measure = match treatments[&bucket].clone() {
                 Treatment::Measure(measure) => measure,
                 Treatment::Ignore => continue,
-                Treatment::Unknown => {
+                Treatment::Unknown { .. } => {
                     estimates.push((bucket, Estimate::unknown()));
                     continue;
                 }
@@ -163,7 +166,8 @@ impl Sampler {
         }
         let wanted = large.iter().map(|(measure, _)| (measure.bucket.clone(), measure.prefix())).collect();
         let step = self.cluster.store.pacer.begin_step(Urgency::Routine).await;
-        // After a crash, this read waits for the recount of the partition. So it takes no permit for reading objects.
+        // After a crash, this read waits until the partition's keys are recounted. It takes no permit for reading objects, so
+        // that the wait does not block other reads.
         let leaves = self.cluster.store.read(move |store| store.sample_leaves(partition, wanted)).await?;
         drop(step);
         for (measure, first) in large {
@@ -192,15 +196,17 @@ impl Sampler {
             return if bucket.is_internal() { Treatment::Ignore } else { Treatment::Measure(plain) };
         }
         // The catalog is one group, so each further table would wait for the same timeout.
-        if earlier.values().any(|treatment| matches!(treatment, Treatment::Unknown)) {
-            return Treatment::Unknown;
+        if earlier.values().any(|treatment| matches!(treatment, Treatment::Unknown { has_timed_out: true })) {
+            return Treatment::Unknown { has_timed_out: true };
         }
-        let deadline = Instant::now() + self.cluster.config.request_timeout;
-        let Ok(request) = self.coordinator.request(Trace::random(), deadline) else { return Treatment::Unknown };
+        let began = Instant::now();
+        let unknown = || Treatment::Unknown { has_timed_out: began.elapsed() >= self.cluster.config.replica_timeout };
+        let deadline = began + self.cluster.config.request_timeout;
+        let Ok(request) = self.coordinator.request(Trace::random(), deadline) else { return unknown() };
         match self.coordinator.table(&request, bucket).await {
             Ok(None) => Treatment::Ignore,
             Ok(table) => Treatment::Measure(Measure { table, ..plain }),
-            Err(_) => Treatment::Unknown,
+            Err(_) => unknown(),
         }
     }
 

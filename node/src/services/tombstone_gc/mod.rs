@@ -183,7 +183,7 @@ impl TombstoneGc {
         }
     }
 
-    /// A running member that fails in a round. A member that is down is reported as a problem of its own.
+    /// Describes the failure of a running member in an open round. A member that is down is reported as a separate problem.
     fn obstacle(&self) -> Option<String> {
         let failures: Vec<_> = self.rounds.lock().values().flat_map(|round| round.failures.clone()).collect();
         let view = self.cluster.view();
