@@ -58,10 +58,11 @@ impl BucketSize {
         Some(BucketSize { bucket: NamedBucket::of(bucket), keys: size.keys, bytes: size.bytes, accuracy })
     }
 
-    /// Puts `about` or `at least` before a figure that is not exact.
+    /// Puts `about` or `at least` before a figure that is not exact. A sample without a live key has no figure.
     pub fn qualified(&self, figure: String) -> String {
         match self.accuracy {
             "estimated" => format!("about {figure}"),
+            "at_least" if self.keys == 0 => "none found".to_owned(),
             "at_least" => format!("at least {figure}"),
             _ => figure,
         }

@@ -34,7 +34,8 @@ impl PendingRepair {
         RepairJob::ALL.iter().filter_map(|job| PendingRepair::of(*job, statuses)).collect()
     }
 
-    fn of(job: RepairJob, statuses: &[&NodeStatus]) -> Option<PendingRepair> {
+    /// None if the job has no work left.
+    pub fn of(job: RepairJob, statuses: &[&NodeStatus]) -> Option<PendingRepair> {
         let backlogs: Vec<RepairBacklog> = statuses.iter().filter_map(|status| status.backlog_of(job)).collect();
         let times: Option<Vec<Duration>> = backlogs.iter().map(|backlog| backlog.time_left()).collect();
         (!backlogs.is_empty()).then(|| PendingRepair {

@@ -7,9 +7,11 @@ use starling_core::ids::NodeId;
 use starling_core::ring::Phase;
 use starling_core::transition::WaitReason;
 use starling_proto::control::{CopyProgress, NodeStanding, PeerView, Transition};
+use starling_proto::repairs::RepairJob;
 
 use crate::names::{Names, natural};
 use crate::probe::{NodeMoves, PeerMoves, ask_moves_and_denials, ask_transition};
+use crate::repairs::PendingRepair;
 use crate::state::State;
 use crate::units::age;
 
@@ -18,6 +20,8 @@ pub struct RingChange {
     pub transition: Transition,
     /// The nodes that move data, delay the next phase, have left, or lack the newest entry of the layout log.
     pub nodes: Vec<MovingNode>,
+    /// The rebuilds and the repairs of anti-entropy, which move data without a change of the ring.
+    pub repairs: Vec<PendingRepair>,
     pub names: Names,
 }
 
@@ -56,10 +60,12 @@ impl RingChange {
         };
         let mut nodes: Vec<MovingNode> = moves.into_iter().map(node).filter(MovingNode::is_shown).collect();
         nodes.sort_by_key(|node| natural(&node.name));
-        RingChange { transition, nodes, names }
+        let statuses: Vec<_> = peers.iter().filter_map(|(_, moves)| Some(&moves.as_ref()?.status)).collect();
+        let repairs = [RepairJob::Rebuild, RepairJob::AntiEntropy].map(|job| PendingRepair::of(job, &statuses));
+        RingChange { transition, nodes, repairs: repairs.into_iter().flatten().collect(), names }
     }
 
-    /// Whether no data moves and no node is waited for.
+    /// Whether the ring change and all rebuilds are over.
     pub fn is_over(&self) -> bool {
         let is_done = |node: &MovingNode| node.held().unwrap_or(0) == 0 && !node.is_rebuilding() && !node.is_behind;
         self.transition.phase == Phase::Settled && self.nodes.iter().all(is_done)

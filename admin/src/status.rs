@@ -6,8 +6,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::Serialize;
 use starling_core::ids::NodeId;
-use starling_core::layout::{Layout, LayoutVersion};
-use starling_core::ring::Phase;
+use starling_core::layout::Layout;
 use starling_proto::conditions::ChaosMode;
 use starling_proto::control::{ClusterView, NodeMetrics, NodeStanding, NodeStatus, PeerView};
 
@@ -19,12 +18,12 @@ use crate::findings::{
 use crate::hints::hint_count;
 use crate::identity::ClusterIds;
 use crate::names::{Names, natural};
-use crate::probe::{Answer, STATUS_LIMIT, is_denial};
+use crate::probe::{Answer, is_denial};
 use crate::repairs::PendingRepair;
 use crate::ring::share_of;
 use crate::security::warnings;
 use crate::state::State;
-use crate::survey::{NodeAddress, Survey, answers_of};
+use crate::survey::{ComingLayout, NodeAddress, Survey, answers_of};
 use crate::units::{age, millis, moment, plural, size, wall_time};
 
 /// The fields about the layout are `null` before `cluster init`.
@@ -145,6 +144,9 @@ pub struct PendingHints {
     pub bytes: u64,
     /// The target can receive hints now.
     pub alive: bool,
+    /// A change of the ring is removing the target.
+    #[serde(skip)]
+    pub is_removed: bool,
     /// How long hints for the target have been pending without a break. It counts at most from the start of the nodes
     /// that hold them.
     pub lasting_ms: u64,
@@ -168,10 +170,8 @@ impl Surveyed for ClusterReport {
         // Nodes of other clusters are asked without a check of their cluster id.
         let any = ClusterIds::default();
         let (own, others) = tokio::join!(answers_of(&survey.peers, &survey.ids), answers_of(&survey.strangers, &any));
-        let transition = survey.control.transition(STATUS_LIMIT).await.ok();
-        let coming =
-            transition.filter(|transition| transition.phase != Phase::Settled).map(|transition| transition.newest);
-        Ok(StatusReport::new(&survey.view, coming, &own).with_strangers(&others).with_displaced(&displaced))
+        let coming = survey.coming_layout().await;
+        Ok(StatusReport::new(&survey.view, coming.as_ref(), &own).with_strangers(&others).with_displaced(&displaced))
     }
 
     fn combine(status: StatusReport, _: Viewer<'_>) -> ClusterReport {
@@ -181,7 +181,7 @@ impl Surveyed for ClusterReport {
 
 impl StatusReport {
     /// `answers` has an entry for each peer in the view and for each member that the view lacks, sorted by name.
-    pub fn new(view: &ClusterView, coming: Option<LayoutVersion>, answers: &[(PeerView, Answer)]) -> StatusReport {
+    pub fn new(view: &ClusterView, coming: Option<&ComingLayout>, answers: &[(PeerView, Answer)]) -> StatusReport {
         let layout = view.layout.as_ref();
         // During a removal by force, the layout for reads still has the old id.
         let asked = answers.iter().find(|(peer, _)| peer.name == view.seen_by);
@@ -197,14 +197,14 @@ impl StatusReport {
             seen_by: view.seen_by.to_string(),
             cluster: layout.map(|layout| own.unwrap_or(layout.cluster()).to_string()),
             layout: layout.map(|layout| layout.version().0),
-            coming: coming.map(|version| version.0),
+            coming: coming.map(|coming| coming.version.0),
             members: layout.map(|layout| layout.members().len()),
             partitions: layout.map(|layout| layout.partitions().get()),
             replicas: layout.map(|layout| layout.replicas().get()),
             unreadable: layout.map(|layout| unreadable(layout, answers)),
             writes: layout.map(|layout| Writes::new(layout, answers)),
             nodes,
-            kept: pending_hints(answers, &Names::of_view(view)),
+            kept: pending_hints(answers, &Names::of_view(view), coming),
             repairs: PendingRepair::all(&statuses),
             misplaced: answers
                 .iter()
@@ -295,7 +295,7 @@ impl Node {
     }
 }
 
-fn pending_hints(answers: &[(PeerView, Answer)], names: &Names) -> Vec<PendingHints> {
+fn pending_hints(answers: &[(PeerView, Answer)], names: &Names, coming: Option<&ComingLayout>) -> Vec<PendingHints> {
     let mut hints: BTreeMap<NodeId, PendingHints> = BTreeMap::new();
     for held in metrics_of(answers).flat_map(|metrics| &metrics.held) {
         let target = hints.entry(held.target).or_default();
@@ -306,7 +306,9 @@ fn pending_hints(answers: &[(PeerView, Answer)], names: &Names) -> Vec<PendingHi
     }
     for (node, pending) in &mut hints {
         let is_up = |(peer, answer): &(PeerView, Answer)| peer.node == *node && peer.alive && takes_hints(answer);
-        (pending.target, pending.alive) = (names.node(*node), answers.iter().any(is_up));
+        pending.target = names.node(*node);
+        pending.alive = answers.iter().any(is_up);
+        pending.is_removed = coming.is_some_and(|coming| coming.dead.contains(node));
     }
     let mut hints: Vec<PendingHints> = hints.into_values().collect();
     hints.sort_by_key(|pending| natural(&pending.target));
@@ -327,6 +329,7 @@ fn metrics_of(answers: &[(PeerView, Answer)]) -> impl Iterator<Item = &NodeMetri
 impl PendingHints {
     pub fn describe(&self) -> String {
         let delivery = match (self.left_ms, self.alive) {
+            _ if self.is_removed => "delivered to the new primaries once it is removed".to_owned(),
             (Some(left), _) => format!("being delivered, about {} left", age(Duration::from_millis(left))),
             (None, true) => "being delivered".to_owned(),
             (None, false) => "delivered when it serves again".to_owned(),
@@ -428,6 +431,14 @@ mod tests {
     fn report(answers: &[(PeerView, Answer)]) -> StatusReport {
         let view = ClusterView { seen_by: "n1".parse().unwrap(), layout: Some(layout()), peers: Vec::new() };
         StatusReport::new(&view, None, answers)
+    }
+
+    #[test]
+    fn hints_do_not_wait_for_a_member_that_is_being_removed() {
+        let view = ClusterView { seen_by: "n1".parse().unwrap(), layout: Some(layout()), peers: Vec::new() };
+        let coming = ComingLayout { version: starling_core::layout::LayoutVersion(2), dead: [NodeId(2)].into() };
+        let report = StatusReport::new(&view, Some(&coming), &[(peer(1, true), answer(1, crate::examples::metrics()))]);
+        assert!(report.kept[0].describe().ends_with("delivered to the new primaries once it is removed"));
     }
 
     #[test]

@@ -1,9 +1,13 @@
 //! The nodes of a cluster as one node sees them, and calls to all of these nodes.
 
+use std::collections::BTreeSet;
+
 use futures::future::join_all;
 use starling_client::{ControlClient, Error};
-use starling_core::layout::{Layout, Member};
-use starling_proto::control::{ClusterView, NodeStatus, PeerView};
+use starling_core::ids::NodeId;
+use starling_core::layout::{Layout, LayoutVersion, Member};
+use starling_core::ring::{Epoch, LogDecree, Phase};
+use starling_proto::control::{ClusterView, NodeStatus, PeerView, call};
 
 use crate::SilentNode;
 use crate::identity::ClusterIds;
@@ -21,6 +25,17 @@ pub struct Survey {
     pub strangers: Vec<PeerView>,
     pub ids: ClusterIds,
 }
+
+/// The layout that a change of the ring leads to.
+#[derive(Debug, Clone)]
+pub struct ComingLayout {
+    pub version: LayoutVersion,
+    /// The members that the change removes or replaces as dead.
+    pub dead: BTreeSet<NodeId>,
+}
+
+/// The start of the current change is searched among this many of the newest entries of the layout log.
+const RECENT_ENTRIES: u64 = 8;
 
 /// The answers of several nodes to one call.
 #[derive(Clone)]
@@ -63,6 +78,18 @@ impl Survey {
         let mut displaced = self.control.displaced_nodes(STATUS_LIMIT).await.unwrap_or_default();
         displaced.retain(|peer| !self.ids.is_stranger(peer, self.view.layout.as_ref()));
         displaced
+    }
+
+    /// None if the ring is settled, or if the node does not answer.
+    pub async fn coming_layout(&self) -> Option<ComingLayout> {
+        let transition = self.control.transition(STATUS_LIMIT).await.ok().filter(|it| it.phase != Phase::Settled)?;
+        let after = Epoch(transition.epoch.0.saturating_sub(RECENT_ENTRIES));
+        let recent = self.control.try_ask(call::log(after), STATUS_LIMIT).await.unwrap_or_default();
+        let dead = recent.into_iter().rev().find_map(|entry| match entry.decree {
+            LogDecree::Begin { dead, .. } | LogDecree::Force { dead, .. } => Some(dead),
+            _ => None,
+        });
+        Some(ComingLayout { version: transition.newest, dead: dead.unwrap_or_default() })
     }
 
     pub fn names(&self) -> Names {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use starling_core::ids::NodeId;
+use starling_core::layout::LayoutVersion;
 use starling_core::settings::Settings;
 use starling_core::wall::WallTime;
 use starling_proto::control::{NodeMetrics, PeerProbe};
@@ -11,6 +12,7 @@ use crate::declaration::{Surveyed as _, Viewer};
 use crate::doctor::{DoctorReport, Examination, Finding, NodeProbe};
 use crate::examples::{answer, layout, metrics, peer};
 use crate::names::Names;
+use crate::survey::ComingLayout;
 
 pub const NOW: WallTime = WallTime(1_793_614_272_000);
 
@@ -34,11 +36,15 @@ pub fn examination(probes: &[NodeProbe]) -> Examination {
         strangers: Vec::new(),
         displaced: Vec::new(),
         layout: Some(layout()),
-        is_ring_changing: false,
+        coming: None,
         names: Names::of_layout(&layout()),
         settings: Some(Settings::default()),
         now: NOW,
     }
+}
+
+pub fn removal_of(dead: &[u64]) -> ComingLayout {
+    ComingLayout { version: LayoutVersion(2), dead: dead.iter().copied().map(NodeId).collect() }
 }
 
 pub fn diagnose(examination: Examination) -> DoctorReport {

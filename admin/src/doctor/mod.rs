@@ -28,7 +28,6 @@ use futures::future::join_all;
 use schemars::JsonSchema;
 use serde::Serialize;
 use starling_core::layout::Layout;
-use starling_core::ring::Phase;
 use starling_core::settings::Settings;
 use starling_core::wall::WallTime;
 use starling_proto::control::PeerView;
@@ -39,7 +38,7 @@ use crate::clock::ClusterClock;
 use crate::declaration::{Declaration, Declared, NoCluster, Surveyed, Viewer};
 use crate::names::Names;
 use crate::probe::STATUS_LIMIT;
-use crate::survey::{NodeAddress, Survey};
+use crate::survey::{ComingLayout, NodeAddress, Survey};
 use crate::units::{plural, wall_time};
 
 /// Each node connects to all others for this report, so it can take several seconds.
@@ -82,8 +81,8 @@ pub struct Examination {
     /// Running nodes whose place as a member was taken by another data directory.
     displaced: Vec<PeerView>,
     layout: Option<Layout>,
-    /// A change of the ring is under way, so `layout` may not be the newest layout.
-    is_ring_changing: bool,
+    /// While the ring changes, `layout` may not be the newest layout.
+    coming: Option<ComingLayout>,
     names: Names,
     /// The settings of all buckets, for the times of their backups. None if the node has not answered.
     settings: Option<Settings>,
@@ -110,9 +109,9 @@ impl Surveyed for DoctorReport {
 
     async fn ask(survey: &Survey, _: Vec<NodeAddress>) -> Result<Examination, NoCluster> {
         let probes = join_all(survey.peers.iter().map(|peer| NodeProbe::ask(peer, &survey.ids)));
-        let (probes, transition, settings, clock) = tokio::join!(
+        let (probes, coming, settings, clock) = tokio::join!(
             probes,
-            survey.control.transition(STATUS_LIMIT),
+            survey.coming_layout(),
             survey.control.settings(STATUS_LIMIT),
             ClusterClock::read(&survey.control)
         );
@@ -121,7 +120,7 @@ impl Surveyed for DoctorReport {
             strangers: survey.strangers.clone(),
             displaced: survey.displaced().await,
             layout: survey.view.layout.clone(),
-            is_ring_changing: transition.is_ok_and(|transition| transition.phase != Phase::Settled),
+            coming,
             names: survey.names(),
             settings: settings.ok(),
             now: clock.map_or_else(|_| wall_time(), |clock| clock.now()),
@@ -175,7 +174,7 @@ fn diagnose(examination: &Examination, viewer: Viewer<'_>) -> Vec<Finding> {
     let settings = examination.settings.as_ref();
     let all_answer = format!("{}, and all members answer", plural(probes.len(), "node"));
     let mut checks = [
-        ("nodes", nodes::unanswering_nodes(probes, layout), all_answer),
+        ("nodes", nodes::unanswering_nodes(probes, layout, examination.coming.as_ref()), all_answer),
         ("state", state::state_problems(examination), "no node is excluded, failed or full".into()),
         ("network", network::broken_connections(probes, names), network::connections(probes)),
         ("requests", requests::unanswered_requests(probes), "the nodes answer each other's requests".into()),

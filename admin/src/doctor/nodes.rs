@@ -6,9 +6,10 @@ use starling_proto::control::PeerView;
 use crate::doctor::Problem;
 use crate::doctor::probe::{LocalProcess, NodeProbe};
 use crate::probe::is_denial;
+use crate::survey::ComingLayout;
 
-pub fn unanswering_nodes(probes: &[NodeProbe], layout: Option<&Layout>) -> Vec<Problem> {
-    taken_addresses(probes).into_iter().chain(silent_members(probes, layout)).collect()
+pub fn unanswering_nodes(probes: &[NodeProbe], layout: Option<&Layout>, coming: Option<&ComingLayout>) -> Vec<Problem> {
+    taken_addresses(probes).into_iter().chain(silent_members(probes, layout, coming)).collect()
 }
 
 /// Running nodes whose advertised address leads to another node.
@@ -27,7 +28,7 @@ fn taken_addresses(probes: &[NodeProbe]) -> Vec<Problem> {
 }
 
 /// Only members count, because other nodes may have been stopped on purpose.
-fn silent_members(probes: &[NodeProbe], layout: Option<&Layout>) -> Vec<Problem> {
+fn silent_members(probes: &[NodeProbe], layout: Option<&Layout>, coming: Option<&ComingLayout>) -> Vec<Problem> {
     let is_member = |peer: &PeerView| layout.is_none_or(|layout| layout.member(peer.node).is_some());
     let silent = probes.iter().filter(|probe| !probe.has_no_address());
     let silent = silent.filter_map(|probe| Some((probe, probe.answer.as_ref().err()?)));
@@ -37,7 +38,13 @@ fn silent_members(probes: &[NodeProbe], layout: Option<&Layout>) -> Vec<Problem>
     let excluded = probes.iter().filter(|probe| is_member(&probe.peer) && probe.is_excluded()).count();
     let is_majority_there = layout.is_none_or(|layout| (silent.len() + excluded) * 2 < layout.members().len());
     let problem = |(probe, reason): &(&NodeProbe, &String)| {
-        let PeerView { name, address, .. } = &probe.peer;
+        let PeerView { name, address, node, .. } = &probe.peer;
+        if coming.is_some_and(|coming| coming.dead.contains(node)) {
+            return Problem::failed(
+                format!("{name} is being removed, and its keys lack a copy until then"),
+                "`starling cluster transfers` shows the progress",
+            );
+        }
         let start = match (probe.process, address.rsplit_once(':')) {
             (Some(LocalProcess::Paused), _) => format!("`starling local resume {name}` lets it go on"),
             (Some(LocalProcess::Running), _) => format!("`starling local logs {name}` shows what it does"),
@@ -68,8 +75,17 @@ mod tests {
     use starling_proto::control::PeerProbe;
 
     use super::*;
-    use crate::doctor::examples::{examine, healthy, probe};
+    use crate::doctor::Examination;
+    use crate::doctor::examples::{diagnose, examination, examine, healthy, probe, removal_of};
     use crate::examples::metrics;
+
+    #[test]
+    fn nobody_is_told_to_start_a_member_that_is_being_removed() {
+        let mut probes = healthy();
+        probes[1].answer = Err("connection refused".to_owned());
+        let text = diagnose(Examination { coming: Some(removal_of(&[2])), ..examination(&probes) }).text();
+        assert!(text.contains("n2 is being removed") && !text.contains("start it"), "{text}");
+    }
 
     #[test]
     fn a_copied_address_is_one_finding() {

@@ -105,7 +105,7 @@ fn states(probes: &[NodeProbe], layout: Option<&Layout>) -> Vec<Problem> {
             }
             NodeStanding::Serving if state == State::Rebuilding => Some(Problem::warning(
                 finding,
-                "there is nothing to do: `starling cluster transfers` shows the progress",
+                "`starling cluster transfers` shows the progress, and names any node that it waits for",
             )),
             NodeStanding::Serving if stats.status.conditions().has_earlier_store => Some(Problem::warning(
                 finding,
@@ -122,7 +122,7 @@ fn states(probes: &[NodeProbe], layout: Option<&Layout>) -> Vec<Problem> {
 ///
 /// Only a settled layout that the node also uses is compared. Otherwise the node's name may be the newer one.
 fn old_names(examination: &Examination) -> Vec<Problem> {
-    let Some(layout) = examination.layout.as_ref().filter(|_| !examination.is_ring_changing) else { return Vec::new() };
+    let Some(layout) = examination.layout.as_ref().filter(|_| examination.coming.is_none()) else { return Vec::new() };
     let problem = |status: &NodeStatus| {
         let (old, new) = (&status.name, &layout.member(status.node)?.name);
         (old != new && status.layout == Some(layout.version())).then(|| {
@@ -169,7 +169,7 @@ mod tests {
     use starling_proto::control::NodeMetrics;
 
     use super::*;
-    use crate::doctor::examples::{diagnose, examination, examine, healthy, probe};
+    use crate::doctor::examples::{diagnose, examination, examine, healthy, probe, removal_of};
     use crate::examples::{layout, metrics, peer, status};
 
     #[test]
@@ -290,7 +290,7 @@ mod tests {
         let expected = "warning: state: old was renamed to n2, and still runs under its old name\nnext: start it again with \
                         `name` = n2";
         assert!(report.healthy && report.text().contains(expected), "{}", report.text());
-        let changing = Examination { is_ring_changing: true, ..examination(&probes) };
+        let changing = Examination { coming: Some(removal_of(&[])), ..examination(&probes) };
         assert!(old_names(&changing).is_empty(), "the layout may still have the old name");
     }
 }

@@ -38,8 +38,12 @@ impl Report for TransfersReport {
     fn show(&self, page: &mut Page) {
         let change = &self.change;
         page.prose(heading(change));
+        change.repairs.iter().for_each(|repair| page.prose(repair.describe()));
         if change.nodes.is_empty() {
-            return page.line("no data moves");
+            if change.repairs.is_empty() {
+                page.line("no data moves");
+            }
+            return;
         }
         page.blank();
         let copying =
@@ -69,11 +73,23 @@ impl Report for TransfersReport {
 #[cfg(test)]
 pub mod tests {
     use starling_admin::declaration::{Surveyed as _, Viewer};
+    use starling_proto::control::NodeStanding;
+    use starling_proto::repairs::{RepairBacklog, RepairJob};
 
     use super::*;
+    use crate::examples::{holding, moves, transition};
 
     pub fn report() -> TransfersReport {
         TransfersReport::combine(crate::examples::dual(), Viewer::Asker)
+    }
+
+    #[test]
+    fn a_repair_counts_as_moving_data() {
+        let mut node = moves(1, NodeStanding::Serving, holding(0));
+        node.1.as_mut().unwrap().status.counters.extend(RepairBacklog::new(500, 50.0).counters(RepairJob::AntiEntropy));
+        let change = RingChange::new(transition(Phase::Settled, &[]), &[node], Default::default());
+        let expected = "layout 2 is settled\nanti-entropy has 500 keys to copy, 50 per second: about 10s left\n";
+        assert_eq!(TransfersReport::combine(change, Viewer::Asker).text(), expected);
     }
 
     #[test]

@@ -11,14 +11,14 @@ use crate::output::{Failure, Out};
 const EXAMPLES: &str = "\
 Examples:
   starling cluster transfers
-  starling cluster transfers --watch       until no data moves any more
+  starling cluster transfers --watch       until the ring change or rebuild is over
   starling cluster transfers -o json | jq '.nodes[] | {node, held, copying}'";
 
 /// Show the data that moves after a change of the ring, how fast, and what the change waits for
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct TransfersArgs {
-    /// Update every second until no data moves any more
+    /// Update every second until the ring change or rebuild is over
     #[arg(long, short)]
     watch: bool,
 }
