@@ -107,3 +107,8 @@ fn a_node_that_is_alone_shows_no_value_that_its_context_cannot_cover() {
 fn the_witness_forgets_the_gc_promises_that_a_rollback_has_undone() {
     assert!(passes(&["--ordered", "--indexes", "--seed=2000046"]));
 }
+
+#[test]
+fn a_read_of_an_old_epoch_does_not_wait_for_a_silent_fallback() {
+    assert!(passes(&["--seed=2200204"]));
+}

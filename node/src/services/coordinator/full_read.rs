@@ -10,7 +10,7 @@ use starling_core::ids::NodeId;
 use starling_core::object::Object;
 use starling_core::preference::PreferenceList;
 use starling_core::quorum::{InvalidQuorum, Quorum};
-use starling_core::report::{Failure, Role};
+use starling_core::report::{Failure, Refusal, Role};
 use starling_proto::data::{GetRequest, RequestError};
 use starling_proto::hello::Class;
 use starling_proto::liveness::SILENCE;
@@ -92,7 +92,9 @@ impl Task {
     ) {
         let (mut machine, mut actions) = GetMachine::start(plan);
         let mut running = CallsInFlight::new(self.begun);
-        let (mut reply, mut is_size_known) = (Some(reply), false);
+        let mut reply = Some(reply);
+        let mut is_size_known = false;
+        let mut has_met_other_ring = false;
         loop {
             for action in std::mem::take(&mut actions) {
                 match action {
@@ -111,7 +113,17 @@ impl Task {
                 return;
             }
             let wake = machine.next_wake(self.begun.elapsed()).map(|at| self.begun + at);
-            let event = running.next(wake).await.unwrap_or(Event::Tick);
+            // The read could still meet its quorum in the old ring, but it might wait for a silent fallback.
+            let is_outdated = has_met_other_ring && reply.is_some();
+            let event = tokio::select! {
+                biased;
+                event = running.next(wake) => event.unwrap_or(Event::Tick),
+                () = async { self.newer_ring(coordinator).boxed().await }, if is_outdated => {
+                    return drop(reply.take().map(|reply| reply.send(Err(RequestError::Refused(Refusal::OtherLayout)))));
+                }
+            };
+            has_met_other_ring |=
+                matches!(event, Event::Failed { failure: Failure::Refused(Refusal::OtherLayout), .. });
             if let Event::Reply { object: Some(object), .. } = &event
                 && !std::mem::replace(&mut is_size_known, true)
                 && let Err(overloaded) = coordinator.admission.enlarge(admitted, object.weight())
@@ -120,6 +132,12 @@ impl Task {
             }
             actions = machine.step(self.begun.elapsed(), event);
         }
+    }
+
+    /// Returns once this node has adopted a newer ring than that of the read.
+    async fn newer_ring(&self, coordinator: &Coordinator) {
+        let mut rings = coordinator.cluster.watch_ring();
+        drop(rings.wait_for(|ring| ring.as_ref().is_some_and(|ring| ring.epoch() > self.epoch())).await);
     }
 
     fn ask<'a>(&self, coordinator: &'a Coordinator, node: NodeId) -> BoxFuture<'a, Event> {
