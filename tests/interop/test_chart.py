@@ -194,6 +194,14 @@ def test_a_pod_without_a_zone_label_takes_its_zone_from_the_values(number: int, 
 
 
 @needs_helm
+def test_flux_substitutes_no_variables_of_scripts_or_of_the_dashboard() -> None:
+    with_variables = [found for found in render_all(f"{OPTIONS},{LINK},{GITOPS}") if "${" in json.dumps(found)]
+    assert len(with_variables) >= 2
+    for found in with_variables:
+        assert found["metadata"]["annotations"]["kustomize.toolkit.fluxcd.io/substitute"] == "disabled"
+
+
+@needs_helm
 def test_each_pod_of_the_cli_gets_the_added_labels_and_annotations_and_keeps_its_own() -> None:
     def metadata(*flags: str) -> list[dict[str, Any]]:
         return [pod["metadata"] for pod in map(template_of, render_all(f"{OPTIONS},{LINK}", *flags)) if pod]

@@ -42,6 +42,9 @@ kind: ConfigMap
 metadata:
   {{- include "starling.metadata" (list . "-dashboard") | nindent 2 }}
     grafana_dashboard: "1"
+  annotations:
+    # Flux would replace the dashboard's variables.
+    kustomize.toolkit.fluxcd.io/substitute: disabled
 data:
   starling.json: {{ .Files.Get "files/grafana-dashboard.json" | toJson }}
 {{- end }}

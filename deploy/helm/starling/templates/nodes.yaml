@@ -35,6 +35,9 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- include "starling.metadata" (list . "") | nindent 2 }}
+  annotations:
+    # Flux would replace the shell's variables, and so put every node into one zone.
+    kustomize.toolkit.fluxcd.io/substitute: disabled
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ .Values.replicas }}
