@@ -26,6 +26,9 @@ pub struct RegionsReport {
     pub buckets: Vec<String>,
     /// The links, by name.
     pub links: Vec<LinkSummary>,
+    /// What the patterns match and the links do not copy, for people: tables, strict buckets, locks, and the definitions
+    /// of indexes. Each node names at most 20 of each kind for a pattern.
+    pub left_out: Vec<String>,
     /// The members that did not answer. They may hold further unshipped writes.
     pub silent: Vec<SilentNode>,
 }
@@ -110,6 +113,11 @@ pub struct LinkProblem {
     pub reason: String,
 }
 
+/// A sentence about [`RegionsReport::left_out`]. None if nothing is left out.
+pub fn describe_left_out(left_out: &[String]) -> Option<String> {
+    (!left_out.is_empty()).then(|| format!("the links do not copy {}", left_out.join(", ")))
+}
+
 impl Declared for RegionsReport {
     const DECLARATION: Declaration =
         Declaration::of_cluster("regions", "Show the links to other regions").command("region status");
@@ -135,7 +143,8 @@ impl RegionsReport {
         let names: BTreeSet<&RegionName> = statuses().flat_map(|status| &status.links).map(|link| &link.name).collect();
         let links = names.into_iter().filter_map(|name| LinkSummary::new(name, answers, &silent)).collect();
         let buckets = distinct(statuses().flat_map(|status| &status.buckets.0).map(ToString::to_string));
-        RegionsReport { buckets, links, silent }
+        let left_out = distinct(statuses().flat_map(|status| &status.links).flat_map(|it| it.options.left_out.clone()));
+        RegionsReport { buckets, links, left_out, silent }
     }
 
     /// None if all links are drained and no bucket is being filled.

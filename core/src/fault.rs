@@ -301,6 +301,14 @@ faults! {
     DropUndatedReceipt = "drop-undated-receipt",
     /// R54: a node answers from a table's definition after its lease has ended.
     IgnoreTableLease = "ignore-table-lease",
+    /// R58: replicas serve the items of a deleted table.
+    IgnoreTableFence = "ignore-table-fence",
+    /// R59: the deletion of a table leaves the transactions with intents in that table undecided.
+    LeaveIntentsUndecided = "leave-intents-undecided",
+    /// R60: a write that has waited in a paused node goes to a later table of the same name.
+    IgnoreStall = "ignore-stall",
+    /// R61: an acceptor that has lost its hashes in a crash says that it has never seen a request.
+    VouchAfterCrash = "vouch-after-crash",
 }
 
 impl fmt::Display for Fault {

@@ -83,6 +83,7 @@ pub mod settings;
 pub mod silence;
 pub mod skim;
 pub mod strict;
+pub mod table_fence;
 pub mod token;
 pub mod tombstone_gc;
 pub mod transaction;

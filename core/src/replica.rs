@@ -27,6 +27,7 @@ use crate::coordinate::{Coordinated, Mutation, ObjectLimits, WriteRefused, coord
 use crate::dot_generator::{DotGenerator, OwnCounter};
 use crate::fault::{self, Fault};
 use crate::ids::{Birth, NodeId};
+use crate::index::Catalog;
 use crate::layout::Layout;
 use crate::name::ObjectKey;
 use crate::object::{GcReason, Object, Sibling, Value};
@@ -98,6 +99,8 @@ pub struct Ownership {
     pub is_primary: bool,
     /// The nodes that have to confirm this node's copy. See [`crate::preference::Primaries::confirmers_of`].
     pub confirmers: BTreeSet<NodeId>,
+    /// The key defines a table or indexes. A full disk takes it like a delete, because dropping these frees space.
+    pub is_definition: bool,
 }
 
 impl Ownership {
@@ -111,6 +114,7 @@ impl Ownership {
             class: ReplicationClass::of(key.bucket(), ring.read()),
             is_primary: is_primary_in_all || ring.written().any(is_primary_in),
             confirmers: if is_primary_in_all { BTreeSet::new() } else { ring.primaries(key).confirmers_of(node) },
+            is_definition: key.bucket().is_table_catalog() || Catalog::is_stored_in(key.bucket()),
         }
     }
 }
@@ -530,6 +534,13 @@ impl Replica {
         }
     }
 
+    /// Deletes the record of a [purged](crate::table_fence::Fence::Purged) table, even if it has hints.
+    pub fn purge(&mut self, batch: &mut BatchContext) {
+        self.record.hints_for.iter().for_each(|target| batch.hints.remove(*target));
+        self.record = Record::default();
+        self.has_changed = true;
+    }
+
     /// What has to be saved; none if nothing has changed.
     pub fn finish(mut self) -> Option<Finished> {
         if !self.has_changed {
@@ -584,7 +595,7 @@ impl Replica {
         }
         match batch.room {
             DiskRoom::Enough => {}
-            DiskRoom::ForDeletes if !adds_values() => {}
+            DiskRoom::ForDeletes if self.owners.is_definition || !adds_values() => {}
             DiskRoom::ForDeletes | DiskRoom::None => return Err(Refusal::DiskFull),
         }
         let mut added = self.missing_hints().into_iter();

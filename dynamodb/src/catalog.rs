@@ -1,10 +1,13 @@
-//! The strict key that holds a table's definition, and the lease under which nodes cache the definition.
+//! The strict key that holds a table's definition, and how nodes cache the definition.
 //!
-//! One [`Entry`] for each name decides which table has that name, and which indexes the table has. A node may use a
-//! definition for one [`LEASE`], counted from the start of its read, and checks the lease before each answer (R54).
+//! One [`Entry`] for each name decides which table has that name, and which indexes the table has. The entry's format
+//! selects the rules:
 //!
-//! A deletion marks the entry, so that no read grants a new lease. Any node that has seen the mark can wait for
-//! [`LEASE_WAIT`], and then free the name. So no node answers for the old table once a new table can exist.
+//! - **Format 2** has a revision. Each node keeps a [copy](starling_core::table_fence), and the replicas refuse the items
+//!   of deleted tables.
+//! - **Format 1** is in use until all members can do that. A node may use a definition for one [`LEASE`], counted from
+//!   the start of its read, and checks the lease before each answer (R54). A deletion marks the entry, so that no read
+//!   grants a new lease. Any node that has seen the mark can wait for [`LEASE_WAIT`], and then free the name.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,6 +20,7 @@ use starling_core::fault::{self, Fault};
 use starling_core::index::{BucketIndexes, Catalog, IndexId, MAX_INDEXED_BUCKETS, MAX_INDEXES};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::range::GroupRange;
+use starling_core::table_fence::{MAX_TABLE_NAMES, TableCopy};
 use starling_core::wall::WallTime;
 
 use crate::table::{Table, TableChange, TableId, bucket_of, not_found};
@@ -32,7 +36,8 @@ pub const MAX_DELETED: usize = 10_000;
 
 /// A retry that arrives after this many later changes counts as a new request.
 const REMEMBERED_CHANGES: usize = 16;
-const FORMAT: u8 = 1;
+const LEASED_FORMAT: u8 = 1;
+const COPIED_FORMAT: u8 = 2;
 const GROUP: &str = "tables";
 
 /// All attempts of one request have the same id.
@@ -50,9 +55,19 @@ pub struct Entry {
     index_revision: u64,
     /// The newest change is first.
     changes: Vec<ChangeId>,
+    /// 0 in format 1. Format 2 stores it before the other fields.
+    #[serde(skip)]
+    revision: u64,
+    /// The entry comes from a node's copy, which is newer than the strict key.
+    #[serde(skip)]
+    pub needs_write_back: bool,
 }
 
-/// The definitions that one node has cached. Absence is never cached, so a new table works on all nodes at once.
+/// The live tables in one node's copies, so that a request need not decode its table.
+#[derive(Debug, Default)]
+pub struct DecodedTables(BTreeMap<BucketName, (u64, Arc<Table>)>);
+
+/// The definitions of format 1 that one node has cached. Absence is never cached, so a new table works on all nodes at once.
 #[derive(Debug, Default)]
 pub struct Leases(BTreeMap<BucketName, Lease>);
 
@@ -91,12 +106,67 @@ impl Entry {
         self.is_deleting
     }
 
-    /// Whether the strict key can be deleted.
     pub fn is_empty(&self) -> bool {
         self.table.is_none() && self.deleted.is_empty()
     }
 
-    /// A marked table keeps its indexes, because nodes with a lease still query them.
+    /// Whether the entry has format 2.
+    pub fn is_copied(&self) -> bool {
+        self.revision > 0
+    }
+
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// Whether the strict key can be deleted.
+    pub fn is_obsolete(&self, now: WallTime) -> bool {
+        self.is_empty() && self.copy().is_none_or(|copy| copy.is_obsolete(now))
+    }
+
+    /// Changes the entry to format 2.
+    pub fn start_copies(&mut self) {
+        self.revision = self.revision.max(1);
+    }
+
+    /// What each node stores. None in format 1.
+    pub fn copy(&self) -> Option<TableCopy> {
+        self.is_copied().then(|| TableCopy {
+            revision: self.revision,
+            live: self.live_table().map(|table| table.id.0),
+            closed: self.table.as_ref().filter(|_| self.is_deleting).map(|table| table.id.0),
+            purged: self.deleted.iter().map(|(id, _)| id.0).collect(),
+            entry: self.without_census().encode(),
+        })
+    }
+
+    /// The newer one of this stored entry and a node's copy. The copy is newer if the strict key has lost data.
+    ///
+    /// # Errors
+    /// As for [`Entry::decode`].
+    pub fn or_copy(self, copy: Option<&TableCopy>) -> Result<Entry, DecodeError> {
+        // Other nodes may have forgotten an empty entry, and may have used the name again in format 1.
+        let is_newer = |copy: &&TableCopy| copy.revision > self.revision && (self.is_copied() || !copy.is_empty());
+        let Some(copy) = copy.filter(is_newer) else { return Ok(self) };
+        Ok(Entry { needs_write_back: true, ..Entry::decode(&copy.entry)? })
+    }
+
+    /// Gives a changed entry of format 2 a revision that replaces every node's copy. Copies have no census.
+    pub fn revise(&mut self, name: &BucketName, before: &Entry, catalog: &Catalog, now: WallTime) -> Result<()> {
+        if !self.is_copied() || self.without_census() == before.without_census() {
+            return Ok(());
+        }
+        if before.is_empty() && catalog.table(name).is_none() && catalog.table_names() >= MAX_TABLE_NAMES {
+            let message =
+                format!("A cluster has at most {MAX_TABLE_NAMES} tables, including those deleted within a day");
+            return Err(Error::new(ErrorKind::LimitExceeded, message));
+        }
+        let known = catalog.table(name).map_or(0, |copy| copy.revision);
+        self.revision = now.0.max(before.revision.max(known) + 1);
+        Ok(())
+    }
+
+    /// A marked table keeps its indexes, because nodes that have missed the mark still query them.
     pub fn indexes(&self) -> BucketIndexes {
         let definitions = self.table.as_ref().map(Table::definitions).unwrap_or_default();
         BucketIndexes { revision: self.index_revision, definitions }
@@ -121,7 +191,7 @@ impl Entry {
         Ok(())
     }
 
-    /// Frees the name. The caller must have seen the mark on this table at least [`LEASE_WAIT`] ago.
+    /// Frees the name. The caller must have run the barrier, or in format 1 have seen the mark at least [`LEASE_WAIT`] ago.
     pub fn finish_deletion(&mut self, id: TableId, now: WallTime) {
         if self.is_deleting && self.table.take_if(|table| table.id == id).is_some() {
             self.is_deleting = false;
@@ -163,7 +233,10 @@ impl Entry {
 
     /// The value of the strict key.
     pub fn encode(&self) -> Bytes {
-        codec::encode(&(FORMAT, self)).into()
+        if self.is_copied() {
+            return codec::encode(&(COPIED_FORMAT, self.revision, self)).into();
+        }
+        codec::encode(&(LEASED_FORMAT, self)).into()
     }
 
     /// # Errors
@@ -171,9 +244,17 @@ impl Entry {
     pub fn decode(value: &[u8]) -> Result<Entry, DecodeError> {
         const WHAT: &str = "the definition of a table";
         match value.split_first() {
-            Some((&FORMAT, body)) => codec::decode(body, body.len(), WHAT),
+            Some((&LEASED_FORMAT, body)) => codec::decode(body, body.len(), WHAT),
+            Some((&COPIED_FORMAT, body)) => {
+                let (revision, entry) = codec::decode::<(u64, Entry)>(body, body.len(), WHAT)?;
+                Ok(Entry { revision, ..entry })
+            }
             Some(_) | None => Err(DecodeError::invalid(WHAT, "its format is unknown")),
         }
+    }
+
+    fn without_census(&self) -> Entry {
+        Entry { table: self.table.clone().map(Table::without_census), ..self.clone() }
     }
 
     fn create(&mut self, table: &Table) -> Result<()> {
@@ -188,6 +269,23 @@ impl Entry {
         }
         self.table = Some(table.clone());
         Ok(())
+    }
+}
+
+impl DecodedTables {
+    /// None if the copy has no live table, or cannot be decoded. The same revision always gives the same [`Arc`].
+    pub fn get(&mut self, name: &BucketName, copy: &TableCopy) -> Option<Arc<Table>> {
+        copy.live?;
+        if let Some((_, table)) = self.0.get(name).filter(|(revision, _)| *revision >= copy.revision) {
+            return Some(Arc::clone(table));
+        }
+        let table = Arc::new(Entry::decode(&copy.entry).ok()?.table?);
+        self.0.insert(name.clone(), (copy.revision, Arc::clone(&table)));
+        Some(table)
+    }
+
+    pub fn forget_deleted(&mut self, catalog: &Catalog) {
+        self.0.retain(|name, _| catalog.table(name).is_some_and(|copy| copy.live.is_some()));
     }
 }
 

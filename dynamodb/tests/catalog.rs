@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use serde_json::json;
-use starling_core::index::{BucketIndexes, IndexId, MAX_INDEXES};
+use starling_core::index::{BucketIndexes, Catalog, IndexId, MAX_INDEXES};
 use starling_core::wall::WallTime;
 use starling_dynamodb::ErrorKind;
 use starling_dynamodb::catalog::{Entry, LEASE, Leases, MAX_DELETED, MAX_LEASES};
@@ -37,10 +37,15 @@ fn the_bytes_of_an_entry_are_frozen() {
     assert_eq!(entry.encode(), parts.concat());
     assert_eq!(Entry::decode(&parts.concat()).unwrap(), entry);
 
+    entry.start_copies();
+    let copied = [b"\x02\x01", &parts.concat()[1..]].concat();
+    assert_eq!(entry.encode(), copied);
+    assert_eq!(Entry::decode(&copied).unwrap(), entry);
+
     let mut with_ttl = [parts[..3].concat(), b"\x01\x01t\x08".to_vec(), parts[4..].concat()].concat();
     let definition = Entry::decode(&with_ttl).unwrap().table.unwrap().ttl_definition().unwrap();
     assert_eq!(definition.name.as_str(), "0000000000000008");
-    with_ttl[0] = 2;
+    with_ttl[0] = 3;
     assert!(Entry::decode(&with_ttl).is_err());
 }
 
@@ -84,6 +89,22 @@ fn the_revision_starts_with_the_first_index_and_outlasts_the_entry() {
     server.entry = Entry::default();
     server.call("CreateTable", creation(json!({}))).unwrap();
     assert_eq!(*server.catalog.of(&pets()), BucketIndexes { revision: 101, definitions: Vec::new() });
+}
+
+#[test]
+fn a_newer_copy_replaces_a_lost_entry_but_an_empty_copy_spares_a_table_of_format_1() {
+    let leased = Server::with_table(json!({})).entry;
+    let mut copied = leased.clone();
+    copied.start_copies();
+    copied.revise(&pets(), &Entry::default(), &Catalog::default(), WallTime(100)).unwrap();
+    let copy = copied.copy().unwrap();
+    let restored = Entry::default().or_copy(Some(&copy)).unwrap();
+    assert!(restored.needs_write_back && restored.live_table() == leased.live_table());
+    assert!(!copied.or_copy(Some(&copy)).unwrap().needs_write_back);
+
+    let mut empty = Entry::default();
+    empty.start_copies();
+    assert_eq!(leased.clone().or_copy(empty.copy().as_ref()).unwrap(), leased);
 }
 
 #[test]

@@ -22,7 +22,7 @@ import { badge, heading, notice, sentence } from "./widgets.js";
  * @property {{nodes: string[], reason: string}[]} problems
  * @property {string[]} mismatches
  */
-/** @typedef {{buckets: string[], links: Link[], silent: {node: string}[]}} Regions */
+/** @typedef {{buckets: string[], links: Link[], left_out: string[], silent: {node: string}[]}} Regions */
 
 const TONES = { up: "good", degraded: "warn", down: "bad", paused: "warn", paused_remotely: "warn" };
 
@@ -36,6 +36,7 @@ export function regions(report) {
   return [
     heading("Regions", `replicating ${list(report.buckets)}`),
     html("ul.rows", report.links.map(row)),
+    report.left_out.length > 0 && notice("warn", `The links do not copy ${list(report.left_out)}.`),
     silent.length > 0 && notice("warn", `${list(silent)} did not answer, and may hold more unshipped writes.`),
   ];
 }

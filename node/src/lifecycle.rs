@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use starling_gossip::{Address, Announcement, Gossip, HintTargets, Settings, ShortText, Standing, Timing};
 use starling_proto::build_id;
-use starling_proto::hello::{Features, PROTOCOLS};
+use starling_proto::hello::PROTOCOLS;
 use starling_proto::network::Listener;
 use starling_storage::{Health, Store};
 use tracing::Instrument;
@@ -133,7 +133,7 @@ pub async fn gossip_parts(
         run: store.run(),
         address: config.advertise.parse::<Address>()?,
         protocol: PROTOCOLS.oldest..=PROTOCOLS.newest,
-        features: Features::ALL.0,
+        features: config.features().0,
         build: ShortText::new(build_id()),
         cluster: store.cluster(),
         layout: store.layout().map(|layout| layout.version()),

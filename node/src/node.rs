@@ -242,6 +242,7 @@ impl Node {
         tasks.spawn_until_stopped(Arc::clone(&self.feed).trim_log());
         tasks.spawn_until_stopped(Arc::clone(&self.regions).follow_links());
         tasks.spawn_until_stopped(Arc::clone(&self.tables).take_censuses());
+        tasks.spawn_until_stopped(Arc::clone(&self.cluster).follow_features());
         let (indexes, transactions) = (Arc::clone(&self.indexes).run(), Arc::clone(&self.transactions).sweep());
         tasks.spawn(join3(indexes, transactions, Arc::clone(&self.tables).clean_up()).map(drop));
     }

@@ -61,7 +61,7 @@ pub enum Class {
 /// A new method or option needs no bit, because a node that does not know it refuses the request. Add a bit only for something that
 /// no node may use until every member understands it, such as a new kind of value. Bits 0 to 21 are in [`compat`].
 ///
-/// Every peer has all of these bits, or it is [refused](compat::releases::is_too_old). A node still announces them, because the
+/// Every peer has the bits up to 31, or it is [refused](compat::releases::is_too_old). A node still announces them, because the
 /// nodes and clients of the releases check them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Features(pub u64);
@@ -87,6 +87,11 @@ impl Features {
     pub const RETRY_RECEIPTS: Features = Features(1 << 29);
     /// The node or the client has the bucket types `ordered`, `ordered-strict` and `tables`, indexes and transactions.
     pub const ORDERED: Features = Features::of_type(BucketType::Ordered);
+    /// The node keeps [copies of the tables' entries](starling_core::table_fence), and refuses the items of deleted tables.
+    pub const TABLE_FENCE: Features = Features(1 << 32);
+    /// The node [remembers the requests](starling_core::strict::RequestMemory) of busy items, and drops their receipts only
+    /// with proof.
+    pub const REQUEST_MEMORY: Features = Features(1 << 33);
     /// All features of this build.
     pub const ALL: Features = Features(Features::OTHER_THAN_TYPES.0 | BucketType::FEATURES);
     const OTHER_THAN_TYPES: Features = Features(
@@ -97,6 +102,8 @@ impl Features {
             | Features::REGIONS.0
             | Features::EXTENDED_TTL.0
             | Features::RETRY_RECEIPTS.0
+            | Features::TABLE_FENCE.0
+            | Features::REQUEST_MEMORY.0
             | Features::WATERMARKS.0,
     );
 

@@ -22,7 +22,8 @@ use starling_core::region::Holding;
 use starling_core::report::{Refusal, Role};
 use starling_core::ring::{Epoch, LogDecree};
 use starling_core::rollback::{Watermark, WatermarkCheck};
-use starling_core::strict::{Declined, Held};
+use starling_core::strict::{Declined, Held, Recollection};
+use starling_core::table_fence::TableCopy;
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{GcFence, GcRole, Round, RoundId};
 use starling_core::transaction::AttemptId;
@@ -39,7 +40,8 @@ use crate::network::ByteStream;
 use crate::range::{ReadRange, ReadRangeOptions, ReplicaPageOptions};
 use crate::region::Inspect;
 use crate::rollback::{Exchange, Exchanged};
-use crate::strict::{Decided, Propose, StrictAccept, StrictRead};
+use crate::strict::{Decided, Propose, Recall, StrictAccept, StrictRead};
+use crate::table::{LearnTable, LearnedTable};
 
 #[tarpc::service]
 pub trait PeerService {
@@ -125,6 +127,14 @@ pub trait PeerService {
     async fn is_coordinating(request: WithOptions<AttemptId>) -> Reply<bool>;
     /// A page of the retained entries of a partition, for a node that copies the partition.
     async fn read_retained(request: WithOptions<ReadRetained>) -> Reply<RetainedPage>;
+    /// A page of the node's copies of the tables' entries. An empty page marks the end.
+    async fn read_tables(request: WithOptions<ReadCatalog>) -> Reply<Vec<(BucketName, TableCopy)>>;
+    /// Stores the chosen entry of a table. If the table is closed, the node then does its part of the barrier.
+    async fn learn_table(request: WithOptions<LearnTable>) -> Reply<LearnedTable>;
+    /// Whether the node can rule out that an item of a table is the home of an open commit.
+    async fn has_no_item_commits(request: WithOptions<Epoch>) -> Reply<bool>;
+    /// What the node remembers of some requests for a busy item, in their order.
+    async fn recall(request: WithOptions<Recall>) -> Reply<Vec<Recollection>>;
 }
 
 /// The result of a call, followed by the options of the reply.

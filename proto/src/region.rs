@@ -146,6 +146,8 @@ starling_core::options! {
     pub struct LinkStatusOptions {
         /// Nodes that have left, and may hold the only copies of writes. They ship nothing, so the link waits for their handoff.
         optional 1 => pub handing_off: Vec<NodeName>,
+        /// What the link's patterns match on this node and the link does not copy, for people.
+        optional 2 => pub left_out: Vec<String>,
     }
 }
 

@@ -43,6 +43,14 @@ pub struct StrictAccept {
     pub object: Object,
 }
 
+/// Asks an acceptor about requests whose receipts an item may have dropped.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recall {
+    pub epoch: Epoch,
+    pub key: ObjectKey,
+    pub hashes: Vec<u64>,
+}
+
 /// A request for the proposer of a key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Propose {
@@ -115,6 +123,12 @@ impl Command {
     /// Whether this is a step after the prepares that adds no value.
     pub fn ends_transaction(&self) -> bool {
         self.as_step().is_some_and(Step::needs_no_room)
+    }
+
+    /// Whether a full disk may refuse a round because of this command.
+    pub fn needs_room(&self) -> bool {
+        self.as_write().is_some_and(|write| write.change.adds_value())
+            || self.as_step().is_some_and(|step| !step.needs_no_room())
     }
 
     pub fn may_wait(&self) -> bool {

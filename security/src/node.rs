@@ -7,6 +7,7 @@ mod in_use;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -71,6 +72,7 @@ pub struct NodeTls {
     name: NodeName,
     loaded: ArcSwap<Loaded>,
     https: Option<HttpsCertificate>,
+    prefers_http1: AtomicBool,
 }
 
 impl NodeTls {
@@ -80,7 +82,16 @@ impl NodeTls {
     pub fn load(files: NodeFiles, name: &NodeName) -> Result<Arc<NodeTls>, SecurityError> {
         let loaded = ArcSwap::from_pointee(Contents::read(&files)?.load(name)?);
         let https = files.https.clone().map(HttpsCertificate::load).transpose()?;
-        Ok(Arc::new(NodeTls { files, name: name.clone(), loaded, https }))
+        Ok(Arc::new(NodeTls { files, name: name.clone(), loaded, https, prefers_http1: AtomicBool::new(false) }))
+    }
+
+    /// From now on, a client that offers both versions of HTTP gets HTTP/1.1.
+    pub fn prefer_http1(&self) {
+        self.prefers_http1.store(true, Ordering::Relaxed);
+    }
+
+    pub fn prefers_http1(&self) -> bool {
+        self.prefers_http1.load(Ordering::Relaxed)
     }
 
     /// Reads the files again, and says whether they had changed. It blocks. Open connections are not affected.
@@ -139,11 +150,14 @@ impl NodeTls {
     /// [`SecurityError::Handshake`] if either side refuses, [`SecurityError::Broken`] if the caller goes away.
     pub async fn accept(&self, stream: BoxedStream, port: Port) -> Result<(BoxedStream, Handshake), SecurityError> {
         let loaded = self.loaded.load_full();
-        let config = match (port, &self.https) {
+        let mut config = match (port, &self.https) {
             (Port::Native, _) => Arc::clone(&loaded.native),
             (Port::Http, None) => Arc::clone(&loaded.http),
             (Port::Http, Some(https)) => https.added_to(&loaded.http),
         };
+        if port == Port::Http && self.prefers_http1() {
+            Arc::make_mut(&mut config).alpn_protocols.reverse();
+        }
         let stream = match TlsAcceptor::from(config).accept(stream).into_fallible().await {
             Ok(stream) => stream,
             Err((error, stream)) => {

@@ -21,6 +21,7 @@ use crate::record::{Body, decode_body};
 /// | 2 | formats 1 to 6 | 5c3b54d and later |
 /// | 3 | formats 1 to 7; records, settings and GC promises may name typed buckets; the layout log may link regions | c5a66c9 and later |
 /// | 4 | also extensions of TTLs, receipts of retries, ordered buckets, secondary indexes, transactions, and tables | c6244a5b and later |
+/// | 5 | also copies of the tables' entries, whose fence an older release would ignore | builds after c6244a5b |
 ///
 /// The table of bucket types says which format each type needs, and may add formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,10 +40,11 @@ impl StoreFormat {
     pub const WITH_INDEXES: StoreFormat = StoreFormat(4);
     const WITH_TRANSACTIONS: StoreFormat = StoreFormat(4);
     const WITH_RECEIPTS: StoreFormat = StoreFormat(4);
+    pub const WITH_TABLE_FENCE: StoreFormat = StoreFormat(5);
 
     pub fn newest() -> StoreFormat {
         let of_types = BucketType::ALL.iter().map(|of| StoreFormat(of.properties().store_format));
-        of_types.fold(StoreFormat::WITH_TTL_EXTENSIONS, Ord::max)
+        of_types.fold(StoreFormat::WITH_TABLE_FENCE, Ord::max)
     }
 
     /// The oldest format that can hold this bucket.

@@ -18,6 +18,9 @@
 //! | `tables` | present once the store has had a record of the table catalog |
 //! | `settings/` + bucket | the settings of a bucket; the name of a typed bucket follows its type and a zero byte |
 //! | `indexes/` + type + `/` + bucket, `build/` + index id | the index catalog, and the state of each index (`store/catalog.rs`) |
+//! | `table/` + name | the copy of a table's entry (`store/tables.rs`) |
+//! | `requests/` + chunk | the hashes of recent requests, after a clean stop (`store/request_memory.rs`) |
+//! | `features` | the feature bits that all members have |
 //! | `feeds`, `change-ledger`, `change/` + position | the change log (`change_log.rs`) |
 //! | `compared/` + origin | the last complete comparison with another region (`store/regions.rs`) |
 //! | `shipped/` + origin | the position up to which the change log is shipped to another region (`store/regions.rs`) |
@@ -43,6 +46,7 @@ use starling_core::ring::{Epoch, LogDecree, LogEntry, Ring};
 use starling_core::rollback::{RunChain, Witnessed};
 use starling_core::settings::{Registers, Settings};
 use starling_core::strict::{Ballot, Losses};
+use starling_core::table_fence::TableCopy;
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{GcFence, GcPromise, RoundId};
 use starling_core::transition::Pull;
@@ -83,6 +87,8 @@ const BALLOT_CEILING: &[u8] = b"ballot-ceiling";
 const LOSSES: &[u8] = b"losses";
 const TRANSACTIONS: &[u8] = b"transactions";
 const TABLES: &[u8] = b"tables";
+const TABLE: &[u8] = b"table/";
+const FEATURES: &[u8] = b"features";
 const SETTINGS: &[u8] = b"settings/";
 const INDEXES: &[u8] = b"indexes/";
 const BUILD: &[u8] = b"build/";
@@ -438,7 +444,27 @@ pub(crate) fn read_catalog(engine: &dyn Engine) -> Result<Catalog, EngineError> 
     let (mut catalog, buckets) =
         (Catalog::default(), read_all::<(BucketName, BucketIndexes), Vec<_>>(engine, INDEXES)?);
     buckets.into_iter().for_each(|(bucket, indexes)| catalog.learn(&bucket, indexes));
+    for (name, copy) in read_all::<(BucketName, TableCopy), Vec<_>>(engine, TABLE)? {
+        catalog.learn_table(&name, copy);
+    }
     Ok(catalog)
+}
+
+pub(crate) fn write_table(batch: &mut Batch, name: &BucketName, copy: Option<&TableCopy>) {
+    batch.require(StoreFormat::WITH_TABLE_FENCE);
+    let key = [TABLE, name.as_str().as_bytes()].concat();
+    match copy {
+        Some(copy) => write(batch, &key, &(name, copy)),
+        None => batch.delete(Space::Meta, key),
+    }
+}
+
+pub(crate) fn read_features(engine: &dyn Engine) -> Result<u64, EngineError> {
+    Ok(read(engine, FEATURES)?.unwrap_or_default())
+}
+
+pub(crate) fn write_features(batch: &mut Batch, features: u64) {
+    write(batch, FEATURES, &features);
 }
 
 pub(crate) fn write_indexes(batch: &mut Batch, bucket: &BucketName, indexes: &BucketIndexes) {
@@ -499,6 +525,24 @@ fn decode_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, EngineError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Stores keep these bytes. If the test fails, fix the code and not the test.
+    #[test]
+    fn the_copy_of_a_table_and_the_features_are_frozen() {
+        let name = "pets".parse::<BucketName>().unwrap().with_type(starling_core::name::BucketType::Tables);
+        let copy = TableCopy { revision: 5, live: Some(6), closed: None, purged: vec![7], entry: "e".into() };
+        let mut batch = Batch::default();
+        write_features(&mut batch, 9);
+        assert_eq!(batch.format, StoreFormat::default(), "release 4 ignores the features");
+        write_table(&mut batch, &name, Some(&copy));
+        assert_eq!(batch.format, StoreFormat(5));
+        let engine = crate::memory::MemoryEngine::open(crate::memory::MemoryDisk::default());
+        engine.commit(batch).unwrap();
+        let stored = |key: &[u8]| engine.get(Space::Meta, key).unwrap().unwrap();
+        assert_eq!(stored(b"table/pets"), b"\x01\x0btables\0pets\x05\x01\x06\0\x01\x07\x01e"[..]);
+        assert_eq!(stored(b"features"), b"\x01\x09"[..]);
+        assert_eq!(read_catalog(&engine).unwrap().table(&name), Some(&copy));
+    }
 
     #[test]
     fn counters_are_trusted_back_to_the_last_unclean_stop() {

@@ -16,7 +16,8 @@ use starling_core::region::author_of;
 use starling_core::replica::{BatchContext, DiskRoom, Finished, IndexEntries, Ownership, Rejected, Replica};
 use starling_core::report::Refusal;
 use starling_core::ring::Ring;
-use starling_core::strict::Involvement;
+use starling_core::strict::{BusyState, Involvement};
+use starling_core::table_fence::Fence;
 use starling_core::tree::Position;
 
 use crate::change_log::{Feeds, Reserved};
@@ -140,6 +141,17 @@ impl<'a> RecordBatch<'a> {
             loaded.indexed = Some(Box::new(IndexedRecord::new(stored.cloned().unwrap_or_default())));
         }
         (RecordBatch { shared, ring, context, catalog, feeds: shared.change_log.feeds(), records }, slots)
+    }
+
+    pub fn fence_of(&self, key: &ObjectKey) -> Fence {
+        self.catalog.fence_of(key.bucket(), key.key())
+    }
+
+    /// Remembers the requests in an accepted proposal, if its item is busy (R61).
+    pub fn note_accepted(&self, key: &ObjectKey, proposal: &Object) {
+        if let Some(state) = BusyState::of(key, proposal) {
+            self.shared.requests.remember(key, state);
+        }
     }
 
     /// Applies one request to the record of a key.

@@ -31,7 +31,7 @@ use crate::meta::{self, OwnRun};
 use crate::metrics::StoreMetrics;
 use crate::stall_watch::{STALL, StallWatch};
 use crate::store::strict::AcceptorState;
-use crate::store::{CurrentSettings, GcState, Health, IndexState, StoreLimits};
+use crate::store::{CurrentSettings, GcState, Health, IndexState, Requests, StoreLimits};
 use crate::trees::SumCache;
 use crate::writer::EndedHistories;
 
@@ -75,6 +75,9 @@ pub(crate) struct Shared {
     /// What this directory still lacks, if it has replaced a lost directory (R8).
     pub rebuild: Mutex<Rebuild>,
     pub acceptor: AcceptorState,
+    pub requests: Requests,
+    /// See [`Store::recorded_features`](crate::Store::recorded_features).
+    pub features: AtomicU64,
     pub gc: ArcSwap<GcState>,
     /// Changes when this node learns that a round of tombstone GC is over.
     pub rounds_over: watch::Sender<()>,

@@ -19,6 +19,9 @@
 //! | `tombstone_gc.rs` | keeps the promises of tombstone GC |
 //! | `settings.rs` | keeps the settings of buckets |
 //! | `catalog.rs`, `indexes.rs` | keeps the definitions of secondary indexes, and reads their entries |
+//! | `tables.rs` | keeps the definitions of tables, and refuses the items of deleted tables |
+//! | `request_memory.rs` | remembers the recent requests of busy items |
+//! | `features.rs` | records the features that all members have |
 //! | `change_log.rs` | reads and trims the change log |
 //! | `regions.rs` | serves the links to other regions |
 //! | `verify.rs`, `verify_indexes.rs` | checks records against the hash trees and the indexes |
@@ -50,6 +53,7 @@ mod addresses;
 mod catalog;
 mod change_log;
 mod close;
+mod features;
 mod fingerprints;
 mod hints;
 mod indexes;
@@ -64,12 +68,14 @@ mod ranges;
 mod reads;
 mod rebuild;
 mod regions;
+mod request_memory;
 mod requests;
 mod ring_change;
 mod samples;
 pub mod scans;
 mod settings;
 pub(crate) mod strict;
+mod tables;
 mod tombstone_gc;
 mod verify;
 mod verify_indexes;
@@ -86,6 +92,7 @@ pub use open::OpenError;
 pub use pages::Page;
 pub use reads::ListedKey;
 pub(crate) use rebuild::rebuild_after;
+pub(crate) use request_memory::Requests;
 pub use requests::Merge;
 pub use ring_change::Pulled;
 pub(crate) use settings::CurrentSettings;
@@ -114,6 +121,8 @@ pub struct StoreLimits {
     /// Whether the stored records also count towards the size of a batch. Many small changes of large records then need
     /// little memory, but a writer has to read its records one after another.
     pub weighs_records: bool,
+    /// The most hashes of requests for busy items. At the limit, an item that grows loses all its hashes.
+    pub request_hashes: usize,
 }
 
 impl Default for StoreLimits {
@@ -125,6 +134,7 @@ impl Default for StoreLimits {
             disk_reserve: 256 << 20,
             writers: 2,
             weighs_records: false,
+            request_hashes: 1 << 20,
         }
     }
 }

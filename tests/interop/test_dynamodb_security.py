@@ -2,6 +2,7 @@
 
 import json
 import ssl
+import subprocess
 import zlib
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -67,6 +68,16 @@ def client(cluster, key, node=0):
 def wait_for(cluster, key, error):
     clients = [client(cluster, key, node) for node in range(3)]
     eventually(f"each node's error is {error}", lambda: all(error_of(one.list_tables) == error for one in clients))
+
+
+def test_a_call_over_http2_moves_the_clients_that_offer_both_versions_to_http1(cluster, bearer):
+    def version(*flags):
+        command = ["curl", "-s", "--noproxy", "*", "-o", "/dev/null", "-w", "%{http_version}", "--http2", *flags]
+        trust = ["--cacert", cluster.certs / "nodes-authority.crt", cluster.urls[2]]
+        return subprocess.run([*command, *trust], capture_output=True, text=True, check=True).stdout
+
+    call = ["-H", "X-Amz-Target: DynamoDB_20120810.ListTables", "-H", f"Authorization: {bearer['Authorization']}"]
+    assert [version(), version(*call, "-d", "{}"), version()] == ["2", "2", "1.1"]
 
 
 def audit_log(cluster):

@@ -10,7 +10,7 @@ use crate::SilentNode;
 use crate::doctor::probe::NodeProbe;
 use crate::doctor::{Finding, Problem, findings};
 use crate::findings::clock_finding;
-use crate::regions::{LinkProblem, LinkState, LinkSummary, RegionsReport};
+use crate::regions::{LinkProblem, LinkState, LinkSummary, RegionsReport, describe_left_out};
 use crate::security::describe_expiry;
 use crate::units::{age, plural};
 
@@ -20,7 +20,7 @@ const MAX_CLOCK_OFFSET_MS: u64 = 500;
 
 /// A cluster without links has no findings.
 pub fn link_findings(probes: &[NodeProbe], layout: Option<&Layout>, now: WallTime) -> Vec<Finding> {
-    let RegionsReport { links, silent, .. } = report_of(probes, layout);
+    let RegionsReport { links, left_out, silent, .. } = report_of(probes, layout);
     if links.is_empty() {
         return Vec::new();
     }
@@ -31,7 +31,10 @@ pub fn link_findings(probes: &[NodeProbe], layout: Option<&Layout>, now: WallTim
         )
     });
     let expiring = links.iter().filter_map(|link| expiring_certificate(&link.region, probes, now));
-    let problems = links.iter().flat_map(link_problems).chain(expiring).chain(unreported).collect();
+    let left_out = describe_left_out(&left_out).map(|finding| {
+        Problem::warning(finding, "protect tables and strict buckets with backups, and create indexes in each region")
+    });
+    let problems = links.iter().flat_map(link_problems).chain(expiring).chain(unreported).chain(left_out).collect();
     let names: Vec<&str> = links.iter().map(|link| link.region.as_str()).collect();
     findings("regions", problems, format!("writes reach {}", names.join(", ")))
 }

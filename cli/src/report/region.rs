@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::Serialize;
-use starling_admin::regions::{LinkProblem, LinkState, LinkSummary, RegionsReport};
+use starling_admin::regions::{LinkProblem, LinkState, LinkSummary, RegionsReport, describe_left_out};
 use starling_admin::units::{age, count, plural, size};
 use starling_core::region::LinkChange;
 
@@ -62,6 +62,7 @@ impl Report for RegionsReport {
         } else {
             show_links(&self.links, page);
             page.labelled("buckets:", Tone::Faint, self.buckets.join(", "));
+            describe_left_out(&self.left_out).into_iter().for_each(|text| page.labelled("left out:", Tone::Warn, text));
         }
         self.links.iter().for_each(|link| show_remarks(link, page));
         show_silent(&self.silent, page);

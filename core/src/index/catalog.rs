@@ -2,7 +2,7 @@
 //!
 //! One strict key for each bucket decides the bucket's [`BucketIndexes`], so concurrent changes have an order. Each node keeps
 //! a durable copy of all chosen values, its [`Catalog`], so that writes and queries need not read these keys. Copies merge
-//! by keeping the higher revision.
+//! by keeping the higher revision. The catalog also has the node's [copies of the tables' entries](crate::table_fence).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,6 +18,8 @@ use super::{InvalidIndex, Source};
 use crate::codec::{self, DecodeError};
 use crate::name::{BucketName, BucketType, ObjectKey};
 use crate::object::{Object, Value};
+use crate::table_fence::{Fence, TableCopy};
+use crate::wall::WallTime;
 
 pub const MAX_NAME_BYTES: usize = 64;
 pub const MAX_BUCKET_INDEXES: usize = 32;
@@ -57,6 +59,7 @@ pub struct BucketIndexes {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Catalog {
     buckets: BTreeMap<BucketName, Arc<BucketIndexes>>,
+    tables: BTreeMap<BucketName, Arc<TableCopy>>,
     checksum: u64,
 }
 
@@ -100,9 +103,9 @@ impl Catalog {
         object.siblings().iter().map(|sibling| self.weight_of_value(key, &sibling.value)).sum()
     }
 
-    /// None if no bucket has ever had an index.
+    /// None if the catalog is empty.
     pub fn checksum(&self) -> Option<u64> {
-        (!self.buckets.is_empty()).then_some(self.checksum)
+        (!self.buckets.is_empty() || !self.tables.is_empty()).then_some(self.checksum)
     }
 
     /// Takes a chosen value, unless this copy has a newer one.
@@ -138,6 +141,45 @@ impl Catalog {
     pub fn without_index(&self, bucket: &BucketName, name: &IndexName) -> Option<BucketIndexes> {
         let before = self.of(bucket);
         before.named(name).map(|_| before.revised(|definitions| definitions.retain(|index| index.name != *name)))
+    }
+}
+
+/// The entries of tables.
+impl Catalog {
+    pub fn table(&self, name: &BucketName) -> Option<&TableCopy> {
+        self.tables.get(name).map(Arc::as_ref)
+    }
+
+    pub fn table_names(&self) -> usize {
+        self.tables.len()
+    }
+
+    pub fn tables_after(&self, last: Option<&BucketName>) -> impl Iterator<Item = (&BucketName, &TableCopy)> {
+        let rest = self.tables.range((last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+        rest.map(|(name, copy)| (name, &**copy))
+    }
+
+    /// The fence for a stored key, a group or a prefix, in a bucket of any type.
+    pub fn fence_of(&self, bucket: &BucketName, key: &[u8]) -> Fence {
+        let copy = bucket.properties().holds_items().then(|| self.table(bucket)).flatten();
+        copy.map_or(Fence::Open, |copy| copy.fence_of(key))
+    }
+
+    /// Takes a chosen entry if it is newer than the known entry, and returns whether it is.
+    pub fn learn_table(&mut self, name: &BucketName, copy: TableCopy) -> bool {
+        if self.table(name).is_some_and(|known| known.revision >= copy.revision) {
+            return false;
+        }
+        self.checksum ^= hash_of_table(name, &copy);
+        self.checksum ^= self.tables.insert(name.clone(), Arc::new(copy)).map_or(0, |old| hash_of_table(name, &old));
+        true
+    }
+
+    /// Removes the [obsolete](TableCopy::is_obsolete) entries, and returns their names.
+    pub fn forget_tables(&mut self, now: WallTime) -> Vec<BucketName> {
+        let obsolete: Vec<_> = self.tables.extract_if(.., |_, copy| copy.is_obsolete(now)).collect();
+        self.checksum = obsolete.iter().fold(self.checksum, |sum, (name, copy)| sum ^ hash_of_table(name, copy));
+        obsolete.into_iter().map(|(name, _)| name).collect()
     }
 }
 
@@ -201,6 +243,10 @@ impl fmt::Display for IndexName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
+}
+
+fn hash_of_table(name: &BucketName, copy: &TableCopy) -> u64 {
+    xxh3_64(&codec::encode(&(name, copy.revision)))
 }
 
 fn catalog_key(sort_key: &str) -> ObjectKey {

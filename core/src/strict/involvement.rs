@@ -8,7 +8,7 @@ use crate::codec::DecodeError;
 use crate::fault::{self, Fault};
 use crate::object::{Object, Sibling};
 use crate::request::ValueHash;
-use crate::transaction::{Decisions, Intent, Obstacle, Owner};
+use crate::transaction::{Decisions, Intent, Obstacle, Owner, Reply};
 
 /// How far a key is involved in transactions. The second sibling stores this in place of its hash. So it can be read
 /// without decoding, and from an outline.
@@ -60,6 +60,11 @@ impl Register {
         let (_, intent, decisions, _) = decode_bookkeeping(&object.siblings()[1])?;
         let commits = decisions.open_commits().iter().cloned().map(Obstacle::Commit);
         Ok(intent.map(|intent| Obstacle::Intent(intent.owner)).into_iter().chain(commits).collect())
+    }
+
+    /// What the home of a name answers to a transaction with this digest. None if the name has no verdict.
+    pub fn named_verdict(home: &Object, digest: u64) -> Option<Reply> {
+        decode_bookkeeping(home.siblings().get(1)?).ok()?.2.named_verdict(digest)
     }
 
     /// The attempt whose intent may change the value.

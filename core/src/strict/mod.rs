@@ -15,7 +15,7 @@
 //! A state is stored as an ordinary object whose clock is the ballot. So the usual merge keeps the higher ballot, and ring
 //! changes, rebuilds, anti-entropy and the change log need no rules of their own.
 //!
-//! `receipts.rs` makes retries safe, `lock.rs` builds locks on the register, and `losses.rs` closes the partitions that may
+//! `receipts.rs` and `request_memory.rs` make retries safe, `lock.rs` builds locks on the register, and `losses.rs` closes the partitions that may
 //! have lost a chosen state. `docs/internals/strict.md` gives the reasons for the rules R23 to R29.
 
 mod acceptor;
@@ -27,6 +27,7 @@ mod program;
 mod proposer;
 mod receipts;
 mod register;
+mod request_memory;
 mod steps;
 mod version;
 mod write;
@@ -41,5 +42,6 @@ pub use self::proposer::{Poll, Survey};
 pub use self::receipts::{Claim, ClaimRefused, MAX_RECEIPTS, retry_window};
 pub(crate) use self::receipts::{MIN_RETRY_WINDOW, Receipts};
 pub use self::register::{Moment, Register};
+pub use self::request_memory::{BusyState, Recollection, RequestMemory};
 pub use self::version::{MAX_VERSIONS, Precondition, Version};
 pub use self::write::{Applied, Attempt, Change, InvalidOperation, Operation, Outcome, Write};

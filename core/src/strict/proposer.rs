@@ -84,9 +84,14 @@ impl Survey {
         if fault::is_on(Fault::CountCopyAsVote) && self.held().all(|held| held.ballot == ballot) {
             return Some(highest);
         }
+        (self.proves(highest) && self.held().all(|held| held.prepared <= ballot)).then_some(highest)
+    }
+
+    /// Whether the votes in the replies prove that a state is chosen.
+    pub fn proves(&self, state: &Object) -> bool {
+        let ballot = Ballot::of(state);
         let votes = || self.held().filter_map(|held| held.vote).filter(|vote| vote.ballot == ballot);
-        let is_proven = highest.is_unwritten() || votes().any(|vote| votes().count() >= vote.needed);
-        (is_proven && self.held().all(|held| held.prepared <= ballot)).then_some(highest)
+        state.is_unwritten() || votes().any(|vote| votes().count() >= vote.needed)
     }
 
     fn held(&self) -> impl Iterator<Item = &Held> {

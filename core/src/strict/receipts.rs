@@ -12,8 +12,9 @@
 //! `MAX_POSTDATED` receipts that are dated more than a second ahead, and never has to drop them for lack of room.
 //!
 //! If a request id has no date, its first attempt may have any date within the retry window. So its retry is new only if
-//! the key has dropped no receipt within that window. The first attempt may also arrive after the retry, and then gets a
-//! later date. So the receipt of such a retry stays for the whole window (R53).
+//! the key has dropped no receipt within that window, or if [the acceptors](super::RequestMemory) have never seen it. The
+//! first attempt may also arrive after the retry, and then gets a later date. So the receipt of such a retry stays for the
+//! whole window (R53).
 //!
 //! Tombstone GC removes all this memory. So a request must be younger than the [`retry_window`], and a tombstone stays until
 //! its requests are older than that window.
@@ -23,7 +24,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Attempt, Moment};
+use super::{Attempt, Moment, Recollection};
 use crate::expiry::CLOCK_PRECISION;
 use crate::fault::{self, Fault};
 use crate::ids::RequestId;
@@ -97,6 +98,16 @@ enum LeftBy {
 impl<O: Copy> Receipts<O> {
     /// The outcome of a write that must not be applied now. None if the write is new.
     pub fn judge(&self, claim: &Claim, moment: &Moment) -> Option<Result<O, ClaimRefused>> {
+        self.judge_with(claim, moment, Recollection::CannotTell)
+    }
+
+    /// Like [`Receipts::judge`], with what the acceptors remember of a request that the receipts [doubt](Receipts::doubts).
+    pub fn judge_with(
+        &self,
+        claim: &Claim,
+        moment: &Moment,
+        recalled: Recollection,
+    ) -> Option<Result<O, ClaimRefused>> {
         if fault::is_on(Fault::ForgetReceipts) {
             return None;
         }
@@ -107,20 +118,35 @@ impl<O: Copy> Receipts<O> {
         }
         let (dropped, refusal) = match claim.attempt {
             Attempt::First => (self.dropped_retry, ClaimRefused::Misdated),
-            Attempt::Proposed | Attempt::Retry | Attempt::UndatedRetry => (self.dropped, ClaimRefused::Forgotten),
+            Attempt::Proposed | Attempt::Retry | Attempt::UndatedRetry | Attempt::Unnumbered => {
+                (self.dropped, ClaimRefused::Forgotten)
+            }
         };
         let window = moment.now.before(moment.retry_window)..=moment.now.after(moment.retry_window);
         let is_undated = claim.attempt == Attempt::UndatedRetry && !fault::is_on(Fault::DateRetryOnArrival);
         let earliest_attempt = if is_undated { *window.start() } else { claim.date };
-        let is_new = Some(earliest_attempt) > dropped && window.contains(&claim.date);
+        let is_unseen = match recalled {
+            Recollection::NeverSeen => true,
+            Recollection::Seen => false,
+            Recollection::CannotTell => Some(earliest_attempt) > dropped,
+        };
+        let is_new = is_unseen && window.contains(&claim.date);
         let has_room =
             self.has_room_for(claim.date, moment) && (!is_undated || self.has_room_for_undated_retry(moment));
         (!is_new || !has_room).then_some(Err(refusal))
     }
 
+    /// Whether an earlier attempt of an undated request may be among the dropped receipts.
+    pub fn doubts(&self, claim: &Claim, moment: &Moment) -> bool {
+        claim.attempt >= Attempt::UndatedRetry
+            && self.dropped >= Some(moment.now.before(moment.retry_window))
+            && !self.has(claim.request_hash())
+            && !fault::is_on(Fault::DateRetryOnArrival)
+    }
+
     pub fn add(&mut self, claim: &Claim, outcome: O) {
         let left_by = match claim.attempt {
-            Attempt::First | Attempt::Proposed => LeftBy::FirstAttempt,
+            Attempt::First | Attempt::Proposed | Attempt::Unnumbered => LeftBy::FirstAttempt,
             Attempt::UndatedRetry if !fault::is_on(Fault::DropUndatedReceipt) => LeftBy::UndatedRetry,
             Attempt::Retry | Attempt::UndatedRetry => LeftBy::Retry,
         };
@@ -134,8 +160,18 @@ impl<O: Copy> Receipts<O> {
         self.kept.iter().any(|receipt| receipt.request_hash == request_hash)
     }
 
-    /// Drops the receipts that have left the retry window, and those above [`MAX_RECEIPTS`].
-    pub fn trim(&mut self, moment: &Moment) {
+    pub fn len(&self) -> usize {
+        self.kept.len()
+    }
+
+    /// The requests whose receipts may be dropped within the retry window.
+    pub fn droppable_hashes(&self) -> impl Iterator<Item = u64> {
+        self.kept.iter().filter(|receipt| receipt.left_by != LeftBy::UndatedRetry).map(|receipt| receipt.request_hash)
+    }
+
+    /// Drops the receipts that have left the retry window. Of the receipts above [`MAX_RECEIPTS`], it drops those whose
+    /// request hash `may_drop` allows.
+    pub fn trim(&mut self, moment: &Moment, may_drop: impl Fn(u64) -> bool) {
         let earliest = moment.now.before(moment.retry_window);
         let (mut all, mut retries) = (self.kept.len(), self.kept.iter().filter(|receipt| receipt.is_retry()).count());
         self.kept.retain(|receipt| {
@@ -144,7 +180,7 @@ impl<O: Copy> Receipts<O> {
                 LeftBy::Retry => retries <= MAX_RETRIES,
                 LeftBy::UndatedRetry => true,
             };
-            if (all <= MAX_RECEIPTS || is_protected) && receipt.date >= earliest {
+            if (all <= MAX_RECEIPTS || is_protected || !may_drop(receipt.request_hash)) && receipt.date >= earliest {
                 return true;
             }
             (all, retries) = (all - 1, retries - usize::from(receipt.is_retry()));

@@ -10,9 +10,10 @@ use bytes::Bytes;
 
 use super::ballot::{RECEIPTS, VALUE};
 use super::program::{Outputs, refuse_all};
-use super::receipts::Receipts;
+use super::receipts::{MAX_RECEIPTS, Receipts};
 use super::{
-    Applied, Attempt, Ballot, Change, Evaluation, Interpreter, Involvement, Lock, Operation, Outcome, Version, Write,
+    Applied, Attempt, Ballot, Change, Evaluation, Interpreter, Involvement, Lock, Operation, Outcome, Recollection,
+    Version, Write,
 };
 use crate::clock::Dot;
 use crate::codec::{self, DecodeError};
@@ -29,6 +30,9 @@ use crate::wall::WallTime;
 const RECEIPTS_FORMAT: u8 = 1;
 /// The second sibling has the whole [`Bookkeeping`].
 const FULL_FORMAT: u8 = 2;
+
+/// An item whose recent states are not known to be chosen keeps all their receipts, up to this many and one more round.
+const MAX_UNPROVEN_RECEIPTS: usize = 2 * MAX_RECEIPTS;
 
 type Bookkeeping = (Receipts<Outcome>, Option<Intent>, Decisions, Outputs);
 
@@ -53,6 +57,12 @@ pub struct Register {
     pub(super) moment: Moment,
     pub(super) current: Sibling,
     receipts: Receipts<Outcome>,
+    /// Whether the state that the register was opened from is known to be chosen.
+    has_chosen_base: bool,
+    /// The request hashes of the receipts that this register has added.
+    added: Vec<u64>,
+    /// What the acceptors remember, by request hash.
+    recalled: Vec<(u64, Recollection)>,
     outputs: Outputs,
     interpreter: Interpreter,
     pub(super) intent: Option<Intent>,
@@ -76,6 +86,9 @@ impl Register {
             moment,
             current,
             receipts,
+            has_chosen_base: false,
+            added: Vec::new(),
+            recalled: Vec::new(),
             outputs,
             interpreter: refuse_all,
             intent,
@@ -90,6 +103,27 @@ impl Register {
     /// Lets the register run [programs](super::Program).
     pub fn with_interpreter(self, interpreter: Interpreter) -> Register {
         Register { interpreter, ..self }
+    }
+
+    /// Says whether the opened state is known to be chosen. Only then may an item drop receipts to make room (R61).
+    pub fn with_chosen_base(self, has_chosen_base: bool) -> Register {
+        Register { has_chosen_base, ..self }
+    }
+
+    /// Whether the round may only write the state back, so that the next round can drop receipts.
+    pub fn is_overfull(&self) -> bool {
+        !self.has_chosen_base && self.receipts.len() >= MAX_UNPROVEN_RECEIPTS
+    }
+
+    /// The request hash of a write that only the acceptors can judge. Pass their answer to [`Register::note_recalled`].
+    pub fn doubt_about(&self, write: &Write) -> Option<u64> {
+        let claim = (write.attempt >= Attempt::UndatedRetry).then(|| write.claim())?;
+        self.receipts.doubts(&claim, &self.moment).then(|| claim.request_hash())
+    }
+
+    /// The acceptors must have been asked after this register's state was read.
+    pub fn note_recalled(&mut self, answers: impl IntoIterator<Item = (u64, Recollection)>) {
+        self.recalled.extend(answers);
     }
 
     /// The value of a strict object, even if its expiry time has passed.
@@ -119,7 +153,9 @@ impl Register {
     /// Also returns the output of a program. For a repeated write, the output is empty if the key has not kept it.
     pub fn apply_with_output(&mut self, write: &Write) -> (Applied, Bytes) {
         let (claim, until) = (write.claim(), self.current.value.until());
-        if let Some(outcome) = self.receipts.judge(&claim, &self.moment) {
+        let recalled = self.recalled.iter().find(|(hash, _)| *hash == claim.request_hash());
+        let recalled = recalled.map_or(Recollection::CannotTell, |(_, answer)| *answer);
+        if let Some(outcome) = self.receipts.judge_with(&claim, &self.moment, recalled) {
             let applied = Applied { outcome: outcome.unwrap_or_else(Outcome::from), repeated: true, until };
             return (applied, self.outputs.of(claim.request_hash()));
         }
@@ -140,6 +176,7 @@ impl Register {
         // A refused write leaves a receipt if another attempt could still take effect. Otherwise the refusal is only a read.
         if matches!(outcome, Outcome::Done { .. }) || write.attempt != Attempt::First {
             self.receipts.add(&claim, outcome);
+            self.added.push(claim.request_hash());
             self.outputs.add(claim.request_hash(), &output);
             self.has_changed = true;
         }
@@ -164,7 +201,8 @@ impl Register {
 
     /// The object to propose under a ballot.
     pub fn into_object(mut self, ballot: Ballot) -> Object {
-        self.receipts.trim(&self.moment);
+        let is_item = self.bucket_type.properties().holds_items();
+        self.receipts.trim(&self.moment, |hash| !is_item || (self.has_chosen_base && !self.added.contains(&hash)));
         self.outputs.trim(|request_hash| self.receipts.has(request_hash));
         self.decisions.trim(&self.moment);
         let dot = |history| Dot { history, counter: ballot.0 };

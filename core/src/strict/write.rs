@@ -33,6 +33,9 @@ pub enum Attempt {
     Retry,
     /// A retry whose request id has no date, so each attempt has another date (R53).
     UndatedRetry,
+    /// The request id has no date, and the client does not say whether this is a retry. The write is applied unless the
+    /// acceptors remember it (R61).
+    Unnumbered,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -154,6 +157,11 @@ impl Change {
             Change::Apply { .. } => 0,
             Change::Run(program) => program.code.len(),
         }
+    }
+
+    /// Whether a full disk may refuse the change.
+    pub fn adds_value(&self) -> bool {
+        !matches!(self, Change::Set(Value::Tombstone) | Change::Run(Program { adds_value: false, .. }))
     }
 
     /// Leaves out the expiry time, because each attempt gets a different one.

@@ -168,10 +168,11 @@ impl Coordination {
                 Some(Reply::Aborted(up_to)) => self.abandon_attempt(up_to, now),
                 // A delayed copy of the blocked step could still commit, or may have committed since.
                 Some(Reply::Blocked(_)) if !fault::is_on(Fault::ReleaseWithoutAbort) => {
-                    (decide.proposal, decide.claim.attempt) = (Proposal::Withdraw, Attempt::Retry);
+                    decide.proposal = Proposal::Withdraw;
+                    decide.claim.attempt = decide.claim.attempt.max(Attempt::Retry);
                 }
                 Some(Reply::Blocked(_)) => self.abandon_attempt(self.attempt, now),
-                Some(_) | None => decide.claim.attempt = Attempt::Retry,
+                Some(_) | None => decide.claim.attempt = decide.claim.attempt.max(Attempt::Retry),
             },
             Phase::Confirming => match replies.pop().flatten() {
                 Some(Reply::Value(of_home)) => return Some(self.end(Answer::Values(self.values(of_home)))),
@@ -213,7 +214,7 @@ impl Coordination {
     /// The call that asks for the verdict of an earlier request with this name or id. Send it after [`Answer::NothingDone`],
     /// and pass the reply to [`Answer::of_earlier_request`]. So a client can learn its outcome even if no key can be prepared.
     pub fn question_for_home(&self) -> Option<Call> {
-        self.claim.filter(|claim| claim.attempt == Attempt::Retry || self.transaction.name.is_some())?;
+        self.claim.filter(|claim| claim.attempt >= Attempt::Retry || self.transaction.name.is_some())?;
         Coordination { phase: self.at_home(Proposal::Withdraw), ..self.clone() }.calls().pop()
     }
 

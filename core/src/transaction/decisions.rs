@@ -65,7 +65,7 @@ pub(crate) struct Decisions {
 struct NamedVerdict {
     digest: u64,
     verdict: Verdict,
-    /// Tombstone GC may remove the key after this time.
+    /// The name is free again after this time.
     until: WallTime,
 }
 
@@ -77,14 +77,11 @@ impl Decisions {
         if self.open_commit(decide.attempt).is_some() {
             return Some(own_commit);
         }
-        let answer = match &mut self.named {
-            Some(named) => {
-                named.until = named.until.max(end_of_retries(decide, moment));
-                if named.digest == decide.claim.digest {
-                    Reply::Decided(Ok(named.verdict))
-                } else {
-                    Reply::NameInUse(named.verdict)
-                }
+        self.named.take_if(|named| named.until < moment.now.before(2 * CLOCK_PRECISION));
+        let answer = match self.named_verdict(decide.claim.digest) {
+            Some(answer) => {
+                self.keep_for_retries(decide, &answer, moment);
+                answer
             }
             None => Reply::Decided(self.receipts.judge(&decide.claim, moment)?),
         };
@@ -92,6 +89,11 @@ impl Decisions {
             self.abort(decide.attempt);
         }
         Some(answer)
+    }
+
+    pub fn named_verdict(&self, digest: u64) -> Option<Reply> {
+        let NamedVerdict { digest: of_name, verdict, .. } = self.named?;
+        Some(if of_name == digest { Reply::Decided(Ok(verdict)) } else { Reply::NameInUse(verdict) })
     }
 
     pub fn add_verdict(&mut self, decide: &Decide, verdict: Verdict, moment: &Moment) {
@@ -145,7 +147,7 @@ impl Decisions {
     }
 
     pub fn trim(&mut self, moment: &Moment) {
-        self.receipts.trim(moment);
+        self.receipts.trim(moment, |_| true);
     }
 
     /// Whether tombstone GC can safely remove these decisions. The margin is doubled, because the clocks of two nodes
@@ -156,6 +158,23 @@ impl Decisions {
         (self.open.is_empty() || fault::is_on(Fault::CollectOpenCommit))
             && needed_until.max(self.named.map(|named| named.until)) < Some(moment.now.before(2 * CLOCK_PRECISION))
             && self.receipts.are_obsolete(moment)
+    }
+
+    /// The other attempts of a request that has got the name's verdict must get the same answer. A request without a date
+    /// leaves a receipt if it can, because a name that each repetition extends would never become free.
+    fn keep_for_retries(&mut self, decide: &Decide, answer: &Reply, moment: &Moment) {
+        if let Reply::Decided(Ok(verdict)) = answer
+            && decide.claim.request.date().is_none()
+        {
+            match self.receipts.judge(&decide.claim, moment) {
+                None => return self.receipts.add(&decide.claim, *verdict),
+                Some(Ok(_)) => return,
+                Some(Err(_)) => {}
+            }
+        }
+        if let Some(named) = &mut self.named {
+            named.until = named.until.max(end_of_retries(decide, moment));
+        }
     }
 
     fn open_commit(&self, attempt: AttemptId) -> Option<&OpenCommit> {

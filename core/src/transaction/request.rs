@@ -9,9 +9,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 use crate::bucket_type::Values;
 use crate::codec;
 use crate::name::{BucketName, BucketType, ObjectKey};
-use crate::object::Value;
 use crate::request::ValueHash;
-use crate::strict::{Change, InvalidOperation, MAX_VERSIONS, Precondition, Program};
+use crate::strict::{Change, InvalidOperation, MAX_VERSIONS, Precondition};
 
 pub const MAX_KEYS: usize = 100;
 /// Maximum total size of a transaction's keys and values.
@@ -142,6 +141,10 @@ impl Transaction {
         Transaction { name: self.name.map(|name| Name { binds_failures: false, ..name }), ..self }
     }
 
+    pub fn is_named(&self) -> bool {
+        self.name.is_some()
+    }
+
     /// Whether this is the bucket with the homes of named transactions.
     pub fn names_are_stored_in(bucket: &BucketName) -> bool {
         bucket.bucket_type() == BucketType::OrderedStrict && bucket.as_str() == NAMES_BUCKET
@@ -189,10 +192,7 @@ impl Transaction {
 
 impl Action {
     pub(super) fn adds_value(&self) -> bool {
-        !matches!(
-            self.change,
-            None | Some(Change::Set(Value::Tombstone) | Change::Run(Program { adds_value: false, .. }))
-        )
+        self.change.as_ref().is_some_and(Change::adds_value)
     }
 
     pub(super) fn size(&self) -> usize {

@@ -6,6 +6,7 @@ mod locks;
 mod model;
 mod programs;
 mod register;
+mod request_memory;
 mod voting;
 
 use starling_core::name::BucketType;

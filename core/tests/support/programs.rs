@@ -54,7 +54,8 @@ fn arrive_apart(earlier: Attempt, others: &[Attempt], later: Attempt) -> (Outcom
         register.apply(&Write { attempt, ..write(request, program(".")) });
     }
     let now = MOMENT.now.after(Duration::from_millis(50));
-    let mut register = open(&register.into_object(Ballot(1)), Moment { now, ..MOMENT });
+    let trimmed = open(&register.into_object(Ballot(1)), MOMENT).with_chosen_base(true).into_object(Ballot(1));
+    let mut register = open(&trimmed, Moment { now, ..MOMENT });
     let outcome = register.apply(&Write { date: now, attempt: later, ..first }).outcome;
     (outcome, text_in(&register.into_object(Ballot(2))).matches('x').count())
 }

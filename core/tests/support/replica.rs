@@ -42,5 +42,5 @@ pub fn batch(minter: DotGenerator, fences: &GcFences) -> BatchContext<'_> {
 pub fn owners(node: NodeId, primaries: BTreeSet<NodeId>, epoch: Epoch, partition: Partition) -> Ownership {
     let is_primary = primaries.contains(&node);
     let confirmers = if is_primary { BTreeSet::new() } else { primaries.clone() };
-    Ownership { epoch, partition, class: ReplicationClass::ALL, is_primary, confirmers }
+    Ownership { epoch, partition, class: ReplicationClass::ALL, is_primary, confirmers, is_definition: false }
 }

@@ -41,6 +41,21 @@ fn a_hot_home_refuses_a_retry_that_it_may_have_forgotten() {
 }
 
 #[test]
+fn a_name_is_free_after_its_time_even_if_it_was_repeated_and_tombstone_gc_has_not_run() {
+    let keys = &mut Keys::new([None; 3], None);
+    let order = named(transaction(&[(0, Op::Add(1)), (1, Op::Add(1))]));
+    let mut call = |id, sent_as, after: Duration| {
+        keys.now = START.after(after);
+        let attempt = AttemptId { date: keys.now, nonce: 2 };
+        finish(keys, Coordination::write(order.clone(), RequestId::undated(id), sent_as, NodeId(1), attempt))
+    };
+    assert_eq!(call(1, Attempt::First, ms(0)), Answer::Committed { repeated: false });
+    assert_eq!(call(2, Attempt::First, TEN_MINUTES), Answer::Committed { repeated: true });
+    assert_eq!(call(2, Attempt::UndatedRetry, TEN_MINUTES + ms(3000)), Answer::Committed { repeated: true });
+    assert_eq!(call(3, Attempt::First, TEN_MINUTES + ms(4000)), Answer::Committed { repeated: false });
+}
+
+#[test]
 fn a_name_holds_for_its_time_however_busy_the_keys_are_and_outlasts_each_request_that_has_used_it() {
     let keys = &mut Keys::new([None; 3], None);
     let order = named(transaction(&[(0, Op::CheckAbsent), (1, Op::Add(1))]));

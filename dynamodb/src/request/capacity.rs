@@ -18,6 +18,8 @@ pub(super) struct Capacity {
     detail: Option<Detail>,
     is_write: bool,
     units: BTreeMap<BucketName, Units>,
+    /// The tables that the request names by their ARNs. The response names them in the same way.
+    arns: BTreeMap<BucketName, String>,
 }
 
 /// The units of one table.
@@ -50,6 +52,10 @@ impl Capacity {
 
     pub fn is_wanted(&self) -> bool {
         self.detail.is_some()
+    }
+
+    pub fn note_arn(&mut self, table: &BucketName, arn: &str) {
+        self.arns.insert(table.clone(), arn.to_owned());
     }
 
     pub fn add_read(&mut self, table: &BucketName, index: Option<&Index>, size: usize, consistency: Consistency) {
@@ -102,7 +108,7 @@ impl Capacity {
         let kind = if self.is_write { "WriteCapacityUnits" } else { "ReadCapacityUnits" };
         let amount = |units: f64| json!({ "CapacityUnits": units, kind: units });
         let mut description = amount(units.table + units.indexes.values().sum::<f64>());
-        description["TableName"] = table.as_str().into();
+        description["TableName"] = self.arns.get(table).map_or(table.as_str(), String::as_str).into();
         if self.detail == Some(Detail::Indexes) {
             description["Table"] = amount(units.table);
             for ((list, name), units) in &units.indexes {

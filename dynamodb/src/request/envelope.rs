@@ -31,6 +31,8 @@ pub(super) struct Part<'a> {
     pub parameters: Parameters<'a>,
     /// In a batch: the table's name or ARN and this part, as the client has sent them.
     pub original: Option<Member<'a>>,
+    /// Set if `TableName` is an ARN.
+    pub arn: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,14 +117,24 @@ impl<'a> Envelope<'a> {
         Ok((Envelope { parts: Vec::new(), capacity, wants_collections: false, token: None }, parameters))
     }
 
-    fn with_parts(self, parts: Vec<Part<'a>>) -> Result<Envelope<'a>> {
+    fn with_parts(mut self, parts: Vec<Part<'a>>) -> Result<Envelope<'a>> {
+        for Part { table, original, arn, .. } in &parts {
+            let given = arn.as_deref().or(original.as_ref().map(|(name, _)| name.as_ref()));
+            given
+                .filter(|given| *given != table.as_str())
+                .into_iter()
+                .for_each(|arn| self.capacity.note_arn(table, arn));
+        }
         if parts.is_empty() { Err(no_items()) } else { Ok(Envelope { parts, ..self }) }
     }
 }
 
 impl<'a> Part<'a> {
     fn new(kind: Kind, mut parameters: Parameters<'a>) -> Result<Part<'a>> {
-        Ok(Part { kind, table: bucket_of(&parameters.required::<String>("TableName")?)?, parameters, original: None })
+        let given = parameters.required::<String>("TableName")?;
+        let table = bucket_of(&given)?;
+        let arn = (given != table.as_str()).then_some(given);
+        Ok(Part { kind, table, parameters, original: None, arn })
     }
 }
 
@@ -153,7 +165,7 @@ fn token(parameters: &mut Parameters<'_>) -> Result<Option<String>> {
 fn batch_reads(tables: &RawValue) -> Result<Vec<Part<'_>>> {
     let parts = json::members("RequestItems", tables, MAX_BATCH_READS)?.into_iter().map(|(name, json)| {
         let (table, parameters) = (bucket_of(&name)?, Parameters::of("RequestItems", json)?);
-        Ok(Part { kind: Kind::Get, table, parameters, original: Some((name, json)) })
+        Ok(Part { kind: Kind::Get, table, parameters, original: Some((name, json)), arn: None })
     });
     parts.collect()
 }
@@ -165,7 +177,13 @@ fn batch_writes(tables: &RawValue) -> Result<Vec<Part<'_>>> {
         requests.first().ok_or_else(no_items)?;
         for json in requests {
             let (kind, parameters) = one_of(json, &[("PutRequest", Kind::Put), ("DeleteRequest", Kind::Delete)])?;
-            parts.push(Part { kind, table: table.clone(), parameters, original: Some((name.clone(), json)) });
+            parts.push(Part {
+                kind,
+                table: table.clone(),
+                parameters,
+                original: Some((name.clone(), json)),
+                arn: None,
+            });
         }
     }
     json::within_limit("RequestItems", parts, MAX_BATCH_WRITES)

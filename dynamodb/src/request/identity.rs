@@ -8,14 +8,15 @@ use starling_core::strict::{Attempt, Write};
 use starling_core::transaction::Transaction;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// The minimum time for which a committed transaction's `ClientRequestToken` is remembered.
+/// The time for which a committed transaction's `ClientRequestToken` is remembered.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(600);
 
 /// Identifies all attempts of one call of an SDK.
 #[derive(Clone, Copy)]
 pub struct Invocation<'a> {
     pub id: &'a str,
-    pub is_retry: bool,
+    /// None if the SDK does not say.
+    pub is_retry: Option<bool>,
 }
 
 /// The user and the invocation id that identify a call.
@@ -33,22 +34,35 @@ impl CallIdentity<'_> {
         Write {
             request: RequestId::undated(self.hash(invocation.id, write.change.digest())),
             date: write.date.before(waited),
-            attempt: if invocation.is_retry { Attempt::UndatedRetry } else { Attempt::First },
+            attempt: match invocation.is_retry {
+                Some(false) => Attempt::First,
+                Some(true) => Attempt::UndatedRetry,
+                None => Attempt::Unnumbered,
+            },
             ..write
         }
     }
 
-    /// Names the transaction after its token, or else after the invocation id. So its verdict has a key of its own, and no
-    /// retry depends on the receipts of a hot item. Also returns the request id, if the call has an invocation id.
+    /// How the home has to treat the call. Each call normally has a home of its own, so a call that may be a retry loses
+    /// nothing by counting as one.
+    pub fn attempt_of_transaction(self) -> Attempt {
+        let may_be_retry = self.invocation.is_some_and(|invocation| invocation.is_retry != Some(false));
+        if may_be_retry { Attempt::UndatedRetry } else { Attempt::First }
+    }
+
+    /// Names the transaction after its token, or else after the invocation id, or else at `random`. So its verdict has a key
+    /// of its own: no retry depends on the receipts of a hot item, and no verdict is purged with a table. Also returns the
+    /// request id, if the call has an invocation id.
     pub fn apply_to_transaction(
         self,
-        mut transaction: Transaction,
+        transaction: Transaction,
         token: Option<&str>,
+        random: u128,
     ) -> (Transaction, Option<RequestId>) {
         let of_invocation = self.invocation.map(|invocation| self.hash(invocation.id, transaction.digest()));
-        if let Some(name) = token.map(|token| self.hash(token, 0)).or(of_invocation) {
-            transaction = transaction.named(&format!("$token {name:x}"), TOKEN_LIFETIME).expect("the name is short");
-        }
+        let name = token.map(|token| self.hash(token, 0)).or(of_invocation).unwrap_or(random);
+        let mut transaction =
+            transaction.named(&format!("$token {name:x}"), TOKEN_LIFETIME).expect("the name is short");
         // Without an invocation id, only the name can keep a late attempt from committing after a cancellation.
         if of_invocation.is_some() {
             transaction = transaction.with_reusable_name();

@@ -42,7 +42,7 @@ impl<'a> Writes<'a> {
         let (is_transaction, count) = (operation == WriteOperation::TransactWriteItems, parts.len());
         let mut writes =
             Writes { items: Vec::new(), token, originals: Vec::new(), capacity, collections: BTreeMap::new() };
-        for (position, Part { kind, table, parameters, original }) in parts.into_iter().enumerate() {
+        for (position, Part { kind, table, parameters, original, .. }) in parts.into_iter().enumerate() {
             let (mut parsed, table) = (Parsed::new(operation, kind, parameters)?, tables.of(&table)?);
             let wants_cost = writes.capacity.is_wanted() && may_read(&table.name);
             parsed.wanted.cost = wants_cost && !is_transaction;

@@ -44,6 +44,10 @@ impl Table {
         sampled >= self.census.ended.unwrap_or(self.created) && totals_of(estimate) != self.census.totals
     }
 
+    pub(crate) fn without_census(self) -> Table {
+        Table { census: Census::default(), ..self }
+    }
+
     pub fn record_census(&mut self, estimate: &Estimate, sampled: WallTime) {
         if self.needs_census(estimate, sampled) {
             self.census = Census { totals: totals_of(estimate), ended: Some(sampled) };

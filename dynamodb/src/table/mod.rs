@@ -116,7 +116,7 @@ impl Index {
 impl TableId {
     /// The start of the stored keys of the table's items.
     pub fn key_prefix(self) -> Bytes {
-        format!("%%{:016x}", self.0).into()
+        starling_core::table_fence::key_prefix(self.0)
     }
 }
 

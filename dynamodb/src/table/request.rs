@@ -93,7 +93,7 @@ impl Table {
 }
 
 impl TableChange {
-    /// Whether requests for items behave differently afterwards, so that cached definitions have to expire first.
+    /// Whether requests for items behave differently afterwards, so that leases have to end first.
     pub fn outdates_leases(&self) -> bool {
         matches!(self, TableChange::Update(update) if update.changes_indexes())
     }

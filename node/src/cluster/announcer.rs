@@ -8,6 +8,7 @@ use starling_gossip::{Gossip, HintTargets, ShortText, Standing};
 use starling_proto::control::NodeStanding;
 
 use crate::cluster::Cluster;
+use crate::runtime::lock;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 /// An exclusion is logged once it has lasted this long. A node that restarts with a new directory is excluded briefly.
@@ -18,6 +19,7 @@ impl Cluster {
     pub async fn announce(self: Arc<Self>, gossip: Gossip) {
         let (mut view, mut exclusion) = (gossip.view(), ExclusionLog::new(Instant::now()));
         while !self.tasks.stopping.is_cancelled() {
+            lock(&self.stalls).tick(Instant::now());
             self.update_down_since();
             let standing = self.standing();
             if let Some(reason) = exclusion.update(&standing, Instant::now()) {

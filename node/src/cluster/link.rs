@@ -9,6 +9,7 @@ mod call_times;
 mod feed_calls;
 mod index_calls;
 mod strict_calls;
+mod table_calls;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};

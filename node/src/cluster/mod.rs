@@ -11,6 +11,7 @@ mod circuit_breaker;
 mod control_client;
 mod dialler;
 mod down_since;
+mod features;
 mod layout_log;
 pub mod link;
 mod links;
@@ -18,12 +19,13 @@ pub(crate) mod own_address;
 mod peer_health;
 mod recent_calls;
 pub mod standing;
+mod tables;
 mod watermarks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -45,6 +47,7 @@ use crate::cluster::watermarks::LivingWitness;
 use crate::config::{Config, TlsMode};
 use crate::local_store::LocalStore;
 use crate::runtime::jobs::Jobs;
+use crate::runtime::stalls::Stalls;
 use crate::runtime::tasks::Tasks;
 
 pub struct Cluster {
@@ -75,6 +78,8 @@ pub struct Cluster {
     /// True once the peers have had the time to check this run.
     introduced: watch::Sender<bool>,
     witness: LivingWitness,
+    stalls: Mutex<Stalls>,
+    table_deletions: Mutex<tables::Deletions>,
 }
 
 impl Cluster {
@@ -103,6 +108,8 @@ impl Cluster {
             excluded: watch::Sender::new(None),
             introduced: watch::Sender::new(false),
             witness: LivingWitness::default(),
+            stalls: Mutex::new(Stalls::new(Instant::now())),
+            table_deletions: Mutex::default(),
             config,
             store,
         })

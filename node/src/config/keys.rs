@@ -154,6 +154,11 @@ pub const KEYS: &[Key] = &[
         "Whether plain keys remember retried writes for a day: `on` or `off`",
     ),
     key(
+        "allow_downgrade",
+        "off",
+        "With `on`, the cluster stores no format that the last release cannot read, and deleted tables keep their space",
+    ),
+    key(
         "max_clock_drift",
         "10s",
         "The largest clock skew to its peers at which the node still coordinates writes that depend on time",

@@ -71,6 +71,7 @@ pub struct Config {
     pub request_timeout: Duration,
     pub replica_timeout: Duration,
     pub retry_receipts: bool,
+    pub allow_downgrade: bool,
     pub max_clock_drift: Duration,
     /// The rate limit of background transfers, in bytes per second; `u64::MAX` for `auto`.
     pub handoff_rate: u64,
@@ -191,6 +192,7 @@ impl Config {
             request_timeout: read.duration("request_timeout"),
             replica_timeout: read.duration("replica_timeout"),
             retry_receipts: read.one_of("retry_receipts", &["on", "off"]) == Some(0),
+            allow_downgrade: read.one_of("allow_downgrade", &["on", "off"]) == Some(0),
             max_clock_drift: read.duration("max_clock_drift"),
             handoff_rate: read.rate("handoff_rate"),
             background_latency: read.duration("background_latency"),
@@ -225,6 +227,8 @@ impl Config {
                 queue: read.bounded("write_queue", MAX_RESERVED),
                 disk_reserve,
                 weighs_records: memory.is_tight,
+                // A hash has 8 bytes, so all hashes take a quarter as much as the requests in flight.
+                request_hashes: memory.requests / 32,
                 ..StoreLimits::default()
             },
             has_automatic_reserve,

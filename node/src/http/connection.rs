@@ -23,6 +23,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use starling_proto::network::BoxedStream;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 use tower_service::Service as _;
 
 use crate::config::TlsMode;
@@ -52,14 +53,18 @@ struct Session {
     api: Arc<Api>,
     router: Router,
     peer: Arc<Peer>,
+    /// The client may have got HTTP/2 only because this node preferred it.
+    may_speak_http1: bool,
 }
 
 pub async fn serve(api: Arc<Api>, router: Router, stream: BoxedStream, from: Option<SocketAddr>) {
     let Some(slot) = api.connections.acquire() else { return turn_away(&api, stream).await };
     let (evicted, stopping) = (slot.evicted.clone(), api.node.cluster.tasks.stopping.clone());
+    let preferred_http2 = api.transport.prefers_http2();
     let opened = evicted.run_until_cancelled(stopping.run_until_cancelled(open(&api, stream, from))).await;
     let Some(Some(Some((stream, channel)))) = opened else { return };
-    let session = Session { api, router, peer: Arc::new(Peer { from, channel }) };
+    let may_speak_http1 = preferred_http2 && channel.is_tls();
+    let session = Session { api, router, peer: Arc::new(Peer { from, channel }), may_speak_http1 };
     let mut stream = WatchedStream::new(stream, slot);
     let served = async {
         // Boxed, so that a connection that has sent nothing costs little memory.
@@ -129,21 +134,35 @@ async fn serve_http1(session: &Session, stream: &mut WatchedStream) {
 
 async fn serve_http2(session: &Session, stream: &mut WatchedStream) {
     let activity = stream.activity();
+    // GOAWAY asks the client to connect again. A connection that begins after the node has become unready gets none, because
+    // the load balancer would return its client to this node again and again.
+    let tasks = &session.api.node.cluster.tasks;
+    let go_away = if tasks.unready.is_cancelled() { CancellationToken::new() } else { tasks.unready.child_token() };
     let service = service_fn(|request: Request<Incoming>| {
+        // After a timeout, an SDK closes an HTTP/1.1 connection, but keeps an HTTP/2 connection to a frozen node. DynamoDB
+        // speaks only HTTP/1.1, so every SDK can use it.
+        if session.may_speak_http1 && dynamodb::is_requested(&request) {
+            session.api.transport.prefer_http1();
+            go_away.cancel();
+        }
         let request = request.map(|body| Body::new(LingeringBody::new(body, LINGER)));
-        answer(session.clone(), Activity::begin_request(&activity), request)
+        let go_away = go_away.clone();
+        answer(session.clone(), Activity::begin_request(&activity), request).map_ok(move |mut response| {
+            if response.headers_mut().remove(CONNECTION).is_some() && response.status().is_server_error() {
+                go_away.cancel();
+            }
+            response
+        })
     });
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder.max_concurrent_streams(MAX_STREAMS).max_header_list_size(MAX_HEAD_BYTES as u32);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
-    // GOAWAY asks the client to connect again. A connection that begins later gets none, because the load balancer would
-    // return its client to this node again and again.
-    let unready = &session.api.node.cluster.tasks.unready;
-    if !unready.is_cancelled() {
-        match unready.run_until_cancelled(connection.as_mut()).await {
-            Some(ended) => return log_end(ended),
-            None => connection.as_mut().graceful_shutdown(),
-        }
+    // GOAWAY comes first, so that the client sends no further call after the response that has caused it.
+    tokio::select! {
+        biased;
+        () = go_away.cancelled() => connection.as_mut().graceful_shutdown(),
+        ended = connection.as_mut() => return log_end(ended),
+        () = tasks.stopping.cancelled() => {}
     }
     until_stopped(&session.api, connection, http2::Connection::graceful_shutdown).await;
 }
@@ -169,7 +188,7 @@ fn log_end(ended: hyper::Result<()>) {
 }
 
 async fn answer(
-    Session { api, mut router, peer }: Session,
+    Session { api, mut router, peer, .. }: Session,
     open: OpenRequest,
     mut request: Request<Body>,
 ) -> Result<Response<AnswerBody>, Infallible> {

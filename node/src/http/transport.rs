@@ -57,6 +57,15 @@ impl Transport {
         self.mode
     }
 
+    /// Whether a client that offers both versions of HTTP gets HTTP/2.
+    pub fn prefers_http2(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| !tls.prefers_http1())
+    }
+
+    pub fn prefer_http1(&self) {
+        self.tls.iter().for_each(|tls| tls.prefer_http1());
+    }
+
     /// Returns the stream that carries HTTP. With `tls = "off"`, nothing is read from the stream.
     pub async fn open(&self, stream: BoxedStream) -> Result<(BoxedStream, Channel), Unopened> {
         if self.mode == TlsMode::Off {

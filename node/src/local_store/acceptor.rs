@@ -28,6 +28,7 @@ impl LocalStore {
             Err(Failure::Refused(Refusal::Damaged)) if fault::is_on(Fault::DamagedIsAbsent) => None,
             record => record?,
         };
+        self.check_fence(key.bucket(), key.key()).map_err(store_failure)?;
         let held = Held::of(record.unwrap_or_default(), self.last_prepared(partition, token), known);
         let gc_fence = self.rounds_over(epoch, partition);
         self.check_epoch(epoch).map_err(store_failure)?;

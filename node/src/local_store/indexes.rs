@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use starling_core::index::{BucketIndexes, Catalog, IndexId, Term};
+use starling_core::index::{BucketIndexes, Catalog, IndexId, Source, Term};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::pacing::Urgency;
 use starling_core::report::Refusal;
@@ -22,15 +22,19 @@ const RETAINED_PER_PAGE: usize = 1024;
 impl LocalStore {
     pub(crate) async fn index_page(&self, read: ReadIndex) -> Result<NodeEntries, StoreError> {
         let (&ReadIndex { epoch, ref bucket, index, partition, .. }, catalog) = (&read, self.catalog());
-        if catalog.of(bucket).definitions.iter().all(|known| known.id != index) {
+        let Some(definition) = catalog.of(bucket).definitions.iter().find(|known| known.id == index) else {
             return Ok(NodeEntries::Unknown(catalog.of(bucket).clone()));
-        }
+        };
+        let bucket = &bucket.clone();
         // Check for missing keys before the read. Otherwise a rebuild that ends during the read would make incomplete
         // entries look complete (R8).
         let may_lack = |partition| may_lack_keys(self, bucket, partition);
         let may_lack_any = || self.rebuilding_count() > 0 || self.closed_partitions().into_iter().any(may_lack);
         let is_partial = partition.map_or_else(may_lack_any, may_lack);
         let page = self.batches.entries.get(self, read).await?;
+        if let Source::Attributes(attributes) = &definition.source {
+            self.check_fence(bucket, &attributes.key_prefix)?;
+        }
         self.check_epoch(epoch)?;
         Ok(match page {
             Some(page) if is_partial => NodeEntries::Partial(page),

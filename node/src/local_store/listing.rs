@@ -77,6 +77,15 @@ pub fn list_partitions<Now: Fn() -> Instant>(
     if request.partitions.iter().any(|partition| may_lack_keys(store, &request.bucket, *partition)) {
         return Err(StoreError::Refused(Refusal::Filling));
     }
+    let reply = merge_partitions(store, request, limits)?;
+    store.check_fence(&request.bucket, &request.prefix).map(|()| reply)
+}
+
+fn merge_partitions<Now: Fn() -> Instant>(
+    store: &Store,
+    request: &List,
+    limits: &ScanLimits<Now>,
+) -> Result<ListReply, StoreError> {
     let began = (limits.now)();
     let limit = request.limit.clamp(1, MAX_LISTED);
     let share = (limit / request.partitions.len().max(1)).clamp(4, limit.max(4));
@@ -162,7 +171,11 @@ impl LocalStore {
         if may_lack_keys(self, &step.bucket, step.partition) {
             return Err(StoreError::Refused(Refusal::Filling));
         }
-        let scanned = self.read_objects(move |store| store.scan(&step)).await?;
+        let scan = move |store: &Store| {
+            let scanned = store.scan(&step)?;
+            store.check_fence(&step.bucket, &step.prefix).map(|()| scanned)
+        };
+        let scanned = self.read_objects(scan).await?;
         self.check_epoch(epoch)?;
         Ok(scanned)
     }
@@ -176,7 +189,9 @@ impl LocalStore {
         if may_lack_keys(self, group.bucket(), ring.read().partition_of(group)) {
             return Err(StoreError::Refused(Refusal::Filling));
         }
+        let items = group.bucket().properties().holds_items().then(|| group.clone());
         let page = self.batches.ranges.get(self, (read, omit, self.wall())).await?;
+        items.map_or(Ok(()), |group| self.check_fence(group.bucket(), group.key()))?;
         self.check_epoch(epoch)?;
         Ok(page)
     }

@@ -7,6 +7,7 @@ mod indexes;
 pub(crate) mod listing;
 pub(crate) mod pacer;
 mod read_batches;
+pub(crate) mod unfinished;
 
 use std::ops::Deref;
 use std::sync::Arc;

@@ -11,6 +11,7 @@ pub(crate) mod latency;
 pub(crate) mod log_throttle;
 pub mod logging;
 pub mod memory;
+pub(crate) mod stalls;
 pub(crate) mod tasks;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

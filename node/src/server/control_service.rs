@@ -473,8 +473,7 @@ impl ControlService for Control {
         self,
         closed: BTreeSet<Partition>,
     ) -> Result<UnfinishedTransactions, ControlError> {
-        let mut found =
-            closed_partitions::unfinished_transactions(&self.node.cluster, &self.node.transactions, &closed).await?;
+        let mut found = closed_partitions::unfinished_transactions(&self.node.cluster, &closed).await?;
         let may_see = self.may_see_key();
         for (_, key) in found.parts.iter_mut().flat_map(|part| &mut part.keys) {
             *key = key.take().filter(&may_see);
@@ -483,7 +482,7 @@ impl ControlService for Control {
     }
 
     async fn reopen_partitions(self) -> Result<Vec<Partition>, ControlError> {
-        closed_partitions::reopen(&self.node.cluster).await
+        closed_partitions::reopen(&self.node.cluster, &self.node.indexes).await
     }
 
     async fn restore_copies(self, request: RestoreCopies) -> Result<RestoredCopies, ControlError> {

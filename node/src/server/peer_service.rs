@@ -18,7 +18,7 @@ use starling_core::object::Object;
 use starling_core::paxos::Ballot;
 use starling_core::range::{Omit, ReplicaPage, SparsePage};
 use starling_core::region::Holding;
-use starling_core::report::Refusal;
+use starling_core::report::{Failure, Refusal};
 use starling_core::ring::{Epoch, LogDecree, Ring};
 use starling_core::strict::{self, Declined, Held};
 use starling_core::token::Partition;
@@ -41,7 +41,8 @@ use starling_proto::peer::{
 };
 use starling_proto::range::{ReadRange, ReplicaPageOptions};
 use starling_proto::region::Inspect;
-use starling_proto::strict::{Decided, Propose, StrictAccept, StrictRead};
+use starling_proto::strict::{Decided, Propose, Recall, StrictAccept, StrictRead};
+use starling_proto::table::{LearnTable, LearnedTable};
 use starling_proto::trace::{SpanKind, Trace};
 use starling_proto::{CallContext, ServerError};
 use starling_storage::StoreError;
@@ -112,6 +113,14 @@ impl Peer {
             Request::ReadCatalog { request } => {
                 respond(Response::ReadCatalog, ready(Ok(self.node.indexes.catalog_page(&request.body))))
             }
+            Request::ReadTables { request } => {
+                respond(Response::ReadTables, ready(Ok(self.node.indexes.tables_page(&request.body))))
+            }
+            Request::LearnTable { request } => respond(Response::LearnTable, self.learn_table(context, request.body)),
+            Request::HasNoItemCommits { request } => {
+                respond(Response::HasNoItemCommits, self.has_no_item_commits(request.body))
+            }
+            Request::Recall { request } => respond(Response::Recall, self.recall(request.body)),
             Request::Buckets { request } => respond(Response::Buckets, self.buckets(context, request.body)),
             Request::Clock { .. } => respond(Response::Clock, ready(self.clock())),
             Request::Prepare { request } => respond(Response::Prepare, self.prepare(request.body)),
@@ -319,6 +328,22 @@ impl Peer {
         Ok(self.node.indexes.builds_of(&bucket))
     }
 
+    async fn learn_table(self, context: CallContext, learn: LearnTable) -> Result<LearnedTable, PeerError> {
+        self.ring(learn.epoch).await?;
+        self.node.coordinator.learn_table(learn, context.deadline).await.map_err(error_of_failure)
+    }
+
+    async fn has_no_item_commits(self, epoch: Epoch) -> Result<bool, PeerError> {
+        self.ring(epoch).await?;
+        self.node.coordinator.has_no_item_commits().await.map_err(error_of_failure)
+    }
+
+    async fn recall(self, recall: Recall) -> Result<Vec<strict::Recollection>, PeerError> {
+        check_bulk(recall.hashes.len())?;
+        self.ring(recall.epoch).await?;
+        Ok(self.node.coordinator.own_recollections(&recall))
+    }
+
     async fn buckets(self, context: CallContext, epoch: Epoch) -> Result<Vec<BucketName>, PeerError> {
         let ring = self.ring(epoch).await?;
         let span = self.span("buckets", &context);
@@ -510,6 +535,14 @@ fn range_reply(page: Result<SparsePage, PeerError>) -> Reply<ReplicaPage, PeerEr
     match page {
         Ok(SparsePage { sent, omitted }) => WithOptions { body: Ok(sent), options: ReplicaPageOptions { omitted } },
         Err(error) => Err(error).into(),
+    }
+}
+
+fn error_of_failure(failure: Failure) -> PeerError {
+    if let Failure::Refused(refusal) = failure {
+        PeerError::Refused(refusal)
+    } else {
+        PeerError::Internal(failure.to_string())
     }
 }
 

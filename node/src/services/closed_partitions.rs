@@ -11,8 +11,8 @@ use starling_proto::control::{ControlError, TransactionPart, UnfinishedTransacti
 use starling_storage::Store;
 
 use crate::cluster::Cluster;
+use crate::services::indexes::Indexes;
 use crate::services::internal;
-use crate::services::transactions::Transactions;
 
 /// A list of unfinished transactions stops growing once it names this many keys.
 const MAX_LISTED_KEYS: usize = 1000;
@@ -23,7 +23,7 @@ const MAX_SEARCHED_KEYS: usize = 100_000;
 ///
 /// # Errors
 /// [`ControlError::Invalid`] while data still moves, because the extent of the loss is not known until then.
-pub(crate) async fn reopen(cluster: &Cluster) -> Result<Vec<Partition>, ControlError> {
+pub(crate) async fn reopen(cluster: &Cluster, indexes: &Indexes) -> Result<Vec<Partition>, ControlError> {
     let ring = cluster.serving_ring().map_err(|not| ControlError::Invalid(not.reason))?;
     if ring.phase() != Phase::Settled || cluster.store.rebuilding_count() > 0 {
         return Err(ControlError::Invalid(format!(
@@ -33,6 +33,12 @@ pub(crate) async fn reopen(cluster: &Cluster) -> Result<Vec<Partition>, ControlE
     }
     let closed = cluster.store.closed_partitions();
     if !closed.is_empty() {
+        // The strict keys of tables may be lost. The newest copy of each entry has to replace them before any change.
+        for member in ring.members().into_keys().filter(|member| *member != cluster.id()) {
+            indexes.fetch_tables_from(member).await.map_err(|failure| {
+                ControlError::Incomplete(format!("cannot read the tables of {}: it {failure}", cluster.name_of(member)))
+            })?;
+        }
         let reopened = cluster.store.change(Store::reopen_partitions).await;
         reopened.map_err(|error| ControlError::Internal(error.to_string()))?;
         tracing::warn!(partitions = closed.len(), "an operator has reopened partitions for strict keys");
@@ -46,13 +52,12 @@ pub(crate) async fn reopen(cluster: &Cluster) -> Result<Vec<Partition>, ControlE
 /// The node does not serve, or cannot read its disk.
 pub(crate) async fn unfinished_transactions(
     cluster: &Cluster,
-    transactions: &Transactions,
     closed: &BTreeSet<Partition>,
 ) -> Result<UnfinishedTransactions, ControlError> {
     let ring = cluster.serving_ring().map_err(|not| ControlError::Invalid(not.reason))?;
     let (mut parts, mut after, mut searched, mut listed) = (Vec::new(), None, 0, 0);
     while searched < MAX_SEARCHED_KEYS {
-        let page = transactions.unfinished(after).await.map_err(internal)?;
+        let page = cluster.store.unfinished(after).await.map_err(internal)?;
         let Some(last) = page.last() else { return Ok(UnfinishedTransactions { parts, more: false }) };
         after = Some(last.key.clone());
         searched += page.len();

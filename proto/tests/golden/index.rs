@@ -3,11 +3,16 @@
 use std::ops::Bound;
 
 use starling_core::index::{BucketIndexes, Definition, EntryPage, IndexId, Scalar, Source, TermRange};
+use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::options::NoOptions;
 use starling_core::ring::Epoch;
+use starling_core::strict::Recollection;
+use starling_core::table_fence::TableCopy;
 use starling_core::token::Partition;
 use starling_proto::index::*;
 use starling_proto::peer::{PeerServiceRequest as Request, PeerServiceResponse as Response};
+use starling_proto::strict::Recall;
+use starling_proto::table::{LearnTable, LearnedTable};
 
 use crate::examples::{bucket, bytes};
 use crate::table::{Table, every};
@@ -59,6 +64,23 @@ pub fn retained_call() -> (Request, Response) {
     let read = ReadRetained { epoch: Epoch(3), partition: Partition(4), after: Some(entry.clone()) };
     let page = RetainedPage { entries: vec![entry], next: None, built: [definition().id].into() };
     (Request::ReadRetained { request: read.into() }, Response::ReadRetained(Ok(page).into()))
+}
+
+pub fn table_calls() -> [(Request, Response); 4] {
+    let name = || "pets".parse::<BucketName>().expect("the name is valid").with_type(BucketType::Tables);
+    let copy = || TableCopy { revision: 5, live: Some(6), closed: None, purged: vec![7], entry: bytes("entry") };
+    let read = ReadCatalog { known: Some(9), after: Some(name()) };
+    let learn = LearnTable { epoch: Epoch(3), name: name(), copy: copy() };
+    let learned = LearnedTable { counts_for_barrier: true, emptied: vec![7] };
+    let recall =
+        Recall { epoch: Epoch(3), key: ObjectKey::new(name(), "k").expect("the key is short"), hashes: vec![1, 2, 3] };
+    let recalled = vec![Recollection::Seen, Recollection::NeverSeen, Recollection::CannotTell];
+    [
+        (Request::ReadTables { request: read.into() }, Response::ReadTables(Ok(vec![(name(), copy())]).into())),
+        (Request::LearnTable { request: learn.into() }, Response::LearnTable(Ok(learned).into())),
+        (Request::HasNoItemCommits { request: Epoch(3).into() }, Response::HasNoItemCommits(Ok(true).into())),
+        (Request::Recall { request: recall.into() }, Response::Recall(Ok(recalled).into())),
+    ]
 }
 
 pub fn add_enums(table: &mut Table) {

@@ -136,6 +136,7 @@ fn the_peer_service_has_not_changed() {
     let of_gc = [(Request::AbandonRound { request: round.into() }, Response::AbandonRound(Ok(true).into()))];
     let (of_rollbacks, of_ranges) = (crate::rollback::peer_calls(), [crate::range::peer_call()]);
     let (of_indexes, of_transactions) = (crate::index::peer_calls(), [crate::transaction::peer_call()]);
+    let of_tables = crate::index::table_calls();
     let of_copies = [crate::index::retained_call()];
     let methods: Vec<_> =
         [methods, &bulk, &feed, &of_strict_keys, &of_regions, &of_gc, &of_rollbacks, &of_ranges, &of_indexes]
@@ -143,6 +144,7 @@ fn the_peer_service_has_not_changed() {
             .flatten()
             .chain(&of_transactions)
             .chain(&of_copies)
+            .chain(&of_tables)
             .collect();
     let variants: Vec<_> = variants.iter().collect();
     for (heading, calls) in [("peer", &methods), ("peer, with a digest or a condition", &variants)] {

@@ -108,7 +108,8 @@ pub fn add_control_parts(table: &mut Table) {
         Unavailable => RegionError::Unavailable(text()),
     });
     table.heading("regions: LinkStatusOptions");
-    table.row("handing_off", &LinkStatusOptions { handing_off: vec!["n4".parse().unwrap()] });
+    table.row("handing_off", &LinkStatusOptions { handing_off: vec!["n4".parse().unwrap()], ..Default::default() });
+    table.row("left_out", &LinkStatusOptions { left_out: vec![text()], ..Default::default() });
 }
 
 pub fn peer_calls() -> Vec<(Request, Response)> {

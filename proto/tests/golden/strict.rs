@@ -65,6 +65,7 @@ pub fn add_commands(table: &mut Table) {
         Proposed => Attempt::Proposed,
         Retry => Attempt::Retry,
         UndatedRetry => Attempt::UndatedRetry,
+        Unnumbered => Attempt::Unnumbered,
     });
     table.heading("strict: Change");
     every!(table, Change {

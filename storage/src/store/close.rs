@@ -55,6 +55,7 @@ impl Store {
         let saved = self.save_sums();
         let run = OwnRun { stopped_cleanly: true, clean_since: self.first_trusted_run(), ..self.shared.run };
         self.write_meta(|batch| meta::write_run(batch, &run))?;
+        self.save_requests()?;
         saved
     }
 

@@ -14,7 +14,7 @@ use starling_core::rollback::Watermark;
 use tokio::sync::watch;
 
 use super::strict::AcceptorState;
-use super::{CurrentSettings, GcState, Health, IndexState, Store, StoreLimits, read_ring};
+use super::{CurrentSettings, GcState, Health, IndexState, Requests, Store, StoreLimits, read_ring};
 use crate::change_log::{ChangeLog, Feeds};
 use crate::commit_count::CommitCount;
 use crate::damage_detector::DamageDetector;
@@ -130,6 +130,8 @@ impl Store {
             meta_change: Mutex::new(()),
             gc: ArcSwap::from_pointee(GcState::read(&*engine, ring.as_ref().map(Ring::epoch))?),
             rounds_over: watch::Sender::new(()),
+            requests: Requests::open(&*engine, &identity, ring.as_ref(), run.counter, limits.request_hashes)?,
+            features: AtomicU64::new(meta::read_features(&*engine)?),
             // At a start no batch is under way.
             adopted: AtomicU64::new(ring.as_ref().map_or(0, |ring| ring.epoch().0)),
             ring: ArcSwapOption::from_pointee(ring),

@@ -176,6 +176,12 @@ impl Store {
         receive_all(self.enqueue_bulk(BulkKind::Copies, work, job), or_unknown).await
     }
 
+    /// Deletes the records of a [purged](starling_core::table_fence::Fence::Purged) table, as one bulk. Other keys stay.
+    pub async fn purge_many(&self, epoch: Epoch, keys: Vec<ObjectKey>) -> Vec<Result<(), StoreError>> {
+        let job = |key, reply| Job { epoch, key, change: Change::Purge { reply } };
+        receive_all(self.enqueue_bulk(BulkKind::Copies, keys, job), or_unknown).await
+    }
+
     /// Carries out a step of tombstone GC, and returns whether it is done for the key. Call [`Store::promise_gc`] first.
     ///
     /// `Agree` returns whether this node agrees to the deletion. `Mark` returns false if the record has changed. `Delete`

@@ -25,6 +25,7 @@ use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::report::Refusal;
 use starling_core::ring::Epoch;
+use starling_core::table_fence::Fence;
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{GcFence, GcFences, GcPromise, Round, RoundId, skips_mark};
 use starling_core::tree::Fingerprint;
@@ -143,8 +144,11 @@ impl Store {
     }
 
     /// As [`Store::will_delete`], for objects that are still in the hash tree. Anti-entropy must not copy such an object
-    /// to the members that have already deleted it.
+    /// to the members that have already deleted it. The items of a purged table count too.
     pub fn will_delete_unmarked(&self, epoch: Epoch, key: &ObjectKey, held: Fingerprint) -> bool {
+        if self.fence_of(key) == Fence::Purged {
+            return true;
+        }
         let gc = self.shared.gc.load();
         let Some(promise) = self.layout().and_then(|layout| gc.promises.get(&layout.partition_of(key))) else {
             return false;

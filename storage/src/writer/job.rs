@@ -13,6 +13,7 @@ use starling_core::replica::{BatchContext, Confirmed, GcStep, Minted, Replica};
 use starling_core::report::{Refusal, Role};
 use starling_core::ring::Epoch;
 use starling_core::strict::{Declined, Vote};
+use starling_core::table_fence::Fence;
 use starling_core::token::Token;
 use starling_core::tombstone_gc::GcFence;
 use tokio::sync::oneshot;
@@ -73,6 +74,9 @@ pub(crate) enum Change {
         work: IndexWork,
         reply: Reply<()>,
     },
+    Purge {
+        reply: Reply<()>,
+    },
     Accept {
         object: Object,
         vote: Vote,
@@ -93,7 +97,10 @@ impl Job {
     pub(super) fn is_abandoned(&self) -> bool {
         match &self.change {
             Change::Coordinate { reply, .. } => reply.is_closed(),
-            Change::Merge { reply, .. } | Change::Copy { reply, .. } | Change::Index { reply, .. } => reply.is_closed(),
+            Change::Merge { reply, .. }
+            | Change::Copy { reply, .. }
+            | Change::Index { reply, .. }
+            | Change::Purge { reply } => reply.is_closed(),
             Change::Confirm { reply, .. } => reply.is_closed(),
             Change::Accept { reply, .. } => reply.is_closed(),
             Change::RetargetHints { reply }
@@ -112,6 +119,7 @@ impl Job {
             | Change::RetargetHints { .. }
             | Change::Collect { .. }
             | Change::DropHiddenRetries { .. }
+            | Change::Purge { .. }
             | Change::Index { .. } => 0,
         }
     }
@@ -125,9 +133,10 @@ impl Job {
         let error = StoreError::Refused(refusal);
         match self.change {
             Change::Coordinate { reply, .. } => drop(reply.send(Err(error))),
-            Change::Merge { reply, .. } | Change::Copy { reply, .. } | Change::Index { reply, .. } => {
-                drop(reply.send(Err(error)))
-            }
+            Change::Merge { reply, .. }
+            | Change::Copy { reply, .. }
+            | Change::Index { reply, .. }
+            | Change::Purge { reply } => drop(reply.send(Err(error))),
             Change::Confirm { reply, .. } => drop(reply.send(Err(error))),
             Change::Accept { reply, .. } => drop(reply.send(Err(error))),
             Change::RetargetHints { reply }
@@ -145,7 +154,19 @@ impl Job {
         acceptor: &Mutex<AcceptorShard>,
         limits: impl Fn(&BucketName) -> ObjectLimits,
     ) -> Outcome {
+        let fence = records.fence_of(&self.key);
         match self.change {
+            // The sender may delete its copy, so a dropped record counts as stored.
+            Change::Merge { reply, .. } | Change::Copy { reply, .. } if fence == Fence::Purged => {
+                Outcome::Merged(Ok(()), reply)
+            }
+            Change::Accept { reply, .. } if fence != Fence::Open => {
+                Outcome::Accepted(Err(StoreError::Refused(Refusal::Filling)), reply)
+            }
+            Change::Purge { reply } if fence == Fence::Purged => {
+                Outcome::Merged(records.maintain(at, Replica::purge), reply)
+            }
+            Change::Purge { reply } => Outcome::Merged(Ok(()), reply),
             Change::Coordinate { write, early, reply, .. } => {
                 let limits = limits(self.key.bucket());
                 let minted = records.write(at, |replica, batch| {
@@ -177,10 +198,11 @@ impl Job {
             }
             Change::Accept { object, vote, reply } => {
                 let promised = lock(acceptor).begin_accept(Token::of(&self.key));
-                Outcome::Accepted(
-                    records.write(at, |replica, batch| replica.accept(batch, promised, &object, vote)),
-                    reply,
-                )
+                let accepted = records.write(at, |replica, batch| replica.accept(batch, promised, &object, vote));
+                if matches!(accepted, Ok(Ok(()))) {
+                    records.note_accepted(&self.key, &object);
+                }
+                Outcome::Accepted(accepted, reply)
             }
             Change::DropHiddenRetries { seen, fresh_birth, reply } => {
                 let dropped =

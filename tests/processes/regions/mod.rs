@@ -5,6 +5,7 @@ mod clients;
 mod commands;
 mod draining;
 mod guards;
+mod left_out;
 mod limits;
 mod outages;
 mod receipts;

@@ -3,10 +3,9 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::json;
-use starling_core::name::{BucketName, ObjectKey};
 use starling_tests::{Cluster, Starling, eventually};
 
-use super::{call, create_table, delete_table, items, put_item};
+use super::{call, create_table, items, put_item};
 
 const TABLE: &str = "sessions";
 const ITEMS: u64 = 60;
@@ -31,22 +30,6 @@ async fn each_node_expires_items_and_neither_a_drain_nor_a_kill_stops_expiry() {
     cluster.kill(1);
     cluster.wait_noticed_dead(1).await;
     expire_items(&cluster).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_last_node_that_is_not_drained_purges_a_deleted_table() {
-    let cluster = Cluster::start(3).await;
-    let client = cluster.patient_client().await;
-    create_table(&client, TABLE, &[("id", "N")]).await;
-    put_item(&client, TABLE, json!({ "id": { "N": "1" } })).await;
-    delete_table(&client, TABLE).await;
-    let entry = ObjectKey::new(BucketName::table_catalog(), format!("tables/{TABLE}")).unwrap();
-    let primaries = client.layout().primaries_of(&entry);
-    for node in &primaries[..2] {
-        let name = Cluster::name(cluster.index_of(&client, *node)).to_string();
-        Starling::of(&cluster).json(0, &["node", "drain", &name]);
-    }
-    wait_for_counter(&cluster, cluster.index_of(&client, primaries[2]), "table_items_purged").await;
 }
 
 /// Puts items that are due at once, and waits until they are gone.

@@ -2,12 +2,16 @@
 
 mod backup;
 mod census;
+mod deletion;
 mod expiry;
 mod files;
 mod native;
+mod outages;
+mod retries;
 
 use serde_json::{Value, json};
 use starling_client::Client;
+use starling_tests::{Http, Reply};
 
 /// Sends a call of DynamoDB's API that has to succeed.
 pub async fn call(client: &Client, operation: &str, request: Value) -> Value {
@@ -47,4 +51,28 @@ pub async fn items(client: &Client, table: &str) -> Vec<Value> {
     }
     items.sort_by_cached_key(Value::to_string);
     items
+}
+
+/// Sends a call over HTTP, with the headers of an SDK.
+pub async fn post(node: Http, operation: &str, request: &Value, sdk: &[(&str, &str)]) -> Reply {
+    let target = format!("DynamoDB_20120810.{operation}");
+    node.send("POST", "/", &[&[("X-Amz-Target", target.as_str())], sdk].concat(), request.to_string()).await
+}
+
+/// The parameters that name an item of a table whose key is the text `id`.
+pub fn item(table: &str, id: &str) -> Value {
+    json!({ "TableName": table, "Key": { "id": { "S": id } } })
+}
+
+/// The parameters of an update that adds 1 to the attribute `n`.
+pub fn increment(table: &str, id: &str) -> Value {
+    let mut request = item(table, id);
+    request["UpdateExpression"] = json!("ADD n :one");
+    request["ExpressionAttributeValues"] = json!({ ":one": { "N": "1" } });
+    request
+}
+
+/// The attribute `n`, or 0 without an item.
+pub async fn count(client: &Client, table: &str, id: &str) -> u64 {
+    call(client, "GetItem", item(table, id)).await["Item"]["n"]["N"].as_str().map_or(0, |n| n.parse().unwrap())
 }

@@ -125,6 +125,10 @@ impl MessageDescriber<'_> {
             | PeerServiceRequest::LearnIndexes { .. }
             | PeerServiceRequest::ReadCatalog { .. }
             | PeerServiceRequest::ReadRetained { .. }
+            | PeerServiceRequest::ReadTables { .. }
+            | PeerServiceRequest::LearnTable { .. }
+            | PeerServiceRequest::HasNoItemCommits { .. }
+            | PeerServiceRequest::Recall { .. }
             | PeerServiceRequest::AbandonRound { .. }
             | PeerServiceRequest::ExchangeWatermarks { .. }
             | PeerServiceRequest::CheckWatermark { .. }
@@ -217,6 +221,10 @@ impl MessageDescriber<'_> {
             | PeerServiceResponse::LearnIndexes(_)
             | PeerServiceResponse::ReadCatalog(_)
             | PeerServiceResponse::ReadRetained(_)
+            | PeerServiceResponse::ReadTables(_)
+            | PeerServiceResponse::LearnTable(_)
+            | PeerServiceResponse::HasNoItemCommits(_)
+            | PeerServiceResponse::Recall(_)
             | PeerServiceResponse::AbandonRound(_)
             | PeerServiceResponse::ExchangeWatermarks(_)
             | PeerServiceResponse::CheckWatermark(_)

@@ -212,6 +212,7 @@ struct NodeOptions {
     handoff_rate: &'static str,
     has_names: bool,
     has_short_logs: bool,
+    allows_downgrade: bool,
 }
 
 struct Running {
@@ -237,6 +238,7 @@ impl Server {
             },
             has_names: scenario.has_names,
             has_short_logs: scenario.has_short_logs(),
+            allows_downgrade: scenario.allows_downgrade(),
         };
         let (clock, name_service) = (SkewedClock::default(), name_service.clone());
         Server { host, identity, disk, clock, name_service, options, disks: 1, running: None }
@@ -387,7 +389,8 @@ impl NodeProcess {
     }
 
     fn config(&self) -> Config {
-        let NodeOptions { nodes, max_siblings, handoff_rate, has_names, has_short_logs } = self.options;
+        let NodeOptions { nodes, max_siblings, handoff_rate, has_names, has_short_logs, allows_downgrade } =
+            self.options;
         let address = |host: HostId| if has_names { host.named_address() } else { host.address().to_string() };
         let seeds: Vec<String> = (0..nodes.min(3)).map(|node| address(HostId(node))).collect();
         let flags = [
@@ -405,6 +408,7 @@ impl NodeProcess {
             ("reap_after", format!("{}s", if workload::has_tables() { 600 } else { REAP_AFTER.as_secs() })),
             ("expiry_margin", format!("{}s", EXPIRY_MARGIN.as_secs())),
             ("feed_retention", if has_short_logs { "4s" } else { "1day" }.to_owned()),
+            ("allow_downgrade", if allows_downgrade { "on" } else { "off" }.to_owned()),
             ("max_siblings", max_siblings.to_string()),
             ("max_object_size", MAX_OBJECT_BYTES.to_string()),
         ];

@@ -100,7 +100,7 @@ const FAULTS_OF_INDEXES: [Fault; 5] = [
 const FAULTS_OF_TRANSACTIONS: RangeInclusive<Fault> = Fault::CheckWithoutIntent..=Fault::NeverSweep;
 
 /// The deliberate faults that only tables can reveal.
-const FAULTS_OF_TABLES: RangeInclusive<Fault> = Fault::DateRetryOnArrival..=Fault::IgnoreTableLease;
+const FAULTS_OF_TABLES: RangeInclusive<Fault> = Fault::DateRetryOnArrival..=Fault::VouchAfterCrash;
 
 /// Returns whether the run has passed.
 ///

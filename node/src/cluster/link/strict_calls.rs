@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use starling_core::strict::{Declined, Held};
+use starling_core::report::Failure;
+use starling_core::strict::{Declined, Held, Recollection};
 use starling_proto::peer::PeerClient;
-use starling_proto::strict::{StrictAccept, StrictRead};
+use starling_proto::strict::{Recall, StrictAccept, StrictRead};
 use starling_proto::trace::Trace;
 
 use super::{Link, peer_failure};
@@ -19,6 +20,16 @@ impl Link {
     ) -> Result<Held, Declined> {
         let call = |client: Arc<PeerClient>, context| async move { client.strict_read(context, read.into()).await };
         self.timed(&self.reads, trace, timeout, call).await?.map_err(peer_failure)?
+    }
+
+    pub(crate) async fn recall(
+        &self,
+        recall: Recall,
+        trace: Trace,
+        timeout: Duration,
+    ) -> Result<Vec<Recollection>, Failure> {
+        let call = |client: Arc<PeerClient>, context| async move { client.recall(context, recall.into()).await };
+        self.call(trace, timeout, call).await?.map_err(peer_failure)
     }
 
     pub(crate) async fn strict_accept(

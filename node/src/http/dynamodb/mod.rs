@@ -10,7 +10,7 @@ use std::panic::AssertUnwindSafe;
 use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
 use futures::FutureExt as _;
-use hyper::header::{AUTHORIZATION, AsHeaderName, CONTENT_ENCODING, CONTENT_TYPE, HOST, HeaderName};
+use hyper::header::{AUTHORIZATION, AsHeaderName, CONTENT_ENCODING, CONTENT_TYPE, HOST, HeaderName, USER_AGENT};
 use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
 use hyper::{HeaderMap, Method, Request};
@@ -95,6 +95,8 @@ async fn serve(api: &Api, peer: &Peer, head: &Parts, body: Body, trace: Trace) -
         return Err(Error::validation("Content-Encoding is not supported: send the request uncompressed").into());
     }
     let (invocation, region) = (invocation_of(headers), signature::region_of(authorization).unwrap_or(DEFAULT_REGION));
+    let endpoint = matches!(operation, Operation::Control(_)).then(|| endpoint_of(peer, headers, address));
+    let address = endpoint.as_deref().unwrap_or_default();
     let call =
         TableCall { caller: &caller, operation, body: &body, invocation, region, address, trace, deadline: None };
     let result = api.node.tables.execute(call).await;
@@ -126,15 +128,25 @@ async fn log_in(api: &Api, peer: &Peer, headers: &HeaderMap) -> Result<Caller, R
     })
 }
 
-/// Current SDKs send `amz-sdk-request: attempt=1; max=3`. Older SDKs send `amz-sdk-retry: RETRIES/DELAY/CAPACITY`.
+/// Current SDKs send `amz-sdk-request: attempt=1; max=3`. Older SDKs send `amz-sdk-retry: RETRIES/DELAY/CAPACITY`. PHP's
+/// headers begin with `aws`. Ruby's SDK sends no number in its legacy mode, and some of its versions count from 0.
 fn invocation_of(headers: &HeaderMap) -> Option<Invocation<'_>> {
-    let id = header(headers, "amz-sdk-invocation-id");
+    let either = |names: [&str; 2]| names.into_iter().map(|name| header(headers, name)).find(|value| !value.is_empty());
+    let id =
+        either(["amz-sdk-invocation-id", "aws-sdk-invocation-id"]).filter(|id| id.len() <= MAX_INVOCATION_ID_BYTES)?;
     let attempt = header(headers, "amz-sdk-request").split(';').find_map(|part| part.trim().strip_prefix("attempt="));
     let is_retry = match attempt {
-        Some(attempt) => attempt != "1",
-        None => header(headers, "amz-sdk-retry").split_once('/').is_some_and(|(retries, _)| retries != "0"),
+        Some("1") if header(headers, USER_AGENT).starts_with("aws-sdk-ruby") => None,
+        Some(attempt) => Some(attempt != "0" && attempt != "1"),
+        None => either(["amz-sdk-retry", "aws-sdk-retry"]).map(|retries| retries.split('/').next() != Some("0")),
     };
-    (1..=MAX_INVOCATION_ID_BYTES).contains(&id.len()).then_some(Invocation { id, is_retry })
+    Some(Invocation { id, is_retry })
+}
+
+/// SDKs put `https://` before an endpoint that has no scheme. A proxy that terminates TLS says so in a header.
+fn endpoint_of(peer: &Peer, headers: &HeaderMap, address: &str) -> String {
+    let is_tls = peer.channel.is_tls() || header(headers, "x-forwarded-proto").starts_with("https");
+    if is_tls { address.to_owned() } else { format!("http://{address}") }
 }
 
 impl From<Error> for Refusal {
@@ -158,6 +170,9 @@ mod tests {
         for (name, value, is_retry) in [
             ("amz-sdk-request", "attempt=1", false),
             ("amz-sdk-request", "ttl=20270102T030405Z; attempt=10; max=10", true),
+            ("amz-sdk-request", "attempt=0; max=3", false),
+            ("aws-sdk-retry", "0/0", false),
+            ("aws-sdk-retry", "2/100", true),
             ("amz-sdk-retry", "0/0/500", false),
             ("amz-sdk-retry", "1/25/495", true),
         ] {
@@ -165,7 +180,21 @@ mod tests {
             headers.insert(name, value_of(value.to_owned()));
             assert!(invocation_of(&headers).is_none());
             headers.insert("amz-sdk-invocation-id", value_of("a".to_owned()));
-            assert_eq!(invocation_of(&headers).unwrap().is_retry, is_retry, "{value}");
+            assert_eq!(invocation_of(&headers).unwrap().is_retry, Some(is_retry), "{value}");
         }
+    }
+
+    #[test]
+    fn the_attempts_of_php_and_ruby_have_an_id_even_without_a_reliable_number() {
+        let is_retry = |pairs: &[(&'static str, &str)]| {
+            let headers =
+                pairs.iter().map(|(name, value)| (HeaderName::from_static(name), value_of((*value).to_owned())));
+            invocation_of(&headers.collect()).map(|invocation| invocation.is_retry)
+        };
+        assert_eq!(is_retry(&[("aws-sdk-invocation-id", "a"), ("aws-sdk-retry", "1/50")]), Some(Some(true)));
+        let [id, ruby] = [("amz-sdk-invocation-id", "a"), ("user-agent", "aws-sdk-ruby3/3.200.0")];
+        assert_eq!(is_retry(&[id, ruby]), Some(None));
+        assert_eq!(is_retry(&[id, ruby, ("amz-sdk-request", "attempt=1; max=3")]), Some(None));
+        assert_eq!(is_retry(&[id, ruby, ("amz-sdk-request", "attempt=2; max=3")]), Some(Some(true)));
     }
 }

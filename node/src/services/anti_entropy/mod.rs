@@ -23,6 +23,7 @@ use starling_core::progress::DifferenceEstimate;
 use starling_core::rebuild::PartitionSizes;
 use starling_core::report::{Failure, Role};
 use starling_core::ring::{Epoch, Ring};
+use starling_core::table_fence::Fence;
 use starling_core::token::Partition;
 use starling_core::tree::{Answer, Branch, Comparison, Difference, Fingerprint, Pairs, Question, ReplicationClass};
 use starling_proto::hello::Class;
@@ -326,6 +327,7 @@ impl AntiEntropy {
     ) -> Result<(), Failure> {
         let urgency = scope.urgency();
         let theirs = found.iter().filter(|difference| difference.theirs.is_some());
+        let theirs = theirs.filter(|difference| self.cluster.store.fence_of(&difference.key) != Fence::Purged);
         let mut wanted: Vec<ObjectKey> = theirs.map(|difference| difference.key.clone()).collect();
         while !wanted.is_empty() {
             let gc_fence = self.cluster.store.gc_rounds_over(ring.epoch(), &wanted[0]).map_err(store_failure)?;

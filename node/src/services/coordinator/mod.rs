@@ -36,11 +36,13 @@ mod response_times;
 mod route;
 mod scan;
 mod strict;
+mod table_barrier;
 mod table_catalog;
 pub(crate) mod table_items;
 mod typed;
 mod validate;
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -52,7 +54,7 @@ use starling_core::report::{Failure, Outcome, Refusal, Repair, ReplicaReport};
 use starling_core::ring::{Epoch, Ring};
 use starling_core::silence::HedgeDebt;
 use starling_core::tombstone_gc::{GcFence, GcFences};
-use starling_dynamodb::catalog::Leases;
+use starling_dynamodb::catalog::{DecodedTables, Leases};
 use starling_proto::data::RequestError;
 use starling_proto::hello::Class;
 use starling_proto::lead_timer::LeadTimer;
@@ -95,6 +97,9 @@ pub struct Coordinator {
     full_reads: ReadSampler,
     recent_writes: RecentWrites,
     table_leases: Mutex<Leases>,
+    pub(crate) decoded_tables: Mutex<DecodedTables>,
+    /// The purged tables of which this node has no record left.
+    pub(crate) emptied_tables: Mutex<BTreeSet<u64>>,
     /// The read latencies that this node's clients saw.
     pub reads: ResponseTimes,
     pub writes: ResponseTimes,
@@ -145,6 +150,8 @@ impl Coordinator {
             full_reads: ReadSampler::default(),
             recent_writes: RecentWrites::default(),
             table_leases: Mutex::default(),
+            decoded_tables: Mutex::default(),
+            emptied_tables: Mutex::default(),
             reads: ResponseTimes::default(),
             writes: ResponseTimes::default(),
             refused_writes: RecentRefusals::default(),

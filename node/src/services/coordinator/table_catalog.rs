@@ -1,7 +1,8 @@
 //! Reads, caches and changes the definitions of tables. [`starling_dynamodb::catalog`] explains the protocol.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -10,8 +11,9 @@ use starling_core::object::Value;
 use starling_core::report::Refusal;
 use starling_core::strict::{Register, Version};
 use starling_dynamodb::catalog::{Entry, LEASE_WAIT};
-use starling_dynamodb::table::{Table, TableId};
+use starling_dynamodb::table::Table;
 use starling_proto::data::{GetRequest, RequestError};
+use starling_proto::hello::Features;
 use starling_proto::range::RangeRequest;
 use starling_proto::scan::ScanEntry;
 
@@ -19,6 +21,8 @@ use crate::runtime::lock;
 use crate::services::coordinator::{Coordinator, Request, invalid};
 
 const PAGE_ENTRIES: usize = 256;
+/// An error waits this long for the strict key that may refute it.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Coordinator {
     /// The definition of a table. None if the table is absent or being deleted.
@@ -27,16 +31,37 @@ impl Coordinator {
         request: &Request,
         name: &BucketName,
     ) -> Result<Option<Arc<Table>>, RequestError> {
-        match self.leased_table(name) {
+        match self.cached_table(name) {
             Some(table) => Ok(Some(table)),
-            None => self.renew_table_lease(request, name).await,
+            None => self.read_table(request, name).await,
         }
     }
 
     /// Whether the name still belongs to this table. Call it after the work and before each answer (R54). A read that
     /// outlasts its own lease still counts, because it began after the work.
     pub(crate) async fn is_current(self: &Arc<Self>, request: &Request, table: &Table) -> Result<bool, RequestError> {
+        if self.is_fenced(table) {
+            return Ok(false);
+        }
         Ok(self.table(request, &table.name).await?.is_some_and(|current| current.id == table.id))
+    }
+
+    /// Whether this node's copy says that the table is deleted.
+    pub(crate) fn is_fenced(&self, table: &Table) -> bool {
+        self.cluster.store.catalog().table(&table.name).is_some_and(|copy| copy.fenced().any(|id| id == table.id.0))
+    }
+
+    /// Whether a definition from this node's copy has been replaced. Asks the strict key, if that is needed and possible.
+    pub(crate) async fn is_outdated(self: &Arc<Self>, request: &Request, table: &Arc<Table>) -> bool {
+        let is_replaced = || self.cached_table(&table.name).is_none_or(|current| !Arc::ptr_eq(&current, table));
+        if self.cluster.store.catalog().table(&table.name).is_none() {
+            return false;
+        }
+        if !is_replaced() {
+            let deadline = request.deadline.min(Instant::now() + REFRESH_TIMEOUT);
+            drop(self.read_table_entry(&Request { deadline, ..request.clone() }, &table.name).await);
+        }
+        is_replaced()
     }
 
     /// The next entries by name. The page is empty only at the end.
@@ -48,16 +73,25 @@ impl Coordinator {
         let all = RangeRequest::new(BucketName::table_catalog(), Entry::range_after(after));
         let mut range = RangeRequest { limit: PAGE_ENTRIES, ..all };
         self.check_served(&range.bucket)?;
-        let found = loop {
+        let page = loop {
             let page = Box::pin(self.range(request.clone(), range.clone())).await?;
             if !page.entries.is_empty() || page.next.is_none() {
-                break page.entries;
+                break page;
             }
             range.range.after = page.next;
         };
-        let entries = found.iter().map(decode_listed).collect::<Result<Vec<_>, _>>()?;
-        for (name, entry) in &entries {
-            self.learn_table_indexes(name, entry).await;
+        let mut stored = page.entries.iter().map(decode_listed).collect::<Result<BTreeMap<_, _>, _>>()?;
+        // The strict keys may have lost the tables that only the copies have.
+        let last = page.next.and(stored.last_key_value().map(|(name, _)| name.clone()));
+        let catalog = self.cluster.store.catalog();
+        let copied = catalog.tables_after(after).take_while(|(name, _)| last.as_ref().is_none_or(|last| *name <= last));
+        for (name, _) in copied.filter(|(_, copy)| !copy.is_empty()).take(PAGE_ENTRIES) {
+            stored.entry(name.clone()).or_default();
+        }
+        let mut entries = Vec::new();
+        for (name, entry) in stored.into_iter().take(PAGE_ENTRIES) {
+            let entry = self.merge_with_copy(&name, entry).await?;
+            entries.push((name, entry));
         }
         Ok(entries)
     }
@@ -80,7 +114,10 @@ impl Coordinator {
         let (entry, _) = self.read_table_entry(request, name).await?;
         let marked = entry.table.as_ref().filter(|_| entry.is_deleting()).map(|table| table.id);
         let Some(id) = marked else { return Ok(entry) };
-        tokio::time::sleep(LEASE_WAIT).await;
+        match entry.copy() {
+            Some(copy) => self.run_barrier(request, name, &copy).await?,
+            None => tokio::time::sleep(LEASE_WAIT).await,
+        }
         let now = self.cluster.expiry_time().now;
         self.change_table_entry(request, name, |entry| entry.finish_deletion(id, now)).await
     }
@@ -90,13 +127,13 @@ impl Coordinator {
         self: &Arc<Self>,
         request: &Request,
         name: &BucketName,
-        purged: &[TableId],
+        purged: &[u64],
     ) -> Result<(), RequestError> {
-        let forget = |entry: &mut Entry| entry.deleted.retain(|(id, _)| !purged.contains(id));
+        let forget = |entry: &mut Entry| entry.deleted.retain(|(id, _)| !purged.contains(&id.0));
         self.change_table_entry(request, name, forget).await.map(drop)
     }
 
-    /// As [`Coordinator::try_change_table_entry`], for a change that adds no index and so cannot be refused.
+    /// As [`Coordinator::try_change_table_entry`], for a change that adds no table and no index, and so cannot be refused.
     pub(crate) async fn change_table_entry(
         self: &Arc<Self>,
         request: &Request,
@@ -121,20 +158,30 @@ impl Coordinator {
             let (before, version) = self.read_table_entry(request, name).await?;
             let (mut entry, catalog, now) =
                 (before.clone(), self.cluster.store.catalog(), self.cluster.expiry_time().now);
-            let decided = change(&mut entry).and_then(|()| entry.revise_indexes(name, &before, &catalog, now));
-            if decided.is_err() || entry == before {
+            let decided = change(&mut entry).and_then(|()| {
+                if before.is_empty() && !entry.is_empty() && self.may_copy(name) {
+                    entry.start_copies();
+                }
+                entry.revise_indexes(name, &before, &catalog, now)?;
+                entry.revise(name, &before, &catalog, now)
+            });
+            let is_obsolete = entry.is_obsolete(now);
+            let is_stored = entry == before && !before.needs_write_back && (!is_obsolete || version == Version::ABSENT);
+            if decided.is_err() || is_stored {
                 return Ok(decided.map(|()| entry));
             }
-            let value = if entry.is_empty() { Value::Tombstone } else { Value::live(entry.encode()) };
+            let value = if is_obsolete { Value::Tombstone } else { Value::live(entry.encode()) };
             if self.replace_definition(request, Entry::key_of(name), version, value).await? {
-                self.learn_table_indexes(name, &entry).await;
+                entry.needs_write_back = false;
+                self.learn_entry(name, &entry).await;
                 return Ok(Ok(entry));
             }
         }
         Err(RequestError::Refused(Refusal::DeadlinePassed))
     }
 
-    pub(super) async fn read_table_entry(
+    /// The entry as the strict key has it, or this node's copy if that is newer. Also returns the key's version.
+    pub(crate) async fn read_table_entry(
         self: &Arc<Self>,
         request: &Request,
         name: &BucketName,
@@ -142,20 +189,26 @@ impl Coordinator {
         self.check_served(name)?;
         let get = GetRequest::new(Entry::key_of(name));
         let found = Arc::clone(self).strict_get(request.clone(), get).boxed().await?;
-        let Some(chosen) = Register::value_of(&found.answer.object) else {
-            return Ok((Entry::default(), Version::ABSENT));
+        let (stored, version) = match Register::value_of(&found.answer.object) {
+            Some(chosen) => (decode(chosen.value.bytes().expect("the sibling is no tombstone"))?, Version::of(chosen)),
+            None => (Entry::default(), Version::ABSENT),
         };
-        let entry = decode(chosen.value.bytes().expect("the sibling is no tombstone"))?;
-        self.learn_table_indexes(name, &entry).await;
-        Ok((entry, Version::of(chosen)))
+        Ok((self.merge_with_copy(name, stored).await?, version))
     }
 
-    fn leased_table(&self, name: &BucketName) -> Option<Arc<Table>> {
-        let now = Instant::now();
-        lock(&self.table_leases).get(name, now)
+    /// Whether a new entry gets format 2. A name that has a copy keeps that format.
+    fn may_copy(&self, name: &BucketName) -> bool {
+        self.cluster.all_members_have(Features::TABLE_FENCE) || self.cluster.store.catalog().table(name).is_some()
     }
 
-    fn renew_table_lease<'a>(
+    fn cached_table(&self, name: &BucketName) -> Option<Arc<Table>> {
+        match self.cluster.store.catalog().table(name).filter(|copy| !copy.is_empty()) {
+            Some(copy) => lock(&self.decoded_tables).get(name, copy),
+            None => lock(&self.table_leases).get(name, Instant::now()),
+        }
+    }
+
+    fn read_table<'a>(
         self: &'a Arc<Self>,
         request: &'a Request,
         name: &'a BucketName,
@@ -163,16 +216,34 @@ impl Coordinator {
         Box::pin(async move {
             let since = Instant::now();
             match self.read_table_entry(request, name).await {
+                Ok((entry, _)) if entry.is_copied() => {
+                    let live = |table: &Table| self.cached_table(name).unwrap_or_else(|| Arc::new(table.clone()));
+                    Ok(entry.live_table().map(live))
+                }
                 Ok((entry, _)) => Ok(lock(&self.table_leases).grant(name, entry, since)),
-                Err(error) => self.leased_table(name).map(Some).ok_or(error),
+                Err(error) => self.cached_table(name).map(Some).ok_or(error),
             }
         })
     }
 
-    /// A node that cannot store the indexes can still serve items. Its next read of the entry tries again.
-    async fn learn_table_indexes(&self, name: &BucketName, entry: &Entry) {
+    async fn merge_with_copy(&self, name: &BucketName, stored: Entry) -> Result<Entry, RequestError> {
+        let newer = stored.or_copy(self.cluster.store.catalog().table(name));
+        let entry = newer.map_err(|error| RequestError::Internal(error.to_string()))?;
+        self.learn_entry(name, &entry).await;
+        Ok(entry)
+    }
+
+    /// A node that cannot store the entry can still serve items. Its next read of the entry tries again.
+    async fn learn_entry(&self, name: &BucketName, entry: &Entry) {
         if let Err(error) = self.learn_indexes(name, entry.indexes()).await {
             tracing::debug!(%error, table = %name, "cannot store the indexes of a table");
+        }
+        let known = self.cluster.store.catalog().table(name).map_or(0, |copy| copy.revision);
+        let copy = (entry.revision() > known).then(|| entry.copy()).flatten();
+        if let Some(copy) = copy
+            && let Err(error) = self.cluster.learn_tables(vec![(name.clone(), copy)]).await
+        {
+            tracing::debug!(%error, table = %name, "cannot store the entry of a table");
         }
     }
 }

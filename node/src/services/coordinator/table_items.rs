@@ -7,12 +7,14 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::{CausalContext, Value};
 use starling_core::ring::Ring;
+use starling_core::table_fence::Fence;
 use starling_dynamodb::key::without_table_id;
 use starling_dynamodb::table::{Table, TableId};
 use starling_dynamodb::value::Item;
@@ -124,6 +126,25 @@ impl Coordinator {
         Ok(KeyMapping(Some(table)))
     }
 
+    /// Refuses a write that this node has begun at `began`, if it may have been meant for an earlier table (R60).
+    pub(crate) fn check_write_is_for(&self, table: &Table, began: Instant) -> Result<(), RequestError> {
+        if !self.cluster.may_predate_table(&table.name, began) {
+            return Ok(());
+        }
+        let name = table.name.as_str();
+        Err(RequestError::Incomplete(format!(
+            "the table `{name}` was created again while this write waited: repeat it"
+        )))
+    }
+
+    /// Refuses a strict request for an item whose table this node knows to be deleted. Its replicas would refuse it too.
+    pub(super) fn check_table_of(&self, key: &ObjectKey) -> Result<(), RequestError> {
+        if key.bucket().properties().holds_items() && self.cluster.store.fence_of(key) != Fence::Open {
+            return Err(no_such_table(key.bucket()));
+        }
+        Ok(())
+    }
+
     /// The tables come from the catalog, because an empty table has no records, and a deleted table may still have some.
     pub(crate) async fn table_buckets(self: &Arc<Self>, request: &Request) -> Result<Vec<BucketName>, RequestError> {
         let (mut names, mut after) = (Vec::new(), None::<BucketName>);
@@ -188,6 +209,10 @@ impl Coordinator {
 impl KeyMapping {
     pub fn table_id(&self) -> Option<TableId> {
         self.0.as_ref().map(|table| table.id)
+    }
+
+    pub fn table(&self) -> Option<&Table> {
+        self.0.as_deref()
     }
 
     pub fn stored_key(&self, key: &ObjectKey) -> Result<ObjectKey, RequestError> {

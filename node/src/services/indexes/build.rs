@@ -12,6 +12,7 @@ use starling_core::index::{Definition, IndexId, Source};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::pacing::Urgency;
 use starling_core::report::Refusal;
+use starling_core::table_fence::Fence;
 use starling_proto::index::BuildProgress;
 use starling_storage::store::{Build, BuildStep};
 use starling_storage::{IndexWork, StoreError};
@@ -141,6 +142,9 @@ impl Indexes {
     async fn retention_work(&self, source: &Source, key: ObjectKey) -> Result<Vec<(ObjectKey, IndexWork)>, StoreError> {
         let deadline = Instant::now() + self.cluster.config.request_timeout;
         for _ in 0..READ_ATTEMPTS {
+            if self.cluster.store.fence_of(&key) != Fence::Open {
+                return Ok(Vec::new());
+            }
             if let Some(release) = self.read_release(source, key.clone(), deadline).await {
                 let terms = release.into_still_needed().into_iter();
                 return Ok(terms.map(|term| (key.clone(), IndexWork::Retain(term))).collect());

@@ -10,6 +10,7 @@ use starling_core::ids::NodeId;
 use starling_core::index::{BucketIndexes, Catalog, Definition};
 use starling_core::name::BucketName;
 use starling_core::report::Failure;
+use starling_core::table_fence::TableCopy;
 use starling_proto::control::ControlError;
 use starling_proto::hello::Class;
 use starling_proto::index::ReadCatalog;
@@ -19,6 +20,8 @@ use crate::local_store::store_failure;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 const PAGE_BUCKETS: usize = 128;
+/// A page of tables ends with the entry that exceeds this size.
+const PAGE_BYTES: usize = 256 << 10;
 
 impl Indexes {
     pub(super) async fn follow_peers(&self) {
@@ -31,7 +34,7 @@ impl Indexes {
                 view.live().filter_map(|peer| Some((peer.node, peer.announcement.catalog?))).collect();
             for (peer, checksum) in announced {
                 let known = [self.cluster.store.catalog().checksum(), merged.get(&peer).copied()];
-                if known.contains(&Some(checksum)) || self.fetch_from(peer).await.is_ok() {
+                if known.contains(&Some(checksum)) || self.fetch_all_from(peer).await.is_ok() {
                     merged.insert(peer, checksum);
                 }
             }
@@ -58,6 +61,37 @@ impl Indexes {
         let catalog = self.cluster.store.catalog();
         let buckets = catalog.buckets_after(read.after.as_ref()).take_while(|_| read.known != catalog.checksum());
         buckets.take(PAGE_BUCKETS).map(|(bucket, indexes)| (bucket.clone(), indexes.clone())).collect()
+    }
+
+    /// Answers a peer.
+    pub(crate) fn tables_page(&self, read: &ReadCatalog) -> Vec<(BucketName, TableCopy)> {
+        let catalog = self.cluster.store.catalog();
+        let mut bytes = 0;
+        let has_room = |(name, copy): &(&BucketName, &TableCopy)| {
+            let before = bytes;
+            bytes += name.as_str().len() + copy.entry.len();
+            before < PAGE_BYTES && read.known != catalog.checksum()
+        };
+        let tables = catalog.tables_after(read.after.as_ref()).take_while(has_room);
+        tables.map(|(name, copy)| (name.clone(), copy.clone())).collect()
+    }
+
+    /// Takes the newer entries of tables that a member has.
+    pub(crate) async fn fetch_tables_from(&self, peer: NodeId) -> Result<(), Failure> {
+        let link = self.cluster.links.get(peer, Class::Peer).ok_or(Failure::Unreachable)?;
+        let mut after = None;
+        loop {
+            let read = ReadCatalog { known: self.cluster.store.catalog().checksum(), after };
+            let page = link.read_tables(read, self.cluster.config.replica_timeout).await?;
+            let Some((last, _)) = page.last() else { return Ok(()) };
+            after = Some(last.clone());
+            self.cluster.learn_tables(page).await.map_err(store_failure)?;
+        }
+    }
+
+    async fn fetch_all_from(&self, peer: NodeId) -> Result<(), Failure> {
+        self.fetch_from(peer).await?;
+        self.fetch_tables_from(peer).await
     }
 
     async fn fetch_from(&self, peer: NodeId) -> Result<(), Failure> {

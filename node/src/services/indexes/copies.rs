@@ -27,9 +27,10 @@ use crate::support::tree_sync::{CALL_TIMEOUT, SyncError};
 const KEYS_PER_STEP: usize = 1024;
 
 impl Indexes {
-    /// Adds the index entries that the copied strict keys may lack. Call this after the records are copied, and before the
-    /// copy is recorded as complete.
+    /// Takes the source's fences of deleted tables (R58), and adds the index entries that the copied strict keys may lack.
+    /// Call this after the records are copied, and before the copy is recorded as complete.
     pub(crate) async fn complete_entries(&self, to: &impl Destination, pull: Pull) -> Result<(), SyncError> {
+        self.fetch_tables_from(pull.source).await.map_err(SyncError::Remote)?;
         let catalog = self.cluster.store.catalog();
         let strict: Vec<_> = catalog.definitions().filter(|(bucket, _)| bucket.properties().uses_paxos()).collect();
         if strict.is_empty() {

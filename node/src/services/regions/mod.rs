@@ -3,13 +3,15 @@
 //! For each link, this node runs a [`Sender`], which follows the change log (`log_shipping.rs`) and compares hash trees
 //! (`comparison.rs`). `gateway.rs` receives what other regions send. `linking.rs` changes the links, `fill.rs` opens the
 //! buckets of a new region, and `tail.rs` sends the last writes of a region that was unlinked. `uploads.rs` collects the parts
-//! of large objects. `copies.rs` and `drain.rs` keep restores and imports from duplicating values.
+//! of large objects. `copies.rs` and `drain.rs` keep restores and imports from duplicating values. `left_out.rs` names what
+//! the links do not copy.
 
 mod comparison;
 mod copies;
 mod drain;
 mod fill;
 mod gateway;
+mod left_out;
 mod linking;
 mod log_shipping;
 mod sender;
@@ -93,6 +95,11 @@ impl Regions {
             is_counted &= sender.measure().await;
         }
         let mut status = self.status();
+        if let Some(ring) = self.cluster.store.ring().filter(|_| !status.links.is_empty()) {
+            let found =
+                self.cluster.store.read(move |store| left_out::left_out(store, &ring)).await.unwrap_or_default();
+            status.links.iter_mut().for_each(|link| link.options.left_out.clone_from(&found));
+        }
         if !is_counted {
             // The uncounted part of the log may hold changes, so the links must not look drained.
             status.links.iter_mut().for_each(|link| link.unconfirmed = link.unconfirmed.max(1));

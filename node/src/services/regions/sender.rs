@@ -154,7 +154,10 @@ impl Sender {
             sent_bytes: self.remote.sent_bytes.load(Ordering::Relaxed),
             sent_objects: self.remote.sent_objects.load(Ordering::Relaxed),
             certificate_expires: self.remote.certificate_expiry(),
-            options: LinkStatusOptions { handing_off: ring.handing_off().values().cloned().collect() },
+            options: LinkStatusOptions {
+                handing_off: ring.handing_off().values().cloned().collect(),
+                left_out: Vec::new(),
+            },
         }
     }
 

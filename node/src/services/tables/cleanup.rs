@@ -1,30 +1,28 @@
-//! Runs the background work on tables, and deletes the items of deleted tables.
+//! Runs the background work on tables.
 //!
-//! Each node expires its share of the items. The first primary of the catalog that can coordinate also purges and counts
-//! items. Two nodes may purge at once, because no request can reach a deleted table.
+//! Each node expires its share of the items, and purges its own records of deleted tables. The first primary of the catalog
+//! that can coordinate also looks after the entries. Two nodes may do that at once, because each change is a compare-and-set.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use futures::{FutureExt as _, StreamExt as _, stream};
-use starling_core::name::{BucketName, ObjectKey};
-use starling_core::object::Value;
-use starling_core::pacing::Urgency;
-use starling_core::strict::{Change, Outcome, Version};
+use futures::FutureExt as _;
+use starling_core::name::BucketName;
+use starling_core::ring::Phase;
 use starling_core::wall::WallTime;
 use starling_dynamodb::catalog::Entry;
-use starling_dynamodb::table::TableId;
-use starling_dynamodb::{Error, Result};
+use starling_dynamodb::{Error, ErrorKind, Result};
 use starling_proto::control::SettingsChange;
-use starling_proto::data::{KeysRequest, RequestError};
+use starling_proto::data::RequestError;
+use starling_proto::hello::Features;
 use starling_proto::trace::Trace;
 
 use super::Tables;
 use super::expiry::Sweeps;
 use super::patience::{outcome_unknown, translate};
+use super::purge::Cursors;
 use crate::runtime::jobs::Job;
+use crate::runtime::lock;
 use crate::services::coordinator::Request;
 
 const MIN_PAUSE: Duration = Duration::from_secs(2);
@@ -33,12 +31,9 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 const PAUSE_PER_PASS: u32 = 10;
 /// After this time, the other tables get their turn.
 pub(super) const TURN: Duration = Duration::from_secs(5);
-/// The items of a deleted table stay for this many times `request_timeout`, so that no late write follows the purge.
-const TIMEOUTS_BEFORE_PURGE: u32 = 3;
-pub(super) const DELETES_AT_ONCE: usize = 32;
-
-/// The last key that was purged of each deleted table. Without it, each turn would begin by reading all the tombstones.
-type PurgeCursors = BTreeMap<u64, Bytes>;
+/// The fence of a deleted table stays for at least this many times `request_timeout`, so that it outlasts every request and
+/// every copy that was under way.
+const TIMEOUTS_OF_FENCE: u32 = 3;
 
 impl Tables {
     /// Runs until the node stops.
@@ -46,7 +41,7 @@ impl Tables {
         let passes = async {
             let mut pause = MIN_PAUSE;
             let mut sweeps = Sweeps::new();
-            let mut cursors = PurgeCursors::new();
+            let mut cursors = Cursors::new();
             loop {
                 tokio::time::sleep(pause).await;
                 let began = Instant::now();
@@ -55,7 +50,13 @@ impl Tables {
                 let backlog =
                     has_more.then(|| "it has had a backlog of expired items in tables for 5 minutes".to_owned());
                 self.cluster.jobs.report_obstacle(Job::TableExpiry, backlog);
-                has_more |= self.is_in_charge() && self.pass(&mut cursors, &mut failure).boxed().await;
+                match self.purge_all(&mut cursors).boxed().await {
+                    Ok(has_records) => has_more |= has_records,
+                    Err(error) => failure = Some(Error::new(ErrorKind::InternalServerError, error)),
+                }
+                if let Err(error) = self.look_after_entries().boxed().await {
+                    failure = Some(error);
+                }
                 pause = if has_more {
                     Duration::ZERO
                 } else {
@@ -69,31 +70,41 @@ impl Tables {
     }
 
     pub(super) fn is_in_charge(&self) -> bool {
-        let Some(ring) = self.cluster.store.ring().filter(|_| self.cluster.store.has_table_catalog()) else {
-            return false;
-        };
+        let store = &self.cluster.store;
+        let has_tables = store.has_table_catalog() || store.catalog().table_names() > 0;
+        let Some(ring) = store.ring().filter(|_| has_tables) else { return false };
         let primaries = ring.read().primaries_of(&Entry::group());
         primaries.into_iter().find(|node| self.cluster.can_coordinate(*node)) == Some(self.cluster.id())
     }
 
-    /// Gives each table a turn, even if another table fails. Returns whether work is left.
-    async fn pass(&self, cursors: &mut PurgeCursors, failure: &mut Option<Error>) -> bool {
-        let (mut last, mut has_more) = (None, false);
-        loop {
-            let page =
-                self.entries_after(last.as_ref()).await.map_err(|error| *failure = Some(error)).unwrap_or_default();
-            if page.is_empty() {
-                break;
-            }
-            for (name, entry) in page {
-                match self.take_turn(&name, &entry, cursors).await {
-                    Ok(of_table) => has_more |= of_table,
-                    Err(error) => *failure = Some(in_table(&name, error)),
-                }
-                last = Some(name);
-            }
+    /// Gives each entry a turn, even if another entry fails.
+    async fn look_after_entries(&self) -> Result<()> {
+        self.forget_obsolete_copies().await;
+        if !self.is_in_charge() {
+            return Ok(());
         }
-        has_more
+        let mut outcome = Ok(());
+        let mut may_convert = None;
+        let mut page = self.entries_after(None).await?;
+        while let Some((last, _)) = page.last() {
+            for (name, entry) in &page {
+                let turn = self.take_turn(name, entry, &mut may_convert).await;
+                outcome = outcome.and(turn.map_err(|error| in_table(name, error)));
+            }
+            page = self.entries_after(Some(last)).await?;
+        }
+        outcome
+    }
+
+    async fn forget_obsolete_copies(&self) {
+        let (catalog, time) = (self.cluster.store.catalog(), self.cluster.expiry_time());
+        lock(&self.coordinator.decoded_tables).forget_deleted(&catalog);
+        if time.is_confirmed()
+            && catalog.tables_after(None).any(|(_, copy)| copy.is_obsolete(time.now))
+            && let Err(error) = self.cluster.store.change(move |store| store.forget_tables(time.now)).await
+        {
+            tracing::debug!(%error, "cannot forget the entries of deleted tables");
+        }
     }
 
     /// The next page of the catalog. It is empty only at the end.
@@ -101,18 +112,62 @@ impl Tables {
         self.once(|request| async move { self.coordinator.table_entries(&request, last).await }).await
     }
 
-    async fn take_turn(&self, name: &BucketName, entry: &Entry, cursors: &mut PurgeCursors) -> Result<bool> {
+    /// `may_convert` keeps the answer of [`Tables::may_convert`] for the rest of the pass.
+    async fn take_turn(&self, name: &BucketName, entry: &Entry, may_convert: &mut Option<bool>) -> Result<()> {
         if entry.is_deleting() {
-            self.once(|request| async move { self.coordinator.finish_table_deletion(&request, name).await }).await?;
+            return self
+                .once(|request| async move { self.coordinator.finish_table_deletion(&request, name).await })
+                .await;
         }
-        if entry.table.is_none() && entry.deleted.iter().all(|(_, at)| self.may_purge(*at)) {
+        if !entry.is_copied() && may_convert.is_none() {
+            *may_convert = Some(self.may_convert().await?);
+        }
+        let converts = !entry.is_copied() && *may_convert == Some(true);
+        if converts || entry.needs_write_back || entry.is_obsolete(self.cluster.expiry_time().now) {
+            let change = |entry: &mut Entry| {
+                if converts && !entry.is_deleting() && !entry.is_empty() {
+                    entry.start_copies();
+                }
+            };
+            self.once(|request| async move { self.coordinator.change_table_entry(&request, name, change).await })
+                .await?;
+        }
+        let due: Vec<u64> = entry.deleted.iter().filter(|(_, at)| self.is_quiet(*at)).map(|(id, _)| id.0).collect();
+        if due.is_empty() {
+            return Ok(());
+        }
+        if entry.table.is_none() && due.len() == entry.deleted.len() {
             self.clear_settings(name).await?;
         }
-        self.purge_all(name, &entry.deleted, cursors).await
+        self.once(|request| self.lift_fences(request, name, entry, due)).await
     }
 
-    fn may_purge(&self, deleted_at: WallTime) -> bool {
-        deleted_at.after(TIMEOUTS_BEFORE_PURGE * self.cluster.config.request_timeout) <= self.cluster.expiry_time().now
+    /// Whether the entries of format 1 can change to format 2.
+    async fn may_convert(&self) -> Result<bool> {
+        let has_fence = self.cluster.all_members_have(Features::TABLE_FENCE);
+        self.once(|request| async move { Ok(has_fence && self.coordinator.are_item_commits_closed(&request).await) })
+            .await
+    }
+
+    fn is_quiet(&self, deleted_at: WallTime) -> bool {
+        deleted_at.after(TIMEOUTS_OF_FENCE * self.cluster.config.request_timeout) <= self.cluster.expiry_time().now
+    }
+
+    /// Removes the due tables from their entry, once no node has a record of them. A node that has left may still have some.
+    async fn lift_fences(
+        &self,
+        request: Request,
+        name: &BucketName,
+        entry: &Entry,
+        mut due: Vec<u64>,
+    ) -> Result<(), RequestError> {
+        let is_settled = request.ring.phase() == Phase::Settled && request.ring.handing_off().is_empty();
+        let Some(copy) = entry.copy().filter(|_| is_settled) else { return Ok(()) };
+        let emptied = self.coordinator.emptied_tables(&request, name, &copy).await.map_err(|silent| {
+            RequestError::Incomplete(format!("the purge of a deleted table waits for {}", silent.join(", ")))
+        })?;
+        due.retain(|id| emptied.contains(id));
+        if due.is_empty() { Ok(()) } else { self.coordinator.forget_deleted_tables(&request, name, &due).await }
     }
 
     /// If a deleted table kept its settings, it would count towards their limit, and its backup would become overdue.
@@ -127,67 +182,6 @@ impl Tables {
             return Ok(());
         }
         self.settings.set(change).await.map(drop).map_err(outcome_unknown)
-    }
-
-    /// Returns whether items are left.
-    async fn purge_all(
-        &self,
-        name: &BucketName,
-        deleted: &[(TableId, WallTime)],
-        cursors: &mut PurgeCursors,
-    ) -> Result<bool> {
-        let due: Vec<TableId> = deleted.iter().filter(|(_, at)| self.may_purge(*at)).map(|(id, _)| *id).collect();
-        let (began, mut done) = (Instant::now(), 0);
-        while done < due.len() && began.elapsed() < TURN {
-            done += usize::from(self.purge_page(name, due[done], cursors).await?);
-        }
-        if let purged @ [_, ..] = &due[..done] {
-            self.once(|request| async move { self.coordinator.forget_deleted_tables(&request, name, purged).await })
-                .await?;
-        }
-        Ok(done < due.len())
-    }
-
-    /// Returns whether this was the table's last page.
-    async fn purge_page(&self, name: &BucketName, id: TableId, cursors: &mut PurgeCursors) -> Result<bool> {
-        let _step = self.cluster.store.pacer.begin_step(Urgency::Routine).await;
-        let list = KeysRequest {
-            prefix: id.key_prefix(),
-            after: cursors.get(&id.0).cloned(),
-            ..KeysRequest::new(name.clone())
-        };
-        let page = self.once(|request| Arc::clone(&self.coordinator).list_keys(request, list)).await?.body;
-        let deleted = self.delete_all(name, page.keys).await?;
-        self.counters.table_items_purged.add(deleted);
-        cursors.remove(&id.0);
-        cursors.extend(page.next.map(|last| (id.0, last)));
-        Ok(!cursors.contains_key(&id.0))
-    }
-
-    /// Returns how many keys were deleted.
-    async fn delete_all(&self, table: &BucketName, keys: Vec<Bytes>) -> Result<u64> {
-        let delete = |key: Bytes| {
-            async move {
-                let key = ObjectKey::new(table.clone(), key).map_err(Error::validation)?;
-                self.delete_item(&key, None).await.map(u64::from)
-            }
-            .boxed()
-        };
-        // One failing key must not keep the other keys from being deleted.
-        let deleted: Vec<Result<u64>> =
-            stream::iter(keys).map(delete).buffer_unordered(DELETES_AT_ONCE).collect().await;
-        deleted.into_iter().sum()
-    }
-
-    /// Deletes an item, unless a `version` is given and the item has another version. Returns whether the item was deleted.
-    pub(super) async fn delete_item(&self, key: &ObjectKey, version: Option<Version>) -> Result<bool> {
-        let mut write = self.new_write(Change::Set(Value::Tombstone));
-        write.precondition.one_of = version.map(|version| vec![version]);
-        match self.write_key(key, &write, &self.patience(Trace::random(), None)).await?.0 {
-            Outcome::Done { .. } => Ok(true),
-            Outcome::ConditionNotMet => Ok(false),
-            refusal => Err(outcome_unknown(format!("{refusal:?}"))),
-        }
     }
 
     /// Makes one attempt, because the next pass is the retry.

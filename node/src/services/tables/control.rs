@@ -64,7 +64,7 @@ impl Tables {
         time.retry(|request| self.spread_change(request, name, &entry)).await.map_err(|error| {
             Error::new(ErrorKind::InternalServerError, format!("The change is stored, and will finish later: {error}"))
         })?;
-        if change.outdates_leases() {
+        if change.outdates_leases() && !entry.is_copied() {
             tokio::time::sleep(LEASE_WAIT).await;
         }
         Ok(change.response(name, entry.table.as_ref()))
@@ -84,8 +84,10 @@ impl Tables {
     async fn spread_change(&self, request: Request, name: &BucketName, entry: &Entry) -> Result<(), RequestError> {
         if entry.is_deleting() {
             self.coordinator.finish_table_deletion(&request, name).await?;
+        } else {
+            self.coordinator.spread_table_entry(&request, name, entry).await;
         }
-        if entry.indexes().revision > 0 {
+        if !entry.is_copied() && entry.indexes().revision > 0 {
             self.indexes.tell_members(&request, name).await;
         }
         Ok(())
@@ -109,7 +111,11 @@ impl Tables {
             return Ok(entry);
         }
         let entry = self.coordinator.change_table_entry(&request, name, |entry| entry.finish_backfill(&built)).await?;
-        tokio::time::sleep(LEASE_WAIT).await;
+        if entry.is_copied() {
+            self.coordinator.spread_table_entry(&request, name, &entry).await;
+        } else {
+            tokio::time::sleep(LEASE_WAIT).await;
+        }
         Ok(entry)
     }
 

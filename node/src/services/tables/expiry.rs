@@ -16,20 +16,25 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use starling_core::expiry::ExpiryTime;
 use starling_core::index::{Definition, EntryPage, IndexId, Source, Term};
 use starling_core::name::{BucketName, ObjectKey};
+use starling_core::object::Value;
 use starling_core::pacing::Urgency;
 use starling_core::range::Span;
 use starling_core::ring::Ring;
-use starling_core::strict::{Register, Version};
+use starling_core::strict::{Change, Outcome, Register, Version};
 use starling_dynamodb::request::due_items;
+use starling_dynamodb::table::Table;
 use starling_dynamodb::{Error, ErrorKind, Result};
 use starling_proto::data::GetRequest;
+use starling_proto::trace::Trace;
 
 use super::Tables;
-use super::cleanup::{DELETES_AT_ONCE, TURN, in_table};
+use super::cleanup::{TURN, in_table};
+use super::patience::outcome_unknown;
 
 /// Any primary deletes an item that has been due for this long.
 const OVERDUE: Duration = Duration::from_secs(60);
 const PAGE_ENTRIES: usize = 512;
+const DELETES_AT_ONCE: usize = 32;
 
 /// The sweeps that have not ended within their last turn.
 pub(super) type Sweeps = BTreeMap<IndexId, Sweep>;
@@ -140,8 +145,9 @@ impl Tables {
 
     /// This node may still have the index although the TTL was turned off.
     async fn is_in_force(&self, table: &BucketName, index: &Definition) -> Result<bool> {
-        let table = self.once(|request| async move { self.coordinator.table(&request, table).await }).await?;
-        Ok(table.and_then(|table| table.ttl_definition()).is_some_and(|current| current.id == index.id))
+        let (entry, _) =
+            self.once(|request| async move { self.coordinator.read_table_entry(&request, table).await }).await?;
+        Ok(entry.live_table().and_then(Table::ttl_definition).is_some_and(|current| current.id == index.id))
     }
 
     async fn expire_item(&self, source: &Source, (key, term): Candidate) -> Result<()> {
@@ -150,8 +156,13 @@ impl Tables {
         let item = Register::value_of(&found.answer.object);
         let due = item.filter(|item| source.matches(&key, &[*item], &term)).map(Version::of);
         drop(found);
-        if due.is_some() && self.delete_item(&key, due).await? {
-            self.counters.table_items_expired.add(1);
+        let Some(version) = due else { return Ok(()) };
+        let mut write = self.new_write(Change::Set(Value::Tombstone));
+        write.precondition.require(version);
+        match self.write_key(&key, &write, &self.patience(Trace::random(), None)).await?.0 {
+            Outcome::Done { .. } => self.counters.table_items_expired.add(1),
+            Outcome::ConditionNotMet => {}
+            refusal => return Err(outcome_unknown(format!("{refusal:?}"))),
         }
         Ok(())
     }

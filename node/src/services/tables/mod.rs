@@ -6,7 +6,8 @@
 //! | `control.rs` | creates, describes, changes and deletes tables |
 //! | `reads.rs`, `writes.rs`, `pages.rs` | gets, writes and transactions, and queries and scans |
 //! | `patience.rs` | waits out failovers, because SDKs give up quickly |
-//! | `cleanup.rs` | runs the background work, and deletes the items of deleted tables |
+//! | `cleanup.rs` | runs the background work, and finishes the changes of the catalog |
+//! | `purge.rs` | deletes this node's records of deleted tables |
 //! | `expiry.rs` | deletes expired items |
 //! | `census.rs` | stores the item counts of tables |
 
@@ -16,6 +17,7 @@ mod control;
 mod expiry;
 mod pages;
 mod patience;
+mod purge;
 mod reads;
 mod writes;
 
@@ -23,6 +25,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures::FutureExt as _;
+use futures::future::{BoxFuture, join_all};
 use starling_core::access::Need;
 use starling_core::quorum::Level;
 use starling_dynamodb::request::{Definitions, Envelope, Invocation};
@@ -64,7 +67,7 @@ pub struct TableCall<'a> {
     pub invocation: Option<Invocation<'a>>,
     /// The AWS region that the client believes it talks to. It appears only in ARNs.
     pub region: &'a str,
-    /// The address under which the client has reached this node.
+    /// The endpoint under which the client has reached this node. Only control operations need it.
     pub address: &'a str,
     pub trace: Trace,
     pub deadline: Option<Instant>,
@@ -79,15 +82,33 @@ impl Tables {
         let labels = RequestLabels::new(Protocol::DynamoDb, verb_of(call.operation), Level::Default);
         let observation = self.telemetry.observe(labels, call.trace, None);
         let time = self.patience(observation.trace(), call.deadline);
-        let work = match call.operation {
-            Operation::Control(operation) => self.control(&call, operation, &time).boxed(),
-            Operation::Read(operation) => self.read(&call, operation, &time).boxed(),
-            Operation::Write(operation) => self.write(&call, operation, &time).boxed(),
-            Operation::Page(operation) => self.page(&call, operation, &time).boxed(),
-        };
-        let response = work.await;
+        let mut response = self.attempt(&call, &time).await;
+        if let Err(error) = &response
+            && self.may_be_stale(error, &time).boxed().await
+        {
+            response = self.attempt(&call, &time).await;
+        }
         observation.end(response.as_ref().map_or_else(outcome_of, |_| Outcome::Ok), &[]);
         response
+    }
+
+    fn attempt<'a>(&'a self, call: &'a TableCall<'_>, time: &'a Patience) -> BoxFuture<'a, Result<Vec<u8>>> {
+        match call.operation {
+            Operation::Control(operation) => self.control(call, operation, time).boxed(),
+            Operation::Read(operation) => self.read(call, operation, time).boxed(),
+            Operation::Write(operation) => self.write(call, operation, time).boxed(),
+            Operation::Page(operation) => self.page(call, operation, time).boxed(),
+        }
+    }
+
+    /// Whether a call that has written nothing has used an outdated definition, which may have caused its error.
+    async fn may_be_stale(&self, error: &Error, time: &Patience) -> bool {
+        let opened = time.take_opened();
+        let is_suspect =
+            matches!(error.kind, ErrorKind::Validation | ErrorKind::ResourceNotFound | ErrorKind::ServiceUnavailable);
+        let Some(request) = time.request().ok().filter(|_| is_suspect) else { return false };
+        let checks: Vec<_> = opened.iter().map(|table| self.coordinator.is_outdated(&request, table)).collect();
+        join_all(checks).await.contains(&true)
     }
 
     fn authorize(&self, call: &TableCall<'_>, need: &Need) -> Result<()> {
@@ -109,6 +130,7 @@ impl Tables {
         for name in envelope.tables() {
             tables.0.extend(time.retry(|request| async move { self.coordinator.table(&request, name).await }).await?);
         }
+        time.note_opened(&tables);
         Ok(tables)
     }
 

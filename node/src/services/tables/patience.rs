@@ -1,16 +1,20 @@
 //! Repeats the steps of a call until its deadline. An SDK's own retries can end within 0.2 s, too soon for a failover.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use starling_core::backoff::Backoff;
 use starling_core::report::Refusal;
+use starling_dynamodb::request::Definitions;
+use starling_dynamodb::table::Table;
 use starling_dynamodb::{Error, ErrorKind, Result};
 use starling_proto::data::{Effect, RequestError};
 use starling_proto::index::INDEX_BUILDING;
+use starling_proto::table::NO_SUCH_TABLE;
 use starling_proto::trace::Trace;
 
 use super::Tables;
+use crate::runtime::lock;
 use crate::services::coordinator::{Coordinator, Request, is_refused_for};
 use crate::support::telemetry::labels::Outcome;
 
@@ -23,6 +27,8 @@ pub(super) struct Patience {
     trace: Trace,
     pub began: Instant,
     pub deadline: Instant,
+    /// The tables of the call. No step is repeated once one of them is deleted.
+    opened: Mutex<Vec<Arc<Table>>>,
 }
 
 impl Tables {
@@ -30,11 +36,23 @@ impl Tables {
         let began = Instant::now();
         let latest = began + TIMEOUTS_PER_CALL * self.cluster.config.request_timeout;
         let deadline = of_client.map_or(latest, |deadline| deadline.min(latest));
-        Patience { coordinator: Arc::clone(&self.coordinator), trace, began, deadline }
+        Patience { coordinator: Arc::clone(&self.coordinator), trace, began, deadline, opened: Mutex::default() }
     }
 }
 
 impl Patience {
+    pub fn request(&self) -> Result<Request, RequestError> {
+        Ok(self.coordinator.request(self.trace, self.deadline)?)
+    }
+
+    pub fn note_opened(&self, tables: &Definitions) {
+        lock(&self.opened).clone_from(&tables.0);
+    }
+
+    pub fn take_opened(&self) -> Vec<Arc<Table>> {
+        std::mem::take(&mut lock(&self.opened))
+    }
+
     pub fn is_half_spent(&self) -> bool {
         self.began.elapsed() >= (self.deadline - self.began) / 2
     }
@@ -54,12 +72,12 @@ impl Patience {
     {
         let (mut backoff, mut is_in_doubt) = (BACKOFF, false);
         loop {
-            let error = match self.coordinator.request(self.trace, self.deadline) {
+            let error = match self.request() {
                 Ok(request) => match work(request, is_in_doubt).await {
                     Ok(done) => return Ok(done),
                     Err(error) => error,
                 },
-                Err(not_serving) => not_serving.into(),
+                Err(not_serving) => not_serving,
             };
             is_in_doubt |= Outcome::of(&error) == Outcome::Unknown;
             let pause = backoff.advance();
@@ -74,6 +92,7 @@ impl Patience {
     fn may_pass(&self, error: &RequestError) -> bool {
         match error {
             _ if self.coordinator.is_drained() || is_refused_for(error, Refusal::DiskFull) => false,
+            _ if lock(&self.opened).iter().any(|table| self.coordinator.is_fenced(table)) => false,
             RequestError::Invalid(_)
             | RequestError::ConditionNotMet(_)
             | RequestError::Internal(_)
@@ -95,6 +114,7 @@ pub(super) fn outcome_unknown(reason: impl std::fmt::Display) -> Error {
 
 pub(super) fn translate(error: RequestError) -> Error {
     let kind = match Outcome::of(&error) {
+        _ if matches!(&error, RequestError::Other(other) if other.kind == NO_SUCH_TABLE) => ErrorKind::ResourceNotFound,
         Outcome::Invalid => ErrorKind::Validation,
         Outcome::Overloaded => ErrorKind::Throttling,
         Outcome::Unavailable | Outcome::QuorumNotMet => ErrorKind::ServiceUnavailable,

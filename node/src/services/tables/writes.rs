@@ -10,9 +10,10 @@ use starling_core::name::ObjectKey;
 use starling_core::strict::{Attempt, Change, Outcome, Precondition, Version, Write};
 use starling_dynamodb::request::{CallIdentity, Envelope, ItemWrite, Writes, Written};
 use starling_dynamodb::{Error, ErrorKind, Result, WriteOperation};
+use starling_proto::hello::Features;
 use starling_proto::transaction::TransactOutcome;
 
-use super::patience::{Patience, outcome_unknown};
+use super::patience::{Patience, outcome_unknown, translate};
 use super::reads::{READS_AT_ONCE, item_of};
 use super::{TableCall, Tables};
 
@@ -25,6 +26,9 @@ impl Tables {
     ) -> Result<Vec<u8>> {
         let envelope = Envelope::of_writes(operation, call.body)?;
         let tables = self.open_tables(call, &envelope, time).await?;
+        for table in &tables.0 {
+            self.coordinator.check_write_is_for(table, time.began).map_err(translate)?;
+        }
         let writes = Writes::new(operation, envelope, &tables, |table| self.security.may_read(call.caller, table))?;
         writes.items.iter().for_each(|item| self.telemetry.keys.note(&item.key, true, Instant::now()));
         let response = match operation {
@@ -34,7 +38,8 @@ impl Tables {
             WriteOperation::BatchWriteItem => self.write_batch(call, writes, time).boxed().await,
             WriteOperation::TransactWriteItems => self.transact(call, writes, time).boxed().await,
         };
-        if response.as_ref().is_err_and(|error| error.kind.status() >= 500) {
+        if response.as_ref().is_err_and(|error| error.kind.status() >= 500 || error.kind == ErrorKind::ResourceNotFound)
+        {
             return response;
         }
         match self.confirm_tables(&tables, time).await {
@@ -62,7 +67,10 @@ impl Tables {
 
     async fn write_item(&self, call: &TableCall<'_>, item: &ItemWrite, time: &Patience) -> Result<Written> {
         let (write, began) = (self.new_write(item.change.clone()), Instant::now());
-        let write = identity_of(call).apply_to_write(write, time.began.elapsed());
+        let mut write = identity_of(call).apply_to_write(write, time.began.elapsed());
+        if write.attempt == Attempt::Unnumbered && !self.cluster.all_members_have(Features::REQUEST_MEMORY) {
+            write.attempt = Attempt::First;
+        }
         let (outcome, mut output) = self.write_key(&item.key, &write, time).await?;
         self.coordinator.writes.note(began.elapsed());
         if let Outcome::Done { version, .. } = outcome
@@ -86,11 +94,15 @@ impl Tables {
     }
 
     async fn transact(&self, call: &TableCall<'_>, writes: Writes<'_>, time: &Patience) -> Result<Vec<u8>> {
-        let (transaction, id) = identity_of(call).apply_to_transaction(writes.transaction()?, writes.token.as_deref());
+        let identity = identity_of(call);
+        let (transaction, id) =
+            identity.apply_to_transaction(writes.transaction()?, writes.token.as_deref(), rand::random());
         let results = self.measure_costs(&writes.items, time).await?;
         let id = id.unwrap_or_else(|| RequestId::dated(self.cluster.expiry_time().now, rand::random()));
-        let run =
-            |request, is_in_doubt| self.transactions.run(request, transaction.clone(), id, attempt_after(is_in_doubt));
+        let run = |request, is_in_doubt| {
+            let sent_as = attempt_after(is_in_doubt).max(identity.attempt_of_transaction());
+            self.transactions.run(request, transaction.clone(), id, sent_as)
+        };
         match time.retry_write(run).await? {
             TransactOutcome::Committed { .. } => Ok(writes.respond_to_commit(results)),
             TransactOutcome::Failed(failure) => {

@@ -5,16 +5,17 @@ use std::time::Instant;
 
 use futures::FutureExt as _;
 use starling_core::ids::RequestId;
+use starling_core::object::Object;
 use starling_core::quorum::Tally;
 use starling_core::report::Refusal;
-use starling_core::strict::Attempt;
+use starling_core::strict::{Attempt, Register};
 use starling_core::transaction::{Answer, AttemptId, Coordination, Ending, Reply, Transaction};
 use starling_proto::data::RequestError;
 use starling_proto::transaction::{TransactOutcome, TransactRequest};
 use tokio::sync::oneshot;
 
 use super::Transactions;
-use crate::services::coordinator::{Request, is_refused_for, key_busy, majority, without_read_results};
+use crate::services::coordinator::{Absence, Request, is_refused_for, key_busy, majority, without_read_results};
 use crate::support::admission::Admitted;
 
 /// An attempt that prepares in order waits about 80 ms at each abandoned intent. So if more keys than this are blocked, the
@@ -33,8 +34,18 @@ impl Transactions {
     ) -> Result<TransactOutcome, RequestError> {
         let id = asked.request_id;
         let sent_as = if asked.first_attempt || id.date().is_none() { Attempt::First } else { Attempt::Retry };
+        let (is_named, dated) = (asked.name.is_some(), self.check_date(&asked));
         let transaction = self.validate(&request, asked)?;
-        self.run(request, transaction, id, sent_as).await
+        let Err(misdated) = dated else { return self.run(request, transaction, id, sent_as).await };
+        // A name has its verdict whatever the date of the request is.
+        let home = if is_named { self.read_home(&request, &transaction).await? } else { Object::default() };
+        let verdict = Register::named_verdict(&home, transaction.digest());
+        match verdict.as_ref().and_then(Answer::of_earlier_request) {
+            Some(Answer::Committed { repeated }) => Ok(TransactOutcome::Committed { repeated }),
+            Some(Answer::Failed(failure)) => Ok(TransactOutcome::Failed(failure)),
+            Some(Answer::NameInUse { has_committed }) => Ok(TransactOutcome::NameInUse { has_committed }),
+            Some(_) | None => Err(misdated),
+        }
     }
 
     /// [`Transactions::transact`] for a transaction that is already validated.
@@ -45,6 +56,11 @@ impl Transactions {
         id: RequestId,
         sent_as: Attempt,
     ) -> Result<TransactOutcome, RequestError> {
+        // A commit that meets a silent home leaves its intents until the home returns. The home of a name is unrelated to
+        // the keys, so it is always asked: a node that has just fallen silent still looks alive.
+        if transaction.is_named() || !self.coordinator.has_responsive_majority(&request, transaction.home()) {
+            self.read_home(&request, &transaction).boxed().await?;
+        }
         let (admitted, quorum) =
             (self.admission.admit(transaction.size())?, majority(&request.ring, transaction.home()));
         let coordination = Coordination::write(transaction, id, sent_as, self.cluster.id(), self.first_attempt());
@@ -74,6 +90,11 @@ impl Transactions {
                 replicas: without_read_results(error).replicas().to_vec(),
             }),
         }
+    }
+
+    async fn read_home(&self, request: &Request, transaction: &Transaction) -> Result<Object, RequestError> {
+        let read = self.coordinator.read_chosen(request, transaction.home(), Absence::Unfenced).await;
+        read.map(|(home, _)| home).map_err(|error| nothing_done(without_read_results(error)))
     }
 
     pub(super) fn first_attempt(&self) -> AttemptId {

@@ -44,7 +44,6 @@ impl Transactions {
 
     pub(super) fn validate(&self, request: &Request, asked: TransactRequest) -> Result<Transaction, RequestError> {
         check_keys(asked.actions.iter().map(|action| &action.key)).map_err(invalid)?;
-        self.check_date(&asked)?;
         let numbered = |(action, number)| {
             self.validate_action(request, asked.request_id, action).map_err(|error| match error {
                 RequestError::Invalid(why) => invalid(format!("action {number} is invalid: {why}")),
@@ -63,7 +62,7 @@ impl Transactions {
 
     /// The home would refuse this request too. But if this node's clock is years ahead, the home would then keep the abort
     /// for years.
-    fn check_date(&self, asked: &TransactRequest) -> Result<(), RequestError> {
+    pub(super) fn check_date(&self, asked: &TransactRequest) -> Result<(), RequestError> {
         let earliest = self.cluster.expiry_time().now.before(retry_window(self.cluster.config.reap_after));
         if asked.request_id.date().is_none_or(|date| date >= earliest) {
             return Ok(());

@@ -7,15 +7,16 @@ use std::time::{Duration, Instant};
 
 use futures::{FutureExt as _, StreamExt as _, stream};
 use starling_core::fault::{self, Fault};
-use starling_core::name::ObjectKey;
 use starling_core::report::Refusal;
 use starling_core::strict::{Ballot, Register};
+use starling_core::table_fence::Fence;
 use starling_core::transaction::Obstacle;
 use starling_proto::data::RequestError;
 use starling_proto::trace::Trace;
-use starling_storage::{Store, StoreError};
+use starling_storage::StoreError;
 
 use super::Transactions;
+use crate::local_store::unfinished::{PAGE, Unfinished};
 use crate::runtime::jobs::Job;
 use crate::runtime::lock;
 use crate::services::coordinator::{Absence, is_refused_for};
@@ -28,7 +29,6 @@ const MAX_PAUSE: Duration = Duration::from_secs(20);
 const PAUSE_PER_READ: u32 = 100;
 /// The sweeper normally finishes an abandoned transaction much sooner.
 const STUCK: Duration = Duration::from_secs(30);
-const PAGE: usize = 256;
 const KEYS_AT_ONCE: usize = 16;
 
 /// The keys that the last pass has failed to finish.
@@ -37,14 +37,6 @@ pub struct Backlog {
     pub keys: usize,
     /// The age of their oldest attempt.
     pub oldest: Duration,
-}
-
-/// This node's copy of a key with unfinished work.
-pub struct Unfinished {
-    pub key: ObjectKey,
-    ballot: Ballot,
-    /// Empty if the work has ended since the index was read.
-    pub obstacles: Vec<Obstacle>,
 }
 
 impl Transactions {
@@ -70,31 +62,12 @@ impl Transactions {
         self.cluster.tasks.stopping.run_until_cancelled(Box::pin(passes)).await;
     }
 
-    /// The next keys in storage order. An empty page marks the end.
-    ///
-    /// # Errors
-    /// The index cannot be read. A damaged record has no obstacles here, because its repair will replace it.
-    pub async fn unfinished(&self, after: Option<ObjectKey>) -> Result<Vec<Unfinished>, StoreError> {
-        let read = move |store: &Store| {
-            let copy = |key: ObjectKey| {
-                let object = store.get(&key).ok().flatten().unwrap_or_default();
-                Unfinished {
-                    key,
-                    ballot: Ballot::of(&object),
-                    obstacles: Register::obstacles_of(&object).unwrap_or_default(),
-                }
-            };
-            Ok(store.unfinished_keys(after.as_ref(), PAGE)?.into_iter().map(copy).collect())
-        };
-        self.cluster.store.read(read).await
-    }
-
     /// Returns the time spent reading the index.
     async fn pass(&self) -> Result<Duration, StoreError> {
         let (mut backlog, mut reading, mut after) = (Backlog::default(), Duration::ZERO, None);
         loop {
             let began = Instant::now();
-            let page = self.unfinished(after).await?;
+            let page = self.cluster.store.unfinished(after).await?;
             reading += began.elapsed();
             after = page.get(PAGE - 1).map(|last| last.key.clone());
             let mut sweeps = stream::iter(page).map(|copy| self.sweep_key(copy).boxed()).buffer_unordered(KEYS_AT_ONCE);
@@ -131,6 +104,9 @@ impl Transactions {
         let age = copy.obstacles.iter().map(|obstacle| self.age_of(obstacle)).max().filter(|age| *age >= MIN_AGE)?;
         // Handoff gives any other copy to the primaries.
         self.cluster.store.ring().filter(|ring| ring.primaries(&copy.key).contains(self.cluster.id()))?;
+        if self.cluster.store.fence_of(&copy.key) != Fence::Open {
+            return None;
+        }
         let error = self.finish(&copy).await.err()?;
         tracing::debug!(key = ?copy.key, %error, "cannot finish a transaction");
         Some(age)

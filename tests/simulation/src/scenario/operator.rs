@@ -74,6 +74,11 @@ impl Scenario {
         })
     }
 
+    /// Whether the tables keep the leases of release 4.
+    pub fn allows_downgrade(&self) -> bool {
+        crate::workload::has_tables() && self.seed % 8 == 7
+    }
+
     pub fn links_late(&self) -> bool {
         self.operator_actions().any(|action| action == OperatorAction::LateLink)
     }

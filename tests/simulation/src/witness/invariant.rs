@@ -36,6 +36,7 @@ pub enum Invariant {
     Serializable,
     CallsAppliedOnce,
     TablesCurrent,
+    DeletionsFinal,
 }
 
 impl Invariant {
@@ -74,7 +75,8 @@ impl Invariant {
         [Invariant::CommittedValuesShown, Invariant::TransactionsFinished, Invariant::Serializable];
 
     /// The invariants that only runs with tables check.
-    pub const OF_TABLES: [Invariant; 2] = [Invariant::CallsAppliedOnce, Invariant::TablesCurrent];
+    pub const OF_TABLES: [Invariant; 3] =
+        [Invariant::CallsAppliedOnce, Invariant::TablesCurrent, Invariant::DeletionsFinal];
 
     pub fn number(self) -> u8 {
         match self {
@@ -108,6 +110,7 @@ impl Invariant {
             Invariant::Serializable => 26,
             Invariant::CallsAppliedOnce => 27,
             Invariant::TablesCurrent => 28,
+            Invariant::DeletionsFinal => 29,
         }
     }
 
@@ -143,6 +146,9 @@ impl Invariant {
             Invariant::Serializable => "transactions and single strict requests are strictly serializable",
             Invariant::CallsAppliedOnce => "a write to a table applies at most once, and exactly once if acknowledged",
             Invariant::TablesCurrent => "every node knows a created table, and no node answers for a deleted table",
+            Invariant::DeletionsFinal => {
+                "no transaction commits on a deleted table, and no old write reaches its successor"
+            }
             Invariant::Liveness => "every operation ends in time, and succeeds or is refused as it should",
         }
     }

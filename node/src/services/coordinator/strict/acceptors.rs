@@ -42,6 +42,8 @@ pub(super) struct Acceptors<'a> {
     pub replicas: Vec<ReplicaReport>,
     /// Why acceptors have declined the last message.
     pub declined: Vec<Declined>,
+    /// Whether the replies to the last prepare or read prove that its result is chosen.
+    pub is_proven: bool,
 }
 
 impl<'a> Acceptors<'a> {
@@ -75,6 +77,7 @@ impl<'a> Acceptors<'a> {
             known,
             replicas: Vec::new(),
             declined: Vec::new(),
+            is_proven: false,
         }
     }
 
@@ -84,11 +87,12 @@ impl<'a> Acceptors<'a> {
         if let Some(own) = self.own.take() {
             self.note_held(&mut survey, self.node.cluster.id(), own);
         }
-        self.survey(survey, self.primaries.read().to_vec(), self.fence_check, Survey::chosen).await
+        self.survey(survey, self.primaries.read().to_vec(), &[], self.fence_check, Survey::chosen).await
     }
 
-    /// Gets a new ballot promised. Returns it with the state to build on, or none without a majority.
-    pub async fn prepare(&mut self) -> Option<(Ballot, Object)> {
+    /// Gets a new ballot promised. Returns it with the state to build on, or none without a majority. The `first`
+    /// acceptors are asked before the others.
+    pub async fn prepare(&mut self, first: &[NodeId]) -> Option<(Ballot, Object)> {
         self.begin_message();
         let ring = &self.request.ring;
         self.node.proposer.note_ballot(ring.epoch(), Ballot::of(&self.known));
@@ -98,7 +102,7 @@ impl<'a> Acceptors<'a> {
         };
         let prepare = Prepare { ballot, gc_fence: self.request.gc_fence_of(self.key) };
         let survey = Poll::of_round(&self.primaries);
-        Some((ballot, self.survey(survey, self.primaries.all(), Some(prepare), Survey::highest).await?))
+        Some((ballot, self.survey(survey, self.primaries.all(), first, Some(prepare), Survey::highest).await?))
     }
 
     /// Sends a proposal to all primaries, and returns whether it is chosen. The slower calls continue in the background.
@@ -127,6 +131,7 @@ impl<'a> Acceptors<'a> {
         &mut self,
         mut survey: Survey,
         mut unasked: Vec<NodeId>,
+        first: &[NodeId],
         prepare: Option<Prepare>,
         result: for<'s> fn(&'s Survey, &'s Object) -> Option<&'s Object>,
     ) -> Option<Object> {
@@ -136,7 +141,9 @@ impl<'a> Acceptors<'a> {
         unasked.retain(|acceptor| survey.replies().iter().all(|(by, _)| by != acceptor));
         // This node comes first, and then the next higher ids. So the calls for many keys go to the same peer and share their
         // system calls, while all nodes still get the same load.
-        unasked.sort_by_key(|acceptor| (!node.is_responsive(*acceptor), acceptor.0.wrapping_sub(node.cluster.id().0)));
+        unasked.sort_by_key(|acceptor| {
+            (!node.is_responsive(*acceptor), !first.contains(acceptor), acceptor.0.wrapping_sub(node.cluster.id().0))
+        });
         let links = unasked.iter().filter_map(|acceptor| node.cluster.links.get(*acceptor, Class::Peer));
         let patience = links.map(|link| link.reads.latency.slow_after()).min().unwrap_or(Latency::LEAST);
         let (mut calls, mut pending, mut is_late) = (FuturesUnordered::new(), Vec::new(), false);
@@ -158,7 +165,9 @@ impl<'a> Acceptors<'a> {
                 Ok(None) | Err(_) => break,
             }
         }
-        result(&survey, &self.known).cloned()
+        let state = result(&survey, &self.known);
+        self.is_proven = state.is_some_and(|state| survey.proves(state));
+        state.cloned()
     }
 
     /// Whether an acceptor and this node have both left the epoch. The message could still win, but it might wait for a
@@ -200,6 +209,12 @@ impl<'a> Acceptors<'a> {
 impl Coordinator {
     pub(super) fn is_responsive(&self, node: NodeId) -> bool {
         self.cluster.is_available(node) && !self.proposer.was_late(node)
+    }
+
+    /// Whether most primaries of a key are up, and have not been late recently.
+    pub(crate) fn has_responsive_majority(&self, request: &Request, key: &ObjectKey) -> bool {
+        let primaries = request.ring.read().primaries_of(key);
+        2 * primaries.iter().filter(|node| self.is_responsive(**node)).count() > primaries.len()
     }
 
     async fn read_at(&self, to: NodeId, request: &Request, read: StrictRead) -> Result<Held, Declined> {

@@ -11,8 +11,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
-use starling_core::strict::{Attempt, Change, MAX_RECEIPTS, ProposedOutput};
+use starling_core::report::{Failure, Outcome, Refusal, ReplicaReport};
+use starling_core::strict::{Attempt, Ballot, Change, MAX_RECEIPTS, ProposedOutput};
 use starling_core::transaction::Obstacle;
 use starling_proto::data::RequestError;
 use starling_proto::strict::{Command, Decided, Decision};
@@ -67,6 +69,10 @@ pub(super) struct Batch {
     /// Whether the last round has blocked a command. If so, the next round waits until a new command arrives.
     is_blocked: bool,
     pub memory: RoundMemory,
+    /// The ballot of the last state that a round of this batch has chosen.
+    pub last_chosen: Option<Ballot>,
+    /// The acceptors that have refused the last round for lack of room. See [`Batch::note_full_disks`].
+    pub full_disks: Vec<NodeId>,
 }
 
 /// What a round holds of the node's budgets. A repeated round keeps this memory. If the round reserved it again, the
@@ -106,6 +112,8 @@ impl Batch {
             parked: Vec::new(),
             is_blocked: false,
             memory: RoundMemory::default(),
+            last_chosen: None,
+            full_disks: Vec::new(),
         })
     }
 
@@ -188,7 +196,10 @@ impl Batch {
     /// Returns how many commands are blocked for the first time.
     pub fn answer(&mut self, Chosen { object, results, replicas }: Chosen) -> u64 {
         let (mut newly_blocked, mut deferred) = (0, Vec::new());
-        (self.is_blocked, self.memory) = (false, RoundMemory::default());
+        self.is_blocked = false;
+        self.memory = RoundMemory::default();
+        self.last_chosen = Some(Ballot::of(&object));
+        self.full_disks.clear();
         for (mut waiter, result) in self.waiters.drain(..).zip(results) {
             let decision = match result {
                 CommandResult::Read => Decision::Read(object.clone()),
@@ -215,6 +226,15 @@ impl Batch {
         }
         self.requeue(deferred);
         newly_blocked
+    }
+
+    /// Fails the commands that need room, and gives the others a round of their own (R51). That round asks the full disks
+    /// for their promises first. So it does not build on a refused value that only an acceptor with room has stored.
+    pub fn note_full_disks(&mut self, error: &RequestError) {
+        let is_full =
+            |replica: &&ReplicaReport| replica.outcome == Outcome::Failed(Failure::Refused(Refusal::DiskFull));
+        self.full_disks = error.replicas().iter().filter(is_full).map(|replica| replica.node).collect();
+        self.fail_if(error, |waiter| waiter.command.needs_room());
     }
 
     pub fn fail_if(&mut self, error: &RequestError, fails: impl Fn(&Waiter) -> bool) {

@@ -114,6 +114,7 @@ impl Coordinator {
         key: &ObjectKey,
         absence: Absence,
     ) -> Result<(Object, Vec<ReplicaReport>), RequestError> {
+        self.check_table_of(key)?;
         let mut admitted = self.admission.admit(0)?;
         self.counters.reads_coordinated.add(1);
         let mut acceptors = Acceptors::of(self, request, key, absence).await;

@@ -7,7 +7,8 @@
 //!
 //! Steps 2 and 3 only keep proposers from overtaking each other. Any number of nodes can safely propose at once.
 //!
-//! If a transaction holds the key, a write continues in `obstacles.rs`, and a read in `intents.rs`.
+//! If a transaction holds the key, a write continues in `obstacles.rs`, and a read in `intents.rs`. `recall.rs` judges
+//! the retries that a busy item has no receipts for.
 
 mod acceptors;
 mod batch;
@@ -16,6 +17,7 @@ mod intents;
 mod obstacles;
 mod put;
 mod queue;
+mod recall;
 mod round;
 mod route;
 

@@ -12,7 +12,8 @@ use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use starling_core::name::ObjectKey;
 use starling_core::strict::{Outcome, Write};
-use starling_core::transaction::{AttemptId, Call, Cleanup, Obstacle, Owner, Reply};
+use starling_core::table_fence::Fence;
+use starling_core::transaction::{AttemptId, Call, Cleanup, Fate, Obstacle, Owner, Reply, Step};
 use starling_proto::data::{Effect, RequestError};
 use starling_proto::hello::Class;
 use starling_proto::peer::PeerClient;
@@ -100,6 +101,12 @@ impl Coordinator {
         Call { key, step, may_wait }: Call,
     ) -> BoxFuture<'a, Result<Reply, RequestError>> {
         async move {
+            // The barrier has decided all attempts with an intent in a purged table, and no read there can succeed.
+            match (&step, self.cluster.store.fence_of(&key)) {
+                (Step::Resolve { .. }, Fence::Purged) => return Ok(Reply::Done),
+                (Step::Abort { .. }, Fence::Purged) => return Ok(Reply::Fate(Some(Fate::Discard))),
+                _ => {}
+            }
             let mut route = Route::new(key, Command::Step { step: Box::new(step), may_wait });
             match self.route_and_wait(request, &mut route).await?.decision {
                 Decision::Step(reply) => Ok(reply),

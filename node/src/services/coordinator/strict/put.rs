@@ -1,6 +1,7 @@
 //! Translates a client's put into a strict write, and the outcome into the reply.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use starling_core::condition::{Condition, ConditionNotMet};
 use starling_core::coordinate::WriteRefused;
@@ -33,7 +34,9 @@ impl Coordinator {
         request: Request,
         put: PutRequest,
     ) -> Result<PutReply, RequestError> {
+        let began = Instant::now();
         let mapping = self.key_mapping(&request, put.key.bucket()).await?;
+        mapping.table().map_or(Ok(()), |table| self.check_write_is_for(table, began))?;
         let (put, write) = self.strict_write(&request, mapping.check_put(put)?)?;
         let stored = mapping.stored_key(&put.key)?;
         let quorum = majority(&request.ring, &stored);

@@ -34,6 +34,7 @@ impl Coordinator {
         request: Request,
         Propose { key, command }: Propose,
     ) -> Result<Decided, RequestError> {
+        self.check_table_of(&key)?;
         let admitted = self.admit_command(&command)?;
         self.counters.writes_coordinated.add(u64::from(command.as_write().is_some()));
         let (quorum, (reply, answer)) = (majority(&request.ring, &key), oneshot::channel());
@@ -75,12 +76,12 @@ impl Coordinator {
                 }
                 Err(NotChosen { error, .. }) => {
                     self.counters.quorums_missed.add(1);
-                    if is_refused_for(&error, Refusal::DiskFull) && !batch.commands().all(Command::ends_transaction) {
-                        // Keep the steps that end transactions: a full disk may accept them in a separate round (R51).
-                        batch.fail_if(&error, |waiter| !waiter.command.ends_transaction());
+                    if is_refused_for(&error, Refusal::DiskFull) && batch.full_disks.is_empty() {
+                        batch.note_full_disks(&error);
                     } else {
                         // If the most urgent command has cut the round short, the other commands get another round.
                         batch.fail_if(&error, |_| !request.time_left().is_zero());
+                        batch.full_disks.clear();
                     }
                     last_error = error;
                 }

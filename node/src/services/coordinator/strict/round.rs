@@ -37,7 +37,7 @@ pub(super) enum CommandResult {
     Read,
     Decided(Decision),
     Blocked(Obstacle),
-    /// The command was not applied, because the round has no room for its output.
+    /// The command was not applied, because the round has no room for its output, its value or its receipt.
     Deferred,
 }
 
@@ -72,17 +72,24 @@ impl Coordinator {
             return Ok(Chosen { object, results, replicas: acceptors.replicas });
         }
         self.counters.strict_rounds.add(1);
-        let Some((ballot, highest)) = acceptors.prepare().await else {
+        let Some((ballot, highest)) = acceptors.prepare(&batch.full_disks).await else {
             return Err(not_chosen(request, key, acceptors));
         };
         self.watch_lease(key, &highest);
-        let mut register = self.open_register(key, &highest)?;
+        let is_chosen = acceptors.is_proven || batch.last_chosen == Some(Ballot::of(&highest));
+        let mut register = self.open_register(key, &highest)?.with_chosen_base(is_chosen);
         // Commands that have arrived during the prepare may join, because the state is chosen only after their arrival.
         batch.fill();
         // Admission is checked again, because the newest state can be large even if this node's copy was missing or small.
         self.admit_large_item(key, &highest, batch)?;
+        let doubted: Vec<u64> = batch.commands().filter_map(|command| doubt_about(&register, command)).collect();
+        if !doubted.is_empty() {
+            register.note_recalled(Box::pin(self.recall(request, key, doubted)).await);
+        }
+        let (is_overfull, lacks_room) = (register.is_overfull(), !batch.full_disks.is_empty());
         let Ok(results) = batch.apply_or_defer::<Infallible>(&self.proposer.output_budget, |command| {
-            Ok(apply(&mut register, command, ballot))
+            let must_wait = is_overfull || (lacks_room && command.needs_room());
+            Ok(if must_wait { CommandResult::Deferred } else { apply(&mut register, command, ballot) })
         });
         self.counters.strict_write_backs.add(u64::from(!register.has_changed()));
         let object = register.into_object(ballot);
@@ -128,6 +135,9 @@ impl Coordinator {
     fn apply_if_unchanged(&self, key: &ObjectKey, object: &Object, batch: &mut Batch) -> Option<Vec<CommandResult>> {
         let mut register = self.open_register(key, object).ok()?;
         let unchanging = |command: &Command| {
+            if doubt_about(&register, command).is_some() {
+                return Err(());
+            }
             let result = apply(&mut register, command, Ballot::of(object));
             (!register.has_changed() && *command != Command::WriteBack).then_some(result).ok_or(())
         };
@@ -163,6 +173,10 @@ fn apply(register: &mut Register, command: &Command, ballot: Ballot) -> CommandR
             reply => CommandResult::Decided(Decision::Step(reply)),
         },
     }
+}
+
+fn doubt_about(register: &Register, command: &Command) -> Option<u64> {
+    register.doubt_about(command.as_write()?)
 }
 
 fn is_lock(key: &ObjectKey) -> bool {

@@ -37,13 +37,13 @@ pub(super) struct Route {
     pub propose: Propose,
     /// Whether a copy that this node has sent may have taken effect, or may still take effect.
     pub is_in_doubt: bool,
-    /// Set for a retried write, because its client has already waited for another primary.
+    /// Set for a dated retry, because its client has already waited for another primary.
     skips_first_primary: bool,
 }
 
 impl Route {
     pub fn new(key: ObjectKey, command: Command) -> Route {
-        let skips_first_primary = command.as_write().is_some_and(|write| write.attempt >= Attempt::Retry);
+        let skips_first_primary = command.as_write().is_some_and(|write| write.attempt == Attempt::Retry);
         Route { propose: Propose { key, command }, is_in_doubt: false, skips_first_primary }
     }
 

@@ -1,0 +1,62 @@
+//! The features that all members have. A feature that an older member would misuse waits for that.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use starling_core::strict::retry_window;
+use starling_proto::hello::Features;
+
+use crate::cluster::Cluster;
+use crate::config::Config;
+
+const INTERVAL: Duration = Duration::from_millis(200);
+
+impl Config {
+    /// What this node announces. It withholds the features that would keep the last release from opening its directory.
+    pub fn features(&self) -> Features {
+        let withheld = if self.allow_downgrade { Features::TABLE_FENCE.0 } else { 0 };
+        Features(Features::ALL.0 & !withheld)
+    }
+}
+
+impl Cluster {
+    pub fn all_members_have(&self, features: Features) -> bool {
+        self.common_features().is_some_and(|common| common.include(features))
+    }
+
+    /// Records the common features, and expires the hashes of requests, until the node stops.
+    pub async fn follow_features(self: Arc<Self>) {
+        loop {
+            self.note_features().await;
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    async fn note_features(&self) {
+        let has_old_proposers = self.announced_features().flatten().any(|of| !of.include(Features::REQUEST_MEMORY));
+        self.store.expire_requests(retry_window(self.config.reap_after), has_old_proposers);
+        let common = self.common_features().filter(|common| common.0 != self.store.recorded_features());
+        if let Some(Features(common)) = common
+            && let Err(error) = self.store.change(move |store| store.record_features(common)).await
+        {
+            tracing::debug!(%error, "cannot record the features of the members");
+        }
+    }
+
+    /// A member that gossip does not know has the features that were recorded last. None without a ring.
+    fn common_features(&self) -> Option<Features> {
+        self.store.ring()?;
+        let recorded = Features(self.store.recorded_features());
+        let of_peers = self.announced_features().map(|announced| announced.unwrap_or(recorded));
+        Some(of_peers.fold(self.config.features(), |common, of_peer| Features(common.0 & of_peer.0)))
+    }
+
+    /// For each other member that is not declared dead: its features, if gossip knows them.
+    fn announced_features(&self) -> impl Iterator<Item = Option<Features>> {
+        let view = self.view();
+        let members = self.store.ring().into_iter().flat_map(|ring| {
+            ring.members().into_keys().filter(|node| *node != self.id() && !ring.is_dead(*node)).collect::<Vec<_>>()
+        });
+        members.map(move |node| view.peer(node).map(|peer| Features(peer.announcement.features)))
+    }
+}

@@ -1,0 +1,39 @@
+//! This node's records that have an intent or an open commit of a [transaction](starling_core::transaction).
+
+use starling_core::name::ObjectKey;
+use starling_core::strict::{Ballot, Register};
+use starling_core::transaction::Obstacle;
+use starling_storage::{Store, StoreError};
+
+use super::LocalStore;
+
+pub const PAGE: usize = 256;
+
+/// This node's copy of a key with unfinished work.
+pub struct Unfinished {
+    pub key: ObjectKey,
+    pub ballot: Ballot,
+    /// Empty if the work has ended since the index was read.
+    pub obstacles: Vec<Obstacle>,
+}
+
+impl LocalStore {
+    /// The next keys in storage order. An empty page marks the end.
+    ///
+    /// # Errors
+    /// The index cannot be read. A damaged record has no obstacles here, because its repair will replace it.
+    pub(crate) async fn unfinished(&self, after: Option<ObjectKey>) -> Result<Vec<Unfinished>, StoreError> {
+        let read = move |store: &Store| {
+            let copy = |key: ObjectKey| {
+                let object = store.get(&key).ok().flatten().unwrap_or_default();
+                Unfinished {
+                    key,
+                    ballot: Ballot::of(&object),
+                    obstacles: Register::obstacles_of(&object).unwrap_or_default(),
+                }
+            };
+            Ok(store.unfinished_keys(after.as_ref(), PAGE)?.into_iter().map(copy).collect())
+        };
+        self.read(read).await
+    }
+}

@@ -1,0 +1,248 @@
+//! Sends the entry of a table to all members, and runs the [barrier](starling_core::table_fence) of a deletion.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures::future::join_all;
+use futures::stream::{self, FuturesUnordered};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use starling_core::fault::{self, Fault};
+use starling_core::ids::NodeId;
+use starling_core::name::{BucketName, ObjectKey};
+use starling_core::paging::Coverage;
+use starling_core::report::{Failure, Refusal};
+use starling_core::ring::{Epoch, Ring};
+use starling_core::table_fence::{BARRIER_WAIT, Fence, TableCopy};
+use starling_core::transaction::{Call, Obstacle, Step};
+use starling_dynamodb::catalog::Entry;
+use starling_proto::data::RequestError;
+use starling_proto::hello::Class;
+use starling_proto::table::{LearnTable, LearnedTable};
+use starling_proto::trace::Trace;
+
+use crate::local_store::store_failure;
+use crate::runtime::lock;
+use crate::services::coordinator::{Coordinator, Request};
+
+const ABORTS_AT_ONCE: usize = 32;
+
+type Answers = BTreeMap<NodeId, Result<LearnedTable, Failure>>;
+
+impl Coordinator {
+    /// Sends an entry to the members that are up, and waits briefly for them. The others learn of it through gossip.
+    pub(crate) async fn spread_table_entry(self: &Arc<Self>, request: &Request, name: &BucketName, entry: &Entry) {
+        if let Some(copy) = entry.copy() {
+            let available = members_of(&request.ring).filter(|member| self.cluster.is_available(*member)).collect();
+            self.tell_members(request, available, name, &copy, |_| true).await;
+        }
+    }
+
+    /// Returns once no request can reach the copy's closed table, and no transaction on it can commit (R59).
+    ///
+    /// # Errors
+    /// Some partition lacks a majority. Any node can run the barrier again.
+    pub(super) async fn run_barrier(
+        self: &Arc<Self>,
+        request: &Request,
+        name: &BucketName,
+        copy: &TableCopy,
+    ) -> Result<(), RequestError> {
+        let silence_ends = Instant::now() + BARRIER_WAIT;
+        let counted = |answers: &Answers| {
+            let counts =
+                |(_, answer): &(_, &Result<LearnedTable, _>)| answer.as_ref().is_ok_and(|it| it.counts_for_barrier);
+            answers.iter().filter(counts).map(|(member, _)| *member).collect::<BTreeSet<_>>()
+        };
+        let is_enough = |answers: &Answers| has_majorities(&request.ring, Some(name), &counted(answers));
+        let members: Vec<NodeId> = members_of(&request.ring).collect();
+        let answers = self.tell_members(request, members.clone(), name, copy, is_enough).await;
+        let counted = counted(&answers);
+        let missing: Vec<&NodeId> = members.iter().filter(|member| !counted.contains(member)).collect();
+        if !is_enough(&answers) {
+            return Err(RequestError::Incomplete(format!(
+                "the deletion of a table needs a majority of each partition, and waits for {}",
+                self.cluster.names_in(&request.ring, missing).join(", ")
+            )));
+        }
+        if members.iter().any(|member| !matches!(answers.get(member), Some(Ok(_)))) {
+            tokio::time::sleep_until(silence_ends.into()).await;
+        }
+        Ok(())
+    }
+
+    /// The purged tables of an entry of which no member has a record left.
+    ///
+    /// # Errors
+    /// The names of the members that have not answered.
+    pub(crate) async fn emptied_tables(
+        self: &Arc<Self>,
+        request: &Request,
+        name: &BucketName,
+        copy: &TableCopy,
+    ) -> Result<Vec<u64>, Vec<String>> {
+        let members: Vec<NodeId> = request.ring.members().into_keys().collect();
+        let mut silent: Vec<NodeId> = members.iter().copied().filter(|it| !self.cluster.is_available(*it)).collect();
+        let mut emptied = copy.purged.clone();
+        if silent.is_empty() {
+            for (member, answer) in self.tell_members(request, members, name, copy, |_| false).await {
+                match answer {
+                    Ok(learned) => emptied.retain(|id| learned.emptied.contains(id)),
+                    Err(_) => silent.push(member),
+                }
+            }
+        }
+        if silent.is_empty() { Ok(emptied) } else { Err(self.cluster.names_in(&request.ring, &silent)) }
+    }
+
+    /// Whether no item is the home of an open commit. Release 4 made such commits, and a purge would lose them.
+    pub(crate) async fn are_item_commits_closed(&self, request: &Request) -> bool {
+        let ask = async |member: NodeId| {
+            let answer = if member == self.cluster.id() {
+                self.has_no_item_commits().await
+            } else {
+                let link = self.cluster.links.get(member, Class::Peer)?;
+                link.has_no_item_commits(request.ring.epoch(), self.cluster.config.replica_timeout).await
+            };
+            answer.ok()?.then_some(member)
+        };
+        let clear = join_all(members_of(&request.ring).map(ask)).await.into_iter().flatten().collect();
+        has_majorities(&request.ring, None, &clear)
+    }
+
+    /// This node's part of [`Coordinator::are_item_commits_closed`].
+    pub(crate) async fn has_no_item_commits(&self) -> Result<bool, Failure> {
+        let has_all_records = self.has_all_strict_records();
+        let is_commit = |(_, obstacle): &(ObjectKey, Obstacle)| matches!(obstacle, Obstacle::Commit(_));
+        let found = self.own_obstacles(|key| key.bucket().properties().holds_items()).await?;
+        Ok(has_all_records && !found.iter().any(is_commit))
+    }
+
+    /// Stores an entry that a member has sent. If the entry has a closed table, also does this node's part of the barrier.
+    ///
+    /// # Errors
+    /// The entry could not be stored, the epoch has ended, or the home of an intent has not answered.
+    pub(crate) async fn learn_table(
+        self: &Arc<Self>,
+        LearnTable { epoch, name, copy }: LearnTable,
+        deadline: Instant,
+    ) -> Result<LearnedTable, Failure> {
+        let counts_for_barrier = self.has_all_strict_records();
+        self.cluster.learn_tables(vec![(name.clone(), copy.clone())]).await.map_err(store_failure)?;
+        if let Ok(entry) = Entry::decode(&copy.entry) {
+            self.cluster.store.merge_catalog(vec![(name.clone(), entry.indexes())]).await.map_err(store_failure)?;
+        }
+        if copy.closed.is_some() {
+            self.cluster.store.wait_for_current_batches().await;
+            self.decide_intents(epoch, &name, &copy, deadline).await?;
+        }
+        let emptied = lock(&self.emptied_tables);
+        Ok(LearnedTable {
+            counts_for_barrier,
+            emptied: copy.purged.into_iter().filter(|id| emptied.contains(id)).collect(),
+        })
+    }
+
+    /// Waits for all members, but after [`BARRIER_WAIT`] only until the answers are enough.
+    async fn tell_members(
+        self: &Arc<Self>,
+        request: &Request,
+        members: Vec<NodeId>,
+        name: &BucketName,
+        copy: &TableCopy,
+        is_enough: impl Fn(&Answers) -> bool,
+    ) -> Answers {
+        let learn = LearnTable { epoch: request.ring.epoch(), name: name.clone(), copy: copy.clone() };
+        let tell =
+            |member| self.tell_member(member, request, learn.clone()).map(move |answer| (member, answer)).boxed();
+        let mut calls: FuturesUnordered<_> = members.into_iter().map(tell).collect();
+        let patience_ends = Instant::now() + BARRIER_WAIT;
+        let mut answers = Answers::new();
+        loop {
+            let answer = if is_enough(&answers) {
+                tokio::time::timeout_at(patience_ends.into(), calls.next()).await.unwrap_or_default()
+            } else {
+                calls.next().await
+            };
+            let Some((member, answer)) = answer else { return answers };
+            answers.insert(member, answer);
+        }
+    }
+
+    async fn tell_member(
+        self: &Arc<Self>,
+        member: NodeId,
+        request: &Request,
+        learn: LearnTable,
+    ) -> Result<LearnedTable, Failure> {
+        if member == self.cluster.id() {
+            let learned = tokio::time::timeout(request.time_left(), self.learn_table(learn, request.deadline));
+            return learned.await.unwrap_or(Err(Failure::NoAnswer));
+        }
+        let link = self.cluster.links.get(member, Class::Peer).ok_or(Failure::Unreachable)?;
+        link.learn_table(learn, request.trace, request.time_left()).await
+    }
+
+    /// The fence alone stops no commit, because the home of a transaction is outside the table. So each home has to abort
+    /// its attempt, or to report that it has committed. A drained node does this too.
+    async fn decide_intents(
+        self: &Arc<Self>,
+        epoch: Epoch,
+        name: &BucketName,
+        copy: &TableCopy,
+        deadline: Instant,
+    ) -> Result<(), Failure> {
+        let found = self.own_obstacles(|key| key.bucket() == name && copy.fence_of(key.key()) == Fence::Closed).await?;
+        let ring = self.cluster.serving_ring()?;
+        if ring.epoch() != epoch {
+            return Err(Failure::Refused(Refusal::OtherLayout));
+        }
+        let request = &Request { ring, fences: self.cluster.store.fences(), deadline, trace: Trace::random() };
+        let mut aborts = BTreeMap::new();
+        for (key, obstacle) in found.into_iter().filter(|_| !fault::is_on(Fault::LeaveIntentsUndecided)) {
+            // Only a read has its home in a table.
+            if let Obstacle::Intent(owner) = obstacle
+                && !owner.home.bucket().properties().holds_items()
+            {
+                let step = Step::Abort { attempt: owner.attempt, key };
+                aborts.insert(owner.attempt, Call { key: owner.home, step, may_wait: false });
+            }
+        }
+        let aborts = stream::iter(aborts.into_values()).map(|call| self.take_step(request, call));
+        let decided = aborts.buffer_unordered(ABORTS_AT_ONCE).try_collect::<Vec<_>>().boxed().await;
+        decided.map(drop).map_err(|_| Failure::NoAnswer)
+    }
+
+    /// The intents and open commits in some of this node's records. Admission control limits the number of intents.
+    async fn own_obstacles(
+        &self,
+        is_wanted: impl Fn(&ObjectKey) -> bool,
+    ) -> Result<Vec<(ObjectKey, Obstacle)>, Failure> {
+        let mut found = Vec::new();
+        let mut after = None;
+        loop {
+            let page = self.cluster.store.unfinished(after).await.map_err(store_failure)?;
+            let Some(last) = page.last() else { return Ok(found) };
+            after = Some(last.key.clone());
+            for copy in page.into_iter().filter(|copy| is_wanted(&copy.key)) {
+                found.extend(copy.obstacles.into_iter().map(|obstacle| (copy.key.clone(), obstacle)));
+            }
+        }
+    }
+
+    fn has_all_strict_records(&self) -> bool {
+        self.cluster.store.rebuilding_count() == 0 && self.cluster.store.closed_partitions().is_empty()
+    }
+}
+
+fn members_of(ring: &Ring) -> impl Iterator<Item = NodeId> {
+    ring.members().into_keys().filter(|member| !ring.is_dead(*member)).collect::<Vec<_>>().into_iter()
+}
+
+/// Whether the nodes are a majority of each partition in each layout, with the replicas of a table or else the default.
+fn has_majorities(ring: &Ring, table: Option<&BucketName>, nodes: &BTreeSet<NodeId>) -> bool {
+    ring.written().all(|layout| {
+        let replicas = table.map_or(layout.replicas(), |table| layout.replicas_of(table));
+        Coverage::of_ring(layout, replicas).has_majority(nodes)
+    })
+}
