@@ -27,7 +27,7 @@ pub struct RegionsReport {
     /// The links, by name.
     pub links: Vec<LinkSummary>,
     /// What the patterns match and the links do not copy, for people: tables, strict buckets, locks, and the definitions
-    /// of indexes. Each node names at most 20 of each kind for a pattern.
+    /// of indexes. Each node names at most 50.
     pub left_out: Vec<String>,
     /// The members that did not answer. They may hold further unshipped writes.
     pub silent: Vec<SilentNode>,

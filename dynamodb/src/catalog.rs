@@ -172,9 +172,13 @@ impl Entry {
         BucketIndexes { revision: self.index_revision, definitions }
     }
 
+    pub fn has_applied(&self, id: ChangeId) -> bool {
+        self.changes.contains(&id)
+    }
+
     /// Does nothing if an earlier attempt has made the change. A deletion only marks the table.
     pub fn apply(&mut self, name: &BucketName, change: &TableChange, id: ChangeId) -> Result<()> {
-        if self.changes.contains(&id) {
+        if self.has_applied(id) {
             return Ok(());
         }
         match (change, self.live_table()) {

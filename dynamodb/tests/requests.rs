@@ -238,7 +238,7 @@ fn only_the_attempts_of_one_call_by_one_user_share_a_request_id() {
     let id_of = |user: &str, id: &str, item: &str, is_retry| {
         let body = json!({ "TransactItems": [{ "Put": { "TableName": "pets", "Item": key(item) } }] }).to_string();
         let transaction = writes(WriteOperation::TransactWriteItems, &body).transaction().unwrap();
-        let identity = CallIdentity { user: Some(user), invocation: Some(Invocation { id, is_retry: Some(is_retry) }) };
+        let identity = CallIdentity { user: Some(user), invocation: Some(Invocation::numbered(id, is_retry)) };
         identity.apply_to_transaction(transaction, None, 0).1.unwrap()
     };
     let first = id_of("shop", "1", "a", false);

@@ -363,11 +363,11 @@ mod tests {
         assert_eq!(Features::OTHER_THAN_TYPES.0 & BucketType::FEATURES, 0);
     }
 
-    /// No node checks the features of its peers after the hello. So a new bit needs code that refuses its feature until
-    /// all members, and the gateways of linked regions, announce the bit.
+    /// A new bit needs code that waits until all members have it. List the bit here once that code exists.
     #[test]
-    fn every_accepted_peer_has_all_features() {
-        assert_eq!(Features::ALL, compat::releases::PEER_FEATURES);
+    fn every_accepted_peer_has_all_features_that_nodes_use_without_a_check() {
+        let checked = Features::TABLE_FENCE.0 | Features::REQUEST_MEMORY.0;
+        assert_eq!(Features(Features::ALL.0 & !checked), compat::releases::PEER_FEATURES);
     }
 
     fn identity() -> NodeIdentity {

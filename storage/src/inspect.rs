@@ -12,6 +12,7 @@ use starling_core::name::ObjectKey;
 use starling_core::replica::Record;
 use starling_core::ring::{Epoch as LogEpoch, LogEntry};
 use starling_core::strict::Involvement;
+use starling_core::table_fence::TableCopy;
 use starling_core::token::{Partition, PartitionCount};
 use starling_core::tombstone_gc::GcPromise;
 
@@ -243,6 +244,14 @@ pub fn log_entry(key: &[u8], value: &[u8]) -> Result<Option<LogEntry>, InspectEr
 /// [`InspectError::Engine`] if it cannot be read.
 pub fn gc_promise(key: &[u8], value: &[u8]) -> Result<Option<GcPromise>, InspectError> {
     Ok(meta::decode_gc_promise(key, value)?)
+}
+
+/// Decodes an entry of [`Space::Meta`] that is the copy of a table's entry; none for other entries.
+///
+/// # Errors
+/// [`InspectError::Engine`] if it cannot be read.
+pub fn table_copy(key: &[u8], value: &[u8]) -> Result<Option<TableCopy>, InspectError> {
+    Ok(meta::decode_table(key, value)?.map(|(_, copy)| copy))
 }
 
 /// The partition whose rebuild ends with a change of [`Space::Meta`]; none for other changes.

@@ -450,6 +450,10 @@ pub(crate) fn read_catalog(engine: &dyn Engine) -> Result<Catalog, EngineError> 
     Ok(catalog)
 }
 
+pub(crate) fn decode_table(key: &[u8], value: &[u8]) -> Result<Option<(BucketName, TableCopy)>, EngineError> {
+    key.starts_with(TABLE).then(|| decode(value)).transpose()
+}
+
 pub(crate) fn write_table(batch: &mut Batch, name: &BucketName, copy: Option<&TableCopy>) {
     batch.require(StoreFormat::WITH_TABLE_FENCE);
     let key = [TABLE, name.as_str().as_bytes()].concat();

@@ -330,7 +330,8 @@ fn the_state_of_the_node() {
     assert_eq!(meta(&*engine, b"retired"), "01066120636f7079");
     let keys = engine.scan(Space::Meta, b"", None, 99).unwrap();
     assert_eq!(meta(&*engine, b"trees"), "01");
-    assert_eq!(keys.len(), 9, "there is nothing else, apart from the two entries of the directory's watermark");
+    assert!(meta(&*engine, b"requests/\0\0\0\0").starts_with("0101"), "the format and the run");
+    assert_eq!(keys.len(), 10, "there is nothing else, apart from the two entries of the directory's watermark");
 }
 
 #[test]
@@ -483,10 +484,10 @@ fn a_newer_meta_value_keeps_an_older_build_from_starting() {
     for name in names {
         let before = engine.get(Space::Meta, name).unwrap();
         let mut newer = Batch::default();
-        newer.put(Space::Meta, name, vec![5, 0]);
+        newer.put(Space::Meta, name, vec![6, 0]);
         engine.commit(newer).unwrap();
         let refused = start().err().unwrap().to_string();
-        assert!(refused.contains("format 5, newer than this build"), "{refused}");
+        assert!(refused.contains("format 6, newer than this build"), "{refused}");
 
         let mut restored = Batch::default();
         match before {

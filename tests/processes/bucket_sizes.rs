@@ -46,7 +46,8 @@ async fn each_key_counts_once_while_any_of_its_primaries_is_up() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_without_a_readable_definition_hides_no_other_bucket() {
-    let mut cluster = Cluster::start(3).await;
+    // With this setting, nodes keep no copies of the definitions.
+    let mut cluster = Cluster::start_with_flags(3, &["--allow-downgrade", "on"]).await;
     let client = cluster.patient_client().await;
     fill(&client.bucket("carts").unwrap(), 0..300).await;
     create_table(&client, "orders", &[("id", "N")]).await;

@@ -15,8 +15,14 @@ const TOKEN_LIFETIME: Duration = Duration::from_secs(600);
 #[derive(Clone, Copy)]
 pub struct Invocation<'a> {
     pub id: &'a str,
-    /// None if the SDK does not say.
-    pub is_retry: Option<bool>,
+    /// [`Attempt::First`], [`Attempt::UndatedRetry`], or [`Attempt::Unnumbered`] if the SDK does not say.
+    pub attempt: Attempt,
+}
+
+impl<'a> Invocation<'a> {
+    pub fn numbered(id: &'a str, is_retry: bool) -> Invocation<'a> {
+        Invocation { id, attempt: if is_retry { Attempt::UndatedRetry } else { Attempt::First } }
+    }
 }
 
 /// The user and the invocation id that identify a call.
@@ -34,11 +40,7 @@ impl CallIdentity<'_> {
         Write {
             request: RequestId::undated(self.hash(invocation.id, write.change.digest())),
             date: write.date.before(waited),
-            attempt: match invocation.is_retry {
-                Some(false) => Attempt::First,
-                Some(true) => Attempt::UndatedRetry,
-                None => Attempt::Unnumbered,
-            },
+            attempt: invocation.attempt,
             ..write
         }
     }
@@ -46,7 +48,7 @@ impl CallIdentity<'_> {
     /// How the home has to treat the call. Each call normally has a home of its own, so a call that may be a retry loses
     /// nothing by counting as one.
     pub fn attempt_of_transaction(self) -> Attempt {
-        let may_be_retry = self.invocation.is_some_and(|invocation| invocation.is_retry != Some(false));
+        let may_be_retry = self.invocation.is_some_and(|invocation| invocation.attempt != Attempt::First);
         if may_be_retry { Attempt::UndatedRetry } else { Attempt::First }
     }
 

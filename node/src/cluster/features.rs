@@ -24,6 +24,11 @@ impl Cluster {
         self.common_features().is_some_and(|common| common.include(features))
     }
 
+    /// Whether a node with these features would serve the items of deleted tables.
+    pub(crate) fn would_miss_fence(&self, features: Features) -> bool {
+        !features.include(Features::TABLE_FENCE) && self.store.catalog().table_names() > 0
+    }
+
     /// Records the common features, and expires the hashes of requests, until the node stops.
     pub async fn follow_features(self: Arc<Self>) {
         loop {

@@ -139,16 +139,18 @@ async fn serve_http2(session: &Session, stream: &mut WatchedStream) {
     let tasks = &session.api.node.cluster.tasks;
     let go_away = if tasks.unready.is_cancelled() { CancellationToken::new() } else { tasks.unready.child_token() };
     let service = service_fn(|request: Request<Incoming>| {
-        // After a timeout, an SDK closes an HTTP/1.1 connection, but keeps an HTTP/2 connection to a frozen node. DynamoDB
-        // speaks only HTTP/1.1, so every SDK can use it.
-        if session.may_speak_http1 && dynamodb::is_requested(&request) {
-            session.api.transport.prefer_http1();
-            go_away.cancel();
-        }
+        let is_from_sdk = session.may_speak_http1 && dynamodb::is_requested(&request);
         let request = request.map(|body| Body::new(LingeringBody::new(body, LINGER)));
         let go_away = go_away.clone();
+        let api = Arc::clone(&session.api);
         answer(session.clone(), Activity::begin_request(&activity), request).map_ok(move |mut response| {
-            if response.headers_mut().remove(CONNECTION).is_some() && response.status().is_server_error() {
+            // After a timeout, an SDK closes an HTTP/1.1 connection, but keeps an HTTP/2 connection to a frozen node.
+            // DynamoDB speaks only HTTP/1.1, so every SDK can use it. A refusal comes from any stranger, and changes nothing.
+            let is_refusal = response.headers_mut().remove(CONNECTION).is_some();
+            if is_from_sdk && !is_refusal && response.status() != StatusCode::UNAUTHORIZED {
+                api.transport.prefer_http1();
+                go_away.cancel();
+            } else if is_refusal && response.status().is_server_error() {
                 go_away.cancel();
             }
             response

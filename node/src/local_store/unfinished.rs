@@ -15,21 +15,25 @@ pub struct Unfinished {
     pub ballot: Ballot,
     /// Empty if the work has ended since the index was read.
     pub obstacles: Vec<Obstacle>,
+    /// The record is damaged, so its obstacles are unknown.
+    pub is_unreadable: bool,
 }
 
 impl LocalStore {
     /// The next keys in storage order. An empty page marks the end.
     ///
     /// # Errors
-    /// The index cannot be read. A damaged record has no obstacles here, because its repair will replace it.
+    /// The index cannot be read.
     pub(crate) async fn unfinished(&self, after: Option<ObjectKey>) -> Result<Vec<Unfinished>, StoreError> {
         let read = move |store: &Store| {
             let copy = |key: ObjectKey| {
-                let object = store.get(&key).ok().flatten().unwrap_or_default();
+                let object = store.get(&key).ok().map(Option::unwrap_or_default);
+                let obstacles = object.as_ref().and_then(|object| Register::obstacles_of(object).ok());
                 Unfinished {
                     key,
-                    ballot: Ballot::of(&object),
-                    obstacles: Register::obstacles_of(&object).unwrap_or_default(),
+                    ballot: object.as_ref().map(Ballot::of).unwrap_or_default(),
+                    is_unreadable: obstacles.is_none(),
+                    obstacles: obstacles.unwrap_or_default(),
                 }
             };
             Ok(store.unfinished_keys(after.as_ref(), PAGE)?.into_iter().map(copy).collect())

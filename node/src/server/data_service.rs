@@ -450,7 +450,7 @@ impl DataService for Data {
             caller: &self.caller,
             operation,
             body: &asked.body,
-            invocation: Some(Invocation { id: &id, is_retry: Some(asked.is_retry) }),
+            invocation: Some(Invocation::numbered(&id, asked.is_retry)),
             region: REGION,
             address: "",
             trace: Trace::of_call(&context),

@@ -52,10 +52,9 @@ impl Store {
         if is_batch_abandoned || !self.shared.ended_histories.is_empty() {
             return Err(Unclean::LostDots);
         }
-        let saved = self.save_sums();
+        let saved = self.save_sums().and(self.save_requests().map_err(Unclean::from));
         let run = OwnRun { stopped_cleanly: true, clean_since: self.first_trusted_run(), ..self.shared.run };
         self.write_meta(|batch| meta::write_run(batch, &run))?;
-        self.save_requests()?;
         saved
     }
 

@@ -7,7 +7,7 @@ use serde_json::json;
 use starling_client::Client;
 use starling_tests::{Cluster, PATIENT_NODES, Starling, eventually, previous_release, short_or_soak};
 
-use super::{call, count, create_table, delete_table, increment, items, post};
+use super::{body, call, count, create_table, delete_table, increment, items, post};
 
 async fn fill(client: &Client, table: &str, items: u64) {
     let batch = |first: u64| {
@@ -30,7 +30,8 @@ async fn total(cluster: &Cluster, counter: &str) -> u64 {
 async fn wait_purged(cluster: &Cluster) {
     for index in cluster.running() {
         eventually("the records are purged", || async {
-            let records = cluster.verify(index).await;
+            let report = Starling::of(cluster).json(0, &["node", "verify", &format!("n{index}")]);
+            let records = report["nodes"][0]["records"].as_u64().unwrap();
             if records <= 1 { Ok(()) } else { Err(format!("n{index} has {records} records")) }
         })
         .await;
@@ -75,14 +76,14 @@ async fn a_node_that_was_down_during_a_deletion_purges_its_records_and_uses_the_
     create_table(&client, "orders", &[("id", "S")]).await;
     cluster.restart(3).await;
     let scan = post(cluster.http(3), "Scan", &json!({ "TableName": "orders" }), &[]).await.expect(200);
-    assert_eq!(scan.json()["Count"], 0);
+    assert_eq!(body(&scan)["Count"], 0);
     wait_purged(&cluster).await;
     post(cluster.http(3), "UpdateItem", &increment("orders", "a"), &[]).await.expect(200);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_calls_in_a_paused_node_reach_neither_a_deleted_table_nor_its_successor() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_with_relay(3).await;
     let client = cluster.client_reaching(&[1, 2]).await;
     for table in ["debits", "credits"] {
         create_table(&client, table, &[("id", "S")]).await;
@@ -110,7 +111,8 @@ async fn the_calls_in_a_paused_node_reach_neither_a_deleted_table_nor_its_succes
             cluster.resume(3);
             before
         };
-        tokio::join!(post(node, "UpdateItem", &late, &[]), replace).1
+        let deletion = json!({ "TableName": "credits" });
+        tokio::join!(post(node, "UpdateItem", &late, &[]), post(node, "DeleteTable", &deletion, &[]), replace).2
     };
     let (_, before) = tokio::join!(futures::future::join_all(accounts.map(&transfer)), replace);
     assert_eq!(debits().await, before);
@@ -138,11 +140,27 @@ async fn tables_of_the_previous_release_allow_a_downgrade_until_the_setting_is_r
     create_table(&client, "orders", &[("id", "S")]).await;
     restart(&mut cluster, 1, Some(previous_release), &[]).await;
     let scan = post(cluster.http(1), "Scan", &json!({ "TableName": "orders" }), &[]).await.expect(200);
-    assert_eq!(scan.json()["Count"], 0);
+    assert_eq!(body(&scan)["Count"], 0);
     for index in 1..=3 {
         restart(&mut cluster, index, None, &[]).await;
     }
     wait_purged(&cluster).await;
     call(&client, "UpdateItem", increment("orders", "a")).await;
     assert_eq!(count(&client, "orders", "a").await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_of_the_previous_release_cannot_join_a_cluster_with_fenced_tables() {
+    let Some(previous_release) = previous_release() else { return };
+    let mut cluster = Cluster::start_with_spares(1, 2).await;
+    create_table(&cluster.patient_client().await, "orders", &[("id", "S")]).await;
+    cluster.kill(2);
+    cluster.wipe(2);
+    cluster.set_build(Some(previous_release));
+    cluster.launch(2);
+    eventually("the join is refused for the tables", || async {
+        let said = Starling::of_node(&cluster, 1).run(&["cluster", "join", "n2"]).stderr;
+        if said.contains("upgrade it") { Ok(()) } else { Err(said) }
+    })
+    .await;
 }

@@ -59,6 +59,10 @@ pub async fn post(node: Http, operation: &str, request: &Value, sdk: &[(&str, &s
     node.send("POST", "/", &[&[("X-Amz-Target", target.as_str())], sdk].concat(), request.to_string()).await
 }
 
+pub fn body(reply: &Reply) -> Value {
+    serde_json::from_slice(&reply.body).unwrap()
+}
+
 /// The parameters that name an item of a table whose key is the text `id`.
 pub fn item(table: &str, id: &str) -> Value {
     json!({ "TableName": table, "Key": { "id": { "S": id } } })

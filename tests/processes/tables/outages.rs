@@ -6,7 +6,7 @@ use starling_client::Client;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_tests::{Cluster, PATIENT_NODES, Starling, eventually, list, text};
 
-use super::{call, create_table, increment, item, items, post};
+use super::{body, call, create_table, increment, item, items, post};
 
 fn catalog_primaries(cluster: &Cluster, client: &Client) -> Vec<usize> {
     let entry = ObjectKey::new(BucketName::table_catalog(), "tables/orders").unwrap();
@@ -28,7 +28,7 @@ fn items_without(cluster: &Cluster, down: &[usize], wanted: usize) -> Vec<String
 
 #[tokio::test(flavor = "multi_thread")]
 async fn items_need_neither_a_majority_of_the_catalog_nor_the_homes_of_new_transactions() {
-    let flags = ["--request-timeout", "1s"];
+    let flags = ["--request-timeout", "2s", "--replica-timeout", "1s"];
     let mut cluster = Cluster::builder(5).partitions(32).flags(&flags).start().await;
     let client = cluster.patient_client().await;
     create_table(&client, "orders", &[("id", "S")]).await;
@@ -37,7 +37,7 @@ async fn items_need_neither_a_majority_of_the_catalog_nor_the_homes_of_new_trans
     primaries[..2].iter().for_each(|index| cluster.pause(*index));
     let node = cluster.http(primaries[2]);
     let transact = async |id: &String| {
-        for call in 0..3 {
+        for call in 0..2 {
             let request = json!({ "TransactItems": [{ "Update": increment("orders", id) }] });
             post(node, "TransactWriteItems", &request, &[("amz-sdk-invocation-id", &format!("{id} {call}"))]).await;
         }
@@ -69,7 +69,7 @@ async fn tables_survive_the_loss_of_all_primaries_of_the_catalog() {
     starling.json(0, &["cluster", "force-remove", &names[0], &names[1], &names[2], "--cluster", &id(), "--wait"]);
     starling.json(0, &["cluster", "reopen-strict", "--cluster", &id()]);
 
-    let client = cluster.client_reaching(&cluster.running()).await;
+    let client = cluster.patient_client().await;
     assert_eq!(call(&client, "ListTables", json!({})).await["TableNames"], json!(["orders"]));
     assert!(!items(&client, "orders").await.is_empty());
     let tag =
@@ -116,7 +116,7 @@ async fn the_node_with_room_serves_reads_and_deletes_after_two_full_disks_have_r
     for id in ids {
         assert!(post(cluster.http(3), "UpdateItem", &increment("orders", id), &[]).await.status >= 500);
         let found = post(cluster.http(3), "GetItem", &item("orders", id), &[]).await.expect(200);
-        assert_eq!(found.json()["Item"]["n"]["N"], "1");
+        assert_eq!(body(&found)["Item"]["n"]["N"], "1");
         assert!(post(cluster.http(3), "UpdateItem", &increment("orders", id), &[]).await.status >= 500);
         post(cluster.http(3), "DeleteItem", &item("orders", id), &[]).await.expect(200);
     }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use starling_client::Client;
 use starling_tests::Cluster;
 
-use super::{call, count, create_table, increment, item, post};
+use super::{body, call, count, create_table, increment, item, post};
 
 const ID: &str = "amz-sdk-invocation-id";
 const FIRST: (&str, &str) = ("amz-sdk-request", "attempt=1; max=3");
@@ -88,13 +88,13 @@ async fn a_cancelled_transaction_stays_cancelled_however_often_its_token_is_used
 #[tokio::test(flavor = "multi_thread")]
 async fn responses_name_the_scheme_of_the_endpoint_and_the_table_as_the_request_did() {
     let (cluster, _) = with_table(1).await;
-    let endpoints = post(cluster.http(1), "DescribeEndpoints", &json!({}), &[]).await.expect(200).json();
+    let endpoints = body(&post(cluster.http(1), "DescribeEndpoints", &json!({}), &[]).await.expect(200));
     assert!(starling_tests::text(&endpoints["Endpoints"][0]["Address"]).starts_with("http://127."), "{endpoints}");
     let arn = "arn:aws:dynamodb:us-east-1:000000000000:table/jobs";
     let mut get = item(arn, "a");
     get["ReturnConsumedCapacity"] = json!("TOTAL");
     assert_eq!(
-        post(cluster.http(1), "GetItem", &get, &[]).await.expect(200).json()["ConsumedCapacity"]["TableName"],
+        body(&post(cluster.http(1), "GetItem", &get, &[]).await.expect(200))["ConsumedCapacity"]["TableName"],
         arn
     );
 }

@@ -106,6 +106,8 @@ pub struct Witness {
     originals: BTreeMap<usize, MemoryDisk>,
     /// The last copy of each key that a node has dropped after all primaries had confirmed it.
     confirmed_drops: BTreeMap<(usize, ObjectKey), Clock>,
+    /// The key prefixes of the tables that some node has stored as purged.
+    purged_tables: BTreeSet<Bytes>,
     /// When each node last removed a record or lost its disk.
     last_removals: BTreeMap<usize, SimTime>,
     last_disk_loss: Option<SimTime>,
@@ -181,6 +183,7 @@ impl Witness {
             disks: identities.iter().map(|identity| DiskMirror::new(identity.directory)).collect(),
             originals: BTreeMap::new(),
             confirmed_drops: BTreeMap::new(),
+            purged_tables: BTreeSet::new(),
             last_removals: BTreeMap::new(),
             last_disk_loss: None,
             node_indexes: identities.iter().enumerate().map(|(index, identity)| (identity.node, index)).collect(),
@@ -378,6 +381,7 @@ impl Witness {
             }
         }
         self.note_gc_promises(host, batch);
+        self.note_purged_tables(batch);
         let changed = self.disks[host.0].apply(batch);
         self.check_trees(host, &changed);
         for key in changed {
@@ -397,6 +401,8 @@ impl Witness {
 
     fn check_change(&mut self, host: HostId, key: &ObjectKey, before: Option<&HeldRecord>, after: Option<&HeldRecord>) {
         match (before, after) {
+            // Replicas drop these records on their own, and confirm hints without storing them.
+            _ if self.is_purged(key) => self.last_removals.extend(before.map(|_| (host.0, time::now()))),
             (Some(before), Some(after)) if !self.was_replaced(host, key, before, after) => {
                 self.check_record(host, key, Some(before), after);
             }

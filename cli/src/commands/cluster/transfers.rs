@@ -11,7 +11,7 @@ use crate::output::{Failure, Out};
 const EXAMPLES: &str = "\
 Examples:
   starling cluster transfers
-  starling cluster transfers --watch       until the ring change or rebuild is over
+  starling cluster transfers --watch       until the change or rebuild ends
   starling cluster transfers -o json | jq '.nodes[] | {node, held, copying}'";
 
 /// Show the data that moves after a change of the ring, how fast, and what the change waits for

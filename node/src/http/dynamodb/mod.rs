@@ -14,6 +14,7 @@ use hyper::header::{AUTHORIZATION, AsHeaderName, CONTENT_ENCODING, CONTENT_TYPE,
 use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
 use hyper::{HeaderMap, Method, Request};
+use starling_core::strict::Attempt;
 use starling_dynamodb::request::Invocation;
 use starling_dynamodb::signature::{self, Header};
 use starling_dynamodb::{Error, ErrorKind, Operation};
@@ -136,11 +137,13 @@ fn invocation_of(headers: &HeaderMap) -> Option<Invocation<'_>> {
         either(["amz-sdk-invocation-id", "aws-sdk-invocation-id"]).filter(|id| id.len() <= MAX_INVOCATION_ID_BYTES)?;
     let attempt = header(headers, "amz-sdk-request").split(';').find_map(|part| part.trim().strip_prefix("attempt="));
     let is_retry = match attempt {
-        Some("1") if header(headers, USER_AGENT).starts_with("aws-sdk-ruby") => None,
+        Some("0" | "1") if header(headers, USER_AGENT).starts_with("aws-sdk-ruby") => None,
         Some(attempt) => Some(attempt != "0" && attempt != "1"),
         None => either(["amz-sdk-retry", "aws-sdk-retry"]).map(|retries| retries.split('/').next() != Some("0")),
     };
-    Some(Invocation { id, is_retry })
+    Some(
+        is_retry.map_or(Invocation { id, attempt: Attempt::Unnumbered }, |is_retry| Invocation::numbered(id, is_retry)),
+    )
 }
 
 /// SDKs put `https://` before an endpoint that has no scheme. A proxy that terminates TLS says so in a header.
@@ -180,21 +183,26 @@ mod tests {
             headers.insert(name, value_of(value.to_owned()));
             assert!(invocation_of(&headers).is_none());
             headers.insert("amz-sdk-invocation-id", value_of("a".to_owned()));
-            assert_eq!(invocation_of(&headers).unwrap().is_retry, Some(is_retry), "{value}");
+            assert_eq!(
+                invocation_of(&headers).unwrap().attempt,
+                Invocation::numbered("a", is_retry).attempt,
+                "{value}"
+            );
         }
     }
 
     #[test]
     fn the_attempts_of_php_and_ruby_have_an_id_even_without_a_reliable_number() {
-        let is_retry = |pairs: &[(&'static str, &str)]| {
+        let attempt = |pairs: &[(&'static str, &str)]| {
             let headers =
                 pairs.iter().map(|(name, value)| (HeaderName::from_static(name), value_of((*value).to_owned())));
-            invocation_of(&headers.collect()).map(|invocation| invocation.is_retry)
+            invocation_of(&headers.collect()).map(|invocation| invocation.attempt)
         };
-        assert_eq!(is_retry(&[("aws-sdk-invocation-id", "a"), ("aws-sdk-retry", "1/50")]), Some(Some(true)));
+        assert_eq!(attempt(&[("aws-sdk-invocation-id", "a"), ("aws-sdk-retry", "1/50")]), Some(Attempt::UndatedRetry));
         let [id, ruby] = [("amz-sdk-invocation-id", "a"), ("user-agent", "aws-sdk-ruby3/3.200.0")];
-        assert_eq!(is_retry(&[id, ruby]), Some(None));
-        assert_eq!(is_retry(&[id, ruby, ("amz-sdk-request", "attempt=1; max=3")]), Some(None));
-        assert_eq!(is_retry(&[id, ruby, ("amz-sdk-request", "attempt=2; max=3")]), Some(Some(true)));
+        assert_eq!(attempt(&[id, ruby, ("amz-sdk-request", "attempt=0; max=3")]), Some(Attempt::Unnumbered));
+        assert_eq!(attempt(&[id, ruby]), Some(Attempt::Unnumbered));
+        assert_eq!(attempt(&[id, ruby, ("amz-sdk-request", "attempt=1; max=3")]), Some(Attempt::Unnumbered));
+        assert_eq!(attempt(&[id, ruby, ("amz-sdk-request", "attempt=2; max=3")]), Some(Attempt::UndatedRetry));
     }
 }

@@ -194,7 +194,12 @@ impl Coordinator {
     /// The error for a read that will not be repeated. If this node has left the cluster during the read, the error says
     /// so. A client gives up after two missed quorums, but skips any number of nodes that do not serve.
     fn error_of_read(&self, error: RequestError) -> RequestError {
-        let has_missed_quorum = matches!(error, RequestError::ReadQuorumNotMet { .. } | RequestError::Incomplete(_));
+        let has_missed_quorum = matches!(
+            error,
+            RequestError::ReadQuorumNotMet { .. }
+                | RequestError::Incomplete(_)
+                | RequestError::Refused(Refusal::OtherLayout)
+        );
         match self.cluster.serving_ring() {
             Err(not_serving) if has_missed_quorum => not_serving.into(),
             Ok(_) | Err(_) => error,

@@ -13,6 +13,7 @@ use starling_core::name::{BucketName, ObjectKey};
 use starling_core::paging::Coverage;
 use starling_core::report::{Failure, Refusal};
 use starling_core::ring::{Epoch, Ring};
+use starling_core::strict::Poll;
 use starling_core::table_fence::{BARRIER_WAIT, Fence, TableCopy};
 use starling_core::transaction::{Call, Obstacle, Step};
 use starling_dynamodb::catalog::Entry;
@@ -54,7 +55,7 @@ impl Coordinator {
                 |(_, answer): &(_, &Result<LearnedTable, _>)| answer.as_ref().is_ok_and(|it| it.counts_for_barrier);
             answers.iter().filter(counts).map(|(member, _)| *member).collect::<BTreeSet<_>>()
         };
-        let is_enough = |answers: &Answers| has_majorities(&request.ring, Some(name), &counted(answers));
+        let is_enough = |answers: &Answers| has_majorities(&request.ring, name, &counted(answers));
         let members: Vec<NodeId> = members_of(&request.ring).collect();
         let answers = self.tell_members(request, members.clone(), name, copy, is_enough).await;
         let counted = counted(&answers);
@@ -69,6 +70,18 @@ impl Coordinator {
             tokio::time::sleep_until(silence_ends.into()).await;
         }
         Ok(())
+    }
+
+    /// Whether a majority of an item's primaries refuses the item, although the barrier of its table may be stuck.
+    pub(super) async fn is_closed_at_majority(self: &Arc<Self>, request: &Request, key: &ObjectKey) -> bool {
+        let Some(copy) = self.cluster.store.catalog().table(key.bucket()).cloned() else { return false };
+        let primaries = request.ring.primaries(key);
+        let is_enough = |answers: &Answers| {
+            let mut stored = Poll::of_round(&primaries);
+            answers.iter().filter(|(_, answer)| answer.is_ok()).for_each(|(member, _)| stored.note(*member, Ok(())));
+            stored.is_won()
+        };
+        is_enough(&self.tell_members(request, primaries.all(), key.bucket(), &copy, is_enough).await)
     }
 
     /// The purged tables of an entry of which no member has a record left.
@@ -104,10 +117,9 @@ impl Coordinator {
                 let link = self.cluster.links.get(member, Class::Peer)?;
                 link.has_no_item_commits(request.ring.epoch(), self.cluster.config.replica_timeout).await
             };
-            answer.ok()?.then_some(member)
+            answer.ok()
         };
-        let clear = join_all(members_of(&request.ring).map(ask)).await.into_iter().flatten().collect();
-        has_majorities(&request.ring, None, &clear)
+        join_all(members_of(&request.ring).map(ask)).await.into_iter().all(|answer| answer == Some(true))
     }
 
     /// This node's part of [`Coordinator::are_item_commits_closed`].
@@ -225,6 +237,9 @@ impl Coordinator {
             let Some(last) = page.last() else { return Ok(found) };
             after = Some(last.key.clone());
             for copy in page.into_iter().filter(|copy| is_wanted(&copy.key)) {
+                if copy.is_unreadable {
+                    return Err(Failure::Refused(Refusal::Damaged));
+                }
                 found.extend(copy.obstacles.into_iter().map(|obstacle| (copy.key.clone(), obstacle)));
             }
         }
@@ -239,10 +254,7 @@ fn members_of(ring: &Ring) -> impl Iterator<Item = NodeId> {
     ring.members().into_keys().filter(|member| !ring.is_dead(*member)).collect::<Vec<_>>().into_iter()
 }
 
-/// Whether the nodes are a majority of each partition in each layout, with the replicas of a table or else the default.
-fn has_majorities(ring: &Ring, table: Option<&BucketName>, nodes: &BTreeSet<NodeId>) -> bool {
-    ring.written().all(|layout| {
-        let replicas = table.map_or(layout.replicas(), |table| layout.replicas_of(table));
-        Coverage::of_ring(layout, replicas).has_majority(nodes)
-    })
+/// Whether the nodes are a majority of the table's primaries in each partition of each layout.
+fn has_majorities(ring: &Ring, table: &BucketName, nodes: &BTreeSet<NodeId>) -> bool {
+    ring.written().all(|layout| Coverage::of_ring(layout, layout.replicas_of(table)).has_majority(nodes))
 }

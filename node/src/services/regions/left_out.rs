@@ -7,31 +7,45 @@ use starling_core::name::{BucketName, BucketType};
 use starling_core::ring::Ring;
 use starling_storage::{Store, StoreError};
 
-/// The most buckets that a node names for each pattern and type, and the most tables and indexes.
-const MAX_NAMED: usize = 20;
+/// The most things that a node names.
+const MAX_NAMED: usize = 50;
 
 /// Describes these things, as far as this node knows of them. Blocks on the disk.
 pub(super) fn left_out(store: &Store, ring: &Ring) -> Result<Vec<String>, StoreError> {
-    let (patterns, catalog) = (&ring.mesh().buckets, store.catalog());
-    let is_matched = |bucket: &BucketName| !bucket.is_internal() && patterns.0.iter().any(|it| it.matches(bucket));
-    let tables = catalog.tables_after(None).filter(|(name, copy)| copy.live.is_some() && is_matched(name));
-    let mut buckets: BTreeSet<BucketName> = tables.map(|(name, _)| name.clone()).take(MAX_NAMED).collect();
-    for pattern in &patterns.0 {
-        let text = pattern.to_string();
-        for bucket_type in BucketType::ALL.iter().filter(|of| !of.properties().is_linked) {
-            let mut found = BTreeSet::new();
-            for partition in ring.read().partitions().all() {
-                found.extend(store.buckets_named(partition, *bucket_type, text.trim_end_matches('*'), MAX_NAMED)?);
-            }
-            // The catalog knows better whether a table still exists.
-            let unknown = found.into_iter().filter(|bucket| is_matched(bucket) && catalog.table(bucket).is_none());
-            buckets.extend(unknown.take(MAX_NAMED));
-        }
-    }
-    let indexes = catalog.definitions().filter(|(bucket, _)| patterns.include(bucket)).take(MAX_NAMED);
+    let patterns = &ring.mesh().buckets;
+    let catalog = store.catalog();
+    let mut buckets = stored_buckets(store, ring)?;
+    // The catalog knows better whether a table exists.
+    buckets.retain(|bucket| catalog.table(bucket).is_none());
+    buckets.extend(catalog.tables_after(None).filter(|(_, copy)| copy.live.is_some()).map(|(name, _)| name.clone()));
+    buckets.retain(|bucket| !bucket.is_internal() && patterns.0.iter().any(|pattern| pattern.matches(bucket)));
+    let indexes = catalog.definitions().filter(|(bucket, _)| patterns.include(bucket));
     let indexes =
         indexes.map(|(bucket, index)| format!("the definition of the index {} of {}", index.name, bucket.label()));
-    Ok(buckets.iter().map(describe).chain(indexes).collect())
+    let mut named: Vec<String> = buckets.iter().map(describe).chain(indexes).take(MAX_NAMED + 1).collect();
+    if let Some(last) = named.get_mut(MAX_NAMED) {
+        "yet more buckets or indexes".clone_into(last);
+    }
+    Ok(named)
+}
+
+/// The first buckets of each type that no link copies, among those that begin like a pattern.
+fn stored_buckets(store: &Store, ring: &Ring) -> Result<BTreeSet<BucketName>, StoreError> {
+    let mut found = BTreeSet::new();
+    for pattern in ring.mesh().buckets.0.iter().map(ToString::to_string) {
+        for bucket_type in BucketType::ALL.iter().filter(|of| !of.properties().is_linked) {
+            for partition in ring.read().partitions().all() {
+                // The internal buckets may be among these.
+                found.extend(store.buckets_named(
+                    partition,
+                    *bucket_type,
+                    pattern.trim_end_matches('*'),
+                    2 * MAX_NAMED,
+                )?);
+            }
+        }
+    }
+    Ok(found)
 }
 
 fn describe(bucket: &BucketName) -> String {

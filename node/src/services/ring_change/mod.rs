@@ -22,6 +22,7 @@ use starling_core::transition::Waiting;
 use starling_gossip::Peer;
 use starling_proto::call_within;
 use starling_proto::control::{Committed, ControlError, Plan, Transition, call};
+use starling_proto::hello::Features;
 use tokio::sync::Mutex as AsyncMutex;
 
 use crate::cluster::Cluster;
@@ -207,6 +208,12 @@ impl RingChanges {
         // A node that already belongs to a cluster is asked too, because its refusal explains the problem.
         let any = || view.by_name(name).map(|peer| peer.announcement.address.as_str());
         let Some(address) = only_address(name, &new.collect())?.or_else(any) else { return Ok(None) };
+        let lacks_fence = |peer: &Peer| self.cluster.would_miss_fence(Features(peer.announcement.features));
+        if view.live().filter(is_new).any(lacks_fence) {
+            return Err(invalid(format!(
+                "{name} cannot serve this cluster's tables: upgrade it, and leave `allow_downgrade` off"
+            )));
+        }
         let control = self.cluster.control_of_named(name, address).await;
         let control = control.map_err(|error| ControlError::Invalid(format!("{name}: {error}")))?;
         let candidate = control.ask(call_within(CALL_TIMEOUT), &call::candidate(ring.cluster())).await;

@@ -97,7 +97,8 @@ impl Tables {
     }
 
     async fn forget_obsolete_copies(&self) {
-        let (catalog, time) = (self.cluster.store.catalog(), self.cluster.expiry_time());
+        let catalog = self.cluster.store.catalog();
+        let time = self.cluster.expiry_time();
         lock(&self.coordinator.decoded_tables).forget_deleted(&catalog);
         if time.is_confirmed()
             && catalog.tables_after(None).any(|(_, copy)| copy.is_obsolete(time.now))
@@ -138,6 +139,11 @@ impl Tables {
         }
         if entry.table.is_none() && due.len() == entry.deleted.len() {
             self.clear_settings(name).await?;
+        }
+        if !entry.is_copied() && !converts {
+            let reason =
+                "a deleted table keeps its space until all members are up, upgraded, and without `allow_downgrade`";
+            return Err(Error::new(ErrorKind::ServiceUnavailable, reason));
         }
         self.once(|request| self.lift_fences(request, name, entry, due)).await
     }

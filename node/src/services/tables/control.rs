@@ -1,5 +1,7 @@
 //! Creates, describes, changes, lists and deletes tables.
 
+use std::time::Instant;
+
 use starling_core::access::Need;
 use starling_core::codec;
 use starling_core::index::IndexId;
@@ -10,7 +12,7 @@ use starling_dynamodb::{ControlOperation, Error, ErrorKind, Result};
 use starling_proto::data::RequestError;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::patience::Patience;
+use super::patience::{Patience, translate};
 use super::{TableCall, Tables};
 use crate::services::coordinator::Request;
 use crate::support::security::{Caller, Security};
@@ -60,7 +62,7 @@ impl Tables {
         id: ChangeId,
         time: &Patience,
     ) -> Result<Vec<u8>> {
-        let entry = time.retry(|request| self.decide_change(request, name, change, id)).await??;
+        let entry = time.retry(|request| self.decide_change(request, name, change, id, time.began)).await??;
         time.retry(|request| self.spread_change(request, name, &entry)).await.map_err(|error| {
             Error::new(ErrorKind::InternalServerError, format!("The change is stored, and will finish later: {error}"))
         })?;
@@ -76,9 +78,16 @@ impl Tables {
         name: &BucketName,
         change: &TableChange,
         id: ChangeId,
+        began: Instant,
     ) -> Result<Result<Entry>, RequestError> {
         self.coordinator.finish_table_deletion(&request, name).await?;
-        self.coordinator.try_change_table_entry(&request, name, |entry| entry.apply(name, change, id)).await
+        let apply = |entry: &mut Entry| {
+            if let Some(table) = entry.live_table().filter(|_| !entry.has_applied(id)) {
+                self.coordinator.check_write_is_for(table, began).map_err(translate)?;
+            }
+            entry.apply(name, change, id)
+        };
+        self.coordinator.try_change_table_entry(&request, name, apply).await
     }
 
     async fn spread_change(&self, request: Request, name: &BucketName, entry: &Entry) -> Result<(), RequestError> {

@@ -34,7 +34,8 @@ impl Transactions {
     ) -> Result<TransactOutcome, RequestError> {
         let id = asked.request_id;
         let sent_as = if asked.first_attempt || id.date().is_none() { Attempt::First } else { Attempt::Retry };
-        let (is_named, dated) = (asked.name.is_some(), self.check_date(&asked));
+        let is_named = asked.name.is_some();
+        let dated = self.check_date(&asked);
         let transaction = self.validate(&request, asked)?;
         let Err(misdated) = dated else { return self.run(request, transaction, id, sent_as).await };
         // A name has its verdict whatever the date of the request is.

@@ -112,7 +112,7 @@ impl Transactions {
         Some(age)
     }
 
-    async fn finish(&self, Unfinished { key, ballot, obstacles }: &Unfinished) -> Result<(), RequestError> {
+    async fn finish(&self, Unfinished { key, ballot, obstacles, .. }: &Unfinished) -> Result<(), RequestError> {
         let request =
             self.coordinator.request(Trace::random(), Instant::now() + self.cluster.config.request_timeout)?;
         // This node's copy may hold a commit that is never chosen.

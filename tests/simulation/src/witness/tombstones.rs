@@ -7,6 +7,7 @@ use starling_core::clock::{Clock, Dot};
 use starling_core::name::ObjectKey;
 use starling_core::object::{Object, Sibling};
 use starling_core::ring::{Epoch, Membership};
+use starling_core::table_fence::key_prefix;
 use starling_core::tombstone_gc::{GcPromise, skips_mark};
 use starling_storage::inspect::{self, HeldRecord};
 use starling_storage::{Batch, Space};
@@ -43,6 +44,18 @@ impl Witness {
                 self.unmarked.entry((host.0, key)).or_default().push((object.clock().clone(), round.id.epoch));
             }
         }
+    }
+
+    pub(super) fn note_purged_tables(&mut self, batch: &Batch) {
+        for change in batch.changes().iter().filter(|change| change.space == Space::Meta) {
+            let Some(value) = &change.value else { continue };
+            let copy = inspect::table_copy(&change.key, value).expect("nodes write valid copies");
+            self.purged_tables.extend(copy.into_iter().flat_map(|copy| copy.purged).map(key_prefix));
+        }
+    }
+
+    pub(super) fn is_purged(&self, key: &ObjectKey) -> bool {
+        self.purged_tables.iter().any(|prefix| key.key().starts_with(prefix))
     }
 
     /// The epoch of the GC round that may delete this record, if there is such a round.

@@ -101,10 +101,14 @@ impl Coordinator {
         Call { key, step, may_wait }: Call,
     ) -> BoxFuture<'a, Result<Reply, RequestError>> {
         async move {
-            // The barrier has decided all attempts with an intent in a purged table, and no read there can succeed.
+            // The barrier has decided all attempts with an intent in a purged table. Only a read has its home in a table,
+            // and that read cannot succeed once a majority refuses the home.
             match (&step, self.cluster.store.fence_of(&key)) {
                 (Step::Resolve { .. }, Fence::Purged) => return Ok(Reply::Done),
                 (Step::Abort { .. }, Fence::Purged) => return Ok(Reply::Fate(Some(Fate::Discard))),
+                (Step::Abort { .. }, Fence::Closed) if self.is_closed_at_majority(request, &key).boxed().await => {
+                    return Ok(Reply::Fate(Some(Fate::Discard)));
+                }
                 _ => {}
             }
             let mut route = Route::new(key, Command::Step { step: Box::new(step), may_wait });

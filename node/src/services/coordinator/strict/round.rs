@@ -86,7 +86,8 @@ impl Coordinator {
         if !doubted.is_empty() {
             register.note_recalled(Box::pin(self.recall(request, key, doubted)).await);
         }
-        let (is_overfull, lacks_room) = (register.is_overfull(), !batch.full_disks.is_empty());
+        let is_overfull = register.is_overfull();
+        let lacks_room = !batch.full_disks.is_empty();
         let Ok(results) = batch.apply_or_defer::<Infallible>(&self.proposer.output_budget, |command| {
             let must_wait = is_overfull || (lacks_room && command.needs_room());
             Ok(if must_wait { CommandResult::Deferred } else { apply(&mut register, command, ballot) })
