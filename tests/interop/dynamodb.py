@@ -37,9 +37,12 @@ def open_table(url, name, **options):
     return connect(url, make=boto3.resource, **options).Table(name)
 
 
-def create_table(url, key="p", types=None, *, name=None, retries=False, **settings):
-    """`types` has the types of all key attributes, unless they are just the strings in `key`."""
-    table = open_table(url, name or uuid.uuid4().hex, retries=retries)
+def create_table(url, key="p", types=None, *, name=None, retries=False, client=None, **settings):
+    """`types` has the types of all key attributes, unless they are just the strings in `key`.
+
+    `client` has further options for `connect`.
+    """
+    table = open_table(url, name or uuid.uuid4().hex, retries=retries, **(client or {}))
     table.meta.client.create_table(
         TableName=table.name,
         KeySchema=key_schema(key[0], key[1:]),

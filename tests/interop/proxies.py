@@ -1,6 +1,7 @@
 """Real proxies in front of a cluster, and an MQTT broker."""
 
 import os
+import re
 import shutil
 import socket
 import subprocess
@@ -8,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from cluster import eventually
+from cluster import ROOT, Cluster, eventually
 
 SEARCH_PATH = f"{os.environ['PATH']}:/usr/sbin"
 PROGRAMS = {name: shutil.which(name, path=SEARCH_PATH) for name in ["nginx", "haproxy", "traefik"]}
@@ -50,6 +51,28 @@ def nginx(directory: Path, port: int, http_block: str) -> Iterator[None]:
     (directory / "nginx.conf").write_text(f"{main} http {{ access_log off; {paths}\n{http_block}\n}}")
     with running(directory, port, "nginx", "-p", str(directory), "-c", "nginx.conf", "-e", "stderr"):
         yield
+
+
+@contextmanager
+def dynamodb_balancer(cluster: Cluster, directory: Path, *, keeps_connections: bool = False) -> Iterator[str]:
+    """Runs the HAProxy of docs/guide/dynamodb.md, and yields its URL.
+
+    With `keeps_connections`, HAProxy does not close the connections to a node that fails its health check.
+    """
+    port = free_port()
+    scheme = cluster.urls[0].split("://")[0]
+    guide = (ROOT / "docs" / "guide" / "dynamodb.md").read_text()
+    configuration = re.search(r"^```haproxy\n(.*?)^```$", guide, re.MULTILINE | re.DOTALL)[1]
+    configuration = configuration.replace(" :8000", f" 127.0.0.1:{port}").replace("/etc/starling", str(cluster.certs))
+    if scheme == "http":
+        configuration = re.sub(r".*check-ssl.*\n", "", configuration)
+    if keeps_connections:
+        configuration = configuration.replace(" on-marked-down shutdown-sessions", "")
+    for number, url in enumerate(cluster.urls, 1):
+        configuration = configuration.replace(f"10.0.0.{number}:7480", url.removeprefix(f"{scheme}://"))
+    (directory / "haproxy.cfg").write_text(configuration)
+    with running(directory, port, "haproxy", "-db", "-n", "100", "-f", "haproxy.cfg"):
+        yield f"{scheme}://127.0.0.1:{port}"
 
 
 @contextmanager

@@ -1,16 +1,14 @@
 """boto3 increments one busy item behind the HAProxy of docs/guide/dynamodb.md, while nodes fail or restart."""
 
-import re
 import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 
 import pytest
 
-from cluster import ROOT, Cluster, eventually
+from cluster import Cluster, eventually
 from dynamodb import add, create_table, get, open_table
-from proxies import PROGRAMS, free_port, running
+from proxies import PROGRAMS, dynamodb_balancer
 
 KEY = {"p": "counter"}
 WRITERS = 5
@@ -20,19 +18,6 @@ PAUSE = WRITERS / 50
 EARLIER_WRITES = 600
 
 pytestmark = pytest.mark.skipif(not PROGRAMS["haproxy"], reason="haproxy is not installed")
-
-
-@contextmanager
-def balancer(cluster, directory):
-    port = free_port()
-    guide = (ROOT / "docs" / "guide" / "dynamodb.md").read_text()
-    configuration = re.search(r"^```haproxy\n(.*?)^```$", guide, re.MULTILINE | re.DOTALL)[1]
-    configuration = re.sub(r".*check-ssl.*\n", "", configuration).replace(" :8000", f" 127.0.0.1:{port}")
-    for number, url in enumerate(cluster.urls, 1):
-        configuration = configuration.replace(f"10.0.0.{number}:7480", url.removeprefix("http://"))
-    (directory / "haproxy.cfg").write_text(configuration)
-    with running(directory, port, "haproxy", "-db", "-n", "100", "-f", "haproxy.cfg"):
-        yield f"http://127.0.0.1:{port}"
 
 
 def kill(cluster, settle):
@@ -58,7 +43,7 @@ def restart_in_turn(cluster, settle):
 
 @pytest.mark.parametrize("fault", [kill, pause, restart_in_turn])
 def test_no_increment_fails_and_the_count_is_exact(fault, tmp_path):
-    with Cluster(3) as cluster, balancer(cluster, tmp_path) as url, ThreadPoolExecutor(WRITERS) as pool:
+    with Cluster(3) as cluster, dynamodb_balancer(cluster, tmp_path) as url, ThreadPoolExecutor(WRITERS) as pool:
         table = create_table(cluster.urls[1], retries=True)
         for _ in range(EARLIER_WRITES):
             table.update_item(Key=KEY, **add(1))
