@@ -63,7 +63,7 @@ pub enum Scenario {
     Tables,
     /// Import, export and listing of --records
     Bulk,
-    /// A rebuild and a join with --records, idle and under load
+    /// A rebuild, a join and a replacement with --records, idle and under load
     Rebuild,
     /// The delay and the traffic of a link, and catching up with --records after a cut
     Regions,

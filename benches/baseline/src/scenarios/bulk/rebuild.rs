@@ -1,4 +1,4 @@
-//! A rebuild and a join, each in an idle cluster and under load.
+//! A rebuild, a join and a replacement, each in an idle cluster and under load.
 
 use std::path::Path;
 use std::time::Duration;
@@ -42,9 +42,10 @@ pub async fn measure(args: &RunArgs, data: &Path) -> anyhow::Result<Section> {
         latencies.extend(busy.latencies);
     }
     let text = format!(
-        "A rebuild refills a wiped node with {} records. In a join, a fourth node receives its share of them. Each \
-         step runs once, with default settings. The load has {} ops/s, half gets and half puts, and *CPU* includes \
-         those requests. The time of a join includes the time in which the nodes agree on each phase.\n\n{}\n{}",
+        "A rebuild refills a wiped node with {} records. In a join, a fourth node receives its share of them. In a \
+         replacement, a fifth node receives the share of a dead one. Each step runs once, with default settings. The \
+         load has {} ops/s, half gets and half puts, and *CPU* includes those requests. The time of a join or a \
+         replacement includes the time in which the nodes agree on each phase.\n\n{}\n{}",
         grouped(records.count),
         grouped(args.rate.into()),
         markdown(&rates),
@@ -53,22 +54,25 @@ pub async fn measure(args: &RunArgs, data: &Path) -> anyhow::Result<Section> {
     Ok(Section { text, chart: None })
 }
 
-/// Measures a rebuild, and then a join. A join changes the cluster, so each condition needs a cluster of its own.
+/// Measures each kind of transfer. They change the cluster, so each condition needs a cluster of its own.
 async fn in_new_cluster<T>(
     args: &RunArgs,
     records: &Records,
     data: &Path,
     measure: impl AsyncFn(&StarlingCluster, Kind, &RunArgs) -> anyhow::Result<T>,
-) -> anyhow::Result<[T; 2]> {
-    let setup = Setup { spares: 1, ..default_settings() };
+) -> anyhow::Result<Vec<T>> {
+    let setup = Setup { spares: 2, ..default_settings() };
     let cluster = StarlingCluster::start(setup, records.count, args.load.values()).await?;
     let steps = async {
         let commands = Commands { cluster: &cluster, records, data };
         commands.import().await?;
         commands.until_idle().await?;
-        let rebuild = measure(&cluster, Kind::Rebuild, args).await?;
-        wait_until_idle(&cluster.pids(), QUIET).await?;
-        Ok([rebuild, measure(&cluster, Kind::Join, args).await?])
+        let mut results = Vec::new();
+        for kind in [Kind::Rebuild, Kind::Join, Kind::Replacement] {
+            results.push(measure(&cluster, kind, args).await?);
+            wait_until_idle(&cluster.pids(), QUIET).await?;
+        }
+        Ok(results)
     };
     steps.await.map_err(|error| cluster.with_logs(error))
 }

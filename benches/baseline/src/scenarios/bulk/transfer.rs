@@ -1,8 +1,9 @@
-//! The two ways in which a node receives whole partitions: the rebuild of a wiped node, and the join of a new node.
+//! The ways in which a node receives whole partitions: the rebuild of a wiped node, the join of a new node, and the
+//! replacement of a dead one.
 //!
-//! Both end when the node counts in all read quorums. A rebuild begins when the empty node serves. Before that, the other
-//! nodes notice the loss and register the new disk, which takes some seconds whatever the size of the data. A join
-//! begins when its layout is chosen.
+//! Each ends when the node counts in all read quorums. A rebuild begins when the empty node serves. Before that, the
+//! other nodes notice the loss and register the new disk, which takes some seconds whatever the size of the data. A join
+//! or a replacement begins when its layout is chosen.
 
 use std::time::{Duration, Instant};
 
@@ -12,6 +13,7 @@ use starling_core::change::Change;
 use starling_core::layout::{Layout, LayoutVersion};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_proto::control::Committed;
+use starling_recorder::retry_until;
 
 use super::STEP_LIMIT;
 use super::step::{Meter, Step};
@@ -19,13 +21,18 @@ use crate::systems::{BUCKET, NODES, StarlingCluster, System as _, key_name};
 
 const WIPED: usize = NODES;
 const JOINING: usize = NODES + 1;
+const REPLACING: usize = NODES + 2;
+/// The member in the zone of [`REPLACING`].
+const DEAD: usize = 2;
 const POLL: Duration = Duration::from_millis(25);
 const CALL_LIMIT: Duration = Duration::from_secs(30);
+const DEATH_LIMIT: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Copy)]
 pub enum Kind {
     Rebuild,
     Join,
+    Replacement,
 }
 
 /// A transfer that has begun.
@@ -35,7 +42,7 @@ pub struct Transfer<'a> {
     /// The node that receives the records, and their number.
     node: usize,
     records: u64,
-    /// The layout of a join.
+    /// The layout of a join or a replacement.
     layout: Option<LayoutVersion>,
 }
 
@@ -44,6 +51,7 @@ impl Kind {
         match self {
             Kind::Rebuild => "rebuild",
             Kind::Join => "join",
+            Kind::Replacement => "replacement",
         }
     }
 
@@ -54,21 +62,36 @@ impl Kind {
                 cluster.wipe(WIPED).await?;
                 Ok(Transfer { cluster, kind: self, node: WIPED, records, layout: None })
             }
-            Kind::Join => begin_join(cluster, records).await,
+            Kind::Join => {
+                cluster.start_spare(JOINING).await?;
+                self.change_ring(cluster, JOINING, None, records).await
+            }
+            Kind::Replacement => {
+                cluster.start_spare(REPLACING).await?;
+                cluster.kill(DEAD)?;
+                self.change_ring(cluster, REPLACING, Some(Change::Remove(format!("n{DEAD}").parse()?)), records).await
+            }
         }
     }
-}
 
-async fn begin_join(cluster: &StarlingCluster, records: u64) -> anyhow::Result<Transfer<'_>> {
-    cluster.start_spare(JOINING).await?;
-    let control = ControlClient::connect(&cluster.address(1)).await?;
-    let join = Change::Join { name: format!("n{JOINING}").parse()?, weight: 1 };
-    let plan = control.stage(vec![join], CALL_LIMIT).await?;
-    let records = share_of(&cluster.address(JOINING), &plan.after, records)?;
-    let Committed::Chosen(version) = control.commit(plan.after.checksum(), CALL_LIMIT).await? else {
-        bail!("another change of the ring was chosen");
-    };
-    Ok(Transfer { cluster, kind: Kind::Join, node: JOINING, records, layout: Some(version) })
+    async fn change_ring(
+        self,
+        cluster: &StarlingCluster,
+        node: usize,
+        removal: Option<Change>,
+        records: u64,
+    ) -> anyhow::Result<Transfer<'_>> {
+        let control = ControlClient::connect(&cluster.address(1)).await?;
+        let join = Change::Join { name: format!("n{node}").parse()?, weight: 1 };
+        let changes: Vec<Change> = [join].into_iter().chain(removal).collect();
+        // A removal is refused until the member counts as dead.
+        let plan = retry_until(Instant::now() + DEATH_LIMIT, || control.stage(changes.clone(), CALL_LIMIT)).await?;
+        let records = share_of(&cluster.address(node), &plan.after, records)?;
+        let Committed::Chosen(version) = control.commit(plan.after.checksum(), CALL_LIMIT).await? else {
+            bail!("another change of the ring was chosen");
+        };
+        Ok(Transfer { cluster, kind: self, node, records, layout: Some(version) })
+    }
 }
 
 /// The number of records that a layout gives to the node at this address.

@@ -214,6 +214,13 @@ impl StarlingCluster {
         retry_until(Instant::now() + START_LIMIT, || check_serving(&self.addresses[node - 1], 0)).await
     }
 
+    /// Kills a node for good.
+    pub fn kill(&self, node: usize) -> anyhow::Result<()> {
+        self.nodes().kill(node)?;
+        self.pids.lock().unwrap_or_else(PoisonError::into_inner).remove(node - 1);
+        Ok(())
+    }
+
     pub async fn count_records(&self, node: usize) -> anyhow::Result<u64> {
         Ok(self.verify(node).await?.records)
     }
