@@ -114,7 +114,8 @@ async fn the_node_with_room_serves_reads_and_deletes_after_two_full_disks_have_r
         cluster.restart(index).await;
     }
     for id in ids {
-        assert!(post(cluster.http(3), "UpdateItem", &increment("orders", id), &[]).await.status >= 500);
+        let refused = post(cluster.http(3), "UpdateItem", &increment("orders", id), &[]).await;
+        assert!(refused.status >= 500 && refused.text().contains("disk full"), "{refused:?}");
         let found = post(cluster.http(3), "GetItem", &item("orders", id), &[]).await.expect(200);
         assert_eq!(body(&found)["Item"]["n"]["N"], "1");
         assert!(post(cluster.http(3), "UpdateItem", &increment("orders", id), &[]).await.status >= 500);

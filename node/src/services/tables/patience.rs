@@ -82,7 +82,7 @@ impl Patience {
             is_in_doubt |= Outcome::of(&error) == Outcome::Unknown;
             let pause = backoff.advance();
             if !self.may_pass(&error) || Instant::now() + 2 * pause >= self.deadline {
-                return Err(if is_in_doubt { outcome_unknown(error) } else { translate(error) });
+                return Err(if is_in_doubt { outcome_unknown(describe(&error)) } else { translate(error) });
             }
             tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
         }
@@ -120,5 +120,13 @@ pub(super) fn translate(error: RequestError) -> Error {
         Outcome::Unavailable | Outcome::QuorumNotMet => ErrorKind::ServiceUnavailable,
         _ => ErrorKind::InternalServerError,
     };
-    Error::new(kind, error)
+    Error::new(kind, describe(&error))
+}
+
+/// DynamoDB's errors have no field for the replicas' answers, so the message names a full disk.
+fn describe(error: &RequestError) -> String {
+    if is_refused_for(error, Refusal::DiskFull) && !error.replicas().is_empty() {
+        return format!("{error}; a replica {}", Refusal::DiskFull);
+    }
+    error.to_string()
 }

@@ -91,7 +91,7 @@ impl<'a> Acceptors<'a> {
     }
 
     /// Gets a new ballot promised. Returns it with the state to build on, or none without a majority. The `first`
-    /// acceptors are asked before the others.
+    /// acceptors have just answered, so they are asked before the others, whatever gossip says about them.
     pub async fn prepare(&mut self, first: &[NodeId]) -> Option<(Ballot, Object)> {
         self.begin_message();
         let ring = &self.request.ring;
@@ -142,7 +142,7 @@ impl<'a> Acceptors<'a> {
         // This node comes first, and then the next higher ids. So the calls for many keys go to the same peer and share their
         // system calls, while all nodes still get the same load.
         unasked.sort_by_key(|acceptor| {
-            (!node.is_responsive(*acceptor), !first.contains(acceptor), acceptor.0.wrapping_sub(node.cluster.id().0))
+            (!first.contains(acceptor), !node.is_responsive(*acceptor), acceptor.0.wrapping_sub(node.cluster.id().0))
         });
         let links = unasked.iter().filter_map(|acceptor| node.cluster.links.get(*acceptor, Class::Peer));
         let patience = links.map(|link| link.reads.latency.slow_after()).min().unwrap_or(Latency::LEAST);
