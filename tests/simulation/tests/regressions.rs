@@ -51,9 +51,9 @@ fn a_drain_waits_for_a_due_tombstone_that_its_stalled_coordinator_has_not_stored
 }
 
 #[test]
-fn a_drain_waits_for_a_due_tombstone_during_a_ring_change_and_a_partition() {
-    assert!(passes(&["--regions", "--seed=70263"]));
-    let misses_fault = passes(&["--regions", "--seed=70263", "--fault=withhold-due-tombstone"]);
+fn a_drain_waits_for_a_due_tombstone_during_a_write_stall_and_a_kill() {
+    assert!(passes(&["--regions", "--seed=70358"]));
+    let misses_fault = passes(&["--regions", "--seed=70358", "--fault=withhold-due-tombstone"]);
     assert!(!misses_fault, "the seed has another scenario now, so choose a new one");
 }
 

@@ -209,7 +209,7 @@ impl Simulation {
         self.dead_members.insert(index);
     }
 
-    fn wipe_disk(&mut self, index: usize) {
+    pub(super) fn wipe_disk(&mut self, index: usize) {
         let identity = self.names.identity_after_wipe(HostId(index)).clone();
         self.replace_disk(index, identity);
     }

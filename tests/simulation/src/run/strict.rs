@@ -8,7 +8,7 @@ use starling_checker::{Answer, Call, Expected, Session};
 use starling_client::{Client, ClientOptions, ControlClient};
 use starling_core::index::Catalog;
 use starling_core::name::ObjectKey;
-use starling_core::token::Token;
+use starling_core::token::{Partition, Token};
 use starling_proto::control::call;
 use starling_recorder::StrictSession;
 
@@ -38,13 +38,10 @@ impl Simulation {
         if self.scenario.strict != Some(StrictRun::TwoLostDisks) {
             return None;
         }
-        let unrecovered =
-            |run: &Simulation| run.wrong_standing().or_else(|| run.missing_member()).or_else(|| run.rebuilding_node());
-        if let Some(failure) = self.wait_until_none(unrecovered) {
-            return Some(failure);
-        }
-        let closed: Vec<_> =
-            self.servers.iter().filter_map(|server| Some(server.store()?.closed_partitions())).flatten().collect();
+        let closed = match self.wait_for_wiped_members() {
+            Ok(closed) => closed,
+            Err(failure) => return Some(failure),
+        };
         let of_catalog: Vec<ObjectKey> = self.scenario.indexed_buckets().iter().map(Catalog::key_of).collect();
         let (homes, in_second_bucket) = (lock(&self.witness).named_homes(), self.scenario.key_in_second_bucket());
         let keys = self
@@ -58,6 +55,14 @@ impl Simulation {
         keys.for_each(|key| lock(&self.witness).strict_key_reopened(key));
         self.injected.extend(closed.first().map(|_| "partitions closed after two lost disks"));
         self.reopen_partitions()
+    }
+
+    /// Returns the partitions that they have closed.
+    pub(super) fn wait_for_wiped_members(&mut self) -> Result<Vec<Partition>, String> {
+        let unrecovered =
+            |run: &Simulation| run.wrong_standing().or_else(|| run.missing_member()).or_else(|| run.rebuilding_node());
+        self.wait_until_none(unrecovered).map_or(Ok(()), Err)?;
+        Ok(self.servers.iter().filter_map(|server| Some(server.store()?.closed_partitions())).flatten().collect())
     }
 
     /// A wiped node closes its partitions only after its new directory is registered.

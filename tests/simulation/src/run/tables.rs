@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rand::RngExt as _;
+use starling_core::name::{BucketName, ObjectKey};
 use starling_core::replica::DiskRoom;
 use starling_proto::control::call;
 
@@ -15,7 +16,7 @@ use crate::kernel::network::{HostId, NetworkHandle};
 use crate::kernel::rng::rng_for;
 use crate::verdict::Verdict;
 use crate::witness::Invariant;
-use crate::workload::TableClient;
+use crate::workload::{self, TableClient};
 
 impl Simulation {
     pub fn run_tables(mut self) -> Verdict {
@@ -28,6 +29,7 @@ impl Simulation {
             .or_else(|| self.wait_until_none(Simulation::divergence))
             .or_else(|| self.replace_table_during_pause())
             .or_else(|| self.crash_between_attempts())
+            .or_else(|| self.lose_entry_of_table())
             .or_else(|| self.wait_until_none(Simulation::divergence));
         self.finish(failure)
     }
@@ -78,13 +80,21 @@ impl Simulation {
             self.servers.iter().for_each(|server| server.disk.set_room(DiskRoom::ForDeletes));
         }
         let drained = rng.random_bool(0.3).then(|| others[0]);
-        let balances = Arc::new(Mutex::new(Vec::new()));
-        let (client, found) = (self.table_client("replacement", others.clone()), Arc::clone(&balances));
+        let client = self.table_client("replacement", others.clone());
         let failure = self.run_operator("replaces a table", |network| async move {
             set_drained(&network, drained, true).await?;
-            let balances = client(network.clone()).replace_credits().await?;
-            *lock(&found) = balances;
+            client(network.clone()).replace_credits().await?;
             set_drained(&network, drained, false).await
+        });
+        // An intent that only the paused node and one other have stored cannot be decided on a third, full disk.
+        self.servers.iter().for_each(|server| server.disk.set_room(DiskRoom::Enough));
+        let balances = Arc::new(Mutex::new(Vec::new()));
+        let (client, found) = (self.table_client("balances", others.clone()), Arc::clone(&balances));
+        let failure = failure.or_else(|| {
+            self.run_operator("reads the accounts", |network| async move {
+                *lock(&found) = client(network).balances().await?;
+                Ok(())
+            })
         });
         self.apply_conditions();
         self.servers[paused].pause(false);
@@ -109,6 +119,45 @@ impl Simulation {
         }
         let client = self.table_client("retry", nodes);
         failure.or_else(|| self.run_operator("retries a write", |network| client(network).retry_buried_write()))
+    }
+
+    /// Creates a table while one primary of its entry is down, and destroys the disks of the other two. So only the
+    /// members' copies have the table. A majority of the members has to remain, to register the new disks.
+    fn lose_entry_of_table(&mut self) -> Option<String> {
+        let entry = ObjectKey::new(BucketName::table_catalog(), "tables/ledger").expect("the key is valid");
+        let (mut nodes, primaries) = (self.serving_nodes(), lock(&self.witness).primaries(&entry));
+        let members = lock(&self.witness).ring()?.survivors(&[].into()).len();
+        let [absent, first, second] = primaries[..] else { return None };
+        if members < 5
+            || self.scenario.allows_downgrade()
+            || !rng_for(self.scenario.seed, "lost entry").random_bool(0.3)
+        {
+            return None;
+        }
+        self.take_down(absent, true, 1.0);
+        nodes.retain(|node| *node != absent);
+        let client = self.table_client("lost table", nodes);
+        if let Some(failure) = self.run_operator("creates a table", |network| client(network).create_ledger()) {
+            return Some(failure);
+        }
+        self.transcript.note("fault", format!("lost majority of the catalog: n{} n{}", first + 1, second + 1));
+        self.injected.push("lost majority of the catalog");
+        for node in [first, second] {
+            self.take_down(node, false, 0.0);
+            self.wipe_disk(node);
+        }
+        primaries.iter().for_each(|node| self.bring_up(*node));
+        let closed = match self.wait_for_wiped_members() {
+            Ok(closed) => closed,
+            Err(failure) => return Some(failure),
+        };
+        let keys = lock(&self.witness).strict_keys();
+        for key in keys.iter().filter(|key| closed.contains(&workload::partition_of(key))) {
+            lock(&self.witness).strict_key_reopened(key);
+        }
+        let client = self.table_client("reopened table", self.serving_nodes());
+        self.reopen_partitions()
+            .or_else(|| self.run_operator("uses the table", |network| client(network).use_reopened_ledger()))
     }
 
     /// Makes a client that calls these nodes, once it has a network.

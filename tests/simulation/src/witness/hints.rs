@@ -61,7 +61,7 @@ impl Witness {
         let lacks = |node: &&NodeId| {
             self.node_indexes.get(node).is_some_and(|index| !self.can_have_confirmed(*index, key, clock))
         };
-        let node = record.confirmed_by.iter().find(lacks)?;
+        let node = record.confirmed_by.iter().find(lacks).filter(|_| !self.is_purged(key))?;
         let held = self.node_indexes.get(node).and_then(|index| self.disks[*index].record(key));
         let held = held.map_or_else(|| "nothing".to_owned(), |held| self.names.clock(held.object.clock()));
         let (node, clock) = (self.names.node(*node), self.names.clock(clock));

@@ -49,7 +49,7 @@ impl Witness {
             }
             for (key, clock) in held {
                 let old_primaries = before.read().primaries_of(key);
-                if !old_primaries.contains(&source) || self.is_removed_tombstone(key, clock) {
+                if !old_primaries.contains(&source) || self.is_removed_tombstone(key, clock) || self.is_purged(key) {
                     continue;
                 }
                 let lacks = |node: &NodeId| {

@@ -91,6 +91,11 @@ fn ballot_on(disk: &DiskMirror, key: &ObjectKey) -> Ballot {
 }
 
 impl Witness {
+    /// Leaves out the items of purged tables.
+    pub fn strict_keys(&self) -> Vec<ObjectKey> {
+        self.strict.rounds.keys().filter(|key| !self.is_purged(key)).cloned().collect()
+    }
+
     /// A key stays linearizable if all its primaries have got its last chosen state back.
     pub fn strict_key_reopened(&mut self, key: &ObjectKey) {
         let held = self.primaries(key).into_iter().map(|primary| ballot_on(&self.disks[primary], key)).min();

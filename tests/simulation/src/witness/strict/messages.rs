@@ -183,7 +183,8 @@ impl Witness {
         let is_synced =
             self.rounds(key).proposals.range(ballot..).any(|(_, proposal)| proposal.holders.contains(&acceptor.0));
         let name = self.names.host(acceptor);
-        self.require(Invariant::PromisesKept, key, is_synced, || {
+        // The purge of a table can remove a vote before its reply is sent.
+        self.require(Invariant::PromisesKept, key, is_synced || self.is_purged(key), || {
             format!("{name} accepts {} without a sync", names::ballot(ballot))
         });
         self.accepted(acceptor, key, ballot);

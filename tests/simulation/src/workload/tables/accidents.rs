@@ -1,5 +1,5 @@
-//! The client's part in two accidents that [the run](crate::run) stages after its random faults: a table is replaced while
-//! a node is paused, and all nodes crash between the attempts of a write to a busy item.
+//! The client's part in the accidents that [the run](crate::run) stages after its random faults: a table is replaced
+//! while a node is paused, all nodes crash between the attempts of a write to a busy item, and a table's entry is lost.
 
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use crate::witness::Invariant;
 
 const DEBITS: &str = "debits";
 const CREDITS: &str = "credits";
+const LEDGER: &str = "ledger";
 /// Each account has its own stream of transfers.
 const ACCOUNTS: [&str; 6] = ["a0", "a1", "a2", "a3", "a4", "a5"];
 const LATE_ITEM: &str = "late";
@@ -53,10 +54,9 @@ impl TableClient {
     }
 
     /// Deletes the credits, and creates their table again.
-    pub async fn replace_credits(mut self) -> Result<Balances, String> {
+    pub async fn replace_credits(mut self) -> Result<(), String> {
         self.retry_until_done("DeleteTable", json!({ "TableName": CREDITS })).await?;
-        self.retry_until_done("CreateTable", definition(CREDITS)).await?;
-        self.balances().await
+        self.retry_until_done("CreateTable", definition(CREDITS)).await.map(drop)
     }
 
     pub async fn check_accounts(mut self, before: Balances) -> Result<(), String> {
@@ -95,8 +95,26 @@ impl TableClient {
         Ok(())
     }
 
+    pub async fn create_ledger(mut self) -> Result<(), String> {
+        self.retry_until_done("CreateTable", definition(LEDGER)).await?;
+        self.retry_until_done("UpdateItem", increment(LEDGER, ITEM, "n")).await.map(drop)
+    }
+
+    /// The table must be listed, take writes, and end with its deletion.
+    pub async fn use_reopened_ledger(mut self) -> Result<(), String> {
+        let listed = self.retry_until_done("ListTables", json!({})).await?;
+        let is_listed = listed["TableNames"].as_array().is_some_and(|names| names.contains(&json!(LEDGER)));
+        self.require(Invariant::TablesCurrent, is_listed, "the tables after a lost majority", &Answer::Done(listed));
+        self.retry_until_done("UpdateItem", increment(LEDGER, ITEM, "n")).await?;
+        self.retry_until_done("DeleteTable", json!({ "TableName": LEDGER })).await?;
+        for answer in self.read_at_each_node(LEDGER).await {
+            self.require(Invariant::TablesCurrent, answer == Answer::NoTable, LEDGER, &answer);
+        }
+        Ok(())
+    }
+
     /// Reads without writing, so that the read itself aborts no transfer.
-    async fn balances(&mut self) -> Result<Balances, String> {
+    pub async fn balances(&mut self) -> Result<Balances, String> {
         let mut balances = Vec::new();
         for account in ACCOUNTS {
             let mut balance = 0;
