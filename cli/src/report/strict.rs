@@ -15,7 +15,7 @@ use crate::report::partial_transactions::PartialTransactions;
 
 /// The advice after a command that can close partitions.
 pub const HOW_TO_REOPEN: &str =
-    "if you use strict buckets or locks, run `starling cluster reopen-strict` once the data is copied";
+    "if you use strict buckets, tables or locks, run `starling cluster reopen-strict` once the data is copied";
 
 /// `strict get`, `strict put` and `strict delete` print the reports of `get`, `put` and `delete`.
 #[derive(Serialize, JsonSchema)]

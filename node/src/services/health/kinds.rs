@@ -47,7 +47,7 @@ kinds! {
     WritesStalled = "writes_stalled", Store, Critical,
         "check its disk with `iostat -x`; if compactions cannot keep up, write less or add nodes";
     PartitionsClosed = "partitions_closed", Store, Critical,
-        "run `starling cluster reopen-strict` to continue with the data that is left, and check or restore the strict buckets";
+        "run `starling cluster reopen-strict` to continue with the data that is left, and check or restore the strict buckets and tables";
     IndexBuildStuck = "index_build_stuck", Store, Warning,
         "remove the cause, and the build continues by itself; `starling index list` shows all builds";
     TransactionsStuck = "transactions_stuck", Requests, Warning,

@@ -116,7 +116,7 @@ impl Tables {
             }
             TransactOutcome::NameInUse { .. } => Err(Error::new(
                 ErrorKind::IdempotentParameterMismatch,
-                "A transaction with other actions has used this ClientRequestToken",
+                "A transaction with other actions, or on an earlier table of the same name, has used this ClientRequestToken",
             )),
         }
     }
