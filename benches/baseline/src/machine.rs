@@ -52,7 +52,7 @@ fn flags(mut words: impl Iterator<Item = String>) -> String {
     let mut shown = Vec::new();
     while let Some(word) = words.find(|word| word.starts_with("--")) {
         let flag = if word.contains('=') { word } else { format!("{word} {}", words.next().unwrap_or_default()) };
-        if !matches!(flag.split([' ', '=']).next(), Some("--write" | "--dir")) {
+        if !matches!(flag.split([' ', '=']).next(), Some("--write" | "--summary" | "--dir")) {
             shown.push(flag);
         }
     }
@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn the_flags_are_shown_without_scenarios_and_paths() {
         let shown = |line: &str| flags(line.split(' ').map(str::to_owned));
-        assert_eq!(shown("run ranges --write page.md"), "default flags");
+        assert_eq!(shown("run ranges --write page.md --summary short.md"), "default flags");
         assert_eq!(shown("run --rounds=1 ranges --dir=data --write-rate 5"), "`--rounds=1 --write-rate 5`");
     }
 
