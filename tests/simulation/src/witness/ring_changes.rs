@@ -88,7 +88,7 @@ impl Witness {
             let lacks = |(key, clock): (&ObjectKey, &Clock)| {
                 let is_own = layout.partition_of(key) == partition && layout.primaries_of(key).contains(&node);
                 let is_complete = self.disk(host).covers(key, clock) || self.is_removed_tombstone(key, clock);
-                (is_own && !is_complete).then(|| names::key(key))
+                (is_own && !is_complete && !self.is_purged(key)).then(|| names::key(key))
             };
             let missing = match self.held_at_registration.get(&(directory, index)) {
                 Some(held) => held.iter().find_map(lacks),
