@@ -14,6 +14,7 @@ use super::{Simulation, lock};
 use crate::kernel::host::Process;
 use crate::kernel::network::{HostId, NetworkHandle};
 use crate::kernel::rng::rng_for;
+use crate::scenario::InjectedFault;
 use crate::verdict::Verdict;
 use crate::witness::Invariant;
 use crate::workload::{self, TableClient};
@@ -132,6 +133,11 @@ impl Simulation {
             || self.scenario.allows_downgrade()
             || !rng_for(self.scenario.seed, "lost entry").random_bool(0.3)
         {
+            return None;
+        }
+        // A node with an empty disk knows no addresses, so it needs the name service.
+        let mut faults = self.scenario.faults.iter();
+        if faults.any(|it| matches!(it.fault, InjectedFault::NameOutage { is_permanent: true, .. })) {
             return None;
         }
         self.take_down(absent, true, 1.0);
