@@ -89,6 +89,8 @@ async fn a_get_reads_no_definition_however_many_tables_there_are() {
     let reads = async || cluster.status(1).await.unwrap().counters["reads_coordinated"];
     // The background work reads the catalog now and then, so one quiet pass is enough.
     eventually("each get takes one read", || async {
+        // A lease on a definition would have ended by now.
+        tokio::time::sleep(std::time::Duration::from_millis(250)).await;
         let before = reads().await;
         for table in &tables {
             call(&client, "GetItem", item(table, "a")).await;
