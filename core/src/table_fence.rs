@@ -16,6 +16,9 @@ use serde::{Deserialize, Serialize};
 use crate::fault::{self, Fault};
 use crate::wall::WallTime;
 
+/// The entries of all tables form this group of the bucket `$tables`.
+pub const CATALOG_GROUP: &str = "tables";
+
 /// The most names in the catalog, including the names of the tables that were deleted within the last day.
 pub const MAX_TABLE_NAMES: usize = 100_000;
 /// How long the barrier waits for a silent member. A node that has stalled for half as long notices its stall (R60).

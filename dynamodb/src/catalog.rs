@@ -38,7 +38,7 @@ pub const MAX_DELETED: usize = 10_000;
 const REMEMBERED_CHANGES: usize = 16;
 const LEASED_FORMAT: u8 = 1;
 const COPIED_FORMAT: u8 = 2;
-const GROUP: &str = "tables";
+const GROUP: &str = starling_core::table_fence::CATALOG_GROUP;
 
 /// All attempts of one request have the same id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

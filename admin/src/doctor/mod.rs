@@ -18,6 +18,7 @@ mod requests;
 mod security;
 mod siblings;
 mod state;
+mod tables;
 mod transactions;
 mod zones;
 
@@ -55,7 +56,7 @@ pub struct DoctorReport {
 pub struct Finding {
     /// `nodes`, `state`, `network`, `requests`, `siblings`, `gossip`, `clocks`, `disks`, `background`, `limits`, `restart`,
     /// `versions`, `zones`, `backups` or `security`. A cluster with links also has `regions`, `indexes` appears during a build,
-    /// and `transactions` appears if many transactions conflict.
+    /// `tables` appears if their catalog has no majority, and `transactions` appears if many transactions conflict.
     pub check: &'static str,
     pub verdict: Verdict,
     /// What was found, for people. A key is named only to a user with the permission `list` on its bucket.
@@ -201,7 +202,8 @@ fn diagnose(examination: &Examination, viewer: Viewer<'_>) -> Vec<Finding> {
     }
     let found = checks.into_iter().flat_map(|(check, problems, fine)| findings(check, problems, fine));
     let remarks = indexes::running_builds(probes).into_iter().chain(transactions::frequent_conflicts(probes));
-    found.chain(remarks).chain(regions::link_findings(probes, layout, *now)).collect()
+    let outage = tables::unavailable_catalog(probes, layout, names);
+    found.chain(outage).chain(remarks).chain(regions::link_findings(probes, layout, *now)).collect()
 }
 
 fn findings(check: &'static str, problems: Vec<Problem>, fine: String) -> Vec<Finding> {

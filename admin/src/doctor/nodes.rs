@@ -41,7 +41,7 @@ fn silent_members(probes: &[NodeProbe], layout: Option<&Layout>, coming: Option<
         let PeerView { name, address, node, .. } = &probe.peer;
         if coming.is_some_and(|coming| coming.dead.contains(node)) {
             return Problem::failed(
-                format!("{name} is being removed, and its keys lack a copy until then"),
+                format!("{name} is being removed, and its keys have one replica fewer until the removal ends"),
                 "`starling cluster transfers` shows the progress",
             );
         }

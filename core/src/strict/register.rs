@@ -31,7 +31,7 @@ const RECEIPTS_FORMAT: u8 = 1;
 /// The second sibling has the whole [`Bookkeeping`].
 const FULL_FORMAT: u8 = 2;
 
-/// An item whose recent states are not known to be chosen keeps all their receipts, up to this many and one more round.
+/// An item keeps all receipts while its state is not known to be chosen. At this many, a round only writes the state back.
 const MAX_UNPROVEN_RECEIPTS: usize = 2 * MAX_RECEIPTS;
 
 type Bookkeeping = (Receipts<Outcome>, Option<Intent>, Decisions, Outputs);
@@ -110,7 +110,8 @@ impl Register {
         Register { has_chosen_base, ..self }
     }
 
-    /// Whether the round may only write the state back, so that the next round can drop receipts.
+    /// Whether the item has too many receipts to apply commands. The round then only writes the state back, so that the
+    /// next round can drop receipts.
     pub fn is_overfull(&self) -> bool {
         !self.has_chosen_base && self.receipts.len() >= MAX_UNPROVEN_RECEIPTS
     }
@@ -121,7 +122,7 @@ impl Register {
         self.receipts.doubts(&claim, &self.moment).then(|| claim.request_hash())
     }
 
-    /// The acceptors must have been asked after this register's state was read.
+    /// Records the acceptors' answers. The caller must have asked them after it read this register's state.
     pub fn note_recalled(&mut self, answers: impl IntoIterator<Item = (u64, Recollection)>) {
         self.recalled.extend(answers);
     }

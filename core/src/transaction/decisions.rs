@@ -160,8 +160,8 @@ impl Decisions {
             && self.receipts.are_obsolete(moment)
     }
 
-    /// The other attempts of a request that has got the name's verdict must get the same answer. A request without a date
-    /// leaves a receipt if it can, because a name that each repetition extends would never become free.
+    /// All attempts of a request must get the same verdict. A request without a date leaves a receipt if it can. Otherwise
+    /// the name's TTL is extended. Extending it for every repetition would keep the name in use forever.
     fn keep_for_retries(&mut self, decide: &Decide, answer: &Reply, moment: &Moment) {
         if let Reply::Decided(Ok(verdict)) = answer
             && decide.claim.request.date().is_none()

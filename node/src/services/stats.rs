@@ -11,7 +11,7 @@ use starling_gossip::{Peer, Standing};
 use starling_proto::conditions::{ChaosMode, NodeConditions};
 use starling_proto::control::{
     ClusterView, HintBacklog, HintsFor, INDEX_BUILDS, InjectedFaults, NodeMetrics, NodeStatus, PeerProbe, PeerView,
-    ProcessUsage, Usage,
+    ProcessUsage, TABLE_ENTRIES, Usage,
 };
 use starling_proto::hello::{HelloError, HelloRefused};
 use starling_proto::{build_id, problems};
@@ -90,6 +90,8 @@ impl Stats {
         counters.extend(self.cluster.jobs.backlogs().into_iter().flat_map(|(job, backlog)| backlog.counters(job)));
         let builds = self.indexes.running_builds() as u64;
         counters.extend((builds > 0).then(|| (INDEX_BUILDS.to_owned(), builds)));
+        let tables = self.cluster.store.catalog().table_names() as u64;
+        counters.extend((tables > 0).then(|| (TABLE_ENTRIES.to_owned(), tables)));
         if let Some(age) = self.anti_entropy.oldest_comparison() {
             counters.insert("oldest_comparison_s".to_owned(), age.as_secs());
         }

@@ -11,6 +11,9 @@ use starling_core::name::{NodeName, Zone};
 
 /// The name in [`NodeStatus::counters`] for the number of indexes that the node is building. It is absent if there are none.
 pub const INDEX_BUILDS: &str = "index_builds";
+/// The name in [`NodeStatus::counters`] for the number of entries in the node's copy of the catalog of tables. It is absent
+/// if there are none.
+pub const TABLE_ENTRIES: &str = "table_entries";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeStatus {

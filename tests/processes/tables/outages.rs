@@ -48,6 +48,17 @@ async fn items_need_neither_a_majority_of_the_catalog_nor_the_homes_of_new_trans
         .await;
     };
     join_all(ids.iter().map(transact)).await;
+
+    eventually("a transaction blames the partition of its token", || async {
+        let token = starling_admin::units::wall_time().0.to_string();
+        let request =
+            json!({ "TransactItems": [{ "Update": increment("orders", &ids[0]) }], "ClientRequestToken": token });
+        let reply = post(node, "TransactWriteItems", &request, &[]).await;
+        if reply.status == 503 && reply.text().contains("this call's token") { Ok(()) } else { Err(reply.text()) }
+    })
+    .await;
+    let doctor = Starling::of_node(&cluster, primaries[2]).run(&["doctor"]).text();
+    assert!(doctor.contains("the catalog of tables has no majority"), "{doctor}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -67,6 +78,10 @@ async fn tables_survive_the_loss_of_all_primaries_of_the_catalog() {
     let id = || text(&starling.run(&["status", "-o", "json"]).json()["cluster"]).to_owned();
     let names: Vec<String> = lost.iter().map(|index| format!("n{index}")).collect();
     starling.json(0, &["cluster", "force-remove", &names[0], &names[1], &names[2], "--cluster", &id(), "--wait"]);
+    let target = starling.home().join("backups").display().to_string();
+    let refused = starling.run(&["backup", "create", &target]);
+    assert!(refused.code != Some(0) && refused.stderr.contains("reopen-strict"), "{}", refused.stderr);
+    assert!(!refused.stderr.contains("trying again"), "only an operator can help: {}", refused.stderr);
     starling.json(0, &["cluster", "reopen-strict", "--cluster", &id()]);
 
     let client = cluster.patient_client().await;

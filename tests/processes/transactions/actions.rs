@@ -5,6 +5,7 @@ use std::time::Duration;
 use starling_client::transaction::{MAX_BYTES, MAX_KEYS, MAX_NAME_BYTES};
 use starling_client::{Action, BucketType, Client, ErrorKind, FailureReason, Metadata};
 use starling_core::ids::RequestId;
+use starling_core::wall::WallTime;
 use starling_tests::{Cluster, Starling, eventually, texts};
 
 use super::{add_to_all, balances, start, transfer};
@@ -18,6 +19,7 @@ async fn a_transaction_applies_all_its_actions_once_or_none_of_them() {
     a_failure_names_its_action_and_changes_nothing(&client).await;
     an_id_or_a_name_keeps_its_first_outcome(&client).await;
     an_undated_id_acts_as_a_name(&client).await;
+    a_name_reports_its_outcome_whatever_the_date_of_the_id(&client).await;
     values_expire_as_after_single_writes(&client).await;
     the_default_ttl_of_a_bucket_applies(&cluster, &client).await;
     invalid_actions_are_refused(&client).await;
@@ -101,6 +103,18 @@ async fn an_undated_id_acts_as_a_name(client: &Client) {
     assert_eq!((error.kind(), error.name_has_committed()), (ErrorKind::NameInUse, Some(true)));
     assert!(!transfer(client, &bank, 0, 1).request(RequestId(8)).await.unwrap().repeated);
     assert_eq!(balances(client, &bank, 4).await.unwrap(), [-2, 2, 0, 0]);
+}
+
+async fn a_name_reports_its_outcome_whatever_the_date_of_the_id(client: &Client) {
+    let bank = client.strict("misdated").unwrap();
+    let old_id = RequestId::dated(WallTime(1_000_000), 7);
+    transfer(client, &bank, 0, 1).name("known").await.unwrap();
+    assert!(transfer(client, &bank, 0, 1).name("known").request(old_id).await.unwrap().repeated);
+    let error = transfer(client, &bank, 1, 0).name("known").request(old_id).await.unwrap_err();
+    assert_eq!((error.kind(), error.name_has_committed()), (ErrorKind::NameInUse, Some(true)));
+    let error = transfer(client, &bank, 0, 1).name("unknown").request(old_id).await.unwrap_err();
+    assert_eq!(error.code(), Some("request_forgotten"));
+    assert_eq!(balances(client, &bank, 2).await.unwrap(), [-1, 1]);
 }
 
 async fn values_expire_as_after_single_writes(client: &Client) {

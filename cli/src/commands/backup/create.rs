@@ -16,6 +16,7 @@ use starling_backup::{
 use starling_client::ControlClient;
 use starling_core::access::{BucketPattern, Permission};
 use starling_proto::control::call;
+use starling_proto::strict::PARTITION_CLOSED;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::options::JobArgs;
@@ -231,14 +232,6 @@ impl<'a> Job<'a> {
     }
 
     async fn next_point(&mut self, if_idle: IfIdle) -> Result<Option<Point>, Failure> {
-        let (progress, out) = (self.progress.clone(), self.out);
-        tokio::select! {
-            point = self.attempt_with_retries(if_idle) => point,
-            () = warn_of_stalls(&progress, out) => unreachable!("stalls are reported until the point ends"),
-        }
-    }
-
-    async fn attempt_with_retries(&mut self, if_idle: IfIdle) -> Result<Option<Point>, Failure> {
         let retry_for = if self.follows { FOLLOW_RETRY_FOR } else { RETRY_FOR };
         let (mut failures, mut first_failure) = (0, None::<Instant>);
         loop {
@@ -272,13 +265,18 @@ impl<'a> Job<'a> {
                 self.cluster.control(self.connections).await?
             }
         };
-        let point = with_bar(self.backup.take_point(&control, if_idle), &self.progress, self.out).await?;
+        let point = tokio::select! {
+            point = with_bar(self.backup.take_point(&control, if_idle), &self.progress, self.out) => point?,
+            () = warn_of_stalls(&self.progress, self.out) => unreachable!("stalls are reported until the attempt ends"),
+        };
         self.control = Some(control);
         Ok(point)
     }
 
     fn is_temporary(&self, error: &BackupError) -> bool {
         match error {
+            // Only an operator can reopen a partition.
+            BackupError::Cluster(error) if error.code() == Some(PARTITION_CLOSED) => self.follows,
             BackupError::Cluster(error) => error.kind().is_temporary(),
             // A prune has deleted the generation. The next attempt begins a new generation.
             BackupError::Missing { .. } => true,

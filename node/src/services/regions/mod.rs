@@ -97,8 +97,10 @@ impl Regions {
         let mut status = self.status();
         if let Some(ring) = self.cluster.store.ring().filter(|_| !status.links.is_empty()) {
             let found = self.cluster.store.read(move |store| left_out::left_out(store, &ring)).await;
-            let found =
-                found.unwrap_or_else(|_| vec![format!("whatever {} has failed to list", self.cluster.config.name)]);
+            let found = found.unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot list what the links leave out");
+                vec![format!("the strict buckets and tables of {}, which cannot list them", self.cluster.config.name)]
+            });
             status.links.iter_mut().for_each(|link| link.options.left_out.clone_from(&found));
         }
         if !is_counted {

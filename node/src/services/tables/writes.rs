@@ -103,7 +103,7 @@ impl Tables {
             let sent_as = attempt_after(is_in_doubt).max(identity.attempt_of_transaction());
             self.transactions.run(request, transaction.clone(), id, sent_as)
         };
-        match time.retry_write(run).await? {
+        match time.retry_write(run).await.map_err(|error| self.blame_home(error, transaction.home(), time))? {
             TransactOutcome::Committed { .. } => Ok(writes.respond_to_commit(results)),
             TransactOutcome::Failed(failure) => {
                 let keys = writes.keys_to_explain(failure);
@@ -119,6 +119,15 @@ impl Tables {
                 "A transaction with other actions, or on an earlier table of the same name, has used this ClientRequestToken",
             )),
         }
+    }
+
+    /// The home of a transaction is unrelated to its items, so a missed quorum alone would point to the wrong partition.
+    fn blame_home(&self, error: Error, home: &ObjectKey, time: &Patience) -> Error {
+        if time.request().is_ok_and(|request| !self.coordinator.has_responsive_majority(&request, home)) {
+            let cause = "the partition that stores the outcome of this call's token has no majority";
+            return Error::new(error.kind, format!("{}; {cause}", error.message));
+        }
+        error
     }
 
     /// Reads the items whose sizes count towards a transaction's capacity.

@@ -38,7 +38,7 @@ impl Transactions {
         let dated = self.check_date(&asked);
         let transaction = self.validate(&request, asked)?;
         let Err(misdated) = dated else { return self.run(request, transaction, id, sent_as).await };
-        // A name has its verdict whatever the date of the request is.
+        // The verdict of a named transaction is valid even if the request is too old.
         let home = if is_named { self.read_home(&request, &transaction).await? } else { Object::default() };
         let verdict = Register::named_verdict(&home, transaction.digest());
         match verdict.as_ref().and_then(Answer::of_earlier_request) {
@@ -57,8 +57,8 @@ impl Transactions {
         id: RequestId,
         sent_as: Attempt,
     ) -> Result<TransactOutcome, RequestError> {
-        // A commit that meets a silent home leaves its intents until the home returns. The home of a name is unrelated to
-        // the keys, so it is always asked: a node that has just fallen silent still looks alive.
+        // If the home does not answer a commit, the intents block their keys until the home returns. A named transaction's
+        // home is unrelated to its keys, so it is always read first: a node that has just failed still looks alive.
         if transaction.is_named() || !self.coordinator.has_responsive_majority(&request, transaction.home()) {
             self.read_home(&request, &transaction).boxed().await?;
         }
