@@ -34,7 +34,7 @@ pub struct ComingLayout {
     pub dead: BTreeSet<NodeId>,
 }
 
-/// The start of the current change is searched among this many of the newest entries of the layout log.
+/// How many of the newest entries of the layout log are searched for the start of the current change.
 const RECENT_ENTRIES: u64 = 8;
 
 /// The answers of several nodes to one call.

@@ -99,7 +99,8 @@ pub struct Ownership {
     pub is_primary: bool,
     /// The nodes that have to confirm this node's copy. See [`crate::preference::Primaries::confirmers_of`].
     pub confirmers: BTreeSet<NodeId>,
-    /// The key defines a table or indexes. A full disk takes it like a delete, because dropping these frees space.
+    /// The key defines a table or indexes. A full disk accepts its writes like deletes, because dropping a table or an
+    /// index frees space.
     pub is_definition: bool,
 }
 

@@ -4,8 +4,9 @@
 //! [catalog](crate::index::Catalog), and requests use the copy. A copy can be stale, so the replicas enforce deletions:
 //!
 //! 1. A deletion marks the table as [`Fence::Closed`]. A replica that has stored the mark refuses the table's items (R58).
-//! 2. The *barrier* waits until a majority of each partition's primaries has stored the mark, and has had its intents
-//!    in the table decided. From then on, no request reaches the table, and no transaction on it commits (R59).
+//! 2. The *barrier* waits until a majority of each partition's primaries has stored the mark, and has obtained a
+//!    decision for each intent in the table. From then on, no request reaches the table, and no transaction on it
+//!    commits (R59).
 //! 3. The name is freed, and the table becomes [`Fence::Purged`]. Each replica deletes its own records.
 
 use std::time::Duration;
@@ -26,7 +27,7 @@ pub const BARRIER_WAIT: Duration = Duration::from_secs(1);
 /// An empty entry stays for this long, so that no delayed copy of an older entry replaces it.
 const KEEP_EMPTY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// One node's copy of the entry of a table's name. The copy with the higher revision is the newer one.
+/// One node's copy of the entry for a table name. The copy with the higher revision is newer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableCopy {
     /// At least the time of the last change, in milliseconds since the Unix epoch.
@@ -43,9 +44,10 @@ pub struct TableCopy {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fence {
     Open,
-    /// It refuses reads and proposals. It still copies the records, because the barrier has to find their intents.
+    /// The replica refuses reads and proposals. It still copies the records, because the barrier has to find their
+    /// intents.
     Closed,
-    /// It also deletes its records, and drops the records that it is sent.
+    /// The replica refuses reads and proposals, deletes its records, and discards the records that it receives.
     Purged,
 }
 

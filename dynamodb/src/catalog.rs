@@ -5,9 +5,9 @@
 //!
 //! - **Format 2** has a revision. Each node keeps a [copy](starling_core::table_fence), and the replicas refuse the items
 //!   of deleted tables.
-//! - **Format 1** is in use until all members can do that. A node may use a definition for one [`LEASE`], counted from
-//!   the start of its read, and checks the lease before each answer (R54). A deletion marks the entry, so that no read
-//!   grants a new lease. Any node that has seen the mark can wait for [`LEASE_WAIT`], and then free the name.
+//! - **Format 1** is in use until all members support format 2. A node may use a definition for one [`LEASE`], counted
+//!   from the start of its read, and checks the lease before each answer (R54). A deletion marks the entry, so that no
+//!   read grants a new lease. Any node that has seen the mark can wait for [`LEASE_WAIT`], and then free the name.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -63,7 +63,7 @@ pub struct Entry {
     pub needs_write_back: bool,
 }
 
-/// The live tables in one node's copies, so that a request need not decode its table.
+/// Caches the decoded live tables of one node's copies, so that a request need not decode its table.
 #[derive(Debug, Default)]
 pub struct DecodedTables(BTreeMap<BucketName, (u64, Arc<Table>)>);
 
@@ -129,7 +129,7 @@ impl Entry {
         self.revision = self.revision.max(1);
     }
 
-    /// What each node stores. None in format 1.
+    /// The copy that each node stores. None in format 1.
     pub fn copy(&self) -> Option<TableCopy> {
         self.is_copied().then(|| TableCopy {
             revision: self.revision,
@@ -140,7 +140,8 @@ impl Entry {
         })
     }
 
-    /// The newer one of this stored entry and a node's copy. The copy is newer if the strict key has lost data.
+    /// Returns this stored entry or a node's copy, whichever is newer. The copy is newer if the strict key has lost
+    /// data.
     ///
     /// # Errors
     /// As for [`Entry::decode`].
@@ -151,7 +152,8 @@ impl Entry {
         Ok(Entry { needs_write_back: true, ..Entry::decode(&copy.entry)? })
     }
 
-    /// Gives a changed entry of format 2 a revision that replaces every node's copy. Copies have no census.
+    /// Gives a changed entry of format 2 a higher revision, so that it replaces every node's copy. A change of only the
+    /// census keeps the revision, because copies have no census.
     pub fn revise(&mut self, name: &BucketName, before: &Entry, catalog: &Catalog, now: WallTime) -> Result<()> {
         if !self.is_copied() || self.without_census() == before.without_census() {
             return Ok(());
@@ -166,7 +168,7 @@ impl Entry {
         Ok(())
     }
 
-    /// A marked table keeps its indexes, because nodes that have missed the mark still query them.
+    /// A table that is marked as deleted keeps its indexes, because nodes that have missed the mark still query them.
     pub fn indexes(&self) -> BucketIndexes {
         let definitions = self.table.as_ref().map(Table::definitions).unwrap_or_default();
         BucketIndexes { revision: self.index_revision, definitions }
@@ -195,7 +197,8 @@ impl Entry {
         Ok(())
     }
 
-    /// Frees the name. The caller must have run the barrier, or in format 1 have seen the mark at least [`LEASE_WAIT`] ago.
+    /// Frees the name. In format 2, the caller must have run the barrier. In format 1, the caller must have seen the
+    /// mark at least [`LEASE_WAIT`] ago.
     pub fn finish_deletion(&mut self, id: TableId, now: WallTime) {
         if self.is_deleting && self.table.take_if(|table| table.id == id).is_some() {
             self.is_deleting = false;

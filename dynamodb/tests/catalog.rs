@@ -92,7 +92,7 @@ fn the_revision_starts_with_the_first_index_and_outlasts_the_entry() {
 }
 
 #[test]
-fn a_newer_copy_replaces_a_lost_entry_but_an_empty_copy_spares_a_table_of_format_1() {
+fn a_newer_copy_replaces_a_lost_entry_but_an_empty_copy_does_not_replace_a_table_of_format_1() {
     let leased = Server::with_table(json!({})).entry;
     let mut copied = leased.clone();
     copied.start_copies();

@@ -89,8 +89,8 @@ impl Features {
     pub const ORDERED: Features = Features::of_type(BucketType::Ordered);
     /// The node keeps [copies of the tables' entries](starling_core::table_fence), and refuses the items of deleted tables.
     pub const TABLE_FENCE: Features = Features(1 << 32);
-    /// The node [remembers the requests](starling_core::strict::RequestMemory) of busy items, and drops their receipts only
-    /// with proof.
+    /// The node [remembers the requests](starling_core::strict::RequestMemory) of busy items. To make room, it drops an
+    /// item's receipts only from a state that it knows to be chosen.
     pub const REQUEST_MEMORY: Features = Features(1 << 33);
     /// All features of this build.
     pub const ALL: Features = Features(Features::OTHER_THAN_TYPES.0 | BucketType::FEATURES);

@@ -133,7 +133,7 @@ pub trait PeerService {
     async fn learn_table(request: WithOptions<LearnTable>) -> Reply<LearnedTable>;
     /// Whether the node can rule out that an item of a table is the home of an open commit.
     async fn has_no_item_commits(request: WithOptions<Epoch>) -> Reply<bool>;
-    /// What the node remembers of some requests for a busy item, in their order.
+    /// What the node remembers of some requests for a busy item. The answers have the order of the hashes.
     async fn recall(request: WithOptions<Recall>) -> Reply<Vec<Recollection>>;
 }
 

@@ -146,7 +146,7 @@ starling_core::options! {
     pub struct LinkStatusOptions {
         /// Nodes that have left, and may hold the only copies of writes. They ship nothing, so the link waits for their handoff.
         optional 1 => pub handing_off: Vec<NodeName>,
-        /// What the link's patterns match on this node and the link does not copy, for people.
+        /// Human-readable names of this node's buckets and indexes that match the link's patterns, but are not copied.
         optional 2 => pub left_out: Vec<String>,
     }
 }

@@ -38,6 +38,6 @@ pub struct LearnTable {
 pub struct LearnedTable {
     /// False if the node may lack intents, because it is rebuilding or has closed partitions.
     pub counts_for_barrier: bool,
-    /// Those of the entry's purged tables of which the node has no record left.
+    /// The ids of the entry's purged tables that have no record left on this node.
     pub emptied: Vec<u64>,
 }

@@ -112,7 +112,8 @@ pub fn begin_restored(from: &dyn Engine, to: &dyn Engine, identity: &Identity) -
     if is_ours {
         let mut batch = Batch::default();
         meta::write_log(&mut batch, layout, rest, &rebuild_after(identity, rest, &ring));
-        // Any other salvaged store takes the entries of tables from its peers, because its own could revive a deleted table.
+        // Only a restored copy keeps its entries of tables. Any other salvaged store fetches the entries from its
+        // peers, because its own entries could revive a deleted table.
         let catalog = unless_damaged(meta::read_catalog(from))?;
         catalog.tables_after(None).for_each(|(name, copy)| meta::write_table(&mut batch, name, Some(copy)));
         let format = batch.format.max(meta::read_store_format(to)?);

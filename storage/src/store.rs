@@ -121,7 +121,8 @@ pub struct StoreLimits {
     /// Whether the stored records also count towards the size of a batch. Many small changes of large records then need
     /// little memory, but a writer has to read its records one after another.
     pub weighs_records: bool,
-    /// The most hashes of requests for busy items. At the limit, an item that grows loses all its hashes.
+    /// The most request hashes that the store remembers for busy items. At the limit, an item that gains hashes is
+    /// evicted.
     pub request_hashes: usize,
 }
 

@@ -14,7 +14,7 @@ KEY = {"p": "counter"}
 WRITERS = 5
 # Together the writers send 50 calls a second.
 PAUSE = WRITERS / 50
-# More than the item has receipts.
+# More writes than the item keeps receipts for.
 EARLIER_WRITES = 600
 
 pytestmark = pytest.mark.skipif(not PROGRAMS["haproxy"], reason="haproxy is not installed")
@@ -56,7 +56,7 @@ def test_no_increment_fails_and_the_count_is_exact(fault, tmp_path):
 
         def settle():
             goals = [count + 15 for count in counts]
-            eventually("each writer has gone on", lambda: any(one.done() for one in writers) or has_reached(goals))
+            eventually("each writer makes progress", lambda: any(one.done() for one in writers) or has_reached(goals))
 
         def has_reached(goals):
             return all(count >= goal for count, goal in zip(counts, goals, strict=True))

@@ -165,7 +165,7 @@ impl Catalog {
         copy.map_or(Fence::Open, |copy| copy.fence_of(key))
     }
 
-    /// Takes a chosen entry if it is newer than the known entry, and returns whether it is.
+    /// Stores a chosen entry if it is newer than the known entry. Returns whether the entry was stored.
     pub fn learn_table(&mut self, name: &BucketName, copy: TableCopy) -> bool {
         if self.table(name).is_some_and(|known| known.revision >= copy.revision) {
             return false;

@@ -62,7 +62,7 @@ impl Register {
         Ok(intent.map(|intent| Obstacle::Intent(intent.owner)).into_iter().chain(commits).collect())
     }
 
-    /// What the home of a name answers to a transaction with this digest. None if the name has no verdict.
+    /// The answer of a named transaction's home to a transaction with this digest. None if the name has no verdict.
     pub fn named_verdict(home: &Object, digest: u64) -> Option<Reply> {
         decode_bookkeeping(home.siblings().get(1)?).ok()?.2.named_verdict(digest)
     }

@@ -15,8 +15,9 @@
 //! A state is stored as an ordinary object whose clock is the ballot. So the usual merge keeps the higher ballot, and ring
 //! changes, rebuilds, anti-entropy and the change log need no rules of their own.
 //!
-//! `receipts.rs` and `request_memory.rs` make retries safe, `lock.rs` builds locks on the register, and `losses.rs` closes the partitions that may
-//! have lost a chosen state. `docs/internals/strict.md` gives the reasons for the rules R23 to R29.
+//! `receipts.rs` and `request_memory.rs` make retries safe, `lock.rs` builds locks on the register, and `losses.rs`
+//! closes the partitions that may have lost a chosen state. `docs/internals/strict.md` gives the reasons for the rules
+//! R23 to R29.
 
 mod acceptor;
 mod ballot;

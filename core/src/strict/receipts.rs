@@ -164,13 +164,13 @@ impl<O: Copy> Receipts<O> {
         self.kept.len()
     }
 
-    /// The requests whose receipts may be dropped within the retry window.
+    /// The hashes of the requests whose receipts may be dropped within the retry window.
     pub fn droppable_hashes(&self) -> impl Iterator<Item = u64> {
         self.kept.iter().filter(|receipt| receipt.left_by != LeftBy::UndatedRetry).map(|receipt| receipt.request_hash)
     }
 
-    /// Drops the receipts that have left the retry window. Of the receipts above [`MAX_RECEIPTS`], it drops those whose
-    /// request hash `may_drop` allows.
+    /// Drops the receipts that have left the retry window. Also drops receipts in excess of [`MAX_RECEIPTS`], but only
+    /// if `may_drop` returns true for their request hash.
     pub fn trim(&mut self, moment: &Moment, may_drop: impl Fn(u64) -> bool) {
         let earliest = moment.now.before(moment.retry_window);
         let (mut all, mut retries) = (self.kept.len(), self.kept.iter().filter(|receipt| receipt.is_retry()).count());

@@ -1,4 +1,4 @@
-//! The acceptors remember the requests that a busy item forgets (R61).
+//! The acceptors remember the requests whose receipts a busy item has dropped (R61).
 //!
 //! An item keeps only its newest [receipts](super::receipts), so it cannot tell whether a retry without a date is new.
 //!
@@ -28,13 +28,14 @@ use crate::preference::Primaries;
 use crate::ring::{Epoch, Ring};
 use crate::token::Token;
 
-/// A round adds fewer receipts than this, so a round that has to drop receipts builds on a busy state.
+/// A state with at least this many receipts is *busy*. A round adds fewer receipts than this, so a round that has to
+/// drop receipts always builds on a busy state.
 const BUSY_RECEIPTS: usize = MAX_RECEIPTS / 2;
 /// No encoded receipt is shorter. Smaller states are not decoded, so quiet items cost nothing.
 const MIN_RECEIPT_BYTES: usize = 12;
 /// The dropped hashes of an item expire in chunks of this size.
 const CHUNK: usize = 1024;
-/// Items share this many times of eviction.
+/// Eviction times are kept in this many slots. An eviction counts for all items that share its slot.
 const EVICTION_SLOTS: u64 = 1024;
 
 /// What an acceptor knows of a request, or what all acceptors together know.
@@ -48,12 +49,13 @@ pub enum Recollection {
 /// The hashes that one acceptor remembers. Times come from a monotonic clock that stands still while the node is stopped.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct RequestMemory {
-    /// Older hashes may be missing. None if this node has been an acceptor since the cluster was created.
+    /// Hashes from before this time may be missing. None if this node has been an acceptor since the cluster was
+    /// created.
     complete_since: Option<Duration>,
     evicted: BTreeMap<u64, Duration>,
     items: BTreeMap<u64, Item>,
     hashes: usize,
-    /// The layouts of the last window, each with the time at which it was replaced.
+    /// The layouts of the last retry window, each with the time at which it was replaced.
     #[serde(skip)]
     layouts: Vec<(Arc<Layout>, Option<Duration>)>,
 }
@@ -141,12 +143,14 @@ impl RequestMemory {
         hashes.iter().map(|hash| if has_seen(hash) { Recollection::Seen } else { otherwise }).collect()
     }
 
-    /// Starts the window again, because a receipt may have been dropped that no majority remembers.
+    /// Marks the memory as incomplete for one retry window from `now`. Call this if an item may have dropped a receipt
+    /// that no majority remembers.
     pub fn restart(&mut self, now: Duration) {
         self.complete_since = Some(now);
     }
 
-    /// Call this with the ring at the start, and then often.
+    /// Tracks the layouts, to detect changes of an item's primaries. Call this when the node starts, and often
+    /// afterwards.
     pub fn note_ring(&mut self, ring: &Ring, node: NodeId, directory: DirectoryId, now: Duration) {
         for layout in ring.written() {
             let newest = self.layouts.last().map(|(known, _)| known.version());
@@ -167,14 +171,15 @@ impl RequestMemory {
         }
     }
 
-    /// Notes the first ring of a node that has started without a ring. Only a founding member has missed nothing.
+    /// Notes the first ring of a node that has started without a ring. Unless that ring is the cluster's first, the
+    /// node may have missed requests.
     pub fn note_first_ring(&mut self, ring: &Ring, now: Duration) {
         if self.layouts.is_empty() && ring.epoch() != Epoch(1) {
             self.restart(now);
         }
     }
 
-    /// Forgets what is older than the window.
+    /// Forgets the hashes and layouts that are older than the retry window.
     pub fn expire(&mut self, now: Duration, window: Duration) {
         let is_recent = |time: Duration| now < time + window;
         self.layouts.retain(|(_, replaced)| replaced.is_none_or(is_recent));

@@ -1,4 +1,4 @@
-//! The acceptors' memory of the requests that a busy item forgets.
+//! The acceptors' memory of the requests whose receipts a busy item has dropped.
 
 use std::time::Duration;
 
@@ -85,7 +85,7 @@ fn an_item_drops_no_receipt_of_a_state_that_may_not_be_chosen() {
 }
 
 #[test]
-fn a_retry_needs_a_majority_that_has_never_seen_it_and_an_unnumbered_write_only_no_witness() {
+fn a_retry_needs_a_majority_that_has_never_seen_it_but_an_unnumbered_write_is_refused_only_if_seen() {
     let item = busy_item(&mut RequestMemory::default(), 1024, true, usize::MAX);
     let primaries = ring_of(1..=3).primaries(&key());
     let is_applied = |attempt, answers: [Recollection; 3]| {

@@ -45,16 +45,16 @@ impl CallIdentity<'_> {
         }
     }
 
-    /// How the home has to treat the call. Each call normally has a home of its own, so a call that may be a retry loses
-    /// nothing by counting as one.
+    /// The kind of attempt to report to the transaction's home. A call that may be a retry counts as a retry. This
+    /// costs nothing, because each call normally has a home of its own.
     pub fn attempt_of_transaction(self) -> Attempt {
         let may_be_retry = self.invocation.is_some_and(|invocation| invocation.attempt != Attempt::First);
         if may_be_retry { Attempt::UndatedRetry } else { Attempt::First }
     }
 
-    /// Names the transaction after its token, or else after the invocation id, or else at `random`. So its verdict has a key
-    /// of its own: no retry depends on the receipts of a hot item, and no verdict is purged with a table. Also returns the
-    /// request id, if the call has an invocation id.
+    /// Names the transaction after its token, or else after the invocation id, or else after `random`. The name gives
+    /// the verdict a key of its own. So no retry depends on the receipts of a hot item, and no verdict is purged with a
+    /// table. Also returns the request id, if the call has an invocation id.
     pub fn apply_to_transaction(
         self,
         transaction: Transaction,

@@ -1,4 +1,4 @@
-//! The features that all members have. A feature that an older member would misuse waits for that.
+//! Tracks the features that all members have. A node uses a new feature only once all members have it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,8 @@ use crate::config::Config;
 const INTERVAL: Duration = Duration::from_millis(200);
 
 impl Config {
-    /// What this node announces. It withholds the features that would keep the last release from opening its directory.
+    /// The features that this node announces. With `allow_downgrade`, it withholds the features that would keep the
+    /// last release from opening the data directory.
     pub fn features(&self) -> Features {
         let withheld = if self.allow_downgrade { Features::TABLE_FENCE.0 } else { 0 };
         Features(Features::ALL.0 & !withheld)
@@ -48,7 +49,8 @@ impl Cluster {
         }
     }
 
-    /// A member that gossip does not know has the features that were recorded last. None without a ring.
+    /// The features that all members have. A member that gossip does not know is assumed to have the features that were
+    /// recorded last. None without a ring.
     fn common_features(&self) -> Option<Features> {
         self.store.ring()?;
         let recorded = Features(self.store.recorded_features());

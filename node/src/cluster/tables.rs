@@ -1,4 +1,4 @@
-//! Takes in the [copies of the tables' entries](starling_core::table_fence), and notes when this node has learned of a
+//! Stores the [copies of the tables' entries](starling_core::table_fence), and records when this node has learned of a
 //! deletion.
 
 use std::collections::BTreeMap;
@@ -15,11 +15,11 @@ use crate::runtime::lock;
 /// Longer than any call takes to open its tables.
 const KEEP_DELETIONS: Duration = Duration::from_secs(120);
 
-/// When this node has last learned that a table of each name was deleted.
+/// For each table name: when this node last learned of a deletion.
 pub(super) type Deletions = BTreeMap<BucketName, Instant>;
 
 impl Cluster {
-    /// Stores those of the chosen entries that are new to this node.
+    /// Stores the chosen entries that are new to this node.
     ///
     /// # Errors
     /// [`StoreError`] if they could not be made durable.

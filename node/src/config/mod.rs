@@ -227,7 +227,7 @@ impl Config {
                 queue: read.bounded("write_queue", MAX_RESERVED),
                 disk_reserve,
                 weighs_records: memory.is_tight,
-                // A hash has 8 bytes, so all hashes take a quarter as much as the requests in flight.
+                // A hash has 8 bytes, so the hashes may use a quarter as much memory as the requests in flight.
                 request_hashes: memory.requests / 32,
                 ..StoreLimits::default()
             },

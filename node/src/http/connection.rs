@@ -53,7 +53,7 @@ struct Session {
     api: Arc<Api>,
     router: Router,
     peer: Arc<Peer>,
-    /// The client may have got HTTP/2 only because this node preferred it.
+    /// The client may also speak HTTP/1.1, because this node preferred HTTP/2 in the TLS handshake.
     may_speak_http1: bool,
 }
 
@@ -145,7 +145,8 @@ async fn serve_http2(session: &Session, stream: &mut WatchedStream) {
         let api = Arc::clone(&session.api);
         answer(session.clone(), Activity::begin_request(&activity), request).map_ok(move |mut response| {
             // After a timeout, an SDK closes an HTTP/1.1 connection, but keeps an HTTP/2 connection to a frozen node.
-            // DynamoDB speaks only HTTP/1.1, so every SDK can use it. A refusal comes from any stranger, and changes nothing.
+            // So the node moves SDKs to HTTP/1.1, which they all support because DynamoDB speaks nothing else. A
+            // refused call does not change the preference, because an unauthenticated client could have sent it.
             let is_refusal = response.headers_mut().remove(CONNECTION).is_some();
             if is_from_sdk && !is_refusal && response.status() != StatusCode::UNAUTHORIZED {
                 api.transport.prefer_http1();
@@ -159,7 +160,8 @@ async fn serve_http2(session: &Session, stream: &mut WatchedStream) {
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder.max_concurrent_streams(MAX_STREAMS).max_header_list_size(MAX_HEAD_BYTES as u32);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
-    // GOAWAY comes first, so that the client sends no further call after the response that has caused it.
+    // GOAWAY is sent before the response that has caused it, so that the client sends no further call on this
+    // connection.
     tokio::select! {
         biased;
         () = go_away.cancelled() => connection.as_mut().graceful_shutdown(),

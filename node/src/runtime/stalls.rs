@@ -1,4 +1,4 @@
-//! Notices that this process has been paused. A call that it reads right after a pause may have been sent before the pause.
+//! Detects pauses of this process. A call that the node reads right after a pause may have been sent before the pause.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ use starling_core::table_fence::BARRIER_WAIT;
 
 /// A longer time between two ticks is a stall. A shorter stall cannot span the deletion of a table (R60).
 const STALL: Duration = BARRIER_WAIT.checked_div(2).expect("2 is not 0");
-/// The node has read all waiting calls by this long after a stall.
+/// The node reads all waiting calls within this time after a stall.
 const CATCH_UP: Duration = Duration::from_secs(1);
 
 pub struct Stalls {

@@ -33,7 +33,8 @@ pub(crate) async fn reopen(cluster: &Cluster, indexes: &Indexes) -> Result<Vec<P
     }
     let closed = cluster.store.closed_partitions();
     if !closed.is_empty() {
-        // The strict keys of tables may be lost. The newest copy of each entry has to replace them before any change.
+        // The strict keys with the tables' entries may be lost. So this node fetches the newest copy of each entry
+        // before the entry can change again.
         for member in ring.members().into_keys().filter(|member| *member != cluster.id()) {
             indexes.fetch_tables_from(member).await.map_err(|failure| {
                 ControlError::Incomplete(format!("cannot read the tables of {}: it {failure}", cluster.name_of(member)))

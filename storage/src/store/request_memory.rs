@@ -1,7 +1,8 @@
 //! The [hashes of recent requests](starling_core::strict::RequestMemory) that this node remembers for busy items.
 //!
-//! A clean stop saves them in [`Space::Meta`], under `requests/` and the number of a chunk. The chunks together are a format
-//! byte, the run that has saved them, the time of their clock, and the memory. Only the very next run loads them.
+//! A clean stop saves the hashes in [`Space::Meta`], under `requests/` and the number of a chunk. The concatenated
+//! chunks hold a format byte, the number of the run that has saved them, the time on the memory's clock, and the
+//! memory. Only the very next run loads the hashes.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -68,7 +69,8 @@ impl Store {
         self.request_memory().recall(key, hashes, self.shared.requests.now(), window)
     }
 
-    /// Call this often. `has_old_proposers` says that some member drops receipts without proof.
+    /// Forgets the hashes that are older than `window`. Call this often. `has_old_proposers` says that some member may
+    /// drop receipts that no majority remembers.
     pub fn expire_requests(&self, window: Duration, has_old_proposers: bool) {
         let (mut memory, now) = (self.request_memory(), self.shared.requests.now());
         memory.expire(now, window);
@@ -92,7 +94,7 @@ impl Store {
         self.shared.commit(batch)
     }
 
-    /// The memory, after it has seen the current ring.
+    /// Locks the memory, and updates it with the current ring.
     fn request_memory(&self) -> MutexGuard<'_, RequestMemory> {
         let (requests, identity) = (&self.shared.requests, self.identity());
         let mut memory = lock(&requests.memory);

@@ -156,7 +156,7 @@ impl Job {
     ) -> Outcome {
         let fence = records.fence_of(&self.key);
         match self.change {
-            // The sender may delete its copy, so a dropped record counts as stored.
+            // A record of a purged table is discarded but reported as stored, so that the sender can delete its copy.
             Change::Merge { reply, .. } | Change::Copy { reply, .. } if fence == Fence::Purged => {
                 Outcome::Merged(Ok(()), reply)
             }

@@ -1,4 +1,4 @@
-//! What the patterns of a link match, and the link does not copy.
+//! The CLI names the buckets and indexes that match a link's patterns, but are not copied.
 
 use starling_tests::Starling;
 

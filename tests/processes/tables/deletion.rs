@@ -1,4 +1,4 @@
-//! A deleted table is out of reach at once, and its records go without rounds or tombstones.
+//! No request reaches a deleted table, and its records are purged without rounds or tombstones.
 
 use std::cell::Cell;
 
@@ -158,7 +158,7 @@ async fn a_node_of_the_previous_release_cannot_join_a_cluster_with_fenced_tables
     cluster.wipe(2);
     cluster.set_build(Some(previous_release));
     cluster.launch(2);
-    eventually("the join is refused for the tables", || async {
+    eventually("the join is refused because of the tables", || async {
         let said = Starling::of_node(&cluster, 1).run(&["cluster", "join", "n2"]).stderr;
         if said.contains("upgrade it") { Ok(()) } else { Err(said) }
     })

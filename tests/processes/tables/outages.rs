@@ -1,4 +1,4 @@
-//! An outage takes no more tables and items with it than it must.
+//! Tables and items stay available during an outage of nodes that they do not need.
 
 use futures::future::join_all;
 use serde_json::json;
@@ -102,7 +102,7 @@ async fn a_get_reads_no_definition_however_many_tables_there_are() {
         create_table(&client, table, &[("id", "S")]).await;
     }
     let reads = async || cluster.status(1).await.unwrap().counters["reads_coordinated"];
-    // The background work reads the catalog now and then, so one quiet pass is enough.
+    // The background work also reads the catalog now and then, so the test needs only one pass without extra reads.
     eventually("each get takes one read", || async {
         // A lease on a definition would have ended by now.
         tokio::time::sleep(std::time::Duration::from_millis(250)).await;

@@ -10,7 +10,7 @@ use super::{body, call, count, create_table, increment, item, post};
 const ID: &str = "amz-sdk-invocation-id";
 const FIRST: (&str, &str) = ("amz-sdk-request", "attempt=1; max=3");
 const RETRY: (&str, &str) = ("amz-sdk-request", "attempt=2; max=3");
-/// More than an item has receipts, even after rounds that could not drop any.
+/// More writes than an item keeps receipts for, even after rounds that could not drop any receipt.
 const CROWD: u64 = 1200;
 
 async fn with_table(nodes: usize) -> (Cluster, Client) {
@@ -29,7 +29,7 @@ async fn crowd(client: &Client) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_busy_item_applies_a_new_retry_after_a_rolling_restart_and_a_kill_but_no_old_one() {
+async fn after_a_rolling_restart_and_a_kill_a_busy_item_applies_a_retry_only_if_no_attempt_was_applied() {
     let (mut cluster, client) = with_table(3).await;
     post(cluster.http(1), "UpdateItem", &add(), &[(ID, "applied"), FIRST]).await.expect(200);
     crowd(&client).await;

@@ -135,7 +135,7 @@ pub async fn run(args: RegionArgs, global: &Global, out: &Out) -> Result<ExitCod
 async fn link(LinkArgs { name, to, patterns, bandwidth }: LinkArgs, global: &Global, out: &Out) -> Result<(), Failure> {
     let (region, buckets) = (name.to_string(), Patterns(patterns.into_iter().collect()));
     commit(call::link_region(LinkRequest { name, addresses: to, buckets, rate: bandwidth }), global).await?;
-    // The link exists by now, so a failure to look at it must not fail the command.
+    // The link exists by now, so a failure to read its status must not fail the command.
     let left_out = status::look(global).await.ok().and_then(|report| describe_left_out(&report.left_out));
     left_out.into_iter().for_each(|warning| out.warn(warning));
     out.print(&LinkReport { region, action: LinkAction::Linked })

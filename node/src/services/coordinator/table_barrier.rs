@@ -31,7 +31,8 @@ const ABORTS_AT_ONCE: usize = 32;
 type Answers = BTreeMap<NodeId, Result<LearnedTable, Failure>>;
 
 impl Coordinator {
-    /// Sends an entry to the members that are up, and waits briefly for them. The others learn of it through gossip.
+    /// Sends an entry to the members that are up, and waits briefly for their answers. The other members learn of the
+    /// entry through gossip.
     pub(crate) async fn spread_table_entry(self: &Arc<Self>, request: &Request, name: &BucketName, entry: &Entry) {
         if let Some(copy) = entry.copy() {
             let available = members_of(&request.ring).filter(|member| self.cluster.is_available(*member)).collect();
@@ -72,7 +73,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Whether a majority of an item's primaries refuses the item, although the barrier of its table may be stuck.
+    /// Whether a majority of an item's primaries refuses the item. This can be true even if the table's barrier is
+    /// stuck.
     pub(super) async fn is_closed_at_majority(self: &Arc<Self>, request: &Request, key: &ObjectKey) -> bool {
         let Some(copy) = self.cluster.store.catalog().table(key.bucket()).cloned() else { return false };
         let primaries = request.ring.primaries(key);
@@ -84,7 +86,7 @@ impl Coordinator {
         is_enough(&self.tell_members(request, primaries.all(), key.bucket(), &copy, is_enough).await)
     }
 
-    /// The purged tables of an entry of which no member has a record left.
+    /// The ids of the entry's purged tables that have no record left on any member.
     ///
     /// # Errors
     /// The names of the members that have not answered.
@@ -155,7 +157,8 @@ impl Coordinator {
         })
     }
 
-    /// Waits for all members, but after [`BARRIER_WAIT`] only until the answers are enough.
+    /// Sends the copy to the members, and waits for all their answers. After [`BARRIER_WAIT`], it returns as soon as
+    /// `is_enough` accepts the answers.
     async fn tell_members(
         self: &Arc<Self>,
         request: &Request,
@@ -195,8 +198,9 @@ impl Coordinator {
         link.learn_table(learn, request.trace, request.time_left()).await
     }
 
-    /// The fence alone stops no commit, because the home of a transaction is outside the table. So each home has to abort
-    /// its attempt, or to report that it has committed. A drained node does this too.
+    /// Obtains a decision for each of this node's intents in the closed table. The fence alone stops no commit, because
+    /// the home of a transaction is outside the table. So each home has to abort its attempt, or to report that the
+    /// attempt has committed. This also runs on a drained node.
     async fn decide_intents(
         self: &Arc<Self>,
         epoch: Epoch,
@@ -212,7 +216,7 @@ impl Coordinator {
         let request = &Request { ring, fences: self.cluster.store.fences(), deadline, trace: Trace::random() };
         let mut aborts = BTreeMap::new();
         for (key, obstacle) in found.into_iter().filter(|_| !fault::is_on(Fault::LeaveIntentsUndecided)) {
-            // Only a read has its home in a table.
+            // Only a read transaction has its home in a table.
             if let Obstacle::Intent(owner) = obstacle
                 && !owner.home.bucket().properties().holds_items()
             {
@@ -225,7 +229,8 @@ impl Coordinator {
         decided.map(drop).map_err(|_| Failure::NoAnswer)
     }
 
-    /// The intents and open commits in some of this node's records. Admission control limits the number of intents.
+    /// The intents and open commits in this node's records whose keys pass `is_wanted`. Admission control limits the
+    /// number of intents.
     async fn own_obstacles(
         &self,
         is_wanted: impl Fn(&ObjectKey) -> bool,

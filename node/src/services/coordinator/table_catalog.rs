@@ -21,7 +21,7 @@ use crate::runtime::lock;
 use crate::services::coordinator::{Coordinator, Request, invalid};
 
 const PAGE_ENTRIES: usize = 256;
-/// An error waits this long for the strict key that may refute it.
+/// The timeout for reading the strict key, to check whether a stale definition has caused an error.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Coordinator {
@@ -51,7 +51,8 @@ impl Coordinator {
         self.cluster.store.catalog().table(&table.name).is_some_and(|copy| copy.fenced().any(|id| id == table.id.0))
     }
 
-    /// Whether a definition from this node's copy has been replaced. Asks the strict key, if that is needed and possible.
+    /// Whether a definition from this node's copy has been replaced. If the copy still has that definition, this first
+    /// tries to refresh the copy from the strict key.
     pub(crate) async fn is_outdated(self: &Arc<Self>, request: &Request, table: &Arc<Table>) -> bool {
         let is_replaced = || self.cached_table(&table.name).is_none_or(|current| !Arc::ptr_eq(&current, table));
         if self.cluster.store.catalog().table(&table.name).is_none() {
@@ -81,7 +82,7 @@ impl Coordinator {
             range.range.after = page.next;
         };
         let mut stored = page.entries.iter().map(decode_listed).collect::<Result<BTreeMap<_, _>, _>>()?;
-        // The strict keys may have lost the tables that only the copies have.
+        // A table whose strict key was lost exists only in the copies, so the copies are listed too.
         let last = page.next.and(stored.last_key_value().map(|(name, _)| name.clone()));
         let catalog = self.cluster.store.catalog();
         let copied = catalog.tables_after(after).take_while(|(name, _)| last.as_ref().is_none_or(|last| *name <= last));

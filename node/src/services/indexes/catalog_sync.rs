@@ -20,7 +20,7 @@ use crate::local_store::store_failure;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 const PAGE_BUCKETS: usize = 128;
-/// A page of tables ends with the entry that exceeds this size.
+/// A page of tables ends with the entry that brings the page to this size.
 const PAGE_BYTES: usize = 256 << 10;
 
 impl Indexes {
@@ -76,7 +76,7 @@ impl Indexes {
         tables.map(|(name, copy)| (name.clone(), copy.clone())).collect()
     }
 
-    /// Takes the newer entries of tables that a member has.
+    /// Fetches a member's entries of tables, and stores the entries that are newer than this node's.
     pub(crate) async fn fetch_tables_from(&self, peer: NodeId) -> Result<(), Failure> {
         let link = self.cluster.links.get(peer, Class::Peer).ok_or(Failure::Unreachable)?;
         let mut after = None;

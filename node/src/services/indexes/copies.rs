@@ -27,8 +27,9 @@ use crate::support::tree_sync::{CALL_TIMEOUT, SyncError};
 const KEYS_PER_STEP: usize = 1024;
 
 impl Indexes {
-    /// Takes the source's fences of deleted tables (R58), and adds the index entries that the copied strict keys may lack.
-    /// Call this after the records are copied, and before the copy is recorded as complete.
+    /// Fetches the source's entries of tables, which fence the deleted tables (R58). Then adds the index entries that
+    /// the copied strict keys may lack. Call this after the records are copied, and before the copy is recorded as
+    /// complete.
     pub(crate) async fn complete_entries(&self, to: &impl Destination, pull: Pull) -> Result<(), SyncError> {
         self.fetch_tables_from(pull.source).await.map_err(SyncError::Remote)?;
         let catalog = self.cluster.store.catalog();

@@ -1,5 +1,5 @@
-//! Finds what the patterns of the links match, and the links do not copy: tables, strict buckets, locks and the definitions
-//! of indexes. Without this list, a drained link would seem to protect them.
+//! Lists the tables, strict buckets, locks and index definitions that match the patterns of the links. The links do not
+//! copy them. Without this list, a drained link would seem to protect them.
 
 use std::collections::BTreeSet;
 
@@ -7,15 +7,16 @@ use starling_core::name::{BucketName, BucketType};
 use starling_core::ring::Ring;
 use starling_storage::{Store, StoreError};
 
-/// The most things that a node names.
+/// The most buckets and indexes that a node lists by name.
 const MAX_NAMED: usize = 50;
 
-/// Describes these things, as far as this node knows of them. Blocks on the disk.
+/// Describes the matching buckets and indexes that the links do not copy, as far as this node knows. Blocks on the
+/// disk.
 pub(super) fn left_out(store: &Store, ring: &Ring) -> Result<Vec<String>, StoreError> {
     let patterns = &ring.mesh().buckets;
     let catalog = store.catalog();
     let mut buckets = stored_buckets(store, ring)?;
-    // The catalog knows better whether a table exists.
+    // A deleted table may still have records, so the catalog decides whether a table exists.
     buckets.retain(|bucket| catalog.table(bucket).is_none());
     buckets.extend(catalog.tables_after(None).filter(|(_, copy)| copy.live.is_some()).map(|(name, _)| name.clone()));
     buckets.retain(|bucket| !bucket.is_internal() && patterns.0.iter().any(|pattern| pattern.matches(bucket)));
@@ -24,18 +25,18 @@ pub(super) fn left_out(store: &Store, ring: &Ring) -> Result<Vec<String>, StoreE
         indexes.map(|(bucket, index)| format!("the definition of the index {} of {}", index.name, bucket.label()));
     let mut named: Vec<String> = buckets.iter().map(describe).chain(indexes).take(MAX_NAMED + 1).collect();
     if let Some(last) = named.get_mut(MAX_NAMED) {
-        "yet more buckets or indexes".clone_into(last);
+        "further buckets or indexes".clone_into(last);
     }
     Ok(named)
 }
 
-/// The first buckets of each type that no link copies, among those that begin like a pattern.
+/// The first stored buckets whose names begin with a pattern's prefix, for each bucket type that links do not copy.
 fn stored_buckets(store: &Store, ring: &Ring) -> Result<BTreeSet<BucketName>, StoreError> {
     let mut found = BTreeSet::new();
     for pattern in ring.mesh().buckets.0.iter().map(ToString::to_string) {
         for bucket_type in BucketType::ALL.iter().filter(|of| !of.properties().is_linked) {
             for partition in ring.read().partitions().all() {
-                // The internal buckets may be among these.
+                // The limit leaves room for internal buckets, which the caller removes.
                 found.extend(store.buckets_named(
                     partition,
                     *bucket_type,

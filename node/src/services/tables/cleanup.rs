@@ -1,7 +1,8 @@
 //! Runs the background work on tables.
 //!
-//! Each node expires its share of the items, and purges its own records of deleted tables. The first primary of the catalog
-//! that can coordinate also looks after the entries. Two nodes may do that at once, because each change is a compare-and-set.
+//! Each node expires its share of the items, and purges its own records of deleted tables. The first primary of the
+//! catalog that can coordinate also maintains the tables' entries. Two nodes may do that at once, because each change
+//! is a compare-and-set.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -113,7 +114,7 @@ impl Tables {
         self.once(|request| async move { self.coordinator.table_entries(&request, last).await }).await
     }
 
-    /// `may_convert` keeps the answer of [`Tables::may_convert`] for the rest of the pass.
+    /// `may_convert` caches the answer of [`Tables::may_convert`] for the rest of the pass.
     async fn take_turn(&self, name: &BucketName, entry: &Entry, may_convert: &mut Option<bool>) -> Result<()> {
         if entry.is_deleting() {
             return self
@@ -142,7 +143,7 @@ impl Tables {
         }
         if !entry.is_copied() && !converts {
             let reason =
-                "a deleted table keeps its space until all members are up, upgraded, and without `allow_downgrade`";
+                "a deleted table keeps its space until all members are up and upgraded, with `allow_downgrade` off";
             return Err(Error::new(ErrorKind::ServiceUnavailable, reason));
         }
         self.once(|request| self.lift_fences(request, name, entry, due)).await
@@ -159,7 +160,8 @@ impl Tables {
         deleted_at.after(TIMEOUTS_OF_FENCE * self.cluster.config.request_timeout) <= self.cluster.expiry_time().now
     }
 
-    /// Removes the due tables from their entry, once no node has a record of them. A node that has left may still have some.
+    /// Removes the `due` ids from the entry, once no member has a record of those tables. Does nothing while the ring
+    /// changes or a node that has left still hands off, because that node may have such records.
     async fn lift_fences(
         &self,
         request: Request,

@@ -101,7 +101,8 @@ impl Tables {
         }
     }
 
-    /// Whether a call that has written nothing has used an outdated definition, which may have caused its error.
+    /// Whether a failed call has used an outdated definition, which may have caused the error. Only errors after which
+    /// the call has written nothing count.
     async fn may_be_stale(&self, error: &Error, time: &Patience) -> bool {
         let opened = time.take_opened();
         let is_suspect =

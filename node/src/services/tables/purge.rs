@@ -26,7 +26,7 @@ impl Tables {
     /// Purges for one turn. Returns whether records are left.
     ///
     /// # Errors
-    /// The last failure. The other tables are purged all the same.
+    /// The last failure. A failure in one table does not stop the purge of the other tables.
     pub(super) async fn purge_all(&self, cursors: &mut Cursors) -> Result<bool, StoreError> {
         let due = self.tables_to_purge();
         if !due.is_empty() {
@@ -98,7 +98,7 @@ impl Tables {
 
 type NextKeys = (Vec<ObjectKey>, Option<(Partition, Bytes)>);
 
-/// Continues through the partitions until it has a step's keys, so that a small table takes one step.
+/// Scans partitions until it has enough keys for one step, so that a small table takes only one step.
 fn next_keys(store: &Store, mut step: ScanStep, partitions: Vec<Partition>) -> Result<NextKeys, StoreError> {
     let mut keys = Vec::new();
     for partition in partitions {

@@ -57,7 +57,7 @@ impl Simulation {
         self.reopen_partitions()
     }
 
-    /// Returns the partitions that they have closed.
+    /// Waits until the wiped members have recovered. Returns the partitions that the nodes have closed.
     pub(super) fn wait_for_wiped_members(&mut self) -> Result<Vec<Partition>, String> {
         let unrecovered =
             |run: &Simulation| run.wrong_standing().or_else(|| run.missing_member()).or_else(|| run.rebuilding_node());

@@ -87,7 +87,7 @@ impl Simulation {
             client(network.clone()).replace_credits().await?;
             set_drained(&network, drained, false).await
         });
-        // An intent that only the paused node and one other have stored cannot be decided on a third, full disk.
+        // If only the paused node and one other node have an intent, the third replica needs free space to finish it.
         self.servers.iter().for_each(|server| server.disk.set_room(DiskRoom::Enough));
         let balances = Arc::new(Mutex::new(Vec::new()));
         let (client, found) = (self.table_client("balances", others.clone()), Arc::clone(&balances));
@@ -166,7 +166,7 @@ impl Simulation {
             .or_else(|| self.run_operator("uses the table", |network| client(network).use_reopened_ledger()))
     }
 
-    /// Makes a client that calls these nodes, once it has a network.
+    /// Returns a function that takes a network, and makes a client that calls these nodes.
     fn table_client(&self, purpose: &str, nodes: Vec<usize>) -> impl FnOnce(NetworkHandle) -> TableClient + use<> {
         let (scenario, witness, transcript) =
             (Arc::clone(&self.scenario), Arc::clone(&self.witness), self.transcript.clone());

@@ -54,7 +54,8 @@ pub async fn measure(args: &RunArgs, data: &Path) -> anyhow::Result<Section> {
     Ok(Section { text, chart: None })
 }
 
-/// Measures each kind of transfer. They change the cluster, so each condition needs a cluster of its own.
+/// Measures each kind of transfer. A transfer changes the cluster, so the idle run and the run under load each need
+/// their own cluster.
 async fn in_new_cluster<T>(
     args: &RunArgs,
     records: &Records,

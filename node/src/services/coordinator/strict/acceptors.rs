@@ -90,8 +90,9 @@ impl<'a> Acceptors<'a> {
         self.survey(survey, self.primaries.read().to_vec(), &[], self.fence_check, Survey::chosen).await
     }
 
-    /// Gets a new ballot promised. Returns it with the state to build on, or none without a majority. The `first`
-    /// acceptors have just answered, so they are asked before the others, whatever gossip says about them.
+    /// Collects promises for a new ballot. Returns the ballot and the state to build on, or none without a majority.
+    /// The acceptors in `first` have just answered, so they are asked before the others, whatever gossip says about
+    /// them.
     pub async fn prepare(&mut self, first: &[NodeId]) -> Option<(Ballot, Object)> {
         self.begin_message();
         let ring = &self.request.ring;

@@ -228,8 +228,9 @@ impl Batch {
         newly_blocked
     }
 
-    /// Fails the commands that need room, and gives the others a round of their own (R51). That round asks the full disks
-    /// for their promises first. So it does not build on a refused value that only an acceptor with room has stored.
+    /// Fails the commands that need disk space, and gives the other commands a round of their own (R51). That round
+    /// first asks the acceptors with full disks for their promises. So it does not build on a refused value that only
+    /// an acceptor with free space has stored.
     pub fn note_full_disks(&mut self, error: &RequestError) {
         let is_full =
             |replica: &&ReplicaReport| replica.outcome == Outcome::Failed(Failure::Refused(Refusal::DiskFull));

@@ -101,8 +101,8 @@ impl Coordinator {
         Call { key, step, may_wait }: Call,
     ) -> BoxFuture<'a, Result<Reply, RequestError>> {
         async move {
-            // The barrier has decided all attempts with an intent in a purged table. Only a read has its home in a table,
-            // and that read cannot succeed once a majority refuses the home.
+            // The barrier has decided all attempts with an intent in a purged table. Only a read transaction has its
+            // home in a table. That transaction cannot succeed once a majority of the home's primaries refuses the key.
             match (&step, self.cluster.store.fence_of(&key)) {
                 (Step::Resolve { .. }, Fence::Purged) => return Ok(Reply::Done),
                 (Step::Abort { .. }, Fence::Purged) => return Ok(Reply::Fate(Some(Fate::Discard))),

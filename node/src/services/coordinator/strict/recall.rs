@@ -40,7 +40,8 @@ impl Coordinator {
         known
     }
 
-    /// Empty while an older member may drop receipts without proof.
+    /// This node's answers. Empty while a member lacks `REQUEST_MEMORY`, because that member may drop receipts that no
+    /// majority remembers.
     pub(crate) fn own_recollections(&self, Recall { key, hashes, .. }: &Recall) -> Vec<Recollection> {
         if !self.cluster.all_members_have(Features::REQUEST_MEMORY) {
             return Vec::new();
@@ -48,7 +49,8 @@ impl Coordinator {
         self.cluster.store.recall_requests(key, hashes, retry_window(self.cluster.config.reap_after))
     }
 
-    /// Empty if the acceptor does not answer. The key's other commands wait meanwhile, so a suspect gets little time.
+    /// Empty if the acceptor does not answer. The key's other commands wait during this call, so an unresponsive
+    /// acceptor gets a short timeout.
     async fn recall_at(&self, acceptor: NodeId, request: &Request, recall: &Recall) -> Vec<Recollection> {
         if acceptor == self.cluster.id() {
             return self.own_recollections(recall);

@@ -20,7 +20,7 @@ const LEDGER: &str = "ledger";
 /// Each account has its own stream of transfers.
 const ACCOUNTS: [&str; 6] = ["a0", "a1", "a2", "a3", "a4", "a5"];
 const LATE_ITEM: &str = "late";
-/// The invocation of the write whose attempts the crash separates.
+/// The invocation id of the write that is sent before the crash, and retried after it.
 const INTERRUPTED: u128 = 1;
 
 /// The debits minus the credits of each account.
@@ -100,7 +100,7 @@ impl TableClient {
         self.retry_until_done("UpdateItem", increment(LEDGER, ITEM, "n")).await.map(drop)
     }
 
-    /// The table must be listed, take writes, and end with its deletion.
+    /// Checks that the table is listed, accepts writes, and is gone after its deletion.
     pub async fn use_reopened_ledger(mut self) -> Result<(), String> {
         let listed = self.retry_until_done("ListTables", json!({})).await?;
         let is_listed = listed["TableNames"].as_array().is_some_and(|names| names.contains(&json!(LEDGER)));
