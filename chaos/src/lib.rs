@@ -19,6 +19,7 @@ mod address_book;
 mod availability;
 mod backend;
 mod bank;
+mod bank_backup;
 mod chart;
 mod classify_error;
 mod colocated_network;
@@ -85,6 +86,8 @@ pub enum ChaosError {
     Interrupted,
     #[error("the experiment itself failed: {0}")]
     Panicked(#[from] tokio::task::JoinError),
+    #[error("cannot create a directory for the backup: {0}")]
+    BackupDirectory(std::io::Error),
     #[error("cannot use the containers: {0}")]
     Containers(String),
     #[error("there is no verdict: {reason}; data and logs of the nodes are kept in {dir}")]

@@ -5,9 +5,11 @@ use std::str::FromStr as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use starling_client::Error;
+use starling_client::{ControlClient, Error};
 use starling_core::name::{BucketName, ObjectKey};
+use starling_core::settings::AnySetting;
 use starling_proto::build_id;
+use starling_proto::control::SettingsChange;
 use starling_recorder::{Convergence, RangeWorkload, Recorder, StrictWorkload, VerdictError, retry_until};
 use tokio::time::{MissedTickBehavior, interval, sleep_until};
 
@@ -108,6 +110,7 @@ pub async fn run(
     let nemesis = Nemesis::start(&plan, &cluster, &run.recorder, &run.injection_log, experiment.workload);
     let interrupted = tokio::select! {
         () = run.monitor_until_end(&mut monitor, &mut show) => false,
+        () = Box::pin(run.back_up()) => unreachable!("the backup runs until the experiment ends"),
         () = &mut stop => true,
     };
 
@@ -251,6 +254,14 @@ impl<'a> Run<'a> {
         Ok(Monitor::new(self.cluster, self.cluster.ring().await?, keys, self.levels, self.colocated_with()))
     }
 
+    /// Never returns.
+    async fn back_up(&self) {
+        if let Some(bank) = &self.bank {
+            bank.backup.follow(self.cluster).await;
+        }
+        std::future::pending().await
+    }
+
     /// Samples the nodes each second until the duration of the experiment has passed.
     async fn monitor_until_end(&self, monitor: &mut Monitor<'_>, show: &mut impl FnMut(Progress)) {
         let mut seconds = interval(Duration::from_secs(1));
@@ -312,7 +323,7 @@ impl<'a> Run<'a> {
             judgement.add_ranges(&ranges.finish(&client).await?);
         }
         if let Some(bank) = &self.bank {
-            bank.judge(&client, &mut judgement).await;
+            bank.judge(self.cluster, &client, &mut judgement).await;
         }
         Ok(judgement)
     }
@@ -338,7 +349,13 @@ impl<'a> Run<'a> {
             ranges.drop_indexes(&client).await.map_err(Error::into_details)?;
         }
         let recorder = self.ranges.as_deref().map_or(&self.recorder, RangeWorkload::recorder);
-        let accounts = self.bank.as_deref().map(Bank::keys).unwrap_or_default();
+        let accounts = self.bank.as_deref().map(Bank::all_keys).unwrap_or_default();
+        if self.bank.is_some() {
+            let changes = [(AnySetting::FEED.to_owned(), None)].into();
+            let control =
+                ControlClient::connect_first_over(&*self.cluster.network(), &self.cluster.addresses()).await?;
+            control.change_settings(SettingsChange { bucket: self.bucket.clone(), changes }, HEALING_LIMIT).await?;
+        }
         for key in recorder.keys().into_iter().chain(strict_keys).chain(accounts) {
             if key.bucket().properties().holds_locks() {
                 // Only a released lock can be deleted.

@@ -122,9 +122,14 @@ impl TestCluster {
         ReleaseOnDrop(Arc::clone(&self.backend))
     }
 
+    /// Reaches every node at the address that the node advertises.
+    pub fn network(&self) -> Arc<dyn Network> {
+        Arc::clone(&self.network) as Arc<_>
+    }
+
     /// A client with its own connections that reaches every node.
     pub async fn client(&self) -> Result<Client, ClientError> {
-        self.client_over(Arc::clone(&self.network) as Arc<_>).await
+        self.client_over(self.network()).await
     }
 
     /// A client that is cut off from the same nodes as the node `number`.

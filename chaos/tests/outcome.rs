@@ -108,7 +108,8 @@ fn a_table_needs_a_success_of_each_operation() {
 fn the_bank_needs_a_read_besides_the_final_read() {
     let mut outcome = outcome();
     for (reads, finding) in [(1, Finding::Nothing), (2, Finding::Kept)] {
-        outcome.judgement.bank = Some(Audits { accounts: 3, total: 30, reads, wrong_reads: 0 });
+        outcome.judgement.bank =
+            Some(Audits { accounts: 3, total: 30, reads, wrong_reads: 0, restores: 0, wrong_restores: 0 });
         assert_eq!(outcome.finding(), finding);
     }
 }

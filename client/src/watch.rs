@@ -14,7 +14,9 @@ use starling_core::backoff::Backoff;
 use starling_core::name::ObjectKey;
 use starling_core::token::Partition;
 use starling_proto::data::RequestError;
-use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest, FeedStart, MAX_FEED_KEYS, MAX_FEED_WAIT, NO_MAJORITY};
+use starling_proto::feed::{
+    FeedEvent, FeedPage, FeedRequest, FeedStart, FeedsPage, FeedsRequest, MAX_FEED_KEYS, MAX_FEED_WAIT, NO_MAJORITY,
+};
 
 use crate::attempt::PENALTY;
 use crate::bucket::Bucket;
@@ -56,6 +58,26 @@ impl Bucket {
         let route =
             ObjectKey::new(self.name.clone(), rand::random::<u64>().to_string()).expect("a number is a valid key");
         Watch { client: self.client.clone(), request, route, retry_for: DEFAULT_RETRY_FOR, fails_fast: false }
+    }
+}
+
+impl Client {
+    /// The next pages of many feeds, for backups. Requests with the same `route` go to the same node if possible, and
+    /// only that node can leave out duplicates.
+    ///
+    /// # Errors
+    /// [`Error`], of the kind [`Unsupported`](crate::ErrorKind::Unsupported) if the node is too old for this call.
+    #[doc(hidden)]
+    pub async fn feeds(&self, route: u64, request: FeedsRequest) -> Result<Vec<Option<FeedsPage>>, Error> {
+        let bucket = "feeds".parse().expect("the name is valid");
+        let route = ObjectKey::new(bucket, route.to_string()).expect("a number is a valid key");
+        let mut context = self.request(Target::Key(route), Access::Read, self.timeout);
+        context.patience = context.patience.saturating_add(ROUND_TIME);
+        let call = move |node: Connection, context| {
+            let request = request.clone();
+            async move { node.feeds(context, request).await }
+        };
+        Ok(self.router.call(&context, call).await?.answer.body)
     }
 }
 

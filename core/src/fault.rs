@@ -309,6 +309,26 @@ faults! {
     IgnoreStall = "ignore-stall",
     /// R61: an acceptor that has lost its hashes in a crash says that it has never seen a request.
     VouchAfterCrash = "vouch-after-crash",
+    /// R62: the barrier of a cut does not wait for the intents that the members hold.
+    CutIgnoresIntents = "cut-ignores-intents",
+    /// R62: a node forgets the open cut when it restarts.
+    ForgetCutAtRestart = "forget-cut-at-restart",
+    /// R62: a backup ends its point before the feed has reached the ends of the logs.
+    CutWithoutDrain = "cut-without-drain",
+    /// R63: a transaction is before a cut although one of its keys has a mark of that cut.
+    IgnoreMarkOfKey = "ignore-mark-of-key",
+    /// R63: a repeated prepare does not take the cut from its acceptors.
+    RepeatPrepareWithoutCut = "repeat-prepare-without-cut",
+    /// R63: an open commit does not store its cut, so a sweeper resolves its intents without a mark.
+    CommitForgetsCut = "commit-forgets-cut",
+    /// R64: a point counts as whole although its cut has closed meanwhile.
+    TrustClosedCut = "trust-closed-cut",
+    /// R64: a backup uses a cut that has opened before its scan has ended.
+    JoinEarlierCut = "join-earlier-cut",
+    /// R64: tombstone GC removes a key with the mark of an open cut.
+    CollectMark = "collect-mark",
+    /// R64: a point counts as whole although the ring has changed since its cut has opened.
+    CutAcrossEpochs = "cut-across-epochs",
 }
 
 impl fmt::Display for Fault {

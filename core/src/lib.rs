@@ -24,6 +24,7 @@
 //! - listings, scans, ranges and queries: [`paging`]; whether they may lack acknowledged writes: [`completeness`];
 //! - ordered buckets: [`range`]; secondary indexes: [`index`];
 //! - linearizable keys and locks: [`strict`]; changing several such keys together: [`transaction`];
+//! - restore points that never split a transaction: [`cut`];
 //! - the change feed: [`feed`]; replication between clusters: [`region`];
 //! - how messages and records gain fields: [`options`](mod@options);
 //! - settings of buckets: [`settings`], and their sizes: [`estimate`];
@@ -43,6 +44,7 @@ pub mod completeness;
 pub mod condition;
 pub mod context;
 pub mod coordinate;
+pub mod cut;
 pub mod datatype;
 pub mod dot_generator;
 pub mod estimate;

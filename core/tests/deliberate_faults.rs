@@ -121,6 +121,13 @@ fn the_model_of_transactions_notices_its_faults() {
         (Fault::TrustMissingDecision, scenarios::single_read(), "fits no instant"),
         (Fault::SnapshotByValues, scenarios::moving_value(), "fits no instant"),
         (Fault::SnapshotAcrossGc, scenarios::moving_value(), "fits no instant"),
+        (Fault::CutIgnoresIntents, scenarios::cut_with_dependents(), "splits a transaction"),
+        (Fault::CutWithoutDrain, scenarios::cut_with_dependents(), "splits a transaction"),
+        (Fault::IgnoreMarkOfKey, scenarios::cut_with_dependents(), "splits a transaction"),
+        (Fault::CommitForgetsCut, scenarios::cut_with_mishaps(), "splits a transaction"),
+        (Fault::TrustClosedCut, scenarios::cut_at_the_wrong_time(), "splits a transaction"),
+        (Fault::JoinEarlierCut, scenarios::cut_at_the_wrong_time(), "splits a transaction"),
+        (Fault::CollectMark, scenarios::cut_with_deletion(), "splits a transaction"),
     ];
     for (fault, scenario, expected) in faults {
         switch_on(fault);

@@ -29,7 +29,7 @@ use crate::bulk::{Bulk, Results};
 use crate::compat::data::DataStub;
 #[doc(hidden)]
 pub use crate::compat::data::aliases::*;
-use crate::feed::{FeedPage, FeedRequest};
+use crate::feed::{FeedPage, FeedRequest, FeedsPage, FeedsRequest};
 use crate::index::{IndexReply, IndexRequest, QueryPage, QueryRequest};
 use crate::network::ByteStream;
 use crate::range::{RangePage, RangeRequest};
@@ -81,6 +81,9 @@ pub trait DataService {
     async fn snapshot(request: SnapshotRequest) -> Result<WithOptions<Vec<GetReply>>, RequestError>;
     /// Returns the JSON of the response. The name of a DynamoDB error is the [kind](OtherError::kind) of the error.
     async fn dynamodb(request: DynamodbRequest) -> Result<WithOptions<Bytes>, RequestError>;
+    /// A page for each feed, in their order. A feed gets none if anything is unusual, such as a gap, an outage or a missing
+    /// permission. The call `feed` then tells what it is.
+    async fn feeds(request: FeedsRequest) -> Result<WithOptions<Vec<Option<FeedsPage>>>, RequestError>;
 }
 
 /// Makes the calls of this service.

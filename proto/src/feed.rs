@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use starling_core::cut::CutId;
 use starling_core::feed::{LogPosition, Selection};
 use starling_core::name::BucketName;
 use starling_core::options::NoOptions;
@@ -12,11 +13,14 @@ use starling_core::settings::Settings;
 use starling_core::token::Partition;
 
 use crate::bulk::MAX_BULK_KEYS;
-use crate::data::ListingOptions;
+use crate::cut::LogEnds;
+use crate::data::{ListingOptions, SiblingView};
 use crate::scan::ScanEntry;
 
 /// The most changes in a page.
 pub const MAX_FEED_KEYS: usize = MAX_BULK_KEYS;
+/// The most feeds in a [`FeedsRequest`].
+pub const MAX_FEEDS: usize = 256;
 /// The longest time for which a node waits for a change.
 pub const MAX_FEED_WAIT: Duration = Duration::from_secs(60);
 /// The [kind](crate::data::OtherError::kind) of the error for a cursor whose changes are no longer in the logs.
@@ -88,6 +92,47 @@ pub enum FeedEvent {
     Scanned,
 }
 
+/// Asks for the next changes of many buckets. Each member decodes its log only once for all of them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FeedsRequest {
+    /// At most [`MAX_FEEDS`], of different buckets. Each has a cursor, and none waits.
+    pub feeds: Vec<FeedRequest>,
+    /// See [`FeedsPage::is_drained`].
+    pub until: Option<LogEnds>,
+    pub options: NoOptions,
+}
+
+/// One bucket's answer to a [`FeedsRequest`]. The unreachable members cannot have acknowledged further writes.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct FeedsPage {
+    pub changes: Vec<ScanEntry>,
+    /// The marks of the changed keys.
+    pub befores: Vec<Before>,
+    pub cursor: String,
+    pub is_caught_up: bool,
+    /// Whether the cursor has passed [`FeedsRequest::until`], in the epoch of these log ends.
+    pub is_drained: bool,
+    /// The age of the oldest change that was waiting.
+    pub lag: Duration,
+}
+
+impl FeedsPage {
+    pub fn value_bytes(&self) -> usize {
+        let of_changes = self.changes.iter().flat_map(|entry| &entry.siblings);
+        let of_marks = self.befores.iter().flat_map(|before| &before.siblings);
+        of_changes.chain(of_marks).map(|sibling| sibling.value.len()).sum()
+    }
+}
+
+/// A key's [mark](starling_core::cut::Mark).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Before {
+    pub key: Bytes,
+    pub cut: CutId,
+    /// Empty if the key had no value before the cut.
+    pub siblings: Vec<SiblingView>,
+}
+
 /// Asks for the end of a node's change log. All changes that the node has begun so far lie before that position.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogEnd {
@@ -110,5 +155,14 @@ pub struct ReadLog {
     pub selection: Selection,
     pub from: LogPosition,
     /// At most [`MAX_FEED_KEYS`].
+    pub limit: usize,
+}
+
+/// Like [`ReadLog`], for up to [`MAX_FEEDS`] buckets.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadLogs {
+    pub epoch: Epoch,
+    pub readers: Vec<(Selection, LogPosition)>,
+    /// For all readers together. At most [`MAX_FEED_KEYS`].
     pub limit: usize,
 }

@@ -92,6 +92,10 @@ impl Features {
     /// The node [remembers the requests](starling_core::strict::RequestMemory) of busy items. To make room, it drops an
     /// item's receipts only from a state that it knows to be chosen.
     pub const REQUEST_MEMORY: Features = Features(1 << 33);
+    /// The node reads its change log for many cursors at once, and scans strict keys with their votes.
+    pub const BULK_BACKUPS: Features = Features(1 << 34);
+    /// The node takes part in [cuts](starling_core::cut).
+    pub const CUTS: Features = Features(1 << 35);
     /// All features of this build.
     pub const ALL: Features = Features(Features::OTHER_THAN_TYPES.0 | BucketType::FEATURES);
     const OTHER_THAN_TYPES: Features = Features(
@@ -104,6 +108,8 @@ impl Features {
             | Features::RETRY_RECEIPTS.0
             | Features::TABLE_FENCE.0
             | Features::REQUEST_MEMORY.0
+            | Features::BULK_BACKUPS.0
+            | Features::CUTS.0
             | Features::WATERMARKS.0,
     );
 
@@ -366,7 +372,8 @@ mod tests {
     /// A new bit needs code that waits until all members have it. List the bit here once that code exists.
     #[test]
     fn every_accepted_peer_has_all_features_that_nodes_use_without_a_check() {
-        let checked = Features::TABLE_FENCE.0 | Features::REQUEST_MEMORY.0;
+        let checked =
+            Features::TABLE_FENCE.0 | Features::REQUEST_MEMORY.0 | Features::BULK_BACKUPS.0 | Features::CUTS.0;
         assert_eq!(Features(Features::ALL.0 & !checked), compat::releases::PEER_FEATURES);
     }
 

@@ -36,6 +36,7 @@ pub mod compat;
 pub mod conditions;
 pub mod connection;
 pub mod control;
+pub mod cut;
 pub mod data;
 pub mod feed;
 mod frames;

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use starling_core::clock::Clock;
+use starling_core::cut::Cut;
 use starling_core::fault::{self, Fault};
 use starling_core::feed::{LogGap, LogPage};
 use starling_core::get::ReplicaState;
@@ -32,14 +33,16 @@ use starling_core::tree::{Answer, Branch, Fingerprint, ReplicationClass, Sum};
 
 use crate::bulk::{Bulk, Results};
 use crate::calls::client::{self, Caller};
+use crate::cut::{AcceptReplyOptions, CutStatus};
 use crate::data::{PutReply, PutRequest, RequestError, WithOptions};
-use crate::feed::{LogEnd, LogEndReply, ReadLog};
+use crate::feed::{LogEnd, LogEndReply, ReadLog, ReadLogs};
 use crate::hello::Class;
 use crate::index::{BuildProgress, NodeEntries, ReadCatalog, ReadIndex, ReadRetained, RetainedPage};
 use crate::network::ByteStream;
 use crate::range::{ReadRange, ReadRangeOptions, ReplicaPageOptions};
 use crate::region::Inspect;
 use crate::rollback::{Exchange, Exchanged};
+use crate::scan::ScanVotes;
 use crate::strict::{Decided, Propose, Recall, StrictAccept, StrictRead};
 use crate::table::{LearnTable, LearnedTable};
 
@@ -91,7 +94,9 @@ pub trait PeerService {
     /// What the node holds for a strict key, after a promise if the request asks for one.
     async fn strict_read(request: WithOptions<StrictRead>) -> Reply<Result<Held, Declined>>;
     /// Accepts a proposal for a strict key. The node answers after the sync.
-    async fn strict_accept(request: WithOptions<StrictAccept>) -> Reply<Result<(), Declined>>;
+    async fn strict_accept(
+        request: WithOptions<StrictAccept>,
+    ) -> Reply<Result<(), Declined>, PeerError, AcceptReplyOptions>;
     /// Acts as the proposer, in place of the node that received a strict request.
     async fn strict_propose(request: WithOptions<Propose>) -> Reply<Decided, RequestError>;
     /// Whether the node has no vote on the strict keys of a partition, because it may lack chosen states.
@@ -135,6 +140,13 @@ pub trait PeerService {
     async fn has_no_item_commits(request: WithOptions<Epoch>) -> Reply<bool>;
     /// What the node remembers of some requests for a busy item. The answers have the order of the hashes.
     async fn recall(request: WithOptions<Recall>) -> Reply<Vec<Recollection>>;
+    /// A page of the node's change log for each reader.
+    async fn read_logs(request: WithOptions<ReadLogs>) -> Reply<Vec<Result<LogPage, LogGap>>>;
+    /// A step of a scan of strict keys. A node that may lack keys of the partition refuses.
+    async fn scan_votes(request: WithOptions<ScanVotes>) -> Reply<ReplicaPage>;
+    /// Stores a chosen cut. If the cut is open, the node then does its part of the barrier.
+    async fn learn_cut(request: WithOptions<(Epoch, Cut)>) -> Reply<CutStatus>;
+    async fn cut_status(request: WithOptions<Epoch>) -> Reply<CutStatus>;
 }
 
 /// The result of a call, followed by the options of the reply.

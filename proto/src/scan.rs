@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 use starling_core::clock::Clock;
 use starling_core::name::BucketName;
 use starling_core::options::NoOptions;
+use starling_core::range::Detail;
+use starling_core::ring::Epoch;
 use starling_core::token::Partition;
 
 use crate::data::{ListingOptions, SiblingView};
@@ -107,4 +109,16 @@ pub struct ScanEntry {
     /// The key has no value because it was deleted or has expired.
     pub deleted: bool,
     pub options: NoOptions,
+}
+
+/// Asks a primary for its first records of strict keys in a partition, with its votes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScanVotes {
+    pub epoch: Epoch,
+    pub bucket: BucketName,
+    pub prefix: Bytes,
+    pub from: ScanPosition,
+    /// The primary stops after this many keys that seem to have a value, or earlier.
+    pub limit: usize,
+    pub detail: Detail,
 }

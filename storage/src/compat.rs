@@ -5,7 +5,7 @@ use starling_core::codec::DecodeError;
 use starling_core::name::{BucketName, BucketType};
 use starling_core::replica::Record;
 use starling_core::ring::LogDecree;
-use starling_core::strict::Involvement;
+use starling_core::strict::{Involvement, Register};
 
 use crate::record::{Body, decode_body};
 
@@ -21,7 +21,7 @@ use crate::record::{Body, decode_body};
 /// | 2 | formats 1 to 6 | 5c3b54d and later |
 /// | 3 | formats 1 to 7; records, settings and GC promises may name typed buckets; the layout log may link regions | c5a66c9 and later |
 /// | 4 | also extensions of TTLs, receipts of retries, ordered buckets, secondary indexes, transactions, and tables | c6244a5b and later |
-/// | 5 | also copies of the tables' entries, whose fence an older release would ignore | builds after c6244a5b |
+/// | 5 | also copies of the tables' entries, whose fence an older release would ignore, and cuts | builds after c6244a5b |
 ///
 /// The table of bucket types says which format each type needs, and may add formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,6 +41,7 @@ impl StoreFormat {
     const WITH_TRANSACTIONS: StoreFormat = StoreFormat(4);
     const WITH_RECEIPTS: StoreFormat = StoreFormat(4);
     pub const WITH_TABLE_FENCE: StoreFormat = StoreFormat(5);
+    pub const WITH_CUTS: StoreFormat = StoreFormat(5);
 
     pub fn newest() -> StoreFormat {
         let of_types = BucketType::ALL.iter().map(|of| StoreFormat(of.properties().store_format));
@@ -54,6 +55,7 @@ impl StoreFormat {
 
     pub fn for_record(record: &Record) -> StoreFormat {
         match record.has_options() {
+            _ if Register::names_cut(&record.object) => StoreFormat::WITH_CUTS,
             _ if record.object.has_receipts() => StoreFormat::WITH_RECEIPTS,
             _ if Involvement::of(&record.object) != Involvement::None => StoreFormat::WITH_TRANSACTIONS,
             true if record.object.has_extension() => StoreFormat::WITH_TTL_EXTENSIONS,

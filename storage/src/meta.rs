@@ -20,6 +20,7 @@
 //! | `indexes/` + type + `/` + bucket, `build/` + index id | the index catalog, and the state of each index (`store/catalog.rs`) |
 //! | `table/` + name | the copy of a table's entry (`store/tables.rs`) |
 //! | `requests/` + chunk | the hashes of recent requests, after a clean stop (`store/request_memory.rs`) |
+//! | `cut` | the last cut that this node knows of (`store/cut.rs`) |
 //! | `features` | the feature bits that all members have |
 //! | `feeds`, `change-ledger`, `change/` + position | the change log (`change_log.rs`) |
 //! | `compared/` + origin | the last complete comparison with another region (`store/regions.rs`) |
@@ -36,6 +37,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use starling_core::change::Change;
 use starling_core::codec;
+use starling_core::cut::Cut;
 use starling_core::ids::{DirectoryId, NodeId, Run};
 use starling_core::index::{BucketIndexes, Catalog, IndexId};
 use starling_core::layout::{Layout, LayoutVersion, MAX_LAYOUT_BYTES};
@@ -89,6 +91,7 @@ const TRANSACTIONS: &[u8] = b"transactions";
 const TABLES: &[u8] = b"tables";
 const TABLE: &[u8] = b"table/";
 const FEATURES: &[u8] = b"features";
+const CUT: &[u8] = b"cut";
 const SETTINGS: &[u8] = b"settings/";
 const INDEXES: &[u8] = b"indexes/";
 const BUILD: &[u8] = b"build/";
@@ -463,6 +466,15 @@ pub(crate) fn write_table(batch: &mut Batch, name: &BucketName, copy: Option<&Ta
     }
 }
 
+pub(crate) fn read_cut(engine: &dyn Engine) -> Result<Cut, EngineError> {
+    Ok(read(engine, CUT)?.unwrap_or_default())
+}
+
+pub(crate) fn write_cut(batch: &mut Batch, cut: Cut) {
+    batch.require(StoreFormat::WITH_CUTS);
+    write(batch, CUT, &cut);
+}
+
 pub(crate) fn read_features(engine: &dyn Engine) -> Result<u64, EngineError> {
     Ok(read(engine, FEATURES)?.unwrap_or_default())
 }
@@ -546,6 +558,18 @@ mod tests {
         assert_eq!(stored(b"table/pets"), b"\x01\x0btables\0pets\x05\x01\x06\0\x01\x07\x01e"[..]);
         assert_eq!(stored(b"features"), b"\x01\x09"[..]);
         assert_eq!(read_catalog(&engine).unwrap().table(&name), Some(&copy));
+    }
+
+    #[test]
+    fn the_last_cut_is_frozen_and_keeps_release_4_out() {
+        let cut = Cut { id: starling_core::cut::CutId(9), epoch: Epoch(2), is_open: true, ..Cut::default() };
+        let mut batch = Batch::default();
+        write_cut(&mut batch, cut);
+        assert_eq!(batch.format, StoreFormat(5));
+        let engine = crate::memory::MemoryEngine::open(crate::memory::MemoryDisk::default());
+        engine.commit(batch).unwrap();
+        assert_eq!(engine.get(Space::Meta, b"cut").unwrap().unwrap(), b"\x01\x09\0\x02\x01"[..]);
+        assert_eq!(read_cut(&engine).unwrap(), cut);
     }
 
     #[test]

@@ -14,6 +14,8 @@ pub struct StoreMetrics {
     pub write_stalls: IntCounter,
     /// Writes after which an index newly leaves out a value of the key.
     pub index_left_out: AtomicU64,
+    /// Items of the change log that readers have decoded.
+    pub log_items_read: AtomicU64,
 }
 
 impl Default for StoreMetrics {
@@ -31,6 +33,7 @@ impl Default for StoreMetrics {
                 17,
             ),
             index_left_out: AtomicU64::new(0),
+            log_items_read: AtomicU64::new(0),
             write_stalls: IntCounter::new("starling_store_write_stalls_total", "Commits that took a second or more")
                 .expect("the name is valid"),
         }

@@ -78,6 +78,7 @@ pub(crate) struct Shared {
     pub requests: Requests,
     /// See [`Store::recorded_features`](crate::Store::recorded_features).
     pub features: AtomicU64,
+    pub cut: watch::Sender<starling_core::cut::Cut>,
     pub gc: ArcSwap<GcState>,
     /// Changes when this node learns that a round of tombstone GC is over.
     pub rounds_over: watch::Sender<()>,

@@ -21,6 +21,7 @@
 //! | `catalog.rs`, `indexes.rs` | keeps the definitions of secondary indexes, and reads their entries |
 //! | `tables.rs` | keeps the definitions of tables, and refuses the items of deleted tables |
 //! | `request_memory.rs` | remembers the recent requests of busy items |
+//! | `cut.rs` | keeps the last cut of backups |
 //! | `features.rs` | records the features that all members have |
 //! | `change_log.rs` | reads and trims the change log |
 //! | `regions.rs` | serves the links to other regions |
@@ -53,6 +54,7 @@ mod addresses;
 mod catalog;
 mod change_log;
 mod close;
+mod cut;
 mod features;
 mod fingerprints;
 mod hints;

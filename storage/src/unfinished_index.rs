@@ -1,4 +1,5 @@
-//! The index of records with an intent or an open commit. The sweeper of [transactions](starling_core::transaction) reads it.
+//! The index of records with an intent, an open commit or the mark of a cut. The sweeper of
+//! [transactions](starling_core::transaction) reads it.
 //!
 //! An entry changes in the same batch as its record, and is in [`Space::Trees`]:
 //!

@@ -9,15 +9,21 @@ use starling_core::name::{BucketName, BucketType};
 use crate::create::Setback;
 
 /// Lists all tables, and the other buckets that have keys or tombstones. Leaves out buckets of locks.
-///
-/// # Errors
-/// Too few nodes are up for a complete list.
-pub async fn list_buckets(client: &Client) -> Result<BTreeSet<BucketName>, Error> {
-    bucket_listing(client).await.map(|(buckets, _)| buckets)
+/// If the list may be incomplete, also returns the reason.
+pub(crate) async fn bucket_listing(client: &Client) -> Result<(BTreeSet<BucketName>, Option<Setback>), Error> {
+    listing_of(client, |_| true).await
 }
 
-/// Like [`list_buckets`]. If the list may be incomplete, also returns the reason.
-pub(crate) async fn bucket_listing(client: &Client) -> Result<(BTreeSet<BucketName>, Option<Setback>), Error> {
+/// The strict buckets and the tables. None if the list may be incomplete.
+pub(crate) async fn strict_listing(client: &Client) -> Result<Option<BTreeSet<BucketName>>, Error> {
+    let (buckets, setback) = listing_of(client, |of| of.properties().uses_paxos()).await?;
+    Ok(setback.is_none().then_some(buckets))
+}
+
+async fn listing_of(
+    client: &Client,
+    is_wanted: fn(&BucketType) -> bool,
+) -> Result<(BTreeSet<BucketName>, Option<Setback>), Error> {
     let list = |bucket_type: BucketType| async move {
         match client.bucket_listing(bucket_type).await {
             // A cluster gets typed keys only after all its nodes have been upgraded.
@@ -30,7 +36,8 @@ pub(crate) async fn bucket_listing(client: &Client) -> Result<(BTreeSet<BucketNa
             listed => listed.map(|list| (list.found, list.may_be_incomplete.then_some(Setback::HiddenWrites))),
         }
     };
-    let lists: Vec<_> = BucketType::ALL.iter().copied().filter(|of| of.properties().is_backed_up).map(list).collect();
+    let types = BucketType::ALL.iter().copied().filter(is_wanted).filter(|of| of.properties().is_backed_up);
+    let lists: Vec<_> = types.map(list).collect();
     let lists = try_join_all(lists).await?;
     let setbacks = lists.iter().filter_map(|(_, setback)| setback.clone());
     let setback = setbacks.max_by_key(|setback| matches!(setback, Setback::Cluster(_)));

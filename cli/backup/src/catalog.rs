@@ -13,6 +13,7 @@ use crate::dating::{CLOCK_TOLERANCE, Corrections, corrected, correction_by_store
 use crate::lineage::Lineage;
 use crate::manifest::{Manifest, PointName, Scope};
 use crate::target::ArchiveProbe;
+use crate::whole::{is_whole, last_whole};
 use crate::{BackupError, Identities, Progress, Target};
 
 const MANIFESTS_AT_ONCE: usize = 32;
@@ -45,6 +46,8 @@ pub struct ClusterReport {
     pub former_ids: BTreeSet<String>,
     /// Of all buckets and partitions.
     pub complete_through: WallTime,
+    /// When the last point that is whole in all partitions was closed.
+    pub last_whole: Option<WallTime>,
     /// For people: why the points are no complete backup.
     pub gaps: Vec<String>,
 }
@@ -62,6 +65,9 @@ pub struct GenerationReport {
     pub has_users: bool,
     /// The points that can be restored.
     pub points: usize,
+    /// How many of these points are whole, and when the last one was closed.
+    pub whole_points: usize,
+    pub last_whole: Option<WallTime>,
     /// The size of all files.
     pub bytes: u64,
     /// Why some points cannot be restored: the first missing or damaged file.
@@ -116,13 +122,21 @@ pub async fn list(
         let files = &catalog.generations[&report.name];
         files.points.first().map_or(files.modified, |first| first.closed)
     });
-    let report = |cluster: Lineage| {
+    let mut clusters = Vec::new();
+    for cluster in Lineage::of_points(points.iter(), None) {
         let own = Vec::from_iter(points.iter().filter(|point| cluster.has(&point.scope.cluster)).cloned());
-        let coverage = Coverage::of(&own, None, own.first()?.scope.all_partitions());
+        let Some(first) = own.first() else { continue };
+        let coverage = Coverage::of(&own, None, first.scope.all_partitions());
+        let newest = own.iter().map(|point| point.closed).max();
+        let last_whole = if is_whole(&own, None) {
+            newest
+        } else {
+            let earlier = last_whole(&catalog, &Vec::from_iter(&own), None, newest).await?;
+            earlier.and_then(|points| Some(points.first()?.0.closed))
+        };
         let (complete_through, gaps) = (coverage.complete_through(), coverage.gaps());
-        Some(ClusterReport { id: cluster.id, former_ids: cluster.former, complete_through, gaps })
-    };
-    let clusters = Lineage::of_points(points.iter(), None).into_iter().filter_map(report).collect();
+        clusters.push(ClusterReport { id: cluster.id, former_ids: cluster.former, complete_through, last_whole, gaps });
+    }
     Ok(TargetReport { generations, clusters })
 }
 
@@ -245,6 +259,7 @@ impl Catalog {
     ) -> Result<(GenerationReport, Option<(String, Manifest)>), BackupError> {
         let (mut intact, mut checked) = (BTreeSet::new(), BTreeSet::new());
         let (mut scope, mut first, mut last, mut problem) = (None, None, None, None);
+        let mut whole = Vec::new();
         let mut manifests = std::pin::pin!(self.manifests(files.points.iter()));
         while let Some((file, manifest)) = manifests.next().await {
             let examined = async {
@@ -259,6 +274,7 @@ impl Catalog {
                 Ok(manifest) => {
                     intact.insert(file);
                     first.get_or_insert(manifest.closed);
+                    whole.extend(manifest.is_whole().then_some(manifest.closed));
                     last = Some((file.to_owned(), manifest));
                 }
                 Err(error) if error.is_in_backup() => drop(problem.get_or_insert(error)),
@@ -270,6 +286,7 @@ impl Catalog {
             Err(error) if !error.is_in_backup() => return Err(error),
             _ => {}
         }
+        whole.truncate(intact.len());
         let manifest = last.as_ref().map(|(_, manifest)| manifest);
         let report = GenerationReport {
             name: name.to_owned(),
@@ -279,6 +296,8 @@ impl Catalog {
             buckets: manifest.iter().flat_map(|last| last.buckets.keys().cloned()).collect(),
             has_users: manifest.is_some_and(|last| last.has_users),
             points: intact.len(),
+            whole_points: whole.len(),
+            last_whole: whole.last().copied(),
             bytes: files.sizes.values().sum(),
             problem,
         };

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use starling_client::Metadata;
+use starling_client::proto::data::SiblingView;
 use starling_client::scan::Entry;
 use starling_core::codec;
 use starling_core::wall::WallTime;
@@ -111,13 +112,17 @@ impl FileReader {
 }
 
 impl Record {
-    pub fn of(entry: Entry) -> Record {
-        let siblings = entry.siblings().iter().map(|sibling| Sibling {
+    pub fn new(key: Bytes, siblings: &[SiblingView]) -> Record {
+        let saved = |sibling: &SiblingView| Sibling {
             value: sibling.value.clone(),
             expires: sibling.expires,
             metadata: sibling.metadata.clone(),
-        });
-        Record { siblings: siblings.collect(), key: entry.into_key() }
+        };
+        Record { key, siblings: siblings.iter().map(saved).collect() }
+    }
+
+    pub fn of(entry: Entry) -> Record {
+        Record::new(entry.key().clone(), entry.siblings())
     }
 
     /// About the size of the record in a file.

@@ -49,6 +49,15 @@ pub enum BackupError {
     NoBackup { target: String },
     #[error("the backup has no restore point at or before {}; its first one is at {}", utc(*at), utc(*first))]
     TooEarly { at: WallTime, first: WallTime },
+    #[error(
+        "the cluster has no bucket or table {0} that can be backed up: compare the name with `starling buckets`. For a \
+         bucket that is still empty, first run `starling bucket set {0} --feed on`"
+    )]
+    UnknownBucket(BucketName),
+    #[error(
+        "the backup has no whole restore point by that time: without `--whole`, the restore can hold parts of transactions"
+    )]
+    NoWholePoint,
     #[error("the backup has no bucket {0} at that time: `starling backup list` shows its buckets")]
     NoBucket(BucketName),
     #[error(

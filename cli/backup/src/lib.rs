@@ -9,10 +9,13 @@
 //! The feed never goes back to an older state of a key. So the state of a key at a point is its last record in the chain, and
 //! a restore needs no clocks.
 //!
+//! A *whole* point has each transaction completely or not at all. It has further files with the values from before its
+//! [cut](starling_core::cut), which a restore applies last.
+//!
 //! Left out on purpose: flags, prompts and reports, which the CLI has.
 //!
 //! Where to read next: `manifest.rs` and `data_file.rs` for the format, `create/`, `restore/`, and `catalog.rs`,
-//! `coverage.rs` and `prune.rs` for what a target holds.
+//! `coverage.rs`, `whole.rs` and `prune.rs` for what a target holds.
 
 mod bucket_types;
 mod catalog;
@@ -35,12 +38,13 @@ mod saved_value;
 mod table_history;
 mod target;
 mod uploads;
+mod whole;
 
 use std::time::Duration;
 
-pub use self::bucket_types::{list_buckets, with_each_type};
+pub use self::bucket_types::with_each_type;
 pub use self::catalog::{Check, ClusterReport, GenerationReport, TargetReport, list};
-pub use self::create::{Backup, BackupOptions, Behind, IfIdle, Point, Setback};
+pub use self::create::{Backup, BackupOptions, Behind, IfIdle, MAX_PARALLEL, NotWhole, Point, Setback, WHOLE_INTERVAL};
 pub use self::definitions::Definitions;
 pub use self::encryption::{Identities, Recipients};
 pub use self::error::BackupError;
@@ -48,7 +52,9 @@ pub use self::manifest::{NO_CLAIM, Scope};
 pub use self::parts::{is_partly_written, may_be_partly_written, parts_of};
 pub use self::progress::{Progress, ProgressReport};
 pub use self::prune::{PruneOutcome, Pruned, prune};
-pub use self::restore::{Counts, MissingIndex, Restore, RestoreOptions, TablePlan, Unfinished, expire_together};
+pub use self::restore::{
+    Counts, MissingIndex, Restore, RestoreOptions, TablePlan, Unfinished, Wholeness, expire_together,
+};
 pub use self::saved_value::SavedValue;
 pub use self::target::Target;
 

@@ -1,12 +1,14 @@
 //! The manifest of a restore point: JSON that names the point's files, and its parent.
 //!
 //! A manifest has no keys and no values, and is never encrypted. So the next backup, `list` and `prune` need no private key.
-//! Its name is `GENERATION/SEQUENCE-CLOSED-CHECKSUM.json`, so a listing shows the time of each point.
+//! Its name is `GENERATION/SEQUENCE-CLOSED-CHECKSUM.json`, so a listing shows the time of each point. A point that is proven to be
+//! whole has `whole-` or `cutNUMBER-` before the checksum.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
+use starling_core::cut::CutId;
 use starling_core::name::{BucketName, BucketType};
 use starling_core::token::PartitionCount;
 use starling_core::wall::WallTime;
@@ -58,6 +60,18 @@ pub(crate) struct Manifest {
     /// The tables that this point lacks, but that an earlier point of any generation had.
     #[serde(default, skip_serializing_if = "TableHistory::is_empty")]
     pub earlier_tables: TableHistory,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub whole: Option<Whole>,
+}
+
+/// The proof that a point has each transaction completely or not at all.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Whole {
+    /// The cluster had never run a transaction.
+    NoTransactions,
+    /// With the files in [`BucketPart::before`], the point has exactly the transactions before this cut.
+    Cut(CutId),
 }
 
 /// What a backup covers. A point continues only a generation with the same scope.
@@ -95,6 +109,9 @@ pub(crate) struct BucketPart {
     pub scan: Option<Vec<DataFile>>,
     /// The oldest changes are first.
     pub changes: Vec<DataFile>,
+    /// The values that transactions after the point's cut have replaced. They belong to this point alone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub before: Vec<DataFile>,
     /// If this point has read nothing of the bucket: the manifest of the last point that has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saved_in: Option<String>,
@@ -120,13 +137,20 @@ pub(crate) struct PointName {
     pub closed: WallTime,
     pub sequence: u64,
     pub file: String,
+    pub whole: Option<Whole>,
 }
 
 impl Manifest {
     /// The name and the contents of the file.
     pub fn encode(&self) -> (String, Vec<u8>) {
         let bytes = serde_json::to_vec(self).expect("a manifest has only text as keys");
-        (format!("{}/{:010}-{}-{}.json", self.generation.name, self.sequence, self.closed.0, checksum(&bytes)), bytes)
+        let whole = match self.whole {
+            None => String::new(),
+            Some(Whole::NoTransactions) => "whole-".to_owned(),
+            Some(Whole::Cut(CutId(number))) => format!("cut{number}-"),
+        };
+        let Manifest { generation, sequence, closed, .. } = self;
+        (format!("{}/{sequence:010}-{}-{whole}{}.json", generation.name, closed.0, checksum(&bytes)), bytes)
     }
 
     pub async fn load(target: &Target, name: &PointName) -> Result<Manifest, BackupError> {
@@ -158,7 +182,12 @@ impl Manifest {
 
     /// The files of the buckets.
     pub fn files(&self) -> impl Iterator<Item = &DataFile> {
-        self.buckets.values().flat_map(|part| part.scan.iter().flatten().chain(&part.changes))
+        self.buckets.values().flat_map(BucketPart::files)
+    }
+
+    /// Whether the point by itself splits no transaction.
+    pub fn is_whole(&self) -> bool {
+        self.whole.is_some() || !self.names().any(|name| name.properties().uses_paxos())
     }
 
     pub fn complete_through(&self) -> WallTime {
@@ -204,6 +233,16 @@ impl Manifest {
     }
 }
 
+impl BucketPart {
+    pub fn files(&self) -> impl Iterator<Item = &DataFile> {
+        self.scan.iter().flatten().chain(&self.changes).chain(&self.before)
+    }
+
+    pub fn has_data(&self) -> bool {
+        self.scan.is_some() || !self.changes.is_empty() || !self.before.is_empty()
+    }
+}
+
 impl Scope {
     pub fn partitions(&self) -> RangeInclusive<u16> {
         self.first_partition..=self.last_partition
@@ -211,6 +250,11 @@ impl Scope {
 
     pub(crate) fn all_partitions(&self) -> RangeInclusive<u16> {
         0..=self.partition_count.all().last().expect("a ring has partitions").0
+    }
+
+    /// Whether other workers have to back up the other partitions.
+    pub(crate) fn is_of_worker(&self) -> bool {
+        self.partitions() != self.all_partitions()
     }
 
     /// The partitions of the cluster from which this backup reads a bucket that it includes.
@@ -247,7 +291,11 @@ impl PointName {
     pub fn parse(file: &str) -> Option<PointName> {
         let mut parts = file.strip_suffix(".json")?.split_once('/')?.1.split('-');
         let (sequence, closed) = (parts.next()?.parse().ok()?, WallTime(parts.next()?.parse().ok()?));
-        Some(PointName { closed, sequence, file: file.to_owned() })
+        let whole = parts.next().and_then(|part| match part.strip_prefix("cut") {
+            Some(number) => number.parse().ok().map(CutId).map(Whole::Cut),
+            None => (part == "whole").then_some(Whole::NoTransactions),
+        });
+        Some(PointName { closed, sequence, file: file.to_owned(), whole })
     }
 }
 

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+const SLICES_PER_SECOND: u64 = 10;
+
 /// A handle; clones share the figures.
 #[derive(Clone, Default)]
 pub struct Progress(Arc<Mutex<State>>);
@@ -28,6 +30,7 @@ struct State {
     bytes_per_second: Option<NonZeroU64>,
     /// When the bytes so far are within the rate.
     paid_until: Option<Instant>,
+    warning: Option<String>,
 }
 
 impl Progress {
@@ -40,6 +43,19 @@ impl Progress {
         self.state().report
     }
 
+    /// For people: a problem that the running step has found since the last call.
+    pub fn take_warning(&self) -> Option<String> {
+        self.state().warning.take()
+    }
+
+    pub(crate) fn warn(&self, warning: String) {
+        self.state().warning = Some(warning);
+    }
+
+    pub(crate) fn has_rate(&self) -> bool {
+        self.state().bytes_per_second.is_some()
+    }
+
     pub(crate) fn begin(&self, step: &'static str, total: u64) {
         self.state().report = ProgressReport { step, total, ..ProgressReport::default() };
     }
@@ -48,18 +64,26 @@ impl Progress {
         self.state().report.done += parts;
     }
 
-    /// Counts keys, and waits until the rate allows them.
+    /// Counts keys, and waits until the rate allows them. A large page is paid for in slices, so that concurrent callers get
+    /// equal shares of the rate, however small their pages are.
     pub(crate) async fn pass(&self, keys: usize, bytes: usize) {
-        let until = {
-            let mut state = self.state();
-            state.report.keys += keys as u64;
-            state.report.bytes += bytes as u64;
-            let Some(rate) = state.bytes_per_second else { return };
-            let start = state.paid_until.map_or(Instant::now(), |until| until.max(Instant::now()));
-            state.paid_until = Some(start + Duration::from_secs_f64(bytes as f64 / rate.get() as f64));
-            start
-        };
-        tokio::time::sleep_until(until).await;
+        self.state().report.keys += keys as u64;
+        let mut left = bytes as u64;
+        while let Some(until) = self.pay(&mut left) {
+            tokio::time::sleep_until(until).await;
+        }
+    }
+
+    /// Takes a slice of the bytes, and returns the time of its turn. None if there is no need to wait.
+    fn pay(&self, bytes: &mut u64) -> Option<Instant> {
+        let mut state = self.state();
+        let slice = state.bytes_per_second.map_or(*bytes, |rate| rate.get().div_ceil(SLICES_PER_SECOND).min(*bytes));
+        *bytes -= slice;
+        state.report.bytes += slice;
+        let rate = state.bytes_per_second.filter(|_| slice > 0)?;
+        let start = state.paid_until.map_or(Instant::now(), |until| until.max(Instant::now()));
+        state.paid_until = Some(start + Duration::from_secs_f64(slice as f64 / rate.get() as f64));
+        Some(start)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -32,8 +32,8 @@ pub struct Pruned {
     pub bytes: u64,
 }
 
-/// Deletes the generations that no restore to a time within `keep` needs. The last complete copy of each bucket stays, however
-/// old it is.
+/// Deletes the generations that no restore to a time within `keep` needs. The last complete copy of each bucket and the
+/// last whole point stay, however old they are.
 ///
 /// # Errors
 /// The target cannot be read or changed. Running the prune again continues it.
@@ -59,7 +59,12 @@ pub async fn prune(target: &Target, keep: Duration, is_dry_run: bool) -> Result<
                 let first = last_readable(target, files.points.iter().take(1)).await?;
                 let has_users = head.has_users || first.is_some_and(|first| first.has_users);
                 let old = Manifest { has_users, closed: last.closed, ..head.clone() };
-                is_any_intact(&catalog, successors.iter().filter(|newer| replaces(newer, &old)), &mut verified).await?
+                let keeps_whole_point = |newer: &Manifest| {
+                    let own = catalog.generations.get(&newer.generation.name);
+                    !files.has_whole_point() || newer.is_whole() || own.is_some_and(Files::has_whole_point)
+                };
+                let successors = successors.iter().filter(|newer| replaces(newer, &old) && keeps_whole_point(newer));
+                is_any_intact(&catalog, successors, &mut verified).await?
             }
             _ => false,
         };
@@ -73,6 +78,12 @@ pub async fn prune(target: &Target, keep: Duration, is_dry_run: bool) -> Result<
         target.remove_leftovers(&pruned.generation)?;
     }
     Ok(PruneOutcome { generations, is_versioned, counted_from: (now < local && !heads.is_empty()).then_some(now) })
+}
+
+impl Files {
+    fn has_whole_point(&self) -> bool {
+        self.points.iter().any(|point| point.whole.is_some())
+    }
 }
 
 /// The latest time that is known to have passed, by the most reliable clock that has left a trace in the target.

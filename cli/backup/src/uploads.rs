@@ -32,12 +32,30 @@ pub(crate) struct Uploads<P> {
     records: Vec<Record>,
     bytes: usize,
     /// The oldest upload is first.
-    running: VecDeque<(JoinHandle<Result<DataFile, BackupError>>, P)>,
+    running: VecDeque<Upload<P>>,
+    has_begun: bool,
+}
+
+struct Upload<P> {
+    task: JoinHandle<Result<DataFile, BackupError>>,
+    bytes: usize,
+    next: P,
 }
 
 impl<P> Uploads<P> {
     pub fn new(to: Destination, bucket: BucketName) -> Uploads<P> {
-        Uploads { to, bucket, records: Vec::new(), bytes: 0, running: VecDeque::new() }
+        Uploads { to, bucket, records: Vec::new(), bytes: 0, running: VecDeque::new(), has_begun: false }
+    }
+
+    /// Whether the records have filled a file.
+    pub fn has_begun(&self) -> bool {
+        self.has_begun
+    }
+
+    /// The size of the records that are not known to be uploaded.
+    pub fn bytes(&self) -> usize {
+        let buffered = self.bytes + self.records.len() * size_of::<Record>();
+        buffered + self.running.iter().map(|upload| upload.bytes).sum::<usize>()
     }
 
     /// Adds a page, after which the reading continues at `next`. Returns the oldest file if its upload has ended.
@@ -47,7 +65,7 @@ impl<P> Uploads<P> {
         if self.bytes >= FILE_BYTES || self.records.len() >= FILE_RECORDS {
             self.upload(next);
         }
-        let has_ended = self.running.front().is_some_and(|(upload, _)| upload.is_finished());
+        let has_ended = self.running.front().is_some_and(|upload| upload.task.is_finished());
         if has_ended || self.running.len() >= UPLOADS_AT_ONCE { self.oldest().await } else { Ok(None) }
     }
 
@@ -65,7 +83,8 @@ impl<P> Uploads<P> {
 
     fn upload(&mut self, next: P) {
         let (to, bucket, records) = (self.to.clone(), self.bucket.clone(), std::mem::take(&mut self.records));
-        self.bytes = 0;
+        let bytes = std::mem::take(&mut self.bytes);
+        self.has_begun = true;
         let upload = async move {
             let partitions = records.iter().filter_map(|record| partition_of(&bucket, record, to.partitions));
             let partitions = partitions.fold((u16::MAX, 0), |(first, last), at| (at.min(first), at.max(last)));
@@ -74,19 +93,19 @@ impl<P> Uploads<P> {
             let file = DataFile::write(&to.target, &to.generation, to.recipients, contents).await?;
             Ok(DataFile { records: count, partitions, ..file })
         };
-        self.running.push_back((tokio::spawn(upload), next));
+        self.running.push_back(Upload { task: tokio::spawn(upload), bytes, next });
     }
 
     async fn oldest(&mut self) -> Result<Option<(DataFile, P)>, BackupError> {
-        let Some((upload, next)) = self.running.pop_front() else { return Ok(None) };
-        let file = upload.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))?;
+        let Some(Upload { task, next, .. }) = self.running.pop_front() else { return Ok(None) };
+        let file = task.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))?;
         Ok(Some((file, next)))
     }
 }
 
 impl<P> Drop for Uploads<P> {
     fn drop(&mut self) {
-        self.running.iter().for_each(|(upload, _)| upload.abort());
+        self.running.iter().for_each(|upload| upload.task.abort());
     }
 }
 

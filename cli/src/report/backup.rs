@@ -33,6 +33,8 @@ pub struct PointReport {
     pub behind: Vec<BucketBehind>,
     /// Why there may be buckets that the point does not name, or `null`.
     pub unlisted: Option<String>,
+    /// Whether the point has each transaction completely or not at all.
+    pub whole: bool,
     /// Every write that was acknowledged at the default quorums before this time is in the point. In all reports of backups,
     /// the start of 1970 means that no such time is known.
     pub complete_through: String,
@@ -75,6 +77,8 @@ pub struct BackedUpCluster {
     pub former_ids: Vec<String>,
     /// The time through which all buckets are complete, in the partitions of all workers.
     pub complete_through: String,
+    /// When the point that `restore --whole` takes was closed, or `null`.
+    pub last_whole: Option<String>,
     /// For people: the partitions and buckets that are missing or behind.
     pub gaps: Vec<String>,
 }
@@ -93,6 +97,10 @@ pub struct ListedGeneration {
     pub complete_through: Option<String>,
     /// The number of points that can be restored.
     pub points: usize,
+    /// How many of these points have each transaction completely or not at all.
+    pub whole_points: usize,
+    /// When the last whole point was closed.
+    pub last_whole: Option<String>,
     /// The size of all files.
     pub bytes: u64,
     /// The buckets in that last point.
@@ -145,6 +153,7 @@ impl From<&Point> for PointReport {
             rescanned_refs: point.rescanned.iter().map(NamedBucket::of).collect(),
             behind: point.behind.iter().map(behind).collect(),
             unlisted: point.unlisted.as_ref().map(ToString::to_string),
+            whole: point.not_whole.is_none(),
             complete_through: moment(point.complete_through),
             closed: moment(point.closed),
             keys: point.keys,
@@ -156,10 +165,11 @@ impl From<&Point> for PointReport {
 
 impl From<TargetReport> for BackupListReport {
     fn from(TargetReport { generations, clusters }: TargetReport) -> BackupListReport {
-        let cluster = |ClusterReport { id, former_ids, complete_through, gaps }| BackedUpCluster {
+        let cluster = |ClusterReport { id, former_ids, complete_through, last_whole, gaps }| BackedUpCluster {
             id,
             former_ids: Vec::from_iter(former_ids),
             complete_through: moment(complete_through),
+            last_whole: last_whole.map(moment),
             gaps,
         };
         BackupListReport {
@@ -178,6 +188,8 @@ impl From<GenerationReport> for ListedGeneration {
             to: generation.restorable.map(|(_, to)| moment(to)),
             complete_through: generation.complete_through.map(moment),
             points: generation.points,
+            whole_points: generation.whole_points,
+            last_whole: generation.last_whole.map(moment),
             bytes: generation.bytes,
             buckets: generation.buckets.iter().map(BucketName::label).collect(),
             bucket_refs: generation.buckets.iter().map(NamedBucket::of).collect(),
@@ -229,6 +241,7 @@ impl Report for BackupListReport {
             .left("from", |row| row.from.as_deref().map(exact_time))
             .left("to", |row| row.to.as_deref().map(exact_time))
             .right("points", |row| count(row.points))
+            .right("whole", |row| count(row.whole_points))
             .right("size", |row| size(row.bytes))
             .left("partitions", partitions)
             .left("buckets", |row| row.buckets.join(", "))
@@ -239,10 +252,16 @@ impl Report for BackupListReport {
                 (None, ..) => Tone::Plain.cell(""),
             })
             .show(page);
-        for BackedUpCluster { id, former_ids, complete_through, gaps } in &self.clusters {
+        for BackedUpCluster { id, former_ids, complete_through, last_whole, gaps } in &self.clusters {
             let former =
                 if former_ids.is_empty() { String::new() } else { format!(" (formerly {})", former_ids.join(", ")) };
             page.line(format!("the backup of cluster {id}{former} is {}", claim(complete_through)));
+            match last_whole {
+                Some(closed) => page.line(format!("its last whole point was closed at {}", exact_time(closed))),
+                None => {
+                    page.labelled("note:", Tone::Warn, "it has no whole point, so a restore may split transactions")
+                }
+            };
             for gap in gaps {
                 page.labelled("gap:", Tone::Bad, gap);
             }
@@ -321,6 +340,7 @@ pub mod tests {
             rescanned_refs: Vec::new(),
             behind: Vec::new(),
             unlisted: None,
+            whole: true,
             complete_through: COMPLETE.to_owned(),
             closed: CLOSED.to_owned(),
             keys: 42,
@@ -337,6 +357,8 @@ pub mod tests {
             to: Some(CLOSED.to_owned()),
             complete_through: Some(COMPLETE.to_owned()),
             points: 1,
+            whole_points: 1,
+            last_whole: Some(CLOSED.to_owned()),
             bytes: 3072,
             buckets: vec!["carts".to_owned()],
             bucket_refs: vec![NamedBucket::plain("carts")],
@@ -349,6 +371,7 @@ pub mod tests {
             id: CLUSTER.to_owned(),
             former_ids: Vec::new(),
             complete_through: COMPLETE.to_owned(),
+            last_whole: Some(CLOSED.to_owned()),
             gaps: Vec::new(),
         };
         BackupListReport { generations: vec![generation], clusters: vec![cluster] }
@@ -370,7 +393,7 @@ pub mod tests {
         let expected =
             format!("full backup of 1 bucket: 42 keys, 2.0 KiB\ncomplete through {complete}, closed {closed}\n");
         assert_eq!(point().text(), expected);
-        assert_eq!(listing().text().matches(&closed).count(), 2);
+        assert_eq!(listing().text().matches(&closed).count(), 3);
     }
 
     #[test]

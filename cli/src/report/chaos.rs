@@ -175,14 +175,18 @@ pub struct BankReads {
     pub reads: u64,
     /// The reads with another total, or with a negative or missing balance. Each breaks a promise.
     pub wrong_reads: u64,
+    /// The whole points of the experiment's backup that were restored.
+    pub restores: u64,
+    /// The restores with another total, or with a negative or missing balance. Each breaks a promise.
+    pub wrong_restores: u64,
     #[serde(skip)]
     pub summary: String,
 }
 
 impl BankReads {
     fn new(audits: Audits) -> BankReads {
-        let Audits { accounts, total, reads, wrong_reads } = audits;
-        BankReads { accounts, total, reads, wrong_reads, summary: audits.summary() }
+        let Audits { accounts, total, reads, wrong_reads, restores, wrong_restores } = audits;
+        BankReads { accounts, total, reads, wrong_reads, restores, wrong_restores, summary: audits.summary() }
     }
 }
 
@@ -590,7 +594,7 @@ pub mod tests {
 
     #[test]
     fn the_bank_report_claims_no_check_of_single_writes() {
-        let audits = Audits { accounts: 20, total: 20_000, reads: 30, wrong_reads: 0 };
+        let audits = Audits { accounts: 20, total: 20_000, reads: 30, wrong_reads: 0, restores: 9, wrong_restores: 0 };
         let text = ChaosReport { bank: Some(BankReads::new(audits)), ..done() }.text();
         assert!(text.contains("14,000 transfers committed.") && !text.contains("were checked"), "{text}");
         assert!(text.contains("the prediction is for a single key"), "{text}");

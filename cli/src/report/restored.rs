@@ -22,6 +22,10 @@ pub struct RestoredReport {
     pub complete_through: String,
     /// Nothing that was written after this time is restored.
     pub closed: String,
+    /// Whether the point has each transaction completely or not at all.
+    pub whole: bool,
+    /// If the point is not whole: when the last earlier whole point was closed, or `null`.
+    pub last_whole: Option<String>,
     /// The restored buckets, by their names in the backup.
     pub buckets: Vec<String>,
     /// `buckets`, with each name and type in separate fields.
@@ -98,6 +102,8 @@ pub mod tests {
             resumed: false,
             complete_through: "2026-12-26T08:00:03.950Z".to_owned(),
             closed: "2026-12-26T08:00:04.020Z".to_owned(),
+            whole: true,
+            last_whole: None,
             buckets: vec!["carts".to_owned()],
             bucket_refs: vec![NamedBucket::plain("carts")],
             cluster: "5f0c1d2e3a4b6978".to_owned(),

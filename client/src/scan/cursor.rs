@@ -18,6 +18,13 @@ pub struct Cursor(pub(super) ScanPosition);
 #[error("a cursor is the text that a page of a scan returned: a partition, a dot, and a key in URL-safe base64")]
 pub struct InvalidCursor;
 
+impl Cursor {
+    /// The partition in which the scan continues.
+    pub fn partition(&self) -> u16 {
+        self.0.partition.0
+    }
+}
+
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}", self.0.partition, URL_SAFE_NO_PAD.encode(&self.0.key))

@@ -23,7 +23,7 @@ use starling_proto::data::{
     BucketsRequest, DataService, Expiry, GetReply, GetRequest, KeysPage, KeysRequest, Listed, LocateRequest, Location,
     PutReply, PutReplyOptions, PutRequest, RequestError, SiblingView, WithOptions,
 };
-use starling_proto::feed::{FeedPage, FeedRequest};
+use starling_proto::feed::{FeedPage, FeedRequest, FeedsPage, FeedsRequest};
 use starling_proto::hello::{self, Class, Features, NodeIdentity, ServerHello};
 use starling_proto::index::{IndexReply, IndexRequest, QueryPage, QueryRequest};
 use starling_proto::login::Denied;
@@ -323,6 +323,10 @@ impl DataService for MockNode {
     }
 
     async fn feed(self, _: CallContext, _: FeedRequest) -> Result<FeedPage, RequestError> {
+        unreachable!("no test calls this")
+    }
+
+    async fn feeds(self, _: CallContext, _: FeedsRequest) -> Result<WithOptions<Vec<Option<FeedsPage>>>, RequestError> {
         unreachable!("no test calls this")
     }
 

@@ -190,6 +190,11 @@ impl Cursor {
         self.logs.get(&directory)?.position
     }
 
+    /// Whether two cursors have the same watermarks, so that one check serves both.
+    pub fn shares_watermarks_with(&self, other: &Cursor) -> bool {
+        self.watermarks == other.watermarks
+    }
+
     pub fn move_to(&mut self, directory: DirectoryId, position: LogPosition) {
         self.reader(directory).position = Some(position);
     }

@@ -79,6 +79,14 @@ pub struct LogPage {
     pub age: Duration,
 }
 
+impl LogPage {
+    /// Adds an item that was logged `age` ago.
+    pub fn add(&mut self, after: LogPosition, age: Duration, item: LogItem) {
+        self.age = self.age.max(age);
+        self.items.push((after, item));
+    }
+}
+
 /// Why a log cannot be read from a position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum LogGap {

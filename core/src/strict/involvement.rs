@@ -1,10 +1,11 @@
 //! Inspects the [transaction](crate::transaction) state of a stored object, for stores, indexes and feeds.
 
 use super::ballot::{RECEIPTS, VALUE};
-use super::register::decode_bookkeeping;
+use super::register::{Bookkeeping, CUT_FORMAT, decode_bookkeeping};
 use super::{Register, Version};
 use crate::clock::{Clock, Dot};
 use crate::codec::DecodeError;
+use crate::cut::Mark;
 use crate::fault::{self, Fault};
 use crate::object::{Object, Sibling};
 use crate::request::ValueHash;
@@ -17,6 +18,8 @@ pub enum Involvement {
     None,
     /// The key only remembers verdicts or aborts.
     Finished,
+    /// The key has the mark of a [cut](crate::cut). The later variants may have a mark too.
+    Marked,
     OpenCommits,
     /// The key has an intent, and may have open commits too.
     Intent,
@@ -30,20 +33,21 @@ impl Involvement {
     }
 
     pub(crate) fn in_sibling(dot: Dot, hash: ValueHash) -> Involvement {
-        let marked = [Involvement::Finished, Involvement::OpenCommits, Involvement::Intent];
-        marked.into_iter().find(|known| dot.history == RECEIPTS && known.mark() == hash).unwrap_or(Involvement::None)
+        let all = [Involvement::Finished, Involvement::Marked, Involvement::OpenCommits, Involvement::Intent];
+        all.into_iter().find(|known| dot.history == RECEIPTS && known.tag() == hash).unwrap_or(Involvement::None)
     }
 
     pub fn is_unfinished(self) -> bool {
         self > Involvement::Finished
     }
 
-    pub(super) fn mark(self) -> ValueHash {
+    pub(super) fn tag(self) -> ValueHash {
         match self {
             Involvement::None => ValueHash::of_tombstone(),
             Involvement::Finished => ValueHash(2),
             Involvement::OpenCommits => ValueHash(3),
             Involvement::Intent => ValueHash(4),
+            Involvement::Marked => ValueHash(5),
         }
     }
 }
@@ -57,14 +61,28 @@ impl Register {
         if !Involvement::of(object).is_unfinished() {
             return Ok(Vec::new());
         }
-        let (_, intent, decisions, _) = decode_bookkeeping(&object.siblings()[1])?;
+        let Bookkeeping { intent, decisions, .. } = decode_bookkeeping(&object.siblings()[1])?;
         let commits = decisions.open_commits().iter().cloned().map(Obstacle::Commit);
         Ok(intent.map(|intent| Obstacle::Intent(intent.owner)).into_iter().chain(commits).collect())
     }
 
+    /// Whether an object of any bucket type names a cut. Release 4 cannot read such an object.
+    pub fn names_cut(object: &Object) -> bool {
+        let format = || object.siblings()[1].value.bytes()?.first().copied();
+        Involvement::of(object).is_unfinished() && format() == Some(CUT_FORMAT)
+    }
+
+    /// Takes an object of any bucket type. The mark's cut may be closed.
+    ///
+    /// # Errors
+    /// The object is damaged.
+    pub fn mark_of(object: &Object) -> Result<Option<Mark>, DecodeError> {
+        if Register::names_cut(object) { Ok(decode_bookkeeping(&object.siblings()[1])?.mark) } else { Ok(None) }
+    }
+
     /// The answer of a named transaction's home to a transaction with this digest. None if the name has no verdict.
     pub fn named_verdict(home: &Object, digest: u64) -> Option<Reply> {
-        decode_bookkeeping(home.siblings().get(1)?).ok()?.2.named_verdict(digest)
+        decode_bookkeeping(home.siblings().get(1)?).ok()?.decisions.named_verdict(digest)
     }
 
     /// The attempt whose intent may change the value.
@@ -108,13 +126,14 @@ impl Register {
         if Involvement::of(object) != Involvement::Intent {
             return Ok(None);
         }
-        decode_bookkeeping(&object.siblings()[1]).map(|(_, intent, ..)| intent)
+        decode_bookkeeping(&object.siblings()[1]).map(|found| found.intent)
     }
 
     pub(super) fn involvement(&self) -> Involvement {
         match self.intent {
             Some(_) => Involvement::Intent,
             None if !self.decisions.open_commits().is_empty() => Involvement::OpenCommits,
+            None if self.mark.is_some() => Involvement::Marked,
             None if self.decisions != Decisions::default() => Involvement::Finished,
             None => Involvement::None,
         }
@@ -128,7 +147,7 @@ fn writing_intent(object: &Object) -> Option<Intent> {
 
 /// Whether the proposal has an open commit that another acceptor has accepted in an earlier round, and that `held` lacks.
 fn writes_back_commit(held: &Object, proposal: &Object) -> bool {
-    let decisions = |object: &Object| Some(decode_bookkeeping(object.siblings().get(1)?).ok()?.2);
+    let decisions = |object: &Object| Some(decode_bookkeeping(object.siblings().get(1)?).ok()?.decisions);
     let [held, proposed] = [held, proposal].map(|object| decisions(object).unwrap_or_default());
     !proposed.has_just_committed && proposed.open_commits().iter().any(|commit| !held.open_commits().contains(commit))
 }

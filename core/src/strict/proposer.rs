@@ -65,7 +65,12 @@ impl<T> Poll<T> {
 impl Survey {
     /// A read. Every chosen state is on a majority of the layout that reads use.
     pub fn of_read(primaries: &Primaries) -> Survey {
-        Poll { layouts: vec![primaries.read().to_vec()], replies: Vec::new() }
+        Survey::of_read_from(primaries.read().to_vec())
+    }
+
+    /// A read from these primaries of the layout that reads use.
+    pub fn of_read_from(primaries: Vec<NodeId>) -> Survey {
+        Poll { layouts: vec![primaries], replies: Vec::new() }
     }
 
     /// The state with the highest ballot, once a majority has replied. `known` is the object that the replies leave out.

@@ -2,11 +2,13 @@
 //!
 //! As an object, the state has two siblings, whose dots both count the ballot. The first sibling is the value or a tombstone.
 //! The second sibling has a format byte and the receipts, and is never live. It also has the intent and the decisions of
-//! [transactions](crate::transaction), and the outputs of [programs](super::Program), if there are any.
+//! [transactions](crate::transaction), the outputs of [programs](super::Program), and the mark of a
+//! [cut](crate::cut), if there are any.
 
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde::Deserialize;
 
 use super::ballot::{RECEIPTS, VALUE};
 use super::program::{Outputs, refuse_all};
@@ -17,6 +19,7 @@ use super::{
 };
 use crate::clock::Dot;
 use crate::codec::{self, DecodeError};
+use crate::cut::{CutId, Mark};
 use crate::fault::{self, Fault};
 use crate::hlc::Hlc;
 use crate::ids::RequestId;
@@ -28,13 +31,24 @@ use crate::wall::WallTime;
 
 /// The second sibling has only receipts.
 const RECEIPTS_FORMAT: u8 = 1;
-/// The second sibling has the whole [`Bookkeeping`].
+/// The second sibling also has the intent, the decisions and the outputs.
 const FULL_FORMAT: u8 = 2;
+/// The second sibling also has the mark, and the cuts of the open commits.
+pub(super) const CUT_FORMAT: u8 = 3;
 
 /// An item keeps all receipts while its state is not known to be chosen. At this many, a round only writes the state back.
 const MAX_UNPROVEN_RECEIPTS: usize = 2 * MAX_RECEIPTS;
 
-type Bookkeeping = (Receipts<Outcome>, Option<Intent>, Decisions, Outputs);
+/// The contents of the second sibling.
+#[derive(Default, Deserialize)]
+pub(super) struct Bookkeeping {
+    pub receipts: Receipts<Outcome>,
+    pub intent: Option<Intent>,
+    pub decisions: Decisions,
+    outputs: Outputs,
+    #[serde(skip)]
+    pub mark: Option<Mark>,
+}
 
 /// The new value, unless a program keeps the old one, and the number for the reply.
 type Changed = (Option<Value>, Option<i64>);
@@ -67,6 +81,8 @@ pub struct Register {
     interpreter: Interpreter,
     pub(super) intent: Option<Intent>,
     pub(super) decisions: Decisions,
+    pub(super) mark: Option<Mark>,
+    pub(super) last_closed_cut: CutId,
     pub(super) has_changed: bool,
 }
 
@@ -76,7 +92,7 @@ impl Register {
     /// # Errors
     /// The object is not a strict object that this build can read.
     pub fn open(bucket_type: BucketType, object: &Object, moment: Moment) -> Result<Register, DecodeError> {
-        let (current, (receipts, intent, decisions, outputs)) = match object.siblings() {
+        let (current, Bookkeeping { receipts, intent, decisions, outputs, mark }) = match object.siblings() {
             [] => (tombstone(moment.now), Bookkeeping::default()),
             [current, second] => (current.clone(), decode_bookkeeping(second)?),
             _ => return Err(DecodeError::invalid("a strict key", "it does not have two siblings")),
@@ -93,6 +109,8 @@ impl Register {
             interpreter: refuse_all,
             intent,
             decisions,
+            mark,
+            last_closed_cut: CutId::default(),
             has_changed: false,
         };
         register.decisions.has_just_committed = false;
@@ -103,6 +121,11 @@ impl Register {
     /// Lets the register run [programs](super::Program).
     pub fn with_interpreter(self, interpreter: Interpreter) -> Register {
         Register { interpreter, ..self }
+    }
+
+    /// Says that this cut and all earlier ones are closed. Their marks are dropped if the state is proposed again.
+    pub fn with_closed_cut(self, last_closed_cut: CutId) -> Register {
+        Register { mark: self.mark.filter(|mark| mark.cut > last_closed_cut), last_closed_cut, ..self }
     }
 
     /// Says whether the opened state is known to be chosen. Only then may an item drop receipts to make room (R61).
@@ -191,12 +214,13 @@ impl Register {
         self.has_changed
     }
 
-    /// Whether tombstone GC may remove the object, provided that it is chosen (R27, R47).
+    /// Whether tombstone GC may remove the object, provided that it is chosen (R27, R47, R64).
     pub fn may_be_collected(&self) -> bool {
         self.current.is_tombstone()
             && !self.has_changed
             && self.receipts.are_obsolete(&self.moment)
             && (self.intent.is_none() || fault::is_on(Fault::CollectIntent))
+            && (self.mark.is_none() || fault::is_on(Fault::CollectMark))
             && self.decisions.are_obsolete(&self.moment)
     }
 
@@ -212,7 +236,7 @@ impl Register {
         let receipts = Sibling {
             dot: dot(RECEIPTS),
             value,
-            value_hash: involvement.mark(),
+            value_hash: involvement.tag(),
             ..tombstone(self.current.stamp.wall())
         };
         let mut object = Object::default();
@@ -224,7 +248,11 @@ impl Register {
         if involvement == Involvement::None && self.outputs.is_empty() {
             return codec::encode(&(RECEIPTS_FORMAT, &self.receipts)).into();
         }
-        codec::encode(&(FULL_FORMAT, &self.receipts, &self.intent, &self.decisions, &self.outputs)).into()
+        let full = (&self.receipts, &self.intent, &self.decisions, &self.outputs);
+        if self.mark.is_none() && self.decisions.cuts().all(|cut| cut.is_none()) {
+            return codec::encode(&(FULL_FORMAT, full)).into();
+        }
+        codec::encode(&(CUT_FORMAT, full, &self.mark, Vec::from_iter(self.decisions.cuts()))).into()
     }
 
     /// The tombstone of a lock is dated after the last token. So the next token is higher, even if a slower clock grants it.
@@ -324,9 +352,14 @@ pub(super) fn decode_bookkeeping(sibling: &Sibling) -> Result<Bookkeeping, Decod
     const WHAT: &str = "the receipts of a strict key";
     match sibling.value.bytes().and_then(|bytes| bytes.split_first()) {
         Some((&RECEIPTS_FORMAT, body)) => {
-            Ok((codec::decode(body, body.len(), WHAT)?, None, Decisions::default(), Outputs::default()))
+            Ok(Bookkeeping { receipts: codec::decode(body, body.len(), WHAT)?, ..Bookkeeping::default() })
         }
         Some((&FULL_FORMAT, body)) => codec::decode(body, body.len(), WHAT),
+        Some((&CUT_FORMAT, body)) => {
+            let (mut full, mark, cuts): (Bookkeeping, _, _) = codec::decode(body, body.len(), WHAT)?;
+            full.decisions.set_cuts(cuts);
+            Ok(Bookkeeping { mark, ..full })
+        }
         Some(_) | None => Err(DecodeError::invalid(WHAT, "their format is unknown")),
     }
 }

@@ -96,7 +96,7 @@ impl BusyState {
         if bookkeeping.value.size() < BUSY_RECEIPTS * MIN_RECEIPT_BYTES {
             return None;
         }
-        let (receipts, ..) = decode_bookkeeping(bookkeeping).ok()?;
+        let receipts = decode_bookkeeping(bookkeeping).ok()?.receipts;
         if receipts.len() < BUSY_RECEIPTS {
             return None;
         }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::register::sibling;
 use super::{Ballot, Outcome, Register, Version};
+use crate::cut::{CutId, Mark};
 use crate::fault::{self, Fault};
 use crate::ids::RequestId;
 use crate::object::Sibling;
@@ -16,7 +17,9 @@ impl Register {
     /// `ballot` is the ballot under which the state will be proposed, if it changes.
     pub fn take_step(&mut self, step: &Step, ballot: Ballot) -> Reply {
         let reply = match step {
-            Step::Prepare { owner, request, action } => self.prepare(owner, *request, action, ballot),
+            Step::Prepare { owner, request, action } => {
+                self.prepare(owner, *request, action, ballot).after(self.cut_of_key())
+            }
             Step::Hold(owner) => match self.prepare(owner, RequestId(0), &Action::default(), ballot) {
                 Reply::Prepared(_) => self.value(),
                 blocked => blocked,
@@ -65,33 +68,43 @@ impl Register {
             self.has_changed = true;
             return reply;
         }
+        let mut cut = None;
         let verdict = match &decide.proposal {
             Proposal::Fail(failure) => Verdict::Failed(*failure),
-            Proposal::Commit { intents, own } if self.decisions.may_commit(decide.attempt, &self.moment) => {
+            Proposal::Commit { intents, own } | Proposal::CommitAfter { intents, own, .. }
+                if self.decisions.may_commit(decide.attempt, &self.moment) =>
+            {
                 let lack_of_room = || self.decisions.commit_to_close().cloned().map(Obstacle::Commit);
                 if let Some(obstacle) = self.blocking_intent().or_else(lack_of_room) {
                     return Reply::Blocked(obstacle);
                 }
-                let commit = OpenCommit { attempt: decide.attempt, intents: intents.clone() };
+                cut = decide.proposal.cut().max(self.cut_of_key());
+                let commit = OpenCommit { attempt: decide.attempt, intents: intents.clone(), cut };
                 self.commit(commit, decide.claim.request, own.as_ref())
             }
-            Proposal::Commit { .. } | Proposal::Withdraw => return self.abort(decide.attempt),
+            Proposal::Commit { .. } | Proposal::CommitAfter { .. } | Proposal::Withdraw => {
+                return self.abort(decide.attempt);
+            }
         };
         self.decisions.add_verdict(decide, verdict, &self.moment);
         self.has_changed = true;
-        Reply::Decided(Ok(verdict))
+        match (verdict, cut) {
+            (Verdict::Committed(_), Some(cut)) => Reply::CommittedAfter(cut),
+            _ => Reply::Decided(Ok(verdict)),
+        }
     }
 
     fn commit(&mut self, commit: OpenCommit, request: RequestId, own: Option<&(usize, Action)>) -> Verdict {
         if let Some((position, action)) = own {
             match self.evaluate(request, action) {
-                Ok(Some(write)) => self.current = write,
+                Ok(Some(write)) => self.write_after(commit.cut, write),
                 Ok(None) => {}
                 Err(reason) => return Verdict::Failed(ActionFailure { action: *position, reason }),
             }
         }
         let verdict = Verdict::Committed(commit.attempt);
-        self.decisions.open(commit);
+        let cut = commit.cut.filter(|_| !fault::is_on(Fault::CommitForgetsCut));
+        self.decisions.open(OpenCommit { cut, ..commit });
         verdict
     }
 
@@ -104,9 +117,23 @@ impl Register {
         let intent = self.intent.take_if(|intent| intent.owner.attempt == attempt);
         self.has_changed |= intent.is_some();
         if let Some(write) = intent.and_then(|intent| intent.committed_write(fate)) {
-            self.current = write;
+            self.write_after(fate.cut(), write);
         }
         Reply::Done
+    }
+
+    /// Applies the write of a transaction. The first write after an open cut keeps the old value.
+    fn write_after(&mut self, cut: Option<CutId>, write: Sibling) {
+        let old = std::mem::replace(&mut self.current, write);
+        let last = self.mark.as_ref().map_or(self.last_closed_cut, |mark| mark.cut);
+        if let Some(cut) = cut.filter(|cut| *cut > last) {
+            self.mark = Some(Mark { cut, before: Some(old).filter(|old| !old.is_tombstone()) });
+        }
+    }
+
+    /// A transaction that reads or replaces a value from after a cut is after that cut too (R63).
+    fn cut_of_key(&self) -> Option<CutId> {
+        self.mark.as_ref().map(|mark| mark.cut).filter(|_| !fault::is_on(Fault::IgnoreMarkOfKey))
     }
 
     /// What the action would write. None for a check.

@@ -4,14 +4,24 @@
 use serde::{Deserialize, Serialize};
 
 use super::{AttemptId, Call, Fate, OpenCommit, Owner, Reply, Step};
+use crate::cut::CutId;
 use crate::fault::{self, Fault};
 use crate::name::ObjectKey;
 
 /// Unfinished work on a key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(from = "SentObstacle", into = "SentObstacle")]
 pub enum Obstacle {
     Intent(Owner),
     Commit(OpenCommit),
+}
+
+/// An [`Obstacle`] in a message. Release 4 knows the first two variants.
+#[derive(Serialize, Deserialize)]
+enum SentObstacle {
+    Intent(Owner),
+    Commit(OpenCommit),
+    CommitAfter(OpenCommit, CutId),
 }
 
 /// Send the [calls](Cleanup::calls) in parallel, and pass their replies to [`Cleanup::advance`]. A cleanup ends early
@@ -44,14 +54,34 @@ impl Obstacle {
     }
 }
 
+impl From<Obstacle> for SentObstacle {
+    fn from(obstacle: Obstacle) -> SentObstacle {
+        match obstacle {
+            Obstacle::Intent(owner) => SentObstacle::Intent(owner),
+            Obstacle::Commit(commit @ OpenCommit { cut: None, .. }) => SentObstacle::Commit(commit),
+            Obstacle::Commit(commit @ OpenCommit { cut: Some(cut), .. }) => SentObstacle::CommitAfter(commit, cut),
+        }
+    }
+}
+
+impl From<SentObstacle> for Obstacle {
+    fn from(sent: SentObstacle) -> Obstacle {
+        match sent {
+            SentObstacle::Intent(owner) => Obstacle::Intent(owner),
+            SentObstacle::Commit(commit) => Obstacle::Commit(commit),
+            SentObstacle::CommitAfter(commit, cut) => Obstacle::Commit(OpenCommit { cut: Some(cut), ..commit }),
+        }
+    }
+}
+
 impl Cleanup {
     /// Removes an obstacle from a key. This aborts an undecided attempt, so give its coordinator some time first.
     /// A commit must come from a chosen state, because a commit in any other state may never take effect.
     pub fn of(key: ObjectKey, obstacle: Obstacle) -> Cleanup {
         match obstacle {
             Obstacle::Intent(Owner { attempt, home, .. }) => Cleanup { attempt, home, stage: Stage::Aborting(key) },
-            Obstacle::Commit(OpenCommit { attempt, intents }) => {
-                let fates = intents.into_iter().map(|(key, ballot)| (key, Fate::Apply(ballot)));
+            Obstacle::Commit(OpenCommit { attempt, intents, cut }) => {
+                let fates = intents.into_iter().map(|(key, ballot)| (key, Fate::applying(ballot, cut)));
                 Cleanup::of_attempt(attempt, key, fates.collect())
             }
         }

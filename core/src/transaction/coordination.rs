@@ -12,6 +12,7 @@ use super::{
     ActionFailure, AttemptId, Call, Cleanup, Decide, Fate, InvalidTransaction, Obstacle, OpenCommit, Owner, Proposal,
     Reply, Step, Transaction, Verdict,
 };
+use crate::cut::CutId;
 use crate::fault::{self, Fault};
 use crate::ids::{NodeId, RequestId};
 use crate::name::ObjectKey;
@@ -160,6 +161,7 @@ impl Coordination {
             }
             Phase::Deciding(decide) => match replies.pop().flatten() {
                 Some(Reply::Decided(verdict)) => return Some(self.end_with_verdict(verdict)),
+                Some(Reply::CommittedAfter(cut)) => return Some(self.end_with_commit(Some(cut))),
                 Some(Reply::NameInUse(verdict)) => {
                     return Some(
                         self.end(Answer::NameInUse { has_committed: matches!(verdict, Verdict::Committed(_)) }),
@@ -252,11 +254,16 @@ impl Coordination {
         if let Some(failure) = self.failure() {
             // The commit of another attempt may have caused the failure, so the home decides the verdict (R46).
             self.phase = self.at_home(Proposal::Fail(failure));
-        } else if !self.prepares.iter().all(|reply| matches!(reply, Some(Reply::Prepared(_) | Reply::Value(_)))) {
+        } else if !self.prepares.iter().all(holds_intent) {
             self.abandon_attempt(self.attempt, now);
         } else if self.prepares.len() == self.transaction.other_parts().len() {
             let own = self.transaction.home_part().map(|part| (part.position, part.action.clone()));
-            self.phase = self.at_home(Proposal::Commit { intents: self.writing_intents(), own });
+            let intents = self.writing_intents();
+            let cut = self.prepares.iter().flatten().filter_map(|reply| reply.as_prepared()?.1).max();
+            self.phase = self.at_home(match cut {
+                Some(cut) => Proposal::CommitAfter { intents, own, cut },
+                None => Proposal::Commit { intents, own },
+            });
         }
     }
 
@@ -285,17 +292,16 @@ impl Coordination {
 
     fn end_with_verdict(&self, verdict: Result<Verdict, ClaimRefused>) -> Ending {
         match verdict {
-            Ok(Verdict::Committed(attempt)) if attempt == self.attempt => {
-                let commit = OpenCommit { attempt, intents: self.writing_intents() };
-                Ending {
-                    answer: Answer::Committed { repeated: false },
-                    cleanup: self.resolve(|key| commit.fate_of(key)),
-                }
-            }
+            Ok(Verdict::Committed(attempt)) if attempt == self.attempt => self.end_with_commit(None),
             Ok(Verdict::Committed(_)) => self.end(Answer::Committed { repeated: true }),
             Ok(Verdict::Failed(failure)) => self.end(Answer::Failed(failure)),
             Err(refused) => self.end(Answer::Refused(refused)),
         }
+    }
+
+    fn end_with_commit(&self, cut: Option<CutId>) -> Ending {
+        let commit = OpenCommit { attempt: self.attempt, intents: self.writing_intents(), cut };
+        Ending { answer: Answer::Committed { repeated: false }, cleanup: self.resolve(|key| commit.fate_of(key)) }
     }
 
     fn end(&self, answer: Answer) -> Ending {
@@ -323,8 +329,8 @@ impl Coordination {
 
     fn writing_intents(&self) -> Vec<(ObjectKey, Ballot)> {
         let intents = self.asked().filter_map(|(part, reply)| {
-            let Some(Reply::Prepared(ballot)) = reply else { return None };
-            part.action.change.is_some().then(|| (part.key.clone(), *ballot))
+            let (ballot, _) = reply.as_ref()?.as_prepared()?;
+            part.action.change.is_some().then(|| (part.key.clone(), ballot))
         });
         intents.collect()
     }
@@ -352,4 +358,8 @@ impl Coordination {
             adds_values: self.transaction.adds_values(),
         }
     }
+}
+
+fn holds_intent(reply: &Option<Reply>) -> bool {
+    matches!(reply, Some(Reply::Prepared(_) | Reply::PreparedAfter(..) | Reply::Value(_)))
 }

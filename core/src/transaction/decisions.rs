@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{AttemptId, Decide, Fate, Proposal, Reply};
+use crate::cut::CutId;
 use crate::expiry::CLOCK_PRECISION;
 use crate::fault::{self, Fault};
 use crate::name::ObjectKey;
@@ -44,6 +45,9 @@ pub struct OpenCommit {
     pub attempt: AttemptId,
     /// Only the intents that write. Applying a check is the same as discarding it.
     pub intents: Vec<(ObjectKey, Ballot)>,
+    /// The cut that the transaction is after. It is encoded apart, because release 4 reads the other fields.
+    #[serde(skip)]
+    pub cut: Option<CutId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -74,8 +78,8 @@ impl Decisions {
     /// attempt's own commit, the attempt can never commit, so its coordinator may discard its intents.
     pub fn repeat_verdict(&mut self, decide: &Decide, moment: &Moment) -> Option<Reply> {
         let own_commit = Reply::Decided(Ok(Verdict::Committed(decide.attempt)));
-        if self.open_commit(decide.attempt).is_some() {
-            return Some(own_commit);
+        if let Some(commit) = self.open_commit(decide.attempt) {
+            return Some(commit.cut.map_or(own_commit, Reply::CommittedAfter));
         }
         self.named.take_if(|named| named.until < moment.now.before(2 * CLOCK_PRECISION));
         let answer = match self.named_verdict(decide.claim.digest) {
@@ -126,6 +130,16 @@ impl Decisions {
 
     pub fn open_commits(&self) -> &[OpenCommit] {
         &self.open
+    }
+
+    /// The cuts of the open commits, in their order.
+    pub fn cuts(&self) -> impl Iterator<Item = Option<CutId>> {
+        self.open.iter().map(|commit| commit.cut)
+    }
+
+    /// The inverse of [`Decisions::cuts`].
+    pub fn set_cuts(&mut self, cuts: Vec<Option<CutId>>) {
+        self.open.iter_mut().zip(cuts).for_each(|(commit, cut)| commit.cut = cut);
     }
 
     /// The oldest open commit, if there is no room for another commit.
@@ -184,7 +198,8 @@ impl Decisions {
 
 impl OpenCommit {
     pub(super) fn fate_of(&self, key: &ObjectKey) -> Fate {
-        self.intents.iter().find(|(listed, _)| listed == key).map_or(Fate::Discard, |(_, ballot)| Fate::Apply(*ballot))
+        let intent = self.intents.iter().find(|(listed, _)| listed == key);
+        intent.map_or(Fate::Discard, |(_, ballot)| Fate::applying(*ballot, self.cut))
     }
 }
 

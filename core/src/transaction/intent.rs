@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::cut::CutId;
 use crate::fault::{self, Fault};
 use crate::ids::NodeId;
 use crate::name::ObjectKey;
@@ -43,15 +44,25 @@ pub enum Fate {
     /// The intent with this ballot is committed.
     Apply(Ballot),
     Discard,
+    /// Like [`Fate::Apply`], for a transaction after this cut.
+    ApplyAfter(Ballot, CutId),
+}
+
+impl Fate {
+    pub fn applying(ballot: Ballot, cut: Option<CutId>) -> Fate {
+        cut.map_or(Fate::Apply(ballot), |cut| Fate::ApplyAfter(ballot, cut))
+    }
+
+    pub fn cut(self) -> Option<CutId> {
+        if let Fate::ApplyAfter(_, cut) = self { Some(cut) } else { None }
+    }
 }
 
 impl Intent {
     /// The key's new value, if the fate commits this intent. A delayed copy of a prepare can store a second intent
     /// after the first intent was applied. The second intent has a higher ballot, and is never applied (R44).
     pub fn committed_write(self, fate: Fate) -> Option<Sibling> {
-        match fate {
-            Fate::Apply(ballot) if ballot == self.ballot || fault::is_on(Fault::ApplyLatePrepare) => self.write,
-            Fate::Apply(_) | Fate::Discard => None,
-        }
+        let (Fate::Apply(ballot) | Fate::ApplyAfter(ballot, _)) = fate else { return None };
+        self.write.filter(|_| ballot == self.ballot || fault::is_on(Fault::ApplyLatePrepare))
     }
 }

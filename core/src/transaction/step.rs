@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Action, ActionFailure, AttemptId, FailureReason, Fate, Obstacle, Owner, Verdict};
+use crate::cut::CutId;
 use crate::ids::RequestId;
 use crate::name::ObjectKey;
 use crate::object::Sibling;
@@ -73,6 +74,12 @@ pub enum Proposal {
     Fail(ActionFailure),
     /// Aborts the attempt, and leaves the request undecided.
     Withdraw,
+    /// Like [`Proposal::Commit`], if a prepare is after this cut.
+    CommitAfter {
+        intents: Vec<(ObjectKey, Ballot)>,
+        own: Option<(usize, Action)>,
+        cut: CutId,
+    },
 }
 
 /// The answer to a step. It holds once the resulting state is chosen.
@@ -94,6 +101,10 @@ pub enum Reply {
     /// None if the attempt is undecided, or has ended and is forgotten.
     Fate(Option<Fate>),
     Done,
+    /// Like [`Reply::Prepared`], for a prepare after this cut.
+    PreparedAfter(Ballot, CutId),
+    /// This attempt has committed after this cut.
+    CommittedAfter(CutId),
 }
 
 /// The order of a key's requests within one round. So one round can resolve an intent, apply all writes that have waited
@@ -103,6 +114,29 @@ pub enum Turn {
     RemovesObstacle,
     LeavesNoIntent,
     StoresIntent(AttemptId),
+}
+
+impl Proposal {
+    pub fn cut(&self) -> Option<CutId> {
+        if let Proposal::CommitAfter { cut, .. } = self { Some(*cut) } else { None }
+    }
+}
+
+impl Reply {
+    /// The ballot of a prepare's intent, and the cut that the prepare is after.
+    pub fn as_prepared(&self) -> Option<(Ballot, Option<CutId>)> {
+        match self {
+            Reply::Prepared(ballot) => Some((*ballot, None)),
+            Reply::PreparedAfter(ballot, cut) => Some((*ballot, Some(*cut))),
+            _ => None,
+        }
+    }
+
+    /// Puts a prepare after this cut, unless the prepare is after a later cut. Other replies stay as they are (R63).
+    pub fn after(self, cut: Option<CutId>) -> Reply {
+        let raised = self.as_prepared().and_then(|(ballot, own)| Some(Reply::PreparedAfter(ballot, own.max(cut)?)));
+        raised.unwrap_or(self)
+    }
 }
 
 impl Step {
@@ -128,7 +162,9 @@ impl Step {
         match self {
             Step::Prepare { action, .. } => Some(action),
             Step::Decide(decide) => match &decide.proposal {
-                Proposal::Commit { own, .. } => own.as_ref().map(|(_, action)| action),
+                Proposal::Commit { own, .. } | Proposal::CommitAfter { own, .. } => {
+                    own.as_ref().map(|(_, action)| action)
+                }
                 Proposal::Fail(_) | Proposal::Withdraw => None,
             },
             Step::Hold(_)

@@ -7,9 +7,12 @@
 //! instant of its request.
 //!
 //! In every state, the model also lets all coordinators die. Sweepers must then bring the keys to the reference.
+//!
+//! Some scenarios add a backup with a cut (`backup.rs`). Its whole point must be the result of some of the requests.
 
 #![allow(clippy::unwrap_used, reason = "a helper fails as its test does")]
 
+mod backup;
 mod client;
 pub mod keys;
 pub mod reference;
@@ -23,6 +26,7 @@ use std::time::Duration;
 use starling_core::codec;
 use starling_core::transaction::{Call, Cleanup, Reply, Step, Verdict};
 
+use self::backup::{Backup, BackupEvent};
 use self::client::{Client, Delivery, Request};
 use self::keys::{Keys, WINDOW};
 use self::reference::{Reference, Values};
@@ -40,6 +44,7 @@ pub struct Scenario {
     requests: Vec<Request>,
     /// Each writer starts only after the previous writer has ended.
     has_writers_in_sequence: bool,
+    has_backup: bool,
     budget: Budget,
 }
 
@@ -51,6 +56,10 @@ struct Budget {
     sweeps: u8,
     collections: u8,
     jumps: u8,
+    /// Cuts that close before the backup has ended.
+    closings: u8,
+    /// Scans of the backup while the cut of another worker is open.
+    scans: u8,
 }
 
 #[derive(Clone)]
@@ -62,10 +71,14 @@ struct World<'a> {
     clients: Vec<Rc<Client>>,
     delayed: Vec<Rc<Call>>,
     budget: Budget,
+    /// None once the backup has ended.
+    backup: Option<Backup>,
+    whole_points: u8,
 }
 
 #[derive(Debug, Clone, Copy)]
 enum Event {
+    Backup(BackupEvent),
     Call {
         client: usize,
         call: usize,
@@ -94,6 +107,7 @@ struct Search {
     /// The states of the keys whose recovery is checked.
     recovered: BTreeSet<u64>,
     has_committed: bool,
+    has_whole_point: bool,
 }
 
 impl Scenario {
@@ -102,13 +116,16 @@ impl Scenario {
         let mut search = Search::default();
         search.visit(&World::new(self))?;
         assert!(search.has_committed, "no transaction of the scenario can commit");
+        assert_eq!(search.has_whole_point, self.has_backup, "no point of the scenario is whole");
         Ok(search.worlds.len())
     }
 }
 
 impl Search {
     fn visit(&mut self, world: &World) -> Result<(), String> {
-        if !self.worlds.insert(world.fingerprint()) {
+        self.has_whole_point |= world.whole_points > 0;
+        // What follows a backup is checked by the states in which the backup never ends.
+        if (world.scenario.has_backup && world.backup.is_none()) || !self.worlds.insert(world.fingerprint()) {
             return Ok(());
         }
         if self.recovered.insert(hash_of((&world.keys, world.reference.values))) {
@@ -132,17 +149,21 @@ impl Search {
 
 impl World<'_> {
     fn new(scenario: &Scenario) -> World<'_> {
-        World {
+        let mut world = World {
             scenario,
             keys: Keys::new(scenario.initial, scenario.has_ttl.then_some(TTL)),
-            reference: Reference::new(scenario.initial),
+            reference: Reference::new(scenario.initial, scenario.has_backup),
             clients: (0..)
                 .zip(&scenario.requests)
                 .map(|(nonce, request)| Rc::new(Client::new(request, nonce)))
                 .collect(),
             delayed: Vec::new(),
             budget: scenario.budget,
-        }
+            backup: None,
+            whole_points: 0,
+        };
+        world.backup = scenario.has_backup.then(|| Backup::new(&world));
+        world
     }
 
     fn events(&self) -> Vec<Event> {
@@ -158,6 +179,7 @@ impl World<'_> {
                 .extend((self.budget.collections > 0 && self.keys.may_collect(key)).then_some(Event::Collect { key }));
         }
         events.extend((self.budget.jumps > 0).then_some(Event::Jump));
+        events.extend(self.backup_events().into_iter().map(Event::Backup));
         events
     }
 
@@ -169,6 +191,7 @@ impl World<'_> {
     /// Returns false if the event has to wait. The caller must then discard this world.
     fn take(&mut self, event: Event) -> Result<bool, String> {
         match event {
+            Event::Backup(event) => return self.continue_backup(event),
             Event::Call { client, call, delivery } => {
                 self.budget.mishaps -= u8::from(delivery != Delivery::Prompt);
                 return self.continue_client(client, call, delivery);
@@ -202,11 +225,12 @@ impl World<'_> {
     fn deliver(&mut self, call: &Call) -> Result<Reply, String> {
         let reply = self.keys.call(call);
         self.note_expiries();
-        if let (Step::Decide(decide), Reply::Decided(Ok(Verdict::Committed(attempt)))) = (&call.step, &reply)
-            && *attempt == decide.attempt
+        if let Step::Decide(decide) = &call.step
+            && (reply == Reply::Decided(Ok(Verdict::Committed(decide.attempt)))
+                || matches!(reply, Reply::CommittedAfter(_)))
         {
-            let request = &self.scenario.requests[attempt.nonce as usize];
-            self.reference.commit(request.identity(), *attempt, &request.operations)?;
+            let request = &self.scenario.requests[decide.attempt.nonce as usize];
+            self.reference.commit(request.identity(), decide.attempt, &request.operations)?;
         }
         Ok(reply)
     }
@@ -217,7 +241,7 @@ impl World<'_> {
 
     fn fingerprint(&self) -> u64 {
         let delayed: Vec<_> = self.delayed.iter().map(|call| codec::encode(&**call)).collect();
-        hash_of((&self.keys, &self.reference, &self.clients, delayed, self.budget))
+        hash_of((&self.keys, &self.reference, &self.clients, delayed, self.budget, &self.backup))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use starling_core::cut::CutId;
 use starling_core::name::ObjectKey;
 
 use super::{begin, decide, increments, run, transaction};
@@ -29,4 +30,15 @@ fn intents_and_decisions_are_frozen() {
     run(keys, 3, increments().named("order 19", WINDOW).unwrap());
     lines += &line(keys, "a named failure and an abort", fails.home());
     assert_eq!(lines, include_str!("formats.txt"));
+}
+
+#[test]
+fn marks_and_commits_after_a_cut_are_frozen() {
+    let keys = &mut Keys::new([Some(4), None, None], None);
+    keys.open_cuts[0] = Some(CutId(9));
+    let ending = decide(keys, begin(keys, 2, increments()));
+    let mut lines = line(keys, "an open commit and the mark of a key without a value", &NAMES[1]);
+    keys.clean_up(ending.cleanup);
+    lines += &line(keys, "a mark with a value", &NAMES[0]);
+    assert_eq!(lines, include_str!("cuts.txt"));
 }

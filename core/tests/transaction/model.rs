@@ -52,6 +52,18 @@ fn a_read_of_two_keys_shows_one_instant() {
 }
 
 #[test]
+fn a_whole_point_has_each_transaction_completely_or_not_at_all() {
+    check(&scenarios::cut_with_mishaps());
+    check(&scenarios::cut_at_the_wrong_time());
+}
+
+#[test]
+fn a_whole_point_has_the_writes_that_its_transactions_have_replaced_or_checked() {
+    check(&scenarios::cut_with_dependents());
+    check(&scenarios::cut_with_deletion());
+}
+
+#[test]
 #[ignore = "takes minutes; `make soak` runs it"]
 fn all_disturbances_together_keep_transactions_strictly_serializable() {
     check(&scenarios::everything());

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use starling_core::cut::Cut;
 use starling_core::strict::retry_window;
 use starling_proto::hello::Features;
 
@@ -15,7 +16,7 @@ impl Config {
     /// The features that this node announces. With `allow_downgrade`, it withholds the features that would keep the
     /// last release from opening the data directory.
     pub fn features(&self) -> Features {
-        let withheld = if self.allow_downgrade { Features::TABLE_FENCE.0 } else { 0 };
+        let withheld = if self.allow_downgrade { Features::TABLE_FENCE.0 | Features::CUTS.0 } else { 0 };
         Features(Features::ALL.0 & !withheld)
     }
 }
@@ -25,9 +26,11 @@ impl Cluster {
         self.common_features().is_some_and(|common| common.include(features))
     }
 
-    /// Whether a node with these features would serve the items of deleted tables.
-    pub(crate) fn would_miss_fence(&self, features: Features) -> bool {
-        !features.include(Features::TABLE_FENCE) && self.store.catalog().table_names() > 0
+    /// Whether a node with these features would serve the items of deleted tables, or could not read the marks of cuts.
+    pub(crate) fn is_too_old_to_join(&self, features: Features) -> bool {
+        let has_tables = self.store.catalog().table_names() > 0;
+        let has_cuts = self.store.cut() != Cut::default();
+        (has_tables && !features.include(Features::TABLE_FENCE)) || (has_cuts && !features.include(Features::CUTS))
     }
 
     /// Records the common features, and expires the hashes of requests, until the node stops.

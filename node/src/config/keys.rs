@@ -156,7 +156,7 @@ pub const KEYS: &[Key] = &[
     key(
         "allow_downgrade",
         "off",
-        "With `on`, the cluster stores no format that the last release cannot read, and deleted tables keep their space",
+        "With `on`, the cluster stores no format that the last release cannot read: deleted tables keep their space, and backups can split transactions",
     ),
     key(
         "max_clock_drift",
@@ -190,7 +190,7 @@ pub const KEYS: &[Key] = &[
         .with_details("Each name stores one small key for this time. Use the same value on all nodes"),
     key("feed_retention", "3days", "How long the change log keeps a change for the consumers of feeds")
         .with_details("A consumer that stays away for longer has to scan again"),
-    key("feed_log_size", "1GiB", "The size at which the oldest changes leave the change log, whatever their age")
+    key("feed_log_size", "auto", "The size at which the oldest changes leave the change log; `auto` is 1 % of the disk, and at least 1GiB")
         .with_details("A change takes about 40 bytes and the names of its bucket and key, whatever the size of the value"),
     key(
         "replace_disk_after",

@@ -43,6 +43,8 @@ use crate::runtime::memory::MemoryBudgets;
 const MAX_VALUE_BYTES: usize = 16 << 20;
 /// The smallest disk reserve that a node chooses by itself, in bytes.
 pub const MIN_RESERVE: u64 = 256 << 20;
+/// The smallest change log that a node chooses by itself, in bytes.
+const MIN_AUTOMATIC_LOG: usize = 1 << 30;
 /// The upper limit of numbers for which memory is reserved in advance.
 const MAX_RESERVED: usize = 1_000_000;
 const MAX_THREADS: usize = 1024;
@@ -204,7 +206,10 @@ impl Config {
             expiry_margin: read.duration("expiry_margin"),
             transaction_name_ttl: read
                 .duration_in("transaction_name_ttl", Duration::from_secs(10)..=Duration::from_secs(24 * 60 * 60)),
-            feed_retention: Retention { age: read.duration("feed_retention"), bytes: read.size("feed_log_size") },
+            feed_retention: Retention {
+                age: read.duration("feed_retention"),
+                bytes: read.size_or("feed_log_size", MIN_AUTOMATIC_LOG),
+            },
             memory,
             max_requests: read.bounded("max_requests", MAX_REQUESTS),
             max_request_bytes: read.size_or("max_request_bytes", memory.requests),

@@ -52,6 +52,7 @@ pub async fn scrape(State(api): State<Arc<Api>>) -> Response {
     scrape.indexes(node);
     scrape.transactions(node);
     scrape.feed(node);
+    scrape.change_log(node);
     scrape.links(&node.regions.status().links);
     scrape.backups(node);
     scrape.security(node);
@@ -225,6 +226,11 @@ impl Scrape {
         self.0.extend(metrics.write_stalls.collect());
         let stalled = node.cluster.store.stalled_for().as_secs_f64();
         self.gauge("starling_store_stalled_seconds", "How long commits have waited while none got through", stalled);
+    }
+
+    fn change_log(&mut self, node: &Node) {
+        let read = node.cluster.store.metrics().log_items_read.load(std::sync::atomic::Ordering::Relaxed);
+        self.counter("starling_feed_log_items_read_total", "Items of the change log that were decoded", read as f64);
     }
 
     fn indexes(&mut self, node: &Node) {

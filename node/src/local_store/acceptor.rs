@@ -1,5 +1,6 @@
 //! Answers the proposers of [strict keys](starling_core::strict), on this node and on its peers.
 
+use starling_core::cut::CutId;
 use starling_core::fault::{self, Fault};
 use starling_core::report::{Failure, Refusal};
 use starling_core::ring::Ring;
@@ -35,14 +36,16 @@ impl LocalStore {
         prepare.map_or(Ok(()), |prepare| prepare.check(&held, gc_fence)).map(|()| held)
     }
 
-    /// `ring` has the epoch of the request. Returns when the proposal is durable.
+    /// `ring` has the epoch of the request. Returns when the proposal is durable, with the cut that is open then. So the
+    /// barrier of a cut that is not returned finds the proposal (R62).
     ///
     /// # Errors
     /// [`Declined`].
-    pub(crate) async fn strict_accept(&self, ring: &Ring, accept: StrictAccept) -> Result<(), Declined> {
+    pub(crate) async fn strict_accept(&self, ring: &Ring, accept: StrictAccept) -> Result<Option<CutId>, Declined> {
         let StrictAccept { epoch, key, object } = accept;
         self.check_vote(ring.read().partition_of(&key))?;
         let vote = Vote::new(&object, &ring.primaries(&key));
-        self.accept_proposal(epoch, key, object, vote).await.map_err(store_failure)?
+        self.accept_proposal(epoch, key, object, vote).await.map_err(store_failure)??;
+        Ok(self.cut().open_id())
     }
 }

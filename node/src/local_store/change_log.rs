@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use starling_core::feed::{LogGap, LogPage};
-use starling_proto::feed::{LogEnd, LogEndReply, MAX_FEED_KEYS, ReadLog};
+use starling_proto::feed::{LogEnd, LogEndReply, MAX_FEED_KEYS, ReadLog, ReadLogs};
 use starling_storage::StoreError;
 
 use super::LocalStore;
@@ -18,6 +18,13 @@ impl LocalStore {
     pub async fn read_log(&self, read: ReadLog) -> Result<Result<LogPage, LogGap>, StoreError> {
         let ReadLog { epoch, selection, from, limit } = read;
         self.read_in(epoch, move |store| store.read_log(&selection, from, limit.min(MAX_FEED_KEYS))).await
+    }
+
+    /// # Errors
+    /// As for [`LocalStore::read_in`].
+    pub async fn read_logs(&self, read: ReadLogs) -> Result<Vec<Result<LogPage, LogGap>>, StoreError> {
+        let ReadLogs { epoch, readers, limit } = read;
+        self.read_in(epoch, move |store| store.read_log_for_all(&readers, limit.min(MAX_FEED_KEYS))).await
     }
 
     /// Returns when [`LocalStore::read_log`] would find an item or a gap. The caller sets the deadline.

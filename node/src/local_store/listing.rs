@@ -8,14 +8,15 @@ use bytes::Bytes;
 use starling_core::fault::{self, Fault};
 use starling_core::layout::Layout;
 use starling_core::name::BucketName;
-use starling_core::range::{Omit, SparsePage};
+use starling_core::range::{Omit, ReplicaPage, SparsePage};
 use starling_core::report::Refusal;
 use starling_core::ring::{Epoch, Ring};
 use starling_core::token::Partition;
 use starling_core::wall::WallTime;
 use starling_proto::peer::{List, ListReply};
 use starling_proto::range::ReadRange;
-use starling_storage::store::scans::{ScanStep, Scanned};
+use starling_proto::scan::{MAX_SCAN_KEYS, ScanVotes};
+use starling_storage::store::scans::{ScanStep, Scanned, ScannedKeys};
 use starling_storage::{ListedKey, Store, StoreError};
 
 use crate::local_store::LocalStore;
@@ -178,6 +179,25 @@ impl LocalStore {
         let scanned = self.read_objects(scan).await?;
         self.check_epoch(epoch)?;
         Ok(scanned)
+    }
+
+    /// This node's records and votes for a step of a scan of strict keys.
+    ///
+    /// # Errors
+    /// As for [`LocalStore::scan_in`].
+    pub async fn scan_votes(&self, scan: ScanVotes) -> Result<ReplicaPage, StoreError> {
+        let ScanVotes { epoch, bucket, prefix, from, limit, detail } = scan;
+        if may_lack_keys(self, &bucket, from.partition) {
+            return Err(StoreError::Refused(Refusal::Filling));
+        }
+        let now = self.wall();
+        let scan = move |store: &Store| {
+            let keys = ScannedKeys { partition: from.partition, bucket: &bucket, prefix: &prefix, from: &from.key };
+            let page = store.scan_with_votes(keys, limit.clamp(1, MAX_SCAN_KEYS), detail, now)?;
+            store.check_fence(&bucket, &prefix).map(|()| page)
+        };
+        let page = self.read_objects(scan).await?;
+        self.check_epoch(epoch).map(|()| page)
     }
 
     /// This node's records for a step of a range. `ring` has the epoch of the request.

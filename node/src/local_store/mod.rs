@@ -161,7 +161,7 @@ impl LocalStore {
         Ok(found)
     }
 
-    fn check_epoch(&self, epoch: Epoch) -> Result<(), StoreError> {
+    pub(crate) fn check_epoch(&self, epoch: Epoch) -> Result<(), StoreError> {
         if self.store.has_epoch(epoch) { Ok(()) } else { Err(StoreError::Refused(Refusal::OtherLayout)) }
     }
 

@@ -1,5 +1,7 @@
-//! This node's records that have an intent or an open commit of a [transaction](starling_core::transaction).
+//! This node's records that have an intent or an open commit of a [transaction](starling_core::transaction), or the
+//! mark of a [cut](starling_core::cut).
 
+use starling_core::cut::CutId;
 use starling_core::name::ObjectKey;
 use starling_core::strict::{Ballot, Register};
 use starling_core::transaction::Obstacle;
@@ -13,8 +15,9 @@ pub const PAGE: usize = 256;
 pub struct Unfinished {
     pub key: ObjectKey,
     pub ballot: Ballot,
-    /// Empty if the work has ended since the index was read.
     pub obstacles: Vec<Obstacle>,
+    /// The cut of the key's mark.
+    pub cut: Option<CutId>,
     /// The record is damaged, so its obstacles are unknown.
     pub is_unreadable: bool,
 }
@@ -32,6 +35,7 @@ impl LocalStore {
                 Unfinished {
                     key,
                     ballot: object.as_ref().map(Ballot::of).unwrap_or_default(),
+                    cut: object.as_ref().and_then(|object| Some(Register::mark_of(object).ok()??.cut)),
                     is_unreadable: obstacles.is_none(),
                     obstacles: obstacles.unwrap_or_default(),
                 }

@@ -1,4 +1,5 @@
-//! The free space that a node leaves on its disk, unless `disk_reserve` sets it, and the memtables that suit the disk.
+//! The free space that a node leaves on its disk, unless `disk_reserve` sets it, and the memtables and the change log that
+//! suit the disk.
 //!
 //! Deletes, compactions, memtables and the WAL need room after new values are refused. That room does not depend on the
 //! size of the disk, so the reserve has an upper limit. The store raises the reserve while its next compaction needs
@@ -15,12 +16,17 @@ const MAX_RESERVE: u64 = 1 << 30;
 const RESERVE_BUFFERS: u64 = 8;
 /// No disk lowers an automatic memtable below this size.
 const SMALL_DISK_BUFFER: u64 = MIN_RESERVE / RESERVE_BUFFERS;
+/// The default change log is the size of the disk divided by this. An interrupted backup then has time to return.
+const LOG_DIVISOR: u64 = 100;
 
-/// Chooses the reserve and the memtable size by the size of the disk, as far as the settings leave them to the node.
+/// Chooses the reserve, the memtable size and the log size by the size of the disk, as far as the settings leave them to the node.
 pub fn provide(config: &mut Config, settings: &Settings) {
-    let has_automatic_buffer = settings.get("write_buffer").is_some_and(|(value, _)| value == "auto");
+    let is_automatic = |key| settings.get(key).is_some_and(|(value, _)| value == "auto");
     let disk = DiskSpace::size_of_disk(&config.data_dir).unwrap_or(0);
-    choose(config, disk, has_automatic_buffer);
+    choose(config, disk, is_automatic("write_buffer"));
+    if is_automatic("feed_log_size") {
+        config.feed_retention.bytes = config.feed_retention.bytes.max(disk / LOG_DIVISOR);
+    }
     let (disk_reserve, write_buffer) = (config.store.disk_reserve, config.rocks.write_buffer);
     tracing::info!(disk, disk_reserve, write_buffer, "chose the reserve by the size of the disk");
 }

@@ -113,6 +113,10 @@ counters! {
     transaction_restarts,
     /// Intents and commits that this node has finished in place of their coordinator.
     transaction_recoveries,
+    /// Cuts that this node has opened for whole restore points.
+    cuts_opened,
+    /// Marks of closed cuts that this node's sweeper has removed.
+    cut_marks_swept,
     /// Reads of several keys that had to block writers, because the keys kept changing.
     snapshots_contended,
     /// Items that this node has deleted because of their TTL attribute.

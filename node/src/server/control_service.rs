@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use starling_core::access::{Accounts, Need, Permission, Rights};
 use starling_core::change::Change;
+use starling_core::cut::{Cut, CutId};
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::index::Definition;
 use starling_core::layout::{BucketRules, Layout, LayoutChecksum, LayoutVersion, Member};
@@ -36,12 +37,14 @@ use starling_proto::control::{
     SettingsChange, SilencedConnections, Tombstones, Transfers, Transition, UnfinishedTransactions, VerifiedIndexes,
     VerifiedPage,
 };
+use starling_proto::cut::Opening;
+use starling_proto::data::RequestError;
 use starling_proto::problems::NodeProblem;
 use starling_proto::region::{
     Directions, Heartbeat, Packed, RegionError, RegionsStatus, Shipment, TailPage, TailRequest, UploadId, UploadPart,
 };
 use starling_proto::rollback::Audited;
-use starling_proto::trace::Span;
+use starling_proto::trace::{Span, Trace};
 use starling_proto::{ServerError, build_id};
 use tarpc::RequestName as _;
 
@@ -50,6 +53,7 @@ use crate::runtime::chaos::Chaos;
 use crate::runtime::lock;
 use crate::server::compat::backups::{RecentCalls, check_backup, check_last_backup};
 use crate::server::compat::bucket_types::{KnownTypes, LogTip};
+use crate::services::coordinator::Request;
 use crate::services::coordinator::table_items::client_key;
 use crate::services::regions::Gateway;
 use crate::services::ring_change::rejoin::start_as_new_node;
@@ -95,6 +99,11 @@ impl Control {
         recorded.await.map_err(|panic| ServerError::new(ErrorKind::Other, panic.to_string()))
     }
 
+    fn request(&self) -> Result<Request, ControlError> {
+        let deadline = Instant::now() + self.node.cluster.config.request_timeout;
+        self.node.coordinator.request(Trace::random(), deadline).map_err(|not_serving| unavailable(not_serving.into()))
+    }
+
     fn rights(&self) -> Arc<Rights> {
         self.node.security.rights(&self.caller)
     }
@@ -124,6 +133,11 @@ impl Control {
         let finished = self.node.cluster.tasks.spawn_for_request(call).await;
         finished.unwrap_or_else(|panic| Err(panicked(panic.to_string())))
     }
+}
+
+/// The other variants of [`ControlError`] would add advice about changes of the ring.
+fn unavailable(error: RequestError) -> ControlError {
+    ControlError::Invalid(error.to_string())
 }
 
 impl ControlService for Control {
@@ -255,6 +269,26 @@ impl ControlService for Control {
         let rights = self.rights();
         sizes.buckets.retain(|bucket, _| self.types.include(bucket) && rights.allows(&Need::List(bucket.clone())));
         Ok(sizes)
+    }
+
+    async fn has_run_transactions(self, buckets: Vec<BucketName>) -> Result<Option<bool>, ControlError> {
+        self.node.coordinator.has_run_transactions(&self.request()?, &buckets).await.map_err(unavailable)
+    }
+
+    async fn open_cut(self, buckets: Vec<BucketName>, joins_after: Option<CutId>) -> Result<Opening, ControlError> {
+        self.node.coordinator.open_cut(&self.request()?, &buckets, joins_after).await.map_err(unavailable)
+    }
+
+    async fn confirm_cut(self, buckets: Vec<BucketName>, cut: Cut, closes: bool) -> Result<bool, ControlError> {
+        let confirmed = self.node.coordinator.confirm_cut(&self.request()?, &buckets, cut).await;
+        if closes && let Err(error) = self.node.coordinator.end_cut(&self.request()?, cut).await {
+            tracing::debug!(%error, "a cut stays open until its time is over");
+        }
+        confirmed.map_err(unavailable)
+    }
+
+    async fn current_cut(self) -> Option<CutId> {
+        self.node.cluster.store.cut().open_id()
     }
 
     async fn sample_sizes(self, scope: SampleScope) -> Option<BucketSizes> {

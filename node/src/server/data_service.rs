@@ -22,7 +22,7 @@ use starling_proto::data::{
     GetReply, GetRequest, KeysPage, KeysRequest, Listed, LocateRequest, Location, PutReply, PutReplyOptions,
     PutRequest, RequestError, SiblingView, Ttl, WithOptions,
 };
-use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest};
+use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest, FeedsPage, FeedsRequest};
 use starling_proto::hello::Class;
 use starling_proto::index::{IndexReply, IndexRequest, QueryPage, QueryRequest};
 use starling_proto::network::ByteStream;
@@ -471,6 +471,21 @@ impl DataService for Data {
         let page = page.instrument(self.span("feed", &context)).await;
         let page = page.and_then(|page| self.check_room_for(page.events.iter().map(event_bytes).sum()).map(|()| page));
         page.map_err(|error| self.with_retry_time(error))
+    }
+
+    async fn feeds(
+        self,
+        context: CallContext,
+        feeds: FeedsRequest,
+    ) -> Result<WithOptions<Vec<Option<FeedsPage>>>, RequestError> {
+        let may_read = |bucket: &BucketName| {
+            let rights = self.node.security.rights(&self.caller);
+            rights.allows(&Need::List(bucket.clone())) && rights.allows(&Need::Read(bucket.clone()))
+        };
+        let pages = Box::pin(self.node.feed.pages(Trace::of_call(&context), context.deadline, feeds, may_read));
+        let pages =
+            pages.instrument(self.span("feeds", &context)).await.map_err(|error| self.with_retry_time(error))?;
+        self.check_room_for(pages.iter().flatten().map(FeedsPage::value_bytes).sum()).map(|()| pages.into())
     }
 
     async fn layout(self, _: CallContext, _: NoOptions) -> Result<WithOptions<Layout>, RequestError> {

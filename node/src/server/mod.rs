@@ -204,7 +204,7 @@ impl Server {
         let hello = hello::accept(&mut stream).await?;
         // Further delays are caused by this node, so the handshake can no longer be evicted.
         drop(handshake);
-        let is_too_old = releases::is_too_old(hello.features) || self.node.cluster.would_miss_fence(hello.features);
+        let is_too_old = releases::is_too_old(hello.features) || self.node.cluster.is_too_old_to_join(hello.features);
         if let Some(peer) = hello.from.as_ref().filter(|_| is_too_old) {
             self.log_refused(&format!("{}: {}", peer.name, releases::TOO_OLD));
             return hello::answer(&mut stream, &Err(HelloRefused::Protocol(PEER_PROTOCOLS))).await.map(|()| None);

@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use starling_core::cut::{Cut, CutId};
 use starling_core::feed::{LogGap, LogPage};
 use starling_core::ids::{ClusterId, NodeId};
 use starling_core::index::{BucketIndexes, IndexId};
@@ -29,8 +30,9 @@ use starling_proto::bulk::{MAX_BULK_KEYS, Results};
 use starling_proto::calls::server::serve;
 use starling_proto::connection::{ReceiveBudget, UnsentAnswers};
 use starling_proto::control::NodeStanding;
+use starling_proto::cut::{AcceptReplyOptions, CutStatus};
 use starling_proto::data::{PutReply, PutRequest, RequestError, WithOptions};
-use starling_proto::feed::{LogEnd, LogEndReply, ReadLog};
+use starling_proto::feed::{LogEnd, LogEndReply, ReadLog, ReadLogs};
 use starling_proto::hello::Class;
 use starling_proto::index::{BuildProgress, NodeEntries, ReadIndex, ReadRetained, RetainedPage};
 use starling_proto::network::BoxedStream;
@@ -41,6 +43,7 @@ use starling_proto::peer::{
 };
 use starling_proto::range::{ReadRange, ReplicaPageOptions};
 use starling_proto::region::Inspect;
+use starling_proto::scan::ScanVotes;
 use starling_proto::strict::{Decided, Propose, Recall, StrictAccept, StrictRead};
 use starling_proto::table::{LearnTable, LearnedTable};
 use starling_proto::trace::{SpanKind, Trace};
@@ -138,9 +141,19 @@ impl Peer {
             }
             Request::LogEnd { request } => respond(Response::LogEnd, self.log_end(request.body)),
             Request::ReadLog { request } => respond(Response::ReadLog, self.read_log(request.body)),
+            Request::ReadLogs { request } => respond(Response::ReadLogs, self.read_logs(request.body)),
             Request::AwaitLog { request } => respond(Response::AwaitLog, self.await_log(request.body)),
             Request::StrictRead { request } => respond(Response::StrictRead, self.strict_read(request.body)),
-            Request::StrictAccept { request } => respond(Response::StrictAccept, self.strict_accept(request.body)),
+            Request::StrictAccept { request } => {
+                self.strict_accept(request.body).map(|reply| Ok(Response::StrictAccept(accept_reply(reply)))).boxed()
+            }
+            Request::ScanVotes { request } => respond(Response::ScanVotes, self.scan_votes(request.body)),
+            Request::LearnCut { request } => {
+                respond(Response::LearnCut, self.cut_status(context, request.body.0, Some(request.body.1)))
+            }
+            Request::CutStatus { request } => {
+                respond(Response::CutStatus, self.cut_status(context, request.body, None))
+            }
             Request::StrictPropose { request } => {
                 respond(Response::StrictPropose, self.strict_propose(context, request.body))
             }
@@ -307,6 +320,17 @@ impl Peer {
         page.and_then(|page| self.check_room(0, page.sent.weight()).map(|()| page))
     }
 
+    async fn scan_votes(self, scan: ScanVotes) -> Result<ReplicaPage, PeerError> {
+        self.ring(scan.epoch).await?;
+        let page = self.node.cluster.store.scan_votes(scan).await.map_err(peer_error)?;
+        self.check_room(0, page.weight()).map(|()| page)
+    }
+
+    async fn cut_status(self, context: CallContext, epoch: Epoch, cut: Option<Cut>) -> Result<CutStatus, PeerError> {
+        self.ring(epoch).await?;
+        self.node.coordinator.own_cut_status(epoch, cut, context.deadline).await.map_err(error_of_failure)
+    }
+
     async fn read_index(self, context: CallContext, read: ReadIndex) -> Result<NodeEntries, PeerError> {
         self.ring(read.epoch).await?;
         let step = self.step("read", &context);
@@ -416,6 +440,12 @@ impl Peer {
         self.node.cluster.store.read_log(request).await.map_err(peer_error)
     }
 
+    async fn read_logs(self, request: ReadLogs) -> Result<Vec<Result<LogPage, LogGap>>, PeerError> {
+        check_bulk(request.readers.len())?;
+        self.ring(request.epoch).await?;
+        self.node.cluster.store.read_logs(request).await.map_err(peer_error)
+    }
+
     async fn await_log(self, request: ReadLog) -> Result<(), PeerError> {
         self.ring(request.epoch).await?;
         self.node.cluster.store.await_log(request).await.map_err(peer_error)
@@ -427,7 +457,7 @@ impl Peer {
         self.check_room(0, held.iter().flat_map(|held| &held.object).map(Object::weight).sum()).map(|()| held)
     }
 
-    async fn strict_accept(self, accept: StrictAccept) -> Result<Result<(), Declined>, PeerError> {
+    async fn strict_accept(self, accept: StrictAccept) -> Result<Result<Option<CutId>, Declined>, PeerError> {
         let ring = self.ring(accept.epoch).await?;
         self.node.coordinator.proposer.note_ballot(accept.epoch, strict::Ballot::of(&accept.object));
         Ok(self.node.replica.accept(&ring, accept).await)
@@ -536,6 +566,13 @@ fn range_reply(page: Result<SparsePage, PeerError>) -> Reply<ReplicaPage, PeerEr
         Ok(SparsePage { sent, omitted }) => WithOptions { body: Ok(sent), options: ReplicaPageOptions { omitted } },
         Err(error) => Err(error).into(),
     }
+}
+
+fn accept_reply(
+    accepted: Result<Result<Option<CutId>, Declined>, PeerError>,
+) -> Reply<Result<(), Declined>, PeerError, AcceptReplyOptions> {
+    let cut = accepted.iter().flatten().find_map(|cut| *cut);
+    WithOptions { body: accepted.map(|accepted| accepted.map(drop)), options: AcceptReplyOptions { cut } }
 }
 
 fn error_of_failure(failure: Failure) -> PeerError {

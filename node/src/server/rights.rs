@@ -58,6 +58,7 @@ pub fn authorize_data(security: &Security, caller: &Caller, request: &Data) -> R
         Data::Dynamodb { .. } => check(Need::Login, "use tables"),
         // Any user may make these calls, because the answers are filtered by the user's permissions.
         Data::Buckets { .. } => check(Need::Login, "list buckets"),
+        Data::Feeds { .. } => check(Need::Login, "watch"),
         Data::Layout { .. } => check(Need::Login, "read the layout"),
     }
 }

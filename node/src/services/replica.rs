@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use starling_core::cut::CutId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::report::{Failure, Refusal, Role};
@@ -73,12 +74,12 @@ impl Replica {
     ///
     /// # Errors
     /// [`Declined`], also if too many bytes are waiting to be stored.
-    pub async fn accept(&self, ring: &Ring, accept: StrictAccept) -> Result<(), Declined> {
+    pub async fn accept(&self, ring: &Ring, accept: StrictAccept) -> Result<Option<CutId>, Declined> {
         let _share = self.waiting.try_take(accept.object.weight()).ok_or(Failure::Refused(Refusal::Overloaded))?;
         let began = Instant::now();
-        self.store.strict_accept(ring, accept).await?;
+        let cut = self.store.strict_accept(ring, accept).await?;
         self.store.pacer.note_request(began);
-        Ok(())
+        Ok(cut)
     }
 
     /// For each offered hint, whether this node lacks any of the writes in the hinted copy.

@@ -216,7 +216,9 @@ async fn call_translated(
             check_expressible(BucketType::Default, &options)?;
             Response::Layout(node.layout(context).await?.map(WithOptions::from))
         }
-        Request::Feed { .. } => return Err(refusal("release 5c3b54d", "it has no change feed").into()),
+        Request::Feed { .. } | Request::Feeds { .. } => {
+            return Err(refusal("release 5c3b54d", "it has no change feed").into());
+        }
         Request::Query { .. } | Request::Indexes { .. } => {
             return Err(refusal("an earlier release", "protocol 1 has no indexes").into());
         }

@@ -19,6 +19,7 @@ use std::time::Duration;
 use starling_core::access::Need::{Admin, Login, Metrics, Operate};
 use starling_core::access::{Accounts, Need, Permission};
 use starling_core::change::Change;
+use starling_core::cut::{Cut, CutId};
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::index::Definition;
 use starling_core::layout::{BucketRules, Layout, LayoutChecksum, LayoutVersion, Member};
@@ -39,6 +40,7 @@ use super::*;
 use crate::access::{
     AccessCommand, AccessError, AccessReply, ExportedAccounts, KeySummaries, OidcLogin, SecurityOffer, WhoamiReply,
 };
+use crate::cut::Opening;
 use crate::problems::NodeProblem;
 use crate::region::{
     Directions, Heartbeat, Packed, RegionError, RegionsStatus, Shipment, TailPage, TailRequest, UploadId, UploadPart,
@@ -143,6 +145,23 @@ calls! {
     92 => fn bucket_sizes() -> Result<BucketSizes, ControlError> { needs: Login }
     /// This node's part of [`bucket_sizes`]. None until its first sample of this scope has ended.
     93 => fn sample_sizes(scope: SampleScope) -> Option<BucketSizes> { needs: Peer }
+
+    // Cuts. `buckets` are the strict buckets and tables of a backup, or any one of its buckets if it has none.
+
+    /// Whether the cluster has ever run a transaction. None if some member is too old to tell.
+    94 => fn has_run_transactions(buckets: Vec<BucketName>) -> Result<Option<bool>, ControlError> {
+        needs: need_to_cut(&buckets)
+    }
+    /// Opens a cut, or joins the open cut if it is later than `joins_after`. Then runs the barrier.
+    95 => fn open_cut(buckets: Vec<BucketName>, joins_after: Option<CutId>) -> Result<Opening, ControlError> {
+        needs: need_to_cut(&buckets), audit: "open a cut for a backup"
+    }
+    /// Whether the cut is still open, and the ring is unchanged. With `closes`, the cut is closed afterwards.
+    96 => fn confirm_cut(buckets: Vec<BucketName>, cut: Cut, closes: bool) -> Result<bool, ControlError> {
+        needs: need_to_cut(&buckets)
+    }
+    /// The open cut, as far as this node knows.
+    97 => fn current_cut() -> Option<CutId> { needs: Login }
 
     // Maintenance.
 
@@ -307,6 +326,11 @@ calls! {
     43 => fn keyrings() -> Result<KeySummaries, AccessError> { needs: Metrics }
     /// Merges another node's users and keys into those of this node, and returns the result.
     44 => fn exchange_security(offer: SecurityOffer) -> Result<SecurityOffer, AccessError> { needs: CertifiedNode }
+}
+
+/// A cut reveals nothing of any bucket, so the permission for one bucket is enough.
+fn need_to_cut(buckets: &[BucketName]) -> Need {
+    buckets.first().cloned().map_or(Admin, Need::List)
 }
 
 fn describe(registration: &Registration) -> String {

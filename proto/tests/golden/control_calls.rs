@@ -95,6 +95,12 @@ fn size_calls(calls: &mut Examples) {
     calls.add(&call::bucket_sizes(), &Ok(sizes.clone()));
     let scope = SampleScope { partitions: [Partition(3), Partition(4)].into(), only: Some(BucketType::Tables) };
     calls.add(&call::sample_sizes(scope), &Some(sizes));
+    let cut = crate::backup::CUT;
+    calls.add(&call::has_run_transactions(vec![bucket()]), &Ok(Some(true)));
+    let opened = starling_proto::cut::Opening::Open { cut, is_new: true, ends: crate::backup::ends() };
+    calls.add(&call::open_cut(vec![bucket()], Some(cut.id)), &Ok(opened));
+    calls.add(&call::confirm_cut(vec![bucket()], cut, true), &Ok(false));
+    calls.add(&call::current_cut(), &Some(cut.id));
 }
 
 fn index_calls(calls: &mut Examples) {

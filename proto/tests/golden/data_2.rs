@@ -65,6 +65,7 @@ fn add_requests(table: &mut Table) {
         Transact => DataServiceRequest::Transact { request: crate::transaction::request() },
         Snapshot => DataServiceRequest::Snapshot { request: crate::transaction::snapshot() },
         Dynamodb => DataServiceRequest::Dynamodb { request: list_tables() },
+        Feeds => DataServiceRequest::Feeds { request: crate::backup::feeds() },
     });
     table.heading("data: options");
     table.row("own_copy", &DataServiceRequest::Get { request: GetRequest::of_own_copy(key()) });
@@ -118,6 +119,7 @@ fn add_responses(table: &mut Table) {
         Transact => DataServiceResponse::Transact(Ok(TransactOutcome::Committed { repeated: false }.into())),
         Snapshot => DataServiceResponse::Snapshot(Ok(vec![found()].into())),
         Dynamodb => DataServiceResponse::Dynamodb(Ok(bytes("{}").into())),
+        Feeds => DataServiceResponse::Feeds(Ok(crate::backup::pages().into())),
     });
     let other =
         OtherError { kind: "kind".into(), message: text(), effect: Effect::TryElsewhere, options: NoOptions {} };

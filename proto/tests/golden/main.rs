@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, reason = "a helper fails as its test does")]
 
 mod access;
+mod backup;
 mod control;
 mod control_calls;
 mod data;

@@ -138,6 +138,7 @@ fn the_peer_service_has_not_changed() {
     let (of_indexes, of_transactions) = (crate::index::peer_calls(), [crate::transaction::peer_call()]);
     let of_tables = crate::index::table_calls();
     let of_copies = [crate::index::retained_call()];
+    let of_backups = crate::backup::peer_calls();
     let methods: Vec<_> =
         [methods, &bulk, &feed, &of_strict_keys, &of_regions, &of_gc, &of_rollbacks, &of_ranges, &of_indexes]
             .into_iter()
@@ -145,6 +146,7 @@ fn the_peer_service_has_not_changed() {
             .chain(&of_transactions)
             .chain(&of_copies)
             .chain(&of_tables)
+            .chain(&of_backups)
             .collect();
     let variants: Vec<_> = variants.iter().collect();
     for (heading, calls) in [("peer", &methods), ("peer, with a digest or a condition", &variants)] {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use starling_core::cut::CutId;
 use starling_core::ids::{NodeId, RequestId};
 use starling_core::name::{BucketType, ObjectKey};
 use starling_core::object::Value;
@@ -89,9 +90,10 @@ pub fn add_steps(table: &mut Table) {
         Commit => Proposal::Commit { intents: vec![(key(), Ballot(5))], own: Some((3, action())) },
         Fail => Proposal::Fail(FAILURE),
         Withdraw => Proposal::Withdraw,
+        CommitAfter => Proposal::CommitAfter { intents: vec![(key(), Ballot(5))], own: None, cut: CutId(9) },
     });
     table.heading("transactions: Fate");
-    every!(table, Fate { Apply => Fate::Apply(Ballot(5)), Discard => Fate::Discard });
+    every!(table, Fate { Apply => Fate::Apply(Ballot(5)), Discard => Fate::Discard, ApplyAfter => Fate::ApplyAfter(Ballot(5), CutId(9)) });
 }
 
 pub fn add_replies(table: &mut Table) {
@@ -106,12 +108,16 @@ pub fn add_replies(table: &mut Table) {
         Aborted => Reply::Aborted(ATTEMPT),
         Fate => Reply::Fate(Some(Fate::Discard)),
         Done => Reply::Done,
+        PreparedAfter => Reply::PreparedAfter(Ballot(5), CutId(9)),
+        CommittedAfter => Reply::CommittedAfter(CutId(9)),
     });
     table.heading("transactions: Obstacle");
     every!(table, Obstacle {
         Intent => Obstacle::Intent(owner()),
-        Commit => Obstacle::Commit(OpenCommit { attempt: ATTEMPT, intents: vec![(key(), Ballot(5))] }),
+        Commit => Obstacle::Commit(OpenCommit { attempt: ATTEMPT, intents: vec![(key(), Ballot(5))], cut: None }),
     });
+    let after_cut = OpenCommit { attempt: ATTEMPT, intents: Vec::new(), cut: Some(CutId(9)) };
+    table.row("Commit, after a cut", &Obstacle::Commit(after_cut));
     table.heading("transactions: Verdict");
     every!(table, Verdict { Committed => Verdict::Committed(ATTEMPT), Failed => Verdict::Failed(FAILURE) });
     table.heading("transactions: ClaimRefused");

@@ -1,10 +1,13 @@
 //! Reading and trimming the change log. `../change_log.rs` has its format, and how writers append to it.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use starling_core::feed::{LogGap, LogItem, LogPage, LogPosition, Selection};
 use starling_core::ids::DirectoryId;
+use starling_core::name::BucketName;
 use starling_core::token::Partition;
 use tokio::sync::watch;
 
@@ -16,6 +19,8 @@ use crate::shared::lock;
 
 /// A page ends after this many items, even if none of them is selected.
 const MAX_EXAMINED: usize = 16 << 10;
+/// One call of [`Store::read_log_for_all`] reads at most this many separate stretches of the log.
+const MAX_STRETCHES: usize = 4;
 /// The most entries that one commit deletes.
 const TRIMMED_AT_ONCE: usize = 4096;
 
@@ -78,28 +83,85 @@ impl Store {
         Ok(self.gap_after(from, selection).map_or(Ok(page), Err))
     }
 
+    /// Like [`Store::read_log`] for readers of different buckets. Readers that are close to each other share a stretch of
+    /// the log, which is decoded once and has up to `limit` items for all of them. So a reader that lags far behind
+    /// does not hold up the others. Blocks on the disk.
+    ///
+    /// # Errors
+    /// As for [`Store::read_log`].
+    pub fn read_log_for_all(
+        &self,
+        readers: &[(Selection, LogPosition)],
+        limit: usize,
+    ) -> Result<Vec<Result<LogPage, LogGap>>, StoreError> {
+        let end = *self.watch_log().borrow();
+        let partitions = self.serving_layout()?.partitions();
+        let unread = |(_, from): &(Selection, LogPosition)| LogPage { next: *from, ..LogPage::default() };
+        let mut pages: Vec<LogPage> = readers.iter().map(unread).collect();
+        let mut waiting: BTreeMap<&BucketName, usize> =
+            readers.iter().enumerate().map(|(index, (selection, _))| (&selection.bucket, index)).collect();
+        for _ in 0..MAX_STRETCHES {
+            let Some(start) = waiting.values().map(|index| readers[*index].1).min() else { break };
+            let mut taken = 0;
+            let reached = self.visit_items(start..end, |after, age, item| {
+                let candidates = match &item {
+                    LogItem::Changed { key, .. } => Vec::from_iter(waiting.get(key.bucket())),
+                    LogItem::Copied { .. } => waiting.values().collect(),
+                };
+                for index in candidates {
+                    let (selection, from) = &readers[*index];
+                    if after > *from && selection.includes(&item, partitions) {
+                        pages[*index].add(after, age, item.clone());
+                        taken += 1;
+                    }
+                }
+                taken >= limit
+            })?;
+            for (_, index) in waiting.extract_if(.., |_, index| readers[*index].1 < reached || reached == end) {
+                (pages[index].next, pages[index].is_last) = (reached, reached == end);
+            }
+        }
+        let checked = readers.iter().zip(pages);
+        Ok(checked.map(|((selection, from), page)| self.gap_after(*from, selection).map_or(Ok(page), Err)).collect())
+    }
+
     pub(super) fn read_items(
         &self,
-        Range { start: from, end }: Range<LogPosition>,
+        stretch: Range<LogPosition>,
         limit: usize,
         is_selected: impl Fn(&LogItem) -> bool,
     ) -> Result<LogPage, StoreError> {
-        let (mut page, mut examined) = (LogPage { next: end, is_last: true, ..LogPage::default() }, 0);
-        'entries: for entry in entries(&*self.shared.engine, from, end) {
+        let mut page = LogPage::default();
+        let next = self.visit_items(stretch.clone(), |after, age, item| {
+            if is_selected(&item) {
+                page.add(after, age, item);
+            }
+            page.items.len() >= limit
+        })?;
+        Ok(LogPage { next, is_last: next == stretch.end, ..page })
+    }
+
+    /// Shows each item with the position after it and its age, until `is_full` returns true. Returns the position reached.
+    fn visit_items(
+        &self,
+        Range { start, end }: Range<LogPosition>,
+        mut is_full: impl FnMut(LogPosition, Duration, LogItem) -> bool,
+    ) -> Result<LogPosition, StoreError> {
+        let mut reached = end;
+        let mut examined = 0;
+        'entries: for entry in entries(&*self.shared.engine, start, end) {
             let (time, items) = entry?.decode()?;
-            for (after, item) in items.filter(|(after, _)| *after > from) {
-                if is_selected(&item) {
-                    page.age = page.age.max(time.until(wall()));
-                    page.items.push((after, item));
-                }
+            let age = time.until(wall());
+            for (after, item) in items.filter(|(after, _)| *after > start) {
                 examined += 1;
-                if page.items.len() >= limit || examined >= MAX_EXAMINED {
-                    (page.next, page.is_last) = (after, after == end);
+                if is_full(after, age, item) || examined >= MAX_EXAMINED {
+                    reached = after;
                     break 'entries;
                 }
             }
         }
-        Ok(page)
+        self.shared.metrics.log_items_read.fetch_add(examined as u64, Ordering::Relaxed);
+        Ok(reached)
     }
 
     /// Logs that records of a partition are about to be copied from `source`, whose log ends at `up_to`. Blocks on the disk.

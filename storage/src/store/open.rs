@@ -132,6 +132,7 @@ impl Store {
             rounds_over: watch::Sender::new(()),
             requests: Requests::open(&*engine, &identity, ring.as_ref(), run.counter, limits.request_hashes)?,
             features: AtomicU64::new(meta::read_features(&*engine)?),
+            cut: super::cut::read(&*engine)?,
             // At a start no batch is under way.
             adopted: AtomicU64::new(ring.as_ref().map_or(0, |ring| ring.epoch().0)),
             ring: ArcSwapOption::from_pointee(ring),

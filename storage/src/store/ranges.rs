@@ -1,18 +1,20 @@
-//! This node's part of a [range read](starling_core::range).
+//! This node's part of a [range read](starling_core::range), and of a scan of strict keys.
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use starling_core::name::{BucketName, ObjectKey};
-use starling_core::range::{Detail, Omit, RangeRecord, Span, SparsePage};
+use starling_core::range::{Detail, Omit, RangeRecord, ReplicaPage, Span, SparsePage};
 use starling_core::strict::{Ballot, Held};
-use starling_core::token::Token;
+use starling_core::token::{Partition, Token};
 use starling_core::tree::Fingerprint;
 use starling_core::wall::WallTime;
 
 use super::Store;
+use super::scans::ScannedKeys;
 use crate::engine::Space;
 use crate::error::StoreError;
+use crate::key_range::KeyRange;
 use crate::{keys, outlines, record};
 
 /// A page ends once its records have this size. A larger record is sent without its object.
@@ -21,6 +23,8 @@ const PAGE_BYTES: usize = 1 << 20;
 const RECORD_OVERHEAD: usize = 256;
 /// The size that counts for a tombstone which is left out. So a page ends after about 8,000 of them.
 const OMITTED_BYTES: usize = 128;
+/// A scan asks the engine for this many records at once.
+const SCANNED_AT_ONCE: usize = 256;
 
 impl Store {
     /// The first records of a span within one group, until `limit` of them have a value at the time `now`. Blocks on the
@@ -45,16 +49,7 @@ impl Store {
         };
         let stored_key = |key: &[u8]| Bytes::from([start.as_slice(), key].concat());
         let stored = Span { from: stored_key(&span.from), until: stored_key(&span.until), direction: span.direction };
-        let mut reader = PageReader {
-            page: SparsePage::default(),
-            room: limit,
-            bytes: 0,
-            bucket,
-            detail,
-            omit,
-            voted: Vec::new(),
-            now,
-        };
+        let mut reader = PageReader::new(bucket, limit, detail, omit, now);
         let mut added = Ok(());
         let visited = self.shared.engine.visit(space, &stored, limit, &mut |key, encoded| {
             added = reader.add(&key[start.len()..], encoded);
@@ -70,12 +65,48 @@ impl Store {
         if voted.into_iter().any(|(key, ballot)| self.last_prepared(partition, key) > ballot) {
             return self.read_range(group, span, limit, detail, Omit::Nothing, now);
         }
-        for RangeRecord { key, held, .. } in &mut page.sent.records {
+        self.add_promises(partition, bucket, &mut page.sent);
+        Ok(page)
+    }
+
+    /// Like [`Store::read_range`], for a scan. It omits no tombstones, and does not fill the cache.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the store does not serve, or a record is damaged.
+    pub fn scan_with_votes(
+        &self,
+        ScannedKeys { partition, bucket, prefix, from }: ScannedKeys<'_>,
+        limit: usize,
+        detail: Detail,
+        now: WallTime,
+    ) -> Result<ReplicaPage, StoreError> {
+        self.serving_layout()?;
+        let start = keys::bucket_start(partition, bucket);
+        let (space, start) = if detail != Detail::Object && bucket.properties().has_ranges() {
+            (Space::Trees, outlines::key_of(&start))
+        } else {
+            (Space::Objects, start)
+        };
+        let stored_key = |key: &[u8]| [start.as_slice(), key].concat();
+        let range = KeyRange::with_prefix(stored_key(prefix)).starting_at(stored_key(from));
+        let mut reader = PageReader::new(bucket, limit, detail, Omit::Nothing, now);
+        for entry in range.entries_in_pages(&*self.shared.engine, space, usize::MAX, limit.min(SCANNED_AT_ONCE)) {
+            let (key, encoded) = entry?;
+            reader.add(&key[start.len()..], &encoded)?;
+            if reader.page.sent.has_more {
+                break;
+            }
+        }
+        self.add_promises(partition, bucket, &mut reader.page.sent);
+        Ok(reader.page.sent)
+    }
+
+    fn add_promises(&self, partition: Partition, bucket: &BucketName, page: &mut ReplicaPage) {
+        for RangeRecord { key, held, .. } in &mut page.records {
             if let Some(held) = held {
                 held.prepared = self.last_prepared(partition, Token::of_parts(bucket, key));
             }
         }
-        Ok(page)
     }
 }
 
@@ -91,7 +122,11 @@ struct PageReader<'a> {
     now: WallTime,
 }
 
-impl PageReader<'_> {
+impl<'a> PageReader<'a> {
+    fn new(bucket: &'a BucketName, room: usize, detail: Detail, omit: Omit, now: WallTime) -> PageReader<'a> {
+        PageReader { page: SparsePage::default(), room, bytes: 0, bucket, detail, omit, voted: Vec::new(), now }
+    }
+
     fn add(&mut self, key: &[u8], encoded: &[u8]) -> Result<(), StoreError> {
         // A page can end only at a record that it sends, ideally one that the other replicas send too. A client could
         // choose keys whose tombstones are all omitted, so at twice the usual size the next record is sent anyway.

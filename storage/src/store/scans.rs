@@ -36,6 +36,15 @@ pub struct ScanStep {
     pub oversized_up_to: Option<Bytes>,
 }
 
+/// The keys of a bucket in a partition that have a prefix, from a key on.
+#[derive(Debug, Clone, Copy)]
+pub struct ScannedKeys<'a> {
+    pub partition: Partition,
+    pub bucket: &'a BucketName,
+    pub prefix: &'a [u8],
+    pub from: &'a [u8],
+}
+
 impl ScanStep {
     /// Whether the first record may exceed the limit of bytes, if it has this key.
     pub fn allows_oversized(&self, key: &[u8]) -> bool {

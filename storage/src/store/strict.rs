@@ -158,7 +158,7 @@ impl Store {
         self.shared.acceptor.has_table_catalog.load(Ordering::Relaxed)
     }
 
-    /// Up to `limit` keys whose records have an intent or an open commit, in storage order. Blocks on the disk.
+    /// Up to `limit` keys whose records have an intent, an open commit or a mark, in storage order. Blocks on the disk.
     ///
     /// # Errors
     /// [`StoreError`] if the store does not serve, or is damaged.

@@ -4,10 +4,10 @@ use std::fs;
 use std::process::Stdio;
 
 use bytes::Bytes;
-use serde_json::{Value, json};
+use serde_json::json;
 use starling_tests::{Process, Starling, eventually, text};
 
-use super::{Target, contents, path_in, set, single_node};
+use super::{Target, contents, path_in, set, single_node, wait_for_checkpoint};
 
 /// Values of 1 MiB. They fill five files, and take ten seconds at [`RATE`].
 const VALUES: u8 = 40;
@@ -24,10 +24,10 @@ async fn a_backup_and_a_restore_continue_after_sigkill() {
 
     let create = target.backup_args("create", &["--checkpoint", file.as_str()]);
     let running = spawn(&starling, &[&create[..], &RATE].concat());
-    let saved = wait_for_checkpoint(&file, |_| true).await;
+    let saved = wait_for_checkpoint(&file, |saved| saved["scans"]["large"]["part"]["scan"][0].is_object()).await;
     drop(running);
     assert_eq!(target.generations(0, "list", &[])[0]["points"], 0, "there is no half point");
-    let first_file = text(&saved["manifest"]["buckets"]["large"]["scan"][0]["name"]);
+    let first_file = text(&saved["scans"]["large"]["part"]["scan"][0]["name"]);
     let point = starling.json(0, &create);
     assert!(point["resumed"] == true && first_file.starts_with(text(&point["generation"])), "{point}");
     assert_eq!(point["keys"], VALUES, "no key is scanned twice");
@@ -61,7 +61,7 @@ async fn a_prune_keeps_the_times_within_keep_and_the_files_of_a_running_backup()
     let file = path_in(&starling, "checkpoint");
     let create = target.backup_args("create", &["--full", "--checkpoint", file.as_str()]);
     let running = spawn(&starling, &[&create[..], &["--rate", "1KiB"]].concat());
-    wait_for_checkpoint(&file, |_| true).await;
+    wait_for_checkpoint(&file, |saved| saved["point"]["buckets"]["carts"].is_object()).await;
 
     assert!(target.generations(0, "prune", &["--keep", "14d"]).is_empty());
     eventually("the old generation is older than a second", || async {
@@ -130,12 +130,4 @@ fn value(n: u8) -> Bytes {
 
 fn spawn(starling: &Starling, args: &[&str]) -> Process {
     Process(starling.command(args).stdout(Stdio::null()).spawn().unwrap())
-}
-
-async fn wait_for_checkpoint(file: &str, is_far_enough: fn(&Value) -> bool) -> Value {
-    eventually("the command saves its progress", || async move {
-        let saved: Value = serde_json::from_slice(&fs::read(file).map_err(|error| error.to_string())?).unwrap();
-        if is_far_enough(&saved) { Ok(saved) } else { Err(saved.to_string()) }
-    })
-    .await
 }

@@ -5,8 +5,10 @@ mod data_types;
 mod encryption;
 mod fast_clock;
 mod faults;
+mod follower;
 mod golden;
 mod interruptions;
+mod long_scans;
 mod operator;
 mod points;
 mod repeated;
@@ -14,6 +16,7 @@ mod restores;
 mod saved_values;
 mod sibling_mode;
 mod targets;
+mod whole;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -29,7 +32,7 @@ use starling_client::{Bucket, Client};
 use starling_core::layout::BucketRules;
 use starling_core::name::BucketName;
 use starling_core::object::SiblingMode;
-use starling_tests::{Cluster, PATIENT_NODES, Starling, level, list, text};
+use starling_tests::{Cluster, PATIENT_NODES, Starling, eventually, level, list, text};
 
 /// The CLI with one target.
 struct Target<'a> {
@@ -136,6 +139,14 @@ fn new_identity(starling: &Starling, name: &str) -> (String, String) {
     let file = starling.file(name, &format!("{}\n", identity.to_string().expose_secret()));
     fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();
     (file, identity.to_public().to_string())
+}
+
+async fn wait_for_checkpoint(file: &str, is_far_enough: fn(&Value) -> bool) -> Value {
+    eventually("the command saves its progress", || async move {
+        let saved: Value = serde_json::from_slice(&fs::read(file).map_err(|error| error.to_string())?).unwrap();
+        if is_far_enough(&saved) { Ok(saved) } else { Err(saved.to_string()) }
+    })
+    .await
 }
 
 fn path_in(starling: &Starling, name: &str) -> String {

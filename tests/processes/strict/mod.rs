@@ -5,6 +5,7 @@ mod failures;
 mod lock_jobs;
 mod locks;
 mod recovery;
+mod scans;
 
 use starling_client::Bucket;
 use starling_tests::{eventually, texts};

@@ -131,8 +131,11 @@ async fn the_restore_of_a_deleted_table_names_the_last_point_with_the_table() {
     let (_cluster, cli, client) = single_node().await;
     let item = table_with_item(&client, "id").await;
     let at = back_up_and_delete_orders(&cli, &client).await;
-    // The last point has another scope, so it saves the name as an empty plain bucket.
     for flags in ["", "", " --full", " --full", " --bucket carts"] {
+        // The last point has another scope, so its names need buckets. These plain buckets are empty.
+        for bucket in ["orders", "carts"].into_iter().filter(|_| flags.contains("carts")) {
+            cli.run(0, &format!("bucket set {bucket} --feed on"));
+        }
         back_up(&cli, &format!(" --bucket orders{flags}"));
         for selection in ["", " --bucket orders", " --bucket orders --partitions 0-0"] {
             assert_fails(&cli, &format!("restore ~/backups{selection}"), &at);
@@ -146,7 +149,8 @@ async fn the_restore_of_a_deleted_table_names_the_last_point_with_the_table() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_restore_of_a_deleted_table_fails_after_its_points_were_pruned() {
     let (_cluster, cli, client) = single_node().await;
-    // A backup that is older than the table keeps an empty plain bucket of that name.
+    // The backup also has an empty plain bucket with the table's name.
+    cli.run(0, "bucket set orders --feed on");
     back_up(&cli, " --bucket orders");
     cli.run(0, "restore ~/backups --bucket orders");
     table_with_item(&client, "id").await;

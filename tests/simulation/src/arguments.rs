@@ -62,6 +62,9 @@ pub struct SingleRun {
     /// Run transactions on strict keys, often with ranges and indexes [default: if the deliberate fault needs transactions]
     #[arg(long, conflicts_with = "regions")]
     pub transactions: bool,
+    /// Run transactions, and a bank whose backup makes whole points [default: if the deliberate fault needs cuts]
+    #[arg(long, conflicts_with_all = ["regions", "tables"])]
+    pub backups: bool,
     /// Use only tables, through DynamoDB's API [default: if the deliberate fault needs tables]
     #[arg(long, conflicts_with_all = ["regions", "ordered", "indexes", "transactions"])]
     pub tables: bool,
@@ -126,6 +129,9 @@ pub struct Campaign {
     /// Run transactions in every seed
     #[arg(long, conflicts_with_all = ["regions", "operator"])]
     pub transactions: bool,
+    /// Run transactions and backups with whole points in every seed
+    #[arg(long, conflicts_with_all = ["regions", "tables"])]
+    pub backups: bool,
     /// Use only tables in every seed
     #[arg(long, conflicts_with_all = ["strict", "operator", "regions", "ordered", "indexes", "transactions"])]
     pub tables: bool,
@@ -154,6 +160,9 @@ pub struct Twice {
     /// Run transactions in every seed
     #[arg(long, conflicts_with = "regions")]
     pub transactions: bool,
+    /// Run transactions and backups with whole points in every seed
+    #[arg(long, conflicts_with_all = ["regions", "tables"])]
+    pub backups: bool,
     /// Use only tables in every seed
     #[arg(long, conflicts_with_all = ["regions", "transactions"])]
     pub tables: bool,

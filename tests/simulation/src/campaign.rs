@@ -33,6 +33,7 @@ pub fn run(arguments: &Campaign) -> anyhow::Result<bool> {
         ordered: arguments.ordered,
         indexes: arguments.indexes,
         transactions: arguments.transactions,
+        backups: arguments.backups,
         tables: arguments.tables,
         operator: arguments.operator.then_some(true),
         ..SingleRun::of(0, arguments.fault)
@@ -81,6 +82,7 @@ pub fn run_twice(arguments: &Twice) -> anyhow::Result<bool> {
     let template = SingleRun {
         regions: arguments.regions,
         transactions: arguments.transactions,
+        backups: arguments.backups,
         tables: arguments.tables,
         ..SingleRun::of(0, None)
     };
@@ -115,8 +117,20 @@ fn show_failure(failed: &Summary, template: SingleRun) -> anyhow::Result<()> {
     println!("looking for a smaller run that fails …");
     let shrunk = shrink(failed, &SingleRun { seed: failed.seed, ..template })?;
     let Summary { clients, operations, injected_faults, key, .. } = &shrunk.summary;
-    let SingleRun { seed, reduction, fault, strict, regions, ordered, indexes, transactions, tables, operator, .. } =
-        &shrunk.single;
+    let SingleRun {
+        seed,
+        reduction,
+        fault,
+        strict,
+        regions,
+        ordered,
+        indexes,
+        transactions,
+        backups,
+        tables,
+        operator,
+        ..
+    } = &shrunk.single;
     if *reduction == Reduction::default() {
         println!("no smaller run fails");
     } else {
@@ -133,6 +147,7 @@ fn show_failure(failed: &Summary, template: SingleRun) -> anyhow::Result<()> {
         .chain(ordered.then_some("--ordered"))
         .chain(indexes.then_some("--indexes"))
         .chain(transactions.then_some("--transactions"))
+        .chain(backups.then_some("--backups"))
         .chain(tables.then_some("--tables"))
         .chain(operator.map(|_| "--operator"))
         .map(str::to_owned)

@@ -129,6 +129,10 @@ impl MessageDescriber<'_> {
             | PeerServiceRequest::LearnTable { .. }
             | PeerServiceRequest::HasNoItemCommits { .. }
             | PeerServiceRequest::Recall { .. }
+            | PeerServiceRequest::ReadLogs { .. }
+            | PeerServiceRequest::ScanVotes { .. }
+            | PeerServiceRequest::LearnCut { .. }
+            | PeerServiceRequest::CutStatus { .. }
             | PeerServiceRequest::AbandonRound { .. }
             | PeerServiceRequest::ExchangeWatermarks { .. }
             | PeerServiceRequest::CheckWatermark { .. }
@@ -225,6 +229,10 @@ impl MessageDescriber<'_> {
             | PeerServiceResponse::LearnTable(_)
             | PeerServiceResponse::HasNoItemCommits(_)
             | PeerServiceResponse::Recall(_)
+            | PeerServiceResponse::ReadLogs(_)
+            | PeerServiceResponse::ScanVotes(_)
+            | PeerServiceResponse::LearnCut(_)
+            | PeerServiceResponse::CutStatus(_)
             | PeerServiceResponse::AbandonRound(_)
             | PeerServiceResponse::ExchangeWatermarks(_)
             | PeerServiceResponse::CheckWatermark(_)
@@ -304,6 +312,7 @@ impl MessageDescriber<'_> {
             | DataServiceResponse::GetMany(_)
             | DataServiceResponse::PutMany(_)
             | DataServiceResponse::Feed(_)
+            | DataServiceResponse::Feeds(_)
             | DataServiceResponse::Indexes(_)
             | DataServiceResponse::Layout(_) => None,
         }
@@ -395,6 +404,7 @@ fn client_request(request: &DataServiceRequest) -> Option<String> {
         | DataServiceRequest::GetMany { .. }
         | DataServiceRequest::PutMany { .. }
         | DataServiceRequest::Feed { .. }
+        | DataServiceRequest::Feeds { .. }
         | DataServiceRequest::Indexes { .. }
         | DataServiceRequest::Layout { .. } => None,
     }

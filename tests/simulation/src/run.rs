@@ -77,6 +77,7 @@ pub struct Simulation {
     typed_log: TypedLog,
     typed_contexts: TypedContexts,
     strict_log: StrictLog,
+    bank_log: workload::BankLog,
     witness: Arc<Mutex<Witness>>,
     transcript: Transcript,
     traffic: Option<TrafficCounter>,
@@ -216,6 +217,7 @@ impl Simulation {
             typed_log: TypedLog::default(),
             typed_contexts,
             strict_log: StrictLog::default(),
+            bank_log: Default::default(),
             schedule: schedule(&scenario),
             active_faults: BTreeSet::new(),
             injected: Vec::new(),
@@ -296,6 +298,10 @@ impl Simulation {
                 let (scenario, transcript) = (Arc::clone(&scenario), transcript.clone());
                 process.spawn(IndexClient { number: client, scenario, transcript }.run(network.clone()))
             });
+            let bank = (client == 0 && workload::has_backups()).then(|| {
+                let (scenario, log, transcript) = (Arc::clone(&scenario), self.bank_log.clone(), transcript.clone());
+                process.spawn(workload::Bank { scenario, network: network.clone(), log, transcript }.run())
+            });
             process.spawn(async move {
                 if client < scenario.plain_clients()
                     && let Some(client) =
@@ -303,7 +309,7 @@ impl Simulation {
                 {
                     client.run().await;
                 }
-                for task in typed.or(strict).into_iter().chain(indexes) {
+                for task in typed.or(strict).into_iter().chain(indexes).chain(bank) {
                     // The run reports a panic of the task.
                     drop(task.await);
                 }
@@ -434,6 +440,7 @@ impl Simulation {
 
     fn shut_down(&mut self, failure: Option<String>) -> RunOutcome {
         self.check_serializability();
+        self.check_whole_points();
         let (typed, strict) = (self.typed_log.take(), self.strict_log.take());
         for failure in failure.into_iter().chain(self.serves_from_lost_disk()) {
             lock(&self.witness).report_violation(Invariant::Liveness, failure);

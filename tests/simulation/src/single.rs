@@ -102,6 +102,9 @@ const FAULTS_OF_TRANSACTIONS: RangeInclusive<Fault> = Fault::CheckWithoutIntent.
 /// The deliberate faults that only tables can reveal.
 const FAULTS_OF_TABLES: RangeInclusive<Fault> = Fault::DateRetryOnArrival..=Fault::VouchAfterCrash;
 
+/// The deliberate faults that only whole restore points can reveal.
+const FAULTS_OF_CUTS: RangeInclusive<Fault> = Fault::CutIgnoresIntents..=Fault::CutAcrossEpochs;
+
 /// Returns whether the run has passed.
 ///
 /// # Errors
@@ -113,6 +116,7 @@ pub fn run(arguments: &SingleRun) -> anyhow::Result<bool> {
     workload::set_ordered(arguments.is_ordered());
     workload::set_indexes(arguments.has_indexes());
     workload::set_transactions(arguments.has_transactions());
+    workload::set_backups(arguments.has_backups());
     workload::set_tables(arguments.has_tables());
     let scenarios = scenarios(arguments);
     let transcript = Transcript::new(verbosity(arguments), key_filter(arguments, &scenarios[0])?);
@@ -221,6 +225,7 @@ impl SingleRun {
             ordered: false,
             indexes: false,
             transactions: false,
+            backups: false,
             tables: false,
             operator: None,
             reduction: Reduction::default(),
@@ -246,7 +251,13 @@ impl SingleRun {
     }
 
     pub fn has_transactions(&self) -> bool {
-        self.transactions || self.fault.is_some_and(|fault| FAULTS_OF_TRANSACTIONS.contains(&fault))
+        self.transactions
+            || self.has_backups()
+            || self.fault.is_some_and(|fault| FAULTS_OF_TRANSACTIONS.contains(&fault))
+    }
+
+    pub fn has_backups(&self) -> bool {
+        self.backups || self.fault.is_some_and(|fault| FAULTS_OF_CUTS.contains(&fault))
     }
 
     pub fn has_tables(&self) -> bool {
@@ -293,6 +304,7 @@ impl SingleRun {
         .chain(self.ordered.then(|| "--ordered".to_owned()))
         .chain(self.indexes.then(|| "--indexes".to_owned()))
         .chain(self.transactions.then(|| "--transactions".to_owned()))
+        .chain(self.backups.then(|| "--backups".to_owned()))
         .chain(self.tables.then(|| "--tables".to_owned()))
         .chain(fault);
         all.chain(self.reduction.flags()).collect()

@@ -237,6 +237,7 @@ impl CleanSeeds {
             ordered: failed.is_ordered(),
             indexes: failed.has_indexes(),
             transactions: failed.has_transactions(),
+            backups: failed.has_backups(),
             tables: failed.has_tables(),
             operator: Some(failed.has_operator()),
             ..SingleRun::of(seed, None)

@@ -109,6 +109,7 @@ impl Verdict {
             .chain(of_indexes)
             .chain(of_transactions)
             .chain(of_tables)
+            .chain(workload::has_backups().then_some(Invariant::PointsWhole))
         {
             let tested = witness.check_counts.get(&invariant).copied().unwrap_or_default();
             let violated = witness.violation_counts.get(&invariant).copied().unwrap_or_default();

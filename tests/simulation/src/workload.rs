@@ -2,6 +2,7 @@
 //!
 //! Each operation of each client has its own random stream. So the operations that remain in a reduced run stay the same.
 
+mod bank;
 mod bulk;
 mod consumer;
 mod direct;
@@ -38,6 +39,7 @@ use crate::names;
 use crate::scenario::Scenario;
 use crate::transcript::Transcript;
 
+pub use bank::{Bank, BankLog, bank_keys};
 pub use consumer::{Consumer, ConsumerCopy, CopyState, Expiry};
 pub use indexes::{GROUP_INDEX, INDEX, IndexClient, query_all};
 pub use operation::{ClientOperation, Found, Levels, MAJORITY, OperationKind, OperationLog, RequestMode, WriteResult};
@@ -69,6 +71,7 @@ const KEYS_PER_GROUP: usize = 4;
 static PARTITIONS: OnceLock<PartitionCount> = OnceLock::new();
 static ORDERED: OnceLock<bool> = OnceLock::new();
 static INDEXES: OnceLock<bool> = OnceLock::new();
+static BACKUPS: OnceLock<bool> = OnceLock::new();
 static TABLES: OnceLock<bool> = OnceLock::new();
 static TRANSACTIONS: OnceLock<bool> = OnceLock::new();
 
@@ -105,6 +108,15 @@ pub fn has_transactions() -> bool {
 
 pub fn set_transactions(has_transactions: bool) {
     TRANSACTIONS.set(has_transactions).expect("no key has been drawn yet");
+}
+
+/// Whether a [`Bank`] runs beside the other transactions.
+pub fn has_backups() -> bool {
+    *BACKUPS.get_or_init(|| false)
+}
+
+pub fn set_backups(has_backups: bool) {
+    BACKUPS.set(has_backups).expect("no client has started yet");
 }
 
 /// Whether a [`TableClient`] replaces all other clients.

@@ -69,15 +69,15 @@ impl Backup {
                 names.insert(bucket);
             }
         }
-        // A name without any bucket is backed up as an empty plain bucket, so that a restore finds the name.
         for name in self.scope.buckets.iter().flatten() {
-            // Do not save an empty bucket for a deleted table: the point would seem to have the table.
-            let was_deleted = self
-                .known_buckets
-                .as_ref()
-                .is_some_and(|known| with_each_type(name).all(|bucket| !known.contains(&bucket)));
-            if !was_deleted && !with_each_type(name).any(|bucket| names.contains(&bucket) || listed.contains(&bucket)) {
-                names.insert(name.clone());
+            // If an earlier point has had the name, its bucket or table was deleted on purpose.
+            let is_unknown = self.known_buckets.is_none()
+                && !with_each_type(name).any(|bucket| names.contains(&bucket) || listed.contains(&bucket));
+            match &unlisted {
+                None if is_unknown => return Err(BackupError::UnknownBucket(name.clone())),
+                // Reading the bucket tells which permission is missing.
+                Some(Setback::MayNotList) if is_unknown => drop(names.insert(name.clone())),
+                None | Some(_) => {}
             }
         }
         Ok(Buckets { names, unlisted, layout, settings, indexes, tables: BTreeMap::new() })

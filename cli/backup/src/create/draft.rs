@@ -1,6 +1,7 @@
 //! A point whose manifest is not written yet. The draft is also the checkpoint.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 use starling_core::name::BucketName;
@@ -13,36 +14,68 @@ use crate::table_history::TableHistory;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Draft {
+    /// Release 4 expects another name, and so ignores the checkpoint. It would continue only one stretch of a scan.
+    #[serde(rename = "point")]
     pub manifest: Manifest,
     pub saved_at: WallTime,
-    /// The bucket whose scan is under way, and where the scan continues after the files in the manifest.
-    pub scanning: Option<(BucketName, Option<String>)>,
-    #[serde(default)]
-    pub suspended: SuspendedScans,
+    pub scans: UnfinishedScans,
 }
 
-/// The scans that have failed halfway, and where they continue. No point has their files until they end.
-pub(super) type SuspendedScans = BTreeMap<BucketName, (BucketPart, Option<String>)>;
+/// The scans that are running, or have failed halfway. No point has their files until they end.
+pub(super) type UnfinishedScans = BTreeMap<BucketName, UnfinishedScan>;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct UnfinishedScan {
+    pub part: BucketPart,
+    /// What the files of `part` lack, by the last partition of each stretch.
+    pub stretches: BTreeMap<u16, Position>,
+}
+
+/// Where a stretch of partitions continues.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Position {
+    pub partition: u16,
+    /// None at the start of the partition.
+    pub cursor: Option<String>,
+}
 
 impl Draft {
     pub fn files(&self) -> impl Iterator<Item = &DataFile> {
-        self.manifest.files().chain(self.suspended.values().flat_map(|(part, _)| part.scan.iter().flatten()))
+        self.manifest.files().chain(self.scans.values().flat_map(|scan| scan.part.files()))
     }
 
-    /// The part of the bucket whose scan is under way.
-    pub fn scanned_part(&mut self) -> &mut BucketPart {
-        let part = self.scanning.as_ref().and_then(|(name, _)| self.manifest.buckets.get_mut(name));
-        part.expect("the scan has begun")
+    /// The part of a bucket that has a cursor, whether its scan has ended or not.
+    pub fn part(&mut self, name: &BucketName) -> Option<&mut BucketPart> {
+        self.manifest.buckets.get_mut(name).or_else(|| Some(&mut self.scans.get_mut(name)?.part))
     }
 
-    /// Takes the scan that is under way out of the point.
-    pub fn suspend_scan(&mut self) {
-        if let Some((name, next)) = self.scanning.take()
-            && let Some(part) = self.manifest.buckets.remove(&name)
-            && next.is_some()
-        {
-            self.suspended.insert(name, (part, next));
-        }
+    pub fn forget(&mut self, name: &BucketName) {
+        self.manifest.buckets.remove(name);
+        self.scans.remove(name);
+    }
+}
+
+impl UnfinishedScan {
+    pub fn new(part: BucketPart, partitions: RangeInclusive<u16>) -> UnfinishedScan {
+        let start = Position { partition: *partitions.start(), cursor: None };
+        UnfinishedScan { part, stretches: [(*partitions.end(), start)].into() }
+    }
+
+    pub fn has_files(&self) -> bool {
+        self.part.scan.iter().flatten().next().is_some()
+    }
+
+    pub fn partitions_left(&self) -> usize {
+        self.stretches.iter().map(|(last, from)| (from.partition..=*last).len()).sum()
+    }
+
+    /// Divides a single stretch into up to `count` stretches of about the same length.
+    pub fn split(&mut self, count: usize) {
+        let Some((last, from)) = self.stretches.first_key_value().filter(|_| self.stretches.len() == 1) else { return };
+        let partitions = Vec::from_iter(from.partition..=*last);
+        let mut cursor = from.cursor.clone();
+        let stretch = |chunk: &[u16]| (chunk[chunk.len() - 1], Position { partition: chunk[0], cursor: cursor.take() });
+        self.stretches = partitions.chunks(partitions.len().div_ceil(count)).map(stretch).collect();
     }
 }
 
@@ -66,15 +99,50 @@ pub(super) fn first_point(scope: &Scope, began: WallTime) -> Manifest {
         behind: BTreeSet::new(),
         is_list_partial: false,
         earlier_tables: TableHistory::default(),
+        whole: None,
     }
 }
 
 /// A point that has read nothing since its parent.
 pub(super) fn point_after(name: &str, parent: &Manifest) -> Manifest {
-    let mut next = Manifest { sequence: parent.sequence + 1, parent: Some(name.to_owned()), ..parent.clone() };
+    let mut next =
+        Manifest { sequence: parent.sequence + 1, parent: Some(name.to_owned()), whole: None, ..parent.clone() };
     for part in next.buckets.values_mut() {
-        (part.scan, part.changes) = (None, Vec::new());
+        part.scan = None;
+        part.changes.clear();
+        part.before.clear();
         part.saved_in.get_or_insert_with(|| name.to_owned());
     }
     next
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn scan(from: u16, cursor: &str) -> UnfinishedScan {
+        let part = serde_json::from_str(r#"{"cursor":"c","complete_through":8,"scan":[],"changes":[]}"#).unwrap();
+        UnfinishedScan { part, stretches: [(9, Position { partition: from, cursor: Some(cursor.to_owned()) })].into() }
+    }
+
+    #[test]
+    fn the_stretches_of_a_split_scan_cover_the_rest_exactly_once() {
+        for (from, count, expected) in
+            [(3, 3, vec![(3, 5), (6, 8), (9, 9)]), (8, 4, vec![(8, 8), (9, 9)]), (0, 1, vec![(0, 9)])]
+        {
+            let mut scan = scan(from, "at");
+            scan.split(count);
+            assert_eq!(Vec::from_iter(scan.stretches.iter().map(|(last, from)| (from.partition, *last))), expected);
+            let cursors = Vec::from_iter(scan.stretches.values().map(|from| from.cursor.as_deref()));
+            assert!(cursors[0] == Some("at") && cursors[1..].iter().all(Option::is_none), "{cursors:?}");
+        }
+    }
+
+    #[test]
+    fn release_4_cannot_read_a_checkpoint() {
+        let scope = r#"{"cluster":"c1","partition_count":8,"first_partition":0,"last_partition":7,"recipients":[]}"#;
+        let manifest = first_point(&serde_json::from_str(scope).unwrap(), WallTime(1));
+        let draft = serde_json::to_value(Draft { manifest, saved_at: WallTime(1), scans: BTreeMap::new() }).unwrap();
+        assert!(draft.get("manifest").is_none(), "release 4 requires this field");
+    }
 }

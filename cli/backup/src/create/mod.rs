@@ -1,17 +1,24 @@
 //! Takes a restore point.
 //!
 //! 1. List the buckets (`buckets.rs`), and turn their feeds on. A bucket that appears later is found by the next point.
-//! 2. Scan each bucket that the parent does not have (`reading.rs`).
-//! 3. Read the feed of each bucket until it has caught up. If a feed has a gap, scan that bucket again.
-//! 4. Check that no table was deleted meanwhile (`tables.rs`).
-//! 5. Write the definitions, and then the manifest.
+//! 2. Scan each bucket that the parent does not have (`scanning.rs`), and follow all feeds meanwhile (`reading.rs`).
+//! 3. Read the feeds until they have caught up (`following.rs`). If a feed has a gap, scan that bucket again.
+//! 4. If it is due, make the point whole (`cutting.rs`).
+//! 5. Check that no table was deleted meanwhile (`tables.rs`).
+//! 6. Write the definitions, and then the manifest.
 //!
 //! A bucket that cannot be read keeps its last state and its last claim. The point names such a bucket as *behind*.
 
 mod buckets;
+mod changes;
+mod cutting;
 mod draft;
+mod following;
+mod marks;
+mod pace;
 mod reading;
 mod record;
+mod scanning;
 mod setback;
 mod tables;
 
@@ -29,8 +36,11 @@ use starling_core::settings::AnySetting;
 use starling_core::wall::WallTime;
 
 use self::buckets::Buckets;
-use self::draft::{Draft, SuspendedScans, first_point, point_after};
-use self::reading::Reading;
+use self::cutting::Cutting;
+pub use self::cutting::{NotWhole, WHOLE_INTERVAL};
+use self::draft::{Draft, UnfinishedScans, first_point, point_after};
+use self::following::{FeedMemory, Follower};
+use self::reading::{Reading, State};
 use self::setback::Patience;
 pub use self::setback::Setback;
 use crate::catalog::Catalog;
@@ -38,7 +48,7 @@ use crate::checkpoint::{Checkpoint, MAX_CHECKPOINT_AGE};
 use crate::data_file::DataFile;
 use crate::dating::CLOCK_TOLERANCE;
 use crate::lineage::Lineage;
-use crate::manifest::{BucketPart, Generation, Manifest, NO_CLAIM, Scope, format_for, partitions_in};
+use crate::manifest::{BucketPart, Generation, Manifest, NO_CLAIM, Scope, Whole, format_for, partitions_in};
 use crate::table_history::TableHistory;
 use crate::{BackupError, CALL_TIMEOUT, Definitions, Progress, Recipients, Target};
 
@@ -48,6 +58,9 @@ const MAX_GENERATION_AGE: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 const MIN_OUTGROWN_BYTES: u64 = 64 << 20;
 /// The users are read again only after this time, because each reading is a line in the audit log.
 const USERS_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The most stretches of a bucket that are scanned at once.
+pub const MAX_PARALLEL: usize = 64;
 
 pub struct BackupOptions {
     /// Each name stands for its buckets of all types. None for all buckets, including those that appear later.
@@ -59,6 +72,10 @@ pub struct BackupOptions {
     pub is_full: bool,
     /// Whether a point that can read nothing fails, so that the caller waits for the cluster. Otherwise it names all buckets as behind.
     pub follows: bool,
+    /// With `follows`: the time between two whole points.
+    pub whole_interval: Duration,
+    /// How many stretches of a strict bucket or a table are scanned at once, from 1 to [`MAX_PARALLEL`].
+    pub parallel: usize,
     /// A local file for the progress of scans.
     pub checkpoint: PathBuf,
 }
@@ -70,6 +87,9 @@ pub struct Backup {
     scope: Scope,
     recipients: Recipients,
     follows: bool,
+    parallel: usize,
+    feeds: FeedMemory,
+    cutting: Cutting,
     checkpoint: Checkpoint,
     progress: Progress,
     /// The last point, with the name of its manifest.
@@ -83,7 +103,7 @@ pub struct Backup {
     /// Whether the last reading of the clock came from the cluster. Older nodes do not tell each user their time.
     has_cluster_time: bool,
     /// The scans that the last point has left unfinished. None if only the checkpoint knows them.
-    suspended: Option<SuspendedScans>,
+    suspended: Option<UnfinishedScans>,
     read_definitions: Option<ReadDefinitions>,
     /// The definitions in the last point, if this process has written that point.
     written_definitions: Option<Definitions>,
@@ -118,6 +138,8 @@ pub struct Point {
     pub behind: Vec<Behind>,
     /// Why there may be buckets that the point does not name.
     pub unlisted: Option<Setback>,
+    /// Why the point may hold a part of a transaction.
+    pub not_whole: Option<NotWhole>,
     pub has_users: bool,
     pub began: WallTime,
     /// Every write that was acknowledged at the default quorums before this time is in the point.
@@ -182,6 +204,9 @@ impl Backup {
             scope,
             recipients: options.recipients,
             follows: options.follows,
+            parallel: options.parallel.clamp(1, MAX_PARALLEL),
+            feeds: FeedMemory::default(),
+            cutting: Cutting::every(options.whole_interval),
             checkpoint: Checkpoint(options.checkpoint),
             progress,
             last,
@@ -221,12 +246,25 @@ impl Backup {
         // Read before the keys: if the user can still read a bucket's keys, the user could see its settings too.
         let mut definitions = self.definitions(control, &buckets).await?;
         draft.manifest.buckets.retain(|name, _| buckets.names.contains(name) && !setbacks.contains_key(name));
-        draft.suspended.retain(|name, _| buckets.names.contains(name));
+        draft.scans.retain(|name, _| buckets.names.contains(name));
         self.target.prepare(&draft.manifest.generation.name)?;
-        let reading =
-            Reading { backup: self, buckets: &buckets, clock, draft: &mut draft, setbacks: &mut setbacks, patience };
-        let mut rescanned = reading.read_all().await?;
-        self.confirm_tables(&mut buckets, &mut draft, &mut setbacks).await;
+        // If the point fails, the next point lacks the marks of its pages, and so must not join an open cut.
+        let mut feeds = std::mem::take(&mut self.feeds);
+        let mut cutting = self.cutting.clone();
+        let reading = Reading::new(self, &buckets, clock, patience, draft, setbacks);
+        let mut follower = Follower::new(&reading, &mut feeds);
+        let mut rescanned = reading.read_all(&mut follower).await?;
+        let mut whole = cutting.make_whole(control, &reading, &mut follower).await?;
+        follower.finish().await?;
+        drop(follower);
+        let State { mut draft, mut setbacks, .. } = reading.into_state();
+        self.feeds = feeds;
+        self.cutting = cutting;
+        if !self.confirm_tables(&mut buckets, &mut draft, &mut setbacks).await
+            && matches!(whole, Ok(Some(Whole::Cut(_))))
+        {
+            whole = Err(NotWhole::OtherBuckets);
+        }
         rescanned.retain(|name| draft.manifest.buckets.contains_key(name));
         // A point that knows no bucket would look like the backup of an empty cluster.
         if let Some(Setback::Cluster(error)) = &buckets.unlisted
@@ -237,22 +275,24 @@ impl Backup {
             return Err(error.clone().into());
         }
 
-        let Draft { mut manifest, suspended, .. } = draft;
+        let Draft { mut manifest, scans, .. } = draft;
+        manifest.whole = whole.as_ref().ok().copied().flatten();
         let behind = self.keep_last_states(&mut manifest, setbacks)?;
         definitions.retain_buckets(|name| manifest.buckets.get(name).is_some_and(|part| part.saved_in.is_none()));
         (manifest.former_clusters, manifest.is_list_partial) = (cluster.former, buckets.unlisted.is_some());
         if !manifest.is_list_partial {
             manifest.listed = Some(began);
         }
+        let not_whole = whole.err().filter(|_| !manifest.is_whole());
         let point = if if_idle == IfIdle::Skip && self.is_idle(&manifest, &definitions) {
             self.keep_cursors(manifest);
             None
         } else {
             let point = self.close(control, clock, manifest, definitions).await?;
-            Some(Point { is_resumed, rescanned, behind, unlisted: buckets.unlisted, began, ..point })
+            Some(Point { is_resumed, rescanned, behind, unlisted: buckets.unlisted, not_whole, began, ..point })
         };
         self.known_buckets = Some(buckets.names);
-        self.keep_scans(suspended, clock.now()).map(|()| point)
+        self.keep_scans(scans, clock.now()).map(|()| point)
     }
 
     fn end_generation_if_due(&mut self, cluster: &Lineage, now: WallTime) -> Result<(), BackupError> {
@@ -285,7 +325,7 @@ impl Backup {
             let heads = redated_catalog(&self.target, cluster, clock).await?.heads().await?;
             let newest = heads.iter().rfind(|head| cluster.has(&head.scope.cluster));
             self.latest = newest.map(|head| head.closed).unwrap_or_default();
-            (self.last, self.suspended) = (None, Some(SuspendedScans::new()));
+            (self.last, self.suspended) = (None, Some(UnfinishedScans::new()));
         }
         self.has_cluster_time = has_cluster_time;
         Ok(())
@@ -296,23 +336,22 @@ impl Backup {
         if let Some(suspended) = self.suspended.take() {
             return Ok((self.new_draft(suspended, now), false));
         }
-        let new = self.new_draft(SuspendedScans::new(), now);
+        let new = self.new_draft(UnfinishedScans::new(), now);
         let fits = |draft: &Draft| {
             let is_recent = (now.before(MAX_CHECKPOINT_AGE)..now.after(CLOCK_TOLERANCE)).contains(&draft.saved_at);
             is_recent && draft.manifest.scope == self.scope && draft.manifest.parent == new.manifest.parent
         };
-        if let Some(mut draft) = self.checkpoint.load().filter(fits)
+        if let Some(draft) = self.checkpoint.load().filter(fits)
             && Catalog::list_once(&self.target).await?.has_all(draft.files())
         {
-            draft.suspend_scan();
             return Ok((draft, true));
         }
         Ok((new, false))
     }
 
-    fn new_draft(&self, suspended: SuspendedScans, now: WallTime) -> Draft {
+    fn new_draft(&self, scans: UnfinishedScans, now: WallTime) -> Draft {
         let manifest = self.unread_point().unwrap_or_else(|| first_point(&self.scope, now));
-        Draft { manifest, saved_at: now, scanning: None, suspended }
+        Draft { manifest, saved_at: now, scans }
     }
 
     fn unread_point(&self) -> Option<Manifest> {
@@ -363,8 +402,8 @@ impl Backup {
     /// claim, so its successor is not idle.
     fn is_idle(&self, point: &Manifest, definitions: &Definitions) -> bool {
         let Some((_, last)) = &self.last else { return false };
-        let has_data = |part: &BucketPart| part.scan.is_some() || !part.changes.is_empty();
-        !point.buckets.values().chain(last.buckets.values()).any(has_data)
+        !point.buckets.values().chain(last.buckets.values()).any(BucketPart::has_data)
+            && point.whole == last.whole
             && point.names().eq(last.names())
             && point.is_list_partial == last.is_list_partial
             && self.written_definitions.as_ref() == Some(definitions)
@@ -376,10 +415,10 @@ impl Backup {
         parts.zip(skipped.buckets.into_values()).for_each(|(part, later)| part.cursor = later.cursor);
     }
 
-    fn keep_scans(&mut self, suspended: SuspendedScans, now: WallTime) -> Result<(), BackupError> {
+    fn keep_scans(&mut self, suspended: UnfinishedScans, now: WallTime) -> Result<(), BackupError> {
         let next = self.new_draft(suspended, now);
-        let saved = if next.suspended.is_empty() { self.checkpoint.remove() } else { self.checkpoint.save(&next) };
-        self.suspended = Some(next.suspended);
+        let saved = if next.scans.is_empty() { self.checkpoint.remove() } else { self.checkpoint.save(&next) };
+        self.suspended = Some(next.scans);
         saved
     }
 
@@ -432,6 +471,7 @@ impl Backup {
             rescanned: Vec::new(),
             behind: Vec::new(),
             unlisted: None,
+            not_whole: None,
             has_users: manifest.has_users,
             began: manifest.closed,
             complete_through: manifest.complete_through(),

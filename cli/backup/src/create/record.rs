@@ -14,7 +14,7 @@ use crate::{BackupError, CALL_TIMEOUT};
 impl Backup {
     /// Whether other workers have to back up the other partitions.
     pub fn is_one_of_several_workers(&self) -> bool {
-        self.scope.partitions() != self.scope.all_partitions()
+        self.scope.is_of_worker()
     }
 
     /// Records the time through which all partitions of each bucket are backed up. This changes a setting of each bucket, and

@@ -1,5 +1,7 @@
 //! Why a point falls short of a complete backup, and how long it waits before it does.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use starling_client::proto::feed::{FEED_OFF, NO_MAJORITY};
@@ -55,10 +57,24 @@ pub(super) struct Patience {
     failures: u32,
     /// How many of the latest answers have lacked a majority.
     without_majority: u32,
-    is_used_up: bool,
+    is_used_up: Arc<AtomicBool>,
 }
 
 impl Patience {
+    /// The same patience, for a request that runs beside others.
+    pub fn fork(&self) -> Patience {
+        Patience { is_used_up: Arc::clone(&self.is_used_up), ..Patience::default() }
+    }
+
+    /// Like [`Patience::retries`], for a request that may have succeeded.
+    pub async fn repeats(&mut self, setback: Option<&Setback>) -> bool {
+        let Some(setback) = setback else {
+            self.end_request();
+            return false;
+        };
+        self.retries(setback).await
+    }
+
     /// Pauses, and returns whether to try again.
     pub async fn retries(&mut self, setback: &Setback) -> bool {
         let since = *self.failing_since.get_or_insert_with(Instant::now);
@@ -67,13 +83,14 @@ impl Patience {
         if (1..NODES_TO_ASK).contains(&self.without_majority) {
             return true;
         }
-        let is_over = self.failures > 1 && (self.is_used_up || since.elapsed() > PATIENCE);
+        let is_used_up = self.is_used_up.load(Ordering::Relaxed);
+        let is_over = self.failures > 1 && (is_used_up || since.elapsed() > PATIENCE);
         if is_over || !setback.is_temporary() {
-            self.is_used_up |= is_over;
+            self.is_used_up.fetch_or(is_over, Ordering::Relaxed);
             self.end_request();
             return false;
         }
-        if !self.is_used_up {
+        if !is_used_up {
             tokio::time::sleep(PAUSE).await;
         }
         true

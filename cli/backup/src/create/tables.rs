@@ -32,21 +32,22 @@ impl Backup {
     }
 
     /// A table that was deleted during the point leaves the point. If a new table has its name, the next point finds that
-    /// table. A table whose id cannot be checked keeps its last state.
+    /// table. A table whose id cannot be checked keeps its last state. Returns whether all tables are confirmed.
     pub(super) async fn confirm_tables(
         &self,
         buckets: &mut Buckets,
         draft: &mut Draft,
         setbacks: &mut BTreeMap<BucketName, Setback>,
-    ) {
+    ) -> bool {
         let tables = &buckets.tables;
         let check = |name: BucketName| async move { tables[&name].is_current(&self.client, &name).await };
-        for (name, outcome) in for_each_table(tables.keys().cloned().collect(), check).await {
+        let outcomes = for_each_table(tables.keys().cloned().collect(), check).await;
+        let are_confirmed = outcomes.iter().all(|(_, outcome)| matches!(outcome, Ok(true)));
+        for (name, outcome) in outcomes {
             match outcome {
                 Ok(true) => {}
                 Ok(false) => {
-                    draft.manifest.buckets.remove(&name);
-                    draft.suspended.remove(&name);
+                    draft.forget(&name);
                     buckets.names.remove(&name);
                     setbacks.remove(&name);
                 }
@@ -56,6 +57,7 @@ impl Backup {
                 }
             }
         }
+        are_confirmed
     }
 }
 

@@ -20,12 +20,13 @@ mod transactions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use starling_admin::clock::ClusterClock;
-use starling_admin::network::connect_first;
+use starling_client::proto::network::Network;
 use starling_client::{Client, ControlClient};
 use starling_core::name::BucketName;
 use starling_core::wall::WallTime;
@@ -33,6 +34,7 @@ use starling_core::wall::WallTime;
 pub use self::compare::expire_together;
 pub use self::indexes::MissingIndex;
 use self::pass::{Pass, Purpose};
+pub use self::plan::Wholeness;
 use self::plan::{Plan, Source, Wanted};
 use self::resume::Saved;
 use self::slice::{KEYS_PER_SLICE, Slice, total_bytes};
@@ -50,6 +52,8 @@ use crate::{BackupError, Definitions, Identities, Progress, Target};
 pub struct RestoreOptions {
     /// None for the latest point.
     pub at: Option<WallTime>,
+    /// Takes the last whole point by that time.
+    pub whole: bool,
     /// Each name stands for its buckets of all types. None for all buckets of the backup.
     pub buckets: Option<BTreeSet<BucketName>>,
     pub prefix: Bytes,
@@ -70,6 +74,8 @@ pub struct RestoreOptions {
     pub cluster: Option<String>,
     /// The longest wait for the links to drain. None for the defaults.
     pub link_timeout: Option<Duration>,
+    /// For control connections.
+    pub network: Arc<dyn Network>,
 }
 
 /// A restore whose files are chosen. Nothing in the cluster changes before [`Restore::mark_buckets`].
@@ -116,6 +122,7 @@ impl Restore {
             cluster: options.cluster.as_deref(),
             own: &own,
             replaces: options.replaces,
+            whole: options.whole,
             now: clock.latest(),
         };
         let plan = plan::choose(&catalog, &wanted).await?;
@@ -178,6 +185,10 @@ impl Restore {
     /// Nothing that was written after this time is restored.
     pub fn closed(&self) -> WallTime {
         self.plan.sources.first().map(|source| source.point.closed).unwrap_or_default()
+    }
+
+    pub fn wholeness(&self) -> Wholeness {
+        self.plan.wholeness
     }
 
     pub fn is_resumed(&self) -> bool {
@@ -266,7 +277,7 @@ impl Restore {
         let (mut addresses, mut outage) = (vec![self.seed.clone()], Outage::default());
         addresses.extend(self.client.layout().members().iter().map(|member| member.address.clone()));
         loop {
-            match connect_first(&addresses).await {
+            match ControlClient::connect_first_over(&*self.options.network, &addresses).await {
                 Ok(control) => return Ok(control),
                 Err(error) => outage.wait(error.into()).await?,
             }

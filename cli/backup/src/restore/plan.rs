@@ -17,6 +17,7 @@ use crate::error::utc;
 use crate::lineage::Lineage;
 use crate::manifest::{Manifest, NO_CLAIM, PointName, partitions_in};
 use crate::table_history::TableHistory;
+use crate::whole::{Candidate, is_whole, last_whole};
 use crate::{BackupError, with_each_type};
 
 /// A bucket gets a note if some of its partitions were saved this long before the newest point.
@@ -32,6 +33,8 @@ pub(super) struct Wanted<'a> {
     pub own: &'a Lineage,
     pub now: WallTime,
     pub replaces: bool,
+    /// Goes back to the last whole point.
+    pub whole: bool,
 }
 
 pub(super) struct Plan {
@@ -47,6 +50,17 @@ pub(super) struct Plan {
     pub missing: Vec<BucketName>,
     /// The tables that other workers restore.
     pub elsewhere: Vec<BucketName>,
+    pub wholeness: Wholeness,
+}
+
+/// Whether a restore has each transaction completely or not at all.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Wholeness {
+    Whole,
+    /// `last_whole` is the time at which the last earlier whole point was closed.
+    MaySplit {
+        last_whole: Option<WallTime>,
+    },
 }
 
 /// A point, and what is restored from it.
@@ -64,24 +78,57 @@ pub(super) struct BucketFiles {
     pub scan: Vec<DataFile>,
 }
 
-/// A point, and the files of its generation.
-type Candidate<'a> = (&'a PointName, &'a Files);
+/// The manifests of some candidates.
+struct Loaded<'a> {
+    found: Vec<Candidate<'a>>,
+    points: Vec<Manifest>,
+    /// The newest candidate that cannot be read.
+    unreadable: Option<(WallTime, BackupError)>,
+}
 
 pub(super) async fn choose(catalog: &Catalog, wanted: &Wanted<'_>) -> Result<Plan, BackupError> {
     let heads = catalog.heads().await?;
     let cluster = choose_cluster(catalog, &heads, wanted)?;
-    let (mut found, mut points, mut unreadable) = (Vec::new(), Vec::new(), None);
-    for (name, files) in candidates(catalog, &heads, &cluster, wanted.at)? {
+    let newest = load(catalog, &cluster, candidates(catalog, &heads, &cluster, wanted.at)?).await?;
+    if newest.points.is_empty() || is_whole(&newest.points, wanted.buckets) {
+        return plan_of(catalog, newest, Wholeness::Whole, wanted).await;
+    }
+    let own = Vec::from_iter(heads.iter().filter(|head| cluster.has(&head.scope.cluster)));
+    let earlier = last_whole(catalog, &own, wanted.buckets, wanted.at).await?;
+    if wanted.whole {
+        let whole = load(catalog, &cluster, earlier.ok_or(BackupError::NoWholePoint)?).await?;
+        return plan_of(catalog, whole, Wholeness::Whole, wanted).await;
+    }
+    let last_whole = earlier.and_then(|points| Some(points.first()?.0.closed));
+    plan_of(catalog, newest, Wholeness::MaySplit { last_whole }, wanted).await
+}
+
+async fn load<'a>(
+    catalog: &Catalog,
+    cluster: &Lineage,
+    candidates: Vec<Candidate<'a>>,
+) -> Result<Loaded<'a>, BackupError> {
+    let mut loaded = Loaded { found: Vec::new(), points: Vec::new(), unreadable: None };
+    for (name, files) in candidates {
         match Manifest::load(&catalog.target, name).await {
             Ok(point) if cluster.has(&point.scope.cluster) => {
-                found.push((name, files));
-                points.push(point);
+                loaded.found.push((name, files));
+                loaded.points.push(point);
             }
             Ok(_) => {}
-            Err(error) if error.is_in_backup() => drop(unreadable.get_or_insert((name.closed, error))),
+            Err(error) if error.is_in_backup() => drop(loaded.unreadable.get_or_insert((name.closed, error))),
             Err(error) => return Err(error),
         }
     }
+    Ok(loaded)
+}
+
+async fn plan_of(
+    catalog: &Catalog,
+    Loaded { found, points, unreadable }: Loaded<'_>,
+    wholeness: Wholeness,
+    wanted: &Wanted<'_>,
+) -> Result<Plan, BackupError> {
     let Some(newest) = points.first() else {
         return Err(unreadable.map_or(BackupError::NoBackup { target: catalog.target.to_string() }, |(_, error)| error));
     };
@@ -104,7 +151,10 @@ pub(super) async fn choose(catalog: &Catalog, wanted: &Wanted<'_>) -> Result<Pla
         return Err(BackupError::Uncovered { first, count });
     }
     check_replacement(&coverage, wanted)?;
-    let sources = sources(catalog, &coverage, &found, &points).await?;
+    let mut sources = sources(catalog, &coverage, &found, &points).await?;
+    if wholeness == Wholeness::Whole {
+        sources.iter_mut().try_for_each(|source| source.undo_later_transactions(catalog))?;
+    }
     let recent = sources.first().map(|source| source.point.closed.before(NOTABLE_AGE));
     let older = coverage.buckets.iter().filter(|(_, of)| of.is_whole && (of.is_behind || of.oldest() < recent));
     let note = |(bucket, of): (&BucketName, &Shares)| format!("the bucket {} {}", bucket.label(), of.describe());
@@ -114,6 +164,7 @@ pub(super) async fn choose(catalog: &Catalog, wanted: &Wanted<'_>) -> Result<Pla
         .map(|(table, home)| format!("the table {table} is left to the worker with partition {home}"));
     Ok(Plan {
         sources,
+        wholeness,
         is_own_cluster: wanted.own.has(&newest.scope.cluster),
         cluster: newest.scope.cluster.clone(),
         complete_through: coverage.complete_through(),
@@ -182,7 +233,7 @@ fn check_order(points: &[Manifest], wanted: &Wanted<'_>) -> Result<(), BackupErr
 /// Looks for deleted tables among the names in the restore's `--bucket`, or else in the newest backup's `--bucket`.
 /// Returns a note for each deleted table. Fails if there is no other data to restore: under the table's name if the
 /// restore has `--bucket`, and otherwise under any name. An empty bucket does not count as data unless it is a table,
-/// because a backup saves an unknown name as an empty plain bucket.
+/// because release 4 saves an unknown name as an empty plain bucket.
 async fn check_deleted_tables(
     catalog: &Catalog,
     coverage: &Coverage,
@@ -267,6 +318,16 @@ async fn sources(
 }
 
 impl Source {
+    /// The values from before the point's cut take precedence over all changes.
+    fn undo_later_transactions(&mut self, catalog: &Catalog) -> Result<(), BackupError> {
+        for (bucket, files) in &mut self.buckets {
+            let before = self.point.buckets.get(bucket).map(|part| part.before.clone()).unwrap_or_default();
+            before.iter().try_for_each(|file| catalog.find(file))?;
+            files.changes.splice(..0, before);
+        }
+        Ok(())
+    }
+
     /// Whether the source has a record or a table.
     fn has_data(&self) -> bool {
         self.buckets.iter().any(|(bucket, files)| {

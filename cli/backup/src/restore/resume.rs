@@ -62,9 +62,11 @@ impl Restore {
 
 /// A hash of the cluster, the target, and the options that decide what is written.
 fn fingerprint(options: &RestoreOptions, client: &Client, target: &Target) -> String {
-    let RestoreOptions { at, buckets, prefix, partitions, into, replaces, revives_expired, cluster, .. } = options;
+    let RestoreOptions { at, buckets, prefix, partitions, into, replaces, revives_expired, cluster, whole, .. } =
+        options;
     let options = (at, buckets, prefix, partitions, into, replaces, revives_expired);
     let mut bytes = codec::encode(&(client.layout().cluster(), target.to_string(), options));
     bytes.extend(cluster.iter().flat_map(|cluster| cluster.bytes()));
+    bytes.extend(whole.then_some(1));
     checksum(&bytes)
 }

@@ -1,21 +1,37 @@
-//! Warns that a restore undoes the writes of transactions, but does not free their names.
+//! Warns that a restore does not free the names of the transactions that it undoes, and that a restore of some keys can
+//! split a transaction.
 
 use std::time::Duration;
 
 use futures::TryStreamExt as _;
+use starling_core::name::BucketName;
 use starling_core::transaction::NAMES_BUCKET;
 
 use super::{Counts, Restore};
+use crate::manifest::{Manifest, Whole};
 
 /// After this time, the cluster is assumed to have names.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 const NOTE: &str = "the names of transactions that a restore undoes stay used, for 10 minutes by default: a replay \
-                    under the old name answers `repeated` and writes nothing, so replay under a new name. A restore \
-                    point can also hold a part of a transaction, so check your application's invariants";
+                    under the old name answers `repeated` and writes nothing, so replay under a new name";
 const TABLES_NOTE: &str = ". For tables, the name is the ClientRequestToken, and a replay succeeds without writing";
 
 impl Restore {
+    /// A note for the user if the restore takes only some of the strict keys of a point with transactions.
+    pub fn note_on_selection(&self, counts: Counts) -> Option<String> {
+        let restored = self.buckets();
+        let is_restored = |name: &BucketName| restored.iter().any(|(bucket, _)| *bucket == name);
+        let points = self.plan.sources.iter().map(|source| &source.point);
+        let with_cut = points.filter(|point| matches!(point.whole, Some(Whole::Cut(_))));
+        let strict = Vec::from_iter(with_cut.flat_map(Manifest::names).filter(|name| name.properties().uses_paxos()));
+        let has_other_buckets = self.options.buckets.is_some() && !strict.iter().copied().all(is_restored);
+        let is_partial = has_other_buckets || !self.options.prefix.is_empty() || counts.kept > 0;
+        (is_partial && strict.iter().copied().any(is_restored)).then(|| {
+            "a transaction that has also written keys which this restore leaves out is restored only in part".to_owned()
+        })
+    }
+
     /// A note for the user if the restore changes or deletes strict keys or items. There is no note if the cluster is
     /// known to store no transaction names.
     pub async fn note_on_transactions(&self, counts: Counts) -> Option<String> {

@@ -5,13 +5,14 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use clap::builder::RangedU64ValueParser;
 use jiff::tz::TimeZone;
 use starling_admin::clock::ClusterClock;
 use starling_admin::probe::STATUS_LIMIT;
 use starling_admin::units::wall_time;
 use starling_backup::{
-    Backup, BackupError, BackupOptions, IfIdle, Point, Progress, Recipients, Setback, Target, list_buckets,
-    with_each_type,
+    Backup, BackupError, BackupOptions, IfIdle, MAX_PARALLEL, NotWhole, Point, Progress, Recipients, Setback, Target,
+    WHOLE_INTERVAL,
 };
 use starling_client::ControlClient;
 use starling_core::access::{BucketPattern, Permission};
@@ -36,12 +37,14 @@ Examples:
 
 The first backup turns the change feed of each bucket on, and scans the bucket. Later backups store only the changes. After \
 an interruption, the same command continues. If some buckets cannot be read, the command saves the others, and \
-then fails.
+then fails. The last restore point is whole: it has each transaction completely or not at all.
 
-With --follow, the command runs until SIGINT or SIGTERM. If the cluster or the target fails, it keeps trying for an hour.";
+With --follow, the command runs until SIGINT or SIGTERM, and makes a whole point each minute. If the cluster or the target fails, it keeps trying for an hour.";
 
 /// Without `--follow`, the command fails if none of this many points is complete through its start.
 const MOST_POINTS: usize = 10;
+/// Without `--follow`, the command fails if none of this many complete points is whole.
+const MOST_CUTS: usize = 5;
 /// Without `--follow`, further points try the buckets that are behind for this long.
 const RETRY_BUCKETS_FOR: Duration = Duration::from_secs(8);
 /// While nothing changes, `--follow` writes a point only after this many intervals, or after the longest idle time.
@@ -78,6 +81,9 @@ pub struct CreateArgs {
     /// The time between the restore points of --follow, from 10ms to 1h
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_interval, requires = "follow")]
     interval: Duration,
+    /// How many stretches of a large strict bucket or table are scanned at once, from 1 to 64
+    #[arg(long, value_name = "N", default_value_t = 4, value_parser = RangedU64ValueParser::<usize>::new().range(1..=MAX_PARALLEL as u64))]
+    parallel: usize,
     /// Encrypt for this public key from `age-keygen`; repeat it for up to 16 keys
     #[arg(long, value_name = "RECIPIENT")]
     encrypt_to: Vec<String>,
@@ -127,6 +133,8 @@ impl<'a> Job<'a> {
             recipients,
             is_full: args.full,
             follows: args.follow,
+            whole_interval: WHOLE_INTERVAL,
+            parallel: args.parallel,
             checkpoint: args.job.checkpoint("backup", &cluster.client, (args.full, &args.encrypt_to))?,
         };
         let (target, progress) = (Target::create(&args.job.target.name)?, args.job.rate.progress());
@@ -141,20 +149,8 @@ impl<'a> Job<'a> {
         for id in job.backup.other_clusters() {
             job.warn(&format!("the target also holds backups of cluster {id}, so a restore will need `--cluster`"));
         }
-        job.warn_of_empty_buckets(&args.job).await;
         job.warn_of_missing_users(&args.job).await;
         Ok(job)
-    }
-
-    async fn warn_of_empty_buckets(&self, args: &JobArgs) {
-        let Some(wanted) = args.buckets() else { return };
-        let Ok(listed) = list_buckets(&self.cluster.client).await else { return };
-        for bucket in wanted.iter().filter(|name| !with_each_type(name).any(|bucket| listed.contains(&bucket))) {
-            self.warn(&format!(
-                "the bucket {bucket} has no keys that you may list, or only locks, which are never backed up: \
-                 compare its name with `starling buckets`"
-            ));
-        }
     }
 
     async fn warn_of_missing_users(&self, args: &JobArgs) {
@@ -170,17 +166,31 @@ impl<'a> Job<'a> {
         }
     }
 
-    /// Takes points until one has every write that was acknowledged before the first one began.
+    /// Takes points until one is whole, and has every write that was acknowledged before the first one began.
     async fn complete(mut self) -> Result<(), Failure> {
         let (mut began, mut behind_since) = (None, None::<Instant>);
+        let mut failed_cuts = 0;
         for number in 1..=MOST_POINTS {
             let point = self.next_point(IfIdle::Write).await?.expect("the point is not skipped");
             self.out.print(&PointReport::from(&point))?;
             self.record().await;
             let began = *began.get_or_insert(point.began);
             match shortfall_of(&point) {
-                None if point.complete_through >= began => return Ok(()),
-                None => {}
+                None if point.complete_through < began => {}
+                None => {
+                    let Some(reason) = point.not_whole else { return Ok(()) };
+                    if !reason.is_temporary() {
+                        self.warn(&may_split(&reason));
+                        return Ok(());
+                    }
+                    failed_cuts += 1;
+                    if failed_cuts == MOST_CUTS || number == MOST_POINTS {
+                        let hint = "all keys are saved; the same command adds a whole point";
+                        return Err(Failure::new(Kind::Incomplete, may_split(&reason)).hint(hint));
+                    }
+                    self.control = None;
+                    tokio::time::sleep(2 * PAUSE_STEP).await;
+                }
                 Some(shortfall) => {
                     let is_late = behind_since.get_or_insert_with(Instant::now).elapsed() > RETRY_BUCKETS_FOR;
                     if is_late || number == MOST_POINTS || !point.setbacks().any(Setback::is_temporary) {
@@ -204,6 +214,7 @@ impl<'a> Job<'a> {
         self.note(&format!("taking a restore point every {}, until ctrl-C", humantime::format_duration(interval)));
         let record_every = if self.backup.is_one_of_several_workers() { WORKER_RECORDS_EVERY } else { RECORD_EVERY };
         let (mut next_write, mut next_record, mut had_users) = (Instant::now(), Instant::now(), false);
+        let mut has_warned_of_split = false;
         loop {
             let (began, is_first) = (Instant::now(), !self.has_point);
             if let Some(point) = self.next_point(if began < next_write { IfIdle::Skip } else { IfIdle::Write }).await? {
@@ -220,6 +231,13 @@ impl<'a> Job<'a> {
                     None if has_changed => self.note("the backup is complete again"),
                     _ => {}
                 }
+                match &point.not_whole {
+                    None => has_warned_of_split = false,
+                    // A bucket that is behind has its own warning, and a busy cut is tried again at once.
+                    Some(NotWhole::NotDue | NotWhole::Behind | NotWhole::Busy) => {}
+                    Some(reason) if !std::mem::replace(&mut has_warned_of_split, true) => self.warn(&may_split(reason)),
+                    Some(_) => {}
+                }
                 if std::mem::replace(&mut had_users, point.has_users) && !point.has_users {
                     self.warn("the backup no longer has users and roles, because you lack the permission `admin`");
                 }
@@ -227,7 +245,7 @@ impl<'a> Job<'a> {
                     next_record = Instant::now() + if self.record().await { record_every } else { FOLLOW_RETRY_FOR };
                 }
             }
-            tokio::time::sleep(interval.saturating_sub(began.elapsed())).await;
+            self.backup.pause(self.control.as_ref(), interval.saturating_sub(began.elapsed())).await;
         }
     }
 
@@ -269,6 +287,7 @@ impl<'a> Job<'a> {
             point = with_bar(self.backup.take_point(&control, if_idle), &self.progress, self.out) => point?,
             () = warn_of_stalls(&self.progress, self.out) => unreachable!("stalls are reported until the attempt ends"),
         };
+        self.progress.take_warning().inspect(|warning| self.warn(warning));
         self.control = Some(control);
         Ok(point)
     }
@@ -313,6 +332,10 @@ fn shortfall_of(point: &Point) -> Option<String> {
     (!parts.is_empty()).then(|| format!("the backup is incomplete for {}", parts.join(", ")))
 }
 
+fn may_split(reason: &NotWhole) -> String {
+    format!("the restore point is not whole, so it may hold a part of a transaction: {reason}")
+}
+
 fn incomplete(shortfall: String) -> Failure {
     Failure::new(Kind::Incomplete, shortfall).hint(
         "all else is saved; `starling doctor` shows what is down or closed, and `starling whoami` shows your permissions. \
@@ -336,11 +359,12 @@ async fn require_all_buckets(cluster: &Cluster) -> Result<(), Failure> {
         .hint("name the buckets with --bucket; `starling whoami` shows your permissions"))
 }
 
-/// Never ends. Prints one note each time that the progress stops.
+/// Never ends. Prints the warnings of the running point, and one note each time that the progress stops.
 async fn warn_of_stalls(progress: &Progress, out: &Out) {
     let (mut last, mut since, mut has_warned) = (progress.report(), Instant::now(), false);
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
+        progress.take_warning().inspect(|warning| out.warn(with_time(warning)));
         let report = progress.report();
         if report != last {
             (last, since, has_warned) = (report, Instant::now(), false);

@@ -8,7 +8,7 @@ use clap::Args;
 use starling_admin::bucket_names::NamedBucket;
 use starling_admin::clock::ClusterClock;
 use starling_admin::units::{moment, plural, wall_time};
-use starling_backup::{BackupError, Counts, MissingIndex, Progress, Restore, RestoreOptions};
+use starling_backup::{BackupError, Counts, MissingIndex, Progress, Restore, RestoreOptions, Wholeness};
 use starling_core::name::BucketName;
 use starling_core::wall::WallTime;
 
@@ -18,12 +18,13 @@ use super::progress::with_bar;
 use crate::args::time::{local_zone, parse_time};
 use crate::args::{Global, bytes_parser, parse_duration};
 use crate::output::{Failure, Kind, Out};
-use crate::report::backup::both_times;
+use crate::report::backup::{both_times, exact_time};
 use crate::report::restored::{RestoredReport, source};
 
 const EXAMPLES: &str = "\
 Examples:
   starling restore /mnt/backups --users    into a new cluster
+  starling restore /mnt/backups --whole    without parts of transactions
   starling restore /mnt/backups --at '2026-12-26 09:00' --bucket carts
   starling restore /mnt/backups --at '2026-12-26 09:00' --bucket carts --replace
   starling restore /mnt/backups --at 09:00 --bucket carts --into carts-old
@@ -43,6 +44,9 @@ pub struct RestoreArgs {
     /// The time, such as '2026-12-26 09:00', 09:00, 'yesterday 18:30' or '2h ago' [default: the last restore point]
     #[arg(long, value_name = "TIME")]
     at: Option<String>,
+    /// Take the last whole point by that time, which has each transaction completely or not at all
+    #[arg(long)]
+    whole: bool,
     /// The cluster whose backup is restored, if the target has backups of several; `backup list` shows the ids
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
@@ -130,6 +134,7 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCo
         )
     };
     notes.extend(tables.notes);
+    notes.extend(restore.note_on_selection(counts));
     notes.extend(restore.note_on_transactions(counts).await);
     let indexes = indexes.iter().map(MissingIndex::label).chain(tables.indexes).collect();
     let report = report(&args, &restore, indexes, counts, notes);
@@ -164,6 +169,7 @@ async fn plan(
     let checkpoint = args.job.checkpoint("restore", &cluster.client, others)?;
     let options = RestoreOptions {
         at: args.time(clock.latest())?,
+        whole: args.whole,
         buckets: args.job.buckets(),
         prefix: args.prefix.clone(),
         partitions: args.job.partitions.clone(),
@@ -175,6 +181,7 @@ async fn plan(
         checkpoint: checkpoint.clone(),
         cluster: args.cluster.clone(),
         link_timeout: args.link_timeout,
+        network: starling_admin::network::current(),
     };
     let restore = Restore::plan(cluster.client.clone(), &control, clock, target, options, progress.clone()).await?;
     let times = both_times(&moment(restore.complete_through()), &moment(restore.closed()));
@@ -183,6 +190,12 @@ async fn plan(
         out.note(format!("the point is from {}", source(cluster, false)));
     }
     restore.notes().iter().for_each(|note| out.note(note));
+    if let Wholeness::MaySplit { last_whole } = restore.wholeness() {
+        let advice = last_whole.map_or("the backup has no earlier whole point".to_owned(), |closed| {
+            format!("`--whole` restores the last whole point, closed at {}", exact_time(&moment(closed)))
+        });
+        out.warn(format!("the point is not whole, so it may hold a part of a transaction: {advice}"));
+    }
     restore.missing().iter().for_each(|bucket| out.warn(format!("the point lacks keys of {}", bucket.label())));
     if restore.is_resumed() {
         out.note(format!("continuing an interrupted restore; to start over, delete {}", checkpoint.display()));
@@ -266,6 +279,11 @@ fn report(
         resumed: restore.is_resumed(),
         complete_through: moment(restore.complete_through()),
         closed: moment(restore.closed()),
+        whole: restore.wholeness() == Wholeness::Whole,
+        last_whole: match restore.wholeness() {
+            Wholeness::Whole => None,
+            Wholeness::MaySplit { last_whole } => last_whole.map(moment),
+        },
         buckets: restore.buckets().into_iter().map(|(bucket, _)| bucket.label()).collect(),
         bucket_refs: restore.buckets().into_iter().map(|(bucket, _)| NamedBucket::of(bucket)).collect(),
         into: args.into.as_ref().map(ToString::to_string),

@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use starling_core::codec;
+use starling_core::cut::CutId;
 use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::object::{Object, Sibling, Value};
 use starling_core::ring::Epoch;
@@ -23,7 +24,8 @@ use crate::support::strict_model::scenarios::write;
 pub const START: WallTime = WallTime(1_000_000);
 pub const WINDOW: Duration = Duration::from_secs(10);
 
-pub static NAMES: LazyLock<[ObjectKey; 3]> = LazyLock::new(|| ["a", "b", "c"].map(strict_key));
+pub const KEYS: usize = 3;
+pub static NAMES: LazyLock<[ObjectKey; KEYS]> = LazyLock::new(|| ["a", "b", "c"].map(strict_key));
 
 #[derive(Clone)]
 pub struct Keys {
@@ -32,6 +34,9 @@ pub struct Keys {
     pub now: WallTime,
     /// The keys whose values have expired, until the caller takes them.
     pub expired: Vec<usize>,
+    /// What the acceptors of the keys of [`NAMES`] know.
+    pub open_cuts: [Option<CutId>; 3],
+    last_closed_cut: CutId,
 }
 
 pub struct KeyState {
@@ -54,8 +59,13 @@ pub fn number_in(value: &Sibling) -> i64 {
 
 impl Keys {
     pub fn new(initial: Values, ttl: Option<Duration>) -> Keys {
-        let mut keys =
-            Keys { states: NAMES.iter().map(KeyState::unwritten).collect(), now: START, expired: Vec::new() };
+        let mut keys = Keys {
+            states: NAMES.iter().map(KeyState::unwritten).collect(),
+            now: START,
+            expired: Vec::new(),
+            open_cuts: [None; 3],
+            last_closed_cut: CutId::default(),
+        };
         for (key, number) in NAMES.iter().zip(initial).filter_map(|(key, number)| Some((key, number?))) {
             let value = Value::new(number.to_string().into(), ttl.map(|ttl| START.after(ttl)), Default::default());
             // The receipt of this write is too old to hold up tombstone GC.
@@ -75,7 +85,25 @@ impl Keys {
     }
 
     pub fn call(&mut self, call: &Call) -> Reply {
-        self.run_round(&call.key, |register, ballot| register.take_step(&call.step, ballot))
+        let reply = self.run_round(&call.key, |register, ballot| register.take_step(&call.step, ballot));
+        reply.after(NAMES.iter().position(|name| *name == call.key).and_then(|key| self.open_cuts[key]))
+    }
+
+    pub fn ballot(&self, key: usize) -> Ballot {
+        self.states[key].ballot
+    }
+
+    /// Also removes the marks, as the sweepers do.
+    pub fn close_cut(&mut self, cut: CutId) {
+        self.open_cuts = [None; 3];
+        self.last_closed_cut = cut;
+        for (place, state) in self.states.clone().into_iter().enumerate() {
+            if Register::mark_of(&state.object).unwrap().is_some() {
+                let ballot = state.ballot.plus(1);
+                let object = self.open(place).into_object(ballot);
+                self.states[place] = KeyState::new(&state.key, object, state.obstacles.clone(), ballot, state.fence);
+            }
+        }
     }
 
     pub fn call_all(&mut self, calls: &[Call]) -> Vec<Option<Reply>> {
@@ -118,6 +146,7 @@ impl Keys {
                 self.clean_up(Some(Cleanup::of(state.key.clone(), obstacle.clone())));
             }
         }
+        self.close_cut(CutId(u64::MAX));
         self.now = START.after(100 * WINDOW);
         for (key, state) in self.states.iter().enumerate() {
             let is_clean = state.obstacles.is_empty() && (!state.is_tombstone() || self.may_collect(key));
@@ -144,7 +173,8 @@ impl Keys {
 
     fn open(&self, key: usize) -> Register {
         let moment = Moment { now: self.now, retry_window: WINDOW, lapsed: None };
-        Register::open(BucketType::Strict, &self.states[key].object, moment).unwrap().with_interpreter(interpret)
+        let register = Register::open(BucketType::Strict, &self.states[key].object, moment).unwrap();
+        register.with_interpreter(interpret).with_closed_cut(self.last_closed_cut)
     }
 
     fn place_of(&mut self, key: &ObjectKey) -> usize {
@@ -158,7 +188,7 @@ impl Keys {
 impl Hash for Keys {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.states.iter().for_each(|state| state.fingerprint.hash(hasher));
-        self.now.hash(hasher);
+        (self.now, self.open_cuts, self.last_closed_cut).hash(hasher);
     }
 }
 

@@ -11,7 +11,7 @@ use crate::support::ensure;
 /// The numbers in the keys `a`, `b` and `c`.
 pub type Values = [Option<i64>; 3];
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Op {
     /// The sum must not be negative.
     Add(i64),
@@ -31,6 +31,9 @@ pub(super) struct Reference {
     given_up: BTreeSet<u64>,
     /// Each client with an open request, and all values since that request began.
     seen: BTreeSet<(usize, Values)>,
+    initial: Values,
+    /// The requests that have taken effect, in their order. None unless a backup needs them.
+    log: Option<Vec<Vec<(usize, Op)>>>,
 }
 
 impl Op {
@@ -60,8 +63,34 @@ impl Op {
 }
 
 impl Reference {
-    pub fn new(values: Values) -> Reference {
-        Reference { values, verdicts: BTreeMap::new(), given_up: BTreeSet::new(), seen: BTreeSet::new() }
+    pub fn new(values: Values, keeps_log: bool) -> Reference {
+        let log = keeps_log.then(Vec::new);
+        Reference {
+            values,
+            verdicts: BTreeMap::new(),
+            given_up: BTreeSet::new(),
+            seen: BTreeSet::new(),
+            initial: values,
+            log,
+        }
+    }
+
+    pub fn applied(&self) -> usize {
+        self.log.as_ref().map_or(0, Vec::len)
+    }
+
+    /// Whether the `first` requests and some of the later ones, in their order, meet their conditions and give these values.
+    pub fn has_subset_with(&self, first: usize, values: Values) -> bool {
+        let log = self.log.as_ref().unwrap();
+        let replay = |later: u32| {
+            let chosen =
+                log.iter().enumerate().filter(|(index, _)| *index < first || later & (1 << (index - first)) != 0);
+            chosen.flat_map(|(_, operations)| operations).try_fold(self.initial, |mut values, (key, op)| {
+                values[*key] = op.apply(values[*key]).ok()?;
+                Some(values)
+            })
+        };
+        (0..1 << (log.len() - first)).any(|later| replay(later) == Some(values))
     }
 
     pub fn has_commits(&self) -> bool {
@@ -94,6 +123,7 @@ impl Reference {
             self.values[key] =
                 op.apply(self.values[key]).map_err(|_| format!("{op:?} commits with a false condition"))?;
         }
+        self.log.iter_mut().for_each(|log| log.push(operations.to_vec()));
         let watched: Vec<usize> = self.seen.iter().map(|(client, _)| *client).collect();
         watched.into_iter().for_each(|client| self.watch(client));
         Ok(())

@@ -13,8 +13,8 @@ const A: usize = 0;
 const B: usize = 1;
 const C: usize = 2;
 
-const UNDISTURBED: Budget = Budget { mishaps: 0, sweeps: 0, collections: 0, jumps: 0 };
-const ONE_OF_EACH: Budget = Budget { mishaps: 1, sweeps: 1, collections: 1, jumps: 1 };
+const UNDISTURBED: Budget = Budget { mishaps: 0, sweeps: 0, collections: 0, jumps: 0, closings: 0, scans: 0 };
+const ONE_OF_EACH: Budget = Budget { mishaps: 1, sweeps: 1, collections: 1, jumps: 1, ..UNDISTURBED };
 
 /// Two transactions, a retry and a single writer, with each kind of disturbance. The second transaction deletes the
 /// home, so that tombstone GC can remove the decisions.
@@ -104,6 +104,34 @@ pub fn moving_value() -> Scenario {
         budget: Budget { collections: 3, ..UNDISTURBED },
         ..Scenario::default()
     }
+}
+
+/// A backup beside a transfer whose coordinator may die, and a single writer.
+pub fn cut_with_mishaps() -> Scenario {
+    let write = request(Kind::SingleWrite, 2, &[(A, Add(10))]);
+    with_backup(vec![transfer(1, A, B), write], Budget { mishaps: 1, sweeps: 1, ..UNDISTURBED })
+}
+
+/// A backup beside two transactions, of which the second one builds on the first.
+pub fn cut_with_dependents() -> Scenario {
+    let second = request(Kind::Transaction, 2, &[(B, Add(10)), (C, Add(10))]);
+    with_backup(vec![transfer(1, A, B), second], UNDISTURBED)
+}
+
+/// The second transaction succeeds only because the first one has deleted a key. GC may remove that key.
+pub fn cut_with_deletion() -> Scenario {
+    let moves = request(Kind::Transaction, 1, &[(A, Delete), (B, Add(1))]);
+    let checks = named(2, request(Kind::Transaction, 2, &[(A, CheckAbsent), (C, Add(10))]));
+    with_backup(vec![moves, checks], Budget { collections: 1, ..UNDISTURBED })
+}
+
+/// The cut may close too early, or may have opened before the backup's scan.
+pub fn cut_at_the_wrong_time() -> Scenario {
+    with_backup(vec![transfer(1, A, B)], Budget { closings: 1, scans: 1, ..UNDISTURBED })
+}
+
+fn with_backup(requests: Vec<Request>, budget: Budget) -> Scenario {
+    Scenario { initial: [Some(1), None, None], requests, has_backup: true, budget, ..Scenario::default() }
 }
 
 fn request(kind: Kind, id: u64, operations: &[(usize, Op)]) -> Request {

@@ -85,6 +85,7 @@ fn downgrade(response: Response, wrap: &Wrap) -> OldResponse {
             | Response::PutMany(_)
             | Response::Scan(_)
             | Response::Feed(_)
+            | Response::Feeds(_)
             | Response::Range(_)
             | Response::Query(_)
             | Response::Indexes(_)

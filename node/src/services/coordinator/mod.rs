@@ -9,11 +9,13 @@
 //!
 //! Rare steps are boxed, because the future of each request is as large as its largest step, and is copied several times.
 
+mod barrier;
 mod buckets;
 mod bulk;
 mod calls_in_flight;
 mod catalog;
 mod coordinate;
+mod cuts;
 mod drain;
 mod fast_read;
 mod forward;

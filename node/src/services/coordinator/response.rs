@@ -59,17 +59,20 @@ pub fn has_context(key: &ObjectKey, object: &Object) -> bool {
 
 /// The siblings that a client gets for the `live` siblings of an object.
 pub fn views(kind: ValueKind, object: &Object, live: &[&Sibling], now: WallTime) -> Vec<SiblingView> {
-    let view = |sibling: &Sibling| SiblingView {
+    match kind.combined(object, now) {
+        Some(combined) => vec![view_of(&combined)],
+        None => live.iter().copied().map(view_of).collect(),
+    }
+}
+
+pub fn view_of(sibling: &Sibling) -> SiblingView {
+    SiblingView {
         value: sibling.value.bytes().cloned().unwrap_or_default(),
         dot: sibling.dot,
         stamp: sibling.stamp,
         expires: sibling.value.until(),
         metadata: sibling.value.metadata().cloned().unwrap_or_default(),
         options: NoOptions {},
-    };
-    match kind.combined(object, now) {
-        Some(combined) => vec![view(&combined)],
-        None => live.iter().copied().map(view).collect(),
     }
 }
 

@@ -1,34 +1,30 @@
 //! Sends the entry of a table to all members, and runs the [barrier](starling_core::table_fence) of a deletion.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
+use futures::FutureExt as _;
 use futures::future::join_all;
-use futures::stream::{self, FuturesUnordered};
-use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use starling_core::fault::{self, Fault};
 use starling_core::ids::NodeId;
 use starling_core::name::{BucketName, ObjectKey};
-use starling_core::paging::Coverage;
-use starling_core::report::{Failure, Refusal};
-use starling_core::ring::{Epoch, Ring};
+use starling_core::report::Failure;
+use starling_core::ring::Epoch;
 use starling_core::strict::Poll;
 use starling_core::table_fence::{BARRIER_WAIT, Fence, TableCopy};
-use starling_core::transaction::{Call, Obstacle, Step};
+use starling_core::transaction::{Obstacle, Owner};
 use starling_dynamodb::catalog::Entry;
 use starling_proto::data::RequestError;
 use starling_proto::hello::Class;
 use starling_proto::table::{LearnTable, LearnedTable};
-use starling_proto::trace::Trace;
 
+use super::barrier::{ask_members, has_majorities, intents_in, members_of};
 use crate::local_store::store_failure;
 use crate::runtime::lock;
 use crate::services::coordinator::{Coordinator, Request};
 
-const ABORTS_AT_ONCE: usize = 32;
-
-type Answers = BTreeMap<NodeId, Result<LearnedTable, Failure>>;
+type Answers = super::barrier::Answers<LearnedTable>;
 
 impl Coordinator {
     /// Sends an entry to the members that are up, and waits briefly for their answers. The other members learn of the
@@ -56,7 +52,7 @@ impl Coordinator {
                 |(_, answer): &(_, &Result<LearnedTable, _>)| answer.as_ref().is_ok_and(|it| it.counts_for_barrier);
             answers.iter().filter(counts).map(|(member, _)| *member).collect::<BTreeSet<_>>()
         };
-        let is_enough = |answers: &Answers| has_majorities(&request.ring, name, &counted(answers));
+        let is_enough = |answers: &Answers| has_majorities(&request.ring, [name], &counted(answers));
         let members: Vec<NodeId> = members_of(&request.ring).collect();
         let answers = self.tell_members(request, members.clone(), name, copy, is_enough).await;
         let counted = counted(&answers);
@@ -168,20 +164,8 @@ impl Coordinator {
         is_enough: impl Fn(&Answers) -> bool,
     ) -> Answers {
         let learn = LearnTable { epoch: request.ring.epoch(), name: name.clone(), copy: copy.clone() };
-        let tell =
-            |member| self.tell_member(member, request, learn.clone()).map(move |answer| (member, answer)).boxed();
-        let mut calls: FuturesUnordered<_> = members.into_iter().map(tell).collect();
-        let patience_ends = Instant::now() + BARRIER_WAIT;
-        let mut answers = Answers::new();
-        loop {
-            let answer = if is_enough(&answers) {
-                tokio::time::timeout_at(patience_ends.into(), calls.next()).await.unwrap_or_default()
-            } else {
-                calls.next().await
-            };
-            let Some((member, answer)) = answer else { return answers };
-            answers.insert(member, answer);
-        }
+        let tell = |member| self.tell_member(member, request, learn.clone()).boxed();
+        ask_members(members, tell, BARRIER_WAIT, is_enough).await
     }
 
     async fn tell_member(
@@ -209,57 +193,9 @@ impl Coordinator {
         deadline: Instant,
     ) -> Result<(), Failure> {
         let found = self.own_obstacles(|key| key.bucket() == name && copy.fence_of(key.key()) == Fence::Closed).await?;
-        let ring = self.cluster.serving_ring()?;
-        if ring.epoch() != epoch {
-            return Err(Failure::Refused(Refusal::OtherLayout));
-        }
-        let request = &Request { ring, fences: self.cluster.store.fences(), deadline, trace: Trace::random() };
-        let mut aborts = BTreeMap::new();
-        for (key, obstacle) in found.into_iter().filter(|_| !fault::is_on(Fault::LeaveIntentsUndecided)) {
-            // Only a read transaction has its home in a table.
-            if let Obstacle::Intent(owner) = obstacle
-                && !owner.home.bucket().properties().holds_items()
-            {
-                let step = Step::Abort { attempt: owner.attempt, key };
-                aborts.insert(owner.attempt, Call { key: owner.home, step, may_wait: false });
-            }
-        }
-        let aborts = stream::iter(aborts.into_values()).map(|call| self.take_step(request, call));
-        let decided = aborts.buffer_unordered(ABORTS_AT_ONCE).try_collect::<Vec<_>>().boxed().await;
-        decided.map(drop).map_err(|_| Failure::NoAnswer)
+        // Only a read has its home in a table.
+        let is_outside = |(_, owner): &(ObjectKey, Owner)| !owner.home.bucket().properties().holds_items();
+        let intents = intents_in(found).filter(is_outside).filter(|_| !fault::is_on(Fault::LeaveIntentsUndecided));
+        self.decide_attempts(epoch, intents.collect(), deadline).await
     }
-
-    /// The intents and open commits in this node's records whose keys pass `is_wanted`. Admission control limits the
-    /// number of intents.
-    async fn own_obstacles(
-        &self,
-        is_wanted: impl Fn(&ObjectKey) -> bool,
-    ) -> Result<Vec<(ObjectKey, Obstacle)>, Failure> {
-        let mut found = Vec::new();
-        let mut after = None;
-        loop {
-            let page = self.cluster.store.unfinished(after).await.map_err(store_failure)?;
-            let Some(last) = page.last() else { return Ok(found) };
-            after = Some(last.key.clone());
-            for copy in page.into_iter().filter(|copy| is_wanted(&copy.key)) {
-                if copy.is_unreadable {
-                    return Err(Failure::Refused(Refusal::Damaged));
-                }
-                found.extend(copy.obstacles.into_iter().map(|obstacle| (copy.key.clone(), obstacle)));
-            }
-        }
-    }
-
-    fn has_all_strict_records(&self) -> bool {
-        self.cluster.store.rebuilding_count() == 0 && self.cluster.store.closed_partitions().is_empty()
-    }
-}
-
-fn members_of(ring: &Ring) -> impl Iterator<Item = NodeId> {
-    ring.members().into_keys().filter(|member| !ring.is_dead(*member)).collect::<Vec<_>>().into_iter()
-}
-
-/// Whether the nodes are a majority of the table's primaries in each partition of each layout.
-fn has_majorities(ring: &Ring, table: &BucketName, nodes: &BTreeSet<NodeId>) -> bool {
-    ring.written().all(|layout| Coverage::of_ring(layout, layout.replicas_of(table)).has_majority(nodes))
 }

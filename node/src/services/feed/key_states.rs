@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt as _, stream};
+use starling_core::cut::Mark;
 use starling_core::feed::Round;
 use starling_core::ids::DirectoryId;
 use starling_core::name::ObjectKey;
@@ -17,12 +18,14 @@ use starling_core::strict::{Involvement, Register};
 use starling_proto::bulk::MAX_BULK_BYTES;
 use starling_proto::connection::MAX_LARGE_BYTES;
 use starling_proto::data::{GetRequest, RequestError};
+use starling_proto::feed::Before;
 use starling_proto::peer::Content;
 use starling_proto::scan::ScanEntry;
 
 use super::Feed;
 use crate::services::coordinator::Request;
 use crate::services::coordinator::get::Found;
+use crate::services::coordinator::response::view_of;
 use crate::services::coordinator::table_items::client_key;
 
 /// The keys that are read one by one at the same time.
@@ -32,6 +35,8 @@ const FULL_READS_AT_ONCE: usize = 8;
 pub(super) struct KeyStates {
     /// The latest read of each key.
     pub entries: BTreeMap<ObjectKey, ScanEntry>,
+    /// The marks that the reads have found.
+    pub befores: BTreeMap<ObjectKey, Before>,
     /// The first read that has failed.
     pub failure: Option<RequestError>,
 }
@@ -143,6 +148,14 @@ impl Feed {
         round: &mut Round<'_>,
         states: &mut KeyStates,
     ) {
+        let mark = found.as_ref().ok().map(|found| Register::mark_of(&found.answer.object));
+        match mark.transpose().map(Option::flatten) {
+            Ok(mark) => states.befores.extend(mark.map(|mark| (key.clone(), before_of(&key, mark)))),
+            Err(damaged) => {
+                states.failure.get_or_insert(RequestError::Internal(damaged.to_string()));
+                return;
+            }
+        }
         let passed = found.as_ref().map(|found| Register::resolved_clock(&found.answer.object)).unwrap_or_default();
         match found.and_then(|found| found.into_reply(&client_key(&key), &self.cluster.expiry_time(), MAX_LARGE_BYTES))
         {
@@ -161,6 +174,10 @@ impl Feed {
             Err(error) => drop(states.failure.get_or_insert(error)),
         }
     }
+}
+
+fn before_of(key: &ObjectKey, Mark { cut, before }: Mark) -> Before {
+    Before { key: key.key().clone(), cut, siblings: before.iter().map(view_of).collect() }
 }
 
 fn majority_get(key: ObjectKey) -> GetRequest {

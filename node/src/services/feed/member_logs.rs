@@ -13,8 +13,9 @@ use starling_core::feed::{Cursor, LogGap, LogPage, LogPosition, Selection};
 use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::paging::Coverage;
 use starling_core::report::{Failure, Refusal};
+use starling_core::rollback::WatermarkCheck;
 use starling_proto::data::{Effect, ListingOptions, RequestError};
-use starling_proto::feed::{LogEnd, NO_MAJORITY, ReadLog};
+use starling_proto::feed::{LogEnd, MAX_FEED_KEYS, NO_MAJORITY, ReadLog, ReadLogs};
 use starling_proto::hello::Class;
 use starling_proto::peer::PeerClient;
 use tokio::time::{Instant, timeout};
@@ -83,7 +84,7 @@ impl<T> Answers<T> {
         ListingOptions { may_be_incomplete: !silent.is_empty() && quorums().may_hide_writes(&silent) }
     }
 
-    fn has_majorities(&self, request: &Request, selection: &Selection) -> bool {
+    pub fn has_majorities(&self, request: &Request, selection: &Selection) -> bool {
         if self.failed.is_empty() {
             return true;
         }
@@ -133,6 +134,29 @@ impl Feed {
         logs
     }
 
+    /// Like [`Feed::read_logs`], for the cursors of different buckets. A cursor without a position in a log gets no page.
+    pub(super) async fn read_logs_for_all(
+        &self,
+        request: &Request,
+        cursors: &[(&Selection, &Cursor)],
+    ) -> Answers<Vec<Option<LogPage>>> {
+        let layout = request.ring.read();
+        let limit = (MAX_FEED_KEYS * layout.replicas().get()).div_ceil(layout.members().len());
+        let read = |node, directory| async move {
+            let reader = |(selection, cursor): &(&Selection, &Cursor)| {
+                cursor.position(directory).map(|from| (Selection::clone(selection), from))
+            };
+            let read =
+                ReadLogs { epoch: request.ring.epoch(), readers: cursors.iter().filter_map(reader).collect(), limit };
+            let mut pages = self.read_logs_of(request, node, read).await?.into_iter();
+            Ok(cursors.iter().map(|(_, cursor)| cursor.position(directory).and_then(|_| pages.next()?.ok())).collect())
+        };
+        let waits_for_all = rand::random_ratio(1, WAIT_FOR_ALL_EVERY);
+        let is_enough =
+            |logs: &Answers<_>| cursors.iter().all(|(selection, _)| logs.has_majorities(request, selection));
+        self.ask_members(request, read, |logs| !waits_for_all && is_enough(logs)).await
+    }
+
     /// Renews the cursor's watermarks, unless the consumer has seen what a rollback has undone (R35). Call this after the reads
     /// of a page, so that the watermarks cover all its events. The members in `silent` are not waited for again.
     ///
@@ -145,19 +169,29 @@ impl Feed {
         cursor: &mut Cursor,
         silent: &BTreeSet<NodeId>,
     ) -> Result<Past, RequestError> {
-        let (seen, timeout) = (&*cursor, self.member_timeout(request));
-        let check = |node, directory| async move {
-            if silent.contains(&node) {
-                return Err(Failure::NoAnswer);
-            }
-            self.cluster.check_watermark(node, seen.watermark(directory), timeout).await
-        };
-        let answers = self.ask_members(request, check, |answers| answers.has_majorities(request, selection)).await;
+        let answers = self.check_watermarks(request, selection, cursor, silent).await;
         let checks: Vec<_> = answers.replies.iter().map(|(_, check)| *check).collect();
         if cursor.renew_watermarks(&request.ring, &checks).is_err() {
             return Ok(Past::Undone);
         }
         answers.check_coverage(&self.cluster, request, selection).map(|()| Past::Intact)
+    }
+
+    pub(super) async fn check_watermarks(
+        &self,
+        request: &Request,
+        selection: &Selection,
+        cursor: &Cursor,
+        silent: &BTreeSet<NodeId>,
+    ) -> Answers<WatermarkCheck> {
+        let timeout = self.member_timeout(request);
+        let check = |node, directory| async move {
+            if silent.contains(&node) {
+                return Err(Failure::NoAnswer);
+            }
+            self.cluster.check_watermark(node, cursor.watermark(directory), timeout).await
+        };
+        self.ask_members(request, check, |answers| answers.has_majorities(request, selection)).await
     }
 
     /// Returns when one of these logs has something for the consumer after its end, when the ring changes or the node stops, or
@@ -256,6 +290,19 @@ impl Feed {
             return self.cluster.store.read_log(read).await.map_err(store_failure);
         }
         let call = |client: Arc<PeerClient>, context| async move { client.read_log(context, read.into()).await };
+        self.link_to(node)?.call(request.trace, self.member_timeout(request), call).await?.map_err(peer_failure)
+    }
+
+    async fn read_logs_of(
+        &self,
+        request: &Request,
+        node: NodeId,
+        read: ReadLogs,
+    ) -> Result<Vec<Result<LogPage, LogGap>>, Failure> {
+        if node == self.cluster.id() {
+            return self.cluster.store.read_logs(read).await.map_err(store_failure);
+        }
+        let call = |client: Arc<PeerClient>, context| async move { client.read_logs(context, read.into()).await };
         self.link_to(node)?.call(request.trace, self.member_timeout(request), call).await?.map_err(peer_failure)
     }
 

@@ -2,9 +2,11 @@
 //!
 //! [`Feed::page`] begins a cursor, continues its scan, or follows the logs. Following repeats rounds until there is an event
 //! or the consumer's wait is over. A round reads the logs (`member_logs.rs`), and then the keys that they name
-//! (`key_states.rs`). `tables.rs` translates the keys and the cursors of a table.
+//! (`key_states.rs`). `tables.rs` translates the keys and the cursors of a table. `many.rs` runs one round for
+//! the cursors of many buckets.
 
 mod key_states;
+mod many;
 mod member_logs;
 mod metrics;
 mod retention;
@@ -242,7 +244,7 @@ impl Feed {
                 }
                 Some(_) => {}
                 None if time_left.is_zero() || !changes.is_empty() => {
-                    cursor.session = self.sessions.keep(delivered, self.consumers());
+                    cursor.session = self.sessions.keep(vec![delivered], self.consumers());
                     return Ok(page_of(
                         changes.into_iter().map(FeedEvent::Change).collect(),
                         &cursor,
@@ -348,7 +350,11 @@ impl Query {
 }
 
 fn page_of(events: Vec<FeedEvent>, cursor: &Cursor, is_caught_up: bool, options: ListingOptions) -> FeedPage {
-    FeedPage { events, cursor: URL_SAFE_NO_PAD.encode(cursor.encode()), is_caught_up, options }
+    FeedPage { events, cursor: encode(cursor), is_caught_up, options }
+}
+
+fn encode(cursor: &Cursor) -> String {
+    URL_SAFE_NO_PAD.encode(cursor.encode())
 }
 
 fn decode(text: &str, ring: &Ring, selection: &Selection) -> Result<Cursor, RequestError> {

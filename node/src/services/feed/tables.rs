@@ -57,11 +57,11 @@ fn start_in(
     decode(cursor, &request.ring, &earlier).map(|_| FeedStart::Start)
 }
 
-fn join_cursor(TableId(id): TableId, cursor: &str) -> String {
+pub(super) fn join_cursor(TableId(id): TableId, cursor: &str) -> String {
     format!("{id:0ID_DIGITS$x}{cursor}")
 }
 
-fn split_cursor(text: &str) -> Option<(TableId, &str)> {
+pub(super) fn split_cursor(text: &str) -> Option<(TableId, &str)> {
     let (id, cursor) = text.split_at_checked(ID_DIGITS)?;
     Some((TableId(u64::from_str_radix(id, 16).ok()?), cursor))
 }

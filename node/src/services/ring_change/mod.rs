@@ -208,10 +208,10 @@ impl RingChanges {
         // A node that already belongs to a cluster is asked too, because its refusal explains the problem.
         let any = || view.by_name(name).map(|peer| peer.announcement.address.as_str());
         let Some(address) = only_address(name, &new.collect())?.or_else(any) else { return Ok(None) };
-        let lacks_fence = |peer: &Peer| self.cluster.would_miss_fence(Features(peer.announcement.features));
-        if view.live().filter(is_new).any(lacks_fence) {
+        let is_too_old = |peer: &Peer| self.cluster.is_too_old_to_join(Features(peer.announcement.features));
+        if view.live().filter(is_new).any(is_too_old) {
             return Err(invalid(format!(
-                "{name} cannot serve this cluster's tables: upgrade it, and leave `allow_downgrade` off"
+                "{name} cannot serve this cluster's tables or transactions: upgrade it, and leave `allow_downgrade` off"
             )));
         }
         let control = self.cluster.control_of_named(name, address).await;

@@ -7,8 +7,10 @@
 //! | `coordinate.rs` | sends the steps of a transaction |
 //! | `snapshot.rs` | reads several keys at one instant |
 //! | `sweeper.rs` | finishes the transactions of dead coordinators |
+//! | `marks.rs` | closes the cuts of backups, and removes their marks |
 
 mod coordinate;
+mod marks;
 mod request;
 mod snapshot;
 mod sweeper;

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::join;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use starling_core::fault::{self, Fault};
 use starling_core::report::Refusal;
@@ -12,7 +13,6 @@ use starling_core::strict::{Ballot, Register};
 use starling_core::table_fence::Fence;
 use starling_core::transaction::Obstacle;
 use starling_proto::data::RequestError;
-use starling_proto::trace::Trace;
 use starling_storage::StoreError;
 
 use super::Transactions;
@@ -59,7 +59,7 @@ impl Transactions {
                 }
             }
         };
-        self.cluster.tasks.stopping.run_until_cancelled(Box::pin(passes)).await;
+        self.cluster.tasks.stopping.run_until_cancelled(Box::pin(join(passes, self.close_cuts()))).await;
     }
 
     /// Returns the time spent reading the index.
@@ -70,6 +70,11 @@ impl Transactions {
             let page = self.cluster.store.unfinished(after).await?;
             reading += began.elapsed();
             after = page.get(PAGE - 1).map(|last| last.key.clone());
+            if let Some(cut) = page.iter().filter_map(|copy| copy.cut).max()
+                && cut > self.cluster.store.cut().id
+            {
+                self.catch_up_with(cut).await;
+            }
             let mut sweeps = stream::iter(page).map(|copy| self.sweep_key(copy).boxed()).buffer_unordered(KEYS_AT_ONCE);
             while let Some(stuck) = sweeps.next().await {
                 backlog.keys += usize::from(stuck.is_some());
@@ -101,6 +106,9 @@ impl Transactions {
 
     /// Returns the age of the key's oldest attempt if the work fails.
     async fn sweep_key(&self, copy: Unfinished) -> Option<Duration> {
+        if let Some(cut) = copy.cut.filter(|_| copy.obstacles.is_empty()) {
+            self.sweep_mark(&copy.key, cut).await;
+        }
         let age = copy.obstacles.iter().map(|obstacle| self.age_of(obstacle)).max().filter(|age| *age >= MIN_AGE)?;
         // Handoff gives any other copy to the primaries.
         self.cluster.store.ring().filter(|ring| ring.primaries(&copy.key).contains(self.cluster.id()))?;
@@ -113,8 +121,7 @@ impl Transactions {
     }
 
     async fn finish(&self, Unfinished { key, ballot, obstacles, .. }: &Unfinished) -> Result<(), RequestError> {
-        let request =
-            self.coordinator.request(Trace::random(), Instant::now() + self.cluster.config.request_timeout)?;
+        let request = self.request()?;
         // This node's copy may hold a commit that is never chosen.
         let read = self.coordinator.read_chosen(&request, key, Absence::Unfenced).await;
         // Full disks refuse the write-back of an intent that only this node has. Even such an intent is safe to abort.

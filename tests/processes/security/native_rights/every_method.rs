@@ -113,6 +113,8 @@ impl Right {
         };
         match request {
             Data::Buckets { .. } | Data::Layout { .. } => Right::Login,
+            // A feed that the user may not read gets no page.
+            Data::Feeds { .. } => Right::Login,
             // The example is `ListTables`.
             Data::Dynamodb { .. } => Right::Login,
             Data::Get { .. } | Data::Locate { .. } => Right::Read,
@@ -166,7 +168,8 @@ impl Right {
     fn of_control(request: &ControlRequest) -> Right {
         match request.name().strip_prefix("ControlService.").unwrap() {
             "whoami" | "oidc_login" | "layout" | "settings" | "time" | "former_cluster_ids" | "lacks_majority"
-            | "sync_bucket" | "index_definitions" | "bucket_sizes" => Right::Login,
+            | "sync_bucket" | "index_definitions" | "bucket_sizes" | "current_cut" => Right::Login,
+            "has_run_transactions" | "open_cut" | "confirm_cut" => Right::List,
             // The reply has the refusals that depend on what changes. `overwriting.rs` tests them.
             "ensure_overwriting" => Right::Login,
             "change_settings" => Right::Settings,

@@ -17,6 +17,7 @@ pub fn step(step: &Step) -> String {
         Step::Hold(owner) => ("hold for", owner.attempt),
         Step::Decide(decide) => match decide.proposal {
             Proposal::Commit { .. } => ("commit", decide.attempt),
+            Proposal::CommitAfter { .. } => ("commit after a cut", decide.attempt),
             Proposal::Fail(_) => ("fail", decide.attempt),
             Proposal::Withdraw => ("withdraw", decide.attempt),
         },

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use starling_checker::{Answer, Call, Expected, Session};
 use starling_client::{Client, ClientOptions, ControlClient};
+use starling_core::cut::Cut;
 use starling_core::index::Catalog;
 use starling_core::name::ObjectKey;
 use starling_core::token::{Partition, Token};
@@ -44,12 +45,15 @@ impl Simulation {
         };
         let of_catalog: Vec<ObjectKey> = self.scenario.indexed_buckets().iter().map(Catalog::key_of).collect();
         let (homes, in_second_bucket) = (lock(&self.witness).named_homes(), self.scenario.key_in_second_bucket());
+        let of_bank =
+            if workload::has_backups() { [workload::bank_keys(), vec![Cut::key()]].concat() } else { Vec::new() };
         let keys = self
             .scenario
             .strict_keys()
             .iter()
             .chain(&of_catalog)
             .chain(&homes)
+            .chain(&of_bank)
             .chain(&in_second_bucket)
             .filter(|key| closed.contains(&workload::partition_of(key)));
         keys.for_each(|key| lock(&self.witness).strict_key_reopened(key));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use rand::RngExt as _;
 use starling_checker::Session;
 use starling_checker::transactions::{Action, Effect, TransactionHistory};
+use starling_core::cut::Cut;
 use starling_core::name::ObjectKey;
 use starling_core::replica::DiskRoom;
 use starling_core::strict::Register;
@@ -34,23 +35,24 @@ const ALL_KEYS_LOST: Excuse = Excuse(
     "order of transactions after a lost state: not checked, all keys are affected",
     Ceiling { percent: 20, times: 1 },
 );
+const LOST_IN_BANK: Excuse = Excuse(
+    "whole points not checked: a key or a home of the bank may have lost a state",
+    Ceiling { percent: 20, times: 1 },
+);
 const STARTING: Excuse =
     Excuse("failed range or scan of an abandoned commit: a primary is starting", Ceiling { percent: 20, times: 10 });
 
 impl Simulation {
-    /// Finds an intent or an open commit on a primary. Other copies have to be handed off anyway.
+    /// Finds an intent, an open commit or a mark on a primary. Other copies have to be handed off anyway.
     pub(super) fn unfinished_transaction(&self) -> Option<String> {
         let witness = lock(&self.witness);
         self.present_nodes().find_map(|index| {
             witness.disk(HostId(index)).records().find_map(|record| {
                 let obstacles = Register::obstacles_of(&record.object).expect("nodes write valid records");
-                let obstacle = obstacles.first().filter(|_| witness.primaries(&record.place.key).contains(&index))?;
-                Some(format!(
-                    "n{} still holds {} with {}",
-                    index + 1,
-                    names::key(&record.place.key),
-                    names::obstacle(obstacle)
-                ))
+                let mark = Register::names_cut(&record.object).then(|| "the mark of a cut".to_owned());
+                let left = obstacles.first().map(names::obstacle).or(mark);
+                let left = left.filter(|_| witness.primaries(&record.place.key).contains(&index))?;
+                Some(format!("n{} still holds {} with {left}", index + 1, names::key(&record.place.key)))
             })
         })
     }
@@ -96,6 +98,20 @@ impl Simulation {
             self.check_order(&history.without_keys(&affected));
         }
         self.check_order(&TransactionHistory { excused_from, ..history });
+    }
+
+    pub(super) fn check_whole_points(&self) {
+        let mut witness = lock(&self.witness);
+        let keys = [workload::bank_keys(), vec![Cut::key()]].concat();
+        for mistake in self.bank_log.judge() {
+            witness.count_check(Invariant::PointsWhole);
+            if let Some(mistake) = mistake {
+                if LOST_IN_BANK.count_if(witness.first_loss(&keys).is_some()) {
+                    return;
+                }
+                witness.report_violation(Invariant::PointsWhole, mistake);
+            }
+        }
     }
 
     fn check_order(&self, history: &TransactionHistory) {

@@ -37,6 +37,7 @@ pub enum Invariant {
     CallsAppliedOnce,
     TablesCurrent,
     DeletionsFinal,
+    PointsWhole,
 }
 
 impl Invariant {
@@ -111,6 +112,7 @@ impl Invariant {
             Invariant::CallsAppliedOnce => 27,
             Invariant::TablesCurrent => 28,
             Invariant::DeletionsFinal => 29,
+            Invariant::PointsWhole => 30,
         }
     }
 
@@ -149,6 +151,7 @@ impl Invariant {
             Invariant::DeletionsFinal => {
                 "no transaction commits on a deleted table, and no old write reaches its successor"
             }
+            Invariant::PointsWhole => "a whole restore point has each transaction completely or not at all",
             Invariant::Liveness => "every operation ends in time, and succeeds or is refused as it should",
         }
     }

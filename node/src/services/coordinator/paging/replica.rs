@@ -9,13 +9,14 @@ use starling_core::ids::NodeId;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
 use starling_core::paging::Purpose;
-use starling_core::range::{Omit, SparsePage};
+use starling_core::range::{Omit, ReplicaPage, SparsePage};
 use starling_core::report::{Failure, Refusal};
 use starling_proto::connection::MAX_LARGE_BYTES;
 use starling_proto::hello::Class;
 use starling_proto::index::{NodeEntries, ReadIndex};
 use starling_proto::peer::{Content, Fetch, List, ListReply, PeerClient, Read};
 use starling_proto::range::ReadRange;
+use starling_proto::scan::ScanVotes;
 use starling_storage::{Store, StoreError};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -55,6 +56,15 @@ impl<'a> ReplicaHandle<'a> {
             return within(limit, store.read_in(list.epoch, move |store| list_partitions(store, &list, &scan))).await;
         };
         let call = |client: Arc<PeerClient>, context| async move { client.list(context, list.into()).await };
+        self.noted(link.call(self.request.trace, limit, call).await?.map_err(peer_failure))
+    }
+
+    pub async fn scan_votes(self, scan: ScanVotes) -> Result<ReplicaPage, Failure> {
+        let limit = self.time_for_listing();
+        let Some(link) = self.link(Class::Bulk)? else {
+            return within(limit, self.cluster().store.scan_votes(scan)).await;
+        };
+        let call = |client: Arc<PeerClient>, context| async move { client.scan_votes(context, scan.into()).await };
         self.noted(link.call(self.request.trace, limit, call).await?.map_err(peer_failure))
     }
 

@@ -10,7 +10,8 @@
 //! 3. **Read-ahead** (`read_ahead.rs`). In a sparse bucket, one listing gets the outlines of many partitions. Their steps only
 //!    fetch values.
 //!
-//! In a strict bucket, these steps only find the keys. Each key is then read like a get.
+//! A strict bucket is read with the primaries' votes instead (`votes.rs`). If it is sparse, or a member runs release 4, the
+//! steps above find its keys, and each key is then read like a get.
 //!
 //! A scan repairs nothing, and so it needs no GC fence.
 
@@ -19,6 +20,7 @@ mod merge;
 mod page;
 mod read_ahead;
 mod replicas;
+mod votes;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -34,7 +36,8 @@ use starling_storage::store::scans::{ScanStep, Scanned};
 use self::equal_trees::EqualTrees;
 use self::page::PageBuilder;
 use self::read_ahead::ReadAhead;
-use crate::services::coordinator::paging::{in_time, page_clock};
+use self::votes::Votes;
+use crate::services::coordinator::paging::{StepError, in_time, page_clock};
 use crate::services::coordinator::{Coordinator, Request};
 use crate::support::admission::AdmittedBulk;
 
@@ -46,6 +49,7 @@ struct ScanRead<'a> {
     state: PageState,
     trees: EqualTrees,
     ahead: ReadAhead,
+    votes: Votes,
 }
 
 impl Coordinator {
@@ -64,6 +68,7 @@ impl Coordinator {
             state: PageState::default(),
             trees: EqualTrees::up_to(page.last()),
             ahead: ReadAhead::up_to(page.last()),
+            votes: Votes::default(),
         };
         let mut has_advanced = false;
         while let Some(step) = page.next_step() {
@@ -101,18 +106,28 @@ impl Coordinator {
 impl ScanRead<'_> {
     /// The records of a step, as a majority of the primaries has them.
     async fn records(&mut self, step: &ScanStep) -> Result<Scanned, RequestError> {
-        let scanned = loop {
-            match Box::pin(self.merged_records(step)).await {
-                Ok(scanned) => break scanned,
+        loop {
+            let scanned = if self.reads_votes(step) {
+                Box::pin(self.voted_records(step)).await
+            } else {
+                Box::pin(self.listed_records(step)).await
+            };
+            match scanned {
+                Ok(scanned) => return Ok(scanned),
                 Err(error) => {
                     self.ahead.stop();
                     self.request =
                         self.node.retry_step(&self.request, Some(&step.bucket), &mut self.state, error).await?;
                 }
             }
-        };
+        }
+    }
+
+    async fn listed_records(&mut self, step: &ScanStep) -> Result<Scanned, StepError> {
+        let scanned = self.merged_records(step).await?;
         if step.bucket.properties().uses_paxos() {
-            return self.node.scan_chosen(&self.request, step, scanned).await;
+            let unproven = scanned.records.iter().map(|(key, _)| (key.clone(), None)).collect();
+            return Ok(self.node.scan_chosen(&self.request, step, unproven, scanned).await?);
         }
         Ok(scanned)
     }

@@ -93,7 +93,7 @@ impl ReadAhead {
     }
 
     /// A scan never goes back, so the first listed partition does not matter.
-    fn is_listed(&self, partition: Partition) -> bool {
+    pub fn is_listed(&self, partition: Partition) -> bool {
         Some(partition) <= self.listed_up_to
     }
 }

@@ -104,7 +104,7 @@ impl ScanRead<'_> {
     }
 
     /// Only the first record can exceed the bytes that the page has reserved.
-    fn admit_first(&mut self, scanned: &Scanned) -> Result<(), StepError> {
+    pub(super) fn admit_first(&mut self, scanned: &Scanned) -> Result<(), StepError> {
         let first = scanned.records.first().map_or(0, |(_, object)| object.weight());
         Ok(self.node.admission.enlarge_bulk(&mut self.admitted, first)?)
     }

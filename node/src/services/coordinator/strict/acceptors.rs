@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
+use starling_core::cut::CutId;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
@@ -44,6 +45,8 @@ pub(super) struct Acceptors<'a> {
     pub declined: Vec<Declined>,
     /// Whether the replies to the last prepare or read prove that its result is chosen.
     pub is_proven: bool,
+    /// The latest open cut among the acceptors that have accepted the proposal.
+    pub cut: Option<CutId>,
 }
 
 impl<'a> Acceptors<'a> {
@@ -78,6 +81,7 @@ impl<'a> Acceptors<'a> {
             replicas: Vec::new(),
             declined: Vec::new(),
             is_proven: false,
+            cut: None,
         }
     }
 
@@ -118,7 +122,8 @@ impl<'a> Acceptors<'a> {
         while !poll.is_won() && !poll.is_lost() && !self.is_outdated() {
             let Ok(next) = timeout(Latency::LEAST, calls.next()).await else { continue };
             let Some((by, reply)) = next else { break };
-            self.report(by, reply.map(|()| Outcome::Stored));
+            self.report(by, reply.map(|_| Outcome::Stored));
+            self.cut = self.cut.max(reply.unwrap_or_default());
             poll.note(by, reply);
         }
         if let Some(share) = self.node.proposer.stragglers.try_take(object.weight()).filter(|_| !calls.is_empty()) {
@@ -237,7 +242,12 @@ impl Coordinator {
         reply
     }
 
-    async fn accept_at(self: Arc<Self>, to: NodeId, request: Request, accept: StrictAccept) -> Result<(), Declined> {
+    async fn accept_at(
+        self: Arc<Self>,
+        to: NodeId,
+        request: Request,
+        accept: StrictAccept,
+    ) -> Result<Option<CutId>, Declined> {
         let (leg, key) = (self.telemetry.leg(request.trace, LegCall::Store, to), accept.key.clone());
         let limit = self.time_for_call(&request, accept.object.weight());
         let reply = if to == self.cluster.id() {

@@ -65,23 +65,32 @@ impl Coordinator {
         bucket: &BucketName,
         page: KeysPage,
     ) -> Result<KeysPage, RequestError> {
-        let read = self.read_first_keys(request, bucket, page.keys.clone(), Object::outline).await?;
+        let read = self.read_first_keys(request, bucket, page.keys.clone(), Object::outline, usize::MAX).await?;
         let next = if read.len() < page.keys.len() { read.last().map(|(key, _)| key.clone()) } else { page.next };
         let live = read.into_iter().filter(|(_, object)| Register::value_of(object).is_some());
         Ok(KeysPage { keys: live.map(|(key, _)| key).collect(), next })
     }
 
-    /// Replaces the records of a scan with their chosen states.
+    /// The records of a scan's step. Reads the chosen state of each key that comes without one. `rest` says what follows
+    /// the last key.
     pub(crate) async fn scan_chosen(
         self: &Arc<Self>,
         request: &Request,
         step: &ScanStep,
-        scanned: Scanned,
+        keys: Vec<(Bytes, Option<Object>)>,
+        rest: Scanned,
     ) -> Result<Scanned, RequestError> {
-        let keys: Vec<Bytes> = scanned.records.into_iter().map(|(key, _)| key).collect();
+        let unproven = keys.iter().filter(|(_, object)| object.is_none()).map(|(key, _)| key.clone()).collect();
         let keep = if step.values { Object::clone } else { Object::outline };
-        let records = self.read_first_keys(request, &step.bucket, keys.clone(), keep).await?;
-        Ok(Scanned { next: keys.get(records.len()).cloned().or(scanned.next), records, is_full: scanned.is_full })
+        let mut read = self.read_first_keys(request, &step.bucket, unproven, keep, step.bytes).await?.into_iter();
+        let mut records = Vec::with_capacity(keys.len());
+        for (key, proven) in keys {
+            match proven.or_else(|| read.next().map(|(_, object)| object)) {
+                Some(object) => records.push((key, object)),
+                None => return Ok(Scanned { records, next: Some(key), is_full: false }),
+            }
+        }
+        Ok(Scanned { records, ..rest })
     }
 
     /// Whether tombstone GC may remove this object (R27). The read also turns an expired value into a tombstone, which a
@@ -150,13 +159,14 @@ impl Coordinator {
         }
     }
 
-    /// Reads at least one key, and further keys for half of the time of a page.
+    /// Reads at least one key, and further keys for half of the time of a page, or until they weigh more than `bytes`.
     async fn read_first_keys(
         self: &Arc<Self>,
         request: &Request,
         bucket: &BucketName,
         keys: Vec<Bytes>,
         keep: fn(&Object) -> Object,
+        bytes: usize,
     ) -> Result<Vec<(Bytes, Object)>, RequestError> {
         let read = |key: Bytes| {
             async move {
@@ -169,13 +179,15 @@ impl Coordinator {
         };
         let (mut reads, mut found, began) =
             (stream::iter(keys).map(read).buffered(READS_AT_ONCE), Vec::new(), Instant::now());
+        let mut weight = 0;
         while let Some(read) = reads.next().await {
+            weight += read.as_ref().map_or(0, |(_, object)| object.weight());
             match read {
                 Ok(read) => found.push(read),
                 Err(error) if found.is_empty() => return Err(error),
                 Err(_) => break,
             }
-            if began.elapsed() > PAGE_TIME / 2 {
+            if began.elapsed() > PAGE_TIME / 2 || weight > bytes {
                 break;
             }
         }

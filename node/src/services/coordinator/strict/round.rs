@@ -3,6 +3,8 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use starling_core::cut::CutId;
+use starling_core::fault::{self, Fault};
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::report::{Failure, Refusal, ReplicaReport};
@@ -48,6 +50,20 @@ pub(super) struct NotChosen {
     pub was_overtaken: bool,
 }
 
+impl CommandResult {
+    fn put_after(&mut self, cut: Option<CutId>) {
+        if let CommandResult::Decided(Decision::Step(reply)) = self {
+            *reply = std::mem::replace(reply, Reply::Done).after(cut);
+        }
+    }
+
+    /// Only the replies to a proposal name the open cut, so a repeated prepare needs a round too (R63).
+    fn needs_cut(&self) -> bool {
+        matches!(self, CommandResult::Decided(Decision::Step(reply)) if reply.as_prepared().is_some())
+            && !fault::is_on(Fault::RepeatPrepareWithoutCut)
+    }
+}
+
 impl From<RequestError> for NotChosen {
     fn from(error: RequestError) -> NotChosen {
         NotChosen { error, was_overtaken: false }
@@ -88,7 +104,7 @@ impl Coordinator {
         }
         let is_overfull = register.is_overfull();
         let lacks_room = !batch.full_disks.is_empty();
-        let Ok(results) = batch.apply_or_defer::<Infallible>(&self.proposer.output_budget, |command| {
+        let Ok(mut results) = batch.apply_or_defer::<Infallible>(&self.proposer.output_budget, |command| {
             let must_wait = is_overfull || (lacks_room && command.needs_room());
             Ok(if must_wait { CommandResult::Deferred } else { apply(&mut register, command, ballot) })
         });
@@ -99,6 +115,9 @@ impl Coordinator {
             return Err(not_chosen(request, key, acceptors));
         }
         self.watch_lease(key, &object);
+        if acceptors.cut.is_some() {
+            results.iter_mut().for_each(|result| result.put_after(acceptors.cut));
+        }
         Ok(Chosen { object, results, replicas: acceptors.replicas })
     }
 
@@ -111,9 +130,8 @@ impl Coordinator {
         }
         let retry_window = retry_window(self.cluster.config.reap_after);
         let moment = Moment { now: time.now, retry_window, lapsed: self.lapsed_lease(key) };
-        Register::open(key.bucket().bucket_type(), object, moment)
-            .map(|register| register.with_interpreter(edit::interpret))
-            .map_err(damaged)
+        let register = Register::open(key.bucket().bucket_type(), object, moment).map_err(damaged)?;
+        Ok(register.with_interpreter(edit::interpret).with_closed_cut(self.cluster.store.cut().last_closed()))
     }
 
     /// A short program can rewrite a large item, so the sizes of the commands do not bound the memory of this round. A round
@@ -140,7 +158,8 @@ impl Coordinator {
                 return Err(());
             }
             let result = apply(&mut register, command, Ballot::of(object));
-            (!register.has_changed() && *command != Command::WriteBack).then_some(result).ok_or(())
+            let needs_round = register.has_changed() || *command == Command::WriteBack || result.needs_cut();
+            if needs_round { Err(()) } else { Ok(result) }
         };
         batch.apply_or_defer(&self.proposer.output_budget, unchanging).ok()
     }

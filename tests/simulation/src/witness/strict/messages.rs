@@ -84,6 +84,7 @@ impl Witness {
     fn excuse_undetected_copy(&mut self, Message { from, to, body, .. }: &Message) {
         let is_vote = matches!(body, Body::PeerResponse(PeerResponse::StrictRead(WithOptions { body: Ok(Ok(_)), .. })))
             || matches!(body, Body::PeerResponse(PeerResponse::ReadRange(WithOptions { body: Ok(_), .. })))
+            || matches!(body, Body::PeerResponse(PeerResponse::ScanVotes(WithOptions { body: Ok(_), .. })))
             || matches!(body, Body::PeerResponse(PeerResponse::ReadIndex(WithOptions { body: Ok(_), .. })));
         for host in [from, to].into_iter().filter(|host| is_vote && self.rolled_back.contains(&host.0)) {
             self.strict.excuse_forgotten_keys(*host);

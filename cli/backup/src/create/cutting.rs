@@ -1,0 +1,254 @@
+//! Makes a point whole with a [cut](starling_core::cut), so that it has each transaction completely or not at all.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use starling_client::proto::control::call;
+use starling_client::proto::cut::Opening;
+use starling_client::{ControlClient, Error, ErrorKind};
+use starling_core::backoff::Backoff;
+use starling_core::cut::{Cut, CutId, LIFETIME};
+use starling_core::name::BucketName;
+use starling_core::wall::WallTime;
+
+use super::Backup;
+use super::following::Follower;
+use super::reading::{Reading, State};
+use crate::bucket_types::strict_listing;
+use crate::data_file::Record;
+use crate::manifest::Whole;
+use crate::{BackupError, CALL_TIMEOUT};
+
+/// How often `--follow` makes a point whole.
+pub const WHOLE_INTERVAL: Duration = Duration::from_secs(60);
+/// The pauses after cuts that have failed.
+const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), WHOLE_INTERVAL);
+/// How often a backup asks whether another backup's cut has ended, and a worker whether another worker has opened a cut.
+const POLL: Duration = Duration::from_millis(500);
+/// Values from before a cut are added to their files in pages of this length.
+const PAGE_RECORDS: usize = 16;
+
+/// Why a point may hold a part of a transaction.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum NotWhole {
+    #[error("the next whole point is not due yet")]
+    NotDue,
+    #[error("whole points need this release on all members, with `allow_downgrade` off")]
+    Unsupported,
+    #[error("several workers make whole points only with --follow")]
+    SingleRun,
+    #[error("a strict bucket or a table is behind, or may be missing")]
+    Behind,
+    #[error("a strict bucket or a table was created or deleted during the point")]
+    OtherBuckets,
+    #[error("another backup is making a whole point")]
+    Busy,
+    #[error("the changes were not read within {} s, or the ring has changed meanwhile", LIFETIME.as_secs())]
+    CutEnded,
+    #[error(transparent)]
+    Cluster(#[from] Error),
+}
+
+/// What a process remembers of cuts from one point to the next.
+#[derive(Clone)]
+pub(super) struct Cutting {
+    interval: Duration,
+    /// None before the first cut. A point then waits for the cut of another backup to end.
+    due: Option<Instant>,
+    retries: Backoff,
+    has_transactions: bool,
+    /// The last cut that this process has asked for, or has been woken by.
+    last_seen: CutId,
+    /// Whether another worker has opened a cut, which the next point has to join.
+    is_invited: bool,
+}
+
+impl NotWhole {
+    /// Whether another point of the same command may be whole.
+    pub fn is_temporary(&self) -> bool {
+        match self {
+            NotWhole::Unsupported | NotWhole::SingleRun => false,
+            NotWhole::Cluster(error) => error.kind() != ErrorKind::Denied,
+            NotWhole::NotDue | NotWhole::Behind | NotWhole::OtherBuckets | NotWhole::Busy | NotWhole::CutEnded => true,
+        }
+    }
+}
+
+impl Backup {
+    /// Waits for the time of the next point. One of several workers returns early if another worker opens a cut.
+    pub async fn pause(&mut self, control: Option<&ControlClient>, pause: Duration) {
+        let until = tokio::time::Instant::now() + pause;
+        let Some(control) = control.filter(|_| self.is_one_of_several_workers()) else {
+            return tokio::time::sleep_until(until).await;
+        };
+        loop {
+            if let Ok(Some(cut)) = control.ask(call::current_cut(), POLL).await
+                && cut > self.cutting.last_seen
+            {
+                self.cutting.last_seen = cut;
+                self.cutting.is_invited = true;
+                return;
+            }
+            if tokio::time::timeout_at(until, tokio::time::sleep(POLL)).await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+impl Cutting {
+    pub fn every(interval: Duration) -> Cutting {
+        let last_seen = CutId::default();
+        Cutting { interval, due: None, retries: RETRIES, has_transactions: false, last_seen, is_invited: false }
+    }
+
+    /// Call this after the feeds have caught up. A point without strict buckets and tables needs no proof.
+    pub async fn make_whole(
+        &mut self,
+        control: &ControlClient,
+        reading: &Reading<'_>,
+        follower: &mut Follower<'_>,
+    ) -> Result<Result<Option<Whole>, NotWhole>, BackupError> {
+        let backup = reading.backup;
+        let is_worker = backup.is_one_of_several_workers();
+        let is_invited = std::mem::take(&mut self.is_invited);
+        let strict =
+            Vec::from_iter(reading.buckets.names.iter().filter(|name| name.properties().uses_paxos()).cloned());
+        // A worker without such buckets still has to prove that no table of its own is missing.
+        if strict.is_empty() && !is_worker {
+            return Ok(Ok(None));
+        }
+        let named = if strict.is_empty() { vec![reading.any_bucket()] } else { strict.clone() };
+        if !self.has_transactions {
+            match control.try_ask(call::has_run_transactions(named.clone()), CALL_TIMEOUT).await {
+                Ok(Some(true)) => self.has_transactions = true,
+                Ok(Some(false)) => return Ok(Ok(Some(Whole::NoTransactions))),
+                Ok(None) => return Ok(Err(NotWhole::Unsupported)),
+                Err(error) if error.kind() == ErrorKind::Unsupported => return Ok(Err(NotWhole::Unsupported)),
+                Err(error) => return Ok(Err(error.into())),
+            }
+        }
+        if is_worker && !backup.follows {
+            return Ok(Err(NotWhole::SingleRun));
+        }
+        if reading.buckets.unlisted.is_some() || strict.iter().any(|name| reading.state().setbacks.contains_key(name)) {
+            return Ok(Err(NotWhole::Behind));
+        }
+        if let Some(whole) = unchanged_proof(backup, &strict, follower).filter(|_| !is_invited) {
+            return Ok(Ok(Some(whole)));
+        }
+        if backup.follows && !is_invited && self.due.is_some_and(|due| Instant::now() < due) {
+            return Ok(Err(NotWhole::NotDue));
+        }
+        let outcome = self.cut(control, reading, follower, &strict, named).await?;
+        let pause = match &outcome {
+            Ok(_) => {
+                self.retries = RETRIES;
+                self.interval
+            }
+            Err(NotWhole::Busy) => Duration::ZERO,
+            Err(_) => self.retries.advance().min(self.interval),
+        };
+        self.due = Some(Instant::now() + pause);
+        Ok(outcome.map(|cut| Some(Whole::Cut(cut))))
+    }
+
+    async fn cut(
+        &mut self,
+        control: &ControlClient,
+        reading: &Reading<'_>,
+        follower: &mut Follower<'_>,
+        strict: &[BucketName],
+        named: Vec<BucketName>,
+    ) -> Result<Result<CutId, NotWhole>, BackupError> {
+        let backup = reading.backup;
+        let is_worker = backup.is_one_of_several_workers();
+        let patience = if backup.follows && self.due.is_some() { Duration::ZERO } else { 2 * LIFETIME };
+        let began = Instant::now();
+        let (cut, opened, ends) = loop {
+            let asked_at = reading.clock.now();
+            // A single worker closes its cut when it is done, so it must not take the cut of other workers.
+            let joins_after = follower.memory.marks.befores.joins_after().filter(|_| is_worker);
+            match control.try_ask(call::open_cut(named.clone(), joins_after), CALL_TIMEOUT).await {
+                Ok(Opening::Open { cut, is_new, ends }) => {
+                    break (cut, if is_new { asked_at } else { cut.opened }, ends);
+                }
+                Ok(Opening::Busy(other)) => {
+                    follower.memory.marks.befores.skip(other);
+                    self.last_seen = self.last_seen.max(other);
+                    if began.elapsed() >= patience {
+                        return Ok(Err(NotWhole::Busy));
+                    }
+                    tokio::time::sleep(POLL).await;
+                    follower.catch_up().await?;
+                }
+                Ok(Opening::Unsupported) => return Ok(Err(NotWhole::Unsupported)),
+                Err(error) => return Ok(Err(error.into())),
+            }
+        };
+        self.last_seen = self.last_seen.max(cut.id);
+        follower.memory.marks.befores.begin(cut.id);
+        let is_drained = follower.drain(strict, &ends, Instant::now() + LIFETIME).await?;
+        let is_confirmed = control.try_ask(call::confirm_cut(named, cut, !is_worker), CALL_TIMEOUT).await;
+        let befores = follower.memory.marks.finish(cut.id);
+        let befores = match is_confirmed {
+            Ok(is_confirmed) => befores.filter(|_| is_drained && is_confirmed).ok_or(NotWhole::CutEnded),
+            Err(error) => Err(error.into()),
+        };
+        let befores = match befores {
+            Ok(befores) => befores,
+            Err(reason) => return Ok(Err(reason)),
+        };
+        if let Err(reason) = reading.check_strict_buckets().await {
+            return Ok(Err(reason));
+        }
+        follower.finish().await?;
+        reading.save_befores(befores, opened).await.map(|()| Ok(cut.id))
+    }
+}
+
+impl Reading<'_> {
+    /// A bucket that the user may list, for the permission to use cuts.
+    fn any_bucket(&self) -> BucketName {
+        let named = self.backup.scope.buckets.iter().flatten().next().cloned();
+        named.unwrap_or_else(|| Cut::key().bucket().clone())
+    }
+
+    /// A transaction before the cut may have created a bucket after the point has listed its buckets.
+    async fn check_strict_buckets(&self) -> Result<(), NotWhole> {
+        let listed = strict_listing(&self.backup.client).await?.ok_or(NotWhole::Behind)?;
+        let is_new = |name: &BucketName| self.backup.scope.includes(name) && !self.buckets.names.contains(name);
+        if listed.iter().any(is_new) { Err(NotWhole::OtherBuckets) } else { Ok(()) }
+    }
+
+    /// A restore undoes the writes after the cut, so their buckets are complete only through its opening.
+    async fn save_befores(
+        &self,
+        befores: BTreeMap<BucketName, Vec<Record>>,
+        opened: WallTime,
+    ) -> Result<(), BackupError> {
+        for (name, records) in befores {
+            let mut uploads = self.uploads(&name);
+            let mut files = Vec::new();
+            for page in records.chunks(PAGE_RECORDS) {
+                files.extend(uploads.add(page.to_vec(), ()).await?.map(|(file, ())| file));
+            }
+            files.extend(uploads.finish(()).await?);
+            let State { draft, .. } = &mut *self.state();
+            if let Some(part) = draft.manifest.buckets.get_mut(&name) {
+                part.before = files;
+                part.complete_through = part.complete_through.min(opened);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The proof of the last point still holds if a restore of the new point would write the same strict keys.
+fn unchanged_proof(backup: &Backup, strict: &[BucketName], follower: &Follower<'_>) -> Option<Whole> {
+    let (_, last) = backup.last.as_ref()?;
+    let is_unchanged = last.names().filter(|name| name.properties().uses_paxos()).eq(strict)
+        && last.buckets.values().all(|part| part.before.is_empty())
+        && !strict.iter().any(|name| follower.has_data(name));
+    last.whole.filter(|whole| is_unchanged && *whole != Whole::NoTransactions)
+}

@@ -1,0 +1,97 @@
+//! Finds the restore points that have each transaction completely or not at all.
+//!
+//! The points of several workers are whole together only if they name the same [cut](starling_core::cut). The name of a
+//! manifest has its cut, so a listing is enough to find the candidates.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use starling_core::name::BucketName;
+use starling_core::wall::WallTime;
+
+use crate::BackupError;
+use crate::catalog::{Catalog, Files};
+use crate::coverage::Coverage;
+use crate::manifest::{Manifest, PointName, Whole};
+
+/// A point, and the files of its generation.
+pub(crate) type Candidate<'a> = (&'a PointName, &'a Files);
+
+/// Whether a restore of these buckets from these points splits no transaction. All partitions count, so that all workers
+/// of a restore decide alike.
+pub(crate) fn is_whole(points: &[Manifest], names: Option<&BTreeSet<BucketName>>) -> bool {
+    let Some(first) = points.first() else { return false };
+    let coverage = Coverage::of(points, names, first.scope.all_partitions());
+    let strict = Vec::from_iter(coverage.buckets.iter().filter(|(name, _)| name.properties().uses_paxos()));
+    let saving = strict.iter().flat_map(|(_, of)| &of.shares).map(|share| &points[share.point]);
+    // Only a worker's own proof shows that none of its tables is missing.
+    let others = coverage.others.iter().flat_map(|of| &of.shares).map(|share| &points[share.point]);
+    let workers = others.filter(|point| point.scope.is_of_worker());
+    let proofs: BTreeSet<Option<Whole>> = saving.chain(workers).map(|point| point.whole).collect();
+    strict.is_empty() || (proofs.len() == 1 && !proofs.contains(&None) && strict.iter().all(|(_, of)| of.is_whole))
+}
+
+/// The last points by the time `at` that are whole together, the newest first. `heads` are those of one cluster.
+///
+/// # Errors
+/// The target cannot be read.
+pub(crate) async fn last_whole<'a>(
+    catalog: &'a Catalog,
+    heads: &[&Manifest],
+    names: Option<&BTreeSet<BucketName>>,
+    at: Option<WallTime>,
+) -> Result<Option<Vec<Candidate<'a>>>, BackupError> {
+    let generations = heads.iter().filter_map(|head| Some((*head, catalog.generations.get(&head.generation.name)?)));
+    let generations = Vec::from_iter(generations);
+    'proofs: for proven in proven_points(&generations, at) {
+        // The other generations must not have a later state than any of the proven points.
+        let first = proven.values().map(|point| point.closed).min();
+        let point_of = |(index, (_, files)): (usize, &(&Manifest, &'a Files))| {
+            let earlier = || files.points.iter().rfind(|point| Some(point.closed) <= first);
+            Some((proven.get(&index).copied().or_else(earlier)?, *files))
+        };
+        let mut candidates = Vec::from_iter(generations.iter().enumerate().filter_map(point_of));
+        candidates.sort_by_key(|(point, _)| Reverse(*point));
+        let mut points = Vec::new();
+        for (name, _) in &candidates {
+            match Manifest::load(&catalog.target, name).await {
+                Ok(point) => points.push(point),
+                Err(error) if error.is_in_backup() => continue 'proofs,
+                Err(error) => return Err(error),
+            }
+        }
+        if is_whole(&points, names) {
+            return Ok(Some(candidates));
+        }
+    }
+    Ok(None)
+}
+
+/// The sets of points with the same proof, by the indexes of their generations. The latest set is first. A cut is left out
+/// if some partition has no point with that cut.
+fn proven_points<'a>(
+    generations: &[(&Manifest, &'a Files)],
+    at: Option<WallTime>,
+) -> Vec<BTreeMap<usize, &'a PointName>> {
+    let mut by_cut: BTreeMap<_, BTreeMap<usize, &PointName>> = BTreeMap::new();
+    let mut all = Vec::new();
+    for (index, (_, files)) in generations.iter().enumerate() {
+        let points = || files.points.iter().filter(|point| at.is_none_or(|at| point.closed <= at));
+        for point in points() {
+            if let Some(Whole::Cut(cut)) = point.whole {
+                by_cut.entry(cut).or_default().insert(index, point);
+            }
+        }
+        // All earlier points are free of transactions too.
+        let before_transactions = points().rfind(|point| point.whole == Some(Whole::NoTransactions));
+        all.extend(before_transactions.map(|point| BTreeMap::from([(index, point)])));
+    }
+    let has_all_partitions = |points: &BTreeMap<usize, &PointName>| {
+        let scopes = || points.keys().map(|index| &generations[*index].0.scope);
+        let is_saved = |partition: u16| scopes().any(|scope| scope.partitions().contains(&partition));
+        scopes().take(1).all(|scope| scope.all_partitions().all(is_saved))
+    };
+    all.extend(by_cut.into_values().filter(has_all_partitions));
+    all.sort_by_key(|points| Reverse(points.values().map(|point| point.closed).max()));
+    all
+}
