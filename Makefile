@@ -139,7 +139,8 @@ simulation: test-binaries ## What CI simulates: the same seeds twice, broken bui
 	target/debug/starling-simulate campaign --regions --seeds 3
 	target/debug/starling-simulate campaign --ordered --indexes --seeds 4
 	target/debug/starling-simulate campaign --ordered --indexes --strict --seeds 2
-	target/debug/starling-simulate campaign --transactions --seeds 3
+	target/debug/starling-simulate campaign --transactions --seeds 2
+	target/debug/starling-simulate campaign --backups --seeds 2
 	target/debug/starling-simulate campaign --tables --seeds 2
 
 simulate:        ## Whole clusters in simulated time: SEEDS=1000 [FIRST=1 LOG=FILE], or SEED=1 [TRACE=1|all KEY=carts/k0 SMALLER=FLAGS]; [FAULT=NAME]
@@ -175,6 +176,8 @@ soak-simulation: setup-test test-binaries
 	target/debug/starling-simulate campaign --ordered --indexes --regions --seeds 10 --first $(FIRST)
 	target/debug/starling-simulate twice --transactions --seeds 3 --first $(FIRST)
 	target/debug/starling-simulate campaign --transactions --seeds 50 --first $(FIRST)
+	target/debug/starling-simulate twice --backups --seeds 3 --first $(FIRST)
+	target/debug/starling-simulate campaign --backups --seeds 50 --first $(FIRST)
 	target/debug/starling-simulate twice --tables --seeds 3 --first $(FIRST)
 	target/debug/starling-simulate campaign --tables --seeds 50 --first $(FIRST)
 	target/debug/starling-simulate scale --nodes 10,30,100
