@@ -127,6 +127,7 @@ fn the_model_of_transactions_notices_its_faults() {
         (Fault::CommitForgetsCut, scenarios::cut_with_mishaps(), "splits a transaction"),
         (Fault::TrustClosedCut, scenarios::cut_at_the_wrong_time(), "splits a transaction"),
         (Fault::JoinEarlierCut, scenarios::cut_at_the_wrong_time(), "splits a transaction"),
+        (Fault::CutAcrossEpochs, scenarios::cut_at_the_wrong_time(), "splits a transaction"),
         (Fault::CollectMark, scenarios::cut_with_deletion(), "splits a transaction"),
     ];
     for (fault, scenario, expected) in faults {

@@ -13,7 +13,7 @@ use crate::dating::{CLOCK_TOLERANCE, Corrections, corrected, correction_by_store
 use crate::lineage::Lineage;
 use crate::manifest::{Manifest, PointName, Scope};
 use crate::target::ArchiveProbe;
-use crate::whole::{is_whole, last_whole};
+use crate::whole::{WholeTimes, is_whole, last_whole};
 use crate::{BackupError, Identities, Progress, Target};
 
 const MANIFESTS_AT_ONCE: usize = 32;
@@ -46,8 +46,8 @@ pub struct ClusterReport {
     pub former_ids: BTreeSet<String>,
     /// Of all buckets and partitions.
     pub complete_through: WallTime,
-    /// When the last point that is whole in all partitions was closed.
-    pub last_whole: Option<WallTime>,
+    /// The last point that is whole in all partitions.
+    pub last_whole: Option<WholeTimes>,
     /// For people: why the points are no complete backup.
     pub gaps: Vec<String>,
 }
@@ -129,10 +129,10 @@ pub async fn list(
         let coverage = Coverage::of(&own, None, first.scope.all_partitions());
         let newest = own.iter().map(|point| point.closed).max();
         let last_whole = if is_whole(&own, None) {
-            newest
+            WholeTimes::of(&own, None)
         } else {
             let earlier = last_whole(&catalog, &Vec::from_iter(&own), None, newest).await?;
-            earlier.and_then(|points| Some(points.first()?.0.closed))
+            earlier.map(|points| points.times)
         };
         let (complete_through, gaps) = (coverage.complete_through(), coverage.gaps());
         clusters.push(ClusterReport { id: cluster.id, former_ids: cluster.former, complete_through, last_whole, gaps });

@@ -57,6 +57,7 @@ pub use self::restore::{
 };
 pub use self::saved_value::SavedValue;
 pub use self::target::Target;
+pub use self::whole::WholeTimes;
 
 /// The time limit of a call of the control service.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);

@@ -13,7 +13,9 @@ use starling_core::wall::WallTime;
 use crate::catalog::{Catalog, Check, Files, last_readable};
 use crate::checkpoint::MAX_CHECKPOINT_AGE;
 use crate::dating::CLOCK_TOLERANCE;
+use crate::lineage::Lineage;
 use crate::manifest::{Manifest, NO_CLAIM};
+use crate::whole::{is_whole, last_whole};
 use crate::{BackupError, Identities, Progress, Target};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,9 +51,12 @@ pub async fn prune(target: &Target, keep: Duration, is_dry_run: bool) -> Result<
         successors
             .extend(last_readable(target, files.points.iter().filter(|point| point.closed <= oldest_kept)).await?);
     }
-    let (mut verified, mut generations) = (BTreeMap::new(), Vec::new());
+    let with_last_whole_point = with_last_whole_point(&catalog, &heads).await?;
+    let mut verified = BTreeMap::new();
+    let mut generations = Vec::new();
     for (name, files) in &catalog.generations {
         let is_obsolete = match (files.points.last(), heads.iter().find(|head| head.generation.name == *name)) {
+            _ if with_last_whole_point.iter().any(|kept| std::ptr::eq(*kept, files)) => false,
             // An interrupted first backup can still be resumed for some time.
             (None, _) => files.modified < oldest_kept.min(now.before(MAX_CHECKPOINT_AGE)),
             (Some(last), Some(head)) if last.closed.max(files.modified) < oldest_kept => {
@@ -78,6 +83,20 @@ pub async fn prune(target: &Target, keep: Duration, is_dry_run: bool) -> Result<
         target.remove_leftovers(&pruned.generation)?;
     }
     Ok(PruneOutcome { generations, is_versioned, counted_from: (now < local && !heads.is_empty()).then_some(now) })
+}
+
+/// The generations that `restore --whole` needs, if it has to go back. The later points of several workers may each name a
+/// cut, but never the same cut.
+async fn with_last_whole_point<'a>(catalog: &'a Catalog, heads: &[Manifest]) -> Result<Vec<&'a Files>, BackupError> {
+    let mut needed = Vec::new();
+    for cluster in Lineage::of_points(heads.iter(), None) {
+        let own = Vec::from_iter(heads.iter().filter(|head| cluster.has(&head.scope.cluster)).cloned());
+        if !is_whole(&own, None) {
+            let whole = last_whole(catalog, &Vec::from_iter(&own), None, None).await?;
+            needed.extend(whole.into_iter().flat_map(|points| points.proven));
+        }
+    }
+    Ok(needed)
 }
 
 impl Files {

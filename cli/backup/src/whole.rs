@@ -17,6 +17,29 @@ use crate::manifest::{Manifest, PointName, Whole};
 /// A point, and the files of its generation.
 pub(crate) type Candidate<'a> = (&'a PointName, &'a Files);
 
+/// Points that are whole together.
+pub(crate) struct WholePoints<'a> {
+    /// The newest is first.
+    pub candidates: Vec<Candidate<'a>>,
+    /// The generations whose points have the proof.
+    pub proven: Vec<&'a Files>,
+    pub times: WholeTimes,
+}
+
+/// The two times of the last whole point. With several workers, they can lie far apart.
+#[derive(Debug, Clone, Copy)]
+pub struct WholeTimes {
+    pub complete_through: WallTime,
+    pub closed: WallTime,
+}
+
+impl WholeTimes {
+    pub(crate) fn of(points: &[Manifest], names: Option<&BTreeSet<BucketName>>) -> Option<WholeTimes> {
+        let complete_through = Coverage::of(points, names, points.first()?.scope.all_partitions()).complete_through();
+        Some(WholeTimes { complete_through, closed: points.iter().map(|point| point.closed).max()? })
+    }
+}
+
 /// Whether a restore of these buckets from these points splits no transaction. All partitions count, so that all workers
 /// of a restore decide alike.
 pub(crate) fn is_whole(points: &[Manifest], names: Option<&BTreeSet<BucketName>>) -> bool {
@@ -31,7 +54,7 @@ pub(crate) fn is_whole(points: &[Manifest], names: Option<&BTreeSet<BucketName>>
     strict.is_empty() || (proofs.len() == 1 && !proofs.contains(&None) && strict.iter().all(|(_, of)| of.is_whole))
 }
 
-/// The last points by the time `at` that are whole together, the newest first. `heads` are those of one cluster.
+/// The last points by the time `at` that are whole together. `heads` are those of one cluster.
 ///
 /// # Errors
 /// The target cannot be read.
@@ -40,7 +63,7 @@ pub(crate) async fn last_whole<'a>(
     heads: &[&Manifest],
     names: Option<&BTreeSet<BucketName>>,
     at: Option<WallTime>,
-) -> Result<Option<Vec<Candidate<'a>>>, BackupError> {
+) -> Result<Option<WholePoints<'a>>, BackupError> {
     let generations = heads.iter().filter_map(|head| Some((*head, catalog.generations.get(&head.generation.name)?)));
     let generations = Vec::from_iter(generations);
     'proofs: for proven in proven_points(&generations, at) {
@@ -60,8 +83,9 @@ pub(crate) async fn last_whole<'a>(
                 Err(error) => return Err(error),
             }
         }
-        if is_whole(&points, names) {
-            return Ok(Some(candidates));
+        if let Some(times) = WholeTimes::of(&points, names).filter(|_| is_whole(&points, names)) {
+            let proven = proven.keys().map(|index| generations[*index].1).collect();
+            return Ok(Some(WholePoints { candidates, proven, times }));
         }
     }
     Ok(None)

@@ -33,7 +33,8 @@ pub struct PointReport {
     pub behind: Vec<BucketBehind>,
     /// Why there may be buckets that the point does not name, or `null`.
     pub unlisted: Option<String>,
-    /// Whether the point has each transaction completely or not at all.
+    /// Whether the point has each transaction completely or not at all. With `--partitions`, that holds only together with
+    /// the other workers' points, which `backup list` checks.
     pub whole: bool,
     /// Every write that was acknowledged at the default quorums before this time is in the point. In all reports of backups,
     /// the start of 1970 means that no such time is known.
@@ -79,6 +80,8 @@ pub struct BackedUpCluster {
     pub complete_through: String,
     /// When the point that `restore --whole` takes was closed, or `null`.
     pub last_whole: Option<String>,
+    /// The time through which that point is complete, or `null`.
+    pub whole_through: Option<String>,
     /// For people: the partitions and buckets that are missing or behind.
     pub gaps: Vec<String>,
 }
@@ -97,7 +100,7 @@ pub struct ListedGeneration {
     pub complete_through: Option<String>,
     /// The number of points that can be restored.
     pub points: usize,
-    /// How many of these points have each transaction completely or not at all.
+    /// How many of these points are whole, or are one worker's part of a whole point.
     pub whole_points: usize,
     /// When the last whole point was closed.
     pub last_whole: Option<String>,
@@ -169,7 +172,8 @@ impl From<TargetReport> for BackupListReport {
             id,
             former_ids: Vec::from_iter(former_ids),
             complete_through: moment(complete_through),
-            last_whole: last_whole.map(moment),
+            last_whole: last_whole.map(|times| moment(times.closed)),
+            whole_through: last_whole.map(|times| moment(times.complete_through)),
             gaps,
         };
         BackupListReport {
@@ -252,12 +256,14 @@ impl Report for BackupListReport {
                 (None, ..) => Tone::Plain.cell(""),
             })
             .show(page);
-        for BackedUpCluster { id, former_ids, complete_through, last_whole, gaps } in &self.clusters {
+        for BackedUpCluster { id, former_ids, complete_through, last_whole, whole_through, gaps } in &self.clusters {
             let former =
                 if former_ids.is_empty() { String::new() } else { format!(" (formerly {})", former_ids.join(", ")) };
             page.line(format!("the backup of cluster {id}{former} is {}", claim(complete_through)));
-            match last_whole {
-                Some(closed) => page.line(format!("its last whole point was closed at {}", exact_time(closed))),
+            match last_whole.as_ref().zip(whole_through.as_ref()) {
+                Some((closed, through)) => {
+                    page.line(format!("its last whole point is {}, closed {}", claim(through), exact_time(closed)))
+                }
                 None => {
                     page.labelled("note:", Tone::Warn, "it has no whole point, so a restore may split transactions")
                 }
@@ -372,6 +378,7 @@ pub mod tests {
             former_ids: Vec::new(),
             complete_through: COMPLETE.to_owned(),
             last_whole: Some(CLOSED.to_owned()),
+            whole_through: Some(COMPLETE.to_owned()),
             gaps: Vec::new(),
         };
         BackupListReport { generations: vec![generation], clusters: vec![cluster] }

@@ -96,9 +96,11 @@ impl Cut {
         LIFETIME.saturating_sub(Duration::from_millis(now.0.abs_diff(self.opened.0)))
     }
 
-    /// Whether this chosen state of the cut's key proves that no mark of `cut` has been removed (R64).
-    pub fn confirms(self, cut: Cut) -> bool {
-        (self == cut && self.is_open) || fault::is_on(Fault::TrustClosedCut)
+    /// Whether this chosen state of the cut's key proves that no mark of `cut` is missing (R64). A majority of each
+    /// partition must still be in `epoch`.
+    pub fn confirms(self, cut: Cut, epoch: Epoch) -> bool {
+        let is_open = (self == cut && self.is_open) || fault::is_on(Fault::TrustClosedCut);
+        is_open && (epoch == cut.epoch || fault::is_on(Fault::CutAcrossEpochs))
     }
 
     pub fn closed(self) -> Cut {

@@ -60,6 +60,8 @@ struct Budget {
     closings: u8,
     /// Scans of the backup while the cut of another worker is open.
     scans: u8,
+    /// Ring changes that give all keys new acceptors.
+    moves: u8,
 }
 
 #[derive(Clone)]

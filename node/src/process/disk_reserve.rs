@@ -21,12 +21,9 @@ const LOG_DIVISOR: u64 = 100;
 
 /// Chooses the reserve, the memtable size and the log size by the size of the disk, as far as the settings leave them to the node.
 pub fn provide(config: &mut Config, settings: &Settings) {
-    let is_automatic = |key| settings.get(key).is_some_and(|(value, _)| value == "auto");
     let disk = DiskSpace::size_of_disk(&config.data_dir).unwrap_or(0);
-    choose(config, disk, is_automatic("write_buffer"));
-    if is_automatic("feed_log_size") {
-        config.feed_retention.bytes = config.feed_retention.bytes.max(disk / LOG_DIVISOR);
-    }
+    choose(config, disk, is_automatic(settings, "write_buffer"));
+    choose_log_size(config, disk, settings);
     let (disk_reserve, write_buffer) = (config.store.disk_reserve, config.rocks.write_buffer);
     tracing::info!(disk, disk_reserve, write_buffer, "chose the reserve by the size of the disk");
 }
@@ -42,6 +39,16 @@ fn choose(config: &mut Config, disk: u64, has_automatic_buffer: bool) {
     config.rocks.min_free = room_for_tables(config.store.disk_reserve, config.rocks.write_buffer as u64);
 }
 
+fn choose_log_size(config: &mut Config, disk: u64, settings: &Settings) {
+    if is_automatic(settings, "feed_log_size") {
+        config.feed_retention.bytes = config.feed_retention.bytes.max(disk / LOG_DIVISOR);
+    }
+}
+
+fn is_automatic(settings: &Settings, key: &str) -> bool {
+    settings.get(key).is_some_and(|(value, _)| value == "auto")
+}
+
 fn reserve_for(disk: u64) -> u64 {
     (disk / DIVISOR).clamp(MIN_RESERVE, MAX_RESERVE)
 }
@@ -50,9 +57,23 @@ fn reserve_for(disk: u64) -> u64 {
 mod tests {
     use super::*;
 
-    fn config(key: &str, value: &str) -> Config {
+    fn settings(key: &str, value: &str) -> Settings {
         let flags = [("name", "n1"), (key, value)].map(|(key, value)| (key.to_owned(), value.to_owned()));
-        Config::from_settings(&Settings::collect(None, std::iter::empty(), flags.into_iter())).unwrap()
+        Settings::collect(None, std::iter::empty(), flags.into_iter())
+    }
+
+    fn config(key: &str, value: &str) -> Config {
+        Config::from_settings(&settings(key, value)).unwrap()
+    }
+
+    #[test]
+    fn an_automatic_change_log_is_a_hundredth_of_a_large_disk() {
+        let gibibytes = |(size, disk): (&str, u64)| {
+            let mut config = config("feed_log_size", size);
+            choose_log_size(&mut config, disk << 30, &settings("feed_log_size", size));
+            config.feed_retention.bytes >> 30
+        };
+        assert_eq!([("auto", 10), ("auto", 1000), ("2GiB", 1000)].map(gibibytes), [1, 10, 2]);
     }
 
     #[test]

@@ -287,8 +287,8 @@ impl ControlService for Control {
         confirmed.map_err(unavailable)
     }
 
-    async fn current_cut(self) -> Option<CutId> {
-        self.node.cluster.store.cut().open_id()
+    async fn last_cut(self) -> Cut {
+        self.node.cluster.store.cut()
     }
 
     async fn sample_sizes(self, scope: SampleScope) -> Option<BucketSizes> {

@@ -150,7 +150,7 @@ calls! {
 
     /// Whether the cluster has ever run a transaction. None if some member is too old to tell.
     94 => fn has_run_transactions(buckets: Vec<BucketName>) -> Result<Option<bool>, ControlError> {
-        needs: need_to_cut(&buckets)
+        needs: buckets.first().cloned().map_or(Admin, Need::List)
     }
     /// Opens a cut, or joins the open cut if it is later than `joins_after`. Then runs the barrier.
     95 => fn open_cut(buckets: Vec<BucketName>, joins_after: Option<CutId>) -> Result<Opening, ControlError> {
@@ -160,8 +160,8 @@ calls! {
     96 => fn confirm_cut(buckets: Vec<BucketName>, cut: Cut, closes: bool) -> Result<bool, ControlError> {
         needs: need_to_cut(&buckets)
     }
-    /// The open cut, as far as this node knows.
-    97 => fn current_cut() -> Option<CutId> { needs: Login }
+    /// The last cut, as far as this node knows.
+    97 => fn last_cut() -> Cut { needs: Login }
 
     // Maintenance.
 
@@ -328,9 +328,9 @@ calls! {
     44 => fn exchange_security(offer: SecurityOffer) -> Result<SecurityOffer, AccessError> { needs: CertifiedNode }
 }
 
-/// A cut reveals nothing of any bucket, so the permission for one bucket is enough.
+/// A cut reveals nothing of any bucket, so one bucket is enough. But a cut makes other backups wait, so a reader may not open one.
 fn need_to_cut(buckets: &[BucketName]) -> Need {
-    buckets.first().cloned().map_or(Admin, Need::List)
+    buckets.first().cloned().map_or(Admin, Need::Settings)
 }
 
 fn describe(registration: &Registration) -> String {

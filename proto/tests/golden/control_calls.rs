@@ -100,7 +100,7 @@ fn size_calls(calls: &mut Examples) {
     let opened = starling_proto::cut::Opening::Open { cut, is_new: true, ends: crate::backup::ends() };
     calls.add(&call::open_cut(vec![bucket()], Some(cut.id)), &Ok(opened));
     calls.add(&call::confirm_cut(vec![bucket()], cut, true), &Ok(false));
-    calls.add(&call::current_cut(), &Some(cut.id));
+    calls.add(&call::last_cut(), &cut);
 }
 
 fn index_calls(calls: &mut Examples) {

@@ -26,6 +26,7 @@ on_every_machine![
     a_merge_that_changes_nothing_and_a_bulk_copy_log_no_key,
     small_pages_have_each_change_of_a_large_batch_once,
     a_page_without_a_selected_item_moves_the_position,
+    a_reader_that_lags_does_not_hold_up_the_reader_of_another_bucket,
     positions_survive_a_restart_with_another_number_of_writers,
     trimming_by_size_expires_only_the_positions_before_the_deleted_entries,
     trimming_by_age_expires_only_the_positions_before_the_old_entries,
@@ -86,6 +87,22 @@ fn entries(engine: &dyn Engine) -> Vec<Entry> {
 fn keys_of_two_writers() -> [ObjectKey; 2] {
     let (layout, keys) = (layout(), || (0..99).map(|number| key("b", format!("k{number}"))));
     [0, 1].map(|writer| keys().find(|key| layout.partition_of(key).0 % 2 == writer).unwrap())
+}
+
+fn a_reader_that_lags_does_not_hold_up_the_reader_of_another_bucket(machine: &dyn Machine) {
+    let store = open(machine.engine());
+    let other = Selection { bucket: "other".parse().unwrap(), ..selection() };
+    store.set(&other.bucket, &Changes::from([("feed".to_owned(), Some("on".to_owned()))]), WallTime(5)).unwrap();
+    let start = begin_feed(&store);
+    let keys = ["1", "2", "3"].map(|name| key("b", name));
+    let positions = Vec::from_iter(keys.iter().map(|key| write(&store, key)));
+    let late = key("other", "k");
+    let end = write(&store, &late);
+
+    let pages = store.read_log_for_all(&[(selection(), start), (other, positions[2])], 2).unwrap();
+    let [lagging, recent] = <[_; 2]>::try_from(pages).unwrap().map(Result::unwrap);
+    assert_eq!((lagging.next, lagging.is_last, recent.next, recent.is_last), (positions[1], false, end, true));
+    assert_eq!((keys_of(lagging), keys_of(recent)), (keys[..2].to_vec(), vec![late]));
 }
 
 fn only_buckets_with_a_feed_are_logged(machine: &dyn Machine) {

@@ -129,6 +129,23 @@ async fn a_name_that_matches_no_bucket_fails_the_backup() {
     assert_eq!(target.create(&["--bucket", "crats"])["buckets"], json!(["crats"]));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_name_fails_the_first_backup_that_can_list_all_buckets() {
+    let mut cluster = Cluster::start(3).await;
+    let starling = Starling::of_node(&cluster, 1);
+    let target = Target::new(&starling, "backups");
+    run(&starling, "put carts alice figs");
+    // With this quorum, one unreachable node may hide a write.
+    run(&starling, "bucket set carts --w 1");
+    let create = target.backup_args("create", &["--bucket", "carts", "--bucket", "crats"]);
+    cluster.kill(3);
+    cluster.wait_noticed_dead(3).await;
+    assert_eq!(starling.run(&create).code, Some(4));
+    cluster.restart(3).await;
+    let refused = starling.run(&create);
+    assert!(refused.code == Some(1) && refused.stderr.contains("no bucket or table crats"), "{}", refused.stderr);
+}
+
 /// Writes a third of a log. Each round deletes some of the keys that the last round has written.
 async fn change_keys(bucket: &Bucket, round: usize) {
     let change = async |number: usize| {

@@ -10,10 +10,14 @@ mod transactions;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use futures::channel::mpsc::{UnboundedSender, unbounded};
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _};
 use http_body_util::{BodyExt as _, Full};
 use hyper::Request;
 use hyper::client::conn::{http1, http2};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper::rt::Executor;
+use hyper_util::rt::TokioIo;
 use starling_client::{ClientTls, Login};
 use starling_tests::{Cluster, Reply, eventually};
 
@@ -30,6 +34,25 @@ pub struct Session {
 enum Sender {
     Http1(http1::SendRequest<Full<Bytes>>),
     Http2(http2::SendRequest<Full<Bytes>>),
+}
+
+/// Runs all futures of an HTTP/2 connection in one task. If they run in parallel, a GOAWAY can arrive while hyper still hands
+/// over the request that has caused it, and hyper then drops the response.
+#[derive(Clone)]
+struct OneTask(UnboundedSender<BoxFuture<'static, ()>>);
+
+impl OneTask {
+    fn start() -> OneTask {
+        let (sender, futures) = unbounded();
+        tokio::spawn(futures.for_each_concurrent(None, |future| future));
+        OneTask(sender)
+    }
+}
+
+impl<F: Future<Output = ()> + Send + 'static> Executor<F> for OneTask {
+    fn execute(&self, future: F) {
+        self.0.unbounded_send(future.boxed()).unwrap();
+    }
 }
 
 impl Session {
@@ -53,8 +76,9 @@ impl Session {
         let address = cluster.http(node).0.to_string();
         let stream = TokioIo::new(tls.https(&address, protocol.as_bytes()).await.unwrap());
         let sender = if protocol == "h2" {
-            let (sender, connection) = http2::handshake(TokioExecutor::new(), stream).await.unwrap();
-            tokio::spawn(connection);
+            let tasks = OneTask::start();
+            let (sender, connection) = http2::handshake(tasks.clone(), stream).await.unwrap();
+            tasks.execute(connection.map(drop));
             Sender::Http2(sender)
         } else {
             let (sender, connection) = http1::handshake(stream).await.unwrap();

@@ -3,6 +3,7 @@
 //!
 //! In a run with regions, each region is a [`Simulation`] and takes the same steps (`regions.rs`).
 
+mod backups;
 mod cluster_setup;
 mod consumers;
 mod convergence;
@@ -269,6 +270,7 @@ impl Simulation {
             .or_else(|| self.region_by_region(Simulation::run_final_checks))
             .or_else(|| self.wait_for_handoff())
             .or_else(|| self.check_consumers())
+            .or_else(|| self.disturb_open_cut())
             .or_else(|| self.abandon_commit())
             .or_else(|| self.restore_from_copies())
             .or_else(|| self.roll_back_to_staggered_snapshots());

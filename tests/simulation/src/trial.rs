@@ -10,7 +10,7 @@ use crate::arguments::{SingleRun, Trial};
 use crate::campaign::{jobs, run_on_threads, run_seeds};
 
 /// Deliberate faults that need coincidences too rare for the simulator, each with the test that finds it instead.
-const FOUND_BY_OTHER_TESTS: [(Fault, &str); 23] = [
+const FOUND_BY_OTHER_TESTS: [(Fault, &str); 27] = [
     (Fault::IgnoreTableLease, "dynamodb/tests/deliberate_faults.rs"),
     (Fault::ForgetSilentForward, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetRoundsOver, "core/tests/deliberate_faults.rs"),
@@ -34,6 +34,10 @@ const FOUND_BY_OTHER_TESTS: [(Fault, &str); 23] = [
     (Fault::TrustMissingDecision, "core/tests/deliberate_faults.rs"),
     (Fault::SnapshotByValues, "core/tests/deliberate_faults.rs"),
     (Fault::SnapshotAcrossGc, "core/tests/deliberate_faults.rs"),
+    (Fault::CutIgnoresIntents, "core/tests/deliberate_faults.rs"),
+    (Fault::IgnoreMarkOfKey, "core/tests/deliberate_faults.rs"),
+    (Fault::CollectMark, "core/tests/deliberate_faults.rs"),
+    (Fault::CutAcrossEpochs, "core/tests/deliberate_faults.rs"),
 ];
 
 /// Faults that often take dozens of seeds to find. `--quick` leaves them out.

@@ -71,7 +71,7 @@ impl Backup {
         }
         for name in self.scope.buckets.iter().flatten() {
             // If an earlier point has had the name, its bucket or table was deleted on purpose.
-            let is_unknown = self.known_buckets.is_none()
+            let is_unknown = !self.has_listed
                 && !with_each_type(name).any(|bucket| names.contains(&bucket) || listed.contains(&bucket));
             match &unlisted {
                 None if is_unknown => return Err(BackupError::UnknownBucket(name.clone())),

@@ -1,6 +1,8 @@
 //! Makes a point whole with a [cut](starling_core::cut), so that it has each transaction completely or not at all.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use starling_client::proto::control::call;
@@ -13,7 +15,7 @@ use starling_core::wall::WallTime;
 
 use super::Backup;
 use super::following::Follower;
-use super::reading::{Reading, State};
+use super::reading::Reading;
 use crate::bucket_types::strict_listing;
 use crate::data_file::Record;
 use crate::manifest::Whole;
@@ -57,7 +59,7 @@ pub(super) struct Cutting {
     due: Option<Instant>,
     retries: Backoff,
     has_transactions: bool,
-    /// The last cut that this process has asked for, or has been woken by.
+    /// The last cut that this process has heard of.
     last_seen: CutId,
     /// Whether another worker has opened a cut, which the next point has to join.
     is_invited: bool,
@@ -81,18 +83,9 @@ impl Backup {
         let Some(control) = control.filter(|_| self.is_one_of_several_workers()) else {
             return tokio::time::sleep_until(until).await;
         };
-        loop {
-            if let Ok(Some(cut)) = control.ask(call::current_cut(), POLL).await
-                && cut > self.cutting.last_seen
-            {
-                self.cutting.last_seen = cut;
-                self.cutting.is_invited = true;
-                return;
-            }
-            if tokio::time::timeout_at(until, tokio::time::sleep(POLL)).await.is_err() {
-                return;
-            }
-        }
+        while !self.cutting.poll_invitation(control).await
+            && tokio::time::timeout_at(until, tokio::time::sleep(POLL)).await.is_ok()
+        {}
     }
 }
 
@@ -100,6 +93,28 @@ impl Cutting {
     pub fn every(interval: Duration) -> Cutting {
         let last_seen = CutId::default();
         Cutting { interval, due: None, retries: RETRIES, has_transactions: false, last_seen, is_invited: false }
+    }
+
+    /// Never returns. A worker that lags must stop catching up when another worker opens a cut, or it would miss that cut.
+    pub async fn relay_invitation(&mut self, control: &ControlClient, reading: &Reading<'_>) -> Infallible {
+        if reading.backup.follows && reading.backup.is_one_of_several_workers() {
+            while !self.poll_invitation(control).await {
+                tokio::time::sleep(POLL).await;
+            }
+            reading.is_invited.store(true, Ordering::Relaxed);
+        }
+        std::future::pending().await
+    }
+
+    async fn poll_invitation(&mut self, control: &ControlClient) -> bool {
+        if !self.is_invited
+            && let Ok(cut) = control.ask(call::last_cut(), POLL).await
+            && cut.id > self.last_seen
+        {
+            self.last_seen = cut.id;
+            self.is_invited = cut.is_open;
+        }
+        self.is_invited
     }
 
     /// Call this after the feeds have caught up. A point without strict buckets and tables needs no proof.
@@ -112,6 +127,7 @@ impl Cutting {
         let backup = reading.backup;
         let is_worker = backup.is_one_of_several_workers();
         let is_invited = std::mem::take(&mut self.is_invited);
+        reading.is_invited.store(false, Ordering::Relaxed);
         let strict =
             Vec::from_iter(reading.buckets.names.iter().filter(|name| name.properties().uses_paxos()).cloned());
         // A worker without such buckets still has to prove that no table of its own is missing.
@@ -134,7 +150,9 @@ impl Cutting {
         if reading.buckets.unlisted.is_some() || strict.iter().any(|name| reading.state().setbacks.contains_key(name)) {
             return Ok(Err(NotWhole::Behind));
         }
-        if let Some(whole) = unchanged_proof(backup, &strict, follower).filter(|_| !is_invited) {
+        // The other workers may have a later cut.
+        let is_current = |whole: &Whole| !is_worker || (self.due.is_some() && *whole == Whole::Cut(self.last_seen));
+        if let Some(whole) = unchanged_proof(backup, &strict, follower).filter(is_current) {
             return Ok(Ok(Some(whole)));
         }
         if backup.follows && !is_invited && self.due.is_some_and(|due| Instant::now() < due) {
@@ -221,12 +239,12 @@ impl Reading<'_> {
         if listed.iter().any(is_new) { Err(NotWhole::OtherBuckets) } else { Ok(()) }
     }
 
-    /// A restore undoes the writes after the cut, so their buckets are complete only through its opening.
     async fn save_befores(
         &self,
         befores: BTreeMap<BucketName, Vec<Record>>,
         opened: WallTime,
     ) -> Result<(), BackupError> {
+        let mut saved = BTreeMap::new();
         for (name, records) in befores {
             let mut uploads = self.uploads(&name);
             let mut files = Vec::new();
@@ -234,12 +252,9 @@ impl Reading<'_> {
                 files.extend(uploads.add(page.to_vec(), ()).await?.map(|(file, ())| file));
             }
             files.extend(uploads.finish(()).await?);
-            let State { draft, .. } = &mut *self.state();
-            if let Some(part) = draft.manifest.buckets.get_mut(&name) {
-                part.before = files;
-                part.complete_through = part.complete_through.min(opened);
-            }
+            saved.insert(name, files);
         }
+        self.state().draft.note_cut(saved, opened);
         Ok(())
     }
 }

@@ -49,6 +49,19 @@ impl Draft {
         self.manifest.buckets.get_mut(name).or_else(|| Some(&mut self.scans.get_mut(name)?.part))
     }
 
+    /// Adds the files with the values from before a cut. A restore undoes the writes after the cut, so their buckets are
+    /// complete only through its opening.
+    pub fn note_cut(&mut self, mut befores: BTreeMap<BucketName, Vec<DataFile>>, opened: WallTime) {
+        for (name, part) in self.manifest.buckets.iter_mut().filter(|(name, _)| name.properties().uses_paxos()) {
+            // Otherwise a restore would take the bucket from an earlier point, with the values from before another cut.
+            part.saved_in = None;
+            if let Some(files) = befores.remove(name) {
+                part.before = files;
+                part.complete_through = part.complete_through.min(opened);
+            }
+        }
+    }
+
     pub fn forget(&mut self, name: &BucketName) {
         self.manifest.buckets.remove(name);
         self.scans.remove(name);
@@ -119,6 +132,18 @@ pub(super) fn point_after(name: &str, parent: &Manifest) -> Manifest {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_point_with_a_cut_takes_no_strict_bucket_from_an_earlier_point() {
+        let scope = r#"{"cluster":"c","partition_count":8,"first_partition":0,"last_partition":7,"recipients":[]}"#;
+        let mut parent = first_point(&serde_json::from_str(scope).unwrap(), WallTime(1));
+        let plain: BucketName = "b".parse().unwrap();
+        let strict = plain.clone().with_type(starling_core::name::BucketType::Strict);
+        parent.buckets.extend([&plain, &strict].map(|name| (name.clone(), scan(0, "").part)));
+        let mut draft = Draft { manifest: point_after("parent", &parent), saved_at: WallTime(1), scans: [].into() };
+        draft.note_cut(BTreeMap::new(), WallTime(9));
+        assert_eq!([plain, strict].map(|name| draft.manifest.buckets[&name].saved_in.is_some()), [true, false]);
+    }
 
     fn scan(from: u16, cursor: &str) -> UnfinishedScan {
         let part = serde_json::from_str(r#"{"cursor":"c","complete_through":8,"scan":[],"changes":[]}"#).unwrap();

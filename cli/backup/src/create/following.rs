@@ -4,6 +4,7 @@
 //! that this request cannot serve is read by itself, which also tells what is wrong with it.
 
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
@@ -138,7 +139,7 @@ impl<'a> Follower<'a> {
         let mut waiting = VecDeque::from(names);
         let mut unserved = Vec::new();
         let mut advanced = Instant::now();
-        while !waiting.is_empty() && (unasked > 0 || Instant::now() < until) {
+        while !waiting.is_empty() && (unasked > 0 || (Instant::now() < until && !self.is_awaited_by_cut())) {
             let asked = Vec::from_iter(waiting.drain(..waiting.len().min(MAX_FEEDS)));
             unasked = unasked.saturating_sub(asked.len());
             let asked_at = self.reading.clock.now();
@@ -147,6 +148,7 @@ impl<'a> Follower<'a> {
                 break;
             };
             let is_still = pages.iter().all(|(_, page)| page.as_ref().is_none_or(|page| page.changes.is_empty()));
+            let has_more = pages.iter().any(|(_, page)| page.as_ref().is_some_and(|page| !page.is_caught_up));
             let mut unfinished = Vec::new();
             let mut lag = Duration::ZERO;
             for (name, page) in pages {
@@ -164,7 +166,7 @@ impl<'a> Follower<'a> {
             unfinished.reverse();
             if !is_still || unfinished.len() < asked.len() {
                 advanced = Instant::now();
-            } else if lag.is_zero() {
+            } else if has_more && lag.is_zero() {
                 // The logs have only changes of other buckets so far.
             } else if advanced.elapsed() > MAX_STANDSTILL {
                 unserved.append(&mut unfinished);
@@ -177,6 +179,11 @@ impl<'a> Follower<'a> {
             }
         }
         Ok((waiting.into(), unserved))
+    }
+
+    /// Whether another worker has opened a cut that this process can join.
+    fn is_awaited_by_cut(&self) -> bool {
+        self.reading.is_invited.load(Ordering::Relaxed) && self.memory.marks.befores.joins_after().is_some()
     }
 
     /// None if the request has failed, for example at a node of release 4. Leaves out the buckets that have lost their cursor.

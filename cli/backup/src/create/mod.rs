@@ -97,6 +97,8 @@ pub struct Backup {
     /// The buckets of the last point with this scope, even if the next point begins a new generation. None before the
     /// first point.
     known_buckets: Option<BTreeSet<BucketName>>,
+    /// Whether a point with this scope has listed the buckets completely, and so has checked the names in the scope.
+    has_listed: bool,
     table_history: TableHistory,
     /// The latest closing time of the cluster's points. A later point has to sort later, even if a clock was set back.
     latest: WallTime,
@@ -201,7 +203,7 @@ impl Backup {
         Ok(Backup {
             client,
             target,
-            scope,
+            scope: scope.clone(),
             recipients: options.recipients,
             follows: options.follows,
             parallel: options.parallel.clamp(1, MAX_PARALLEL),
@@ -211,6 +213,7 @@ impl Backup {
             progress,
             last,
             known_buckets: previous.map(|head| head.names().cloned().collect()),
+            has_listed: own.iter().any(|head| head.scope == scope && head.listed != Some(NO_CLAIM)),
             table_history: TableHistory::of(own.iter().copied()),
             latest: own.last().map(|head| head.closed).unwrap_or_default(),
             has_cluster_time: clock.warning().is_none(),
@@ -253,7 +256,11 @@ impl Backup {
         let mut cutting = self.cutting.clone();
         let reading = Reading::new(self, &buckets, clock, patience, draft, setbacks);
         let mut follower = Follower::new(&reading, &mut feeds);
-        let mut rescanned = reading.read_all(&mut follower).await?;
+        let mut rescanned = tokio::select! {
+            biased;
+            never = cutting.relay_invitation(control, &reading) => match never {},
+            rescanned = reading.read_all(&mut follower) => rescanned?,
+        };
         let mut whole = cutting.make_whole(control, &reading, &mut follower).await?;
         follower.finish().await?;
         drop(follower);
@@ -282,6 +289,7 @@ impl Backup {
         (manifest.former_clusters, manifest.is_list_partial) = (cluster.former, buckets.unlisted.is_some());
         if !manifest.is_list_partial {
             manifest.listed = Some(began);
+            self.has_listed = true;
         }
         let not_whole = whole.err().filter(|_| !manifest.is_whole());
         let point = if if_idle == IfIdle::Skip && self.is_idle(&manifest, &definitions) {

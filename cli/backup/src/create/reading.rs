@@ -2,6 +2,7 @@
 //! scans take. A bucket that fails does not stop the others.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -32,6 +33,8 @@ pub(super) struct Reading<'a> {
     pub patience: Patience,
     /// Held while a scan waits for the rate limit. So the feeds get half of the rate, however many stretches are scanned.
     pub scan_turn: tokio::sync::Mutex<()>,
+    /// Set while another worker's cut waits for this point.
+    pub is_invited: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -51,7 +54,15 @@ impl<'a> Reading<'a> {
         setbacks: BTreeMap<BucketName, Setback>,
     ) -> Reading<'a> {
         let state = Mutex::new(State { draft, setbacks, saved: None });
-        Reading { backup, buckets, clock, patience, scan_turn: tokio::sync::Mutex::default(), state }
+        Reading {
+            backup,
+            buckets,
+            clock,
+            patience,
+            scan_turn: tokio::sync::Mutex::default(),
+            is_invited: false.into(),
+            state,
+        }
     }
 
     /// Returns the buckets that needed another scan. A bucket whose scan has failed is then missing from the manifest.

@@ -96,10 +96,10 @@ pub(super) async fn choose(catalog: &Catalog, wanted: &Wanted<'_>) -> Result<Pla
     let own = Vec::from_iter(heads.iter().filter(|head| cluster.has(&head.scope.cluster)));
     let earlier = last_whole(catalog, &own, wanted.buckets, wanted.at).await?;
     if wanted.whole {
-        let whole = load(catalog, &cluster, earlier.ok_or(BackupError::NoWholePoint)?).await?;
+        let whole = load(catalog, &cluster, earlier.ok_or(BackupError::NoWholePoint)?.candidates).await?;
         return plan_of(catalog, whole, Wholeness::Whole, wanted).await;
     }
-    let last_whole = earlier.and_then(|points| Some(points.first()?.0.closed));
+    let last_whole = earlier.map(|points| points.times.closed);
     plan_of(catalog, newest, Wholeness::MaySplit { last_whole }, wanted).await
 }
 

@@ -39,7 +39,8 @@ The first backup turns the change feed of each bucket on, and scans the bucket. 
 an interruption, the same command continues. If some buckets cannot be read, the command saves the others, and \
 then fails. The last restore point is whole: it has each transaction completely or not at all.
 
-With --follow, the command runs until SIGINT or SIGTERM, and makes a whole point each minute. If the cluster or the target fails, it keeps trying for an hour.";
+With --follow, the command runs until SIGINT or SIGTERM, and a point is whole if a minute has passed since the last whole \
+point. If the cluster or the target fails, it keeps trying for an hour.";
 
 /// Without `--follow`, the command fails if none of this many points is complete through its start.
 const MOST_POINTS: usize = 10;
@@ -215,6 +216,7 @@ impl<'a> Job<'a> {
         let record_every = if self.backup.is_one_of_several_workers() { WORKER_RECORDS_EVERY } else { RECORD_EVERY };
         let (mut next_write, mut next_record, mut had_users) = (Instant::now(), Instant::now(), false);
         let mut has_warned_of_split = false;
+        let mut last_whole = Instant::now();
         loop {
             let (began, is_first) = (Instant::now(), !self.has_point);
             if let Some(point) = self.next_point(if began < next_write { IfIdle::Skip } else { IfIdle::Write }).await? {
@@ -232,9 +234,13 @@ impl<'a> Job<'a> {
                     _ => {}
                 }
                 match &point.not_whole {
-                    None => has_warned_of_split = false,
-                    // A bucket that is behind has its own warning, and a busy cut is tried again at once.
-                    Some(NotWhole::NotDue | NotWhole::Behind | NotWhole::Busy) => {}
+                    None => {
+                        has_warned_of_split = false;
+                        last_whole = Instant::now();
+                    }
+                    // A bucket that is behind has its own warning.
+                    Some(NotWhole::NotDue | NotWhole::Behind) => {}
+                    Some(NotWhole::Busy) if last_whole.elapsed() < 2 * WHOLE_INTERVAL => {}
                     Some(reason) if !std::mem::replace(&mut has_warned_of_split, true) => self.warn(&may_split(reason)),
                     Some(_) => {}
                 }

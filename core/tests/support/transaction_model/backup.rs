@@ -18,6 +18,7 @@ use crate::support::ensure;
 pub struct Backup {
     /// The state of the cut's key.
     last: Cut,
+    epoch: Epoch,
     stage: Stage,
     saved: Values,
     /// For each key, the last ballot that the feed has passed.
@@ -53,6 +54,8 @@ pub enum BackupEvent {
     Confirm,
     /// The cut's time is over, and all marks are swept.
     Close,
+    /// New acceptors have the keys, but know of no cut.
+    Move,
 }
 
 impl Backup {
@@ -62,6 +65,7 @@ impl Backup {
         let passed = [0, 1, 2].map(|key| world.keys.ballot(key));
         Backup {
             last: Cut::default(),
+            epoch: Epoch(1),
             stage: Stage::Following,
             saved: world.keys.values(),
             passed,
@@ -78,6 +82,7 @@ impl World<'_> {
         };
         let mut events =
             Vec::from_iter((backup.last.is_open && self.budget.closings > 0).then_some(BackupEvent::Close));
+        events.extend((backup.last.is_open && self.budget.moves > 0).then_some(BackupEvent::Move));
         let is_unread = |key: &usize| self.keys.ballot(*key) > backup.passed[*key];
         let unread = (0..KEYS).filter(is_unread).map(|key| BackupEvent::Read { key });
         match &backup.stage {
@@ -150,7 +155,8 @@ impl World<'_> {
                 }
             }
             (BackupEvent::Confirm, Stage::Draining(cut, _)) => {
-                if let Some(befores) = backup.befores.finish(cut.id).filter(|_| backup.last.confirms(cut)) {
+                if let Some(befores) = backup.befores.finish(cut.id).filter(|_| backup.last.confirms(cut, backup.epoch))
+                {
                     befores.into_iter().for_each(|(key, before)| backup.saved[key] = before);
                     let is_whole = self.reference.has_subset_with(backup.before_opening, backup.saved);
                     ensure!(is_whole, "the whole point {:?} splits a transaction", backup.saved);
@@ -163,6 +169,11 @@ impl World<'_> {
                 backup.last = backup.last.closed();
                 self.keys.close_cut(backup.last.id);
             }
+            (BackupEvent::Move, _) => {
+                self.budget.moves -= 1;
+                backup.epoch = Epoch(backup.epoch.0 + 1);
+                self.keys.open_cuts = [None; KEYS];
+            }
             (BackupEvent::Learn { .. } | BackupEvent::CollectEnds | BackupEvent::Confirm, _) => unreachable!(),
         }
         self.backup = Some(backup).filter(|backup| !matches!(backup.stage, Stage::Ended));
@@ -170,7 +181,7 @@ impl World<'_> {
     }
 
     fn ask_for_cut(&self, backup: &mut Backup, joins_after: Option<CutId>) -> Option<Cut> {
-        match backup.last.admit(joins_after, Epoch(1), START) {
+        match backup.last.admit(joins_after, backup.epoch, START) {
             Admission::Open(cut) => {
                 backup.last = cut;
                 backup.before_opening = self.reference.applied();

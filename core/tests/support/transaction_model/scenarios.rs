@@ -13,7 +13,7 @@ const A: usize = 0;
 const B: usize = 1;
 const C: usize = 2;
 
-const UNDISTURBED: Budget = Budget { mishaps: 0, sweeps: 0, collections: 0, jumps: 0, closings: 0, scans: 0 };
+const UNDISTURBED: Budget = Budget { mishaps: 0, sweeps: 0, collections: 0, jumps: 0, closings: 0, scans: 0, moves: 0 };
 const ONE_OF_EACH: Budget = Budget { mishaps: 1, sweeps: 1, collections: 1, jumps: 1, ..UNDISTURBED };
 
 /// Two transactions, a retry and a single writer, with each kind of disturbance. The second transaction deletes the
@@ -125,9 +125,9 @@ pub fn cut_with_deletion() -> Scenario {
     with_backup(vec![moves, checks], Budget { collections: 1, ..UNDISTURBED })
 }
 
-/// The cut may close too early, or may have opened before the backup's scan.
+/// The cut may close too early, may have opened before the backup's scan, or may meet a ring change.
 pub fn cut_at_the_wrong_time() -> Scenario {
-    with_backup(vec![transfer(1, A, B)], Budget { closings: 1, scans: 1, ..UNDISTURBED })
+    with_backup(vec![transfer(1, A, B)], Budget { closings: 1, scans: 1, moves: 1, ..UNDISTURBED })
 }
 
 fn with_backup(requests: Vec<Request>, budget: Budget) -> Scenario {

@@ -83,20 +83,19 @@ impl Coordinator {
     /// Whether every transaction so far has got the right side of the cut, and no mark has been removed (R64).
     ///
     /// # Errors
-    /// Some partition lacks a majority that is in the cut's epoch.
+    /// Some partition lacks a majority that is in this node's epoch.
     pub(crate) async fn confirm_cut(
         self: &Arc<Self>,
         request: &Request,
         buckets: &[BucketName],
         cut: Cut,
     ) -> Result<bool, RequestError> {
-        let is_same_ring = request.ring.epoch() == cut.epoch || fault::is_on(Fault::CutAcrossEpochs);
-        if !is_same_ring || !self.cluster.all_members_have(Features::CUTS) {
+        if !self.cluster.all_members_have(Features::CUTS) {
             return Ok(false);
         }
         // This node may not have heard of a later epoch yet.
         self.poll_members(request, buckets, None, |_| true).await?;
-        Ok(self.read_cut(request).await?.0.confirms(cut))
+        Ok(self.read_cut(request).await?.0.confirms(cut, request.ring.epoch()))
     }
 
     /// Closes a cut before its time, and tells the members, so that transactions leave no further marks.

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::{env, fs};
 
 use serde_json::json;
+use starling_core::name::ObjectKey;
 use starling_tests::{Cluster, PATIENT_NODES, Starling, copy_directory, eventually, short_or_soak, text};
 
 use super::{Auditor, Transfers, counter, last_whole};
@@ -83,6 +84,42 @@ async fn the_points_of_two_workers_are_whole_together() {
     })
     .await;
     auditor.audit(&target, &["--whole"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_worker_that_has_missed_a_cut_opens_another_and_a_prune_keeps_their_last_joint_point() {
+    let cluster = Cluster::builder(1).partitions(8).flags(&PATIENT_NODES).start().await;
+    let clis = [Starling::of(&cluster), Starling::of(&cluster)];
+    let target = Target::new(&clis[0], "backups");
+    let same_target = Target { starling: &clis[1], path: target.path.clone() };
+    let client = cluster.patient_client().await;
+    let bank = client.strict("bank").unwrap();
+    let in_first_half =
+        |key: &String| client.layout().partition_of(&ObjectKey::new(bank.name().clone(), key.clone()).unwrap()).0 < 4;
+    let key = (0..).map(|number: u32| number.to_string()).find(in_first_half).unwrap();
+    let deposit = || run(&clis[0], &format!("transact --add bank {key} 1"));
+    let wait_for_balance = async |balance: &str| {
+        eventually("the last whole point has the deposit", || async {
+            clis[0].run(&target.restore_args(&["--whole", "--into", "copy", "--replace"]));
+            let restored = clis[0].run(&["strict", "get", "copy", &key, "--raw"]).text();
+            if restored == balance { Ok(()) } else { Err(restored) }
+        })
+        .await;
+    };
+    let start_first =
+        |flags: &[&str]| Follower::start(&target, &[&["--bucket", "bank", "--partitions", "0-3"], flags].concat());
+    let start_second = || Follower::start(&same_target, &["--bucket", "bank", "--partitions", "4-7"]);
+    deposit();
+    let workers = (start_first(&[]), start_second());
+    wait_for_balance("1").await;
+    drop(workers);
+
+    deposit();
+    let first = start_first(&["--full"]);
+    first.wait_until("the first worker has a cut", |points| points.iter().any(|it| it["whole"] == true)).await;
+    assert!(target.generations(0, "prune", &["--keep", "1ms"]).is_empty());
+    let _second = start_second();
+    wait_for_balance("2").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -168,11 +168,11 @@ impl Right {
     fn of_control(request: &ControlRequest) -> Right {
         match request.name().strip_prefix("ControlService.").unwrap() {
             "whoami" | "oidc_login" | "layout" | "settings" | "time" | "former_cluster_ids" | "lacks_majority"
-            | "sync_bucket" | "index_definitions" | "bucket_sizes" | "current_cut" => Right::Login,
-            "has_run_transactions" | "open_cut" | "confirm_cut" => Right::List,
+            | "sync_bucket" | "index_definitions" | "bucket_sizes" | "last_cut" => Right::Login,
+            "has_run_transactions" => Right::List,
             // The reply has the refusals that depend on what changes. `overwriting.rs` tests them.
             "ensure_overwriting" => Right::Login,
-            "change_settings" => Right::Settings,
+            "change_settings" | "open_cut" | "confirm_cut" => Right::Settings,
             "status" | "cluster" | "log" | "plan" | "transition" | "transfers" | "repair_progress"
             | "rebuild_progress" | "tombstones" | "metrics" | "probe_peers" | "peer_health" | "refused_writes"
             | "process_usage" | "displaced_nodes" | "http_address" | "busiest_keys" | "spans" | "problems"

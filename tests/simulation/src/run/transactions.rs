@@ -6,7 +6,6 @@ use std::time::Duration;
 use rand::RngExt as _;
 use starling_checker::Session;
 use starling_checker::transactions::{Action, Effect, TransactionHistory};
-use starling_core::cut::Cut;
 use starling_core::name::ObjectKey;
 use starling_core::replica::DiskRoom;
 use starling_core::strict::Register;
@@ -33,10 +32,6 @@ const SOME_KEYS_LOST: Excuse = Excuse(
 );
 const ALL_KEYS_LOST: Excuse = Excuse(
     "order of transactions after a lost state: not checked, all keys are affected",
-    Ceiling { percent: 20, times: 1 },
-);
-const LOST_IN_BANK: Excuse = Excuse(
-    "whole points not checked: a key or a home of the bank may have lost a state",
     Ceiling { percent: 20, times: 1 },
 );
 const STARTING: Excuse =
@@ -98,20 +93,6 @@ impl Simulation {
             self.check_order(&history.without_keys(&affected));
         }
         self.check_order(&TransactionHistory { excused_from, ..history });
-    }
-
-    pub(super) fn check_whole_points(&self) {
-        let mut witness = lock(&self.witness);
-        let keys = [workload::bank_keys(), vec![Cut::key()]].concat();
-        for mistake in self.bank_log.judge() {
-            witness.count_check(Invariant::PointsWhole);
-            if let Some(mistake) = mistake {
-                if LOST_IN_BANK.count_if(witness.first_loss(&keys).is_some()) {
-                    return;
-                }
-                witness.report_violation(Invariant::PointsWhole, mistake);
-            }
-        }
     }
 
     fn check_order(&self, history: &TransactionHistory) {

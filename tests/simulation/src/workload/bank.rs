@@ -4,6 +4,7 @@
 mod worker;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use bytes::Bytes;
 use futures::future::{join, join_all};
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
-use starling_client::{Action, Client, ClientOptions};
+use starling_client::{Action, Client, ClientOptions, Error};
 use starling_core::cut::CutId;
 use starling_core::name::{BucketName, BucketType, ObjectKey};
 
@@ -28,6 +29,8 @@ const ACCOUNTS: [&str; 3] = ["x", "y", "z"];
 /// Some transfers also increment this key of the first bucket. It is no account.
 const COUNTER: &str = "count";
 const TELLERS: usize = 3;
+/// How long transfers run between the points of the two workers in [`Bank::straddle_accident`].
+const STRADDLE: Duration = Duration::from_secs(3);
 
 /// The numbers in the keys of a bucket.
 type Balances = BTreeMap<Bytes, i64>;
@@ -104,6 +107,30 @@ impl Bank {
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
+    }
+
+    /// One worker ends its point before some transfers, and the other worker after them. `is_between` is set meanwhile. Each
+    /// transfer has new accounts, which have no marks yet.
+    pub async fn straddle_accident(self, is_between: Arc<AtomicBool>) -> Result<(), Error> {
+        let network = Arc::new(self.network.clone());
+        let client = Client::connect_over(network, self.scenario.seed_addresses(), ClientOptions::default()).await?;
+        let [mut first, mut second] = [0, 1].map(|number| Worker::new(&self, &client, number));
+        first.prepare().await?;
+        second.prepare().await?;
+        let (Some(early), Some(late)) = (first.open_cut().await?, second.open_cut().await?) else { return Ok(()) };
+        first.end_point(early.0, early.1).await?;
+        is_between.store(true, Ordering::Relaxed);
+        let until = time::now() + STRADDLE;
+        let teller = async |number: usize| {
+            for round in (0..).take_while(|_| time::now() < until) {
+                let add = |side, by| Action::add(&client.bucket_named(bucket(side)), format!("{number}-{round}"), by);
+                drop(client.transaction().actions([add(0, -1), add(1, 1)]).timeout(STRADDLE).await);
+                tokio::time::sleep(Duration::from_millis(200)).await;
+            }
+        };
+        join_all((0..TELLERS).map(teller)).await;
+        is_between.store(false, Ordering::Relaxed);
+        second.end_point(late.0, late.1).await
     }
 
     fn is_open(&self) -> bool {

@@ -14,22 +14,35 @@ use super::ScanRead;
 use crate::services::coordinator::paging::{StepError, StepReply};
 
 /// The records that the first step of a page asks for, when their size is still unknown.
-const FIRST_RECORDS: usize = 512;
-const GROWTH: usize = 4;
+const FIRST_RECORDS: usize = 32;
 /// With more unproven keys than this, asking all primaries costs less than reading each key by itself.
 const MAX_UNPROVEN: usize = 16;
 
 /// What the steps of a page have learned.
 pub(super) struct Votes {
     /// About as many records as fit into a reply with objects. Further fingerprints would be read in vain.
-    records: usize,
+    reply_records: usize,
+    /// The mean size of the last step's records. Records that do not fit into the page would be read in vain too.
+    record_bytes: Option<usize>,
     /// Set once a primary has lacked many votes. A new or rebuilt primary has copies, but has not voted for them.
     asks_all: bool,
 }
 
 impl Default for Votes {
     fn default() -> Votes {
-        Votes { records: FIRST_RECORDS, asks_all: false }
+        Votes { reply_records: usize::MAX, record_bytes: None, asks_all: false }
+    }
+}
+
+impl Votes {
+    fn limit(&self, step: &ScanStep) -> usize {
+        let fitting = self.record_bytes.map_or(FIRST_RECORDS, |bytes| step.bytes / bytes + FIRST_RECORDS / 4);
+        step.records.min(self.reply_records).min(fitting)
+    }
+
+    fn note_sizes(&mut self, scanned: &Scanned) {
+        let bytes: usize = scanned.records.iter().map(|(key, object)| key.len() + object.weight()).sum();
+        self.record_bytes = bytes.checked_div(scanned.records.len()).map(|mean| mean.max(1)).or(self.record_bytes);
     }
 }
 
@@ -44,7 +57,7 @@ impl ScanRead<'_> {
     }
 
     pub(super) async fn voted_records(&mut self, step: &ScanStep) -> Result<Scanned, StepError> {
-        let limit = step.records.min(self.votes.records);
+        let limit = self.votes.limit(step);
         let mut compared = self.compare_votes(step, limit).await?;
         let unproven = compared.keys.iter().filter(|(_, copies)| matches!(copies, Copies::Unsettled(_))).count();
         if unproven > MAX_UNPROVEN && !self.votes.asks_all {
@@ -53,8 +66,8 @@ impl ScanRead<'_> {
         }
         let Step { keys, end, .. } = compared;
         let next = keys.last().filter(|_| end != StepEnd::EndOfSpan).map(|(last, _)| key_after(last));
-        if next.is_some() {
-            self.votes.records = if keys.len() < limit { keys.len() } else { GROWTH * limit };
+        if next.is_some() && keys.len() < limit {
+            self.votes.reply_records = keys.len();
         }
         let now = self.node.cluster.expiry_time().now;
         // Only a Paxos round decides that a value has expired, and a scan has to wait for an intent (R50).
@@ -67,6 +80,7 @@ impl ScanRead<'_> {
         let rest = Scanned { next, ..Scanned::default() };
         let scanned = self.node.scan_chosen(&self.request, step, keys.collect(), rest).await?;
         self.admit_first(&scanned)?;
+        self.votes.note_sizes(&scanned);
         self.ahead.note_step(step, &scanned);
         Ok(scanned)
     }

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rand::RngExt as _;
+use rand::seq::SliceRandom as _;
 use starling_client::watch::Event;
 use starling_client::{Client, ControlClient, Error, ErrorKind};
-use starling_core::cut::{Befores, CutId, LIFETIME};
+use starling_core::cut::{Befores, Cut, CutId, LIFETIME};
+use starling_core::name::BucketName;
 use starling_core::options::NoOptions;
 use starling_core::settings::AnySetting;
 use starling_proto::control::{SettingsChange, call};
@@ -15,7 +17,6 @@ use starling_proto::data::SiblingView;
 use starling_proto::feed::{FEED_OFF, FeedRequest, FeedStart, FeedsRequest};
 
 use super::{BUCKETS, Balances, Bank, bucket, number_in};
-use crate::kernel::network::HostId;
 use crate::kernel::rng::{SimRng, rng_for};
 
 const TIMEOUT: Duration = Duration::from_secs(6);
@@ -50,11 +51,9 @@ impl<'a> Worker<'a> {
     }
 
     async fn take_point(&mut self) -> Result<(), Error> {
-        let address = HostId(self.rng.random_range(0..self.bank.scenario.members)).address().to_string();
-        let control = ControlClient::connect_over(&self.bank.network, &address).await?;
         self.cursor.take_if(|_| self.rng.random_bool(0.05));
         if self.cursor.is_none() {
-            self.scan(&control).await?;
+            self.scan().await?;
         }
         if self.cursor.is_none() {
             return Ok(());
@@ -63,29 +62,45 @@ impl<'a> Worker<'a> {
         if self.rng.random_bool(0.7) && !self.follow(None).await? {
             return self.read_alone().await;
         }
-        let buckets = Vec::from_iter((0..BUCKETS.len()).map(bucket));
-        let counted = self.bank.log.lock().counted;
-        let (cut, ends) =
-            match control.try_ask(call::open_cut(buckets.clone(), self.befores.joins_after()), TIMEOUT).await? {
-                Opening::Open { cut, is_new, ends } => {
-                    let mut log = self.bank.log.lock();
-                    let record = log.cuts.entry(cut.id).or_default();
-                    record.counted = if is_new { counted } else { record.counted };
-                    (cut, ends)
-                }
-                Opening::Busy(other) => {
-                    self.befores.skip(other);
-                    self.finish(other);
-                    return Ok(());
-                }
-                Opening::Unsupported => return Ok(()),
-            };
-        self.befores.begin(cut.id);
+        let Some((cut, ends)) = self.open_cut().await? else { return Ok(()) };
         let longest = [0, 0, 0, 500, 500, 3000, LIFETIME.as_millis() as u64 + 5000][self.rng.random_range(0..7)];
         self.pause(longest).await;
+        self.end_point(cut, ends).await
+    }
+
+    /// Scans, and then waits until no cut is open.
+    pub async fn prepare(&mut self) -> Result<(), Error> {
+        self.scan().await?;
+        let last = self.control().await?.ask(call::last_cut(), TIMEOUT).await?;
+        tokio::time::sleep(if last.is_open { LIFETIME + TIMEOUT } else { Duration::ZERO }).await;
+        self.befores.skip(last.id);
+        Ok(())
+    }
+
+    /// None if this worker cannot use a cut now.
+    pub async fn open_cut(&mut self) -> Result<Option<(Cut, LogEnds)>, Error> {
+        let counted = self.bank.log.lock().counted;
+        match self.control().await?.try_ask(call::open_cut(buckets(), self.befores.joins_after()), TIMEOUT).await? {
+            Opening::Open { cut, is_new, ends } => {
+                let mut log = self.bank.log.lock();
+                let record = log.cuts.entry(cut.id).or_default();
+                record.counted = if is_new { counted } else { record.counted };
+                self.befores.begin(cut.id);
+                Ok(Some((cut, ends)))
+            }
+            Opening::Busy(other) => {
+                self.befores.skip(other);
+                self.finish(other);
+                Ok(None)
+            }
+            Opening::Unsupported => Ok(None),
+        }
+    }
+
+    pub async fn end_point(&mut self, cut: Cut, ends: LogEnds) -> Result<(), Error> {
         let is_drained = self.follow(Some(ends)).await.unwrap_or(false);
         let closes = self.finish(cut.id);
-        let is_confirmed = control.try_ask(call::confirm_cut(buckets, cut, closes), TIMEOUT).await;
+        let is_confirmed = self.control().await?.try_ask(call::confirm_cut(buckets(), cut, closes), TIMEOUT).await;
         let befores = self.befores.finish(cut.id).filter(|_| is_drained && matches!(is_confirmed, Ok(true)));
         self.note(&format!("cut {}: drained {is_drained}, confirmed {is_confirmed:?}, before {befores:?}", cut.id.0));
         if let Some(befores) = befores {
@@ -104,7 +119,15 @@ impl<'a> Worker<'a> {
         finished.len() == BUCKETS.len()
     }
 
-    async fn scan(&mut self, control: &ControlClient) -> Result<(), Error> {
+    /// Connects to a random member that is up.
+    async fn control(&mut self) -> Result<ControlClient, Error> {
+        let members = self.client.layout().members().to_vec();
+        let mut addresses = Vec::from_iter(members.into_iter().map(|member| member.address));
+        addresses.shuffle(&mut self.rng);
+        Ok(ControlClient::connect_first_over(&self.bank.network, &addresses).await?)
+    }
+
+    async fn scan(&mut self) -> Result<(), Error> {
         let mut watch = self.client.bucket_named(bucket(self.number)).watch().wait(Duration::ZERO).with_scan();
         self.saved.clear();
         self.befores.forget();
@@ -112,7 +135,10 @@ impl<'a> Worker<'a> {
             let page = match watch.page().await {
                 Err(error) if error.code() == Some(FEED_OFF) => {
                     let changes = [(AnySetting::FEED.to_owned(), Some("on".to_owned()))].into();
-                    control.change_settings(SettingsChange { bucket: bucket(self.number), changes }, TIMEOUT).await?;
+                    self.control()
+                        .await?
+                        .change_settings(SettingsChange { bucket: bucket(self.number), changes }, TIMEOUT)
+                        .await?;
                     return Ok(());
                 }
                 page => page?,
@@ -181,6 +207,10 @@ impl<'a> Worker<'a> {
     fn note(&self, text: &str) {
         self.bank.transcript.note("c1", format!("backup of {}: {text}", BUCKETS[self.number]));
     }
+}
+
+fn buckets() -> Vec<BucketName> {
+    (0..BUCKETS.len()).map(bucket).collect()
 }
 
 fn balance_in(siblings: &[SiblingView]) -> Option<i64> {
