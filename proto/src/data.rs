@@ -81,8 +81,8 @@ pub trait DataService {
     async fn snapshot(request: SnapshotRequest) -> Result<WithOptions<Vec<GetReply>>, RequestError>;
     /// Returns the JSON of the response. The name of a DynamoDB error is the [kind](OtherError::kind) of the error.
     async fn dynamodb(request: DynamodbRequest) -> Result<WithOptions<Bytes>, RequestError>;
-    /// A page for each feed, in their order. A feed gets none if anything is unusual, such as a gap, an outage or a missing
-    /// permission. The call `feed` then tells what it is.
+    /// A page for each feed, in the order of the request. A feed gets no page if anything is unusual, such as a gap, an
+    /// outage or a missing permission. The call `feed` then reports the reason.
     async fn feeds(request: FeedsRequest) -> Result<WithOptions<Vec<Option<FeedsPage>>>, RequestError>;
 }
 

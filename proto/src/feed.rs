@@ -95,14 +95,15 @@ pub enum FeedEvent {
 /// Asks for the next changes of many buckets. Each member decodes its log only once for all of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeedsRequest {
-    /// At most [`MAX_FEEDS`], of different buckets. Each has a cursor, and none waits.
+    /// At most [`MAX_FEEDS`], of different buckets. Each request has a cursor, and does not wait for changes.
     pub feeds: Vec<FeedRequest>,
     /// See [`FeedsPage::is_drained`].
     pub until: Option<LogEnds>,
     pub options: NoOptions,
 }
 
-/// One bucket's answer to a [`FeedsRequest`]. The unreachable members cannot have acknowledged further writes.
+/// One bucket's answer to a [`FeedsRequest`]. A page is sent only if the unreachable members cannot have acknowledged
+/// further writes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct FeedsPage {
     pub changes: Vec<ScanEntry>,

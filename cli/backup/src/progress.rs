@@ -74,7 +74,8 @@ impl Progress {
         }
     }
 
-    /// Takes a slice of the bytes, and returns the time of its turn. None if there is no need to wait.
+    /// Subtracts one slice from `bytes`, and returns the time at which the rate allows that slice. None if there is no
+    /// need to wait.
     fn pay(&self, bytes: &mut u64) -> Option<Instant> {
         let mut state = self.state();
         let slice = state.bytes_per_second.map_or(*bytes, |rate| rate.get().div_ceil(SLICES_PER_SECOND).min(*bytes));

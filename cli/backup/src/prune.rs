@@ -85,8 +85,8 @@ pub async fn prune(target: &Target, keep: Duration, is_dry_run: bool) -> Result<
     Ok(PruneOutcome { generations, is_versioned, counted_from: (now < local && !heads.is_empty()).then_some(now) })
 }
 
-/// The generations that `restore --whole` needs, if it has to go back. The later points of several workers may each name a
-/// cut, but never the same cut.
+/// The generations that `restore --whole` needs if the newest points are not whole together. That can be so although each
+/// worker's later points name cuts, because the workers may have no cut in common.
 async fn with_last_whole_point<'a>(catalog: &'a Catalog, heads: &[Manifest]) -> Result<Vec<&'a Files>, BackupError> {
     let mut needed = Vec::new();
     for cluster in Lineage::of_points(heads.iter(), None) {

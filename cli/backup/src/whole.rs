@@ -21,12 +21,12 @@ pub(crate) type Candidate<'a> = (&'a PointName, &'a Files);
 pub(crate) struct WholePoints<'a> {
     /// The newest is first.
     pub candidates: Vec<Candidate<'a>>,
-    /// The generations whose points have the proof.
+    /// The generations whose points name the cut, or say that the cluster had never run a transaction.
     pub proven: Vec<&'a Files>,
     pub times: WholeTimes,
 }
 
-/// The two times of the last whole point. With several workers, they can lie far apart.
+/// The two times of the last whole point. With several workers, these times can be far apart.
 #[derive(Debug, Clone, Copy)]
 pub struct WholeTimes {
     pub complete_through: WallTime,

@@ -10,7 +10,8 @@ use super::CutId;
 /// the marks of all pages, and keeps them from one restore point to the next.
 #[derive(Debug, Clone, Hash)]
 pub struct Befores<K, V> {
-    /// This process has seen the mark of each value that it has saved, for all later cuts. None if it knows no such cut.
+    /// For all cuts after this one, the process has seen the mark of each value that it has saved. None if the process
+    /// cannot say that of any cut.
     complete_after: Option<CutId>,
     newest: CutId,
     values: BTreeMap<K, V>,
@@ -23,7 +24,8 @@ impl<K, V> Default for Befores<K, V> {
 }
 
 impl<K: Ord, V> Befores<K, V> {
-    /// The process can use the cuts after this one. None if it needs a cut that opens after its request.
+    /// The process can use the cuts after this one. None if the process can use only a cut that opens after it has asked
+    /// for a cut.
     pub fn joins_after(&self) -> Option<CutId> {
         self.complete_after
     }
@@ -46,7 +48,7 @@ impl<K: Ord, V> Befores<K, V> {
         self.skip(CutId(cut.0.saturating_sub(1)));
     }
 
-    /// Returns whether the value is kept in addition to the earlier values.
+    /// Notes a mark. Returns true if the value is kept, and its key had no value for this cut yet.
     pub fn note(&mut self, cut: CutId, key: K, before: V) -> bool {
         if self.complete_after.is_none_or(|earlier| cut <= earlier) || cut < self.newest {
             return false;

@@ -35,8 +35,8 @@ pub const LIFETIME: Duration = Duration::from_secs(10);
 
 const FORMAT: u8 = 1;
 
-/// At least the time of the opening, in milliseconds since the Unix epoch. So a number is not repeated after a rollback
-/// or the loss of the cut's key.
+/// The number of a cut. It is at least the time of the opening, in milliseconds since the Unix epoch. So a number is not
+/// repeated after a rollback or the loss of the cut's key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct CutId(pub u64);
 
@@ -91,7 +91,7 @@ impl Cut {
         if has_all_marks && self.epoch == epoch { Admission::Join } else { Admission::Wait }
     }
 
-    /// A cut that a wrong clock has dated far ahead has no time left either.
+    /// The time until any node may close the cut. It is also zero if a wrong clock has dated the cut far in the future.
     pub fn time_left(self, now: WallTime) -> Duration {
         LIFETIME.saturating_sub(Duration::from_millis(now.0.abs_diff(self.opened.0)))
     }

@@ -126,7 +126,7 @@ impl Scenario {
 impl Search {
     fn visit(&mut self, world: &World) -> Result<(), String> {
         self.has_whole_point |= world.whole_points > 0;
-        // What follows a backup is checked by the states in which the backup never ends.
+        // The search stops once the backup has ended. The states in which the backup never ends cover the later steps.
         if (world.scenario.has_backup && world.backup.is_none()) || !self.worlds.insert(world.fingerprint()) {
             return Ok(());
         }

@@ -36,8 +36,8 @@ impl LocalStore {
         prepare.map_or(Ok(()), |prepare| prepare.check(&held, gc_fence)).map(|()| held)
     }
 
-    /// `ring` has the epoch of the request. Returns when the proposal is durable, with the cut that is open then. So the
-    /// barrier of a cut that is not returned finds the proposal (R62).
+    /// `ring` has the epoch of the request. Waits until the proposal is durable, and returns the cut that is open then.
+    /// If a cut reaches this node later, the barrier of that cut finds the proposal (R62).
     ///
     /// # Errors
     /// [`Declined`].

@@ -16,7 +16,8 @@ const MAX_RESERVE: u64 = 1 << 30;
 const RESERVE_BUFFERS: u64 = 8;
 /// No disk lowers an automatic memtable below this size.
 const SMALL_DISK_BUFFER: u64 = MIN_RESERVE / RESERVE_BUFFERS;
-/// The default change log is the size of the disk divided by this. An interrupted backup then has time to return.
+/// The default change log is the size of the disk divided by this. An interrupted backup then has time to resume before
+/// its cursors expire.
 const LOG_DIVISOR: u64 = 100;
 
 /// Chooses the reserve, the memtable size and the log size by the size of the disk, as far as the settings leave them to the node.

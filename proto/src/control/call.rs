@@ -328,7 +328,8 @@ calls! {
     44 => fn exchange_security(offer: SecurityOffer) -> Result<SecurityOffer, AccessError> { needs: CertifiedNode }
 }
 
-/// A cut reveals nothing of any bucket, so one bucket is enough. But a cut makes other backups wait, so a reader may not open one.
+/// A cut reveals nothing of any bucket, so a permission on one bucket is enough. But a cut makes other backups wait, so
+/// opening a cut needs `settings`, and not only `read`.
 fn need_to_cut(buckets: &[BucketName]) -> Need {
     buckets.first().cloned().map_or(Admin, Need::Settings)
 }

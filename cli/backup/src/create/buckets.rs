@@ -70,7 +70,7 @@ impl Backup {
             }
         }
         for name in self.scope.buckets.iter().flatten() {
-            // If an earlier point has had the name, its bucket or table was deleted on purpose.
+            // If an earlier point has found a bucket or table of this name, it was deleted on purpose.
             let is_unknown = !self.has_listed
                 && !with_each_type(name).any(|bucket| names.contains(&bucket) || listed.contains(&bucket));
             match &unlisted {

@@ -1,5 +1,5 @@
-//! Buffers the changes of all buckets, and uploads them. A cursor enters the draft only after the files before it, so a
-//! checkpoint never skips a change.
+//! Buffers the changes of all buckets, and uploads them. A cursor enters the draft only after the changes before it are
+//! uploaded, so a checkpoint never skips a change.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -23,7 +23,7 @@ const BUCKETS_AT_ONCE: usize = 8;
 pub(super) struct Changes<'a> {
     reading: &'a Reading<'a>,
     buffers: BTreeMap<BucketName, Buffer>,
-    /// The claims of the feeds that have caught up. None for a feed that may lack writes.
+    /// For each feed that has caught up: the time through which it is complete. None if the feed may lack writes.
     caught_up: BTreeMap<BucketName, Option<WallTime>>,
     all_uploaded: Instant,
 }

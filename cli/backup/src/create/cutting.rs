@@ -55,7 +55,8 @@ pub enum NotWhole {
 #[derive(Clone)]
 pub(super) struct Cutting {
     interval: Duration,
-    /// None before the first cut. A point then waits for the cut of another backup to end.
+    /// When the next whole point is due. None before the first cut, in which case a point waits for another backup's cut
+    /// to end.
     due: Option<Instant>,
     retries: Backoff,
     has_transactions: bool,
@@ -130,7 +131,7 @@ impl Cutting {
         reading.is_invited.store(false, Ordering::Relaxed);
         let strict =
             Vec::from_iter(reading.buckets.names.iter().filter(|name| name.properties().uses_paxos()).cloned());
-        // A worker without such buckets still has to prove that no table of its own is missing.
+        // A worker without strict buckets and tables still has to prove that no table of its own is missing.
         if strict.is_empty() && !is_worker {
             return Ok(Ok(None));
         }
@@ -150,7 +151,7 @@ impl Cutting {
         if reading.buckets.unlisted.is_some() || strict.iter().any(|name| reading.state().setbacks.contains_key(name)) {
             return Ok(Err(NotWhole::Behind));
         }
-        // The other workers may have a later cut.
+        // A worker reuses a proof only if it names the last known cut, because the other workers may have a later cut.
         let is_current = |whole: &Whole| !is_worker || (self.due.is_some() && *whole == Whole::Cut(self.last_seen));
         if let Some(whole) = unchanged_proof(backup, &strict, follower).filter(is_current) {
             return Ok(Ok(Some(whole)));
@@ -185,7 +186,7 @@ impl Cutting {
         let began = Instant::now();
         let (cut, opened, ends) = loop {
             let asked_at = reading.clock.now();
-            // A single worker closes its cut when it is done, so it must not take the cut of other workers.
+            // A backup of all partitions closes its cut when it is done, so it must not join a cut that workers share.
             let joins_after = follower.memory.marks.befores.joins_after().filter(|_| is_worker);
             match control.try_ask(call::open_cut(named.clone(), joins_after), CALL_TIMEOUT).await {
                 Ok(Opening::Open { cut, is_new, ends }) => {
@@ -226,7 +227,7 @@ impl Cutting {
 }
 
 impl Reading<'_> {
-    /// A bucket that the user may list, for the permission to use cuts.
+    /// Any bucket of this backup. The calls for cuts check the user's permission on this bucket.
     fn any_bucket(&self) -> BucketName {
         let named = self.backup.scope.buckets.iter().flatten().next().cloned();
         named.unwrap_or_else(|| Cut::key().bucket().clone())

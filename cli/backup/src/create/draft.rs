@@ -14,7 +14,8 @@ use crate::table_history::TableHistory;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Draft {
-    /// Release 4 expects another name, and so ignores the checkpoint. It would continue only one stretch of a scan.
+    /// Release 4 expects another field name, and so ignores the checkpoint. Otherwise it would continue only one stretch
+    /// of a scan.
     #[serde(rename = "point")]
     pub manifest: Manifest,
     pub saved_at: WallTime,
@@ -27,7 +28,7 @@ pub(super) type UnfinishedScans = BTreeMap<BucketName, UnfinishedScan>;
 #[derive(Serialize, Deserialize)]
 pub(super) struct UnfinishedScan {
     pub part: BucketPart,
-    /// What the files of `part` lack, by the last partition of each stretch.
+    /// Where each unfinished stretch continues after the files of `part`. The key is the last partition of the stretch.
     pub stretches: BTreeMap<u16, Position>,
 }
 
@@ -49,8 +50,8 @@ impl Draft {
         self.manifest.buckets.get_mut(name).or_else(|| Some(&mut self.scans.get_mut(name)?.part))
     }
 
-    /// Adds the files with the values from before a cut. A restore undoes the writes after the cut, so their buckets are
-    /// complete only through its opening.
+    /// Adds the files with the values from before a cut. A restore undoes the writes after the cut, so a bucket with
+    /// these files is complete only through the time at which the cut was opened.
     pub fn note_cut(&mut self, mut befores: BTreeMap<BucketName, Vec<DataFile>>, opened: WallTime) {
         for (name, part) in self.manifest.buckets.iter_mut().filter(|(name, _)| name.properties().uses_paxos()) {
             // Otherwise a restore would take the bucket from an earlier point, with the values from before another cut.

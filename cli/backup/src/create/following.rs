@@ -28,8 +28,8 @@ use crate::manifest::NO_CLAIM;
 
 /// A point stops reading a feed after this time, even if it has not caught up. The next point continues there.
 const MAX_CATCH_UP: Duration = Duration::from_secs(60);
-/// During the scans, the feeds rest for this long after they have caught up. They read for at most this long before all
-/// buckets get a turn again.
+/// During the scans, the backup pauses for at least this long after the feeds have caught up. It reads the feeds for at
+/// most this long before all buckets get a turn again.
 const TURN: Duration = Duration::from_secs(2);
 /// The pause while a feed waits for a write to reach a majority.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -204,7 +204,7 @@ impl<'a> Follower<'a> {
         let route = *self.memory.route.get_or_insert_with(rand::random);
         let request = FeedsRequest { feeds, until, options: Default::default() };
         let pages = backup.client.feeds(route, request).boxed().await.ok().filter(|pages| pages.len() == names.len());
-        // The node may be cut off.
+        // A node that returns no page may be cut off, so the next request takes a new route.
         if pages.iter().flatten().all(Option::is_none) {
             self.memory.route = None;
         }
@@ -226,8 +226,8 @@ impl<'a> Follower<'a> {
         self.changes.add(name, records, page.cursor).await
     }
 
-    /// Notes that a complete page has caught up. Returns false if the bucket needs a new scan instead, because the feed does
-    /// not make up for what a scan without a claim has missed.
+    /// Notes that a bucket's feed has caught up, and lacks no writes. Returns false if the bucket needs a new scan
+    /// instead. That is so if its scan had no claim, because the feed does not deliver the keys that the scan has missed.
     fn claim(&mut self, name: &BucketName, asked_at: WallTime, goal: Goal<'_>) -> bool {
         match self.claim_of(name).filter(|_| !matches!(goal, Goal::KeepCursors)) {
             Some(NO_CLAIM) => {
@@ -315,8 +315,8 @@ impl<'a> Follower<'a> {
         Ok(None)
     }
 
-    /// How long a feed may wait for a write to reach a majority. While other feeds have waited in vain, that write has had time
-    /// too. So the waits shrink, and add up to less than twice the first wait.
+    /// How long a feed may wait for a write to reach a majority. The write has already had the time that other feeds have
+    /// waited in vain. So the waits shrink, and add up to less than twice the first wait.
     fn longest_wait(&self) -> Duration {
         let state = self.reading.state();
         let in_vain = state.setbacks.values().filter(|setback| matches!(setback, Setback::FeedWaits)).count() as u32;

@@ -6,10 +6,10 @@ use starling_admin::units::age;
 
 use super::Backup;
 
-/// The speed is measured over this time, in which the feeds have never caught up.
+/// The speed is measured over a window of this length. The window starts again whenever the feeds catch up.
 const WINDOW: Duration = Duration::from_secs(10);
 const WARN_EVERY: Duration = Duration::from_secs(10 * 60);
-/// A smaller deficit may be noise.
+/// The backup warns below this speed. A speed closer to 1 may be noise.
 const SLOW: f64 = 0.95;
 
 #[derive(Default)]
@@ -40,7 +40,7 @@ impl Pace {
         let (since, first_lag) = *self.behind.get_or_insert((now, lag));
         let window = Some(now - since).filter(|window| *window >= WINDOW)?;
         self.behind = Some((now, lag));
-        // A feed that stands still waits for a key. More workers would not help it.
+        // A feed that stands still is waiting for a key, so it gets no speed. More workers would not help that feed.
         Some((window + first_lag).saturating_sub(lag).div_duration_f64(window)).filter(|speed| *speed > 0.005)
     }
 }

@@ -33,7 +33,7 @@ pub(super) struct Reading<'a> {
     pub patience: Patience,
     /// Held while a scan waits for the rate limit. So the feeds get half of the rate, however many stretches are scanned.
     pub scan_turn: tokio::sync::Mutex<()>,
-    /// Set while another worker's cut waits for this point.
+    /// Set while another worker has opened a cut that this point has to join.
     pub is_invited: AtomicBool,
     state: Mutex<State>,
 }

@@ -61,12 +61,12 @@ pub(super) struct Patience {
 }
 
 impl Patience {
-    /// The same patience, for a request that runs beside others.
+    /// A patience for a concurrent request. It counts its own failures, but is used up together with this patience.
     pub fn fork(&self) -> Patience {
         Patience { is_used_up: Arc::clone(&self.is_used_up), ..Patience::default() }
     }
 
-    /// Like [`Patience::retries`], for a request that may have succeeded.
+    /// Like [`Patience::retries`], but also takes the outcome of a successful request, which is None.
     pub async fn repeats(&mut self, setback: Option<&Setback>) -> bool {
         let Some(setback) = setback else {
             self.end_request();

@@ -1,5 +1,5 @@
 //! What the barriers of deleted tables and of cuts share. In a barrier, a majority of each partition's primaries stores
-//! something, and then has the intents that it holds decided.
+//! the table's fence or the cut. Each of these primaries then obtains a decision for each intent that it holds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -71,7 +71,7 @@ impl Coordinator {
     }
 }
 
-/// Waits for all members, but after `patience` only until the answers are enough.
+/// Asks all members, and waits for their answers. Once `patience` has passed, returns as soon as `is_enough` holds.
 pub(super) async fn ask_members<'a, T>(
     members: Vec<NodeId>,
     ask: impl Fn(NodeId) -> BoxFuture<'a, Result<T, Failure>>,

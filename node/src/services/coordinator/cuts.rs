@@ -22,7 +22,7 @@ use super::barrier::{Answers, ask_members, has_majorities, intents_in, members_o
 use crate::local_store::store_failure;
 use crate::services::coordinator::{Coordinator, Request};
 
-/// Once a majority of each partition has answered, the other members get this long.
+/// The wait for all members. After this time, the answers of a majority of each partition are enough.
 const STRAGGLER_WAIT: Duration = Duration::from_millis(250);
 /// The barrier lets running transactions end by themselves for this long, and then aborts those that are undecided.
 const INTENT_WAIT: Duration = Duration::from_millis(300);
@@ -73,14 +73,15 @@ impl Coordinator {
         };
         self.counters.cuts_opened.add(is_new.into());
         self.poll_members(request, buckets, Some(cut), |status| status.open == Some(cut.id)).await?;
-        // A commit that one member has waited for can reach the log of another member after that member's answer.
+        // The log ends need a second call. A commit that one member has waited for can reach another member's log after
+        // that other member has answered the first call.
         let statuses = self.poll_members(request, buckets, None, |_| true).await?;
         let end_of = |(member, status): (NodeId, CutStatus)| Some((request.ring.directory_of(member)?, status.log_end));
         let ends = LogEnds { epoch, positions: statuses.into_iter().filter_map(end_of).collect() };
         Ok(Opening::Open { cut, is_new, ends })
     }
 
-    /// Whether every transaction so far has got the right side of the cut, and no mark has been removed (R64).
+    /// Whether every transaction so far was correctly put before or after the cut, and no mark has been removed (R64).
     ///
     /// # Errors
     /// Some partition lacks a majority that is in this node's epoch.
@@ -93,7 +94,7 @@ impl Coordinator {
         if !self.cluster.all_members_have(Features::CUTS) {
             return Ok(false);
         }
-        // This node may not have heard of a later epoch yet.
+        // Checks the epoch with a majority, because this node may not have heard of a later epoch yet.
         self.poll_members(request, buckets, None, |_| true).await?;
         Ok(self.read_cut(request).await?.0.confirms(cut, request.ring.epoch()))
     }
@@ -171,7 +172,7 @@ impl Coordinator {
         self.decide_attempts(epoch, waiting, deadline).await
     }
 
-    /// The answers of the members, if those that `count` are a majority of each partition.
+    /// The answers of the members. Fails unless the members whose status passes `counts` are a majority of each partition.
     async fn poll_members(
         self: &Arc<Self>,
         request: &Request,

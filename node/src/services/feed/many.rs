@@ -107,7 +107,7 @@ impl Feed {
         }
         let cursors: Vec<_> = lanes.iter().map(|lane| (&lane.query.selection, &lane.cursor)).collect();
         let mut logs = self.read_logs_for_all(request, &cursors).await;
-        // A key that cannot be read must leave time for the other buckets' answers.
+        // The keys get a quarter of the remaining time, so that an unreadable key leaves time for the other buckets' answers.
         let shorter = &Request { deadline: request.deadline - request.time_left() * 3 / 4, ..request.clone() };
         let bytes = &AtomicUsize::new(0);
         let mut reads = Vec::new();

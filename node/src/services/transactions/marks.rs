@@ -13,7 +13,7 @@ use super::Transactions;
 use crate::services::coordinator::Request;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// One round removes a mark on all primaries. So the other primaries leave a mark to the first one until the cut is this old.
+/// One Paxos round removes a mark on all primaries. So only a key's first primary sweeps its mark until the cut is this old.
 const OVERDUE: Duration = LIFETIME.saturating_mul(2);
 
 impl Transactions {
@@ -42,7 +42,7 @@ impl Transactions {
         }
     }
 
-    /// A mark that stays only takes space, so the next pass is the retry.
+    /// Does not retry after a failure. A leftover mark only takes space, and the sweeper's next pass tries again.
     pub(super) async fn sweep_mark(&self, key: &ObjectKey, cut: CutId) {
         if !self.is_due_to_sweep(key, cut) {
             return;

@@ -20,9 +20,10 @@ const MAX_UNPROVEN: usize = 16;
 
 /// What the steps of a page have learned.
 pub(super) struct Votes {
-    /// About as many records as fit into a reply with objects. Further fingerprints would be read in vain.
+    /// About as many records as fit into a reply with objects. A step asks for no more, because further fingerprints
+    /// would have no object to be compared with.
     reply_records: usize,
-    /// The mean size of the last step's records. Records that do not fit into the page would be read in vain too.
+    /// The mean size of the last step's records. A step uses it to avoid reading records that do not fit into the page.
     record_bytes: Option<usize>,
     /// Set once a primary has lacked many votes. A new or rebuilt primary has copies, but has not voted for them.
     asks_all: bool,

@@ -71,7 +71,7 @@ impl Coordinator {
         Ok(KeysPage { keys: live.map(|(key, _)| key).collect(), next })
     }
 
-    /// The records of a scan's step. Reads the chosen state of each key that comes without one. `rest` says what follows
+    /// The records of a scan's step. Reads the chosen state of each key whose object is None. `rest` says what follows
     /// the last key.
     pub(crate) async fn scan_chosen(
         self: &Arc<Self>,
