@@ -10,7 +10,7 @@ use crate::arguments::{SingleRun, Trial};
 use crate::campaign::{jobs, run_on_threads, run_seeds};
 
 /// Deliberate faults that need coincidences too rare for the simulator, each with the test that finds it instead.
-const FOUND_BY_OTHER_TESTS: [(Fault, &str); 27] = [
+const FOUND_BY_OTHER_TESTS: [(Fault, &str); 28] = [
     (Fault::IgnoreTableLease, "dynamodb/tests/deliberate_faults.rs"),
     (Fault::ForgetSilentForward, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetRoundsOver, "core/tests/deliberate_faults.rs"),
@@ -36,6 +36,7 @@ const FOUND_BY_OTHER_TESTS: [(Fault, &str); 27] = [
     (Fault::SnapshotAcrossGc, "core/tests/deliberate_faults.rs"),
     (Fault::CutIgnoresIntents, "core/tests/deliberate_faults.rs"),
     (Fault::IgnoreMarkOfKey, "core/tests/deliberate_faults.rs"),
+    (Fault::CommitForgetsCut, "core/tests/deliberate_faults.rs"),
     (Fault::CollectMark, "core/tests/deliberate_faults.rs"),
     (Fault::CutAcrossEpochs, "core/tests/deliberate_faults.rs"),
 ];
@@ -62,7 +63,7 @@ const SLOW_TO_FIND: [Fault; 16] = [
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 56] = [
+const KNOWN_SEEDS: [(Fault, u64); 59] = [
     (Fault::ReadBeforeSync, 62),
     (Fault::MintAfterRestore, 35),
     (Fault::BatchFromOneBase, 80),
@@ -119,6 +120,9 @@ const KNOWN_SEEDS: [(Fault, u64); 56] = [
     (Fault::RangeIgnoresIntent, 7),
     (Fault::DeleteChangedObject, 3),
     (Fault::FullDiskRefusesResolve, 2),
+    (Fault::RepeatPrepareWithoutCut, 2),
+    (Fault::TrustClosedCut, 6),
+    (Fault::JoinEarlierCut, 3),
 ];
 
 /// The distance between the first seeds of two searches.

@@ -45,7 +45,7 @@ pub enum NotWhole {
     OtherBuckets,
     #[error("another backup is making a whole point")]
     Busy,
-    #[error("the changes were not read within {} s, or the ring has changed meanwhile", LIFETIME.as_secs())]
+    #[error("the changes were too many to read within {} s, or the ring has changed meanwhile", LIFETIME.as_secs())]
     CutEnded,
     #[error(transparent)]
     Cluster(#[from] Error),
