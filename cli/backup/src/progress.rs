@@ -52,8 +52,9 @@ impl Progress {
         self.state().warning = Some(warning);
     }
 
-    pub(crate) fn has_rate(&self) -> bool {
-        self.state().bytes_per_second.is_some()
+    /// In bytes per second.
+    pub(crate) fn rate(&self) -> Option<NonZeroU64> {
+        self.state().bytes_per_second
     }
 
     pub(crate) fn begin(&self, step: &'static str, total: u64) {

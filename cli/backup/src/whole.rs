@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use starling_core::name::BucketName;
 use starling_core::wall::WallTime;
 
-use crate::BackupError;
 use crate::catalog::{Catalog, Files};
 use crate::coverage::Coverage;
 use crate::manifest::{Manifest, PointName, Whole};
+use crate::{BackupError, with_each_type};
 
 /// A point, and the files of its generation.
 pub(crate) type Candidate<'a> = (&'a PointName, &'a Files);
@@ -66,6 +66,12 @@ pub(crate) async fn last_whole<'a>(
 ) -> Result<Option<WholePoints<'a>>, BackupError> {
     let generations = heads.iter().filter_map(|head| Some((*head, catalog.generations.get(&head.generation.name)?)));
     let generations = Vec::from_iter(generations);
+    let begun =
+        generations.iter().filter(|(_, files)| files.points.iter().any(|it| at.is_none_or(|at| it.closed <= at)));
+    let is_wanted = |name: &&BucketName| {
+        name.properties().uses_paxos() && names.is_none_or(|names| with_each_type(name).any(|it| names.contains(&it)))
+    };
+    let strict = BTreeSet::from_iter(begun.flat_map(|(head, _)| head.names()).filter(is_wanted));
     'proofs: for proven in proven_points(&generations, at) {
         // The other generations must not have a later state than any of the proven points.
         let first = proven.values().map(|point| point.closed).min();
@@ -83,7 +89,9 @@ pub(crate) async fn last_whole<'a>(
                 Err(error) => return Err(error),
             }
         }
-        if let Some(times) = WholeTimes::of(&points, names).filter(|_| is_whole(&points, names)) {
+        // Earlier points may have been limited to other buckets.
+        let has_all = strict.iter().all(|name| points.iter().any(|point| point.scope.includes(name)));
+        if let Some(times) = WholeTimes::of(&points, names).filter(|_| has_all && is_whole(&points, names)) {
             let proven = proven.keys().map(|index| generations[*index].1).collect();
             return Ok(Some(WholePoints { candidates, proven, times }));
         }

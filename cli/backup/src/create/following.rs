@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use starling_client::ErrorKind;
 use starling_client::proto::cut::LogEnds;
-use starling_client::proto::feed::{FeedRequest, FeedStart, FeedsPage, FeedsRequest, MAX_FEEDS};
+use starling_client::proto::feed::{FeedRequest, FeedStart, FeedsPage, FeedsRequest, MAX_FEED_KEYS, MAX_FEEDS};
 use starling_client::watch::Event;
 use starling_core::name::BucketName;
 use starling_core::token::Partition;
@@ -43,6 +43,8 @@ pub(super) struct FeedMemory {
     pace: Pace,
     /// Chooses the node that serves the feeds.
     route: Option<u64>,
+    /// The mean size of the changes in the last page.
+    change_bytes: Option<usize>,
 }
 
 pub(super) struct Follower<'a> {
@@ -189,12 +191,14 @@ impl<'a> Follower<'a> {
     /// None if the request has failed, for example at a node of release 4. Leaves out the buckets that have lost their cursor.
     async fn request(&mut self, names: &[BucketName], goal: Goal<'_>) -> Option<Vec<(BucketName, Option<FeedsPage>)>> {
         let backup = self.reading.backup;
+        let limit = self.page_limit();
         let feed = |name: &BucketName| {
             let partitions = backup.scope.partitions_to_read(name);
             Some(FeedRequest {
                 first: Partition(*partitions.start()),
                 last: Some(Partition(*partitions.end())),
                 from: FeedStart::After(self.changes.cursor_of(name)?),
+                limit,
                 ..FeedRequest::new(name.clone())
             })
         };
@@ -211,6 +215,12 @@ impl<'a> Follower<'a> {
         Some(names.into_iter().zip(pages?).collect())
     }
 
+    /// A page should take about a second of the rate. Longer pages would delay the other buckets, cuts and warnings.
+    fn page_limit(&self) -> usize {
+        let Some(rate) = self.reading.backup.progress.rate() else { return MAX_FEED_KEYS };
+        self.memory.change_bytes.map_or(1, |bytes| (rate.get() as usize / bytes.max(1)).clamp(1, MAX_FEED_KEYS))
+    }
+
     async fn add(
         &mut self,
         name: &BucketName,
@@ -222,7 +232,9 @@ impl<'a> Follower<'a> {
         if page.is_caught_up && !self.claim(name, asked_at, goal) {
             return Ok(());
         }
-        let records = page.changes.into_iter().map(|entry| Record::new(entry.key, &entry.siblings)).collect();
+        let records = Vec::from_iter(page.changes.into_iter().map(|entry| Record::new(entry.key, &entry.siblings)));
+        let mean = records.iter().map(Record::bytes).sum::<usize>().checked_div(records.len());
+        self.memory.change_bytes = mean.or(self.memory.change_bytes);
         self.changes.add(name, records, page.cursor).await
     }
 

@@ -27,7 +27,7 @@ impl Pace {
         {
             self.warned = Some(now);
             let workers = backup.scope.all_partitions().len() as f64 / backup.scope.partitions().len() as f64;
-            backup.progress.warn(warning(speed, lag, workers, backup.progress.has_rate()));
+            backup.progress.warn(warning(speed, lag, workers, backup.progress.rate().is_some()));
         }
     }
 

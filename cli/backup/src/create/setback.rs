@@ -24,7 +24,9 @@ pub enum Setback {
     MayNotList,
     #[error("its feed waits for a write to reach a majority of the replicas")]
     FeedWaits,
-    #[error("its feed has another gap after a new scan")]
+    #[error(
+        "its feed has another gap after a new scan; if the backup is slower than the writes, raise --rate or add workers"
+    )]
     FeedGap,
 }
 

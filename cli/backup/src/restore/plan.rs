@@ -95,7 +95,8 @@ pub(super) async fn choose(catalog: &Catalog, wanted: &Wanted<'_>) -> Result<Pla
     }
     let own = Vec::from_iter(heads.iter().filter(|head| cluster.has(&head.scope.cluster)));
     let earlier = last_whole(catalog, &own, wanted.buckets, wanted.at).await?;
-    if wanted.whole {
+    // By the time of a whole point, one of its workers may already have closed another point.
+    if wanted.whole || earlier.as_ref().is_some_and(|points| Some(points.times.closed) == wanted.at) {
         let whole = load(catalog, &cluster, earlier.ok_or(BackupError::NoWholePoint)?.candidates).await?;
         return plan_of(catalog, whole, Wholeness::Whole, wanted).await;
     }

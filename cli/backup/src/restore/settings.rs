@@ -14,6 +14,9 @@ use crate::definitions::{Destination, Resets, SavedBucket};
 use crate::error::utc;
 use crate::{BackupError, CALL_TIMEOUT, Definitions};
 
+const SPLIT_NOTE: &str = "a transaction that has written both a restored bucket and an unchanged bucket is undone only in \
+                          part: if an unchanged bucket is newer than the point, empty it";
+
 impl Restore {
     /// Settings also apply to the keys outside a prefix.
     pub fn replaces_settings(&self) -> bool {
@@ -60,9 +63,13 @@ impl Restore {
         }
         let elsewhere = BTreeSet::from_iter(self.plan.elsewhere.iter().map(|table| self.options.destination_of(table)));
         let others = in_use.difference(&restored).filter(|bucket| !elsewhere.contains(*bucket));
-        let others = labels(others.filter(|bucket| self.was_asked_to_replace(bucket)));
+        let others = Vec::from_iter(others.filter(|bucket| self.was_asked_to_replace(bucket)));
         if !others.is_empty() {
-            notes.push(format!("not in the restore point, and left unchanged: {others}"));
+            notes.push(format!("not in the restore point, and left unchanged: {}", labels(others.iter().copied())));
+        }
+        let is_strict = |bucket: &BucketName| bucket.properties().uses_paxos();
+        if others.into_iter().any(is_strict) && restored.iter().any(is_strict) {
+            notes.push(SPLIT_NOTE.to_owned());
         }
         Ok(notes)
     }

@@ -83,7 +83,8 @@ async fn the_points_of_two_workers_are_whole_together() {
         if last_whole(&target).is_string() { Ok(()) } else { Err("there is no whole point".to_owned()) }
     })
     .await;
-    auditor.audit(&target, &["--whole"]).await;
+    let closed = auditor.audit(&target, &["--whole"]).await["closed"].clone();
+    auditor.audit(&target, &["--at", text(&closed)]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -120,6 +121,30 @@ async fn an_idle_worker_that_has_missed_a_cut_opens_another_and_a_prune_keeps_th
     assert!(target.generations(0, "prune", &["--keep", "1ms"]).is_empty());
     let _second = start_second();
     wait_for_balance("2").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backups_of_single_buckets_are_whole_only_by_themselves() {
+    let (_cluster, starling, _) = single_node().await;
+    let target = Target::new(&starling, "backups");
+    for bank in ["east", "west"] {
+        run(&starling, "transact --add east 0 -1 --add west 0 1");
+        target.create(&["--bucket", bank]);
+    }
+    assert!(target.refusal(&["--whole", "--replace"]).contains("no whole restore point"));
+    assert!(last_whole(&target).is_null());
+    assert_eq!(target.restore(&["--whole", "--bucket", "east", "--into", "copy"])["whole"], true);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_says_that_a_newer_bucket_can_keep_a_part_of_a_transaction() {
+    let (_cluster, starling, _) = single_node().await;
+    let target = Target::new(&starling, "backups");
+    run(&starling, "transact --add east 0 5");
+    target.create(&[]);
+    run(&starling, "transact --add east 0 -1 --add west 0 1");
+    let report = target.restore(&["--whole", "--replace"]);
+    assert!(report["notes"].to_string().contains("undone only in part"), "{report}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
