@@ -6,7 +6,7 @@ use bytes::Bytes;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::range::{Detail, Omit, RangeRecord, ReplicaPage, Span, SparsePage};
 use starling_core::strict::{Ballot, Held};
-use starling_core::token::{Partition, Token};
+use starling_core::token::Token;
 use starling_core::tree::Fingerprint;
 use starling_core::wall::WallTime;
 
@@ -65,11 +65,16 @@ impl Store {
         if voted.into_iter().any(|(key, ballot)| self.last_prepared(partition, key) > ballot) {
             return self.read_range(group, span, limit, detail, Omit::Nothing, now);
         }
-        self.add_promises(partition, bucket, &mut page.sent);
+        for RangeRecord { key, held, .. } in &mut page.sent.records {
+            if let Some(held) = held {
+                held.prepared = self.last_prepared(partition, Token::of_parts(bucket, key));
+            }
+        }
         Ok(page)
     }
 
-    /// Like [`Store::read_range`], for a scan. It omits no tombstones, and does not fill the cache.
+    /// Like [`Store::read_range`], for a scan. It omits no tombstones, and does not fill the cache. It leaves out the
+    /// promises: they only let a read decide a half-done write early, and looking them up would slow the scan by a tenth.
     ///
     /// # Errors
     /// [`StoreError`] if the store does not serve, or a record is damaged.
@@ -90,6 +95,7 @@ impl Store {
         let stored_key = |key: &[u8]| [start.as_slice(), key].concat();
         let range = KeyRange::with_prefix(stored_key(prefix)).starting_at(stored_key(from));
         let mut reader = PageReader::new(bucket, limit, detail, Omit::Nothing, now);
+        reader.page.sent.records.reserve(limit.min(PAGE_BYTES / RECORD_OVERHEAD));
         for entry in range.entries_in_pages(&*self.shared.engine, space, usize::MAX, limit.min(SCANNED_AT_ONCE)) {
             let (key, encoded) = entry?;
             reader.add(&key[start.len()..], &encoded)?;
@@ -97,16 +103,7 @@ impl Store {
                 break;
             }
         }
-        self.add_promises(partition, bucket, &mut reader.page.sent);
         Ok(reader.page.sent)
-    }
-
-    fn add_promises(&self, partition: Partition, bucket: &BucketName, page: &mut ReplicaPage) {
-        for RangeRecord { key, held, .. } in &mut page.records {
-            if let Some(held) = held {
-                held.prepared = self.last_prepared(partition, Token::of_parts(bucket, key));
-            }
-        }
     }
 }
 
