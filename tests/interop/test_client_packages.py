@@ -51,6 +51,13 @@ async def use_ranges(client: starling.Client, other: starling.AsyncClient) -> li
     client.ordered_strict("orders").add("k", client.ordered("orders").range("ann").delete().changed)
     return [entry.key async for entry in other.ordered_strict("orders").range("ann", to=starling.sort_key(9))]
 
+def use_json(client: starling.Client) -> list[str | None]:
+    jobs = client.ordered("jobs", resolve=lambda siblings: siblings[0])
+    jobs.put_many([("k", {"attempts": 0}), starling.Put("l", [1])])
+    jobs.update_json("k", lambda job: {"attempts": job["attempts"] + 1})
+    jobs.update_json("k", lambda job: None)  # type: ignore[arg-type, return-value]
+    return [job.sort_key for job in jobs.range(("Globex Inc",), from_=("open", 9), to=10) if job.json["attempts"]]
+
 def use_complete_ranges(client: starling.Client) -> bool:
     orders = client.ordered("orders").range("ann", complete=True)
     return orders.keys().may_be_incomplete or orders.may_be_incomplete or orders.delete().may_be_incomplete

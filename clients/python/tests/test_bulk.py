@@ -125,8 +125,8 @@ def test_a_scan_resumes_after_any_entry(proxy, bucket):
     assert [*bucket.scan("k", partitions=(0, middle - 1)), *bucket.scan("k", partitions=(middle, 255))] == entries
 
     with pytest.raises(InvalidRequest, match="needs the context"):
-        bucket.put_many(Delete(entry.key, entry.context) for entry in entries)
-    bucket.put_many(Delete(entry.key, entry.context) for entry in bucket.scan("k", values=False, clocks=True))
+        bucket.put_many(Delete(entry.key, entry.context) for entry in bucket.scan("k", clocks=False))
+    bucket.put_many(Delete(entry.key, entry.context) for entry in bucket.scan("k", values=False))
     assert [entry.key for entry in bucket.scan()] == ["other"]
     assert {entry.key for entry in bucket.scan(tombstones=True) if entry.deleted} == set(values)
 

@@ -177,12 +177,6 @@ def test_a_range_with_a_limit_or_a_whole_key_as_a_bound_is_not_deleted():
     assert not queries
 
 
-@pytest.mark.parametrize("option", ["from_", "to", "prefix"])
-def test_a_number_as_a_bound_points_to_sort_key(option):
-    with pytest.raises(TypeError, match="sort_key"):
-        scripted()[0].range("g", **{option: 9})
-
-
 def test_an_error_after_a_delete_is_an_unknown_outcome():
     done, denied = {"sibling_count": 0}, {"error": {"kind": "denied", "message": "no; Nothing was done."}}
     bucket, _ = scripted(page("ab", None), {"results": [denied, done]}, PAGES[0], {"results": [done]}, PAGES[0])

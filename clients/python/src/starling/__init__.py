@@ -3,6 +3,7 @@
 `_operations` says which requests an operation sends, and `_retry` to which nodes. Neither does I/O: they yield steps,
 which `Client` and `AsyncClient` carry out. The client does not know the ring, because any node serves any key.
 `_connections` speaks HTTP, and `_integrity` and `_objects` decide whether an answer can be used.
+`_json` converts dicts and lists, and `_parts` the groups, bounds and prefixes that are given as parts of a key.
 The `_typed` modules add counters, sets and maps. `_strict_operations`, `_lease` and `_locks` add exact sums and locks.
 `_range` and `_ordered_buckets` add ranges, and `_indexes` and the `_query` modules add secondary indexes.
 `_transaction_operations` and `_transactions` add transactions and snapshots. `_failover` chooses among regions.
@@ -25,6 +26,7 @@ from starling._errors import (
     LockLost,
     NameInUse,
     NoSuchIndex,
+    NotJson,
     OutcomeUnknown,
     OutOfBounds,
     QuorumNotMet,
@@ -36,6 +38,7 @@ from starling._errors import (
     UnresolvedSiblings,
 )
 from starling._indexes import Index, IndexBuild
+from starling._json import Json
 from starling._listing import AsyncListing, BucketNames, Listing
 from starling._locks import AsyncLockGuard, AsyncLocks, LockGuard, Locks
 from starling._objects import Fetched, Resolve, Sibling, Written
@@ -48,6 +51,7 @@ from starling._ordered_buckets import (
     OrderedStrictBucket,
     Range,
 )
+from starling._parts import Parts
 from starling._query import AsyncQuery, Query
 from starling._query_pages import Match, QueryPage, Scalar
 from starling._range import Deleted
@@ -96,6 +100,7 @@ __all__ = [
     "IndexBuilding",
     "IndexExists",
     "InvalidRequest",
+    "Json",
     "KeyBusy",
     "KeyPart",
     "Listing",
@@ -109,10 +114,12 @@ __all__ = [
     "Match",
     "NameInUse",
     "NoSuchIndex",
+    "NotJson",
     "OrderedBucket",
     "OrderedStrictBucket",
     "OutOfBounds",
     "OutcomeUnknown",
+    "Parts",
     "Put",
     "Query",
     "QueryPage",

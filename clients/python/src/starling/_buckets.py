@@ -10,6 +10,8 @@ from starling._bulk import get_many, put_many
 from starling._indexes import create_index, drop_index, indexes
 from starling._listing import AsyncListing, Completeness, Listing
 from starling._operations import Key, Operations
+from starling._paging import Contents
+from starling._parts import KeyPrefix, Parts
 from starling._query import AsyncQuery, Query
 from starling._query_pages import Bound, QueryRequest, Scalar, conditions_of
 from starling._scan import Scan, Scanned
@@ -71,6 +73,7 @@ class Bucket(Handle):
     get = blocking(Operations.get)
     put = blocking(Operations.put)
     update = blocking(Operations.update)
+    update_json = blocking(Operations.update_json)
     delete = blocking(Operations.delete)
     get_many = blocking(get_many)
     put_many = blocking(put_many)
@@ -79,9 +82,10 @@ class Bucket(Handle):
     drop_index = blocking(drop_index)
     indexes = blocking(indexes)
 
-    def keys(self, prefix: Key = "", *, after: Key | None = None, page_size: int | None = None) -> Listing[str]:
+    def keys(self, prefix: Parts = "", *, after: Key | None = None, page_size: int | None = None) -> Listing[str]:
         """The keys in the order of their bytes. Each page has a deadline of its own.
 
+        A tuple as `prefix` selects the keys that begin with these whole parts.
         Bytes that are not UTF-8 appear as surrogates, as in `os.listdir`. All methods accept such keys.
         """
         completeness = Completeness()
@@ -98,10 +102,10 @@ class Bucket(Handle):
 
     def scan(
         self,
-        prefix: Key = "",
+        prefix: Parts = "",
         *,
         values: bool = True,
-        clocks: bool = False,
+        clocks: bool | None = None,
         tombstones: bool = False,
         partitions: tuple[int, int] | None = None,
         cursor: str | None = None,
@@ -109,13 +113,16 @@ class Bucket(Handle):
     ) -> Listing[Scanned]:
         """The keys with their values, partition by partition. Each page has a deadline of its own.
 
-        `clocks` adds the context and the clock of each key, and `tombstones` adds deleted keys. `partitions` is an
-        inclusive pair `(first, last)`. `cursor` continues an earlier scan after one of its entries.
+        Each entry has its context and its clock, unless `clocks` is False or the user may only list the keys.
+        `prefix` is as for `keys`, and `tombstones` adds deleted keys. `partitions` is an inclusive pair
+        `(first, last)`. `cursor` continues an earlier scan after one of its entries.
         """
         completeness = Completeness()
 
         def items(cursor: str | None) -> Generator[Scanned, None, None]:
-            scan = Scan(self._operations, prefix, values, clocks, tombstones, partitions, page_size)
+            scan = Scan(
+                self._operations, KeyPrefix.of(prefix), Contents(values, clocks), tombstones, partitions, page_size
+            )
             while True:
                 entries, cursor, may_be_incomplete = self._client._run(scan.page(cursor))
                 completeness.may_be_incomplete |= may_be_incomplete
@@ -162,7 +169,7 @@ class Bucket(Handle):
 
     def watch(
         self,
-        prefix: Key = "",
+        prefix: Parts = "",
         *,
         start: str = "now",
         partitions: tuple[int, int] | None = None,
@@ -173,7 +180,7 @@ class Bucket(Handle):
         """The changes of the bucket, page by page and without end. The feed of the bucket has to be on.
 
         Args:
-            prefix: Follows only keys with this prefix.
+            prefix: Follows only keys with this prefix, or with these leading parts.
             start: `now`, `start` to scan the present keys first, or the cursor of a page to continue after that page.
             partitions: Follows only these partitions, an inclusive pair `(first, last)`.
             limit: The most changes in a page, from 1 to 1,000. Default: 1,000.
@@ -191,6 +198,7 @@ class AsyncBucket(AsyncHandle):
     get = awaitable(Operations.get)
     put = awaitable(Operations.put)
     update = awaitable(Operations.update)
+    update_json = awaitable(Operations.update_json)
     delete = awaitable(Operations.delete)
     get_many = awaitable(get_many)
     put_many = awaitable(put_many)
@@ -199,7 +207,7 @@ class AsyncBucket(AsyncHandle):
     drop_index = awaitable(drop_index)
     indexes = awaitable(indexes)
 
-    def keys(self, prefix: Key = "", *, after: Key | None = None, page_size: int | None = None) -> AsyncListing[str]:
+    def keys(self, prefix: Parts = "", *, after: Key | None = None, page_size: int | None = None) -> AsyncListing[str]:
         """See `Bucket.keys`."""
         completeness = Completeness()
 
@@ -218,10 +226,10 @@ class AsyncBucket(AsyncHandle):
 
     def scan(
         self,
-        prefix: Key = "",
+        prefix: Parts = "",
         *,
         values: bool = True,
-        clocks: bool = False,
+        clocks: bool | None = None,
         tombstones: bool = False,
         partitions: tuple[int, int] | None = None,
         cursor: str | None = None,
@@ -231,7 +239,9 @@ class AsyncBucket(AsyncHandle):
         completeness = Completeness()
 
         async def items(cursor: str | None) -> AsyncGenerator[Scanned, None]:
-            scan = Scan(self._operations, prefix, values, clocks, tombstones, partitions, page_size)
+            scan = Scan(
+                self._operations, KeyPrefix.of(prefix), Contents(values, clocks), tombstones, partitions, page_size
+            )
             page = asyncio.create_task(self._client._run(scan.page(cursor)))
             try:
                 while True:
@@ -270,7 +280,7 @@ class AsyncBucket(AsyncHandle):
 
     async def watch(
         self,
-        prefix: Key = "",
+        prefix: Parts = "",
         *,
         start: str = "now",
         partitions: tuple[int, int] | None = None,

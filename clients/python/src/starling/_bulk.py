@@ -16,7 +16,7 @@ from typing import Any, Generic, TypeVar
 
 from starling._errors import InvalidRequest, OutcomeUnknown, StarlingError, Unavailable
 from starling._integrity import Unexpected
-from starling._objects import Fetched, Written, bytes_of, json_siblings_of, key_bytes, moment_of
+from starling._objects import Fetched, Value, Written, bytes_of, json_siblings_of, key_bytes, moment_of
 from starling._operations import (
     Key,
     Operations,
@@ -44,7 +44,7 @@ class Put:
     """One put of `put_many`. The fields are the arguments of `put`."""
 
     key: Key
-    value: bytes | str = field(repr=False)
+    value: Value = field(repr=False)
     _: KW_ONLY
     context: str | None = None
     if_absent: bool = False
@@ -62,7 +62,7 @@ class Delete:
 
     key: Key
     context: str | None
-    """From a read, or from a scan with `clocks`. None is refused."""
+    """From a read, or from an entry of a scan, a range or a query. None is refused."""
     _: KW_ONLY
     if_unchanged: bool = False
     idempotency_key: str | None = None
@@ -92,7 +92,7 @@ def get_many(
 
 def put_many(
     operations: Operations,
-    writes: Iterable[Put | Delete | tuple[Key, bytes | str]],
+    writes: Iterable[Put | Delete | tuple[Key, Value]],
     *,
     w: Quorum | None = None,
     pw: Quorum | None = None,
@@ -274,7 +274,7 @@ def _item_of(operations: Operations, write: Put | Delete, shared: Mapping[str, A
     fields = {"key": blob_of(key), "context": write.context, "condition": condition, "idempotency_key": identity}
     if isinstance(write, Delete):
         if not write.context:
-            raise InvalidRequest("a Delete needs the context of a read, or of a scan with `clocks`")
+            raise InvalidRequest("a Delete needs the context of a read, or of an entry")
 
         def delete() -> Steps[Written]:
             yield from operations.delete(**arguments)
@@ -286,7 +286,12 @@ def _item_of(operations: Operations, write: Put | Delete, shared: Mapping[str, A
         if write.if_unchanged:
             raise InvalidRequest("a put takes if_absent or if_unchanged, not both")
         fields["condition"] = "absent"
-    fields |= value_fields(write.value, write.ttl, write.content_type, write.content_encoding, write.metadata)
+    stored = value_fields(write.value, write.ttl, write.content_type, write.content_encoding, write.metadata)
+    fields |= stored
+    if isinstance(write.value, Mapping | list):
+        # Keep the bytes for a single put, because the caller may have changed its dict by then.
+        arguments["value"] = base64.b64decode(stored["value"]["base64"])
+        arguments["content_type"] = stored["metadata"]["content-type"]
     return _Item(
         key, json_of(fields), _written_of, partial(operations.put, **arguments), identity, operations.is_strict
     )
@@ -301,15 +306,14 @@ def _failure_of(error: Any) -> Failure:
 
 
 def value_fields(
-    value: bytes | str,
+    value: Value,
     ttl: Ttl | None,
     content_type: str | None,
     content_encoding: str | None,
     metadata: Mapping[str, str] | None,
 ) -> dict[str, Any]:
-    stored = {name.removeprefix("x-riak-"): text for name, text in value_headers(value, content_type, metadata).items()}
-    if content_encoding:
-        stored["content-encoding"] = content_encoding
+    headers = value_headers(value, content_type, metadata, content_encoding)
+    stored = {name.removeprefix("x-riak-"): text for name, text in headers.items()}
     return {"value": blob_of(bytes_of(value)), "ttl": None if ttl is None else str(seconds_of(ttl)), "metadata": stored}
 
 

@@ -58,6 +58,10 @@ class UnresolvedSiblings(StarlingError):
     """The key has several values. Give the bucket a `resolve` function, or call its `ensure_overwriting`."""
 
 
+class NotJson(StarlingError):
+    """The stored value is not JSON. Read it as text or bytes."""
+
+
 class Unavailable(StarlingError):
     """No node served the request before the deadline. Try again later."""
 

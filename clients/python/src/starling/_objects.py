@@ -9,14 +9,17 @@ from datetime import datetime
 from email.utils import parsedate_to_datetime
 from typing import Any
 
-from starling._errors import UnresolvedSiblings
+from starling._errors import InvalidRequest, UnresolvedSiblings
 from starling._integrity import ENCODING, Unexpected, decompress
+from starling._json import Json, decode_json, describe, encode_json
 from starling._listing import BucketNames
 from starling._steps import Response, headers_of
 
 CONTEXT = "x-riak-vclock"
 DELETED = "x-riak-deleted"
 METADATA_PREFIX = "x-riak-meta-"
+
+Value = bytes | str | Json
 
 
 @dataclass(frozen=True)
@@ -37,9 +40,14 @@ class Sibling:
         """The value as UTF-8."""
         return self.value.decode()
 
+    @property
+    def json(self) -> Any:
+        """The value as JSON. Each use returns the same object. Raises `NotJson`."""
+        return _cached_json(self, self.value)
 
-Resolve = Callable[[Sequence[Sibling]], bytes | str]
-"""Merges two or more siblings. The result should not depend on their order."""
+
+Resolve = Callable[[Sequence[Sibling]], Value | Sibling]
+"""Merges two or more siblings, or chooses one. The result should not depend on their order."""
 
 
 @dataclass(frozen=True)
@@ -72,13 +80,21 @@ class Fetched:
         # it is held.
         cache: dict[str, bytes] = self.__dict__
         if "_merged" not in cache:
-            cache["_merged"] = bytes_of(self._resolve(self.siblings))
+            merged = self._resolve(self.siblings)
+            cache["_merged"] = merged.value if isinstance(merged, Sibling) else bytes_of(merged)
         return cache["_merged"]
 
     @property
     def text(self) -> str | None:
         """`value` as UTF-8."""
         return None if self.value is None else self.value.decode()
+
+    @property
+    def json(self) -> Any:
+        """`value` as JSON, or None if the key has no value. Each use returns the same object. Raises `NotJson`."""
+        if self.exists and not self.siblings:
+            raise InvalidRequest("this entry was read without its value: leave out `values=False`")
+        return None if self.value is None else _cached_json(self, self.value)
 
 
 @dataclass(frozen=True)
@@ -91,12 +107,14 @@ class Written:
     expires_at: datetime | None
 
 
-def bytes_of(value: bytes | str) -> bytes:
+def bytes_of(value: Value) -> bytes:
     if isinstance(value, str):
         return value.encode()
     if isinstance(value, bytes | bytearray | memoryview):
         return bytes(value)
-    raise TypeError(f"a value is bytes or str, not {type(value).__name__}")
+    if isinstance(value, Mapping | list):
+        return encode_json(value)
+    raise TypeError(f"a value is bytes, a str, a dict or a list, not {describe(value)}")
 
 
 def fetched_of(response: Response, resolve: Resolve | None) -> Fetched:
@@ -161,7 +179,7 @@ def moment_of(text: str | None) -> datetime | None:
 
 def key_bytes(key: str | bytes) -> bytes:
     if not isinstance(key, str | bytes):
-        raise TypeError(f"a key is str or bytes, not {type(key).__name__}")
+        raise TypeError(f"a key is str or bytes, not {type(key).__name__}: for a key of parts, use make_key")
     return key.encode(errors="surrogateescape") if isinstance(key, str) else key
 
 
@@ -172,6 +190,14 @@ def key_of(blob: object) -> str:
 def expect_status(response: Response, *statuses: int) -> None:
     if response.status not in statuses:
         raise Unexpected(f"a node does not answer this request with status {response.status}")
+
+
+def _cached_json(owner: Sibling | Fetched, value: bytes) -> Any:
+    """Without the cache, `read.json["state"] = "done"` would change a copy, and a put of `read.json` would miss it."""
+    cache = vars(owner)
+    if "_json" not in cache:
+        cache["_json"] = decode_json(value)
+    return cache["_json"]
 
 
 def _content_of(blob: object) -> bytes:

@@ -9,18 +9,20 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Literal, get_args
+from typing import Any, Literal, get_args
 from urllib.parse import quote
 
 from starling._bucket_types import STRICT_TYPES, BucketType
 from starling._errors import ConditionNotMet, InvalidRequest, Unavailable
 from starling._failover import Failover
+from starling._json import JSON_TYPE, Json, decode_json, describe
 from starling._listing import BucketNames
 from starling._objects import (
     CONTEXT,
     METADATA_PREFIX,
     Fetched,
     Resolve,
+    Value,
     Written,
     buckets_of,
     bytes_of,
@@ -32,6 +34,7 @@ from starling._objects import (
     page_of,
     written_of,
 )
+from starling._parts import KeyPrefix, Parts
 from starling._retry import (
     DATED,
     FIRST_ATTEMPT,
@@ -48,7 +51,7 @@ Key = str | bytes
 Quorum = int | Literal["one", "quorum", "all"]
 Ttl = float | timedelta | Literal["never", "keep", "default"]
 
-JSON_CONTENT = {"content-type": "application/json"}
+JSON_CONTENT = {"content-type": JSON_TYPE}
 
 
 @dataclass(frozen=True)
@@ -85,7 +88,7 @@ class Operations:
     def put(
         self,
         key: Key,
-        value: bytes | str,
+        value: Value,
         *,
         context: str | None = None,
         if_absent: bool = False,
@@ -102,16 +105,15 @@ class Operations:
     ) -> Steps[Written]:
         """Replaces the siblings that `context` covers. Without a context the value becomes one more sibling.
 
+        A dict or a list is stored as JSON.
         `if_unchanged` requires that the key was not written since `context` was read (if None: was never written).
         `content_encoding` says how the caller has compressed the value. Times are in seconds.
         `regions` waits until that many regions have the write durably, including the region that takes it.
         """
         headers = write_headers(context, if_unchanged, idempotency_key, self.is_strict)
-        headers |= value_headers(value, content_type, metadata)
+        headers |= value_headers(value, content_type, metadata, content_encoding)
         if if_absent:
             headers["if-none-match"] = "*"
-        if content_encoding:
-            headers["content-encoding"] = content_encoding
         query = {"w": w, "pw": pw, "regions": regions, "ttl": seconds_of(ttl)}
         request = self._request("PUT", key, query, headers, bytes_of(value))
         return (yield from self.router.send(request, self.router.deadline(timeout), written_of))
@@ -119,7 +121,7 @@ class Operations:
     def update(
         self,
         key: Key,
-        change: Callable[[bytes | None], bytes | str],
+        change: Callable[[bytes | None], Value],
         *,
         ttl: Ttl = "keep",
         content_type: str | None = None,
@@ -133,6 +135,7 @@ class Operations:
 
         It begins again if another writer was faster, so `change` may be called several times. The expiry, the content
         type and the metadata are kept unless they are given. The new value is stored without compression.
+        A dict or a list is stored as JSON, and keeps only a content type of JSON.
         """
         deadline, conflicts = self.router.deadline(timeout), itertools.count(1)
         while True:
@@ -142,7 +145,9 @@ class Operations:
                 raise InvalidRequest("the client cannot decompress this value: use get and put instead of update")
             value = change(read.value)
             oldest_first = sorted(read.siblings, key=lambda sibling: sibling.last_modified)
-            kept_type = oldest_first[-1].content_type if oldest_first else None
+            kept_type = oldest_first[-1].content_type if oldest_first else ""
+            if isinstance(value, Mapping | list) and not kept_type.split(";")[0].endswith(("/json", "+json")):
+                kept_type = JSON_TYPE
             kept_metadata = {name: text for sibling in oldest_first for name, text in sibling.metadata.items()}
             headers = write_headers(read.context, if_unchanged=True, idempotency_key=None, is_strict=self.is_strict)
             headers |= value_headers(value, content_type or kept_type, kept_metadata if metadata is None else metadata)
@@ -160,6 +165,40 @@ class Operations:
                 if pause + deadline.patience >= deadline.left():
                     raise
             yield Sleep(pause)
+
+    def update_json(
+        self,
+        key: Key,
+        change: Callable[[Any], Json],
+        *,
+        ttl: Ttl = "keep",
+        content_type: str | None = None,
+        metadata: Mapping[str, str] | None = None,
+        r: Quorum | None = None,
+        w: Quorum | None = None,
+        regions: int | None = None,
+        timeout: float | None = None,
+    ) -> Steps[Written]:
+        """Like `update`, but `change` gets the parsed JSON, or None for a missing key, and returns a dict or a list."""
+
+        def change_bytes(value: bytes | None) -> Json:
+            changed = change(None if value is None else decode_json(value))
+            # Refuse other JSON too. Otherwise `lambda cart: cart.pop("figs")` would replace the cart with a number.
+            if not isinstance(changed, Mapping | list):
+                raise TypeError(f"the function must return the whole new dict or list, not {describe(changed)}")
+            return changed
+
+        return self.update(
+            key,
+            change_bytes,
+            ttl=ttl,
+            content_type=content_type,
+            metadata=metadata,
+            r=r,
+            w=w,
+            regions=regions,
+            timeout=timeout,
+        )
 
     def delete(
         self,
@@ -200,15 +239,18 @@ class Operations:
         with repeatable_change():
             yield from self.router.send(request, self.router.deadline(timeout), lambda done: expect_status(done, 204))
 
-    def page(self, prefix: Key, after: Key | None, size: int | None) -> Steps[tuple[list[str], str | None, bool]]:
+    def page(self, prefix: Parts, after: Key | None, size: int | None) -> Steps[tuple[list[str], str | None, bool]]:
         """Returns a page of keys, the key after which the next page begins, and whether the page may be incomplete.
 
         An empty page need not be the last.
         """
         start = key_bytes(after) if after else None
-        query = {**self.bucket_query, "prefix": key_bytes(prefix), "after": start, "limit": size}
+        selected = KeyPrefix.of(prefix)
+        query = {**self.bucket_query, "prefix": selected.sent, "after": start, "limit": size}
         request = Request("GET", "/v1/keys", query)
-        return (yield from self.router.send(request, self.router.deadline(None), lambda page: page_of(page, start)))
+        steps = self.router.send(request, self.router.deadline(None), lambda page: page_of(page, start))
+        keys, last, may_be_incomplete = yield from steps
+        return list(filter(selected.matches, keys)), last, may_be_incomplete
 
     def _read(self, key: Key, query: Mapping[str, object], deadline: Deadline) -> Steps[Fetched]:
         request = self._request("GET", key, query, {})
@@ -276,10 +318,21 @@ def new_idempotency_key() -> str:
     return f"{DATED}{time.time_ns() // 1_000_000:012x}{os.urandom(6).hex()}"
 
 
-def value_headers(value: bytes | str, content_type: str | None, metadata: Mapping[str, str] | None) -> dict[str, str]:
-    default = "text/plain; charset=utf-8" if isinstance(value, str) else "application/octet-stream"
+def value_headers(
+    value: Value, content_type: str | None, metadata: Mapping[str, str] | None, content_encoding: str | None = None
+) -> dict[str, str]:
+    if content_encoding and isinstance(value, Mapping | list):
+        raise InvalidRequest("the client does not compress JSON: leave out content_encoding, or pass compressed bytes")
     fields = {METADATA_PREFIX + name.lower(): text for name, text in (metadata or {}).items()}
-    return {"content-type": content_type or default, **fields}
+    if content_encoding:
+        fields["content-encoding"] = content_encoding
+    return {"content-type": content_type or _default_type(value), **fields}
+
+
+def _default_type(value: Value) -> str:
+    if isinstance(value, Mapping | list):
+        return JSON_TYPE
+    return "text/plain; charset=utf-8" if isinstance(value, str) else "application/octet-stream"
 
 
 def seconds_of(ttl: Ttl | None) -> float | str | None:

@@ -5,7 +5,9 @@ from typing import TYPE_CHECKING
 
 from starling._buckets import AsyncBucket, AsyncStrictBucket, Bucket, StrictBucket
 from starling._listing import AsyncListing, Completeness, Listing, Paged
-from starling._operations import Key, Quorum
+from starling._operations import Quorum
+from starling._paging import Contents
+from starling._parts import Parts
 from starling._range import Deleted, RangePage, RangeQuery
 from starling._scan import Scanned
 
@@ -27,13 +29,14 @@ class Range(Paged):
     def __iter__(self) -> Listing[Scanned]:
         return self.entries()
 
-    def entries(self, *, values: bool = True, contexts: bool = False) -> Listing[Scanned]:
-        """The keys with their values. `contexts` adds the context and the clock of each key."""
+    def entries(self, *, values: bool = True, contexts: bool | None = None) -> Listing[Scanned]:
+        """The keys with their values and contexts. A user who may only list the keys gets no contexts by default."""
         self._completeness = completeness = Completeness()
+        contents = Contents(values, contexts)
 
         def entries(rest: RangeQuery | None) -> Generator[Scanned, None, None]:
             while rest:
-                page: RangePage = self._client._run(rest.page(values=values, contexts=contexts))
+                page: RangePage = self._client._run(rest.entries(contents))
                 completeness.may_be_incomplete |= page.may_be_incomplete
                 yield from page.entries
                 rest = page.rest
@@ -42,7 +45,7 @@ class Range(Paged):
 
     def keys(self) -> Listing[str]:
         """The whole keys, including their group."""
-        return self.entries(values=False)._map(lambda entry: entry.key)
+        return self.entries(values=False, contexts=False)._map(lambda entry: entry.key)
 
     def count(self) -> int:
         """Counts the keys, up to the limit. The replicas read every key for this."""
@@ -72,13 +75,14 @@ class AsyncRange(Paged):
     def __aiter__(self) -> AsyncListing[Scanned]:
         return self.entries()
 
-    def entries(self, *, values: bool = True, contexts: bool = False) -> AsyncListing[Scanned]:
+    def entries(self, *, values: bool = True, contexts: bool | None = None) -> AsyncListing[Scanned]:
         """See `Range.entries`."""
         self._completeness = completeness = Completeness()
+        contents = Contents(values, contexts)
 
         async def entries(rest: RangeQuery | None) -> AsyncGenerator[Scanned, None]:
             while rest:
-                page: RangePage = await self._client._run(rest.page(values=values, contexts=contexts))
+                page: RangePage = await self._client._run(rest.entries(contents))
                 completeness.may_be_incomplete |= page.may_be_incomplete
                 for entry in page.entries:
                     yield entry
@@ -88,7 +92,7 @@ class AsyncRange(Paged):
 
     def keys(self) -> AsyncListing[str]:
         """See `Range.keys`."""
-        return self.entries(values=False)._map(lambda entry: entry.key)
+        return self.entries(values=False, contexts=False)._map(lambda entry: entry.key)
 
     async def count(self) -> int:
         """See `Range.count`."""
@@ -106,11 +110,11 @@ class OrderedBucket(Bucket):
 
     def range(
         self,
-        group: Key,
+        group: Parts,
         *,
-        from_: Key | None = None,
-        to: Key | None = None,
-        prefix: Key | None = None,
+        from_: Parts | None = None,
+        to: Parts | None = None,
+        prefix: Parts | None = None,
         reverse: bool = False,
         limit: int | None = None,
         cursor: str | None = None,
@@ -121,11 +125,14 @@ class OrderedBucket(Bucket):
     ) -> Range:
         """Selects keys of one group, and sends nothing yet. A key consists of its group, a `/` and its sort key.
 
+        For keys from `make_key`, pass parts, as in `range(("Globex Inc",), from_=("open", 9))`. An int or a datetime
+        is one part. A str or bytes is compared with the keys as it is.
+
         Args:
-            group: The bytes before the first `/`. For keys from `make_key`, pass `make_key(first_part)`.
+            group: The first part of the keys, or their bytes before the first `/`.
             from_: The lowest sort key, inclusive. It is the lower bound in a reverse range too.
             to: The upper bound of the sort keys, exclusive.
-            prefix: Selects only the sort keys with this prefix.
+            prefix: Selects only the sort keys with this prefix, or those that begin with these whole parts.
             reverse: Begins with the highest key.
             limit: The most keys of all pages together.
             cursor: Continues after the entry that has this cursor.
@@ -143,11 +150,11 @@ class AsyncOrderedBucket(AsyncBucket):
 
     def range(
         self,
-        group: Key,
+        group: Parts,
         *,
-        from_: Key | None = None,
-        to: Key | None = None,
-        prefix: Key | None = None,
+        from_: Parts | None = None,
+        to: Parts | None = None,
+        prefix: Parts | None = None,
         reverse: bool = False,
         limit: int | None = None,
         cursor: str | None = None,

@@ -1,14 +1,38 @@
-"""The rules for pages and limits that ranges and queries share."""
+"""The rules for pages and limits that scans, ranges and queries share."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from decimal import Decimal
-from typing import Any
+from typing import Any, TypeVar
 
-from starling._errors import InvalidRequest
+from starling._errors import Denied, InvalidRequest
 from starling._integrity import Unexpected
 from starling._objects import expect_status
-from starling._steps import Response
+from starling._steps import Response, Steps
+
+T = TypeVar("T")
+
+
+class Contents:
+    """What the pages of one scan, range or query ask for. `contexts=None` asks for contexts if the user may read."""
+
+    def __init__(self, values: bool = False, contexts: bool | None = False) -> None:
+        self.values = values
+        self.contexts = contexts is None or contexts
+        self._may_omit_contexts = contexts is None and not values
+
+    def read(self, page: Callable[[], Steps[T]]) -> Steps[T]:
+        """Contexts need the permission `read`, but keys alone need only `list`."""
+        # Decide at the first page, so that either all entries have a context or none has.
+        may_omit_contexts = self._may_omit_contexts
+        self._may_omit_contexts = False
+        try:
+            return (yield from page())
+        except Denied:
+            if not may_omit_contexts:
+                raise
+        self.contexts = False
+        return (yield from page())
 
 
 def check_limit(limit: int | None, subject: str) -> None:

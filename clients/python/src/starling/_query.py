@@ -22,16 +22,16 @@ class Query(Paged):
     def __iter__(self) -> Listing[Match]:
         return self.entries()
 
-    def entries(self, *, values: bool = True, contexts: bool = False) -> Listing[Match]:
-        """The matches with their values. `contexts` adds the context and the clock of each key."""
+    def entries(self, *, values: bool = True, contexts: bool = True) -> Listing[Match]:
+        """The matches with their values and contexts."""
         pages = self._pages(values=values, contexts=contexts)
         return Listing((match for page in pages for match in page.entries), pages._completeness)
 
     def keys(self) -> Listing[str]:
         """The key of each match."""
-        return self.entries(values=False)._map(lambda match: match.key)
+        return self.entries(values=False, contexts=False)._map(lambda match: match.key)
 
-    def pages(self, *, values: bool = True, contexts: bool = False) -> Listing[QueryPage]:
+    def pages(self, *, values: bool = True, contexts: bool = True) -> Listing[QueryPage]:
         """Like `entries`, but page by page."""
         return self._pages(values=values, contexts=contexts)
 
@@ -61,16 +61,16 @@ class AsyncQuery(Paged):
     def __aiter__(self) -> AsyncListing[Match]:
         return self.entries()
 
-    def entries(self, *, values: bool = True, contexts: bool = False) -> AsyncListing[Match]:
+    def entries(self, *, values: bool = True, contexts: bool = True) -> AsyncListing[Match]:
         """See `Query.entries`."""
         pages = self._pages(values=values, contexts=contexts)
         return AsyncListing((match async for page in pages for match in page.entries), pages._completeness)
 
     def keys(self) -> AsyncListing[str]:
         """See `Query.keys`."""
-        return self.entries(values=False)._map(lambda match: match.key)
+        return self.entries(values=False, contexts=False)._map(lambda match: match.key)
 
-    def pages(self, *, values: bool = True, contexts: bool = False) -> AsyncListing[QueryPage]:
+    def pages(self, *, values: bool = True, contexts: bool = True) -> AsyncListing[QueryPage]:
         """See `Query.pages`."""
         return self._pages(values=values, contexts=contexts)
 

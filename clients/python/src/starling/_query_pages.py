@@ -4,6 +4,7 @@ import json
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from datetime import date
 from decimal import Decimal
 from types import EllipsisType
 from typing import Any
@@ -97,6 +98,8 @@ def _json_of(value: object) -> str:
         return json.dumps(value)
     if not isinstance(value, int | float | Decimal):
         advice = ": pass one argument for each field" if isinstance(value, list | tuple) else ""
+        if isinstance(value, date):
+            advice = ": pass the time in the form that the values have, such as isoformat()"
         raise TypeError(f"a value in a query is a str, a number, a bool or None, not {type(value).__name__}{advice}")
     # A float stands for its shortest decimal, which is what `json.dumps` stores.
     number = Decimal(json.dumps(value) if isinstance(value, float) else value)

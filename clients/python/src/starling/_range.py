@@ -9,9 +9,10 @@ from functools import partial
 from starling._bulk import Delete, delete_many
 from starling._errors import ConditionNotMet, InvalidRequest, OutcomeUnknown, StarlingError
 from starling._listing import Completeness
-from starling._objects import key_bytes, may_be_incomplete
-from starling._operations import Key, Operations, Quorum
-from starling._paging import check_limit, counted_page_of, flag_parameters, rest_after
+from starling._objects import may_be_incomplete
+from starling._operations import Operations, Quorum
+from starling._paging import Contents, check_limit, counted_page_of, flag_parameters, rest_after
+from starling._parts import Parts, bounds_of, check_integer_bound, group_bytes, is_whole_key
 from starling._retry import RANGE_PATH, Request
 from starling._scan import Scanned, scanned_of
 from starling._steps import Response, Steps
@@ -47,10 +48,10 @@ class RangePage:
 @dataclass(frozen=True)
 class RangeQuery:
     operations: Operations
-    group: Key
-    from_: Key | None
-    to: Key | None
-    prefix: Key | None
+    group: Parts
+    from_: Parts | None
+    to: Parts | None
+    prefix: Parts | None
     reverse: bool
     limit: int | None
     cursor: str | None
@@ -61,10 +62,13 @@ class RangeQuery:
 
     def __post_init__(self) -> None:
         check_limit(self.limit, "range")
-        for bound, maker in [(self.from_, "sort_key"), (self.to, "sort_key"), (self.prefix, "sort_key_prefix")]:
-            if not isinstance(bound, str | bytes | None):
-                advice = f"for keys from make_key, use {maker}(value)"
-                raise TypeError(f"a bound or a prefix of a range is str or bytes, not {type(bound).__name__}: {advice}")
+        # Refuse bad parts where the range is made, and not at its first use.
+        self._query({})
+
+    def entries(self, contents: Contents) -> Steps[RangePage]:
+        page = yield from contents.read(lambda: self.page(values=contents.values, contexts=contents.contexts))
+        check_integer_bound(self.from_, page.entries)
+        return page
 
     def page(self, *, values: bool = False, contexts: bool = False, count: bool = False) -> Steps[RangePage]:
         query = self._query({"values": values, "contexts": contexts, "count": count, "reverse": self.reverse})
@@ -96,16 +100,15 @@ class RangeQuery:
             message = "a range with a limit cannot be deleted, because a retry would delete further keys: use bounds"
             raise InvalidRequest(message)
         # A whole key often lies beyond all sort keys, so the delete would take the whole group.
-        start = key_bytes(self.group) + b"/"
-        if any(bound is not None and key_bytes(bound).startswith(start) for bound in (self.from_, self.to)):
-            message = "the bounds of a delete must not begin with the group and its `/`: give only the sort key"
-            raise InvalidRequest(message)
+        if any(is_whole_key(bound, group_bytes(self.group)) for bound in (self.from_, self.to)):
+            advice = "give only the sort key, such as entry.sort_key or sort_key(*later_parts)"
+            raise InvalidRequest(f"the bounds of a delete must not begin with the group: {advice}")
         rest: RangeQuery | None = replace(self, complete=True)
         deleted = changed = 0
         may_have_deleted = False
         try:
             while rest:
-                page: RangePage = yield from rest.page(contexts=True)
+                page: RangePage = yield from rest.entries(Contents(contexts=True))
                 completeness.may_be_incomplete |= page.may_be_incomplete
                 deletes = [Delete(entry.key, entry.context) for entry in page.entries]
                 results = yield from delete_many(self.operations, deletes, w, pw, self.timeout)
@@ -125,11 +128,10 @@ class RangeQuery:
         return Deleted(deleted, changed, completeness.may_be_incomplete)
 
     def _query(self, flags: Mapping[str, bool]) -> dict[str, object]:
-        bounds = {"from": self.from_, "to": self.to, "prefix": self.prefix}
         return {
             **self.operations.bucket_query,
-            "group": key_bytes(self.group),
-            **{name: key_bytes(bound) for name, bound in bounds.items() if bound is not None},
+            "group": group_bytes(self.group),
+            **bounds_of(self.from_, self.to, self.prefix),
             **flag_parameters(flags),
             "limit": self.limit,
             "cursor": self.cursor,

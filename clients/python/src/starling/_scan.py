@@ -7,20 +7,22 @@ from typing import Any
 
 from starling._errors import InvalidRequest
 from starling._integrity import Unexpected
-from starling._objects import Fetched, Resolve, json_siblings_of, key_bytes, key_of, may_be_incomplete
-from starling._operations import Key, Operations
+from starling._objects import Fetched, Resolve, json_siblings_of, key_of, may_be_incomplete
+from starling._operations import Operations
+from starling._paging import Contents
+from starling._parts import Keyed, KeyPrefix
 from starling._retry import Request
 from starling._steps import Failure, Response, Steps
 
 
 @dataclass(frozen=True, kw_only=True)
-class Scanned(Fetched):
-    """A key of a scan or a range. `siblings` needs the option `values`, and `context` needs `clocks` or `contexts`."""
+class Scanned(Fetched, Keyed):
+    """A key of a scan or a range. It has its `siblings` and its `context`, unless the read has left them out."""
 
     key: str
     deleted: bool
     clock: Sequence[str] | None
-    """The latest dot of each history, with `clocks`."""
+    """The latest dot of each history. None if the context was left out."""
     cursor: str
     """A scan, a range or a query with this cursor and the same options continues after this key."""
 
@@ -37,9 +39,8 @@ Page = tuple[list[Scanned], str | None, bool]
 @dataclass(frozen=True)
 class Scan:
     operations: Operations
-    prefix: Key
-    values: bool
-    clocks: bool
+    prefix: KeyPrefix
+    contents: Contents
     tombstones: bool
     partitions: tuple[int, int] | None
     page_size: int | None
@@ -48,11 +49,15 @@ class Scan:
         check_partitions(self.partitions)
 
     def page(self, cursor: str | None) -> Steps[Page]:
+        return self.contents.read(lambda: self._request(cursor))
+
+    def _request(self, cursor: str | None) -> Steps[Page]:
         first, last = self.partitions or (None, None)
+        flags = {"values": self.contents.values, "clocks": self.contents.contexts, "tombstones": self.tombstones}
         query = {
             **self.operations.bucket_query,
-            "prefix": key_bytes(self.prefix),
-            **{name: "true" if getattr(self, name) else None for name in ["values", "clocks", "tombstones"]},
+            "prefix": self.prefix.sent,
+            **{name: "true" if is_set else None for name, is_set in flags.items()},
             "first_partition": first,
             "last_partition": last,
             "cursor": cursor,
@@ -66,8 +71,8 @@ class Scan:
         # Require the next page to differ from this page, or the scan would never end.
         if response.status != 200 or (cursor is not None and page["next"] == cursor):
             raise Unexpected("the answer is not the requested page of the scan")
-        entries = [scanned_of(entry, self.values, self.operations.resolve) for entry in page["entries"]]
-        return entries, page["next"], may_be_incomplete(page)
+        entries = [scanned_of(entry, self.contents.values, self.operations.resolve) for entry in page["entries"]]
+        return [entry for entry in entries if self.prefix.matches(entry.key)], page["next"], may_be_incomplete(page)
 
 
 def scanned_of(entry: Any, has_values: bool, resolve: Resolve | None) -> Scanned:

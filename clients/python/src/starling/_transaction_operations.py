@@ -10,7 +10,7 @@ from starling._bulk import blob_of, json_of, value_fields
 from starling._errors import ConditionNotMet, InvalidRequest, StarlingError
 from starling._failover import Failover
 from starling._integrity import Unexpected
-from starling._objects import Fetched, expect_status, json_siblings_of, key_bytes
+from starling._objects import Fetched, Value, expect_status, json_siblings_of, key_bytes
 from starling._operations import JSON_CONTENT, Key, Ttl, check_strict_context, seconds_of, strict_identity
 from starling._retry import TRANSACT_PATH, Deadline, Request, Router, conflict_pause
 from starling._steps import Response, Sleep, Steps
@@ -58,7 +58,7 @@ class Actions:
         self,
         bucket: AnyStrictBucket,
         key: Key,
-        value: bytes | str,
+        value: Value,
         *,
         ttl: Ttl | None = None,
         content_type: str | None = None,

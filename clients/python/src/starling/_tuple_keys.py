@@ -54,6 +54,22 @@ def split_key(key: str | bytes, /, *types: type[KeyPart]) -> tuple[Any, ...]:
     raise InvalidRequest("cannot split the key: check the number and types of its parts, and that make_key made it")
 
 
+def guess_parts(key: str) -> tuple[Any, ...]:
+    """Like `split_key`, but takes the type of each part from its form."""
+    try:
+        return split_key(key, *map(_type_of, key.replace("/", "#", 1).split("#")))
+    except InvalidRequest:
+        raise InvalidRequest("the key has no parts, because make_key has not made it: use key or sort_key") from None
+
+
+def _type_of(part: str) -> type[KeyPart]:
+    for kind in (int, datetime):
+        with suppress(ValueError, InvalidRequest):
+            if _encode(_decode(part, kind)) == part:
+                return kind
+    return str
+
+
 def _with_separators(first: KeyPart, others: tuple[KeyPart, ...]) -> str:
     # The first `/` ends the first part. Later parts keep `/` unescaped, because `%2F` would sort too early.
     return _encode(first).replace("/", "%2F") + "/" + _later_parts(others)

@@ -6,6 +6,7 @@ from typing import Generic
 from starling._buckets import AsyncBucket, AsyncHandle, Bucket, Handle, awaitable, blocking
 from starling._listing import AsyncListing, Listing
 from starling._operations import Key, Quorum
+from starling._parts import Parts
 from starling._typed_operations import add_elements, delete, get, increment, remove_elements, update_map
 from starling._typed_values import COUNTER, MAP, SET, DataType, Map, TypedFeedPage, TypedFetched, TypedScanned, V
 
@@ -23,15 +24,15 @@ class TypedBucket(Handle, Generic[V]):
 
     delete = blocking(delete)
 
-    def keys(self, prefix: Key = "", *, after: Key | None = None, page_size: int | None = None) -> Listing[str]:
+    def keys(self, prefix: Parts = "", *, after: Key | None = None, page_size: int | None = None) -> Listing[str]:
         """See `Bucket.keys`."""
         return self._as_json().keys(prefix, after=after, page_size=page_size)
 
     def scan(
         self,
-        prefix: Key = "",
+        prefix: Parts = "",
         *,
-        clocks: bool = False,
+        clocks: bool | None = None,
         tombstones: bool = False,
         partitions: tuple[int, int] | None = None,
         cursor: str | None = None,
@@ -45,7 +46,7 @@ class TypedBucket(Handle, Generic[V]):
 
     def watch(
         self,
-        prefix: Key = "",
+        prefix: Parts = "",
         *,
         start: str = "now",
         partitions: tuple[int, int] | None = None,
@@ -98,15 +99,15 @@ class AsyncTypedBucket(AsyncHandle, Generic[V]):
 
     delete = awaitable(delete)
 
-    def keys(self, prefix: Key = "", *, after: Key | None = None, page_size: int | None = None) -> AsyncListing[str]:
+    def keys(self, prefix: Parts = "", *, after: Key | None = None, page_size: int | None = None) -> AsyncListing[str]:
         """See `Bucket.keys`."""
         return self._as_json().keys(prefix, after=after, page_size=page_size)
 
     def scan(
         self,
-        prefix: Key = "",
+        prefix: Parts = "",
         *,
-        clocks: bool = False,
+        clocks: bool | None = None,
         tombstones: bool = False,
         partitions: tuple[int, int] | None = None,
         cursor: str | None = None,
@@ -120,7 +121,7 @@ class AsyncTypedBucket(AsyncHandle, Generic[V]):
 
     async def watch(
         self,
-        prefix: Key = "",
+        prefix: Parts = "",
         *,
         start: str = "now",
         partitions: tuple[int, int] | None = None,

@@ -8,6 +8,7 @@ from typing import Any, Generic, Literal, TypeVar
 
 from starling._errors import UnexpectedAnswer
 from starling._objects import Fetched, expect_status, expiry_of
+from starling._parts import Keyed
 from starling._scan import Scanned
 from starling._steps import Response
 from starling._watch import Change, FeedPage, ScanBoundary
@@ -54,7 +55,7 @@ class Updated(Generic[V]):
 
 
 @dataclass(frozen=True)
-class TypedScanned(TypedFetched[V]):
+class TypedScanned(TypedFetched[V], Keyed):
     """Like `Scanned`, for a counter, a set or a map."""
 
     key: str
@@ -64,7 +65,7 @@ class TypedScanned(TypedFetched[V]):
 
 
 @dataclass(frozen=True)
-class TypedChange(TypedFetched[V]):
+class TypedChange(TypedFetched[V], Keyed):
     """Like `Change`, for a counter, a set or a map."""
 
     key: str

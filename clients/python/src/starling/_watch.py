@@ -9,8 +9,9 @@ from typing import Any, Literal
 
 from starling._errors import Denied, InvalidRequest, Unavailable, UnexpectedAnswer
 from starling._integrity import Unexpected
-from starling._objects import Fetched, Resolve, json_siblings_of, key_bytes, key_of
-from starling._operations import Key, Operations
+from starling._objects import Fetched, Resolve, json_siblings_of, key_of
+from starling._operations import Operations
+from starling._parts import Keyed, KeyPrefix, Parts
 from starling._retry import LongPoll, Request, back_off
 from starling._scan import check_partitions
 from starling._steps import Failure, Response, Sleep, Steps
@@ -20,7 +21,7 @@ MAX_WAIT = 60
 
 
 @dataclass(frozen=True, kw_only=True)
-class Change(Fetched):
+class Change(Fetched, Keyed):
     """The state of a key after a write or a delete. It has no `context` once the key's tombstone is gone."""
 
     type: Literal["change"] = "change"
@@ -52,7 +53,7 @@ class Watch:
     def __init__(
         self,
         operations: Operations,
-        prefix: Key,
+        prefix: Parts,
         start: str,
         partitions: tuple[int, int] | None,
         limit: int | None,
@@ -63,9 +64,10 @@ class Watch:
         if not (0 <= wait <= MAX_WAIT and retry_for >= 0):
             raise InvalidRequest(f"wait is 0 to {MAX_WAIT} seconds, and retry_for is 0 or more seconds")
         first, last = partitions or (None, None)
+        self._prefix = KeyPrefix.of(prefix)
         self._query: dict[str, object] = {
             **operations.bucket_query,
-            "prefix": key_bytes(prefix),
+            "prefix": self._prefix.sent,
             "first_partition": first,
             "last_partition": last,
             "from": start,
@@ -110,7 +112,9 @@ class Watch:
     def _parse(self, response: Response) -> FeedPage:
         match json.loads(response.body):
             case {"events": list(events), "cursor": str(cursor), "caught_up": bool(caught_up)} if cursor:
-                return FeedPage([_event_of(event, self._operations.resolve) for event in events], cursor, caught_up)
+                parsed = [_event_of(event, self._operations.resolve) for event in events]
+                selected = [event for event in parsed if event.type != "change" or self._prefix.matches(event.key)]
+                return FeedPage(selected, cursor, caught_up)
         raise Unexpected("the answer is not a page of the feed")
 
 
