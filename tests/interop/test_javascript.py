@@ -69,6 +69,13 @@ def test_the_client_watches_scans_queries_reads_ranges_and_sends_bulk_requests()
         run("node", "--test", "--test-reporter=spec", "test/bulk.test.js", env=env)
 
 
+def test_the_client_stores_json_and_its_entries_have_contexts_and_parts():
+    with Cluster(1) as cluster:
+        cluster.run("bucket", "set", "prefixes", "--feed", "on")
+        env = cluster.env | {"TEST_CLUSTER_URLS": cluster.urls[0]}
+        run("node", "--test", "--test-reporter=spec", "test/json.test.js", "test/entries.test.js", env=env)
+
+
 def test_the_client_has_counters_sets_maps_and_overwriting_buckets():
     with Cluster(3) as cluster:
         env = cluster.env | {"TEST_CLUSTER_URLS": ",".join(cluster.urls)}

@@ -24,11 +24,12 @@ def cluster():
 
 @pytest.fixture(scope="module")
 def logins(cluster, tmp_path_factory):
-    """The options of clients, by name. Alice may read and write `carts`, and only write `clicks`."""
+    """The options of clients, by name. Alice may read and write `carts`, only write `clicks`, and not read `names`."""
     folder = tmp_path_factory.mktemp("secrets")
     (folder / "password").touch(mode=0o600)
     (folder / "password").write_text(PASSWORD, encoding="utf-8")
-    cluster.run("role", "set", "shopper", "read:carts", "write:carts", "list:carts", "write:clicks")
+    permissions = ["read:carts", "write:carts", "list:carts", "write:clicks", "write:names", "list:names"]
+    cluster.run("role", "set", "shopper", *permissions)
     cluster.run("user", "add", "alice", "--role", "shopper", "--new-password-file", str(folder / "password"))
     token = cluster.json("token", "create", "alice", "--lifetime", "1h")["token"]["token"]
     cluster.run("--certs-dir", str(cluster.certs), "certs", "client", "alice")
@@ -107,6 +108,17 @@ def test_python_is_denied_with_a_bad_login_and_shows_no_secret(cluster, logins, 
     with pytest.raises(Denied) as raised:
         put(cluster.urls, logins[login], "carts")
     assert PASSWORD not in repr(raised.value) and logins["token"]["token"] not in repr(raised.value)
+
+
+def test_a_user_who_may_only_list_gets_entries_without_contexts(cluster, logins):
+    with Client(cluster.urls, **logins["token"], **PATIENT) as client:
+        names = client.ordered("names")
+        names.put("g/k", "")
+        for entries in [names.scan(values=False, page_size=1), names.range("g").entries(values=False)]:
+            assert [(entry.key, entry.context) for entry in entries] == [("g/k", None)]
+        for entries in [names.scan(values=False, clocks=True), names.range("g")]:
+            with pytest.raises(Denied):
+                list(entries)
 
 
 def test_an_increment_shows_its_value_only_to_a_user_who_may_read(cluster, logins):

@@ -3,6 +3,7 @@
 import { randomBytes, randomUUID } from "node:crypto";
 
 import { InvalidRequest } from "./errors.js";
+import { JSON_TYPE, isJson } from "./json.js";
 import { CONTEXT, METADATA_PREFIX, bytesOf } from "./objects.js";
 import { DATED, FIRST_ATTEMPT, IDEMPOTENCY_KEY } from "./retry.js";
 
@@ -13,8 +14,21 @@ import { DATED, FIRST_ATTEMPT, IDEMPOTENCY_KEY } from "./retry.js";
  * @param {T} options
  */
 export function optionsOf(options) {
-  if (typeof options === "object" || !options) return options;
-  throw new TypeError(`the options are an object, not a ${typeof options}: index.d.ts lists the options`);
+  // These objects have no properties, so `range(group, date).delete()` would take the whole group.
+  const type = [Date, Map, Promise].find((type) => options instanceof type)?.name ?? typeof options;
+  if (type === "object" || !options) return options;
+  throw new TypeError(`the options are an object, not a ${type}: index.d.ts lists the options`);
+}
+
+/**
+ * `Array.from` makes an empty array of a promise, an async iterable or a single object, so nothing would be done.
+ * @template T
+ * @param {Iterable<T>} items
+ * @param {string} name
+ */
+export function listOf(items, name) {
+  if (typeof items?.[Symbol.iterator] === "function") return items;
+  throw new TypeError(`\`${name}\` is an array: await a promise first, and collect a listing with \`for await\``);
 }
 
 /**
@@ -27,15 +41,24 @@ export function refuse(unknown) {
 }
 
 /**
- * @param {string | Uint8Array} value
- * @param {string | undefined} contentType
- * @param {Record<string, string> | undefined} metadata
- * @returns {Record<string, string>}
+ * @param {unknown} value
+ * @param {{ contentType?: string, contentEncoding?: string, metadata?: Record<string, string> }} options
+ * @returns {Record<string, string | undefined>}
  */
-export function valueHeaders(value, contentType, metadata) {
+export function valueHeaders(value, { contentType, contentEncoding, metadata }) {
+  if (metadata instanceof Map) throw new TypeError("`metadata` is a plain object: use Object.fromEntries(map)");
+  if (contentEncoding && isJson(value)) {
+    throw new InvalidRequest("the client does not compress JSON: leave out contentEncoding, or pass compressed bytes");
+  }
   const fields = Object.entries(metadata ?? {}).map(([name, text]) => [METADATA_PREFIX + name.toLowerCase(), text]);
-  const usual = typeof value === "string" ? "text/plain; charset=utf-8" : "application/octet-stream";
-  return { "content-type": contentType ?? usual, ...Object.fromEntries(fields) };
+  const type = contentType ?? defaultType(value);
+  return { "content-type": type, ...Object.fromEntries(fields), "content-encoding": contentEncoding };
+}
+
+/** @param {unknown} value */
+function defaultType(value) {
+  if (isJson(value)) return JSON_TYPE;
+  return typeof value === "string" ? "text/plain; charset=utf-8" : "application/octet-stream";
 }
 
 /** @param {number | string | undefined} ttl */

@@ -2,13 +2,16 @@
 
 import { randomUUID } from "node:crypto";
 
-import { checkStrictContext, nameBytes, optionsOf, partitionParameters, refuse } from "./arguments.js";
+import { checkStrictContext, listOf, nameBytes, optionsOf, partitionParameters, refuse } from "./arguments.js";
 import { secondsOf, valueHeaders } from "./arguments.js";
 import { sendInBatches } from "./batches.js";
 import { isStrictType } from "./bucket-types.js";
 import { Misunderstood } from "./check.js";
 import { InvalidRequest } from "./errors.js";
-import { bytesOf, fetchedOfJson, jsonOf, keyOf } from "./objects.js";
+import { isJson } from "./json.js";
+import { fetchedOfJson, jsonOf, keyOf, valueBytes } from "./objects.js";
+import { contextReader, flagOf } from "./paging.js";
+import { prefixOf, withParts } from "./parts.js";
 
 /** The result of every delete. A node without bulk requests reports nothing else about a delete. */
 const DELETED = Object.freeze({ context: undefined, siblingCount: 0, expiresAt: undefined });
@@ -34,25 +37,30 @@ export async function* scanPages({ router, type, name, resolve }, options) {
   const { prefix = "", values = true, clocks, tombstones, partitions, cursor, pageSize, ...unknown } =
     optionsOf(options);
   refuse(unknown);
+  const { sent, matches } = prefixOf(prefix);
   const query = {
     type,
     bucket: name,
-    prefix: nameBytes(prefix),
-    ...Object.fromEntries(Object.entries({ values, clocks, tombstones }).map(([flag, on]) => [flag, `${Boolean(on)}`])),
+    prefix: sent,
+    values: flagOf(values),
+    tombstones: flagOf(tombstones),
     ...partitionParameters(partitions),
     limit: pageSize,
   };
-  /** @type {(from: string | undefined) => Promise<{ items: object[], next: string | null, mayBeIncomplete: boolean }>} */
-  const request = (from) => {
-    const get = { method: "GET", path: "/v1/scan", query: { ...query, cursor: from }, headers: {}, body: undefined };
+  /** @type {(from: string | undefined, hasClocks: boolean) => ReturnType<typeof pageOf>} */
+  const send = (from, hasClocks) => {
+    const ofPage = { ...query, clocks: flagOf(hasClocks), cursor: from };
+    const get = { method: "GET", path: "/v1/scan", query: ofPage, headers: {}, body: undefined };
     const interpret = (/** @type {Verified} */ response) => pageOf(response, from, resolve);
     return router.send(get, router.deadline(), interpret, refuseOlderNode);
   };
+  const readPage = contextReader({ values, contexts: clocks });
+  const request = (/** @type {string | undefined} */ from) => readPage((hasClocks) => send(from, hasClocks));
   for (let page = await request(cursor); ; ) {
     const ahead = page.next ? request(page.next) : undefined;
     // The caller may end the scan before it reaches the next page, or its error.
     ahead?.catch(() => {});
-    yield page;
+    yield { ...page, items: page.items.filter(({ key }) => matches(key)) };
     if (!ahead) return;
     page = await ahead;
   }
@@ -67,7 +75,7 @@ export function getMany({ router, type, name, resolve, bucket }, keys, options) 
   const { r, pr, timeout, ...unknown } = optionsOf(options);
   refuse(unknown);
   if (typeof keys === "string") throw new TypeError("`keys` is a list of keys, not one key");
-  const items = Array.from(keys, nameBytes).map((key) => ({
+  const items = Array.from(listOf(keys, "keys"), nameBytes).map((key) => ({
     json: JSON.stringify(blobOf(key)),
     interpret: (/** @type {any} */ result) => fetchedOfJson(result?.siblings, result?.context, resolve),
     sendAlone: () => bucket.get(key, { r, pr, timeout }),
@@ -85,7 +93,8 @@ export function getMany({ router, type, name, resolve, bucket }, keys, options) 
 export function putMany({ router, type, name, bucket }, writes, options) {
   const { w, pw, regions, timeout, ...unknown } = optionsOf(options);
   refuse(unknown);
-  const items = Array.from(writes, (write) => itemOf(bucket, write, { w, pw, regions, timeout }, isStrictType(type)));
+  const shared = { w, pw, regions, timeout };
+  const items = Array.from(listOf(writes, "writes"), (write) => itemOf(bucket, write, shared, isStrictType(type)));
   const route = { path: "/v1/put-many", listName: "writes", query: { type, bucket: name, w, pw, regions }, timeout };
   return sendInBatches(router, route, items);
 }
@@ -114,7 +123,7 @@ export async function entriesOf(page, resolve) {
   const entries = [];
   for (const entry of page.entries) {
     const fields = { key: keyOf(entry?.key), deleted: entry.deleted, clock: entry.clock, cursor: entry.cursor };
-    entries.push(Object.assign(await fetchedOfJson(entry.siblings ?? [], entry.context, resolve), fields));
+    entries.push(withParts(Object.assign(await fetchedOfJson(entry.siblings ?? [], entry.context, resolve), fields)));
   }
   return entries;
 }
@@ -160,7 +169,7 @@ function itemOf(bucket, write, shared, isStrict) {
   if (isDelete) {
     refuse(rest);
     // Without a context, an attempt that waits in a paused node would delete values that are written later.
-    if (!context) throw new InvalidRequest("a delete needs the context of a read, or of a scan with `clocks`");
+    if (!context) throw new InvalidRequest("a delete needs the context of a read, or of an entry");
     const json = JSON.stringify({ ...fields, delete: true });
     const sendAlone = () => bucket.delete(key, options).then(() => DELETED);
     return { ...item, json, interpret: () => DELETED, sendAlone };
@@ -168,9 +177,12 @@ function itemOf(bucket, write, shared, isStrict) {
   const { value, ifAbsent, ttl, contentType, contentEncoding, metadata, ...unknown } = rest;
   refuse(unknown);
   if (ifAbsent && ifUnchanged) throw new InvalidRequest("a put takes ifAbsent or ifUnchanged, not both");
-  const ofValue = { ifAbsent, ttl, contentType, contentEncoding, metadata };
-  const json = JSON.stringify({ ...fields, condition: ifAbsent ? "absent" : condition, ...valueFields(value, rest) });
-  return { ...item, json, interpret: writtenOf, sendAlone: () => bucket.put(key, value, { ...options, ...ofValue }) };
+  const stored = valueFields(value, { ttl, contentType, contentEncoding, metadata });
+  const json = JSON.stringify({ ...fields, condition: ifAbsent ? "absent" : condition, ...stored });
+  // Keep the bytes for a single put, because the caller may have changed its object by then.
+  const kept = isJson(value) ? Buffer.from(stored.value.base64, "base64") : value;
+  const ofValue = { ifAbsent, ttl, contentType: stored.metadata["content-type"], contentEncoding, metadata };
+  return { ...item, json, interpret: writtenOf, sendAlone: () => bucket.put(key, kept, { ...options, ...ofValue }) };
 }
 
 /** @param {any} result */
@@ -181,13 +193,13 @@ function writtenOf(result) {
 }
 
 /**
- * @param {string | Uint8Array} value
+ * @param {unknown} value
  * @param {Options} options
  */
 export function valueFields(value, { ttl, contentType, contentEncoding, metadata }) {
-  const headers = Object.entries({ ...valueHeaders(value, contentType, metadata), "content-encoding": contentEncoding });
+  const headers = Object.entries(valueHeaders(value, { contentType, contentEncoding, metadata }));
   return {
-    value: blobOf(bytesOf(value)),
+    value: blobOf(valueBytes(value)),
     ttl: secondsOf(ttl)?.toString(),
     metadata: Object.fromEntries(headers.map(([header, text]) => [header.replace(/^x-riak-/, ""), text])),
   };

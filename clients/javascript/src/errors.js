@@ -50,6 +50,10 @@ export class UnresolvedSiblings extends StarlingError {
   name = "UnresolvedSiblings";
 }
 
+export class NotJson extends StarlingError {
+  name = "NotJson";
+}
+
 export class Unavailable extends StarlingError {
   name = "Unavailable";
 }

@@ -2,11 +2,18 @@
 export type Key = string | Uint8Array;
 /** A string is stored as UTF-8. */
 export type Value = string | Uint8Array;
+/**
+ * A plain object or an array, which is stored as JSON. Whatever JSON would change is refused, such as NaN, a Map or an
+ * instance of a class without `toJSON`. A property that is undefined is left out.
+ */
+export type Json = object;
+/** An array of parts, or one integer or Date, which are encoded as by {@link makeKey}. A `Key` is used as it is. */
+export type Parts = Key | readonly KeyPart[] | number | bigint | Date;
 export type Quorum = number | "one" | "quorum" | "all";
 /** A TTL in milliseconds. `never`: no expiry. `keep`: the expiry of the replaced value. `default`: the bucket's TTL. */
 export type Ttl = number | "never" | "keep" | "default";
-/** Merges two or more siblings. The result should not depend on their order. */
-export type Resolve = (siblings: readonly Sibling[]) => Value;
+/** Merges two or more siblings, or chooses one. The result should not depend on their order. */
+export type Resolve<V = Value> = (siblings: readonly Sibling[]) => V;
 export type BucketType =
   | "default"
   | "counters"
@@ -28,7 +35,7 @@ export class Client {
    */
   constructor(nodes: string | readonly string[], options?: ClientOptions);
   /** Returns a bucket, which need not be created first. `resolve` merges the siblings of its keys. */
-  bucket(name: string, options?: { resolve?: Resolve }): Bucket & Indexed;
+  bucket(name: string, options?: { resolve?: Resolve<Value | Json> }): Bucket & Indexed & JsonUpdates;
   /**
    * Returns a bucket of 64-bit counters, which need not be created first. Without `bigint`, using a `value` with a
    * counter beyond `Number.MAX_SAFE_INTEGER` throws a RangeError.
@@ -41,11 +48,11 @@ export class Client {
   maps(name: string, options?: { bigint?: false }): Maps;
   maps(name: string, options: { bigint: true }): Maps<bigint>;
   /** Returns a bucket of linearizable keys, which need not be created first. */
-  strict(name: string): StrictBucket & Indexed;
+  strict(name: string): StrictBucket & Indexed & JsonUpdates;
   /** Returns a bucket that behaves like a plain bucket, and also has ranges. */
-  ordered(name: string, options?: { resolve?: Resolve }): OrderedBucket;
+  ordered(name: string, options?: { resolve?: Resolve<Value | Json> }): OrderedBucket & JsonUpdates;
   /** Returns a bucket that behaves like a strict bucket, and also has ranges. */
-  orderedStrict(name: string): OrderedStrictBucket;
+  orderedStrict(name: string): OrderedStrictBucket & JsonUpdates;
   /** Returns a table of DynamoDB's API, to scan or watch it. Each value is an item in DynamoDB JSON. */
   table(name: string): Pick<Bucket, "get" | "keys" | "scan" | "watch">;
   /** Returns a bucket of locks, which need not be created first. The default name is `locks`. */
@@ -142,16 +149,17 @@ export interface Bucket {
   /** Reads all siblings and their context. A key without a value has no siblings. */
   get(key: Key, options?: GetOptions): Promise<Fetched>;
   /** Replaces the siblings that `context` covers. Without a context the value becomes one more sibling. */
-  put(key: Key, value: Value, options?: PutOptions): Promise<Written>;
+  put(key: Key, value: Value | Json, options?: PutOptions): Promise<Written>;
   /**
    * Reads the key, resolves its siblings, and writes `change(value)` if the key is still unchanged.
    *
    * It begins again if another writer was faster, so `change` may be called several times. The expiry, the content
    * type and the metadata are kept unless they are given. The new value is stored without compression.
+   * An object or an array is stored as JSON, and keeps only a content type of JSON.
    */
   update(
     key: Key,
-    change: (value: Uint8Array | undefined) => Value | Promise<Value>,
+    change: (value: Uint8Array | undefined) => Value | Json | Promise<Value | Json>,
     options?: UpdateOptions,
   ): Promise<Written>;
   /** Deletes the siblings that `context` covers, or else all that a read finds. False if there was no value. */
@@ -164,7 +172,7 @@ export interface Bucket {
    */
   ensureOverwriting(options?: { ttl?: number; timeout?: number }): Promise<void>;
   /** The keys in the order of their bytes, as strings if they are UTF-8. Each page has a deadline of its own. */
-  keys(options?: { prefix?: Key; after?: Key; pageSize?: number }): Listing<Key>;
+  keys(options?: { prefix?: Parts; after?: Key; pageSize?: number }): Listing<Key>;
   /** The keys with their values, partition by partition. The next page is read ahead, with a deadline of its own. */
   scan(options?: ScanOptions): Listing<Scanned>;
   /**
@@ -180,7 +188,15 @@ export interface Bucket {
    *
    * The writes are not atomic. Writes of the same key are sent one after another. `timeout` is for each batch.
    */
-  putMany(writes: Iterable<Put | Delete>, options?: BulkWriteOptions): Promise<(Written | StarlingError)[]>;
+  putMany(
+    writes: Iterable<Put<Value | Json> | Delete>,
+    options?: BulkWriteOptions,
+  ): Promise<(Written | StarlingError)[]>;
+}
+
+export interface JsonUpdates {
+  /** Like {@link Bucket.update}, but `change` gets the parsed JSON, or undefined for a missing key. */
+  updateJson(key: Key, change: (value: any) => Json | Promise<Json>, options?: UpdateOptions): Promise<Written>;
 }
 
 /** The secondary indexes of a bucket. */
@@ -226,7 +242,7 @@ export interface StrictBucket extends Omit<Bucket, "ensureOverwriting"> {
 
 /** Collects up to 100 actions on distinct keys, in strict buckets of the same client. These methods send nothing. */
 export interface Actions {
-  put(bucket: StrictBucket, key: Key, value: Value, options?: PutActionOptions): this;
+  put(bucket: StrictBucket, key: Key, value: Value | Json, options?: PutActionOptions): this;
   delete(bucket: StrictBucket, key: Key, conditions?: Conditions): this;
   /** Like {@link StrictBucket.add}, but returns no sum. So the sum may use all 64 bits, even if `by` is a number. */
   add(bucket: StrictBucket, key: Key, by?: number | bigint, options?: AddActionOptions): this;
@@ -268,9 +284,11 @@ export interface Committed {
 export interface OrderedBucket extends Bucket, Indexed {
   /**
    * Selects keys of one group, and sends nothing yet. A key consists of its group, a `/` and its sort key.
-   * @param group The bytes before the first `/`. For keys from {@link makeKey}, pass `makeKey(firstPart)`.
+   *
+   * For keys from {@link makeKey}, pass parts, as in `range(["Globex Inc"], { from: ["open", 9] })`.
+   * @param group The first part of the keys, or their bytes before the first `/`.
    */
-  range(group: Key, options?: RangeOptions): Range;
+  range(group: Parts, options?: RangeOptions): Range;
 }
 
 /** Each key of a range is linearizable, but the range is not a snapshot. */
@@ -279,11 +297,11 @@ export interface OrderedStrictBucket extends StrictBucket, Indexed, Pick<Ordered
 /** `timeout` is for each page. */
 export interface RangeOptions extends GetOptions {
   /** The lowest sort key, inclusive. It is the lower bound in a reverse range too. */
-  from?: Key;
+  from?: Parts;
   /** The upper bound of the sort keys, exclusive. */
-  to?: Key;
-  /** Selects only the sort keys with this prefix. */
-  prefix?: Key;
+  to?: Parts;
+  /** Selects only the sort keys with this prefix, or those that begin with these whole parts. */
+  prefix?: Parts;
   /** Begins with the highest key. */
   reverse?: boolean;
   /** The most keys of all pages together. */
@@ -301,7 +319,7 @@ export interface RangeOptions extends GetOptions {
  * can set that flag.
  */
 export interface Range extends AsyncIterable<Scanned>, Completeness {
-  /** `values` is true by default. `contexts` adds the context and the clock of each key. */
+  /** Both options are true by default, but a user who may only list the keys gets no contexts. */
   entries(options?: { values?: boolean; contexts?: boolean }): Listing<Scanned>;
   /** The whole keys, including their group. They are strings if they are UTF-8. */
   keys(): Listing<Key>;
@@ -380,7 +398,7 @@ export interface QueryOptions {
  * Each use runs the query again. `mayBeIncomplete` describes the latest use.
  */
 export interface Query extends AsyncIterable<Match>, Required<Completeness> {
-  /** `values` is true by default. `contexts` adds the context and the clock of each key. */
+  /** Both options are true by default. */
   entries(options?: { values?: boolean; contexts?: boolean }): Listing<Match>;
   /** The key of each match. It is a string if it is UTF-8. */
   keys(): Listing<Key>;
@@ -561,10 +579,10 @@ export interface Updated<V> {
 }
 
 export interface ScanOptions {
-  prefix?: Key;
+  prefix?: Parts;
   /** Default: true. */
   values?: boolean;
-  /** Adds the context and the clock of each key. */
+  /** Whether entries have their context and their clock. Default: true, unless the user may only list the keys. */
   clocks?: boolean;
   /** Adds deleted and expired keys. */
   tombstones?: boolean;
@@ -575,19 +593,30 @@ export interface ScanOptions {
   pageSize?: number;
 }
 
-/** A key of a scan or a range. `siblings` needs the option `values`, and `context` needs `clocks` or `contexts`. */
-export interface Scanned extends Fetched {
+/** The decoded key of an entry. The client always sets both properties, which are not enumerable. */
+export interface Keyed {
+  /** What follows the key's first `/`, which can be a bound of a range. Undefined if the key has no `/`. */
+  readonly sortKey?: Key | undefined;
+  /**
+   * The parts from which {@link makeKey} makes this key, beginning with the group. Throws {@link InvalidRequest} if
+   * none do. An unsafe integer is a bigint, and a time with microseconds stays a string.
+   */
+  readonly parts?: KeyPart[];
+}
+
+/** A key of a scan or a range. It has its `siblings` and its `context`, unless the read has left them out. */
+export interface Scanned extends Fetched, Keyed {
   /** A string if the key is UTF-8. */
   readonly key: Key;
   readonly deleted: boolean;
-  /** The latest dot of each history, with `clocks`. */
+  /** The latest dot of each history. Undefined if the context was left out. */
   readonly clock: readonly string[] | undefined;
   /** A scan, a range or a query with this cursor and the same options continues after this key. */
   readonly cursor: string;
 }
 
 export interface WatchOptions {
-  prefix?: Key;
+  prefix?: Parts;
   /** `now` (default), `start` to scan the present keys first, or the cursor of a page to continue after that page. */
   start?: string | undefined;
   /** The first and the last partition to follow, both inclusive. */
@@ -612,7 +641,7 @@ export interface FeedPage<C = Change> {
 }
 
 /** The state of a key after a write or a delete. It has no `context` once the key's tombstone is gone. */
-export interface Change extends Fetched {
+export interface Change extends Fetched, Keyed {
   readonly type: "change";
   /** A string if the key is UTF-8. */
   readonly key: Key;
@@ -628,16 +657,16 @@ export interface ScanBoundary {
 
 export type BulkWriteOptions = Pick<WriteOptions, "w" | "pw" | "regions" | "timeout">;
 
-export interface Put extends Omit<PutOptions, keyof BulkWriteOptions> {
+export interface Put<V = Value> extends Omit<PutOptions, keyof BulkWriteOptions> {
   key: Key;
-  value: Value;
+  value: V;
 }
 
 /** A delete needs a context, so that a delayed attempt cannot delete later writes. */
 export interface Delete extends Omit<WriteOptions, keyof BulkWriteOptions> {
   key: Key;
   delete: true;
-  /** From a read, or from a scan with `clocks`. Undefined is refused. */
+  /** From a read, or from an entry of a scan, a range or a query. Undefined is refused. */
   context: string | undefined;
 }
 
@@ -667,7 +696,7 @@ export interface WriteOptions {
 
 export interface ValueOptions {
   ttl?: Ttl;
-  /** Default: `text/plain; charset=utf-8` for a string, `application/octet-stream` for bytes. */
+  /** Default: `text/plain; charset=utf-8`, `application/octet-stream` or `application/json`, by the value's type. */
   contentType?: string;
   /** Names are stored in lower case. */
   metadata?: Readonly<Record<string, string>>;
@@ -701,6 +730,11 @@ export interface Fetched {
   readonly value: Uint8Array | undefined;
   /** `value` as UTF-8. */
   readonly text: string | undefined;
+  /**
+   * `value` as JSON, or undefined if the key has no value. Each use returns the same object. An integer beyond
+   * `Number.MAX_SAFE_INTEGER` is a bigint. Throws {@link NotJson}.
+   */
+  readonly json?: any;
 }
 
 /** One value of a key. */
@@ -708,6 +742,8 @@ export interface Sibling {
   readonly value: Uint8Array;
   /** `value` as UTF-8. Throws a TypeError if it is not. */
   readonly text: string;
+  /** See {@link Fetched.json}. */
+  readonly json?: any;
   readonly contentType: string;
   /** The compression that `value` still has. Undefined if it has none, or if the client has removed it. */
   readonly contentEncoding: string | undefined;
@@ -758,6 +794,8 @@ export class LockLost extends StarlingError {}
 export class CursorExpired extends StarlingError {}
 /** The key has several values. Give the bucket a `resolve` function, or call {@link Bucket.ensureOverwriting}. */
 export class UnresolvedSiblings extends StarlingError {}
+/** The stored value is not JSON. Read it as text or bytes. */
+export class NotJson extends StarlingError {}
 /** No node served the request before the deadline. Try again later. */
 export class Unavailable extends StarlingError {}
 /** Too few replicas answered a read. Try again when more nodes are up, or use a lower quorum. */

@@ -11,10 +11,12 @@ import { getMany, putMany, scanPages } from "./bulk.js";
 import { ConditionNotMet, InvalidRequest } from "./errors.js";
 import { Failover } from "./failover.js";
 import { createIndex, dropIndex, listIndexes } from "./indexes.js";
+import { decodeJson, describe, isJson } from "./json.js";
 import { listingOf } from "./listing.js";
 import { Locks } from "./locks.js";
-import { bytesOf } from "./objects.js";
+import { bytesOf, valueBytes } from "./objects.js";
 import { bucketsOf, contextOf, expectStatus, fetchedOf, pageOf, wasDeleted, writtenOf } from "./objects.js";
+import { prefixOf } from "./parts.js";
 import { Query } from "./query.js";
 import { Range } from "./range.js";
 import { Router, conflictPause, repeatableChange } from "./retry.js";
@@ -141,11 +143,10 @@ class Bucket {
     refuse(unknown);
     const headers = {
       ...writeHeaders({ context, ifUnchanged, idempotencyKey }, this.#isStrict),
-      ...valueHeaders(value, contentType, metadata),
+      ...valueHeaders(value, { contentType, contentEncoding, metadata }),
       "if-none-match": ifAbsent ? "*" : undefined,
-      "content-encoding": contentEncoding,
     };
-    const request = this.#request("PUT", key, { w, pw, regions, ttl: secondsOf(ttl) }, headers, bytesOf(value));
+    const request = this.#request("PUT", key, { w, pw, regions, ttl: secondsOf(ttl) }, headers, valueBytes(value));
     return this.#router.send(request, this.#router.deadline(timeout), writtenOf);
   }
 
@@ -162,13 +163,15 @@ class Bucket {
       const value = await change(read.value);
       const oldestFirst = read.siblings.toSorted((a, b) => a.lastModified - b.lastModified);
       const keptMetadata = Object.fromEntries(oldestFirst.flatMap((sibling) => Object.entries(sibling.metadata)));
+      const oldType = oldestFirst.at(-1)?.contentType;
+      const keptType = !isJson(value) || /^[^;]*[/+]json(;|$)/.test(oldType) ? oldType : undefined;
       const headers = {
         ...writeHeaders({ context: read.context, ifUnchanged: true }, this.#isStrict),
-        ...valueHeaders(value, contentType ?? oldestFirst.at(-1)?.contentType, metadata ?? keptMetadata),
+        ...valueHeaders(value, { contentType: contentType ?? keptType, metadata: metadata ?? keptMetadata }),
         // Otherwise a value that expires meanwhile would be written again, without its expiry.
         "if-match": read.siblings.length > 0 ? "*" : undefined,
       };
-      const request = this.#request("PUT", key, { r, w, regions, ttl: secondsOf(ttl) }, headers, bytesOf(value));
+      const request = this.#request("PUT", key, { r, w, regions, ttl: secondsOf(ttl) }, headers, valueBytes(value));
       try {
         return await this.#router.send(request, deadline, writtenOf);
       } catch (error) {
@@ -178,6 +181,16 @@ class Bucket {
         await sleep(pause);
       }
     }
+  }
+
+  async updateJson(key, change, options = {}) {
+    const changeBytes = async (value) => {
+      const changed = await change(value && decodeJson(value));
+      // Refuse other JSON too. Otherwise `(items) => items.push("figs")` would replace the array with a number.
+      if (isJson(changed)) return changed;
+      throw new TypeError(`the function must return the whole new object or array, not ${describe(changed)}`);
+    };
+    return this.update(key, changeBytes, options);
   }
 
   async delete(key, options = {}) {
@@ -222,14 +235,15 @@ class Bucket {
   async *#keyPages(options) {
     const { prefix = "", after: given, pageSize, ...unknown } = optionsOf(options);
     refuse(unknown);
+    const { sent, matches } = prefixOf(prefix);
     let after = given;
     // A page may be empty and not the last.
     do {
       const start = after ? nameBytes(after) : undefined;
-      const query = { type: this.#type, bucket: this.#name, prefix: nameBytes(prefix), after: start, limit: pageSize };
+      const query = { type: this.#type, bucket: this.#name, prefix: sent, after: start, limit: pageSize };
       const request = { method: "GET", path: "/v1/keys", query };
       const page = await this.#router.send(request, this.#router.deadline(), (response) => pageOf(response, start));
-      yield page;
+      yield { ...page, items: page.items.filter(matches) };
       after = page.next;
     } while (after);
   }

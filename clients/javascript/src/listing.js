@@ -26,5 +26,17 @@ export function listingOf(pages) {
       yield* page.items;
     }
   }
-  return withCompleteness(items(), seen);
+  return withCompleteness(withoutLength(items()), seen);
+}
+
+/**
+ * Makes `length` throw. Otherwise `Array.from` would take an async iterable for an empty list.
+ * @template {object} T
+ * @param {T} iterable
+ */
+export function withoutLength(iterable) {
+  const get = () => {
+    throw new TypeError("a listing, a range or a query is not an array: read it with `for await`");
+  };
+  return Object.defineProperty(iterable, "length", { get });
 }

@@ -3,6 +3,7 @@
 import { Misunderstood } from "./check.js";
 import { canDecompress, decompress } from "./compression.js";
 import { InvalidRequest, UnresolvedSiblings } from "./errors.js";
+import { decodeJson, describe, encodeJson, isJson } from "./json.js";
 import { withCompleteness } from "./listing.js";
 
 export const CONTEXT = "x-riak-vclock";
@@ -12,6 +13,8 @@ export const BAD_ENCODING = "the value does not match its Content-Encoding: chec
 const UTF8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 class Sibling {
+  #json;
+
   constructor(headers, { value, contentEncoding }) {
     const fields = Object.entries(headers).filter(([name]) => name.startsWith(METADATA_PREFIX));
     this.value = bytesOf(value);
@@ -28,11 +31,17 @@ class Sibling {
   get text() {
     return UTF8.decode(this.value);
   }
+
+  get json() {
+    return (this.#json ??= decodeJson(this.value));
+  }
 }
 
 class Fetched {
   #resolve;
   #merged;
+  /** Without this cache, `read.json.state = "done"` would change a copy, and a put of `read.json` would miss it. */
+  #json;
 
   constructor(siblings, context, resolve) {
     this.siblings = siblings;
@@ -55,19 +64,37 @@ class Fetched {
           "Counters, sets and maps merge by themselves (docs/guide/buckets.md)",
       );
     }
-    return (this.#merged ??= bytesOf(this.#resolve(this.siblings)));
+    if (!this.#merged) {
+      const merged = this.#resolve(this.siblings);
+      this.#merged = valueBytes(merged instanceof Sibling ? merged.value : merged);
+    }
+    return this.#merged;
   }
 
   get text() {
     return this.value && UTF8.decode(this.value);
   }
+
+  get json() {
+    if (this.exists && this.siblings.length === 0) {
+      throw new InvalidRequest("this entry was read without its value: leave out `values: false`");
+    }
+    return this.value && (this.#json ??= decodeJson(this.value));
+  }
+}
+
+/** The bytes to store for a string, bytes, a plain object or an array. */
+export function valueBytes(value) {
+  if (isJson(value)) return encodeJson(value);
+  if (typeof value === "string" || value instanceof Uint8Array) return bytesOf(value);
+  throw new TypeError(`a value is a string, a Uint8Array, a plain object or an array, not ${describe(value)}`);
 }
 
 /** A copy, so that all attempts of a write send the same bytes. */
 export function bytesOf(value) {
   if (typeof value === "string") return new TextEncoder().encode(value);
   if (value instanceof Uint8Array) return new Uint8Array(value);
-  throw new TypeError(`a key or a value is a string or a Uint8Array, not ${typeof value}`);
+  throw new TypeError(`a key is a string or a Uint8Array, not ${typeof value}: for a key of parts, use makeKey`);
 }
 
 /** fetch has one character for each byte of a header, and the bytes are UTF-8. */

@@ -1,7 +1,7 @@
-// The rules for pages and limits that ranges and queries share.
+// The rules for pages and limits that scans, ranges and queries share.
 
 import { Misunderstood } from "./check.js";
-import { InvalidRequest } from "./errors.js";
+import { Denied, InvalidRequest } from "./errors.js";
 
 /**
  * @typedef {import("./bulk.js").Options} Options
@@ -19,6 +19,29 @@ export function checkLimit(limit, subject) {
 }
 
 /**
+ * Makes the pages of one read ask for contexts, unless `contexts` is false. By default, a read without values continues
+ * without contexts if they are denied, because keys alone need only the permission `list`.
+ * @param {Contents} contents
+ * @returns {<Page>(read: (contexts: boolean) => Promise<Page>) => Promise<Page>}
+ */
+export function contextReader({ values, contexts }) {
+  let asks = contexts ?? true;
+  let isFirstPage = true;
+  return async (read) => {
+    // Decide at the first page, so that either all entries have a context or none has.
+    const mayOmit = isFirstPage && contexts === undefined && !values;
+    isFirstPage = false;
+    try {
+      return await read(asks);
+    } catch (error) {
+      if (!mayOmit || !(error instanceof Denied)) throw error;
+      asks = false;
+      return read(asks);
+    }
+  };
+}
+
+/**
  * Reads pages from the cursor in `query`, until the end or the limit. An empty page need not be the last.
  * @template {{ count: number, next?: string | null }} Page
  * @param {Options} query
@@ -26,10 +49,11 @@ export function checkLimit(limit, subject) {
  * @param {(query: Options) => Promise<Page>} read
  */
 export async function* readPages(query, { values, contexts, count }, read) {
-  const flags = { values: flagOf(values), contexts: flagOf(contexts), count: flagOf(count) };
+  const flags = { values: flagOf(values), count: flagOf(count) };
+  const readPage = contextReader({ values, contexts });
   let { cursor, limit } = query;
   do {
-    const page = await read({ ...query, ...flags, cursor, limit });
+    const page = await readPage((asks) => read({ ...query, ...flags, contexts: flagOf(asks), cursor, limit }));
     cursor = page.next;
     if (limit !== undefined) limit -= page.count;
     yield page;

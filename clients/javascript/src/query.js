@@ -4,7 +4,7 @@ import { optionsOf, refuse } from "./arguments.js";
 import { entriesOf } from "./bulk.js";
 import { InvalidRequest } from "./errors.js";
 import { FEATURE, checkIndexName } from "./indexes.js";
-import { listingOf } from "./listing.js";
+import { listingOf, withoutLength } from "./listing.js";
 import { jsonOf } from "./objects.js";
 import { checkLimit, checkPage, flagOf, readPages } from "./paging.js";
 import { checkedText, quoteTermNumbers, scalarJson, termOf } from "./terms.js";
@@ -38,6 +38,7 @@ export class Query {
     this.#target = target;
     this.#query = { type: target.type, bucket: target.name, ...selection, limit, cursor };
     this.#timeout = timeout;
+    withoutLength(this);
   }
 
   get mayBeIncomplete() {
@@ -53,7 +54,7 @@ export class Query {
   }
 
   keys() {
-    return this.#list({}, (page) => page.entries.map(({ key }) => key));
+    return this.#list({ contexts: false }, (page) => page.entries.map(({ key }) => key));
   }
 
   pages(options = {}) {
@@ -62,7 +63,7 @@ export class Query {
 
   async count() {
     let total = 0;
-    for await (const count of this.#list({ count: true }, (page) => [page.count])) total += count;
+    for await (const count of this.#list({ count: true, contexts: false }, (page) => [page.count])) total += count;
     return total;
   }
 
@@ -114,7 +115,7 @@ function conditionsOf(conditions) {
 
 /** @param {Options} options */
 function contentsOf(options) {
-  const { values = true, contexts, ...unknown } = optionsOf(options);
+  const { values = true, contexts = true, ...unknown } = optionsOf(options);
   refuse(unknown);
   return { values, contexts };
 }

@@ -1,12 +1,13 @@
 // Reads, counts and deletes neighbouring keys of one group.
 
-import { nameBytes, optionsOf, refuse } from "./arguments.js";
+import { optionsOf, refuse } from "./arguments.js";
 import { isStrictType } from "./bucket-types.js";
 import { deleteMany, entriesOf } from "./bulk.js";
 import { ConditionNotMet, InvalidRequest, OutcomeUnknown, StarlingError } from "./errors.js";
-import { listingOf, withCompleteness } from "./listing.js";
+import { listingOf, withCompleteness, withoutLength } from "./listing.js";
 import { jsonOf } from "./objects.js";
 import { checkLimit, checkPage, flagOf, readPages } from "./paging.js";
+import { boundsOf, checkIntegerBound, groupBytes, isWholeKey } from "./parts.js";
 
 /**
  * @typedef {import("./attempt.js").Verified} Verified
@@ -22,28 +23,25 @@ export class Range {
   #latestUse = { mayBeIncomplete: false };
   /** A whole key often lies beyond all sort keys, so a delete would take the whole group. */
   #hasWholeKeyAsBound;
+  #firstPartOfFrom;
 
   /**
    * @param {import("./bulk.js").Target} target
-   * @param {string | Uint8Array} group
+   * @param {import("./index.js").Parts} group
    * @param {Options} options
    */
   constructor(target, group, options) {
     const { from, to, prefix, reverse, limit, cursor, r, pr, timeout, complete, ...unknown } = optionsOf(options);
     refuse(unknown);
     checkLimit(limit, "range");
-    const bounds = Object.entries({ from, to, prefix }).filter(([, bound]) => bound !== undefined);
-    const selection = {
-      group: nameBytes(group),
-      ...Object.fromEntries(bounds.map(([name, bound]) => [name, boundBytes(name, bound)])),
-      reverse: flagOf(reverse),
-    };
-    const start = Buffer.concat([selection.group, Buffer.from("/")]);
-    this.#hasWholeKeyAsBound = [from, to].some((bound) => start.equals(nameBytes(bound ?? "").subarray(0, start.length)));
+    const selection = { group: groupBytes(group), ...boundsOf({ from, to, prefix }), reverse: flagOf(reverse) };
+    this.#hasWholeKeyAsBound = [from, to].some((bound) => isWholeKey(bound, selection.group));
+    this.#firstPartOfFrom = Array.isArray(from) ? from[0] : from;
     this.#target = target;
     this.#query = { type: target.type, bucket: target.name, ...selection, limit, cursor, r, pr };
     this.#timeout = timeout;
     this.#isComplete = Boolean(complete);
+    withoutLength(this);
   }
 
   get mayBeIncomplete() {
@@ -62,12 +60,12 @@ export class Range {
   }
 
   keys() {
-    return this.#list({}, (page) => page.entries.map(({ key }) => key));
+    return this.#list({ contexts: false }, (page) => page.entries.map(({ key }) => key));
   }
 
   async count() {
     let total = 0;
-    for await (const count of this.#list({ count: true }, (page) => [page.count])) total += count;
+    for await (const count of this.#list({ count: true, contexts: false }, (page) => [page.count])) total += count;
     return total;
   }
 
@@ -83,7 +81,8 @@ export class Range {
       throw new InvalidRequest(message);
     }
     if (this.#hasWholeKeyAsBound) {
-      throw new InvalidRequest("the bounds of a delete must not begin with the group and its `/`: give only the sort key");
+      const advice = "give only the sort key, such as entry.sortKey or sortKey(...laterParts)";
+      throw new InvalidRequest(`the bounds of a delete must not begin with the group: ${advice}`);
     }
     const counts = { deleted: 0, changed: 0 };
     const pages = this.#list({ contexts: true }, (page) => [page], { isComplete: true });
@@ -114,6 +113,7 @@ export class Range {
     const pages = readPages(this.#query, contents, async (query) => {
       const deadline = this.#target.router.deadline(this.#timeout);
       const page = await (isComplete ? this.#completePage(query, deadline) : this.#page(query, deadline));
+      checkIntegerBound(this.#firstPartOfFrom, page.entries);
       return { ...page, items: itemsOf(page) };
     });
     const listing = listingOf(pages);
@@ -148,16 +148,6 @@ export class Range {
     const interpret = (/** @type {Verified} */ response) => pageOf(response, query.cursor, resolve);
     return router.send(request, deadline, interpret);
   }
-}
-
-/**
- * @param {string} name
- * @param {unknown} bound
- */
-function boundBytes(name, bound) {
-  if (typeof bound === "string" || bound instanceof Uint8Array) return nameBytes(bound);
-  const advice = `for keys from makeKey, use ${name === "prefix" ? "sortKeyPrefix" : "sortKey"}(value)`;
-  throw new TypeError(`\`${name}\` of a range is a string or a Uint8Array, not ${typeof bound}: ${advice}`);
 }
 
 /** @param {unknown} result */

@@ -13,7 +13,8 @@ export function scalarJson(value) {
   if (typeof value === "string") return JSON.stringify(checkedText(value));
   if (value === null || typeof value === "boolean" || typeof value === "bigint") return String(value);
   if (typeof value !== "number") {
-    throw new TypeError(`a value in a query is a string, a number, a bigint, a boolean or null, not ${typeof value}`);
+    const given = value instanceof Date ? "a Date: pass toISOString(), which is how a put stores it" : typeof value;
+    throw new TypeError(`a value in a query is a string, a number, a bigint, a boolean or null, not ${given}`);
   }
   if (!Number.isFinite(value)) {
     throw new InvalidRequest("a number in a query must be finite, because JSON has no NaN and no infinity");
@@ -48,7 +49,7 @@ export function termOf(term) {
 }
 
 /** @param {string} json */
-function numberOf(json) {
+export function numberOf(json) {
   const [, whole, fraction = "", exponent = "0"] = json.match(NUMBER) ?? [];
   if (!whole) throw new Misunderstood("a term in the answer has a malformed number");
   const [number, zeros] = [Number(json), Number(exponent) - fraction.length];

@@ -2,7 +2,7 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { checkStrictContext, nameBytes, optionsOf, refuse, secondsOf, strictIdentity } from "./arguments.js";
+import { checkStrictContext, listOf, nameBytes, optionsOf, refuse, secondsOf, strictIdentity } from "./arguments.js";
 import { blobOf, valueFields } from "./bulk.js";
 import { Misunderstood } from "./check.js";
 import { ConditionNotMet, InvalidRequest, StarlingError } from "./errors.js";
@@ -36,7 +36,7 @@ class Actions {
     this.#draft = draft;
   }
 
-  /** @type {(bucket: object, key: Key, value: string | Uint8Array, options?: Options) => this} */
+  /** @type {(bucket: object, key: Key, value: unknown, options?: Options) => this} */
   put(bucket, key, value, options = {}) {
     const { ttl, contentType, contentEncoding, metadata, ...conditions } = optionsOf(options);
     const fields = valueFields(value, { ttl, contentType, contentEncoding, metadata });
@@ -224,7 +224,7 @@ function deadlineOf(router, options) {
 
 /** @type {(router: Router, keys: Iterable<[object, Key]>) => Address[]} */
 function addressesOf(router, keys) {
-  return Array.from(keys, ([bucket, key]) => addressOf(router, bucket, key));
+  return Array.from(listOf(keys, "keys"), ([bucket, key]) => addressOf(router, bucket, key));
 }
 
 /** @type {(router: Router, bucket: object, key: Key) => Address} */

@@ -54,6 +54,22 @@ export function splitKey(key, ...types) {
   throw new InvalidRequest(sentences.join(". "));
 }
 
+/**
+ * Like `splitKey`, but takes the type of each part from its form.
+ * @param {string | Uint8Array} key
+ */
+export function guessParts(key) {
+  const parts = typeof key === "string" && decode(key, key.replace("/", "#").split("#").map(typeOf));
+  if (parts) return parts;
+  throw new InvalidRequest("the key has no parts, because makeKey has not made it: use key or sortKey");
+}
+
+/** @param {string} part */
+function typeOf(part) {
+  if (!/^[-\d][-\d:.TZ]{19,26}$/.test(part)) return "string";
+  return ["number", "bigint", "date"].find((type) => decode(part, [type])) ?? "string";
+}
+
 /** @param {KeyPart[]} parts */
 function withSeparators([first, ...others]) {
   // The first `/` ends the first part. Later parts keep `/` unescaped, because `%2F` would sort too early.

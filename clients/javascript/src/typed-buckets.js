@@ -3,7 +3,7 @@
 
 import { nameBytes, optionsOf, refuse, secondsOf, writeHeaders } from "./arguments.js";
 import { InvalidRequest } from "./errors.js";
-import { withCompleteness } from "./listing.js";
+import { withCompleteness, withoutLength } from "./listing.js";
 import { bytesOf, wasDeleted } from "./objects.js";
 import { counterUpdate, mapUpdate, setUpdate, stringifyExactly } from "./typed-updates.js";
 import { readOf, typedOf, updatedOf } from "./typed-values.js";
@@ -72,7 +72,7 @@ class TypedBucket {
 
   scan(options = {}) {
     const entries = this.#target.bucket.scan(options);
-    return withCompleteness(this.#typedEntries(entries, options), entries);
+    return withCompleteness(withoutLength(this.#typedEntries(entries, options)), entries);
   }
 
   /**

@@ -3,6 +3,7 @@
 import { Misunderstood } from "./check.js";
 import { UnexpectedAnswer } from "./errors.js";
 import { expectStatus, expiryOf } from "./objects.js";
+import { withParts } from "./parts.js";
 
 const STRING_OR_INTEGER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d+/g;
 const NOT_TYPED = "the answer is not the requested counter, set or map";
@@ -27,7 +28,7 @@ const TYPES = {
 export function typedOf(format, { siblings: [sibling], ...fields }) {
   const result = { ...fields, exists: sibling !== undefined, expiresAt: sibling?.expiresAt };
   try {
-    return withValue(result, format, parseExactly(sibling?.text ?? TYPES[format.type].empty));
+    return withParts(withValue(result, format, parseExactly(sibling?.text ?? TYPES[format.type].empty)));
   } catch {
     // Omit the cause, because it may quote a value.
     throw new UnexpectedAnswer(new Misunderstood(NOT_TYPED).message);

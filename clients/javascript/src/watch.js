@@ -2,10 +2,11 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { nameBytes, optionsOf, partitionParameters, refuse } from "./arguments.js";
+import { optionsOf, partitionParameters, refuse } from "./arguments.js";
 import { Misunderstood } from "./check.js";
 import { InvalidRequest, Unavailable, UnexpectedAnswer } from "./errors.js";
 import { fetchedOfJson, jsonOf, keyOf } from "./objects.js";
+import { prefixOf, withParts } from "./parts.js";
 import { backOff } from "./retry.js";
 
 /** The longest wait that a node accepts, in milliseconds. */
@@ -15,7 +16,7 @@ const MAX_WAIT = 60_000;
  * @typedef {import("./attempt.js").Verified} Verified
  * @typedef {import("./attempt.js").Failure} Failure
  * @typedef {import("./bulk.js").Target} Target
- * @typedef {{ events: object[], cursor: string, caughtUp: boolean }} Page
+ * @typedef {{ events: { type: string, key?: import("./index.js").Key }[], cursor: string, caughtUp: boolean }} Page
  */
 
 /**
@@ -32,13 +33,14 @@ export async function* watch(target, options) {
   }
   const range = partitionParameters(partitions);
   const { type, name } = target;
-  const query = { type, bucket: name, prefix: nameBytes(prefix), ...range, from: start ?? "now", limit };
+  const { sent, matches } = prefixOf(prefix);
+  const query = { type, bucket: name, prefix: sent, ...range, from: start ?? "now", limit };
   const request = { method: "GET", path: "/v1/feed", query, headers: {}, body: undefined, poll: { wait, signal } };
   for (;;) {
     // An abort ends a pause with an error of its own, so throw the signal's reason instead.
     const page = await nextPage(target, request, retryFor).finally(() => signal?.throwIfAborted());
     query.from = page.cursor;
-    yield page;
+    yield { ...page, events: page.events.filter(({ key }) => key === undefined || matches(key)) };
   }
 }
 
@@ -95,12 +97,12 @@ async function pageOf(response, resolve) {
 /**
  * @param {any} entry
  * @param {unknown} resolve
- * @returns {Promise<object>}
+ * @returns {Promise<Page["events"][number]>}
  */
 async function eventOf(entry, resolve) {
   const type = entry?.type;
   if (type === "reset" || type === "scanned") return { type };
   if (type !== "change") throw new Misunderstood("the feed has an event of an unknown type");
   const fields = { type, key: keyOf(entry.key), deleted: entry.deleted, clock: entry.clock };
-  return Object.assign(await fetchedOfJson(entry.siblings, entry.context, resolve), fields);
+  return withParts(Object.assign(await fetchedOfJson(entry.siblings, entry.context, resolve), fields));
 }

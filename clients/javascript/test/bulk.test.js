@@ -87,8 +87,8 @@ test("a scan reads ahead, and resumes after any entry", { timeout: 120_000 }, as
   });
 
   const deletes = (entries) => entries.map(({ key, context }) => ({ key, context, delete: true }));
-  await assert.rejects(bucket.putMany(deletes(entries)), /needs the context/);
-  await bucket.putMany(deletes(await collect(bucket.scan({ prefix: "k", values: false, clocks: true }))));
+  await assert.rejects(bucket.putMany(deletes(await collect(bucket.scan({ clocks: false })))), /needs the context/);
+  await bucket.putMany(deletes(await collect(bucket.scan({ prefix: "k", values: false }))));
   assert.deepEqual((await collect(bucket.scan())).map(({ key }) => key), ["other"]);
   await assert.rejects(collect(bucketOf("scanned", asOlderNode).scan()), /does not offer scans/);
 });

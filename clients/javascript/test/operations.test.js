@@ -216,7 +216,7 @@ test("invalid requests say why and quote no value", async (t) => {
   await assert.rejects(bucket.get("\ud800"), refusal("surrogate"));
   await assert.rejects(bucket.put("k", new Uint8Array(9 << 20)), refusal("max_value_size"));
   await assert.rejects(bucket.put("k", "a", { ifabsent: true }), /there is no option ifabsent/);
-  await assert.rejects(bucket.put("k", { a: 1 }), TypeError);
+  await assert.rejects(bucket.put("k", 1), TypeError);
 });
 
 test("a write whose answer is lost happens once", async (t) => {

@@ -101,6 +101,5 @@ test("a stuck cursor, a failed delete and bad options are errors", async () => {
   await assert.rejects(bucket.range("g").delete({ to: "c" }), TypeError);
   for (const limit of [0, -1, 1.5, "3"]) assert.throws(() => bucket.range("g", { limit }), InvalidRequest);
   for (const options of [{ until: "c" }, { to: null }, "c"]) assert.throws(() => bucket.range("g", options), TypeError);
-  for (const name of ["from", "to", "prefix"]) assert.throws(() => bucket.range("g", { [name]: 9 }), /sortKey/);
   assert.throws(() => client.bucket("b").range("g"), InvalidRequest);
 });

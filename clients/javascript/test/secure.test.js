@@ -64,3 +64,14 @@ test("certificates that would not be used are refused", () => {
 test("a key that others can read is refused", () => {
   assert.throws(() => clientOf("loose key"), /chmod 600 .*client-alice.key/);
 });
+
+test("a user who may only list gets entries without contexts", async () => {
+  const names = clientOf("token").ordered("names");
+  await names.put("g/k", "");
+  for (const entries of [names.scan({ values: false }), names.range("g").entries({ values: false })]) {
+    const { value: entry } = await entries.next();
+    assert.deepEqual([entry.key, entry.context], ["g/k", undefined]);
+  }
+  await assert.rejects(names.scan({ values: false, clocks: true }).next(), Denied);
+  await assert.rejects(names.range("g").entries().next(), Denied);
+});

@@ -20,8 +20,8 @@ export async function use(): Promise<Key[]> {
     if (error instanceof Denied) return [];
     if (error instanceof OutcomeUnknown) await bucket.delete("k", { idempotencyKey: error.idempotencyKey });
   }
-  // @ts-expect-error A value is not an object.
-  await bucket.put("k", { items: [] });
+  // @ts-expect-error A value is not a number.
+  await bucket.put("k", 7);
   // @ts-expect-error The key may have no value.
   read.value.length;
   const keys: Key[] = await client.buckets();
@@ -118,3 +118,16 @@ export async function useTransactions(): Promise<string | undefined> {
 export const parts: [string, Date, number] = splitKey(makeKey("ann", new Date(), 9), "string", "date", "number");
 // @ts-expect-error A boolean is not a part of a key.
 keyPrefix("ann", true);
+
+export async function useJson(): Promise<[Key | undefined, unknown]> {
+  const jobs = client.orderedStrict("jobs");
+  await client.bucket("carts", { resolve: ([first]) => first }).putMany([{ key: "k", value: { items: [] } }]);
+  await jobs.updateJson("k", (job = { attempts: 0 }) => ({ attempts: job.attempts + 1 }));
+  // @ts-expect-error The function returns the whole value.
+  await jobs.updateJson("k", (job) => void job.attempts++);
+  for await (const job of jobs.range(["Globex Inc"], { from: ["open", 9], to: new Date() })) {
+    await client.transaction().put(jobs, job.key, [job.json.state], { context: job.context }).commit();
+    return [job.sortKey, job.parts?.[1]];
+  }
+  return [undefined, undefined];
+}
