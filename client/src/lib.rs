@@ -104,6 +104,7 @@ mod failover;
 mod first_answer;
 mod get;
 pub mod index;
+mod json;
 mod keys;
 mod listing;
 mod locks;

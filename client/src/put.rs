@@ -25,6 +25,7 @@ use crate::connection::Connection;
 use crate::context::Context;
 use crate::error::{ClientError, Error, invalid};
 use crate::failover::RequestKind;
+use crate::json::with_json_type_of;
 use crate::many::KeyedRequest;
 use crate::retry::Access;
 use crate::router::bulk::Batcher;
@@ -376,6 +377,7 @@ impl Put {
     /// # }
     /// ```
     pub fn metadata(mut self, metadata: Metadata) -> Put {
+        let metadata = with_json_type_of(self.0.value.metadata(), metadata);
         self.0.value = Value::new(self.0.value.bytes().cloned().unwrap_or_default(), None, metadata);
         self
     }

@@ -23,6 +23,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt as _};
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
+use starling_core::key_parts::Parts;
 use starling_core::name::BucketType;
 use starling_core::quorum::Level;
 use starling_core::range::{Direction, GroupRange};
@@ -36,6 +37,7 @@ use crate::error::invalid;
 use crate::retry::Access;
 use crate::router::Target;
 pub use crate::scan::Entry;
+use crate::tuple::{InvalidTuple, ToPart, ToParts};
 use crate::{Bucket, Client, ClientError, Error, Listing};
 
 /// A range or a query with a limit of up to this many keys is hedged as early as a get. A longer page can
@@ -61,10 +63,25 @@ impl Client {
 }
 
 impl Bucket {
-    /// The keys of an ordered bucket that begin with `group` and a `/`, in ascending order and with their values.
+    /// The keys of an ordered bucket that begin with `group` and a `/`, in ascending order and with their values and
+    /// contexts.
     pub fn range(&self, group: impl Into<Bytes>) -> Range {
-        let request = RangeRequest::new(self.name.clone(), GroupRange { group: group.into(), ..GroupRange::default() });
-        Range { bucket: self.clone(), request, timeout: self.client.timeout }
+        let range = GroupRange { group: group.into(), ..GroupRange::default() };
+        let contents = RangeContents::Entries { values: true, contexts: true };
+        let request = RangeRequest { contents, ..RangeRequest::new(self.name.clone(), range) };
+        Range {
+            bucket: self.clone(),
+            request,
+            needs_contexts: false,
+            prefix_parts: None,
+            invalid_parts: None,
+            timeout: self.client.timeout,
+        }
+    }
+
+    /// The keys that [`make_key`](crate::tuple::make_key) has made with this first part.
+    pub fn range_of(&self, first_part: impl ToPart) -> Range {
+        self.range("").with_parts((first_part,), |range, parts| range.request.range.group = parts.key().into())
     }
 }
 
@@ -77,6 +94,10 @@ impl Bucket {
 pub struct Range {
     bucket: Bucket,
     request: RangeRequest,
+    needs_contexts: bool,
+    prefix_parts: Option<Parts>,
+    /// Reported when the range is read.
+    invalid_parts: Option<InvalidTuple>,
     timeout: Duration,
 }
 
@@ -107,7 +128,23 @@ impl Range {
     /// Only the sort keys with this prefix.
     pub fn prefix(mut self, prefix: impl Into<Bytes>) -> Range {
         self.request.range.prefix = prefix.into();
+        self.prefix_parts = None;
         self
+    }
+
+    /// Like [`Range::from`], for the [parts](crate::tuple) that follow the group.
+    pub fn from_parts(self, parts: impl ToParts) -> Range {
+        self.with_parts(parts, |range, parts| range.request.range.from = parts.sort_key().into())
+    }
+
+    /// Like [`Range::to`], for the parts that follow the group.
+    pub fn to_parts(self, parts: impl ToParts) -> Range {
+        self.with_parts(parts, |range, parts| range.request.range.to = Some(parts.sort_key().into()))
+    }
+
+    /// Only the keys in which these whole parts follow the group.
+    pub fn prefix_parts(self, parts: impl ToParts) -> Range {
+        self.with_parts(parts, |range, parts| range.prefix_parts = Some(parts))
     }
 
     /// Begins with the highest key.
@@ -128,15 +165,15 @@ impl Range {
         self
     }
 
-    /// Leaves out the values.
+    /// Leaves out the values and the contexts. [`Range::contexts`] keeps the contexts.
     pub fn keys_only(mut self) -> Range {
-        self.request.contents =
-            RangeContents::Entries { values: false, contexts: self.request.contents.has_contexts() };
+        self.request.contents = RangeContents::Entries { values: false, contexts: self.needs_contexts };
         self
     }
 
-    /// Also returns the context and the clock of each key.
+    /// Returns the context and the clock of each key, even with [`Range::keys_only`].
     pub fn contexts(mut self) -> Range {
+        self.needs_contexts = true;
         self.request.contents = RangeContents::Entries { values: self.request.contents.has_values(), contexts: true };
         self
     }
@@ -206,7 +243,19 @@ impl Range {
         Ok(count)
     }
 
-    fn replies(self) -> BoxStream<'static, Result<RangePage, Error>> {
+    fn with_parts(mut self, parts: impl ToParts, set: impl FnOnce(&mut Range, Parts)) -> Range {
+        match parts.to_parts() {
+            Ok(parts) if parts.is_empty() => self.invalid_parts = Some(InvalidTuple::Length(0)),
+            Ok(parts) => set(&mut self, Parts(parts)),
+            Err(invalid) => self.invalid_parts = Some(invalid),
+        }
+        self
+    }
+
+    fn replies(mut self) -> BoxStream<'static, Result<RangePage, Error>> {
+        if let Some(parts) = &self.prefix_parts {
+            self.request.range = self.request.range.within_parts(parts);
+        }
         let replies = stream::try_unfold(Some(self), |rest| async move {
             let Some(mut range) = rest else { return Ok(None) };
             let page = range.send().await?;
@@ -224,6 +273,9 @@ impl Range {
 
     async fn send_with(&self, client: Client, timeout: Duration) -> Result<RangePage, Error> {
         let request = &self.request;
+        if let Some(invalid) = self.invalid_parts {
+            return Err(invalid.into());
+        }
         if request.limit == 0 {
             return Err(invalid("the limit of a range is at least 1").into());
         }

@@ -34,6 +34,7 @@ use crate::error::{ClientError, Error};
 use crate::listing::Listing;
 use crate::retry::Access;
 use crate::router::Target;
+use crate::tuple::{FromParts, InvalidTuple, split_key};
 
 /// Default number of pages that [`Scan::ordered`] requests at once.
 const DEFAULT_PAGES_AT_ONCE: usize = 8;
@@ -102,8 +103,13 @@ impl Scan {
         self
     }
 
-    /// Also returns the values of each key.
-    pub fn values(mut self) -> Scan {
+    /// Also returns the values of each key, with its context and its clock.
+    pub fn values(self) -> Scan {
+        self.values_only().clocks()
+    }
+
+    /// Like [`Scan::values`], but without contexts and clocks. This is faster, and suits a scan that writes nothing back.
+    pub fn values_only(mut self) -> Scan {
         self.request.contents.values = true;
         self
     }
@@ -254,6 +260,20 @@ impl Entry {
         &self.0.key
     }
 
+    /// The bytes after the first `/` of the key, for the bounds of a range. Empty if the key has no `/`.
+    pub fn sort_key(&self) -> Bytes {
+        let end_of_group = self.0.key.iter().position(|byte| *byte == b'/');
+        end_of_group.map(|end| self.0.key.slice(end + 1..)).unwrap_or_default()
+    }
+
+    /// The parts of the key, as in `let (customer, number): (String, u64) = entry.parts()?`.
+    ///
+    /// # Errors
+    /// As for [`split_key`].
+    pub fn parts<T: FromParts>(&self) -> Result<T, InvalidTuple> {
+        split_key(&self.0.key)
+    }
+
     pub fn into_key(self) -> Bytes {
         self.0.key
     }
@@ -268,14 +288,14 @@ impl Entry {
         &self.0.siblings
     }
 
-    /// The context for the next write of this key. None without [`Scan::clocks`].
+    /// The context for the next write of this key. None if only keys were asked for, or with [`Scan::values_only`].
     pub fn context(&self) -> Option<Context> {
         let expiry_times = self.0.siblings.iter().map(|sibling| sibling.expires);
         let longest_lived = expiry_times.max_by_key(|until| (until.is_none(), *until));
         self.0.context.clone().map(|bytes| Context::of_answer(bytes, longest_lived.flatten()))
     }
 
-    /// The version vector of the key. None without [`Scan::clocks`].
+    /// The version vector of the key. None if only keys were asked for, or with [`Scan::values_only`].
     pub fn clock(&self) -> Option<&Clock> {
         self.0.clock.as_ref()
     }

@@ -15,15 +15,11 @@
 
 mod part;
 
+use starling_core::key_parts::{FIRST_SEPARATOR, LATER_SEPARATOR, Parts};
 use starling_core::name::MAX_KEY_BYTES;
 
 pub use self::part::{FromPart, ToPart};
 use crate::error::{ClientError, Error};
-
-/// Ends the first part.
-const FIRST_SEPARATOR: char = '/';
-/// Separates the later parts. It sorts before every character of an encoded part, so `a#` sorts before `ab#`.
-const LATER_SEPARATOR: char = '#';
 
 /// Why a key cannot be made or split. Errors leave out the parts, because keys must stay out of logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -54,9 +50,7 @@ impl From<InvalidTuple> for Error {
 /// # Errors
 /// [`InvalidTuple::Length`] or [`InvalidTuple::Time`].
 pub fn make_key(parts: impl ToParts) -> Result<String, InvalidTuple> {
-    let mut key = with_separators(parts.to_parts()?);
-    key.pop();
-    checked_length(key)
+    checked_length(Parts(parts.to_parts()?).key())
 }
 
 /// The prefix for listing the keys that begin with these parts and have at least one more part.
@@ -64,7 +58,7 @@ pub fn make_key(parts: impl ToParts) -> Result<String, InvalidTuple> {
 /// # Errors
 /// As for [`make_key`].
 pub fn key_prefix(parts: impl ToParts) -> Result<String, InvalidTuple> {
-    checked_length(with_separators(parts.to_parts()?))
+    checked_length(Parts(parts.to_parts()?).key_prefix())
 }
 
 /// A key without its first part, for the bounds of a [range](crate::range). Pass only the later parts.
@@ -72,7 +66,7 @@ pub fn key_prefix(parts: impl ToParts) -> Result<String, InvalidTuple> {
 /// # Errors
 /// As for [`make_key`].
 pub fn sort_key(parts: impl ToParts) -> Result<String, InvalidTuple> {
-    checked_length(parts.to_parts()?.join(&LATER_SEPARATOR.to_string()))
+    checked_length(Parts(parts.to_parts()?).sort_key())
 }
 
 /// The prefix of a range over the keys whose later parts begin with these parts, and that have at least one more part.
@@ -80,7 +74,7 @@ pub fn sort_key(parts: impl ToParts) -> Result<String, InvalidTuple> {
 /// # Errors
 /// As for [`make_key`].
 pub fn sort_key_prefix(parts: impl ToParts) -> Result<String, InvalidTuple> {
-    checked_length(parts.to_parts()?.iter().map(|part| format!("{part}{LATER_SEPARATOR}")).collect())
+    checked_length(Parts(parts.to_parts()?).sort_key_prefix())
 }
 
 /// The parts of a key. A key does not record the types of its parts, so the caller names them.
@@ -142,14 +136,6 @@ tuple!(A 0, B 1, C 2, D 3, E 4);
 tuple!(A 0, B 1, C 2, D 3, E 4, F 5);
 tuple!(A 0, B 1, C 2, D 3, E 4, F 5, G 6);
 tuple!(A 0, B 1, C 2, D 3, E 4, F 5, G 6, H 7);
-
-/// Each part, followed by its separator.
-fn with_separators(parts: Vec<String>) -> String {
-    let mut parts = parts.into_iter();
-    // The first `/` ends the first part. Later parts keep `/` unescaped, because `%2F` would sort too early.
-    let first = parts.next().map(|first| format!("{}{FIRST_SEPARATOR}", first.replace(FIRST_SEPARATOR, "%2F")));
-    first.into_iter().chain(parts.map(|part| format!("{part}{LATER_SEPARATOR}"))).collect()
-}
 
 fn checked_length(key: String) -> Result<String, InvalidTuple> {
     if (1..=MAX_KEY_BYTES).contains(&key.len()) { Ok(key) } else { Err(InvalidTuple::Length(key.len())) }

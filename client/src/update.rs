@@ -30,7 +30,7 @@ impl Bucket {
         key: impl Into<Bytes>,
         mut change: impl FnMut(Option<&Bytes>) -> V,
     ) -> Result<Stored, Error> {
-        self.read_modify_write(key.into(), move |read| match read.siblings().len() {
+        self.read_modify_write(key.into(), Metadata::default(), move |read| match read.siblings().len() {
             0 | 1 => Ok(change(read.values().next()).into()),
             siblings => Err(Error::unresolved_siblings(siblings)),
         })
@@ -49,12 +49,14 @@ impl Bucket {
         key: impl Into<Bytes>,
         mut change: impl FnMut(&Fetched) -> V,
     ) -> Result<Stored, Error> {
-        self.read_modify_write(key.into(), move |read| Ok(change(read).into())).await
+        self.read_modify_write(key.into(), Metadata::default(), move |read| Ok(change(read).into())).await
     }
 
-    async fn read_modify_write(
+    /// The fields of `added` replace those of the old value.
+    pub(crate) async fn read_modify_write(
         &self,
         key: Bytes,
+        added: Metadata,
         mut change: impl FnMut(&Fetched) -> Result<Bytes, Error>,
     ) -> Result<Stored, Error> {
         let bucket_type = self.name.bucket_type();
@@ -66,7 +68,7 @@ impl Bucket {
         let (retry_until, mut backoff) = (deadline_in(self.client.timeout), BACKOFF);
         loop {
             let read = self.get(key.clone()).send().await?;
-            let put = self.put(key.clone(), change(&read)?).metadata(merged_metadata(&read)?);
+            let put = self.put(key.clone(), change(&read)?).metadata(merged_metadata(&read, &added)?);
             match put.keep_ttl().if_unchanged(read.context()).send().await {
                 Err(error) if error.kind() == ErrorKind::ConditionNotMet && Instant::now() < retry_until => {}
                 result => return result,
@@ -76,12 +78,12 @@ impl Bucket {
     }
 }
 
-fn merged_metadata(read: &Fetched) -> Result<Metadata, ClientError> {
+fn merged_metadata(read: &Fetched, added: &Metadata) -> Result<Metadata, ClientError> {
     let siblings = read.siblings().iter().enumerate();
     let mut oldest_first: Vec<_> = siblings.map(|(index, sibling)| (sibling.stamp, read.metadata(index))).collect();
     oldest_first.sort_by_key(|(stamp, _)| *stamp);
     let (_, newest) = oldest_first.pop().unwrap_or_default();
     let older = oldest_first.iter().flat_map(|(_, metadata)| metadata.fields());
     let inherited = older.filter(|(name, _)| !matches!(*name, CONTENT_TYPE | CONTENT_ENCODING));
-    Metadata::new(inherited.chain(newest.fields())).map_err(invalid)
+    Metadata::new(inherited.chain(newest.fields()).chain(added.fields())).map_err(invalid)
 }

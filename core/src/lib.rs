@@ -55,6 +55,7 @@ pub mod get;
 pub mod hlc;
 pub mod ids;
 pub mod index;
+pub mod key_parts;
 pub mod keyring;
 pub mod kind;
 pub mod layout;

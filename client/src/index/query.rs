@@ -20,14 +20,15 @@ use crate::router::Target;
 use crate::{Bucket, Client, Error, Listing};
 
 impl Bucket {
-    /// The keys that an index finds, with their values. They are sorted by the index's fields, and then by key.
+    /// The keys that an index finds, with their values and contexts. They are sorted by the index's fields, and then by key.
     pub fn query(&self, index: impl Into<String>) -> Query {
         Query {
             bucket: self.clone(),
             index: index.into(),
             range: TermRange::default(),
             limit: usize::MAX,
-            contents: RangeContents::Entries { values: true, contexts: false },
+            contents: RangeContents::Entries { values: true, contexts: true },
+            needs_contexts: false,
             timeout: self.client.timeout,
         }
     }
@@ -45,6 +46,7 @@ pub struct Query {
     range: TermRange,
     limit: usize,
     contents: RangeContents,
+    needs_contexts: bool,
     timeout: Duration,
 }
 
@@ -123,14 +125,18 @@ impl Query {
         self
     }
 
-    /// Leaves out the values.
+    /// Leaves out the values and the contexts. [`Query::contexts`] keeps the contexts.
     pub fn keys_only(self) -> Query {
-        Query { contents: RangeContents::Entries { values: false, contexts: self.contents.has_contexts() }, ..self }
+        Query { contents: RangeContents::Entries { values: false, contexts: self.needs_contexts }, ..self }
     }
 
-    /// Also returns the context and the clock of each key.
+    /// Returns the context and the clock of each key, even with [`Query::keys_only`].
     pub fn contexts(self) -> Query {
-        Query { contents: RangeContents::Entries { values: self.contents.has_values(), contexts: true }, ..self }
+        Query {
+            contents: RangeContents::Entries { values: self.contents.has_values(), contexts: true },
+            needs_contexts: true,
+            ..self
+        }
     }
 
     /// The time limit of each page, including retries.

@@ -10,6 +10,7 @@ use starling_proto::transaction::{ActionKind, ActionRequest};
 
 use crate::client::object_key;
 use crate::error::invalid;
+use crate::json::with_json_type_of;
 use crate::{Bucket, ClientError, Context, Metadata};
 
 /// An action on a key of a `strict` or `ordered-strict` bucket. All its conditions must hold. An invalid key, or an option
@@ -74,6 +75,7 @@ impl Action {
         let Some(ActionKind::Set(value @ Value::Live(_))) = self.kind() else {
             return self.refuse("metadata needs a put");
         };
+        let metadata = with_json_type_of(value.metadata(), metadata);
         *value = Value::new(value.bytes().cloned().unwrap_or_default(), None, metadata);
         self
     }
@@ -91,6 +93,10 @@ impl Action {
     /// Ignores the bucket's default TTL.
     pub fn for_good(self) -> Action {
         self.with_ttl(Ttl::Never)
+    }
+
+    pub(crate) fn invalid(error: ClientError) -> Action {
+        Action(Err(error))
     }
 
     pub(super) fn into_request(self) -> Result<ActionRequest, ClientError> {

@@ -2,13 +2,11 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use percent_encoding::{percent_decode_str, percent_encode_byte};
+use percent_encoding::percent_decode_str;
+use starling_core::key_parts::{decode_integer, encode_integer, encode_text};
 use time::{Date, OffsetDateTime};
 
 use super::InvalidTuple;
-
-/// Added to a negative integer before it is written, so that -10 sorts before -9.
-const NEGATIVE_OFFSET: i128 = 10_i128.pow(19);
 
 /// Text, an integer of up to 64 bits, or a [`SystemTime`].
 pub trait ToPart {
@@ -30,15 +28,7 @@ impl<T: ToPart + ?Sized> ToPart for &T {
 
 impl ToPart for str {
     fn to_part(&self) -> Result<String, InvalidTuple> {
-        let mut part = String::with_capacity(self.len());
-        for character in self.chars() {
-            match u8::try_from(character) {
-                // All characters up to `%` are escaped, so the escapes keep their place in the order.
-                Ok(byte @ ..=b'%') => part.push_str(percent_encode_byte(byte)),
-                _ => part.push(character),
-            }
-        }
-        Ok(part)
+        Ok(encode_text(self))
     }
 }
 
@@ -88,15 +78,6 @@ impl FromPart for SystemTime {
         let date = Date::from_calendar_date(year, month?.try_into().ok()?, day?).ok()?;
         Some(date.with_hms_micro(hour?, minute?, second?, micros).ok()?.assume_utc().into())
     }
-}
-
-fn encode_integer(integer: i128) -> String {
-    if integer < 0 { format!("-{:019}", integer + NEGATIVE_OFFSET) } else { format!("{integer:020}") }
-}
-
-fn decode_integer(part: &str) -> Option<i128> {
-    let (digits, offset) = part.strip_prefix('-').map_or((part, 0), |digits| (digits, NEGATIVE_OFFSET));
-    Some(i128::from(digits.parse::<u64>().ok()?) - offset)
 }
 
 /// `OffsetDateTime::from` would panic for a time beyond its range.

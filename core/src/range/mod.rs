@@ -13,12 +13,14 @@
 //! So each key has the guarantees of a get. A range is not a snapshot.
 
 mod compare;
+mod doubt;
 mod omission;
 mod progress;
 mod span;
 mod tombstone;
 
 pub use self::compare::{Copies, Detail, NamedCopy, RangeRecord, ReplicaPage, Reply, Step, StepEnd, compare};
+pub use self::doubt::{Doubt, Mistake};
 pub use self::omission::{Omit, SparsePage, Stretch};
 pub use self::progress::Progress;
 pub use self::span::{Direction, GroupRange, InvalidRange, Span, after_prefix, next_after};

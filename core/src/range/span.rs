@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::END_OF_GROUP;
+use crate::key_parts::{InvalidParts, Parts};
 use crate::name::{BucketName, BucketType, MAX_KEY_BYTES, ObjectKey};
 
 /// A range as a client states it. `prefix`, `from` and `to` are sort keys, and a key must meet all of them.
@@ -42,7 +43,9 @@ pub struct Span {
 pub enum InvalidRange {
     #[error("a range needs a bucket of the type {}", BucketType::choices(|row| row.has_ranges()))]
     BucketType,
-    #[error("a group ends before the first `/` of its keys: give the rest as a prefix or a bound")]
+    #[error(
+        "a group ends before the first `/` of its keys: give the rest as a prefix or a bound. For keys from make_key, give the group as a part"
+    )]
     SlashInGroup,
     #[error(
         "the group with a bound, a prefix or a cursor is longer than a key, which has at most {MAX_KEY_BYTES} bytes"
@@ -57,6 +60,33 @@ pub enum InvalidRange {
 }
 
 impl GroupRange {
+    /// Reads the group, the bounds and the prefix as the text of [`Parts`], and encodes them as `make_key` does.
+    ///
+    /// # Errors
+    /// [`InvalidParts`].
+    pub fn of_typed_parts(self) -> Result<GroupRange, InvalidParts> {
+        let parse = |text: &[u8]| str::from_utf8(text).map_err(|_| InvalidParts::Syntax)?.parse::<Parts>();
+        let range = GroupRange {
+            group: parse(&self.group)?.group()?.into(),
+            from: parse(&self.from)?.sort_key().into(),
+            to: self.to.map(|to| parse(&to)).transpose()?.map(|to| to.sort_key().into()),
+            prefix: Bytes::new(),
+            ..self
+        };
+        Ok(if self.prefix.is_empty() { range } else { range.within_parts(&parse(&self.prefix)?) })
+    }
+
+    /// Narrows the range to the sort keys that are these parts, or begin with them. Call it after the bounds are set.
+    pub fn within_parts(self, parts: &Parts) -> GroupRange {
+        if self.to.as_ref().is_some_and(|to| *to < self.from) {
+            return self;
+        }
+        // No encoded part has a character that sorts before the separator, so only the exact sort key is below the longer keys.
+        let end = Bytes::from(after_prefix(parts.sort_key_prefix().as_bytes()).unwrap_or_default());
+        let to = self.to.map_or(end.clone(), |to| to.min(end));
+        GroupRange { prefix: parts.sort_key().into(), to: Some(to.max(self.from.clone())), ..self }
+    }
+
     /// The [key that stands for the group](super::group_key), and the keys that are left to read.
     ///
     /// # Errors

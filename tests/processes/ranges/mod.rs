@@ -7,6 +7,7 @@ mod features;
 mod http;
 mod incomplete;
 mod large_group;
+mod parts;
 
 use starling_client::Bucket;
 use starling_client::range::{Entry, Range};

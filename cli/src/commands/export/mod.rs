@@ -213,7 +213,7 @@ async fn export<W: Write>(
     let (bucket, ReadQuorum { r, pr }) = (session.bucket(&args.bucket.name()), args.read.clone());
     let mut walk = BucketWalk::new(bucket.clone(), args.prefix.clone(), after, args.timeout);
     if (r, pr) == (Level::Default, Level::Default) && reads_at_most_a_majority(session, &bucket, args).await? {
-        walk = walk.scanning(|scan| scan.values().at_once(args.concurrency.into()));
+        walk = walk.scanning(|scan| scan.values_only().at_once(args.concurrency.into()));
     }
     while let Some(batch) = walk.next().await.map_err(|error| session.failure(error, Intent::Read))? {
         if walk.may_be_incomplete() {

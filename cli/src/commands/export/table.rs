@@ -94,7 +94,7 @@ async fn export(
     let (table, session) = (args.bucket.name(), Session::open(global, args.timeout).await?);
     let id = describe(&table, &session, args.timeout).await?.id;
     let scan = session.bucket(&table).scan().prefix(args.prefix.clone()).timeout(args.timeout);
-    let mut batches = scan.values().at_once(args.concurrency.into()).ordered_listing(None);
+    let mut batches = scan.values_only().at_once(args.concurrency.into()).ordered_listing(None);
     let reading = |error| Failure::from_strict(error, Intent::Read, &session.names);
     let (mut lines, mut items) = (Vec::new(), 0);
     while let Some(batch) = batches.try_next().await.map_err(reading)? {

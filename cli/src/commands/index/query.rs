@@ -73,7 +73,6 @@ pub async fn run(args: QueryArgs, global: &Global, out: &Out) -> Result<ExitCode
     let error = match (args.paging.count, args.paging.keys) {
         (true, _) => print_count(query, &mut report, out).await?,
         (false, true) => print_matches(query.keys_only(), &mut report, out).await?,
-        (false, false) if out.is_json() => print_matches(query.contexts(), &mut report, out).await?,
         (false, false) => print_matches(query, &mut report, out).await?,
     };
     warn_if_incomplete(report.may_be_incomplete, "the result", out);

@@ -24,8 +24,10 @@ Examples:
   starling range readings device-7 --reverse --limit 20
   starling range readings device-7 --prefix 2026-12 --count
   starling range orders alice --type ordered-strict --keys
+  starling range orders 'Globex Inc' --parts --from 9
 
-A key is its group, a /, and its sort key. Sort keys are compared as bytes, so 10 comes before 9. A key without / is in no range.
+A key is its group, a /, and its sort key. Sort keys are compared as bytes, so 10 comes before 9. A key without / is in no range. \
+The clients' make_key and `starling import --parts` encode the parts of a key, so select such keys with --parts.
 
 Each line has a key, and then a tab before each of its siblings. Control characters and binary data are escaped; `-o json` has \
 the exact bytes. Each key is read as by `starling get`, but a range is not a snapshot.";
@@ -65,11 +67,7 @@ pub async fn run(args: RangeArgs, global: &Global, out: &Out) -> Result<ExitCode
         report.count = selected.count().await?;
         out.print(&report)?;
     } else {
-        let range = match (args.paging.keys, out.is_json()) {
-            (true, _) => selected.range.clone().keys_only(),
-            (false, true) => selected.range.clone().contexts(),
-            (false, false) => selected.range.clone(),
-        };
+        let range = if args.paging.keys { selected.range.clone().keys_only() } else { selected.range.clone() };
         let mut pages = range.pages().map_err(|error| selected.failure(error, Intent::Read));
         while let Some(page) = pages.next().await {
             match page {

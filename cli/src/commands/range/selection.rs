@@ -29,14 +29,17 @@ pub struct Selection {
     #[arg(long = "type", value_name = "TYPE", default_value_t = BucketType::Ordered, value_parser = type_parser_where(TypeProperties::has_ranges))]
     pub bucket_type: BucketType,
     /// The lowest sort key, inclusive
-    #[arg(long, value_name = "SORT_KEY", value_parser = bytes_parser())]
+    #[arg(long, value_name = "SORT_KEY", value_parser = bytes_parser(), allow_negative_numbers = true)]
     from: Option<Bytes>,
     /// The upper bound of the sort keys, exclusive
-    #[arg(long, value_name = "SORT_KEY", value_parser = bytes_parser())]
+    #[arg(long, value_name = "SORT_KEY", value_parser = bytes_parser(), allow_negative_numbers = true)]
     to: Option<Bytes>,
     /// Only sort keys with this prefix
     #[arg(long, value_parser = bytes_parser())]
     prefix: Option<Bytes>,
+    /// For keys from make_key: read the group, the bounds and the prefix as parts, such as 'Globex Inc', 9 or '["open",9]'
+    #[arg(long)]
+    parts: bool,
     #[command(flatten)]
     pub read: ReadQuorum,
     /// The longest time for each request, with retries
@@ -59,9 +62,14 @@ impl Selection {
 
     /// Refuses an impossible range before it connects.
     pub async fn open(&self, cursor: Option<Cursor>, global: &Global) -> Result<Selected, Failure> {
-        let (bucket, bounds) = (self.bucket(), self.bounds(cursor.clone()));
+        let (bucket, bounds) = (self.bucket(), self.bounds(cursor.clone())?);
         if bucket.properties().holds_items() {
-            let flags = [("from", self.from.is_some()), ("to", self.to.is_some()), ("prefix", self.prefix.is_some())];
+            let flags = [
+                ("from", self.from.is_some()),
+                ("to", self.to.is_some()),
+                ("prefix", self.prefix.is_some()),
+                ("parts", self.parts),
+            ];
             refuse(self.bucket_type, &flags, "the sort keys of a table are encoded: use `aws dynamodb query`")?;
         }
         let (group_key, _) = bounds.resolve(&bucket).map_err(|error| Failure::usage(error.to_string()))?;
@@ -82,7 +90,7 @@ impl Selection {
                 "an empty --from or --prefix excludes no key: give it a value, or leave it out",
             ));
         }
-        self.bounds(None).check_deletable().map_err(|error| Failure::usage(error.to_string()))
+        self.bounds(None)?.check_deletable().map_err(|error| Failure::usage(error.to_string()))
     }
 
     /// Says how to continue, or why the range may be empty.
@@ -93,25 +101,22 @@ impl Selection {
             out.note(format!("{} has no keys in this range", self.label()));
             other_types::note_group(&selected.group_key, &selected.session, out).await;
         }
-        let mut sort_keys = [&self.from, &self.to, &self.prefix].into_iter().flatten();
-        if sort_keys.any(|sort_key| sort_key.starts_with(selected.group_key.key())) {
-            out.note("--from, --to and --prefix take sort keys: leave out the group and its `/`");
-        }
     }
 
     pub fn label(&self) -> String {
         format!("group {} of {}", Blob(self.group.clone()).line(), self.bucket().label())
     }
 
-    fn bounds(&self, cursor: Option<Cursor>) -> GroupRange {
-        GroupRange {
+    fn bounds(&self, cursor: Option<Cursor>) -> Result<GroupRange, Failure> {
+        let range = GroupRange {
             group: self.group.clone(),
             prefix: self.prefix.clone().unwrap_or_default(),
             from: self.from.clone().unwrap_or_default(),
             to: self.to.clone(),
             after: cursor.map(Cursor::into_key),
             ..GroupRange::default()
-        }
+        };
+        if self.parts { range.of_typed_parts().map_err(|error| Failure::usage(error.to_string())) } else { Ok(range) }
     }
 }
 

@@ -34,7 +34,8 @@ use crate::services::coordinator::Request;
 use crate::support::telemetry::labels::{Outcome, Verb};
 
 /// The parameters that both methods take.
-const SHARED: &[&str] = &["bucket", "type", "group", "from", "to", "prefix", "reverse", "cursor", "r", "pr", "timeout"];
+const SHARED: &[&str] =
+    &["bucket", "type", "group", "from", "to", "prefix", "parts", "reverse", "cursor", "r", "pr", "timeout"];
 const MAX_DELETES: usize = 250;
 const PARTLY_DELETED: &str = "The range may be partly deleted. Repeating the request continues.";
 
@@ -143,6 +144,8 @@ fn request_of(query: &mut Query<'_>, contents: RangeContents) -> Result<RangeReq
         direction: direction_of(query)?,
         after: cursor_of(query)?,
     };
+    let has_parts = flag(query, "parts")? == Some(true);
+    let range = if has_parts { range.of_typed_parts().map_err(HttpError::invalid)? } else { range };
     Ok(RangeRequest { limit: limit_of(query)?, contents, ..RangeRequest::new(query.bucket()?, range) })
 }
 

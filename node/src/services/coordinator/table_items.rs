@@ -97,7 +97,7 @@ impl Coordinator {
     ) -> Result<RangePage, RequestError> {
         let mapping = self.key_mapping(&request, &asked.bucket).await?;
         mapping.add_id(asked.range.after.iter_mut().chain([&mut asked.range.group]));
-        let mut page = self.range(request.clone(), asked).await?;
+        let mut page = self.checked_range(&request, asked).await?;
         mapping.remove_id(page.entries.iter_mut().map(|entry| &mut entry.key).chain(&mut page.next));
         mapping.confirm(self, &request).await.map(|()| page)
     }

@@ -1,7 +1,9 @@
 //! A page of a range. [`starling_core::range`] explains the steps.
 //!
-//! `page.rs` collects the entries, and `unsettled.rs` reads the keys on which the replicas differ.
+//! `page.rs` collects the entries, and `unsettled.rs` reads the keys on which the replicas differ. `doubts.rs` checks
+//! the ranges of clients.
 
+mod doubts;
 mod page;
 mod unsettled;
 

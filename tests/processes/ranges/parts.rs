@@ -1,0 +1,106 @@
+//! Ranges over keys that are made of parts, and writes that follow a range.
+
+use serde_json::{Value, json};
+use starling_client::range::Range;
+use starling_client::tuple::make_key;
+use starling_client::{Action, ErrorKind, Metadata};
+use starling_tests::{list, text};
+
+use crate::typed_commands::Cli;
+
+async fn numbers(range: Range) -> Vec<u64> {
+    range.await.unwrap().entries.iter().map(|entry| entry.parts::<(String, String, u64)>().unwrap().2).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn parts_select_encoded_keys_and_their_plain_text_is_refused() {
+    let (cluster, cli) = Cli::with_nodes(1).await;
+    let orders = cluster.patient_client().await.ordered("orders").unwrap();
+    for (city, number) in [("New York", 9), ("New York", 10), ("New Yorkshire", 11)] {
+        orders.put(make_key(("Globex Inc", city, number)).unwrap(), "v").await.unwrap();
+    }
+    orders.put(make_key((7, 200)).unwrap(), "v").await.unwrap();
+    orders.put("By Hand/1", "v").await.unwrap();
+    let globex = || orders.range_of("Globex Inc");
+    assert_eq!(numbers(globex().prefix_parts(("New York",))).await, [9, 10]);
+    assert_eq!(numbers(globex().prefix_parts(("New York", 10))).await, [10]);
+    assert_eq!(numbers(globex().from_parts(("New York", 10)).to_parts(("New Yorkshire",))).await, [10]);
+    let last = globex().reverse().limit(1).await.unwrap().entries.remove(0);
+    assert_eq!(numbers(globex().to(last.sort_key())).await, [9, 10]);
+    assert_eq!(orders.range("By Hand").count().await.unwrap(), 1);
+    assert_eq!(orders.range("Nobody Inc").count().await.unwrap(), 0);
+
+    for (range, advice) in [
+        (orders.range("Globex Inc"), "Give the group as a part"),
+        (orders.range_of("By Hand"), "Give the group as plain text"),
+        (globex().prefix("New York"), "Give it as parts"),
+        (orders.range_of(7).to("100"), "Give it as a number"),
+        (orders.range("By Hand").from_parts((9,)), "Give it as plain text"),
+        (globex().prefix(last.key().clone()), "whole key"),
+    ] {
+        for error in [range.clone().count().await.unwrap_err(), range.delete().await.unwrap_err()] {
+            assert!(error.kind() == ErrorKind::Invalid && error.to_string().contains(advice), "{error}");
+        }
+    }
+    assert_eq!(orders.keys().await.unwrap().keys.len(), 5);
+
+    cli.refuses(2, "range orders 7", "--parts");
+    assert_eq!(cli.json(0, "range orders 7 --parts --from 100")["count"], 1);
+    let route = "/v1/range?type=ordered&bucket=orders&group=Globex%20Inc&from=%5B%22New%20York%22,10%5D";
+    cluster.http(1).get(route).await.expect_saying(400, "parts=true");
+    assert_eq!(cluster.http(1).get(&format!("{route}&parts=true")).await.expect(200).json()["count"], 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_context_of_an_entry_lets_only_one_worker_claim_a_job() {
+    let (cluster, _cli) = Cli::with_nodes(1).await;
+    let client = cluster.patient_client().await;
+    let jobs = client.ordered_strict("jobs").unwrap();
+    jobs.create_index("by-state", ["state"]).await.unwrap();
+    let owner = Metadata::new([("meta-owner", "ann")]).unwrap();
+    client
+        .transaction()
+        .action(Action::put_json(&jobs, "mail/1", &json!({ "state": "new" })).metadata(owner))
+        .await
+        .unwrap();
+    let seen = [
+        jobs.range("mail").await.unwrap().entries.remove(0),
+        jobs.query("by-state").equal("new").await.unwrap().matches.remove(0).entry,
+        futures::TryStreamExt::try_concat(jobs.scan().values().ordered(None)).await.unwrap().remove(0),
+    ];
+    let claim = |state: Option<Value>| json!({ "state": "claimed", "was": state.unwrap()["state"] });
+    jobs.update_json("mail/1", claim).await.unwrap();
+    for job in seen {
+        assert_eq!(job.json::<Value>().unwrap()["state"], "new");
+        assert_eq!(job.siblings()[0].metadata.content_type(), "application/json");
+        let late = jobs.put_json(job.key().clone(), &json!({})).unwrap().context(job.context()).send().await;
+        assert_eq!(late.unwrap_err().kind(), ErrorKind::ConditionNotMet);
+    }
+    assert_eq!(jobs.get("mail/1").await.unwrap().json().unwrap(), Some(json!({ "state": "claimed", "was": "new" })));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_warns_of_a_surprising_order_and_types_repair_it() {
+    let (_cluster, cli) = Cli::with_nodes(1).await;
+    let file = cli
+        .0
+        .file("albums.csv", "band,n,at,price\nAC/DC,9,30/11/2026,9.5\nAC/DC,10,15/12/2026,10\nAC,1,01/01/2026,2\n");
+    let import = |options: &str| {
+        let line = format!("import albums {file} --type ordered --key band {options}");
+        let output = cli.0.run(&Vec::from_iter(line.split(' ')));
+        assert_eq!(output.code, Some(0), "{}", output.stderr);
+        output.stderr
+    };
+    let warnings = import("--key n --key at --dry-run");
+    for advice in ["--parts", "n=integer", "at=time:"] {
+        assert!(warnings.contains(advice), "{warnings}");
+    }
+    assert_eq!(import("--key at --field at=time:%d/%m/%Y --field price=number"), "");
+    let newest = cli.json(0, "range albums AC/DC --parts --reverse");
+    assert_eq!(
+        (&newest["count"], text(&newest["entries"][0]["key"]["utf8"])),
+        (&json!(2), "AC%2FDC/2026-12-15T00:00:00.000000Z")
+    );
+    cli.json(0, "index create albums by-price price --type ordered");
+    assert_eq!(list(&cli.json(0, "query albums by-price --type ordered --from 3")["entries"]).len(), 2);
+}
