@@ -33,6 +33,8 @@ pub enum IndexWork {
     Retain(Term),
     /// Removes a retained entry, unless a state after this ballot has had the term too.
     Release(Term, Ballot),
+    /// Removes an entry, unless the record has the term or the entry is retained.
+    Prune(Term),
 }
 
 /// What a batch remembers about a record whose bucket has indexes.
@@ -64,7 +66,7 @@ impl IndexedRecord {
         let marker = |term: &Term| engine.get(Space::Trees, &retained_key(id, &term.entry(key.key())));
         let is_due = match &work {
             IndexWork::Build => true,
-            IndexWork::Retain(term) => marker(term)?.is_none(),
+            IndexWork::Retain(term) | IndexWork::Prune(term) => marker(term)?.is_none(),
             IndexWork::Release(term, ballot) => marker(term)?.as_deref().and_then(decode_ballot) == Some(*ballot),
         };
         self.work.extend(is_due.then_some((id, work)));
@@ -93,6 +95,11 @@ impl IndexedRecord {
             match work {
                 IndexWork::Build => terms.iter().for_each(|term| add(batch, index.id, term, key)),
                 IndexWork::Retain(term) => retain(batch, index.id, term, key, Ballot::default()),
+                IndexWork::Prune(term) => {
+                    if !terms.contains(term) && !self.work.contains(&(index.id, IndexWork::Retain(term.clone()))) {
+                        batch.delete(Space::Trees, entry_key(index.id, &term.entry(key.key())));
+                    }
+                }
                 IndexWork::Release(term, _) => {
                     batch.delete(Space::Trees, retained_key(index.id, &term.entry(key.key())));
                     if !terms.contains(term) {

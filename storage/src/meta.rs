@@ -18,6 +18,7 @@
 //! | `tables` | present once the store has had a record of the table catalog |
 //! | `settings/` + bucket | the settings of a bucket; the name of a typed bucket follows its type and a zero byte |
 //! | `indexes/` + type + `/` + bucket, `build/` + index id | the index catalog, and the state of each index (`store/catalog.rs`) |
+//! | `terms` | the version of the index entries, and the last run that has kept them in this version (`store/renewal.rs`) |
 //! | `table/` + name | the copy of a table's entry (`store/tables.rs`) |
 //! | `requests/` + chunk | the hashes of recent requests, after a clean stop (`store/request_memory.rs`) |
 //! | `cut` | the last cut that this node knows of (`store/cut.rs`) |
@@ -95,6 +96,7 @@ const CUT: &[u8] = b"cut";
 const SETTINGS: &[u8] = b"settings/";
 const INDEXES: &[u8] = b"indexes/";
 const BUILD: &[u8] = b"build/";
+const TERMS: &[u8] = b"terms";
 const TREES: &[u8] = b"trees";
 
 /// A vote can contain a layout, and little else.
@@ -481,6 +483,14 @@ pub(crate) fn read_features(engine: &dyn Engine) -> Result<u64, EngineError> {
 
 pub(crate) fn write_features(batch: &mut Batch, features: u64) {
     write(batch, FEATURES, &features);
+}
+
+pub(crate) fn read_terms(engine: &dyn Engine) -> Result<Option<(u32, u64)>, EngineError> {
+    read(engine, TERMS)
+}
+
+pub(crate) fn write_terms(batch: &mut Batch, version: u32, run: u64) {
+    write(batch, TERMS, &(version, run));
 }
 
 pub(crate) fn write_indexes(batch: &mut Batch, bucket: &BucketName, indexes: &BucketIndexes) {

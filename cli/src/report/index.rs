@@ -107,7 +107,7 @@ impl IndexReport {
     }
 
     fn source(&self) -> String {
-        if self.fields.is_empty() { Source::Riak.to_string() } else { self.fields.join(", ") }
+        if self.fields.is_empty() { Source::Riak.to_string() } else { Blob::of_text(&self.fields.join(", ")).line() }
     }
 
     fn left_out_command(&self) -> String {

@@ -20,6 +20,7 @@ mod catalog;
 mod cursor;
 mod entries;
 mod field;
+mod lenient;
 mod number;
 mod query;
 mod scalar;
@@ -37,7 +38,7 @@ pub use self::field::{Field, MAX_FIELD_BYTES};
 pub use self::number::Number;
 pub use self::query::{InvalidQuery, TermRange};
 pub use self::scalar::{InvalidScalar, Scalar};
-pub use self::source::{MAX_ENTRY_BYTES, MAX_FIELDS, MAX_TERMS, Source};
+pub use self::source::{MAX_ENTRY_BYTES, MAX_FIELDS, MAX_TERMS, Source, TERMS_VERSION};
 pub use self::term::{MAX_TERM_BYTES, Term};
 use crate::name::BucketType;
 

@@ -1,4 +1,5 @@
-//! The terms of a value. Stored entries depend on these functions and their limits, so their results never change.
+//! The terms of a value. Stored entries depend on these functions and their limits, so a change of their results needs
+//! a new [`TERMS_VERSION`].
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -6,7 +7,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::term::encode;
-use super::{Attributes, Field, InvalidIndex, MAX_TERM_BYTES, Scalar, Term};
+use super::{Attributes, Field, InvalidIndex, MAX_TERM_BYTES, Scalar, Term, lenient};
 use crate::fault::{self, Fault};
 use crate::metadata::{INDEX_PREFIX, Metadata};
 use crate::name::{BucketName, ObjectKey};
@@ -14,6 +15,8 @@ use crate::object::{Object, Sibling, Value};
 use crate::range::group_of;
 use crate::strict::Register;
 
+/// A node renews the entries that it has stored under another version. Release c6244a5b has version 1.
+pub const TERMS_VERSION: u32 = 2;
 pub const MAX_FIELDS: usize = 8;
 /// A JSON value with more terms is left out.
 pub const MAX_TERMS: usize = 1000;
@@ -70,7 +73,9 @@ impl Source {
     pub fn terms_of_value(&self, key: &ObjectKey, value: &Value) -> Vec<Term> {
         let Some(bytes) = value.bytes() else { return Vec::new() };
         let terms = match self {
-            Source::Fields(fields) => json_terms(fields, key, bytes),
+            Source::Fields(fields) => str::from_utf8(bytes).ok().and_then(|json| {
+                json_terms(fields, key, json).or_else(|| json_terms(fields, key, &lenient::repaired(json)?))
+            }),
             Source::Riak => Some(value.metadata().map(riak_terms).unwrap_or_default()),
             Source::Attributes(attributes) => Some(Vec::from_iter(attributes.term_of(key.key(), bytes))),
         };
@@ -125,8 +130,8 @@ impl fmt::Display for Source {
 }
 
 /// None if the value is not JSON, lacks a field, or exceeds a limit.
-fn json_terms(fields: &[Field], key: &ObjectKey, value: &[u8]) -> Option<Vec<Term>> {
-    let (json, mut starts) = (str::from_utf8(value).ok()?, vec![Vec::new()]);
+fn json_terms(fields: &[Field], key: &ObjectKey, json: &str) -> Option<Vec<Term>> {
+    let mut starts = vec![Vec::new()];
     for field in fields {
         let mut scalars = BTreeSet::new();
         let mut add = |scalar: Scalar| scalars.extend((scalars.len() <= MAX_TERMS).then(|| encode(&scalar)));
@@ -155,6 +160,8 @@ fn riak_terms(metadata: &Metadata) -> Vec<Term> {
         Some(Term::of(&[name.into(), scalar])).filter(|term| term.as_bytes().len() <= MAX_TERM_BYTES)
     };
     let fields = metadata.fields().filter_map(|(name, list)| Some((name.strip_prefix(INDEX_PREFIX)?, list)));
-    let values = fields.flat_map(|(name, list)| list.split(',').map(move |text| (name, text.trim())));
+    // As in Riak, a comma without a space belongs to the text, as in `47.37,8.54`. No integer contains a comma.
+    let separator = |name: &str| if name.ends_with("_int") { "," } else { ", " };
+    let values = fields.flat_map(|(name, list)| list.split(separator(name)).map(move |text| (name, text.trim())));
     values.map(|(name, text)| term(name, text).unwrap_or(Term::LEFT_OUT)).collect()
 }

@@ -92,3 +92,18 @@ fn riak_metadata_has_a_term_for_each_value_of_each_field() {
     assert_eq!(found, [r#""a_bin" "7""#, r#""a_bin" "x""#, r#""b_int" -7"#]);
     assert!(texts(&Source::Riak, &Value::live("v".into())).is_empty());
 }
+
+#[test]
+fn a_comma_without_a_space_separates_only_integers() {
+    let metadata = Metadata::new([("index-a_bin", "47.37,8.54, x"), ("index-b_int", "1,2")]).unwrap();
+    let found = texts(&Source::Riak, &Value::new("v".into(), None, metadata));
+    assert_eq!(found, [r#""a_bin" "47.37,8.54""#, r#""a_bin" "x""#, r#""b_int" 1"#, r#""b_int" 2"#]);
+}
+
+#[test]
+fn a_byte_order_mark_or_nan_in_another_field_hides_no_value() {
+    for json in [r#"{"b":NaN,"a":1}"#, r#"{"a":[1,-Infinity]}"#, "\u{feff}{\"a\":1}"] {
+        assert_eq!(terms(&["a"], json), ["1"], "{json}");
+    }
+    assert_eq!(terms(&["a"], r#"{"a":NaN}"#), LEFT_OUT);
+}

@@ -39,7 +39,7 @@ pub enum Build {
 }
 
 impl Build {
-    const START: Build = Build::Running { partition: Partition(0), from: Bytes::new(), records: 0 };
+    pub const START: Build = Build::Running { partition: Partition(0), from: Bytes::new(), records: 0 };
 
     pub fn is_done(&self) -> bool {
         matches!(self, Build::Done { .. })

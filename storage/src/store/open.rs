@@ -238,6 +238,7 @@ fn begin_run(
     let mut batch = Batch::default();
     meta::write_identity(&mut batch, meta::read_store_format(engine)?, identity);
     meta::write_run(&mut batch, &run);
+    super::renewal::begin_run(engine, &mut batch, last.map(|last| last.counter), run.counter)?;
     let start =
         Watermark { run: Run { directory: identity.directory, counter: run.counter, nonce: run.nonce }, commits };
     meta::write_run_chain(&mut batch, &meta::read_run_chain(engine)?.with_run(start));

@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use starling_core::index::{Definition, IndexId, IndexName, Term};
 use starling_core::name::{BucketName, ObjectKey};
-use starling_core::token::Partition;
 
 use super::{Build, BuildStep, Store};
 use crate::engine::Space;
@@ -64,8 +63,7 @@ impl IndexPosition {
     }
 
     fn start_of(index: IndexId) -> IndexPosition {
-        let start = Build::Running { partition: Partition(0), from: Bytes::new(), records: 0 };
-        IndexPosition { index, stage: Stage::Records(start) }
+        IndexPosition { index, stage: Stage::Records(Build::START) }
     }
 }
 

@@ -6,6 +6,7 @@ mod faults;
 mod features;
 mod http;
 mod operations;
+mod renewal;
 
 use starling_client::Bucket;
 use starling_client::index::Query;

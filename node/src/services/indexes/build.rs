@@ -4,6 +4,7 @@
 //! [pacer](crate::local_store::pacer) with transfers.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::{FutureExt as _, StreamExt as _, stream};
@@ -22,7 +23,7 @@ use super::retained::READS_AT_ONCE;
 use crate::runtime::jobs::Job;
 use crate::runtime::lock;
 
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// A step fails if any of its strict keys cannot be read. Without retries, a node that rejects a few requests would
 /// never finish a step.
 const READ_ATTEMPTS: usize = 5;
@@ -46,11 +47,12 @@ impl Indexes {
         store.catalog().of(bucket).definitions.iter().filter_map(|index| progress(index.id)).collect()
     }
 
-    /// The number of indexes that this node has yet to build.
+    /// The number of indexes that this node has yet to build or renew.
     pub(crate) fn running_builds(&self) -> usize {
         let (store, catalog) = (&self.cluster.store, self.cluster.store.catalog());
         let builds = catalog.definitions().filter_map(|(_, index)| store.index_build(index.id));
         builds.filter(|build| matches!(build, Build::Running { .. })).count()
+            + self.outdated_count.load(Ordering::Relaxed)
     }
 
     /// Describes the first build that cannot continue.
@@ -103,21 +105,31 @@ impl Indexes {
     async fn add_entries(&self, id: IndexId, build: Build) -> Result<usize, StoreError> {
         let (store, catalog) = (&self.cluster.store, self.cluster.store.catalog());
         let Some((bucket, index)) = catalog.definitions().find(|(_, index)| index.id == id) else { return Ok(0) };
-        let (name, from, max_bytes) = (bucket.clone(), build.clone(), store.pacer.page_bytes());
-        let reading = store.pacer.begin_step(Urgency::Routine).await;
-        let BuildStep { keys, bytes, next } = store.read(move |store| store.build_step(&name, from, max_bytes)).await?;
-        drop(reading);
-        store
-            .do_index_work(id, keys.iter().map(|key| (key.clone(), IndexWork::Build)).collect(), Urgency::Routine)
-            .await?;
-        if bucket.properties().uses_paxos() {
-            self.retain_chosen_terms(index, keys, Urgency::Routine).await?;
-        }
+        let BuildStep { bytes, next, .. } = self.index_next_records(bucket, index, build.clone()).await?;
         store.change(move |store| store.advance_build(id, &build, next)).await?;
         if store.index_build(id).is_some_and(|build| build.is_done()) {
             tracing::info!(bucket = %bucket.label(), index = %index.name, "built an index");
         }
         Ok(bytes)
+    }
+
+    pub(super) async fn index_next_records(
+        &self,
+        bucket: &BucketName,
+        index: &Definition,
+        from: Build,
+    ) -> Result<BuildStep, StoreError> {
+        let store = &self.cluster.store;
+        let (name, max_bytes) = (bucket.clone(), store.pacer.page_bytes());
+        let reading = store.pacer.begin_step(Urgency::Routine).await;
+        let step = store.read(move |store| store.build_step(&name, from, max_bytes)).await?;
+        drop(reading);
+        let work = step.keys.iter().map(|key| (key.clone(), IndexWork::Build)).collect();
+        store.do_index_work(index.id, work, Urgency::Routine).await?;
+        if bucket.properties().uses_paxos() {
+            self.retain_chosen_terms(index, step.keys.clone(), Urgency::Routine).await?;
+        }
+        Ok(step)
     }
 
     /// An undecided write may have replaced the chosen value of a strict key before the index existed (R42).
@@ -155,7 +167,7 @@ impl Indexes {
     }
 
     /// Only failures that need an operator count as problems. A new ring or a full queue just delays the step.
-    fn note_result(&self, id: IndexId, step: Result<(), StoreError>) {
+    pub(super) fn note_result(&self, id: IndexId, step: Result<(), StoreError>) {
         let problem = match step {
             Err(StoreError::Refused(Refusal::DiskFull)) => "the disk is full",
             Err(StoreError::Damaged(_)) => "a record is damaged: run `starling node verify`",

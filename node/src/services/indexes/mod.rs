@@ -6,12 +6,14 @@
 //! | `catalog_sync.rs` | fetches the definitions that this node has missed |
 //! | `build.rs` | adds the entries of a new index, and deletes those of a dropped index |
 //! | `copies.rs` | completes the entries of a copied partition |
+//! | `renewal.rs` | renews the entries that another release has stored |
 //! | `retained.rs` | removes the entries that strict keys keep for replaced values |
 
 mod build;
 mod catalog_sync;
 mod commands;
 mod copies;
+mod renewal;
 mod retained;
 #[cfg(test)]
 mod tests;
@@ -35,6 +37,7 @@ pub struct Indexes {
     /// Why the last step of a build has failed.
     problems: Mutex<BTreeMap<IndexId, String>>,
     retained_count: AtomicUsize,
+    outdated_count: AtomicUsize,
 }
 
 impl Indexes {
@@ -51,12 +54,18 @@ impl Indexes {
             security,
             problems: Mutex::default(),
             retained_count: AtomicUsize::new(0),
+            outdated_count: AtomicUsize::new(0),
         })
     }
 
     /// Does the background work until the node stops.
     pub async fn run(self: Arc<Self>) {
-        let work = futures::future::join3(self.follow_peers(), self.build_all(), self.release_retained());
+        let work = futures::future::join4(
+            self.follow_peers(),
+            self.build_all(),
+            self.renew_outdated(),
+            self.release_retained(),
+        );
         self.cluster.tasks.stopping.run_until_cancelled(Box::pin(work)).await;
     }
 }

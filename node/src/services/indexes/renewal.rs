@@ -1,0 +1,86 @@
+//! Renews the index entries that another release has stored: adds the entries of each record as a build does, and then
+//! removes the entries that no record has. The progress is not stored, so a restart begins again.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use starling_core::index::Definition;
+use starling_core::name::BucketName;
+use starling_core::pacing::Urgency;
+use starling_storage::StoreError;
+use starling_storage::store::{Build, BuildStep, PruneStep};
+
+use super::Indexes;
+use super::build::RETRY_PAUSE;
+use crate::runtime::jobs::Job;
+
+enum Position {
+    Records(Build),
+    Entries { after: Option<Bytes> },
+    End,
+}
+
+impl Indexes {
+    pub(super) async fn renew_outdated(&self) {
+        let store = &self.cluster.store;
+        let Ok(Some(outdated)) = store.read(|store| store.outdated_indexes()).await else { return };
+        for (done, (bucket, index)) in outdated.iter().enumerate() {
+            self.outdated_count.store(outdated.len() - done, Ordering::Relaxed);
+            self.renew(bucket, index).await;
+        }
+        if let Err(error) = store.change(|store| store.finish_renewal()).await {
+            tracing::warn!(%error, "the next start renews the indexes again");
+        }
+        self.outdated_count.store(0, Ordering::Relaxed);
+        tracing::info!(indexes = outdated.len(), "renewed the index entries of another release");
+    }
+
+    async fn renew(&self, bucket: &BucketName, index: &Definition) {
+        let mut position = Position::Records(Build::START);
+        while self.cluster.store.catalog().of(bucket).definitions.contains(index) {
+            let step = match &position {
+                Position::Records(build) => self.add_step(bucket, index, build.clone()).await,
+                Position::Entries { after } => self.prune_step(bucket, index, after.clone()).await,
+                Position::End => break,
+            };
+            match step {
+                Ok((next, bytes)) => {
+                    position = next;
+                    self.note_result(index.id, Ok(()));
+                    self.cluster.store.pacer.wait_for(bytes).await;
+                }
+                Err(error) => {
+                    self.note_result(index.id, Err(error));
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+            }
+            self.cluster.jobs.report_obstacle(Job::IndexBuild, self.stuck_build());
+        }
+    }
+
+    /// Also returns the bytes that it has read.
+    async fn add_step(
+        &self,
+        bucket: &BucketName,
+        index: &Definition,
+        from: Build,
+    ) -> Result<(Position, usize), StoreError> {
+        let BuildStep { bytes, next, .. } = self.index_next_records(bucket, index, from).await?;
+        Ok((if next.is_done() { Position::Entries { after: None } } else { Position::Records(next) }, bytes))
+    }
+
+    async fn prune_step(
+        &self,
+        bucket: &BucketName,
+        index: &Definition,
+        after: Option<Bytes>,
+    ) -> Result<(Position, usize), StoreError> {
+        let (store, bucket, definition) = (&self.cluster.store, bucket.clone(), index.clone());
+        let reading = store.pacer.begin_step(Urgency::Routine).await;
+        let PruneStep { work, bytes, last } =
+            store.read(move |store| store.prune_step(&bucket, &definition, after)).await?;
+        drop(reading);
+        store.do_index_work(index.id, work, Urgency::Routine).await?;
+        Ok((if last.is_some() { Position::Entries { after: last } } else { Position::End }, bytes))
+    }
+}

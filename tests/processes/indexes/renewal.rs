@@ -1,0 +1,72 @@
+//! A node renews the index entries that another release has stored.
+
+use starling_client::Client;
+use starling_client::index::Source;
+use starling_core::metadata::Metadata;
+use starling_tests::{Cluster, Starling, eventually, level, previous_release, short_or_soak};
+
+/// Each value has a term on which the releases differ, in each of two indexes.
+async fn write(client: &Client, numbers: std::ops::Range<u64>) {
+    let place = Metadata::new([("index-place_bin", "47.37,8.54")]).unwrap();
+    for bucket in [client.bucket("shops").unwrap(), client.strict("shops").unwrap()] {
+        let puts =
+            bucket.put_many(numbers.clone().map(|number| (format!("k{number}"), r#"{"rating":NaN,"city":"Bern"}"#)));
+        puts.each(|put| put.metadata(place.clone())).await.into_iter().for_each(|put| drop(put.unwrap()));
+    }
+}
+
+async fn check_renewed(cluster: &Cluster, keys: u64) {
+    let client = cluster.patient_client().await;
+    // The log spans restarts, and the metric is 0 before the renewal begins.
+    let is_renewed = || async {
+        let log = cluster.log_of(1);
+        let this_run = log.rsplit("--- starling local").next().unwrap();
+        if this_run.contains("renewed the index entries") { Ok(()) } else { Err(this_run.to_owned()) }
+    };
+    eventually("the entries are renewed", is_renewed).await;
+    for bucket in [client.bucket("shops").unwrap(), client.strict("shops").unwrap()] {
+        let place = |term| bucket.query("riak").equal("place_bin").equal(term);
+        for (query, expected) in
+            [(place("47.37,8.54"), keys), (place("8.54"), 0), (bucket.query("by-city").equal("Bern"), keys)]
+        {
+            assert_eq!(query.count().await.unwrap().found, expected);
+        }
+    }
+    // This fails for a stale or a missing entry.
+    Starling::of(cluster).json(0, &["node", "verify", "n1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_entries_of_the_previous_release_are_renewed_after_a_kill_and_after_a_downgrade() {
+    let Some(previous_release) = previous_release() else { return };
+    let mut cluster = Cluster::start_build(1, previous_release.clone()).await;
+    let (client, keys) = (cluster.patient_client().await, short_or_soak(1_500, 150_000));
+    write(&client, 0..keys).await;
+    for bucket in [client.bucket("shops").unwrap(), client.strict("shops").unwrap()] {
+        bucket.begin_index("riak", Source::Riak).await.unwrap();
+        bucket.wait_for_index("riak", |_| ()).await.unwrap();
+        bucket.create_index("by-city", ["city"]).await.unwrap();
+        assert_eq!(bucket.query("by-city").equal("Bern").count().await.unwrap().found, 0);
+    }
+    let restart = async |cluster: &mut Cluster, build, flags: &[&str]| {
+        cluster.stop(1);
+        cluster.set_build(build);
+        cluster.set_flags(flags);
+        cluster.restart(1).await;
+    };
+    // At this rate, the renewal cannot end before the kill.
+    restart(&mut cluster, None, &["--allow-downgrade", "on", "--handoff-rate", "1KiB"]).await;
+    let shops = cluster.patient_client().await.bucket("shops").unwrap();
+    shops.delete("k0").w(level("all")).await.unwrap();
+    shops.query("by-city").equal("Bern").await.expect("the index answers during the renewal");
+    write(&cluster.patient_client().await, 0..1).await;
+    cluster.kill(1);
+    cluster.set_flags(&["--allow-downgrade", "on"]);
+    cluster.restart(1).await;
+    check_renewed(&cluster, keys).await;
+
+    restart(&mut cluster, Some(previous_release), &[]).await;
+    write(&cluster.patient_client().await, keys..keys + 1).await;
+    restart(&mut cluster, None, &[]).await;
+    check_renewed(&cluster, keys + 1).await;
+}
