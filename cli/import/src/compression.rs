@@ -1,9 +1,9 @@
 //! Reads and writes gzip and zstd as streams.
 
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
 
-use flate2::read::MultiGzDecoder;
+use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
 
 #[derive(Debug, Clone, Copy)]
@@ -56,7 +56,9 @@ impl Compression {
     /// Reads concatenated files to their end. zstd refuses a window of more than 128 MiB.
     pub fn decoder(self, from: impl Read + Send + 'static) -> Box<dyn Read + Send> {
         match self {
-            Compression::Gzip => Box::new(Decoder(MultiGzDecoder::new(from))),
+            Compression::Gzip => {
+                Box::new(Decoder(GzipMembers(Some(GzDecoder::new(BufReader::with_capacity(32 << 10, from))))))
+            }
             Compression::Zstd => Box::new(Decoder(zstd::Decoder::new(from).expect("there is no dictionary to load"))),
         }
     }
@@ -105,6 +107,29 @@ impl<W: Write> Write for Compressor<W> {
     fn flush(&mut self) -> io::Result<()> {
         self.encode(|encoder| encoder.flush())?;
         self.to.flush()
+    }
+}
+
+/// Reads one gzip member after another. Like `gzip`, it accepts zeros after the last member, with which tapes and `dd` pad a file.
+struct GzipMembers<R>(Option<GzDecoder<R>>);
+
+impl<R: BufRead> Read for GzipMembers<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while let Some(member) = &mut self.0 {
+            let read = member.read(buffer)?;
+            if read > 0 || buffer.is_empty() {
+                return Ok(read);
+            }
+            let Some(mut rest) = self.0.take().map(GzDecoder::into_inner) else { break };
+            if rest.fill_buf()?.first().is_some_and(|byte| *byte != 0) {
+                self.0 = Some(GzDecoder::new(rest));
+            } else if let Some(other) = rest.bytes().find(|byte| !matches!(byte, Ok(0))) {
+                return Err(other
+                    .err()
+                    .unwrap_or_else(|| io::Error::other("other data follows the end of the gzip stream")));
+            }
+        }
+        Ok(0)
     }
 }
 

@@ -58,6 +58,7 @@ fn entry_record(Entry { key, value, expires_at, metadata }: Entry) -> Result<Con
         Some(at) => Expiry::At(parse_time(&at).ok_or("`expires_at` is not a time")?),
     };
     Ok(Content {
+        key_fields: Vec::new(),
         key: checked_key(key)?,
         value,
         expiry,

@@ -57,6 +57,10 @@ impl ImportError {
         ImportError::content(format!("the first record has no field `{field}` for the value"), offer("--value", names))
     }
 
+    pub(crate) fn no_typed_column(column: &str, names: &[String]) -> ImportError {
+        ImportError::usage(format!("there is no column `{column}` to give a type"), offer("--field", names))
+    }
+
     pub(crate) fn no_key_field(field: &str, hint: impl Into<String>) -> ImportError {
         ImportError::NoKeyField { field: field.to_owned(), hint: printable(&hint.into()) }
     }

@@ -74,6 +74,14 @@ pub fn find(excerpt: &Excerpt, options: ReadOptions) -> Result<Form, ImportError
             format!("--separator, --escape, --header and --columns are for csv files, and {} is none", options.file);
         return Err(ImportError::usage(message, "use --format csv if it is one"));
     }
+    let is_in_key = |name: &String| name == options.key || options.more_keys.contains(name);
+    if let Some(field) =
+        options.types.iter().find(|field| !is_in_key(&field.name)).filter(|_| form.format() == RecordFormat::Jsonl)
+    {
+        let message =
+            format!("JSON is stored as it is, so only fields of the key take a type, and `{}` is none", field.name);
+        return Err(ImportError::usage(message, "leave out this --field"));
+    }
     Ok(form)
 }
 
@@ -114,7 +122,13 @@ fn json(excerpt: &Excerpt, options: ReadOptions) -> Result<Form, ImportError> {
         return Ok(Form::DynamoDb(response));
     }
     let is_array = text.starts_with('[');
-    if !is_array && !has_long_object(text, excerpt.is_whole) && !has_more_behind_object(text) {
+    if !is_array && excerpt.is_whole && is_cut(text) == Some(Err(true)) {
+        return Err(ImportError::content(
+            format!("{} is not whole: it ends in the middle of a JSON object", options.file),
+            "nothing was imported. Get the whole file",
+        ));
+    }
+    if !is_array && !has_long_object(text) && !has_more_behind_object(text) {
         return Ok(Form::Lines);
     }
     let last = excerpt.end.trim_ascii_end().last();
@@ -128,18 +142,20 @@ fn json(excerpt: &Excerpt, options: ReadOptions) -> Result<Form, ImportError> {
 }
 
 /// Whether the first object continues on further lines.
-fn has_long_object(text: &str, is_whole: bool) -> bool {
+fn has_long_object(text: &str) -> bool {
     let Some((first, _)) = text.split_once('\n') else { return false };
-    let is_cut = |text: &str| {
-        let first = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>().next();
-        first.map(|value| value.map_err(|error| error.is_eof()))
-    };
     matches!(is_cut(first), Some(Err(true)))
         && match is_cut(text) {
-            Some(Ok(_)) => true,
-            Some(Err(is_cut)) => is_cut && !is_whole,
+            Some(Ok(())) => true,
+            Some(Err(is_cut)) => is_cut,
             None => false,
         }
+}
+
+/// Parses the first value. The error is true if the text ends within that value.
+fn is_cut(text: &str) -> Option<Result<(), bool>> {
+    let first = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>().next();
+    first.map(|value| value.map(drop).map_err(|error| error.is_eof()))
 }
 
 /// Whether a comma or another object follows the first object on its line.

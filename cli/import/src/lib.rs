@@ -3,6 +3,7 @@
 //! [`ImportFile::open`] reads the whole input once, to check that it is text (`scan.rs`), and detects how the records are written
 //! (`form.rs`). [`ImportFile::records`] then reads one record after another, with the reader for that format: `table/` for CSV,
 //! `json/`, or `entries.rs` for exports. [`Records`] joins the records of several files, and counts repeated keys.
+//! `field_type.rs` reads typed values, `key.rs` makes the keys, and `order.rs` finds keys that will sort unexpectedly.
 //! `items/` turns JSON records into the items of a table, and reads the manifests of DynamoDB's exports.
 //!
 //! A file that can be read in several ways is refused with an [`ImportError`], whose hint names the option of `starling import`
@@ -15,14 +16,17 @@ mod duplicates;
 mod entries;
 mod error;
 pub mod export;
+mod field_type;
 mod file;
 mod fingerprint;
 mod form;
 mod input;
 mod items;
 mod json;
+mod key;
 mod lines;
 mod options;
+mod order;
 mod record;
 mod records;
 mod scan;
@@ -38,11 +42,13 @@ pub use encoding_rs::Encoding;
 pub use self::compression::{Compression, Compressor};
 pub use self::duplicates::{Duplicates, REMEMBERED_KEYS};
 pub use self::error::ImportError;
+pub use self::field_type::{FieldType, TypedField};
 pub use self::file::ImportFile;
 pub use self::fingerprint::Fingerprint;
 pub use self::items::manifest::DataFile;
 pub use self::items::write_item;
 pub use self::options::{Escape, ReadOptions, RecordFormat};
+pub use self::order::{Surprise, Surprises};
 pub use self::record::{Content, Expiry, Record};
 pub use self::records::Records;
 pub use self::source::Source;

@@ -3,6 +3,9 @@
 use encoding_rs::Encoding;
 use starling_dynamodb::table::KeySchema;
 
+use crate::field_type::TypedField;
+use crate::key::KeyForm;
+
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ReadOptions<'a> {
     /// The name of the file, for messages and for its extension.
@@ -13,6 +16,9 @@ pub struct ReadOptions<'a> {
     pub key: &'a str,
     /// The fields with further parts of the key.
     pub more_keys: &'a [String],
+    /// The keys are what the clients' `make_key` writes. Otherwise the fields are joined with `/`.
+    pub has_parts: bool,
+    pub types: &'a [TypedField],
     /// The field to store instead of the whole record.
     pub value: Option<&'a str>,
     pub escape: Option<Escape>,
@@ -23,6 +29,12 @@ pub struct ReadOptions<'a> {
     pub columns: Option<&'a [String]>,
     /// The records are items of a table with this key. Only `file` and `encoding` then apply.
     pub key_schema: Option<&'a KeySchema>,
+}
+
+impl ReadOptions<'_> {
+    pub(crate) fn key_form(&self) -> KeyForm {
+        if self.has_parts { KeyForm::Parts } else { KeyForm::Joined }
+    }
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -7,6 +7,8 @@ use starling_core::metadata::Metadata;
 use starling_core::name::{InvalidName, MAX_KEY_BYTES};
 use starling_core::wall::WallTime;
 
+use crate::key::Key;
+
 pub struct Record {
     /// Counted from 1. Malformed records count too.
     pub number: u64,
@@ -34,11 +36,17 @@ pub struct Content {
     pub expiry: Expiry,
     /// Only the records of an export have metadata.
     pub metadata: Metadata,
+    /// The text that decides the order of each field of the key. Empty for the records of an export or a table.
+    pub key_fields: Vec<String>,
 }
 
 impl Content {
     pub(crate) fn plain(key: Bytes, value: Bytes) -> Content {
-        Content { key, value, expiry: Expiry::BucketDefault, metadata: Metadata::default() }
+        Content { key, value, expiry: Expiry::BucketDefault, metadata: Metadata::default(), key_fields: Vec::new() }
+    }
+
+    pub(crate) fn of_fields(key: Key, value: Bytes) -> Content {
+        Content { key_fields: key.fields, ..Content::plain(key.bytes, value) }
     }
 
     pub fn is_exported(&self) -> bool {
@@ -55,16 +63,6 @@ pub enum Expiry {
 
 /// What the reader of a format returns: the line on which a record begins, the byte offset of its end, and its content.
 pub type Found = (u64, u64, Result<Content, String>);
-
-/// Joins the parts of a key with `/`.
-pub fn joined_key(mut parts: impl Iterator<Item = Result<String, String>>) -> Result<Bytes, String> {
-    let mut key = parts.next().transpose()?.unwrap_or_default();
-    for part in parts {
-        key.push('/');
-        key.push_str(&part?);
-    }
-    checked_key(key)
-}
 
 pub fn checked_key(key: impl Into<Bytes>) -> Result<Bytes, String> {
     let key = key.into();

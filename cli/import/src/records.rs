@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::duplicates::{Duplicates, REMEMBERED_KEYS, SeenKeys};
 use crate::error::ImportError;
 use crate::file::ImportFile;
+use crate::order::Surprises;
 use crate::record::Record;
 use crate::source::Source;
 use crate::table::rows::RepeatedHeader;
@@ -18,14 +19,23 @@ pub struct Records {
     offset: u64,
     records: u64,
     keys: SeenKeys,
-    without_group: u64,
+    surprises: Surprises,
     repeated_headers: Vec<RepeatedHeader>,
 }
 
 impl Records {
     pub fn new(files: Arc<[ImportFile]>) -> Records {
         let (keys, repeated_headers) = (SeenKeys::new(REMEMBERED_KEYS), vec![RepeatedHeader::default(); files.len()]);
-        Records { files, current: 0, source: None, offset: 0, records: 0, keys, without_group: 0, repeated_headers }
+        Records {
+            files,
+            current: 0,
+            source: None,
+            offset: 0,
+            records: 0,
+            keys,
+            surprises: Surprises::default(),
+            repeated_headers,
+        }
     }
 
     /// The numbers and offsets of records continue from one file to the next. Lines are counted within each file.
@@ -43,8 +53,7 @@ impl Records {
             if let Some(record) = next {
                 self.records += 1;
                 let file = (self.files.len() > 1).then(|| Arc::clone(file.name()));
-                self.without_group +=
-                    u64::from(record.content.as_ref().is_ok_and(|content| !content.key.contains(&b'/')));
+                record.content.iter().for_each(|content| self.surprises.add(content));
                 // An export repeats a key for each sibling.
                 if let Ok(content) = &record.content
                     && !content.is_exported()
@@ -65,9 +74,9 @@ impl Records {
         self.keys.duplicates.clone()
     }
 
-    /// The number of records so far whose key has no `/`.
-    pub fn without_group(&self) -> u64 {
-        self.without_group
+    /// What would surprise in an ordered bucket, among the keys so far.
+    pub fn surprises(&self) -> &Surprises {
+        &self.surprises
     }
 
     /// For each file, the rows so far that repeat its header.

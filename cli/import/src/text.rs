@@ -85,6 +85,8 @@ enum State {
     /// The input has ended, but is not completely decoded yet.
     Read,
     Malformed,
+    /// The input ends in the middle of a character.
+    Truncated,
     Done,
 }
 
@@ -94,6 +96,10 @@ impl<R: Read> Text<R> {
         let (raw, decoded) = (buffer(), buffer());
         let decoder = encoding.new_decoder_with_bom_removal();
         Text { from, decoder, raw, rest: 0..0, decoded, ready: 0..0, state: State::Reading, position: 0 }
+    }
+
+    pub fn is_truncated(&self) -> bool {
+        self.state == State::Truncated
     }
 
     pub fn into_inner(self) -> R {
@@ -114,6 +120,7 @@ impl<R: Read> Text<R> {
         match result {
             DecoderResult::InputEmpty if is_last => self.state = State::Done,
             DecoderResult::InputEmpty | DecoderResult::OutputFull => {}
+            DecoderResult::Malformed(..) if is_last => self.state = State::Truncated,
             DecoderResult::Malformed(..) => self.state = State::Malformed,
         }
         Ok(())
@@ -125,7 +132,9 @@ impl<R: Read> BufRead for Text<R> {
         while self.ready.is_empty() {
             match self.state {
                 State::Reading | State::Read => self.decode()?,
-                State::Malformed => return Err(io::Error::new(io::ErrorKind::InvalidData, "malformed text")),
+                State::Malformed | State::Truncated => {
+                    return Err(io::Error::new(io::ErrorKind::InvalidData, "malformed text"));
+                }
                 State::Done => break,
             }
         }

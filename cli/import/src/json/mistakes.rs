@@ -33,6 +33,9 @@ pub fn not_an_object(text: &[u8]) -> String {
 }
 
 pub fn malformed(text: &[u8], error: &serde_json::Error) -> String {
+    if error.is_eof() {
+        return "not a JSON object: its end is missing, so the line or the file may be truncated".to_owned();
+    }
     let lines = text.split_inclusive(|byte| *byte == b'\n');
     let line_start: usize = lines.take(error.line().saturating_sub(1)).map(<[u8]>::len).sum();
     let (before, rest) = text.split_at((line_start + error.column()).saturating_sub(1).min(text.len()));

@@ -5,11 +5,13 @@ use serde_json::value::RawValue;
 use starling_dynamodb::table::KeySchema;
 
 use crate::error::ImportError;
+use crate::field_type::{FieldType, Typed, TypedField};
 use crate::items;
 use crate::json::objects::compact;
 use crate::json::{field, mistakes};
+use crate::key::{Key, KeyForm};
 use crate::options::ReadOptions;
-use crate::record::{Content, joined_key};
+use crate::record::Content;
 
 /// The paths that `--key` and `--value` name.
 #[derive(Clone)]
@@ -17,6 +19,8 @@ pub struct Selection {
     /// The key of a table, whose records are whole items.
     key_schema: Option<KeySchema>,
     keys: Vec<String>,
+    key_form: KeyForm,
+    types: Vec<TypedField>,
     value: Option<String>,
 }
 
@@ -25,6 +29,8 @@ impl Selection {
         Selection {
             key_schema: options.key_schema.cloned(),
             keys: [&[options.key.to_owned()], options.more_keys].concat(),
+            key_form: options.key_form(),
+            types: options.types.to_vec(),
             value: options.value.map(str::to_owned),
         }
     }
@@ -49,7 +55,7 @@ impl Selection {
         if let Some(schema) = &self.key_schema {
             return items::line_record(schema, &text);
         }
-        Ok(Content::plain(self.key(&text)?, self.value(text)?))
+        Ok(Content::of_fields(self.key(&text)?, self.value(text)?))
     }
 
     /// The formatting of an array is not part of its records, so whitespace is removed from the value.
@@ -57,17 +63,35 @@ impl Selection {
         if let Some(schema) = &self.key_schema {
             return items::record(schema, text);
         }
-        Ok(Content::plain(self.key(text)?, self.value(compact(text))?))
+        Ok(Content::of_fields(self.key(text)?, self.value(compact(text))?))
     }
 
-    fn key(&self, text: &[u8]) -> Result<Bytes, String> {
+    fn key(&self, text: &[u8]) -> Result<Key, String> {
         if !text.starts_with(b"{") {
             return Err(mistakes::not_an_object(text));
         }
-        joined_key(self.keys.iter().map(|path| {
-            let found = required(text, path)?;
-            unquoted(field::scalar(found).ok_or_else(|| mistakes::not_a_key(path, found))?, path)
-        }))
+        self.key_form
+            .key(self.keys.iter().map(|path| Ok((path.as_str(), self.key_field(required(text, path)?, path)?))))
+    }
+
+    /// A part of a key keeps the type that JSON, MongoDB or DynamoDB has given it, unless `--field` names another type.
+    fn key_field(&self, found: &RawValue, path: &str) -> Result<Typed, String> {
+        let json = field::scalar(found).ok_or_else(|| mistakes::not_a_key(path, found))?;
+        let text = unquoted(json, path)?;
+        let named = self.types.iter().rfind(|field| field.name == path).map(|field| &field.of_type);
+        let wrapper = field::children(found).into_keys().next();
+        let of_type = match (named, wrapper.as_deref()) {
+            (None, _) if self.key_form == KeyForm::Joined => &FieldType::Text,
+            (None | Some(FieldType::Time(None)), Some("$date")) => match Typed::of_millis(&text) {
+                Some(time) => return Ok(time),
+                None => &FieldType::Time(None),
+            },
+            (Some(named), _) => named,
+            (None, Some("S" | "B" | "$oid")) => &FieldType::Text,
+            (None, None) if json.starts_with('"') => &FieldType::Text,
+            (None, _) => return Ok(Typed::Number(text)),
+        };
+        of_type.read(&text, path, true)
     }
 
     fn value(&self, text: Vec<u8>) -> Result<Bytes, String> {

@@ -61,7 +61,7 @@ pub fn is_total(key: &str) -> bool {
 
 /// Whether a key looks like `1.23457E+12` or `1,23457E+12`. This notation turns different long numbers into the same
 /// key.
-fn is_shortened(key: &str) -> bool {
+pub fn is_shortened(key: &str) -> bool {
     let Some((number, exponent)) = key.split_once("E+") else { return false };
     let mut digits = number.chars();
     let is_digit = |character: char| character.is_ascii_digit();

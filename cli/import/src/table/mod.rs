@@ -12,7 +12,11 @@ pub mod preview;
 pub mod quotes;
 pub mod rows;
 
+use std::collections::BTreeMap;
+
 use crate::error::{ImportError, offer_fields};
+use crate::field_type::{FieldType, TypedField};
+use crate::key::KeyForm;
 use crate::options::{Escape, ReadOptions};
 
 /// The reader appends this row to the file. If a quote is never closed, this text ends up inside the last row instead.
@@ -28,7 +32,10 @@ pub struct Table {
     pub header: Vec<String>,
     pub key_column: usize,
     pub more_key_columns: Vec<usize>,
+    pub key_form: KeyForm,
     pub value_column: Option<usize>,
+    /// By column. All other columns are text.
+    pub types: BTreeMap<usize, FieldType>,
     pub escape: Escape,
     /// The maximum number of fields in a row. The fields beyond the header have to be empty.
     pub width: usize,
@@ -53,7 +60,11 @@ impl Table {
         }
         let value_column = |name| preview::column(names, name).ok_or_else(|| ImportError::no_value_field(name, names));
         table.value_column = options.value.map(value_column).transpose()?;
-        Ok(table)
+        for TypedField { name, of_type } in options.types {
+            let column = preview::column(names, name).ok_or_else(|| ImportError::no_typed_column(name, names))?;
+            table.types.insert(column, of_type.clone());
+        }
+        Ok(Table { key_form: options.key_form(), ..table })
     }
 }
 

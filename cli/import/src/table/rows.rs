@@ -3,13 +3,13 @@
 use std::io::{self, Read};
 
 use bytesize::ByteSize;
-use serde::Serialize;
 use starling_core::coordinate::MAX_OBJECT_BYTES;
 
 use crate::error::{ImportError, plural};
+use crate::field_type::Typed;
 use crate::input::{FromStart, Input};
 use crate::options::Escape;
-use crate::record::{Content, Found, joined_key};
+use crate::record::{Content, Found};
 use crate::table::backslashes::{Masker, unescaped};
 use crate::table::quotes::{FoundRow, Quotes, SPACED_QUOTE};
 use crate::table::{END_ROW, Table, UNCLOSED, cells, is_end_row, is_unclosed, reader};
@@ -110,7 +110,7 @@ pub fn next_row(rows: &mut Rows, input: &Input) -> Result<Option<Found>, ImportE
             return Ok(None);
         }
         let Some(FoundRow { line, misplaced, .. }) = quotes.take_until(position) else { continue };
-        if row.iter().all(|field| cells::trim(field).is_empty()) {
+        if row.iter().all(|field| if table.escape == Escape::None { cells::trim(field) } else { field }.is_empty()) {
             continue;
         }
         if table.escape != Escape::None {
@@ -153,27 +153,41 @@ fn row_record(row: &csv::StringRecord, table: &Table) -> Result<Content, String>
         return Err(format!("{}: a value that contains the separator needs quotes", fields()));
     }
     let unspaced = |field| if *is_spaced { str::trim_start_matches(field, ' ') } else { field };
-    let fields: Vec<&str> = row.iter().take(header.len()).map(unspaced).map(cells::shown).collect();
-    let key_columns = std::iter::once(key_column).chain(&table.more_key_columns);
-    let key = joined_key(key_columns.map(|column| cells::key(fields[*column], &header[*column])))?;
+    // A database writes its text exactly, so the changes that spreadsheets make are not undone.
+    let is_exact = table.escape != Escape::None;
+    let shown = |field| if is_exact { field } else { cells::shown(unspaced(field)) };
+    let fields: Vec<&str> = row.iter().take(header.len()).map(shown).collect();
+    let typed = |column: usize, text: &str| match table.types.get(&column) {
+        Some(of_type) => of_type.read(text, &header[column], table.separator == b','),
+        None => Ok(Typed::Text(text.to_owned())),
+    };
+    let key_field = |&column: &usize| {
+        let (name, cell) = (header[column].as_str(), fields[column]);
+        let text = if is_exact && !cell.is_empty() { cell.to_owned() } else { cells::key(cell, name)? };
+        Ok((name, typed(column, &text)?))
+    };
+    let key = table.key_form.key(std::iter::once(key_column).chain(&table.more_key_columns).map(key_field))?;
     if let Some(column) = table.value_column {
-        return Ok(Content::plain(key, fields[column].to_owned().into()));
+        return Ok(Content::of_fields(key, typed(column, fields[column])?.into_plain().into()));
     }
-    let value = serde_json::to_vec(&RowObject { header, fields: &fields })
-        .map_err(|_| "it cannot be written as JSON".to_owned())?;
-    Ok(Content::plain(key, value.into()))
+    Ok(Content::of_fields(key, row_object(table, &fields)?.into()))
 }
 
 /// A row as a JSON object, its fields in the order of the header.
-struct RowObject<'a> {
-    header: &'a [String],
-    fields: &'a [&'a str],
-}
-
-impl Serialize for RowObject<'_> {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(self.header.iter().zip(self.fields))
+fn row_object(table: &Table, fields: &[&str]) -> Result<Vec<u8>, String> {
+    let mut json = Vec::with_capacity(128);
+    let write_text = |json: &mut Vec<u8>, text: &str| serde_json::to_writer(json, text).expect("text is valid in JSON");
+    for (column, (name, cell)) in table.header.iter().zip(fields).enumerate() {
+        json.push(if column == 0 { b'{' } else { b',' });
+        write_text(&mut json, name);
+        json.push(b':');
+        match table.types.get(&column) {
+            Some(of_type) => json.extend(of_type.read(cell, name, table.separator == b',')?.json().bytes()),
+            None => write_text(&mut json, cell),
+        }
     }
+    json.push(b'}');
+    Ok(json)
 }
 
 #[cfg(test)]

@@ -187,3 +187,57 @@ fn concatenated_compressed_files_are_read_whole_or_refused() {
     }
     assert!(refusal(gzip(&[&[0; 257][..], b"ustar  \0"].concat()), key("id")).contains("a tar archive"));
 }
+
+#[test]
+fn the_text_of_cqlsh_is_exact() {
+    let options = ReadOptions { escape: Some(Escape::Cqlsh), ..pair("id", "v") };
+    let text = "id,v\nann,1\nann ,2\n1E+10,3\n#N/A,=\\\"007\\\"\n";
+    assert_eq!(read(text, options), ["ann=1", "ann =2", "1E+10=3", "#N/A==\"007\""]);
+}
+
+#[test]
+fn zeros_may_pad_a_gzip_file() {
+    let (member, options) = (gzip(b"{\"id\":1}\n"), pair("id", "id"));
+    assert_eq!(read([&member[..], &member, &[0; 512]].concat(), options), ["1=1", "1=1"]);
+    assert!(refusal([&member[..], &[0; 512], &member].concat(), options).contains("other data follows"));
+}
+
+#[test]
+fn a_truncated_file_is_blamed_for_its_end() {
+    for text in
+        [&b"{\n \"Items\": [\n  {\"id\": {\"N\": \"1\"}},\n  {\"id\""[..], b"{\"id\":1,", b"id\nZo\xc3\xab\nZo\xc3"]
+    {
+        let refused = refusal(text, key("id"));
+        assert!(refused.contains("is not whole: it ends in the middle"), "{refused}");
+    }
+    assert!(read("{\"id\":1}\n{\"id\":2,\"a", key("id"))[1].contains("truncated"));
+}
+
+#[test]
+fn typed_columns_are_stored_as_json_values_and_as_parts_of_the_key() {
+    let types = ["n=integer", "price=number", "at=time:%d/%m/%Y"].map(|field| field.parse().unwrap());
+    let more_keys = &["n".into()];
+    let options = ReadOptions { types: &types, more_keys, has_parts: true, ..key("band") };
+    let text = "band,N,price,at,zip\nAC/DC,09,1.50,30/11/2026,007\nx,1,,,\nx,2,cheap,,\n";
+    let [full, empty, malformed] = read(text, options).try_into().unwrap();
+    let value = r#"{"band":"AC/DC","N":9,"price":1.50,"at":"2026-11-30T00:00:00.000000Z","zip":"007"}"#;
+    assert_eq!(full, format!("AC%2FDC/00000000000000000009={value}"));
+    assert!(empty.ends_with(r#""price":null,"at":null,"zip":""}"#), "{empty}");
+    assert!(malformed.starts_with("`price` is not a number") && !malformed.contains("cheap"), "{malformed}");
+    assert!(refusal("band,n\nx,1\n", options).contains("no column `price`"));
+}
+
+#[test]
+fn parts_keep_the_types_of_json_mongodb_and_dynamodb() {
+    let more_keys = &["s".into()];
+    let options = ReadOptions { more_keys, has_parts: true, ..pair("g", "g") };
+    let key_of = |part: &str| read(format!(r#"{{"g":"a b","s":{part}}}"#), options).remove(0);
+    for part in ["9", r#"{"N":"9"}"#, r#"{"$numberLong":"9"}"#] {
+        assert_eq!(key_of(part), "a%20b/00000000000000000009=a b");
+    }
+    for part in [r#"{"$date":"1970-01-01T00:00:05.5Z"}"#, r#"{"$date":{"$numberLong":"5500"}}"#] {
+        assert_eq!(key_of(part), "a%20b/1970-01-01T00:00:05.500000Z=a b");
+    }
+    assert_eq!([r#""9""#, r#"{"S":"9"}"#].map(key_of), ["a%20b/9=a b"; 2]);
+    assert!(key_of("9.5").contains("--field s=text"));
+}

@@ -3,17 +3,18 @@
 use std::process::ExitCode;
 
 use starling_admin::blob::Blob;
-use starling_core::name::BucketName;
 use starling_import::Record;
 
+use crate::commands::import::ImportArgs;
 use crate::commands::import::checkpoint::MOST_FAILED;
-use crate::commands::import::files::{Files, warn_about_groups};
+use crate::commands::import::files::Files;
+use crate::commands::import::order::warn_about_order;
 use crate::output::{FAILED, Failure, Out};
 use crate::report::import::{ImportPreview, RecordFailure};
 
 const SHOWN_KEYS: usize = 3;
 
-pub fn run(files: &Files, bucket: &BucketName, out: &Out) -> Result<ExitCode, Failure> {
+pub fn run(files: &Files, args: &ImportArgs, out: &Out) -> Result<ExitCode, Failure> {
     let (mut source, file) = (files.records(), files.first().name().to_string());
     let mut report = ImportPreview { file, files: files.names(), ..ImportPreview::default() };
     while let Some(Record { number, file, line, content, .. }) = source.next_record()? {
@@ -35,7 +36,7 @@ pub fn run(files: &Files, bucket: &BucketName, out: &Out) -> Result<ExitCode, Fa
     }
     report.duplicates = source.duplicates().into();
     files.warn_about_headers(source.repeated_headers(), out);
-    warn_about_groups(source.without_group(), bucket, out);
+    warn_about_order(source.surprises(), args, out);
     out.print(&report)?;
     Ok(if report.failed == 0 { ExitCode::SUCCESS } else { FAILED.into() })
 }

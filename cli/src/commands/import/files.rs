@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use starling_admin::units::{count, plural};
-use starling_core::name::{BucketName, BucketType};
+use starling_core::name::BucketType;
 use starling_dynamodb::table::KeySchema;
 use starling_import::{
     DataFile, Fingerprint, ImportError, ImportFile, ReadOptions, RecordFormat, Records, RepeatedHeader,
@@ -83,16 +83,6 @@ impl Files {
     }
 }
 
-pub fn warn_about_groups(without_group: u64, bucket: &BucketName, out: &Out) {
-    if without_group > 0 && bucket.properties().has_ranges() && !bucket.properties().holds_items() {
-        out.warn(format!(
-            "found {} without a `/` in the key. Such a key has no group, so no range finds it. For CSV and JSON, name the \
-             group and the sort key, as in `--key device --key time`",
-            plural(without_group, "record")
-        ));
-    }
-}
-
 /// For a table, a directory stands for the data files of the DynamoDB export in it.
 fn list(args: &ImportArgs) -> Result<Vec<DataFile>, ImportError> {
     let mut files = Vec::new();
@@ -119,6 +109,8 @@ fn open(
         encoding: args.encoding,
         key,
         more_keys,
+        has_parts: args.has_parts(),
+        types: &args.types,
         value: args.value.as_deref(),
         escape: args.escape,
         separator: args.separator,
@@ -161,6 +153,10 @@ fn open(
     if format == RecordFormat::Export && (args.value.is_some() || args.ttl.is_some()) {
         return Err(Failure::usage(format!("{file} is an export, which keeps its values and expiry times"))
             .hint("leave out --value and --ttl"));
+    }
+    if format == RecordFormat::Export && (args.parts || !args.types.is_empty()) {
+        return Err(Failure::usage(format!("{file} is an export, which keeps its keys and values"))
+            .hint("leave out --parts and --field"));
     }
     Ok(input)
 }

@@ -260,6 +260,7 @@ impl Worker {
                 let mut stored = None;
                 for value in parts_of(self.bucket.name(), &content.value) {
                     let part = Content {
+                        key_fields: Vec::new(),
                         key: content.key.clone(),
                         value,
                         expiry: content.expiry,
@@ -382,7 +383,7 @@ impl Worker {
         w: Level,
         pw: Level,
     ) -> Result<Stored, Failure> {
-        let Content { key, value, expiry, metadata } = content;
+        let Content { key, value, expiry, metadata, .. } = content;
         let saved = SavedValue { key, value, metadata };
         let put = || {
             let put = match (expiry, self.ttl) {

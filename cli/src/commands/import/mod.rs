@@ -18,6 +18,7 @@ mod dry_run;
 mod files;
 mod job;
 mod last_values;
+mod order;
 mod pipeline;
 pub(super) mod progress;
 mod reader;
@@ -38,7 +39,7 @@ use starling_core::object::SiblingMode;
 use starling_core::quorum::Level;
 use starling_core::wall::Lifetime;
 use starling_dynamodb::table::KeySchema;
-use starling_import::{Encoding, Escape, RecordFormat, parse_encoding};
+use starling_import::{Encoding, Escape, RecordFormat, TypedField, parse_encoding};
 
 use crate::args::{BucketArg, Global, Ttl, WriteQuorum, parse_duration, parse_ttl};
 use crate::commands::import::files::Files;
@@ -59,7 +60,8 @@ Examples:
   starling import carts carts.jsonl        from `starling export`
   starling import views views.jsonl --type counters
   starling import readings readings.csv.gz --key device --key at --dry-run
-  starling import readings readings.csv --type ordered --key device --key at
+  starling import readings readings.csv --type ordered --key device --key at --field at=time
+  starling import products products.csv --key sku --field price=number
   starling import names users.jsonl --key user.id --value user.name --ttl 30d
   starling import orders data/*.json.gz --key Item.pk --value Item
   starling import orders AWSDynamoDB/01693685827463-2d8752fd --type tables
@@ -72,6 +74,10 @@ and repeated headers are skipped. A value like =\"007\" is stored as 007.
 --key names the field with the key, which is text or a number. Numbers are kept as written, so 7 and 7.0 are two keys. In a CSV \
 file, spaces around the key do not belong to it, and upper and lower case may differ in the header. Several --key are joined with /. \
 In JSON, a.b names the field b in the field a. The report counts the records that repeat a key.
+
+--field gives a column a type, so that an index can compare its values as numbers or times. A time is ISO 8601 or has a format \
+such as time:%d/%m/%Y, and is in UTC unless it has an offset. A decimal comma needs `number:,`. An empty cell becomes null. With \
+--parts, integers and times in a key sort by their value, and a / in the group is escaped.
 
 A CSV file may have commas, semicolons, tabs or | between its columns, and a title above its header. If it has no header, \
 --columns names the columns. UTF-8 and UTF-16 are recognised; name any other encoding with --encoding. A file that can be read in \
@@ -120,6 +126,12 @@ pub struct ImportArgs {
     /// The field with the key; repeat the option to join several fields with /
     #[arg(long, value_name = "FIELD", default_value = "key")]
     key: Vec<String>,
+    /// Write the keys that the clients' make_key writes [default: in an ordered bucket, if a --key has a type]
+    #[arg(long)]
+    parts: bool,
+    /// The type of a CSV column, or of a --key: text, integer, number, boolean, time, or time:FORMAT; can be repeated
+    #[arg(long = "field", value_name = "NAME=TYPE")]
+    types: Vec<TypedField>,
     /// Store only this field [default: the whole record]
     #[arg(long, value_name = "FIELD")]
     value: Option<String>,
@@ -169,6 +181,14 @@ pub struct ImportArgs {
     timeout: Duration,
 }
 
+impl ImportArgs {
+    fn has_parts(&self) -> bool {
+        // The names of columns match in any case.
+        let is_in_key = |field: &TypedField| self.key.iter().any(|key| key.to_lowercase() == field.name.to_lowercase());
+        self.parts || (self.bucket.name().properties().has_ranges() && self.types.iter().any(is_in_key))
+    }
+}
+
 pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     check_read_levels(&args)?;
     if let Some(Ttl::After(ttl)) = args.ttl {
@@ -190,7 +210,7 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
         out.warn(format!("{} is taken as the bucket, and the file of that name is not imported", bucket.label()));
     }
     if args.dry_run {
-        return dry_run::run(&files, &bucket, out);
+        return dry_run::run(&files, &args, out);
     }
     // An export is always the only file.
     let (input, format) = (files.first(), files.first().format());
@@ -234,6 +254,8 @@ async fn key_schema(args: &ImportArgs, global: &Global) -> Result<Option<KeySche
     let flags = [
         ("format", args.format.is_some_and(|format| format != RecordFormat::Jsonl)),
         ("key", args.key != ["key"]),
+        ("parts", args.parts),
+        ("field", !args.types.is_empty()),
         ("value", args.value.is_some()),
         ("ttl", args.ttl.is_some()),
         ("separator", args.separator.is_some()),
@@ -316,6 +338,12 @@ fn reading_options(args: &ImportArgs) -> String {
         Some(Escape::Cqlsh) => " --escape cqlsh",
         Some(Escape::None) | None => "",
     });
+    if args.has_parts() {
+        options.push_str(" --parts");
+    }
+    for field in &args.types {
+        let _ = write!(options, " --field '{field}'");
+    }
     if let Some(field) = &args.value {
         let _ = write!(options, " --value '{field}'");
     }

@@ -11,13 +11,14 @@ use starling_admin::bucket_names::NamedBucket;
 use starling_admin::clock::ClusterClock;
 use starling_admin::units::millis;
 use starling_client::Many;
-use starling_import::{Duplicates, RecordFormat, RepeatedHeader};
+use starling_import::{Duplicates, RecordFormat, RepeatedHeader, Surprises};
 use tokio::time::MissedTickBehavior;
 
 use crate::commands::import::checkpoint::{Checkpoint, MOST_FAILED};
 use crate::commands::import::counts::Counts;
-use crate::commands::import::files::{Files, warn_about_groups};
+use crate::commands::import::files::Files;
 use crate::commands::import::job::{Job, Outcome, RecordResult, Worker};
+use crate::commands::import::order::warn_about_order;
 use crate::commands::import::progress::{Position, Progress, REDRAW_EVERY};
 use crate::commands::import::state::{Options, StateFile};
 use crate::commands::import::{ImportArgs, reader, reading_options};
@@ -53,7 +54,7 @@ pub struct Import {
     counts: Counts,
     repeated_headers: Vec<RepeatedHeader>,
     duplicates: Duplicates,
-    without_group: u64,
+    surprises: Surprises,
     end: End,
     interrupted: bool,
     /// The run ends after this many records in a row without an answer.
@@ -96,7 +97,7 @@ impl Import {
             counts,
             repeated_headers: Vec::new(),
             duplicates: Duplicates::default(),
-            without_group: 0,
+            surprises: Surprises::default(),
             end: End::Early,
             interrupted: false,
             most_unanswered,
@@ -115,7 +116,7 @@ impl Import {
         let halted = self.work(args, session, clock).await?;
         self.progress.clear();
         self.files.warn_about_headers(&self.repeated_headers, out);
-        warn_about_groups(self.without_group, &args.bucket.name(), out);
+        warn_about_order(&self.surprises, args, out);
         if self.is_empty() {
             out.warn(match &args.files[..] {
                 [file] => format!("{} has no records", file.display()),
@@ -156,7 +157,7 @@ impl Import {
         let mut source = self.files.records();
         let reader = tokio::task::spawn_blocking(move || {
             let read = reader::read(&mut source, wants, &sender, &reader_stop);
-            (read, source.repeated_headers().to_vec(), source.duplicates(), source.without_group())
+            (read, source.repeated_headers().to_vec(), source.duplicates(), source.surprises().clone())
         });
         let jobs = Many::of(records.map(move |record| Job {
             was_imported: earlier.has_imported(record.number),
@@ -164,11 +165,11 @@ impl Import {
             worker: Arc::clone(&worker),
         }));
         let halted = self.collect(jobs.at_once(args.concurrency.into()).outcomes(), &stop).await?;
-        let (read, repeated_headers, duplicates, without_group) =
+        let (read, repeated_headers, duplicates, surprises) =
             reader.await.map_err(|_| Failure::failed("the thread that reads the file has panicked"))?;
         self.repeated_headers = repeated_headers;
         self.duplicates = duplicates;
-        self.without_group = without_group;
+        self.surprises = surprises;
         let unchanged = self.files.check_unchanged().map_err(Failure::from);
         self.end = match (&unchanged, &read) {
             (Err(_), _) => End::Outdated,
