@@ -33,6 +33,26 @@ async fn orphans_in_other_sessions_end_if_the_cli_or_the_watchdog_is_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_sigterm_for_every_process_is_not_forwarded_once_more() {
+    let (_cluster, cli) = Cli::with_nodes(1).await;
+    let holder = Process(lock_run(&cli, "job --duration 1h", "echo $PPID >parent; exec sh worker").spawn().unwrap());
+    let (worker, watchdog) = (take_pid(&cli, "pid").await, take_pid(&cli, "parent").await);
+    // The worker is left out, so any SIGTERM that it notes is a forwarded one. The CLI forwards signals in their order.
+    for (process, signal) in [
+        (watchdog, Signal::TERM),
+        (Pid::from_child(&holder.0), Signal::TERM),
+        (Pid::from_child(&holder.0), Signal::USR1),
+    ] {
+        kill_process(process, signal).unwrap();
+    }
+    read_until(&cli, "signals", "USR1\n").await;
+    kill_process(Pid::from_child(&holder.0), Signal::USR1).unwrap();
+    assert_eq!(read_until(&cli, "signals", "USR1\nUSR1\n").await, "USR1\nUSR1\n");
+    kill_process(worker, Signal::KILL).unwrap();
+    assert_eq!(exit_code(holder).await, Some(137));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_job_under_timeout_has_ended_when_the_loss_of_the_lock_is_reported() {
     let (_cluster, cli) = Cli::with_nodes(1).await;
     let holder = Process(lock_run(&cli, "job --duration 30s", "timeout 300 sh worker").spawn().unwrap());

@@ -26,6 +26,8 @@ use crate::output::{FAILED, Failure, Kind, Out};
 
 /// The watchdog is told the end of the lease this many times per lease duration.
 const REPORTS_PER_LEASE: u32 = 50;
+/// SIGTERM is forwarded after this time, so that the watchdog can notice whether the sender signals every process.
+const TERM_DELAY: Duration = Duration::from_millis(50);
 /// How often the job is checked for paused processes.
 const PAUSE_INTERVAL: Duration = Duration::from_secs(2);
 /// An error names at most this many processes.
@@ -89,6 +91,9 @@ async fn supervise(job: &Job, guard: &LockGuard, duration: Duration, out: &Out) 
             _ = exits.recv() => continue,
             never = &mut pauses => match never {},
         };
+        if matches!(update, Update::Signal { number, .. } if number == Signal::TERM.as_raw()) {
+            sleep(TERM_DELAY).await;
+        }
         // The watchdog may have just ended.
         drop(watchdog::send(&socket, &update));
     }

@@ -109,7 +109,10 @@ fn run(command: &mut Command, job: &Descendants, mut schedule: Schedule, socket:
             Event::Update(Update::LeaseEnds(end)) => schedule.lease_ends(end),
             Event::Update(Update::Signal { number, is_from_terminal }) => {
                 let forwarded = Signal::from_named_raw(number).ok_or(io::ErrorKind::InvalidData)?;
-                signal(job, forwarded, cli_group.filter(|_| is_from_terminal));
+                // systemd signals every process of a unit, and many programs abandon their cleanup at a second SIGTERM.
+                if forwarded != Signal::TERM || !signals::take_foreign_term() {
+                    signal(job, forwarded, cli_group.filter(|_| is_from_terminal));
+                }
                 if forwarded == Signal::TERM {
                     schedule.terminated();
                 } else if ![Signal::USR1, Signal::USR2].contains(&forwarded) {
