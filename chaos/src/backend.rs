@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use starling_local::{EphemeralCluster, LocalCluster, NodeRef, NodeState, Shape};
+use starling_core::name::NodeName;
+use starling_local::{EphemeralCluster, LocalCluster, NodeRef, Shape};
 
 use crate::ChaosError;
 use crate::address_book::AddressBook;
@@ -28,7 +29,8 @@ pub struct Backend {
 enum Nodes {
     /// Started for the experiment.
     Own(EphemeralCluster),
-    Local(LocalCluster),
+    /// With the names of its members. Other nodes have left, or are spares.
+    Local(LocalCluster, Vec<NodeName>),
     Containers(Containers),
 }
 
@@ -39,8 +41,8 @@ impl Backend {
     }
 
     /// Opens a cluster of `starling local`.
-    pub fn local(dir: &PathBuf) -> Result<Backend, ChaosError> {
-        Ok(Backend::new(Nodes::Local(LocalCluster::open(dir)?)))
+    pub fn local(dir: &PathBuf, members: Vec<NodeName>) -> Result<Backend, ChaosError> {
+        Ok(Backend::new(Nodes::Local(LocalCluster::open(dir)?, members)))
     }
 
     /// Uses existing containers.
@@ -69,7 +71,10 @@ impl Backend {
     pub fn addresses(&self) -> Result<Vec<String>, ChaosError> {
         match self.nodes()? {
             Nodes::Own(cluster) => Ok(addresses(cluster)),
-            Nodes::Local(cluster) => Ok(addresses(cluster)),
+            Nodes::Local(cluster, members) => {
+                let all = cluster.view().names().into_iter().zip(addresses(cluster));
+                Ok(all.filter(|(name, _)| members.contains(name)).map(|(_, address)| address).collect())
+            }
             Nodes::Containers(containers) => {
                 (1..=containers.names().len()).map(|number| containers.address(NodeNumber(number))).collect()
             }
@@ -79,8 +84,7 @@ impl Backend {
     /// Where this machine reaches a running node. The address of a container may change with each start.
     pub fn address(&self, node: NodeNumber) -> Result<String, ChaosError> {
         match self.nodes()? {
-            Nodes::Own(cluster) => Ok(addresses(cluster)[node.0 - 1].clone()),
-            Nodes::Local(cluster) => Ok(addresses(cluster)[node.0 - 1].clone()),
+            Nodes::Own(_) | Nodes::Local(..) => Ok(self.addresses()?.swap_remove(node.0 - 1)),
             Nodes::Containers(containers) => containers.address(node),
         }
     }
@@ -110,14 +114,14 @@ impl Backend {
         match &self.nodes {
             Some(Nodes::Containers(containers)) => Arc::clone(&containers.addresses),
             Some(Nodes::Own(_)) => Arc::new(AddressBook::of_open_nodes()),
-            Some(Nodes::Local(_)) | None => Arc::default(),
+            Some(Nodes::Local(..)) | None => Arc::default(),
         }
     }
 
     pub fn start(&mut self, node: NodeNumber) -> Result<(), ChaosError> {
         match self.nodes_mut()? {
             Nodes::Own(cluster) => drop(cluster.start(node)?),
-            Nodes::Local(cluster) => drop(cluster.start(node)?),
+            Nodes::Local(cluster, members) => drop(cluster.start(&members[node.0 - 1])?),
             Nodes::Containers(containers) => containers.start(node)?,
         }
         self.killed.remove(&node);
@@ -132,7 +136,7 @@ impl Backend {
         self.killed.insert(node);
         match self.nodes_mut()? {
             Nodes::Own(cluster) => drop(cluster.kill(node)?),
-            Nodes::Local(cluster) => drop(cluster.kill(node)?),
+            Nodes::Local(cluster, members) => drop(cluster.kill(&members[node.0 - 1])?),
             Nodes::Containers(containers) => containers.kill(node)?,
         }
         Ok(())
@@ -143,7 +147,7 @@ impl Backend {
         self.paused.insert(node);
         match self.nodes_mut()? {
             Nodes::Own(cluster) => cluster.pause(node)?,
-            Nodes::Local(cluster) => cluster.pause(node)?,
+            Nodes::Local(cluster, members) => cluster.pause(&members[node.0 - 1])?,
             Nodes::Containers(containers) => containers.pause(node)?,
         }
         Ok(())
@@ -163,7 +167,7 @@ impl Backend {
     pub fn resume(&mut self, node: NodeNumber) -> Result<(), ChaosError> {
         match self.nodes_mut()? {
             Nodes::Own(cluster) => cluster.resume(node)?,
-            Nodes::Local(cluster) => cluster.resume(node)?,
+            Nodes::Local(cluster, members) => cluster.resume(&members[node.0 - 1])?,
             Nodes::Containers(containers) => containers.resume(node)?,
         }
         self.paused.remove(&node);
@@ -175,17 +179,16 @@ impl Backend {
         self.check_not_released()?;
         match self.nodes_mut()? {
             Nodes::Own(cluster) => Ok(cluster.wipe_node(node)?),
-            Nodes::Local(cluster) => Ok(cluster.wipe_node(node)?),
+            Nodes::Local(cluster, members) => Ok(cluster.wipe_node(&members[node.0 - 1])?),
             Nodes::Containers(_) => Err(ChaosError::CannotWipeContainer),
         }
     }
 
     /// Whether the node's process runs or is paused.
     pub fn is_alive(&self, node: NodeNumber) -> Result<bool, ChaosError> {
-        let is_alive = |cluster: &LocalCluster| cluster.view().state(node).map(NodeState::is_alive);
         match self.nodes()? {
-            Nodes::Own(cluster) => Ok(is_alive(cluster)?),
-            Nodes::Local(cluster) => Ok(is_alive(cluster)?),
+            Nodes::Own(cluster) => Ok(cluster.view().state(node)?.is_alive()),
+            Nodes::Local(cluster, members) => Ok(cluster.view().state(&members[node.0 - 1])?.is_alive()),
             Nodes::Containers(containers) => containers.is_alive(node),
         }
     }
@@ -194,7 +197,7 @@ impl Backend {
     pub fn keep_data(&mut self) -> String {
         match &mut self.nodes {
             Some(Nodes::Own(cluster)) => cluster.keep().display().to_string(),
-            Some(Nodes::Local(cluster)) => cluster.view().dir().display().to_string(),
+            Some(Nodes::Local(cluster, _)) => cluster.view().dir().display().to_string(),
             Some(Nodes::Containers(containers)) => format!("the containers {}", containers.names().join(", ")),
             None => "no folder, because the nodes were removed".to_owned(),
         }

@@ -8,6 +8,7 @@ use crate::fault::FaultKind;
 use crate::metrics::SecondStats;
 use crate::outcome::{LagTimeline, NodeState, NodeTimeline, Outcome, TimelineOperation};
 use crate::plan::Action;
+use crate::program::{EventKind, ProgramRun};
 
 const WIDTH: f64 = 960.0;
 /// Left margin, for names and numbers.
@@ -106,7 +107,7 @@ pub fn faults(outcome: &Outcome) -> Markup {
         (FaultKind::Ring, "ring"),
     ];
     let top = |row: usize| row as f64 * (ROW + ROW_GAP);
-    let bottom = top(rows.len());
+    let bottom = top(rows.len() + usize::from(outcome.program.is_some()));
     let row_of = |kind: FaultKind| rows.iter().position(|(of, _)| *of == kind).unwrap_or(0);
     let content = html! {
         @for (row, (_, name)) in rows.iter().enumerate() {
@@ -125,9 +126,24 @@ pub fn faults(outcome: &Outcome) -> Markup {
                 @else if let Some(label) = label(action, width) { text.small.on x=(x + 4.0) y=(y + 14.0) { (label) } }
             }
         }
+        @if let Some(run) = &outcome.program { (output_marks(run, time, top(rows.len()))) }
         (time.draw(bottom))
     };
     drawing(bottom + AXIS, "Faults over time", &content)
+}
+
+/// Draws a mark wherever the user's command has printed a line.
+fn output_marks(run: &ProgramRun, time: TimeAxis, y: f64) -> Markup {
+    let mut marks: Vec<_> = run.output.iter().map(|line| (time.x(line.ms as f64 / 1e3).floor(), line)).collect();
+    marks.dedup_by_key(|(x, line)| (*x, line.kind));
+    html! {
+        text x="0" y=(y + 14.0) { "output" }
+        rect.track x=(LEFT) y=(y) width=(WIDTH - LEFT - RIGHT) height=(ROW) {}
+        @for (x, line) in marks {
+            @let class = if line.kind == EventKind::Stderr { "failed" } else { "answered" };
+            rect class=(class) x=(x) y=(y) width="2" height=(ROW) { title { (line.text) } }
+        }
+    }
 }
 
 /// Shades the time of each fault in the background of a chart.

@@ -46,6 +46,9 @@ pub struct Experiment {
     pub split_clients: bool,
     /// The target throughput of all clients together, in ops/s.
     pub rate: u32,
+    /// The user's command with its arguments, or empty. The faults end with it, and the duration is its time limit.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub program: Vec<String>,
 }
 
 /// The nodes under test.
@@ -63,12 +66,11 @@ pub enum Target {
 
 impl Target {
     /// The faults that are injected by default. On existing nodes, disks are wiped only on request, because they may hold other
-    /// data.
-    pub fn default_faults(&self) -> BTreeSet<Fault> {
-        let is_default = |fault: &Fault| match self {
-            Target::Own => true,
-            Target::Local(_) | Target::Containers(_) => self.allows(*fault) && *fault != Fault::Wipe,
-        };
+    /// data. A program knows only the addresses that it has got at its start, so its ring changes only on request too.
+    pub fn default_faults(&self, has_program: bool) -> BTreeSet<Fault> {
+        let changes_all = *self == Target::Own && !has_program;
+        let is_default =
+            |fault: &Fault| changes_all || !matches!(fault, Fault::Wipe | Fault::Join | Fault::Leave | Fault::Replace);
         Fault::ALL.into_iter().filter(is_default).collect()
     }
 
@@ -148,6 +150,10 @@ pub enum InvalidExperiment {
     NotForRanges(Workload),
     #[error("the workload `tables` does not know the HTTP ports of containers: use --local, or leave out --containers")]
     TablesInContainers,
+    #[error("a command needs one cluster on this machine: leave out --regions and --containers")]
+    ProgramNeedsLocalNodes,
+    #[error("cannot run `{0}`: {1}")]
+    CannotRun(String, String),
 }
 
 impl Experiment {
@@ -159,6 +165,9 @@ impl Experiment {
         }
         if self.workload == Workload::Tables && matches!(self.target, Target::Containers(_)) {
             return Err(InvalidExperiment::TablesInContainers);
+        }
+        if !self.program.is_empty() && (self.regions.is_some() || matches!(self.target, Target::Containers(_))) {
+            return Err(InvalidExperiment::ProgramNeedsLocalNodes);
         }
         self.check_regions()?;
         if let Some(fault) = self.faults.iter().find(|fault| !self.target.allows(**fault)) {
@@ -232,8 +241,9 @@ impl Experiment {
         });
         let last_write_wins = if self.last_write_wins { " --last-write-wins" } else { "" };
         let split_clients = if self.split_clients { " --split-clients" } else { "" };
+        let program = if self.program.is_empty() { String::new() } else { format!(" -- {}", self.program_line()) };
         format!(
-            "starling chaos run --seed {} {nodes}{regions} --duration {} --faults {} --workload {} --r {} --w {}{}{last_write_wins}{split_clients} --rate {}",
+            "starling chaos run --seed {} {nodes}{regions} --duration {} --faults {} --workload {} --r {} --w {}{}{last_write_wins}{split_clients} --rate {}{program}",
             self.seed,
             if self.duration_ms.is_multiple_of(1000) {
                 format!("{}s", self.duration_ms / 1000)
@@ -249,8 +259,16 @@ impl Experiment {
         )
     }
 
+    /// The user's command, quoted for a shell.
+    pub fn program_line(&self) -> String {
+        shlex::try_join(self.program.iter().map(String::as_str)).unwrap_or_else(|_| self.program.join(" "))
+    }
+
     pub fn plan(&self) -> FaultSchedule {
         match self.regions {
+            None if !self.program.is_empty() => {
+                FaultSchedule::of_program(self.seed, self.nodes, self.duration(), &self.faults)
+            }
             None => FaultSchedule::new(self.seed, self.nodes, self.duration(), &self.faults),
             Some(regions) => FaultSchedule::of_regions(self.seed, regions, self.nodes, self.duration(), &self.faults),
         }

@@ -153,6 +153,10 @@ impl InjectionLog {
         self.lock().clone()
     }
 
+    pub fn started(&self) -> Vec<Injection> {
+        self.lock().iter().filter(|injection| injection.has_started()).cloned().collect()
+    }
+
     /// Descriptions of the faults that have started, except the `reported` steps. Adds their steps to `reported`.
     pub fn new_faults(&self, plan: &FaultSchedule, reported: &mut BTreeSet<usize>) -> Vec<String> {
         let mut new = self.entries();

@@ -12,6 +12,7 @@
 //! `backend.rs` their processes or containers, and `load.rs` the clients. [`forecast`] predicts from quorums which requests can
 //! succeed. `starling-recorder` records the history, and `starling-checker` checks it.
 //! `regions/` runs an experiment on several clusters, which [`links`] joins. `tables/` has the clients of DynamoDB's API.
+//! [`program`] runs the user's own command beside the clients.
 //!
 //! Left out on purpose: faults that no promise covers, such as the loss of two disks at the same time.
 
@@ -41,8 +42,10 @@ mod nemesis;
 mod node_timeline;
 pub mod outcome;
 mod page;
+pub mod partition;
 pub mod plan;
 mod preflight;
+pub mod program;
 mod regions;
 mod ring_control;
 mod run;
@@ -56,6 +59,7 @@ pub use metrics::{SecondStats, StrictRequests, Unanswered};
 pub use outcome::{Finding, Outcome};
 pub use page::page;
 pub use plan::FaultSchedule;
+pub use preflight::local_members;
 pub use run::{Progress, Stage, check, run};
 
 /// Why an experiment has no outcome. This says nothing about the promises of the database.

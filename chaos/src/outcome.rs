@@ -14,6 +14,7 @@ pub use crate::judgement::{AssertionResult, Judgement, TimelineOperation, Violat
 use crate::metrics::{SecondStats, StrictRequests, Unanswered};
 pub use crate::node_timeline::{NodeState, NodeTimeline, Sample};
 use crate::plan::FaultSchedule;
+use crate::program::ProgramRun;
 pub use crate::regions::{Destruction, Lag, LagTimeline};
 
 /// The format of `report.json`.
@@ -53,6 +54,8 @@ pub struct Outcome {
     pub kept: Option<String>,
     /// The bucket of the experiment, if its keys are still in an existing cluster.
     pub left_behind: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub program: Option<ProgramRun>,
 }
 
 /// The result in one word.
@@ -65,10 +68,12 @@ pub enum Finding {
     Lost,
     /// A promise was broken.
     Broken,
+    /// Every promise was kept, but the user's command has failed.
+    CommandFailed,
     /// Too little was tested: no fault was injected as planned, no write was acknowledged, or no request was made during a fault.
     /// A workload with ranges also needs a range and a query that succeeded under load.
     /// The workload `bank` needs a read of all accounts besides the final read.
-    /// The workload `tables` needs a success of each of its operations.
+    /// The workload `tables` needs a success of each of its operations. The user's command has to end by itself.
     Nothing,
 }
 
@@ -77,6 +82,8 @@ impl Outcome {
         match &self.judgement {
             judgement if !judgement.passed => Finding::Broken,
             judgement if !judgement.is_clean() => Finding::Lost,
+            _ if self.program.as_ref().is_some_and(ProgramRun::has_failed) => Finding::CommandFailed,
+            _ if self.program.as_ref().is_some_and(|run| run.exit_code.is_none()) => Finding::Nothing,
             judgement if self.faults() == 0 || judgement.acknowledged == 0 => Finding::Nothing,
             Judgement { ranges: 0, .. } | Judgement { queries: 0, .. } if self.experiment.workload.has_ranges() => {
                 Finding::Nothing

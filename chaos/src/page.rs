@@ -7,6 +7,7 @@ use crate::chart;
 use crate::fault::Fault;
 use crate::metrics::SecondStats;
 use crate::outcome::{Availability, Finding, Judgement, NodeState, Outcome};
+use crate::program::{Event, EventKind, ProgramRun};
 
 const STYLE: &str = include_str!("page.css");
 
@@ -16,6 +17,7 @@ pub fn page(outcome: &Outcome) -> String {
         Finding::Kept => "no promise was broken",
         Finding::Lost => "acknowledged writes are lost",
         Finding::Broken => "promises were broken",
+        Finding::CommandFailed => "the command failed",
         Finding::Nothing => "too little was tested",
     };
     html! {
@@ -33,6 +35,7 @@ pub fn page(outcome: &Outcome) -> String {
                     (violations(&outcome.judgement))
                     h2 { "Injected faults" }
                     (chart::faults(outcome))
+                    @if let Some(run) = &outcome.program { (program(outcome, run)) }
                     @for timeline in &outcome.lags {
                         h2 { "Lag of the links from " (timeline.region) }
                         p.legend { "How long the oldest change has waited. The line has a gap while the region is down." }
@@ -65,7 +68,7 @@ fn verdict(outcome: &Outcome) -> Markup {
     let (answered, failed) = (sum(SecondStats::answered), sum(SecondStats::failed));
     let class = match finding {
         Finding::Kept => "passed",
-        Finding::Lost | Finding::Broken => "broken",
+        Finding::Lost | Finding::Broken | Finding::CommandFailed => "broken",
         Finding::Nothing => "nothing",
     };
     let not_tried: Vec<&str> = outcome.not_tried().into_iter().map(Fault::name).collect();
@@ -82,9 +85,11 @@ fn verdict(outcome: &Outcome) -> Markup {
                         1 => "A promise was broken",
                         times => { "Promises were broken " (count(times)) " times" }
                     }
+                    Finding::CommandFailed => "The command failed, although no promise was broken",
                     Finding::Nothing => "Too little was tested for a verdict",
                 }
             }
+            @if let Some(run) = &outcome.program { p { (run.summary()) } }
             p {
                 @if let Some(regions) = outcome.experiment.regions { (regions) " regions of " }
                 (outcome.plan.nodes) " nodes under load for " (outcome.seconds.len()) " s, with " (plural(outcome.faults() as u64, "fault"))
@@ -127,6 +132,36 @@ fn violations(judgement: &Judgement) -> Markup {
         @let others = judgement.violation_count().saturating_sub(judgement.violations.len() as u64);
         @if others > 0 { p.remark { (count(others)) " similar violations are not shown" } }
     }
+}
+
+fn program(outcome: &Outcome, run: &ProgramRun) -> Markup {
+    let events = run.timeline(&outcome.plan, &outcome.injections);
+    html! {
+        h2 { "The command's output beside the faults" }
+        p.legend { code { (outcome.experiment.program_line()) } }
+        @if run.lines_left_out > 0 { p.remark { "The first " (plural(run.lines_left_out, "line")) " are left out." } }
+        div.wide { table.timeline {
+            tr { th.number { "time" } th { "output" } th { "faults" } }
+            @for Event { ms, kind, text } in events {
+                tr {
+                    td.number { (format!("{:.2} s", ms as f64 / 1e3)) }
+                    @match kind {
+                        EventKind::Stdout => { td.output { (without_colours(&text)) } td {} }
+                        EventKind::Stderr => { td.output.stderr { (without_colours(&text)) } td {} }
+                        EventKind::Fault => { td {} td.fault { (text) } }
+                    }
+                }
+            }
+        } }
+    }
+}
+
+/// Removes the escape sequences of terminals, which end with a letter.
+fn without_colours(line: &str) -> String {
+    let mut pieces = line.split("\u{1b}[");
+    let first = pieces.next();
+    let later = pieces.map(|piece| piece.split_once(|c: char| c.is_ascii_alphabetic()).map_or("", |(_, text)| text));
+    first.into_iter().chain(later).collect()
 }
 
 /// The legend of the node chart.

@@ -22,6 +22,8 @@ const MAX_FAULT: Duration = Duration::from_secs(20);
 /// Time between two faults of one kind.
 const MIN_GAP: Duration = Duration::from_millis(500);
 const MAX_GAP: Duration = Duration::from_secs(8);
+/// A program may run for only a few seconds, so its faults begin at once and are short.
+const PROGRAM_PACE: Pace = Pace { calm: Duration::from_millis(300), longest: Duration::from_secs(4) };
 /// The ring never shrinks below this size. With four members, one can be down and each key still has three replicas.
 const MIN_MEMBERS: usize = 4;
 const MAX_JOINING_NODES: usize = 8;
@@ -232,10 +234,21 @@ struct Membership {
 impl FaultSchedule {
     /// Plans an experiment with `nodes` initial members and these faults.
     pub fn new(seed: u64, nodes: usize, duration: Duration, faults: &BTreeSet<Fault>) -> FaultSchedule {
+        let pace = Pace { calm: CALM_START.min(duration / 10), longest: MAX_FAULT.min(duration / 5).max(MIN_FAULT) };
+        FaultSchedule::at_pace(seed, nodes, duration, faults, pace)
+    }
+
+    /// Plans the faults beside a program, which may end at any time before `limit`.
+    pub(crate) fn of_program(seed: u64, nodes: usize, limit: Duration, faults: &BTreeSet<Fault>) -> FaultSchedule {
+        FaultSchedule::at_pace(seed, nodes, limit, faults, PROGRAM_PACE)
+    }
+
+    fn at_pace(seed: u64, nodes: usize, duration: Duration, faults: &BTreeSet<Fault>, pace: Pace) -> FaultSchedule {
         let always = |number| Membership { node: NodeNumber(number), from: Duration::ZERO, until: Duration::MAX };
         let mut planner = Planner {
             seed,
             duration,
+            pace,
             faults,
             members: (1..=nodes).map(always).collect(),
             joined: 0,
@@ -281,9 +294,18 @@ impl FaultSchedule {
     }
 }
 
+#[derive(Clone, Copy)]
+struct Pace {
+    /// The first faults begin after one to two times this.
+    calm: Duration,
+    /// The longest fault, and the longest gap.
+    longest: Duration,
+}
+
 struct Planner<'a> {
     seed: u64,
     duration: Duration,
+    pace: Pace,
     faults: &'a BTreeSet<Fault>,
     members: Vec<Membership>,
     joined: usize,
@@ -295,8 +317,7 @@ impl Planner<'_> {
         let faults: Vec<Fault> = self.faults.iter().copied().filter(|fault| fault.kind() == kind).collect();
         // Each kind has its own random numbers, so its steps do not depend on which other kinds were requested.
         let mut random = Xoshiro256PlusPlus::seed_from_u64(self.seed.wrapping_mul(4).wrapping_add(kind as u64));
-        let calm = CALM_START.min(self.duration / 10);
-        let longest = MAX_FAULT.min(self.duration / 5).max(MIN_FAULT);
+        let Pace { calm, longest } = self.pace;
         let mut now = calm + between(&mut random, Duration::ZERO, calm);
         // Each fault is used once before any is repeated.
         let mut unused: Vec<Fault> = Vec::new();

@@ -1,11 +1,16 @@
 //! Checks before an experiment whether existing nodes are suitable. Changes nothing on them.
 
+use std::net::SocketAddr;
+
+use futures::future::join_all;
 use starling_client::{ClientError, ControlClient};
-use starling_core::layout::Layout;
+use starling_core::layout::{Layout, Member};
 use starling_core::name::NodeName;
+use starling_local::ClusterView;
 use starling_proto::conditions::ChaosMode;
 use starling_proto::control::NodeStanding;
 
+use crate::address_book::AddressBook;
 use crate::backend::Backend;
 use crate::experiment::{InvalidExperiment, Target};
 use crate::fault::FaultKind;
@@ -28,11 +33,33 @@ pub async fn check(experiment: &Experiment, plan: &FaultSchedule) -> Result<(), 
 pub async fn find_nodes(target: &Target) -> Result<Option<Backend>, ChaosError> {
     Ok(match target.clone() {
         Target::Own => None,
-        Target::Local(dir) => Some(run_blocking(move || Backend::local(&dir)).await?.map_err(nodes_not_found)?),
+        Target::Local(dir) => {
+            let members = local_members(&ClusterView::read(&dir).map_err(|error| nodes_not_found(error.into()))?).await;
+            Some(run_blocking(move || Backend::local(&dir, members)).await?.map_err(nodes_not_found)?)
+        }
         Target::Containers(names) => {
             Some(run_blocking(move || Backend::containers(names)).await?.map_err(nodes_not_found)?)
         }
     })
+}
+
+/// The nodes of a local cluster, without spares and without those that have left. All nodes if none knows a layout.
+pub async fn local_members(view: &ClusterView) -> Vec<NodeName> {
+    let ask = async |address: SocketAddr| {
+        let control = ControlClient::connect_over(&AddressBook::default(), &address.to_string()).await.ok()?;
+        let status = control.status(REQUEST_TIMEOUT).await.ok()?;
+        let layout = control.cluster(REQUEST_TIMEOUT).await.ok()?.layout;
+        layout.filter(|_| status.standing == NodeStanding::Serving)
+    };
+    let newest =
+        join_all(view.addresses().into_iter().map(ask)).await.into_iter().flatten().max_by_key(Layout::version);
+    // A renamed member still runs under its old name.
+    let is_member = |name: &NodeName, address: SocketAddr| {
+        let is_it = |member: &Member| member.name == *name || member.address == address.to_string();
+        newest.as_ref().is_none_or(|layout| layout.members().iter().any(is_it))
+    };
+    let nodes = view.names().into_iter().zip(view.addresses());
+    nodes.filter(|(name, address)| is_member(name, *address)).map(|(name, _)| name).collect()
 }
 
 /// Converts a failure to find the nodes into a usage error, because before the start it means that the arguments are

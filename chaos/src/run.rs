@@ -5,6 +5,7 @@ use std::str::FromStr as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use futures::future::OptionFuture;
 use starling_client::{ControlClient, Error};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::settings::AnySetting;
@@ -23,6 +24,7 @@ use crate::monitor::Monitor;
 use crate::nemesis::Nemesis;
 use crate::outcome::{FORMAT, Judgement, Outcome, Sample};
 use crate::plan::{FaultSchedule, NodeNumber};
+use crate::program::{Event, Program};
 use crate::tables::TableWorkload;
 use crate::test_cluster::{BUCKET, TestCluster};
 use crate::{ChaosError, preflight};
@@ -80,8 +82,8 @@ pub async fn check(experiment: &Experiment) -> Result<(), ChaosError> {
     preflight::check(experiment, &experiment.plan()).await
 }
 
-/// Runs an experiment until its duration has passed or `stop` completes, and calls `show` each second. Leaves existing
-/// nodes as they were found, even if the future is dropped.
+/// Runs an experiment until its duration has passed, its program has ended or `stop` completes. Calls `show` each second, and
+/// `show_event` for the program. Leaves existing nodes as they were found, even if the future is dropped.
 ///
 /// # Errors
 /// [`ChaosError`] if there is no verdict. A broken promise is not an error.
@@ -89,6 +91,7 @@ pub async fn run(
     experiment: &Experiment,
     stop: impl Future<Output = ()>,
     mut show: impl FnMut(Progress),
+    mut show_event: impl FnMut(&Event),
 ) -> Result<Outcome, ChaosError> {
     experiment.check()?;
     if let Some(regions) = experiment.regions {
@@ -107,20 +110,26 @@ pub async fn run(
     let mut monitor = run.monitor().await?;
     // Report `Running` before the first fault, because ctrl-C during `Starting` ends the experiment without a verdict.
     show(run.progress(Stage::Running));
+    let mut program = match &experiment.program[..] {
+        [] => None,
+        words => Some(Program::start(words, &cluster, &plan, run.injection_log.clone()).await?),
+    };
     let nemesis = Nemesis::start(&plan, &cluster, &run.recorder, &run.injection_log, experiment.workload);
     let interrupted = tokio::select! {
         () = run.monitor_until_end(&mut monitor, &mut show) => false,
         () = Box::pin(run.back_up()) => unreachable!("the backup runs until the experiment ends"),
+        Some(()) = OptionFuture::from(program.as_mut().map(|program| program.follow(&mut show_event))) => false,
         () = &mut stop => true,
     };
 
+    let program = OptionFuture::from(program.map(|program| program.finish(&mut show_event))).await;
     nemesis.request_stop();
     show(run.progress(Stage::Healing));
     load.stop().await;
     // Read the metrics before healing, so that the report ends when the load ends.
     let (seconds, strict, unanswered) = (run.metrics.seconds(), run.metrics.strict(), run.metrics.unanswered());
     nemesis.join().await?;
-    if !interrupted {
+    if !interrupted && program.is_none() {
         run.injection_log.note_missed_steps();
     }
     let judgement = run.judge(&mut show).await?;
@@ -143,6 +152,7 @@ pub async fn run(
         destruction: None,
         kept: (!judgement.is_clean()).then(|| cluster.keep_data()),
         left_behind,
+        program,
         judgement,
     })
 }

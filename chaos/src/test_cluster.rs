@@ -152,6 +152,11 @@ impl TestCluster {
         self.control(number).await?.status(REQUEST_TIMEOUT).await
     }
 
+    /// None if the node does not answer, or has no HTTP port.
+    pub async fn http_address(&self, number: NodeNumber) -> Option<std::net::SocketAddr> {
+        self.control(number).await.ok()?.http_address(REQUEST_TIMEOUT).await.ok()?
+    }
+
     pub fn name(&self, number: NodeNumber) -> &NodeName {
         &self.nodes[&number].name
     }

@@ -26,6 +26,7 @@ fn experiment() -> Experiment {
         last_write_wins: false,
         split_clients: false,
         rate: 20,
+        program: Vec::new(),
     }
 }
 
@@ -54,6 +55,7 @@ fn outcome() -> Outcome {
         judgement: Judgement { passed: true, operations: 100, keys: 5, acknowledged: 48, ..Judgement::without_data() },
         kept: None,
         left_behind: None,
+        program: None,
     }
 }
 

@@ -96,6 +96,7 @@ pub(crate) async fn run(
         destruction,
         kept: (!judgement.is_clean()).then(|| run.keep_data()),
         left_behind: None,
+        program: None,
         judgement,
     })
 }

@@ -114,6 +114,7 @@ impl LocalCluster {
             return Err(LocalError::WipeWhileRunning { running });
         }
         require_no_untracked_nodes(&self.view.dir)?;
+        self.release_partition()?;
         // Remove `cluster.toml` last, so that an interrupted wipe can be repeated.
         for name in self.view.names() {
             remove_folder(&self.view.folder(&name))?;
@@ -159,6 +160,16 @@ impl LocalCluster {
         self.view.state.nodes.extend(added);
         self.save()?;
         Ok(names)
+    }
+
+    /// Adds a node that is not meant to join by itself. Starts no node.
+    ///
+    /// # Errors
+    /// As [`LocalCluster::grow`].
+    pub fn add_spare(&mut self) -> Result<NodeName, LocalError> {
+        let name = self.grow(self.view.state.nodes.len() + 1)?.remove(0);
+        self.view.node_mut(&name).spare = true;
+        self.save().map(|()| name)
     }
 
     /// Removes nodes from the end of the list until there are `nodes`. Stops at the first one that runs, has data or is

@@ -28,6 +28,7 @@
 #[cfg(not(target_os = "linux"))]
 compile_error!("starling-local watches processes through /proc and pidfds: it builds on Linux only");
 
+mod background;
 mod binary;
 mod cluster;
 mod control;
@@ -38,6 +39,7 @@ mod launch;
 mod lock;
 mod log;
 mod node_ref;
+mod partition;
 mod port_holder;
 mod ports;
 mod process;
@@ -57,7 +59,7 @@ pub use error::LocalError;
 pub use launch::Launch;
 pub use node_ref::NodeRef;
 pub use port_holder::PortHolder;
-pub use ports::{HTTP_PORT_OFFSET, PortBusy, Protocol};
+pub use ports::{HTTP_PORT_OFFSET, PortBusy, Protocol, http_address_for};
 pub use regions::{LocalRegion, LocalRegions, REGION_PORT_STRIDE};
 pub use relay::Relay;
 pub use shape::{DEFAULT_BASE_PORT, InvalidShape, MAX_NODES, Ports, Shape};

@@ -71,7 +71,7 @@ pub(crate) fn require_free(addresses: Vec<SocketAddr>) -> Result<(), LocalError>
 }
 
 /// The HTTP address for a node. If the usual port is taken, the OS chooses a free port, so that the node still starts.
-pub(crate) fn http_address_for(node: SocketAddr) -> SocketAddr {
+pub fn http_address_for(node: SocketAddr) -> SocketAddr {
     let usual = node.port().checked_add(HTTP_PORT_OFFSET);
     let port = on_forker(move || usual.filter(|port| TcpListener::bind((node.ip(), *port)).is_ok()));
     SocketAddr::new(node.ip(), port.unwrap_or(0))

@@ -9,26 +9,21 @@
 //! wan/log            the output of that process
 //! ```
 
+use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
-use std::{fs, io, thread};
 
-use rustix::process::Signal;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use starling_core::name::RegionName;
 
+use crate::background::{Background, load, store};
 use crate::cluster::remove_folder;
-use crate::control::SIGNAL_LIMIT;
-use crate::error::{LocalError, failed, failed_to};
-use crate::forker::on_forker;
-use crate::launch::{Lifetime, detach};
+use crate::error::{LocalError, failed_to};
 use crate::lock::ClusterLock;
-use crate::process::{Process, ProcessId};
+use crate::ports;
 use crate::view::absolute;
-use crate::{log, ports};
 
 /// The distance between the first ports of two regions. It leaves room for the HTTP ports of 21 nodes.
 pub const REGION_PORT_STRIDE: u16 = 100;
@@ -108,32 +103,20 @@ impl LocalRegions {
     /// # Errors
     /// `relay.toml` or `/proc` cannot be read.
     pub fn relay_pid(&self) -> Result<Option<u32>, LocalError> {
-        Ok(self.relay()?.map(|process| process.pid))
+        Ok(self.relay().process()?.map(|process| process.pid))
     }
 
     /// Starts `command` as the relay process, unless that process runs. It outlives this process.
     ///
     /// # Errors
     /// [`LocalError::Locked`], [`LocalError::PortBusy`], or the process cannot be started.
-    pub fn start_relay(&self, mut command: Command) -> Result<(), LocalError> {
+    pub fn start_relay(&self, command: Command) -> Result<(), LocalError> {
         let _lock = self.lock()?;
-        if self.relay()?.is_some() {
+        if self.relay().process()?.is_some() {
             return Ok(());
         }
         ports::require_free(self.all().iter().map(|region| region.relay).collect())?;
-        let path = self.file("log");
-        let log = log::open(&path).map_err(failed_to("open", &path))?;
-        command.current_dir(&self.dir).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        detach(&mut command, Lifetime::Independent);
-        let mut child = on_forker(move || command.spawn()).map_err(failed("start the relay"))?;
-        let id = ProcessId::of(child.id()).map_err(failed("look at the relay"));
-        let stored = id.and_then(|id| store(&self.file(RELAY_FILE), &id));
-        if stored.is_err() {
-            // No later command could find the process.
-            let _ = child.kill();
-        }
-        let _ = thread::Builder::new().name("reaper".to_owned()).spawn(move || child.wait());
-        stored
+        self.relay().start(command, &self.dir)
     }
 
     /// Kills the relay process, if it runs.
@@ -141,15 +124,11 @@ impl LocalRegions {
     /// # Errors
     /// The process cannot be signalled, or has not ended after 10 s.
     pub fn stop_relay(&self) -> Result<(), LocalError> {
-        let Some(process) = self.relay()? else { return Ok(()) };
-        let ended = process.signal(Signal::KILL).and_then(|()| process.wait_end(SIGNAL_LIMIT));
-        let ended = ended.and_then(|has_ended| if has_ended { Ok(()) } else { Err(io::ErrorKind::TimedOut.into()) });
-        ended.map_err(failed(format!("stop the relay (pid {})", process.pid)))
+        self.relay().stop()
     }
 
-    fn relay(&self) -> Result<Option<Process>, LocalError> {
-        let Some(id) = load::<ProcessId>(&self.file(RELAY_FILE))? else { return Ok(None) };
-        id.open().map_err(failed("look for the relay"))
+    fn relay(&self) -> Background {
+        Background { name: "the relay", file: self.file(RELAY_FILE) }
     }
 
     fn lock(&self) -> Result<ClusterLock, LocalError> {
@@ -161,19 +140,4 @@ impl LocalRegions {
     fn file(&self, name: &str) -> PathBuf {
         self.dir.join(FOLDER).join(name)
     }
-}
-
-fn load<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, LocalError> {
-    let text = match fs::read_to_string(path) {
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
-            return Ok(None);
-        }
-        read => read.map_err(failed_to("read", path))?,
-    };
-    toml::from_str(&text).map(Some).map_err(io::Error::other).map_err(failed_to("parse", path))
-}
-
-fn store(path: &Path, value: &impl Serialize) -> Result<(), LocalError> {
-    let text = toml::to_string(value).expect("strings, numbers and tables can be written as TOML");
-    starling_security::replace_file(path, text.as_bytes()).map_err(failed_to("write", path))
 }

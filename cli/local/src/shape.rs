@@ -77,7 +77,7 @@ impl Shape {
         let numbered = |letter: char, index: usize| format!("{letter}{}", index + 1);
         let name: NodeName = numbered('n', index).parse().expect("a letter and digits are a name");
         let zone: Zone = numbered('z', index % self.zones).parse().expect("a letter and digits are a name");
-        Node { name, zone, address: SocketAddr::from((Ipv4Addr::LOCALHOST, port)), process: None }
+        Node { name, zone, address: SocketAddr::from((Ipv4Addr::LOCALHOST, port)), spare: false, process: None }
     }
 }
 

@@ -28,6 +28,15 @@ impl LocalCluster {
         Ok(former)
     }
 
+    /// Adds a flag for later starts.
+    ///
+    /// # Errors
+    /// `cluster.toml` cannot be written.
+    pub fn add_flag(&mut self, flag: &str) -> Result<(), LocalError> {
+        self.view.state.launch.args.push(flag.to_owned());
+        self.save()
+    }
+
     /// Starts a node's process and returns its pid. Does not wait until the node serves, nor check that it keeps running: see
     /// [`LocalCluster::exited`].
     ///

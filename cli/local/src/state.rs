@@ -34,6 +34,9 @@ pub(crate) struct Node {
     pub name: NodeName,
     pub zone: Zone,
     pub address: SocketAddr,
+    /// `up` does not join this node to the cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub spare: bool,
     /// The process that was last started; `None` after this crate has stopped it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub process: Option<StartedProcess>,
@@ -118,6 +121,7 @@ mod tests {
             name: name.parse().unwrap(),
             zone: "z1".parse().unwrap(),
             address: "127.0.0.1:7401".parse().unwrap(),
+            spare: false,
             process,
         };
         let state = State::new(

@@ -85,6 +85,11 @@ impl ClusterView {
         self.state.nodes.iter().map(|node| node.name.clone()).collect()
     }
 
+    /// The nodes that were added as spares, even if they have joined since.
+    pub fn spares(&self) -> Vec<NodeName> {
+        self.state.nodes.iter().filter(|node| node.spare).map(|node| node.name.clone()).collect()
+    }
+
     /// Addresses of all nodes in order: seeds for a client.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.state.nodes.iter().map(|node| node.address).collect()

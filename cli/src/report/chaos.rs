@@ -23,8 +23,8 @@ pub const LEFT_TABLE: &str = "its table is left too: the DynamoDB call `DeleteTa
 #[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
 pub struct ChaosReport {
     /// `kept`: no promise was broken. `broken`: at least one promise was broken. `lost`: no promise was broken, but
-    /// acknowledged writes were lost with all disks that held them. `nothing`: too little happened for a verdict. The
-    /// exit codes are 0, 1, 1 and 4.
+    /// acknowledged writes were lost with all disks that held them. `nothing`: too little happened for a verdict.
+    /// `command-failed`: only your command has failed. The exit codes are 0, 1, 1, 4 and 10.
     #[schemars(with = "String")]
     pub finding: Finding,
     /// The seed of the experiment.
@@ -74,6 +74,9 @@ pub struct ChaosReport {
     /// With `--workload bank`: the reads of all accounts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bank: Option<BankReads>,
+    /// With a command after `--`: how it has ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub program: Option<ProgramEnd>,
     /// The promises that were tested.
     pub promises: Vec<TestedPromise>,
     /// The first violation of each kind.
@@ -183,6 +186,14 @@ pub struct BankReads {
     pub summary: String,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct ProgramEnd {
+    /// 128 plus the number of a fatal signal, as in a shell; `null` if the experiment has stopped the command.
+    pub exit_code: Option<i32>,
+    #[serde(skip)]
+    pub summary: String,
+}
+
 impl BankReads {
     fn new(audits: Audits) -> BankReads {
         let Audits { accounts, total, reads, wrong_reads, restores, wrong_restores } = audits;
@@ -271,6 +282,10 @@ impl ChaosReport {
             lags: outcome.lags.iter().map(RegionLag::new).collect(),
             destroyed: outcome.destruction.map(DestroyedRegion::new),
             bank: judgement.bank.map(BankReads::new),
+            program: outcome
+                .program
+                .as_ref()
+                .map(|run| ProgramEnd { exit_code: run.exit_code, summary: run.summary() }),
             promises: tested.map(promise).collect(),
             violations: judgement.violations.iter().map(violation).collect(),
             command: outcome.experiment.command(),
@@ -405,9 +420,11 @@ impl Report for ChaosReport {
             Finding::Kept => ("no promise was broken", Tone::Good),
             Finding::Lost => ("acknowledged writes were lost, although no promise was broken", Tone::Bad),
             Finding::Broken => ("promises were broken", Tone::Bad),
+            Finding::CommandFailed => ("the command failed, although no promise was broken", Tone::Bad),
             Finding::Nothing => ("too little happened for a verdict", Tone::Warn),
         };
         page.line(page.paint(verdict, tone));
+        self.program.iter().for_each(|program| page.prose(&program.summary));
         page.prose(self.summary());
         self.show_remarks(page);
         page.blank();
@@ -573,6 +590,7 @@ pub mod tests {
             lags: Vec::new(),
             destroyed: None,
             bank: None,
+            program: None,
             promises: vec![TestedPromise {
                 promise: "what an acknowledged delete had in its context stays deleted".to_owned(),
                 tested: 1_200,

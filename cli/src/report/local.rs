@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::state::State;
 use starling_admin::units::{age, millis, plural, size};
+use starling_core::name::NodeName;
 use starling_local::{NodeState, NodeStatus};
 use starling_proto::conditions::Protection;
 use starling_proto::control;
@@ -36,9 +37,17 @@ pub struct UpReport {
 }
 
 #[derive(Serialize, JsonSchema)]
+pub struct PartitionReport {
+    /// The nodes on each side of the network partition; empty if there is none.
+    pub partition: Vec<Vec<String>>,
+}
+
+#[derive(Serialize, JsonSchema)]
 pub struct LocalStatusReport {
     /// The directory with the data and logs.
     pub dir: PathBuf,
+    #[serde(flatten)]
+    pub partition: PartitionReport,
     #[serde(flatten)]
     pub running: LocalNodes,
 }
@@ -225,11 +234,32 @@ fn show_http(LocalNodes { nodes, certs_dir, .. }: &LocalNodes, page: &mut Page) 
     page.line(format!(r#"    --key "$certs/client-root.key" https://{http}/v1/whoami"#));
 }
 
+impl PartitionReport {
+    pub fn new(sides: &[Vec<NodeName>]) -> PartitionReport {
+        PartitionReport { partition: sides.iter().map(|side| side.iter().map(ToString::to_string).collect()).collect() }
+    }
+}
+
+impl Report for PartitionReport {
+    fn show(&self, page: &mut Page) {
+        if self.partition.is_empty() {
+            return page.line("the network is whole");
+        }
+        let sides: Vec<String> = self.partition.iter().map(|side| side.join(", ")).collect();
+        page.prose(format!("the network is cut: {}", sides.join(" | ")));
+        page.next("`starling local heal` ends the partition");
+    }
+}
+
 impl Report for LocalStatusReport {
     fn show(&self, page: &mut Page) {
         page.line(page.paint(&format!("local cluster in {}", self.dir.display()), Tone::Faint));
         page.blank();
         show_nodes(&self.running, page);
+        if !self.partition.partition.is_empty() {
+            page.blank();
+            self.partition.show(page);
+        }
     }
 }
 
@@ -360,7 +390,11 @@ pub mod tests {
             node(NodeState::Running { pid: 4711 }, Some(State::Serving)),
             node(NodeState::Died { pid: 4711 }, None),
         ];
-        LocalStatusReport { dir: "/d".into(), running: open(nodes) }
+        LocalStatusReport { dir: "/d".into(), partition: PartitionReport::new(&[]), running: open(nodes) }
+    }
+
+    pub fn partition() -> PartitionReport {
+        PartitionReport { partition: vec![vec!["n1".to_owned()], vec!["n2".to_owned(), "n3".to_owned()]] }
     }
 
     pub fn up() -> UpReport {

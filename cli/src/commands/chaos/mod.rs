@@ -10,6 +10,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use clap::{Args, Subcommand};
+use starling_admin::blob::Blob;
 use starling_admin::names::natural;
 use starling_admin::units::millis;
 use starling_chaos::outcome::FORMAT;
@@ -19,7 +20,7 @@ use starling_local::{ClusterView, LocalCluster, LocalError};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::args::{Global, parse_duration};
-use crate::commands::chaos::progress::Screen;
+use crate::commands::chaos::progress::{Screen, show_event};
 use crate::output::{FAILED, Failure, Kind, Out, UNDECIDED, json_line};
 use crate::report::chaos::{ChaosReport, FaultScheduleReport, FaultsReport, LEFT_INDEXES, LEFT_TABLE};
 
@@ -31,12 +32,19 @@ Examples:
   starling chaos run --local               the nodes of `local up -- --chaos`
   starling chaos run --containers n1,n2,n3
   starling chaos run --regions 2           cut, kill and destroy whole regions
+  starling chaos run --faults kill,partition --seed 3 -- pytest tests/
   starling chaos list                      the faults and workloads
   starling chaos replay out                the same experiment again
 
 Without --local and --containers, the experiment starts its own nodes and removes them afterwards. In the end it checks that no \
 acknowledged write is lost, that deleted values stay deleted, and that replicas are equal. Exit code 1: a promise was broken, \
-or acknowledged writes were lost that no promise covers. Exit code 4: there is no verdict.";
+or acknowledged writes were lost that no promise covers. Exit code 4: there is no verdict.
+
+A command after -- runs until it ends, beside the faults. It finds the cluster in STARLING_URLS (HTTP), STARLING_NODES (the CLI \
+and Rust) and AWS_ENDPOINT_URL_DYNAMODB. Exit code 10: the command failed, although no promise was broken.";
+
+/// The exit code if only the user's command has failed.
+const COMMAND_FAILED: u8 = 10;
 
 /// The results, for `replay` and `report`.
 const REPORT: &str = "report.json";
@@ -91,11 +99,11 @@ struct RunArgs {
     /// Use the nodes in these containers on this machine: names, separated by commas
     #[arg(long, value_name = "NAMES", value_delimiter = ',', conflicts_with = "nodes")]
     containers: Vec<String>,
-    /// How long faults are injected
-    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = parse_duration)]
-    duration: Duration,
-    /// The faults, separated by commas: `starling chaos list` explains them [default: all; with --local and
-    /// --containers, the faults that change neither disks nor the ring]
+    /// How long faults are injected, or the time limit of a command [default: 1m, or 1h with a command]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    duration: Option<Duration>,
+    /// The faults, separated by commas: `starling chaos list` explains them [default: all; with --local,
+    /// --containers or a command, the faults that change neither disks nor the ring]
     #[arg(long, value_name = "FAULTS", value_delimiter = ',')]
     faults: Vec<Fault>,
     /// The workload of the clients: set, register, counter, delete or mixed for plain values; counters, sets or maps
@@ -121,9 +129,9 @@ struct RunArgs {
     /// Let a network partition cut off clients too; otherwise they reach both sides
     #[arg(long)]
     split_clients: bool,
-    /// Requests per second
-    #[arg(long, value_name = "RATE", default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=100_000))]
-    rate: u32,
+    /// Requests per second of the experiment's own clients [default: 500, or 100 with a command]
+    #[arg(long, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    rate: Option<u32>,
     /// The seed of the plan: the same seed injects the same faults [default: random]
     #[arg(id = "plan", long = "seed", value_name = "N")]
     seed: Option<u64>,
@@ -133,6 +141,9 @@ struct RunArgs {
     /// Only show the plan
     #[arg(long, conflicts_with = "report")]
     dry_run: bool,
+    /// Your own command, such as a test suite; the faults last until it ends
+    #[arg(last = true, value_name = "COMMAND")]
+    program: Vec<String>,
 }
 
 pub async fn run(args: ChaosArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
@@ -151,7 +162,7 @@ async fn run_command(args: ChaosArgs, out: &Out) -> Result<ExitCode, Failure> {
     match args.command {
         ChaosCommand::List => out.print(&FaultsReport::all())?,
         ChaosCommand::Run(args) => {
-            let experiment = args.experiment()?;
+            let experiment = args.experiment().await?;
             experiment.check().map_err(|impossible| Failure::usage(impossible.to_string()))?;
             if args.dry_run {
                 starling_chaos::check(&experiment).await.map_err(|error| no_verdict(error, &experiment, None))?;
@@ -162,6 +173,11 @@ async fn run_command(args: ChaosArgs, out: &Out) -> Result<ExitCode, Failure> {
         }
         ChaosCommand::Replay { from, report } => {
             let Outcome { experiment, plan, .. } = read(&from)?;
+            if !experiment.program.is_empty() {
+                // The report may come from somebody else.
+                return Err(Failure::usage("`replay` does not run the command that a report names")
+                    .hint(format!("check it, and run it yourself: {}", Blob::of_text(&experiment.command()).line())));
+            }
             experiment.check().map_err(|impossible| Failure::usage(impossible.to_string()))?;
             if plan != experiment.plan() {
                 out.note(
@@ -180,10 +196,11 @@ async fn run_command(args: ChaosArgs, out: &Out) -> Result<ExitCode, Failure> {
 }
 
 impl RunArgs {
-    fn experiment(&self) -> Result<Experiment, Failure> {
-        let (target, nodes) = self.target()?;
+    async fn experiment(&self) -> Result<Experiment, Failure> {
+        let (target, nodes) = self.target().await?;
+        let has_program = !self.program.is_empty();
         let faults: BTreeSet<Fault> = match (self.faults.as_slice(), self.regions) {
-            ([], None) => target.default_faults(),
+            ([], None) => target.default_faults(has_program),
             ([], Some(_)) => Fault::OF_REGIONS.into(),
             (faults, _) => faults.iter().copied().collect(),
         };
@@ -193,7 +210,7 @@ impl RunArgs {
             target,
             nodes,
             regions: self.regions,
-            duration_ms: millis(self.duration),
+            duration_ms: millis(self.duration.unwrap_or(Duration::from_secs(if has_program { 3600 } else { 60 }))),
             faults,
             workload: self.workload,
             r: self.r.to_string(),
@@ -202,12 +219,13 @@ impl RunArgs {
             pw: self.pw.to_string(),
             last_write_wins: self.last_write_wins,
             split_clients: self.split_clients,
-            rate: self.rate,
+            rate: self.rate.unwrap_or(if has_program { 100 } else { 500 }),
+            program: self.program.clone(),
         })
     }
 
     /// The nodes, and their number.
-    fn target(&self) -> Result<(Target, usize), Failure> {
+    async fn target(&self) -> Result<(Target, usize), Failure> {
         if let Some(dir) = &self.local {
             let dir = dir.clone().map_or_else(LocalCluster::default_dir, Ok)?;
             let missing = |error| match error {
@@ -223,7 +241,7 @@ impl RunArgs {
                 );
                 return Err(Failure::usage(message).hint("without --local, the experiment starts its own nodes"));
             }
-            return Ok((Target::Local(view.dir().to_owned()), view.names().len()));
+            return Ok((Target::Local(view.dir().to_owned()), starling_chaos::local_members(&view).await.len()));
         }
         let mut containers = self.containers.clone();
         containers.sort_by_key(|name| natural(name));
@@ -249,6 +267,7 @@ async fn run_experiment(experiment: &Experiment, dir: Option<&Path>, out: &Out) 
     }
     let (stage, interrupted) = (Cell::new(Stage::Starting), Cell::new(false));
     let mut screen = Screen::new(experiment, &interrupted, out);
+    let is_redrawn = screen.is_redrawn();
     let mut interrupts = Interrupts::listen().map_err(|error| Failure::io("listen for ctrl-C", &error))?;
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let stopped = async { drop(stopped.await) };
@@ -256,8 +275,8 @@ async fn run_experiment(experiment: &Experiment, dir: Option<&Path>, out: &Out) 
         outcome = starling_chaos::run(experiment, stopped, |live| {
             stage.set(live.stage);
             screen.show(live);
-        }) => outcome,
-        () = wait_for_interrupts(&mut interrupts, stop, &stage, &interrupted, out) => Err(ChaosError::Interrupted),
+        }, |event| show_event(event, out)) => outcome,
+        () = wait_for_interrupts(&mut interrupts, stop, &stage, &interrupted, is_redrawn, out) => Err(ChaosError::Interrupted),
     };
     screen.clear()?;
     let outcome = outcome.map_err(|error| no_verdict(error, experiment, screen.bucket()))?;
@@ -315,6 +334,7 @@ async fn wait_for_interrupts(
     stop: tokio::sync::oneshot::Sender<()>,
     stage: &Cell<Stage>,
     interrupted: &Cell<bool>,
+    is_redrawn: bool,
     out: &Out,
 ) {
     interrupts.next().await;
@@ -327,7 +347,7 @@ async fn wait_for_interrupts(
         }
     };
     // A redrawn view already shows this remark.
-    if !out.can_redraw() {
+    if !is_redrawn {
         out.note(remark);
     }
     // If the receiver is gone, the faults have already ended.
@@ -339,7 +359,7 @@ async fn wait_for_interrupts(
 fn show_verdict(outcome: &Outcome, dir: &Path, written: Result<(), Failure>, out: &Out) -> Result<ExitCode, Failure> {
     let code = verdict(outcome, Some(dir).filter(|_| written.is_ok()), out)?;
     match (written, outcome.finding()) {
-        (Err(failure), Finding::Lost | Finding::Broken) => {
+        (Err(failure), Finding::Lost | Finding::Broken | Finding::CommandFailed) => {
             out.fail(&failure);
             Ok(code)
         }
@@ -353,6 +373,7 @@ fn verdict(outcome: &Outcome, dir: Option<&Path>, out: &Out) -> Result<ExitCode,
     Ok(match outcome.finding() {
         Finding::Kept => ExitCode::SUCCESS,
         Finding::Lost | Finding::Broken => FAILED.into(),
+        Finding::CommandFailed => COMMAND_FAILED.into(),
         Finding::Nothing => UNDECIDED.into(),
     })
 }

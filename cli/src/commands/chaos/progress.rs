@@ -1,11 +1,13 @@
 //! Shows the progress of an experiment. A terminal gets a view that is redrawn; other output gets a line for each stage
-//! and each fault.
+//! and each fault. With the user's command, all output is lines.
 
 use std::cell::Cell;
+use std::io::{self, Write as _};
 use std::time::Duration;
 
 use starling_admin::units::{age, count, latency};
 use starling_chaos::outcome::NodeState;
+use starling_chaos::program::{Event, EventKind};
 use starling_chaos::{Experiment, Stage, Target};
 
 use crate::output::{Failure, Out, Page, Report, Table, Tone};
@@ -22,16 +24,20 @@ impl<'a> Screen<'a> {
         Screen { experiment, out, interrupted, last: None }
     }
 
+    pub fn is_redrawn(&self) -> bool {
+        self.out.can_redraw() && self.experiment.program.is_empty()
+    }
+
     pub fn show(&mut self, live: starling_chaos::Progress) {
         let progress = Progress::new(self.experiment, live, self.interrupted.get());
-        if self.out.can_redraw() {
+        if self.is_redrawn() {
             // The experiment continues even if the output cannot be written.
             drop(self.out.redraw(self.last.as_ref(), &progress));
         } else {
             if self.last.as_ref().is_none_or(|last| !last.is_same_stage(&progress)) {
                 self.out.note(progress.stage());
             }
-            progress.begun().for_each(|fault| self.out.note(fault));
+            progress.begun().filter(|_| !progress.has_program).for_each(|fault| self.out.note(fault));
         }
         self.last = Some(progress);
     }
@@ -43,9 +49,21 @@ impl<'a> Screen<'a> {
 
     pub fn clear(&self) -> Result<(), Failure> {
         match &self.last {
-            Some(last) if self.out.can_redraw() => self.out.erase(last),
+            Some(last) if self.is_redrawn() => self.out.erase(last),
             _ => Ok(()),
         }
+    }
+}
+
+/// The command's standard output stays on standard output, unless that is JSON. Its colours are passed on.
+pub fn show_event(Event { ms, kind, text }: &Event, out: &Out) {
+    let mark = if *kind == EventKind::Fault { '*' } else { '|' };
+    let line = format!("{:7.2}s {mark} {text}\n", *ms as f64 / 1e3);
+    // The experiment continues even if the output cannot be written.
+    if *kind == EventKind::Stdout && !out.is_json() {
+        drop(out.raw(line.as_bytes()));
+    } else {
+        drop(io::stderr().write_all(line.as_bytes()));
     }
 }
 
@@ -55,13 +73,21 @@ struct Progress {
     /// The user has pressed ctrl-C once. The next ctrl-C ends the experiment.
     interrupted: bool,
     starts_nodes: bool,
+    has_program: bool,
     live: starling_chaos::Progress,
 }
 
 impl Progress {
     fn new(experiment: &Experiment, live: starling_chaos::Progress, interrupted: bool) -> Progress {
         let starts_nodes = experiment.target == Target::Own;
-        Progress { seed: experiment.seed, duration_ms: experiment.duration_ms, interrupted, starts_nodes, live }
+        Progress {
+            seed: experiment.seed,
+            duration_ms: experiment.duration_ms,
+            interrupted,
+            starts_nodes,
+            has_program: !experiment.program.is_empty(),
+            live,
+        }
     }
 
     fn is_same_stage(&self, other: &Progress) -> bool {
@@ -72,6 +98,7 @@ impl Progress {
         match self.live.stage {
             Stage::Starting if self.starts_nodes => format!("seed {}: starting the nodes …", self.seed),
             Stage::Starting => format!("seed {}: looking for the nodes …", self.seed),
+            Stage::Running if self.has_program => "injecting faults until the command ends …".to_owned(),
             Stage::Running => format!("injecting faults for {} …", age(Duration::from_millis(self.duration_ms))),
             Stage::Healing => "waiting until every node has all its data …".to_owned(),
             Stage::Judging => "checking each key on each node …".to_owned(),

@@ -5,6 +5,7 @@
 
 mod logs;
 mod nodes;
+mod partition;
 mod processes;
 mod regions;
 mod secure;
@@ -30,7 +31,7 @@ use starling_proto::control;
 use crate::args::{Global, parse_duration};
 use crate::connect::login::log_in_locally;
 use crate::output::{Failure, Out};
-use crate::report::local::{LocalNode, LocalNodes, LocalStatusReport};
+use crate::report::local::{LocalNode, LocalNodes, LocalStatusReport, PartitionReport};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -39,6 +40,8 @@ Examples:
   starling local kill 2                like a crash
   starling local status
   starling local start 2
+  starling local partition 1,2 3,4,5   cut the network; `heal` repairs it
+  starling local up --spare            one more node, which does not join
   starling local down                  stop all; `up` continues with the data
   starling local wipe                  delete everything
   starling local up --regions eu,us    two linked clusters
@@ -84,6 +87,10 @@ enum LocalCommand {
     /// Start nodes, and wait until they serve
     #[command(after_help = "Examples:\n  starling local start 2\n  starling local start n2 n3")]
     Start(Which),
+    Partition(partition::PartitionArgs),
+    /// End a network partition, and wait until the nodes are connected again
+    #[command(after_help = "Examples:\n  starling local heal")]
+    Heal,
     Logs(logs::LogsArgs),
     /// Delete all nodes with their data; or delete only the data of some nodes, like a lost disk
     #[command(
@@ -93,6 +100,13 @@ enum LocalCommand {
     /// Carry and delay the traffic between local regions; `up` runs this in the background
     #[command(hide = true, after_help = "Examples:\n  starling local relay")]
     Relay,
+    /// Keep the nodes at these addresses cut off from each other; `partition` runs this in the background
+    #[command(hide = true, after_help = "Examples:\n  starling local hold-partition 127.0.0.1:7401 127.0.0.1:7402")]
+    HoldPartition {
+        /// The addresses of one side, separated by commas
+        #[arg(value_name = "SIDE")]
+        sides: Vec<String>,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -137,6 +151,7 @@ pub async fn run(args: LocalArgs, global: &Global, out: &Out) -> Result<ExitCode
         LocalCommand::Wipe(args) if is_all_regions && args.nodes.is_empty() => {
             out.print(&regions::wipe(&args, &all, out)?)?;
         }
+        LocalCommand::HoldPartition { sides } => partition::hold(&sides).await?,
         LocalCommand::Relay => regions::relay(&all).await?,
         _ if is_all_regions => {
             let names: Vec<&str> = all.names.iter().map(RegionName::as_str).collect();
@@ -174,6 +189,14 @@ pub async fn run(args: LocalArgs, global: &Global, out: &Out) -> Result<ExitCode
                 regions::start_relay(&all)?;
             }
             out.print(&start::start(&mut cluster, &nodes, out).await?)?
+        }
+        LocalCommand::Partition(args) => {
+            out.print(&partition::partition(args, &mut LocalCluster::open(&dir)?, out).await?)?
+        }
+        LocalCommand::Heal => {
+            let mut cluster = LocalCluster::open(&dir)?;
+            log_in_locally(cluster.view(), global)?;
+            out.print(&partition::heal(&mut cluster).await?)?;
         }
         LocalCommand::Logs(args) => logs::run(args, &ClusterView::read(&dir)?, out).await?,
         LocalCommand::Wipe(args) => out.print(&processes::wipe(args, LocalCluster::open(&dir)?, out)?)?,
@@ -219,6 +242,9 @@ impl LocalArgs {
             | LocalCommand::Resume(_)
             | LocalCommand::Logs(_)
             | LocalCommand::Relay
+            | LocalCommand::Partition(_)
+            | LocalCommand::Heal
+            | LocalCommand::HoldPartition { .. }
             | LocalCommand::Wipe(_) => None,
         }
     }
@@ -226,7 +252,8 @@ impl LocalArgs {
 
 async fn status(view: &ClusterView, global: &Global) -> Result<LocalStatusReport, Failure> {
     log_in_locally(view, global)?;
-    Ok(LocalStatusReport { dir: view.dir().to_owned(), running: local_nodes(view).await? })
+    let partition = PartitionReport::new(&view.partition()?);
+    Ok(LocalStatusReport { dir: view.dir().to_owned(), partition, running: local_nodes(view).await? })
 }
 
 /// The processes, with the states that running nodes report.

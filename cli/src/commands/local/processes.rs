@@ -35,6 +35,7 @@ impl WipeArgs {
 
 pub fn down(cluster: &mut LocalCluster, within: Duration) -> Result<ProcessReport, Failure> {
     let nodes = alive(cluster)?;
+    cluster.release_partition()?;
     cluster.stop_all(within)?;
     Ok(ProcessReport { done: "stopped", nodes })
 }

@@ -45,7 +45,7 @@ pub async fn start(cluster: &mut LocalCluster, which: &[NodeRef], out: &Out) -> 
     let serving = |status: &&NodeStatus| status.standing == NodeStanding::Serving;
     // A node that was removed may not know it yet.
     one_cluster(running.iter().chain(&statuses).filter(serving).filter(|status| is_named(&status.name)))?;
-    if layout.is_some() {
+    if layout.is_some() && cluster.view().partition()?.is_empty() {
         // Waits for the connections between the members, so that the next request does not fail.
         let members = running.iter().filter(serving).map(|status| &status.name).chain(&names);
         let members: BTreeSet<NodeName> = members.filter(|name| is_named(name)).cloned().collect();

@@ -25,7 +25,7 @@ use crate::args::{Global, parse_duration};
 use crate::commands::cluster::{Rules, init, wait_settled};
 use crate::commands::local::nodes::{address_of, control_of, joined, newest_layout, one_cluster, running};
 use crate::commands::local::wait::{wait_connected, wait_until, wait_visible};
-use crate::commands::local::{local_nodes, secure};
+use crate::commands::local::{local_nodes, partition, secure};
 use crate::connect::login::log_in_locally;
 use crate::output::{Failure, Intent, Out};
 use crate::report::local::UpReport;
@@ -38,6 +38,7 @@ Examples:
   starling local up --secure               with TLS, users and roles
   starling local up -- --log debug         flags for the nodes
   starling local up --nodes 7              add nodes until there are seven
+  starling local up --spare                a node to practise `cluster replace` with
   starling local up --regions eu,us --round-trip 80ms
 
 After `down`, `up` starts the same nodes with their data. Nodes that have left the cluster are stopped again, unless \
@@ -64,6 +65,9 @@ pub struct UpArgs {
     /// The port of the first node; the other nodes use the following ports [default: 7401]
     #[arg(long, value_name = "PORT")]
     pub base_port: Option<u16>,
+    /// Also run a spare node, which is no member until you join it or let it replace another node
+    #[arg(long)]
+    spare: bool,
     /// Create certificates, and require TLS and authentication; also works for an existing cluster that is down
     #[arg(long)]
     pub secure: bool,
@@ -104,11 +108,15 @@ pub async fn run(
         cluster.secure()?;
     }
     log_in_locally(cluster.view(), global)?;
+    if !cluster.view().partition()?.is_empty() {
+        out.note("healing the network partition …");
+        partition::heal(&mut cluster).await?;
+    }
     let new_launch =
         (args.no_flags || !args.flags.is_empty()).then(|| Launch { args: args.flags, ..Launch::default() });
     let has_new_launch = new_launch.is_some();
     let former_launch = new_launch.map(|launch| cluster.set_launch(launch)).transpose()?;
-    let (limit, names) = (args.within, cluster.view().names());
+    let limit = args.within;
     let (mut started, awake, statuses) = match start_all(&mut cluster, limit, out).await {
         Ok(all) => all,
         Err(failure) => {
@@ -120,8 +128,14 @@ pub async fn run(
         }
     };
     let layout = newest_layout(&cluster, &statuses).await;
-    let (awake, statuses) =
+    let (mut awake, mut statuses) =
         stop_former_members(&mut cluster, &mut started, awake, statuses, layout.as_ref(), out).await?;
+    let mut spares = cluster.view().spares();
+    spares.retain(|spare| layout.as_ref().is_none_or(|layout| layout.member_named(spare).is_none()));
+    spares.retain(|spare| statuses.iter().any(|status| status.name == *spare && status.cluster.is_none()));
+    awake.retain(|name| !spares.contains(name));
+    statuses.retain(|status| !spares.contains(&status.name));
+    let names = cluster.view().names().into_iter().filter(|name| !spares.contains(name)).collect();
     if started.is_empty() && has_new_launch {
         out.warn("the flags apply from the next start: run `starling local down` and `starling local up`");
     }
@@ -147,6 +161,15 @@ pub async fn run(
         wait_visible(&cluster, &awake, limit).await?;
         wait_connected(&mut cluster, &awake, awake.len().saturating_sub(1), limit).await?;
     }
+    if args.spare && spares.is_empty() {
+        spares.push(start_spare(&mut cluster, &awake, limit).await?);
+        started.extend(spares.clone());
+    }
+    for spare in &spares {
+        out.warn(format!(
+            "{spare} is a spare: `starling cluster replace NODE {spare}` or `starling cluster join {spare}` uses it"
+        ));
+    }
     if statuses.iter().any(|status| is_debug_build(&status.build)) {
         out.warn("the nodes are not optimised; for real data or benchmarks, use the binaries of `make install`");
     }
@@ -155,6 +178,15 @@ pub async fn run(
     let (started, joined) = (text(started), text(joined));
     let dir = cluster.view().dir().to_owned();
     Ok(UpReport { dir, created, started, joined, cluster: identity, running, is_default_dir })
+}
+
+/// Returns when the `members` know the new node, so that a change of the ring can name it.
+async fn start_spare(cluster: &mut LocalCluster, members: &[NodeName], limit: Duration) -> Result<NodeName, Failure> {
+    let spare = cluster.add_spare()?;
+    cluster.start(&spare)?;
+    wait_until(cluster, std::slice::from_ref(&spare), limit, "answer", |_| true).await?;
+    wait_visible(cluster, &[members, std::slice::from_ref(&spare)].concat(), limit).await?;
+    Ok(spare)
 }
 
 /// Refuses the flags that `starling local` sets differently for each node.

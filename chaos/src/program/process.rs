@@ -1,0 +1,83 @@
+//! The process group of the user's command, and the lines that it prints.
+
+use std::io::{self, BufRead as _, BufReader, Read};
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::process::{Child, Command, Stdio};
+use std::thread;
+
+use rustix::process::{Pid, Signal, kill_process_group};
+use starling_admin::units::millis;
+use tokio::sync::mpsc;
+
+use super::{Event, EventKind};
+use crate::injection::InjectionLog;
+
+/// A longer line is split.
+const MAX_LINE_BYTES: u64 = 4096;
+/// The command waits while this many lines have not been shown.
+const WAITING_LINES: usize = 1024;
+
+/// Dropping this kills the command and its children.
+pub struct Process {
+    child: Child,
+    pub lines: mpsc::Receiver<Event>,
+}
+
+impl Process {
+    /// The command gets no input, because a background process group cannot read the terminal.
+    pub fn start(mut command: Command, log: &InjectionLog) -> io::Result<Process> {
+        let child =
+            command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0).spawn()?;
+        let (sender, lines) = mpsc::channel(WAITING_LINES);
+        let mut process = Process { child, lines };
+        let (stdout, stderr) = (process.child.stdout.take(), process.child.stderr.take());
+        read_lines(stdout.expect("it is piped"), EventKind::Stdout, log.clone(), sender.clone())?;
+        read_lines(stderr.expect("it is piped"), EventKind::Stderr, log.clone(), sender)?;
+        Ok(process)
+    }
+
+    /// None while the command runs.
+    pub fn exit_code(&mut self) -> Option<i32> {
+        let status = self.child.try_wait().ok()??;
+        status.code().or(status.signal().map(|signal| 128 + signal))
+    }
+
+    pub fn terminate(&self) {
+        self.signal(Signal::TERM);
+    }
+
+    pub fn kill(&self) {
+        self.signal(Signal::KILL);
+    }
+
+    fn signal(&self, signal: Signal) {
+        // The group may be gone.
+        let _ = kill_process_group(Pid::from_child(&self.child), signal);
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+/// The thread ends with the pipe, or at its next line after the receiver is gone.
+fn read_lines(
+    pipe: impl Read + Send + 'static,
+    kind: EventKind,
+    log: InjectionLog,
+    lines: mpsc::Sender<Event>,
+) -> io::Result<()> {
+    let read = move || {
+        let (mut pipe, mut line) = (BufReader::new(pipe), Vec::new());
+        while pipe.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut line).is_ok_and(|bytes| bytes > 0) {
+            let text = String::from_utf8_lossy(&line).trim_end_matches(['\n', '\r']).to_owned();
+            if lines.blocking_send(Event { ms: millis(log.elapsed()), kind, text }).is_err() {
+                return;
+            }
+            line.clear();
+        }
+    };
+    thread::Builder::new().spawn(read).map(drop)
+}
