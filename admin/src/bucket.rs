@@ -1,6 +1,7 @@
 //! The rules and settings of buckets.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -8,13 +9,13 @@ use starling_core::bucket_type::Values;
 use starling_core::layout::Layout;
 use starling_core::name::BucketName;
 use starling_core::object::SiblingMode;
-use starling_core::settings::{AnySetting, Registers, Settings};
+use starling_core::settings::{AnySetting, Registers, Setting, Settings};
 
 use crate::bucket_names::NamedBucket;
-use crate::bucket_sizes::SizesReport;
+use crate::bucket_overview::Overview;
 use crate::declaration::{Declaration, Declared, Parameters, Right, Topic};
 use crate::names::Names;
-use crate::units::moment;
+use crate::units::{moment, size};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[schemars(rename = "Buckets")]
@@ -23,8 +24,8 @@ pub struct BucketsReport {
     pub buckets: Vec<BucketReport>,
     /// The rules of all other buckets.
     pub others: Rules,
-    /// The sizes of all buckets; `null` if the node cannot estimate them, and over HTTP without `sizes=true`.
-    pub sizes: Option<SizesReport>,
+    /// Every bucket with its size; `null` if the node cannot estimate the sizes, and over HTTP without `overview=true`.
+    pub overview: Option<Overview>,
 }
 
 /// `bucket set` prints this report after a change of settings. After a change of rules, it prints a plan, as `cluster
@@ -73,7 +74,7 @@ pub struct BucketSetting {
 impl Declared for BucketsReport {
     const DECLARATION: Declaration =
         Declaration::new("buckets", "List the rules, settings and sizes of buckets", Topic::Buckets, Right::Login)
-            .parameters(Parameters::Sizes)
+            .parameters(Parameters::Overview)
             .command("bucket list");
 }
 
@@ -87,15 +88,12 @@ impl Declared for BucketReport {
 impl BucketsReport {
     pub fn new(layout: &Layout, settings: &Settings, names: &Names) -> BucketsReport {
         let replicas = layout.replicas().at_most(layout.members().len()).get();
-        let set = settings.buckets().filter(|(_, registers)| {
-            registers.iter().any(|(name, register)| register.text.is_some() && !AnySetting::is_hidden(name))
-        });
-        let own: BTreeSet<&BucketName> = layout.buckets().keys().chain(set.map(|(bucket, _)| bucket)).collect();
+        let own: BTreeSet<&BucketName> = layout.buckets().keys().chain(settings.configured_buckets()).collect();
         let report = |bucket: &BucketName| BucketReport::new(layout, bucket, settings.registers(bucket), names);
         BucketsReport {
             buckets: own.into_iter().map(report).collect(),
             others: Rules { replicas, siblings: SiblingMode::default().flag() },
-            sizes: None,
+            overview: None,
         }
     }
 }
@@ -123,6 +121,34 @@ impl BucketReport {
             rules: Rules { replicas, siblings },
             feed: feed.is_some_and(|register| register.text.as_deref() == Some("on")),
             settings: settings.collect(),
+        }
+    }
+
+    /// Each as `NAME=VALUE`.
+    pub fn settings_in_force(&self) -> Vec<String> {
+        let set = self.settings.iter().filter(|setting| setting.value.is_some());
+        set.map(|setting| format!("{}={}", setting.setting, setting.readable())).collect()
+    }
+}
+
+impl BucketSetting {
+    /// The value without spaces, such as `30m`, `64.0KiB` or `quorum`.
+    pub fn readable(&self) -> String {
+        let Some(text) = &self.value else {
+            let default = match self.setting.parse::<AnySetting>() {
+                // Without this setting, values of the bucket do not expire.
+                Ok(AnySetting::Basic(Setting::Ttl)) => "never",
+                Ok(AnySetting::Feed) => "off",
+                Ok(_) | Err(_) => "default",
+            };
+            return default.to_owned();
+        };
+        match (self.setting.parse(), text.parse()) {
+            (Ok(Setting::Ttl), Ok(millis)) => {
+                humantime::format_duration(Duration::from_millis(millis)).to_string().replace(' ', "")
+            }
+            (Ok(Setting::MaxObjectSize), Ok(bytes)) => size(bytes).replace(' ', ""),
+            _ => text.clone(),
         }
     }
 }

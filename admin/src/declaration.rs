@@ -104,8 +104,8 @@ pub enum Parameters {
     Bucket,
     /// `bucket` and `key`, in the query.
     Key,
-    /// The switch `sizes`, in the query.
-    Sizes,
+    /// The switch `overview`, in the query.
+    Overview,
 }
 
 /// The report needs a layout, and `starling cluster init` has not run yet.
@@ -158,7 +158,7 @@ impl Declaration {
 
     pub fn path(&self) -> String {
         match self.parameters {
-            Parameters::None | Parameters::Key | Parameters::Sizes => format!("/v1/{}", self.name),
+            Parameters::None | Parameters::Key | Parameters::Overview => format!("/v1/{}", self.name),
             Parameters::Bucket => format!("/v1/{}/{{bucket}}", self.name),
         }
     }

@@ -13,7 +13,7 @@ mod availability;
 pub mod blob;
 pub mod bucket;
 pub mod bucket_names;
-pub mod bucket_sizes;
+pub mod bucket_overview;
 mod busiest_keys;
 pub mod clock;
 pub mod declaration;

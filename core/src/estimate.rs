@@ -190,6 +190,11 @@ impl Estimate {
         if whole(&self.scaled).keys < whole(&self.counted).keys { &self.counted } else { &self.scaled }
     }
 
+    /// False if the bucket certainly has only tombstones.
+    pub fn may_have_keys(&self) -> bool {
+        !matches!(self.shown(), (Size { keys: 0, .. }, Accuracy::Exact))
+    }
+
     /// The size to show for the whole bucket.
     pub fn shown(&self) -> (Size, Accuracy) {
         let size = whole(self.sizes());

@@ -296,6 +296,12 @@ impl Settings {
         self.0.iter()
     }
 
+    /// The buckets in which a user's setting is in force.
+    pub fn configured_buckets(&self) -> impl Iterator<Item = &BucketName> {
+        let is_set = |(name, register): (&String, &Register)| register.text.is_some() && !AnySetting::is_hidden(name);
+        self.buckets().filter(move |(_, registers)| registers.iter().any(is_set)).map(|(bucket, _)| bucket)
+    }
+
     /// The settings of only those buckets that a client may see.
     #[must_use]
     pub fn only_of(&self, keep: impl Fn(&BucketName) -> bool) -> Settings {

@@ -175,7 +175,7 @@ def test_answers_about_stored_data_fit_the_document(cluster: Cluster) -> None:
         **bulk,
     )
     assert ask(node, "GET /v1/buckets/{bucket}", 200).json()["settings"]
-    assert ask(node, "GET /v1/buckets", 200, query={"sizes": "true"}).json()["sizes"]
+    assert ask(node, "GET /v1/buckets", 200, query={"overview": "true"}).json()["overview"]
     assert ask(node, "GET /v1/busiest-keys", 200).json()["keys"]
     ask(node, "GET /v1/locate", 200, query={"bucket": "filled", "key": "siblings"})
 

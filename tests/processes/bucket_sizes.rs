@@ -15,11 +15,21 @@ async fn fill(bucket: &Bucket, keys: std::ops::Range<u64>) {
     puts.await.into_iter().for_each(|put| drop(put.unwrap()));
 }
 
+/// The size of each bucket, with its name.
+fn sizes_of(overview: &Value) -> Vec<Value> {
+    let named = |summary: &Value| {
+        let mut size = summary["size"].clone();
+        size["bucket"] = summary["bucket"].clone();
+        size
+    };
+    list(&overview["buckets"]).iter().map(named).collect()
+}
+
 /// Waits until no partition is missing.
 async fn complete_sizes(starling: &Starling) -> Vec<Value> {
     eventually("all partitions are sampled", || async {
-        let sizes = starling.json(0, &["bucket", "list"])["sizes"].clone();
-        if sizes["missing_partitions"] == 0 { Ok(list(&sizes["buckets"]).to_vec()) } else { Err(sizes.to_string()) }
+        let sizes = starling.json(0, &["bucket", "list"])["overview"].clone();
+        if sizes["missing_partitions"] == 0 { Ok(sizes_of(&sizes)) } else { Err(sizes.to_string()) }
     })
     .await
 }
@@ -37,8 +47,8 @@ async fn each_key_counts_once_while_any_of_its_primaries_is_up() {
     let expected = [json!({ "bucket": "carts", "keys": 299, "bytes": 29_900, "accuracy": "exact" })];
     let starling = Starling::of_node(&cluster, 1);
     assert_eq!(complete_sizes(&starling).await, expected);
-    assert_eq!(list(&cluster.http(2).get("/v1/buckets?sizes=true").await.json()["sizes"]["buckets"]), expected);
-    assert_eq!(cluster.http(2).get("/v1/buckets").await.json()["sizes"], Value::Null);
+    assert_eq!(sizes_of(&cluster.http(2).get("/v1/buckets?overview=true").await.json()["overview"]), expected);
+    assert_eq!(cluster.http(2).get("/v1/buckets").await.json()["overview"], Value::Null);
     cluster.kill(2);
     cluster.kill(3);
     assert_eq!(complete_sizes(&starling).await, expected);

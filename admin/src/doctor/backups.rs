@@ -11,8 +11,12 @@ use crate::units::{age, plural};
 /// A nightly backup may fail once without a warning. The alert `StarlingBackupOld` has the same value.
 const MAX_AGE: Duration = Duration::from_secs(2 * 24 * 60 * 60);
 
-/// One warning for all overdue buckets, which names the bucket with the oldest backup.
+/// One warning if there is no backup, or one for all overdue buckets, which names the bucket with the oldest backup.
 pub fn overdue_backups(settings: Option<&Settings>, now: WallTime) -> Vec<Problem> {
+    if settings.is_some_and(|settings| settings.backup_times().next().is_none()) {
+        let advice = "replicas do not protect against a wrong delete: run `starling backup create` regularly";
+        return vec![Problem::warning("no backup is recorded".to_owned(), advice)];
+    }
     let times = settings.into_iter().flat_map(Settings::backup_times);
     let overdue: Vec<_> = times.filter(|(_, time)| time.until(now) > MAX_AGE).collect();
     let Some((bucket, time)) = overdue.iter().min_by_key(|(_, time)| *time) else { return Vec::new() };
@@ -37,14 +41,9 @@ pub fn overdue_backups(settings: Option<&Settings>, now: WallTime) -> Vec<Proble
 
 /// The finding if no backup is overdue.
 pub fn last_backup(settings: Option<&Settings>, now: WallTime) -> String {
-    let Some(settings) = settings else { return "the node did not report the times of backups".to_owned() };
-    let times: Vec<WallTime> = settings.backup_times().map(|(_, time)| time).collect();
-    match times.iter().min() {
-        Some(oldest) => {
-            format!("the last backup of {} is at most {} old", plural(times.len(), "bucket"), age(oldest.until(now)))
-        }
-        None => "no backup is recorded".to_owned(),
-    }
+    let times: Vec<WallTime> = settings.into_iter().flat_map(Settings::backup_times).map(|(_, time)| time).collect();
+    let Some(oldest) = times.iter().min() else { return "the node did not report the times of backups".to_owned() };
+    format!("the last backup of {} is at most {} old", plural(times.len(), "bucket"), age(oldest.until(now)))
 }
 
 #[cfg(test)]
@@ -74,7 +73,7 @@ mod tests {
     #[test]
     fn a_backup_is_overdue_after_two_days_unless_the_feed_is_off_and_never_fails_the_doctor() {
         for (buckets, expected) in [
-            (vec![], "ok: backups: no backup is recorded\n"),
+            (vec![], "warning: backups: no backup is recorded\nnext: "),
             (vec![("a", "on", 1), ("b", "on", 48)], "ok: backups: the last backup of 2 buckets is at most 2d 0h old\n"),
             (vec![("a", "on", 1), ("b", "off", 99)], "ok: backups: the last backup of 1 bucket is at most 1h 0m old\n"),
             (

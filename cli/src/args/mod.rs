@@ -63,6 +63,12 @@ pub struct BucketArg {
     of: TypeArg,
 }
 
+impl From<BucketName> for BucketArg {
+    fn from(bucket: BucketName) -> BucketArg {
+        BucketArg { of: TypeArg { bucket_type: bucket.bucket_type() }, bucket }
+    }
+}
+
 impl BucketArg {
     pub fn name(&self) -> BucketName {
         self.bucket.clone().with_type(self.of.bucket_type)
@@ -102,7 +108,7 @@ pub struct ReadQuorum {
     pub pr: Level,
 }
 
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Default, Clone, Args)]
 pub struct WriteQuorum {
     /// Replicas that have to store a write: a number, one, quorum, all or default
     #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]

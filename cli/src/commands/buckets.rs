@@ -17,7 +17,7 @@ Examples:
   starling buckets --type counters
   starling buckets -o json | jq -r '.buckets[]'";
 
-/// List the buckets that have keys, or had some that were deleted recently
+/// List the names of one type's buckets that have keys, or had some recently; `bucket list` shows all types
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct BucketsArgs {

@@ -7,12 +7,15 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use clap::Args;
 use futures::{StreamExt as _, stream};
+use indicatif::ProgressFinish;
 use starling_admin::blob::Blob;
 use starling_admin::bucket_names::NamedBucket;
-use starling_admin::units::{millis, plural};
+use starling_admin::units::{count, millis, plural};
 use starling_client::{Bucket, ClientError, Delete, Many};
+use starling_core::name::BucketName;
 
 use crate::args::{BucketArg, Global, WriteQuorum, bytes_parser, parse_duration};
+use crate::commands::import::progress::REDRAW_EVERY;
 use crate::commands::other_types;
 use crate::connect::bucket_walk::{Batch, BucketWalk};
 use crate::connect::session::Session;
@@ -102,6 +105,19 @@ pub fn check_can_ask(out: &Out) -> Result<(), Failure> {
         .hint("use -y to delete without a question, or --dry-run to list the keys"))
 }
 
+/// For `bucket drop`.
+pub async fn delete_every_key(
+    bucket: &BucketName,
+    session: &Session,
+    timeout: Duration,
+    out: &Out,
+) -> Result<DeleteAllReport, Failure> {
+    let (bucket, write) = (BucketArg::from(bucket.clone()), WriteQuorum::default());
+    let args =
+        DeleteAllArgs { bucket, prefix: Bytes::new(), dry_run: false, yes: true, concurrency: None, write, timeout };
+    delete_pages(&args, session, false, out).await
+}
+
 /// Reads all keys once, and deletes them unless it is a dry run.
 async fn delete_pages(
     args: &DeleteAllArgs,
@@ -125,9 +141,18 @@ async fn delete_pages(
     let walk = BucketWalk::new(bucket.clone(), args.prefix.clone(), None, args.timeout);
     let mut walk = walk.scanning(|scan| if dry_run { scan } else { scan.clocks() });
     let mut round = Vec::new();
+    let spinner = out.spinner().with_finish(ProgressFinish::AndClear);
+    spinner.enable_steady_tick(REDRAW_EVERY);
     while report.failures.len() < MOST_FAILED {
+        let found = plural(report.found + round.len() as u64, "key");
+        spinner.set_message(if dry_run {
+            format!("{found} found")
+        } else {
+            format!("{found} found, {} deleted", count(report.deleted))
+        });
         let batch = match walk.next().await.map_err(|error| session.failure(error, Intent::Read)) {
             Err(failure) if report.deleted > 0 || !report.failures.is_empty() => {
+                spinner.finish_and_clear();
                 report.elapsed_ms = millis(began.elapsed());
                 out.print(&report)?;
                 return Err(ended_early(failure, &report));

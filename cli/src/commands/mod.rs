@@ -22,7 +22,7 @@ pub mod local;
 pub mod locate;
 pub mod lock;
 pub mod node;
-mod other_types;
+pub mod other_types;
 mod paging;
 pub mod put;
 pub mod range;

@@ -13,7 +13,7 @@ use starling_core::name::{BucketName, BucketType, ObjectKey};
 
 use crate::connect::session::Session;
 use crate::connect::table::describe;
-use crate::output::Out;
+use crate::output::{Kind, Out};
 
 /// The longest delay for a hint.
 pub const TIMEOUT: Duration = Duration::from_secs(2);
@@ -97,23 +97,51 @@ pub async fn note_table(bucket: &BucketName, session: &Session, out: &Out) {
     }
 }
 
-/// Names the other types that have buckets.
+/// Names the buckets of the other types.
 pub async fn note_buckets(listed: BucketType, session: &Session, out: &Out) {
+    const NAMED: usize = 10;
     let Some(client) = client_for_hints(session, out) else { return };
-    let look = async |other: BucketType| {
-        let count = client.buckets_of(other).await.ok()?.len();
-        (count > 0).then(|| format!("`starling buckets --type {other}` lists {}", plural(count, "more bucket")))
-    };
-    let others = BucketType::ALL.iter().copied().filter(|other| *other != listed);
-    join_all(others.map(look)).await.into_iter().flatten().for_each(|note| out.note(note));
+    let look = async |other: BucketType| client.buckets_of(other).await.unwrap_or_default();
+    let others = join_all(BucketType::ALL.iter().copied().filter(|other| *other != listed).map(look)).await.concat();
+    if !others.is_empty() {
+        let names: Vec<String> = others.iter().take(NAMED).map(|other| other.label().to_string()).collect();
+        let more = if others.len() > NAMED { ", …" } else { "" };
+        let count = plural(others.len(), "bucket");
+        out.note(format!(
+            "other types have {count}: {}{more}. `starling bucket list` shows all types",
+            names.join(", ")
+        ));
+    }
+}
+
+/// Whether the bucket has keys or indexes, or is an existing table. None if the cluster does not tell.
+pub async fn is_in_use(bucket: &BucketName, session: &Session) -> Option<bool> {
+    if bucket.properties().holds_items() {
+        return match describe(bucket, session, TIMEOUT).await {
+            Ok(_) => Some(true),
+            Err(failure) => (failure.kind == Kind::Refused).then_some(false),
+        };
+    }
+    let has_keys = has_keys(&session.client(), bucket).await;
+    if has_keys == Some(true) || !bucket.properties().has_indexes() {
+        return has_keys;
+    }
+    session.bucket(bucket).indexes().await.is_ok_and(|indexes| !indexes.is_empty()).then_some(true).or(has_keys)
 }
 
 fn client_for_hints(session: &Session, out: &Out) -> Option<Client> {
     (!out.is_json()).then(|| session.client().with_timeout(TIMEOUT))
 }
 
-async fn has_keys(client: &Client, bucket: &BucketName) -> Option<bool> {
-    Some(!client.bucket_named(bucket.clone()).keys().limit(1).await.ok()?.keys.is_empty())
+/// None if the keys cannot be listed.
+pub async fn has_keys(client: &Client, bucket: &BucketName) -> Option<bool> {
+    let listing = || client.bucket_named(bucket.clone()).keys().limit(1);
+    let mut page = listing().await.ok()?;
+    // A page can be empty and not be the last, after many deleted keys.
+    while let (true, Some(next)) = (page.keys.is_empty(), page.next.take()) {
+        page = listing().after(next).await.ok()?;
+    }
+    Some(!page.keys.is_empty())
 }
 
 fn namesakes(bucket: &BucketName) -> impl Iterator<Item = BucketName> {

@@ -20,7 +20,7 @@ pub async fn describe(table: &BucketName, session: &Session, timeout: Duration) 
     let response = client.dynamodb("DescribeTable", &request).await.map_err(|error| match error.code() {
         Some("ResourceNotFoundException") => {
             Failure::new(Kind::Refused, format!("there is no table {}", table.as_str()))
-                .hint("`starling buckets --type tables` lists the tables, and `aws dynamodb create-table` creates one")
+                .hint("`starling bucket list` lists the tables, and `aws dynamodb create-table` creates one")
         }
         Some("AccessDeniedException") => Failure::denied(error.to_string()),
         Some("ServiceUnavailable" | "ThrottlingException") => Failure::new(Kind::Unreachable, error.to_string()),

@@ -36,7 +36,7 @@ for logging in have variables too (STARLING_CERTS_DIR for --certs-dir), and a ta
 
 Exit codes: 0 done, 1 failed, 2 usage, 3 not found, 4 quorum not met or outcome unknown, 5 unreachable or \
 overloaded, and nothing was done, 6 condition not met or lock held, and nothing was done, 7 authentication failed or permission denied, \
-8 the cursor of `watch` has expired, 9 lock lost.";
+8 the cursor of `watch` has expired, 9 lock lost, 10 the command of `chaos run` failed.";
 
 const SHELL_EXAMPLES: &str = "\
 Examples:
@@ -49,6 +49,9 @@ Each line is a command without the word `starling`:
   set w all                                the default for every write
   set                                      show the defaults
   unset w
+  use carts                                later commands leave out the bucket and its type
+  get alice
+  use                                      name buckets again
   exit
 
 Tab completes commands, buckets, keys and nodes. The history, with all values in it, is in ~/.local/state/starling/history; it omits \

@@ -7,9 +7,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::bucket::{BucketReport, BucketSetting, BucketsReport};
 use starling_admin::bucket_names::NamedBucket;
-use starling_admin::bucket_sizes::SizesReport;
+use starling_admin::bucket_overview::{BucketSize, BucketSummary, Overview};
 use starling_admin::units::{age, count, plural, size};
-use starling_core::settings::{AnySetting, Setting};
 
 use crate::output::{Page, Report, Table, Tone};
 
@@ -22,32 +21,42 @@ pub struct OverwriteReport {
     pub ttl_ms: Option<u64>,
 }
 
+/// What this run of the command has removed.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct DropReport {
+    #[serde(flatten)]
+    pub bucket: NamedBucket,
+    /// The number of deleted keys. The items of a table are not counted.
+    pub deleted: u64,
+    /// The names of the dropped indexes.
+    pub indexes: Vec<String>,
+    /// The names of the cleared settings.
+    pub settings: Vec<String>,
+    /// The bucket had rules of its own, and now gets those of the cluster.
+    pub rules: bool,
+    /// `false` if keys may be left, or a later step has failed. The exit code is then not 0.
+    pub complete: bool,
+}
+
+impl Report for DropReport {
+    fn show(&self, page: &mut Page) {
+        let mut removed =
+            Vec::from_iter((!self.bucket.properties().holds_items()).then(|| plural(self.deleted, "key")));
+        removed.extend(self.indexes.iter().map(|index| format!("the index {index}")));
+        removed.extend(self.settings.iter().map(|setting| format!("the setting {setting}")));
+        removed.extend(self.rules.then(|| "its rules".to_owned()));
+        let done = if self.complete { "dropped" } else { "partly dropped" };
+        let colon = if removed.is_empty() { "" } else { ": " };
+        page.prose(format!("{done} {}{colon}{}", self.bucket, removed.join(", ")));
+    }
+}
+
 impl Report for OverwriteReport {
     fn show(&self, page: &mut Page) {
         let ttl = self.ttl_ms.map(|millis| humantime::format_duration(Duration::from_millis(millis)));
         let ttl = ttl.map(|ttl| format!(", with a TTL of {ttl}")).unwrap_or_default();
         let when = if self.changed { "now" } else { "already" };
         page.line(format!("bucket {} is {when} last-write-wins{ttl}", self.bucket));
-    }
-}
-
-/// The value of a setting without spaces, such as `30m`, `64.0KiB` or `quorum`.
-fn readable(setting: &BucketSetting) -> String {
-    let Some(text) = &setting.value else {
-        let default = match setting.setting.parse::<AnySetting>() {
-            // Without this setting, values of the bucket do not expire.
-            Ok(AnySetting::Basic(Setting::Ttl)) => "never",
-            Ok(AnySetting::Feed) => "off",
-            Ok(_) | Err(_) => "default",
-        };
-        return default.to_owned();
-    };
-    match (setting.setting.parse(), text.parse()) {
-        (Ok(Setting::Ttl), Ok(millis)) => {
-            humantime::format_duration(Duration::from_millis(millis)).to_string().replace(' ', "")
-        }
-        (Ok(Setting::MaxObjectSize), Ok(bytes)) => size(bytes).replace(' ', ""),
-        _ => text.clone(),
     }
 }
 
@@ -60,42 +69,56 @@ fn rules_table(buckets: &[BucketReport]) -> Table<'_, BucketReport> {
 
 impl Report for BucketsReport {
     fn show(&self, page: &mut Page) {
+        if let Some(overview) = &self.overview {
+            show_overview(overview, page);
+            return page.prose(format!(
+                "any other bucket gets {} and keeps siblings",
+                plural(self.others.replicas, "replica")
+            ));
+        }
         let (bucket, rules, settings) = (NamedBucket::plain("all others"), self.others, Vec::new());
         let mut rows = self.buckets.clone();
         rows.push(BucketReport { bucket, own_rules: false, rules, feed: false, settings });
-        let settings = |bucket: &BucketReport| {
-            let set = bucket.settings.iter().filter(|setting| setting.value.is_some());
-            set.map(|setting| format!("{}={}", setting.setting, readable(setting))).collect::<Vec<_>>().join(" ")
-        };
-        rules_table(&rows).left("settings", settings).show(page);
-        if let Some(sizes) = &self.sizes {
-            show_sizes(sizes, page);
-        }
+        rules_table(&rows).left("settings", |bucket| bucket.settings_in_force().join(" ")).show(page);
     }
 }
 
-fn show_sizes(sizes: &SizesReport, page: &mut Page) {
-    if !sizes.buckets.is_empty() {
+fn show_overview(Overview { buckets, age_ms, missing_partitions }: &Overview, page: &mut Page) {
+    if !buckets.is_empty() {
+        overview_table(buckets).show(page);
         page.blank();
-        Table::of(&sizes.buckets)
-            .left("bucket", |it| Tone::Strong.cell(&it.bucket))
-            .right("keys", |it| it.qualified(count(it.keys)))
-            .right("size", |it| it.qualified(size(it.bytes)))
-            .show(page);
     }
-    page.blank();
-    if sizes.buckets.is_empty() && sizes.missing_partitions > 0 {
-        return page.prose("no sample of the keys is ready yet, or too many nodes are down");
-    }
-    let when = age(Duration::from_millis(sizes.age_ms));
-    let found = if sizes.buckets.is_empty() { "no keys were found" } else { "the keys were sampled" };
-    page.prose(format!("{found} {when} ago; nodes take a new sample at most once a minute"));
-    if sizes.missing_partitions > 0 {
-        let missing = plural(sizes.missing_partitions, "partition");
+    let when = age(Duration::from_millis(*age_ms));
+    let found = if buckets.is_empty() { "no keys were found" } else { "the sizes are of one copy, and were sampled" };
+    page.prose(format!("{found} {when} ago; nodes keep a sample for a minute"));
+    if *missing_partitions > 0 {
+        let missing = plural(*missing_partitions, "partition");
         page.prose(format!(
             "the sample lacks {missing}, whose primaries are down, rebuilding or still sampling, or hold over 10,000 buckets"
         ));
     }
+}
+
+/// A list gets a column only if some bucket has an entry in it.
+fn overview_table(buckets: &[BucketSummary]) -> Table<'_, BucketSummary> {
+    let figure = |it: &BucketSummary, of: fn(BucketSize) -> String| it.size.map(|size| size.qualified(of(size)));
+    let mut table = Table::of(buckets)
+        .left("bucket", |it| Tone::Strong.cell(&it.bucket.name))
+        .left("type", |it| it.bucket.bucket_type.unwrap_or_default().to_string())
+        .right("keys", |it| figure(it, |size| count(size.keys)))
+        .right("size", |it| figure(it, |of| size(of.bytes)))
+        .right("replicas", |it| it.rules.replicas.to_string())
+        .left("siblings", |it| it.rules.siblings.to_owned())
+        .left("backed up", |it| it.backed_up_at.as_ref().map_or("no".to_owned(), |time| format!("{time:.16}Z")));
+    type List = fn(&BucketSummary) -> &[String];
+    let lists: [(&str, List); 3] =
+        [("linked to", |it| &it.linked_to), ("indexes", |it| &it.indexes), ("settings", |it| &it.settings)];
+    for (header, list) in lists {
+        if buckets.iter().any(|bucket| !list(bucket).is_empty()) {
+            table = table.left(header, |it| (!list(it).is_empty()).then(|| list(it).join(" ")));
+        }
+    }
+    table
 }
 
 impl Report for BucketReport {
@@ -105,7 +128,7 @@ impl Report for BucketReport {
             page.blank();
             Table::of(&self.settings)
                 .left("setting", |setting| Tone::Strong.cell(&setting.setting))
-                .left("value", readable)
+                .left("value", BucketSetting::readable)
                 .left("set at", |setting| Tone::Faint.cell(&setting.set_at))
                 .left("on", |setting| setting.set_on.clone())
                 .show(page);
@@ -126,14 +149,15 @@ pub mod tests {
     use std::collections::BTreeMap;
 
     use crate::examples::layout;
-    use starling_admin::bucket_sizes::BucketSize;
     use starling_admin::names::Names;
     use starling_core::ids::DirectoryId;
     use starling_core::layout::{BucketRules, Layout, NextLayout};
+    use starling_core::name::{BucketName, BucketType};
     use starling_core::object::SiblingMode;
     use starling_core::quorum::ReplicaCount;
     use starling_core::settings::{Changes, Settings};
     use starling_core::wall::WallTime;
+    use starling_proto::control::{BucketFacts, BucketOverview};
 
     use super::*;
 
@@ -170,10 +194,33 @@ pub mod tests {
 
     pub fn all() -> BucketsReport {
         let (layout, names) = ruled();
-        let of = |name, keys, bytes, accuracy| BucketSize { bucket: NamedBucket::plain(name), keys, bytes, accuracy };
-        let buckets = vec![of("carts", 1_204_000, 5 << 30, "estimated"), of("sessions", 312, 40 << 10, "exact")];
-        let sizes = Some(SizesReport { buckets, age_ms: 12_000, missing_partitions: 0 });
-        BucketsReport { sizes, ..BucketsReport::new(&layout, &set(), &names) }
+        let mut settings = set();
+        let backup = Changes::from([("last_backup".to_owned(), Some("1762078272345".to_owned()))]);
+        settings.apply(&"sessions".parse().unwrap(), &backup, WallTime(1_762_078_272_345), DirectoryId(11)).unwrap();
+        let facts = |indexes: &[&str], linked_to: &[&str]| BucketFacts {
+            size: None,
+            indexes: indexes.iter().map(ToString::to_string).collect(),
+            linked_to: linked_to.iter().map(|region| region.parse().unwrap()).collect(),
+        };
+        let orders = "orders".parse::<BucketName>().unwrap().with_type(BucketType::OrderedStrict);
+        let buckets = [(orders, facts(&["by-state"], &[])), ("sessions".parse().unwrap(), facts(&[], &["us"]))].into();
+        let found = BucketOverview { buckets, age: Duration::from_secs(12), missing_partitions: 0 };
+        let mut overview = Overview::new(found, &layout, &settings);
+        overview.buckets.sort_by_key(|summary| summary.bucket.name.clone());
+        overview.buckets[0].size = Some(BucketSize { keys: 1_204_000, bytes: 5 << 30, accuracy: "estimated" });
+        overview.buckets[1].size = Some(BucketSize { keys: 312, bytes: 40 << 10, accuracy: "exact" });
+        BucketsReport { overview: Some(overview), ..BucketsReport::new(&layout, &settings, &names) }
+    }
+
+    pub fn dropped() -> DropReport {
+        DropReport {
+            bucket: NamedBucket::plain("sessions"),
+            deleted: 312,
+            indexes: vec!["by-user".to_owned()],
+            settings: vec!["ttl".to_owned()],
+            rules: true,
+            complete: true,
+        }
     }
 
     pub fn overwriting() -> OverwriteReport {
@@ -187,17 +234,14 @@ pub mod tests {
     }
 
     #[test]
-    fn the_list_has_the_buckets_with_their_own_rules_and_the_sizes_of_all() {
+    fn the_list_has_one_row_for_each_bucket() {
         let expected = "\
-bucket      replicas  siblings         settings
-sessions           2  last-write-wins  feed=on max_object_size=64.0KiB r=one ttl=1h30m
-all others         3  keep
+bucket    type                       keys           size  replicas  siblings         backed up          linked to  indexes   settings
+orders    ordered-strict  about 1,204,000  about 5.0 GiB         3  none             no                 -          by-state  -
+sessions  default                     312       40.0 KiB         2  last-write-wins  2025-11-02T10:11Z  us         -         feed=on max_object_size=64.0KiB r=one ttl=1h30m
 
-bucket               keys           size
-carts     about 1,204,000  about 5.0 GiB
-sessions              312       40.0 KiB
-
-the keys were sampled 12s ago; nodes take a new sample at most once a minute
+the sizes are of one copy, and were sampled 12s ago; nodes keep a sample for a minute
+any other bucket gets 3 replicas and keeps siblings
 ";
         assert_eq!(all().text(), expected);
     }

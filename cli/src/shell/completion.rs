@@ -1,9 +1,11 @@
 //! Completion of commands, options, buckets, keys, indexes, nodes, users and roles.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use clap::CommandFactory as _;
+use futures::future::join_all;
 use rustyline::completion::{Completer as Complete, Pair};
 use rustyline::highlight::Highlighter;
 use rustyline::hint::Hinter;
@@ -22,12 +24,13 @@ use crate::connect::session::Session;
 use crate::dispatch::mistakes::{WITH_KEYS, has_key_subcommands, type_of_command};
 use crate::dispatch::{Cli, visible_subcommands};
 use crate::output::{Failure, Intent};
+use crate::shell::current_bucket::CurrentBucket;
 
 /// A completion should not make the user wait.
 const LIMIT: Duration = Duration::from_secs(1);
 const MOST_KEYS: usize = 50;
 /// Commands that begin with a bucket, and have no key.
-const WITH_BUCKETS: [&str; 7] = ["delete-all", "keys", "watch", "export", "import", "repair", "overwrite"];
+const WITH_BUCKETS: [&str; 8] = ["drop", "delete-all", "keys", "watch", "export", "import", "repair", "overwrite"];
 /// Commands that begin with an ordered bucket and a group.
 const WITH_GROUPS: [&str; 2] = ["range", "delete-range"];
 /// Commands that begin with a bucket and an index, or whose subcommands do.
@@ -37,15 +40,16 @@ const WITH_KEY_FLAGS: [&str; 2] = ["transact", "snapshot"];
 /// The names of arguments that take a node.
 const NODE_ARGUMENTS: [&str; 3] = ["NODE", "OLD", "NEW"];
 /// Commands of the shell itself.
-const SHELL_COMMANDS: [&str; 3] = ["exit", "set", "unset"];
+const SHELL_COMMANDS: [&str; 4] = ["exit", "set", "unset", "use"];
 
 pub struct Completer {
+    pub bucket: CurrentBucket,
     global: Global,
 }
 
 impl Completer {
     pub fn new(global: Global) -> Completer {
-        Completer { global: Global { is_unattended: true, ..global } }
+        Completer { bucket: CurrentBucket::default(), global: Global { is_unattended: true, ..global } }
     }
 
     /// The possible completions of a word. Buckets and keys are read each time.
@@ -54,6 +58,10 @@ impl Completer {
         let offers = match wanted {
             Wanted::Names(names) => names,
             Wanted::Buckets => stored(Handle::current().block_on(self.buckets(bucket_type))),
+            Wanted::BucketsOfAllTypes => {
+                let all = Handle::current().block_on(join_all(BucketType::ALL.iter().map(|of| self.buckets(*of))));
+                Vec::from_iter(all.into_iter().flat_map(stored).collect::<BTreeSet<_>>())
+            }
             Wanted::KeysOf(bucket) => stored(Handle::current().block_on(self.keys(&bucket, bucket_type, word))),
             Wanted::GroupsOf(bucket) => stored(Handle::current().block_on(self.groups(&bucket, bucket_type, word))),
             Wanted::IndexesOf(bucket) => stored(Handle::current().block_on(self.indexes(&bucket, bucket_type))),
@@ -143,6 +151,7 @@ impl Complete for Completer {
 
     fn complete(&self, line: &str, pos: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<Pair>)> {
         let Cursor { before, word, start } = Cursor::at_end_of(&line[..pos]);
+        let before = self.bucket.add_to(before).unwrap_or_default();
         let offers = self.offers(wanted(&before, &word), type_among(&before), &word);
         let is_only = offers.len() == 1;
         let pair = |display: String| {
@@ -208,6 +217,7 @@ impl Cursor {
 enum Wanted {
     Names(Vec<String>),
     Buckets,
+    BucketsOfAllTypes,
     KeysOf(String),
     GroupsOf(String),
     IndexesOf(String),
@@ -219,6 +229,9 @@ enum Wanted {
 }
 
 fn wanted(before: &[String], word: &str) -> Wanted {
+    if before == ["use"] {
+        return Wanted::BucketsOfAllTypes;
+    }
     let all = Cli::command();
     let mut command = &all;
     let mut others = before;

@@ -1,9 +1,10 @@
 //! `starling shell`: runs one command after another.
 //!
-//! Each line has the arguments of one `starling` command. The shell adds default options (`settings.rs`), completion
-//! (`completion.rs`), and a history. Without a terminal it reads a script, and ends at the first line that fails.
+//! Each line has the arguments of one `starling` command. The shell adds default options (`settings.rs`), a current
+//! bucket (`current_bucket.rs`), completion (`completion.rs`), and a history. Without a terminal it reads a script, and ends at the first line that fails.
 
 mod completion;
+mod current_bucket;
 mod settings;
 
 use std::fs;
@@ -11,6 +12,7 @@ use std::io::{self, IsTerminal as _};
 use std::path::Path;
 use std::process::ExitCode;
 
+use clap::error::ErrorKind;
 use rustyline::config::{BellStyle, CompletionType};
 use rustyline::error::ReadlineError;
 use rustyline::history::DefaultHistory;
@@ -24,9 +26,9 @@ use crate::dispatch::mistakes::{refuse, warn_of_months};
 use crate::dispatch::{self, Cli, Command};
 use crate::output::{Failure, Format, Kind, Out};
 use crate::shell::completion::Completer;
+use crate::shell::current_bucket::CurrentBucket;
 use crate::shell::settings::Settings;
 
-const PROMPT: &str = "starling> ";
 /// The length of the history. Older lines are dropped.
 const MOST_LINES_KEPT: usize = 10_000;
 /// The exit code that a POSIX shell reports for a command that ctrl-C has ended.
@@ -36,11 +38,12 @@ const INTERRUPTED: u8 = 130;
 enum ShellCommand {
     Set(Vec<String>),
     Unset(String),
+    Use(Vec<String>),
     Exit,
 }
 
 pub async fn run(global: &Global, out: &Out) -> Result<ExitCode, Failure> {
-    let mut shell = Shell { global: global.clone(), settings: Settings::default() };
+    let mut shell = Shell { global: global.clone(), settings: Settings::default(), bucket: CurrentBucket::default() };
     if !io::stdin().is_terminal() {
         return shell.run_script().await;
     }
@@ -58,6 +61,7 @@ struct Shell {
     /// Defaults for each line.
     global: Global,
     settings: Settings,
+    bucket: CurrentBucket,
 }
 
 impl Shell {
@@ -94,7 +98,10 @@ impl Shell {
             editor.load_history(path).unwrap_or_default();
         }
         loop {
-            let line = match tokio::task::block_in_place(|| editor.readline(PROMPT)) {
+            if let Some(completer) = editor.helper_mut() {
+                completer.bucket = self.bucket.clone();
+            }
+            let line = match tokio::task::block_in_place(|| editor.readline(&self.bucket.to_string())) {
                 Ok(line) => line,
                 Err(ReadlineError::Interrupted) => continue,
                 Err(ReadlineError::Eof) => break,
@@ -135,6 +142,12 @@ impl Shell {
             Some(ShellCommand::Unset(name)) => {
                 Some(self.settings.unset(&name).map_or_else(fail, |()| ExitCode::SUCCESS))
             }
+            Some(ShellCommand::Use(words)) => {
+                // After a failure, no later line may reach the former bucket.
+                self.bucket = CurrentBucket::default();
+                let selected = CurrentBucket::select(&words, &self.global).await.map(|bucket| self.bucket = bucket);
+                Some(selected.map_or_else(fail, |()| ExitCode::SUCCESS))
+            }
             None if words.is_empty() => Some(ExitCode::SUCCESS),
             None => Some(self.command(words).await),
         }
@@ -145,9 +158,18 @@ impl Shell {
         if words.len() > 1 && words[0] == "starling" {
             words.remove(0);
         }
+        let words = match self.bucket.add_to(words) {
+            Ok(words) => words,
+            Err(failure) => return Out::new(self.global.output).exit_with(&failure),
+        };
         let cli = match self.settings.parse(words.clone()) {
             Ok(cli) => cli,
-            Err(error) => return refuse(error, &words, self.global.output),
+            Err(error) => {
+                let hint = self.bucket.hint().filter(|_| error.kind() == ErrorKind::UnknownArgument);
+                let code = refuse(error, &words, self.global.output);
+                hint.into_iter().for_each(|hint| Out::new(self.global.output).warn(hint));
+                return code;
+            }
         };
         let cli = self.with_defaults(cli);
         let out = Out::new(cli.global.output);
@@ -187,6 +209,7 @@ fn shell_command(words: &[String]) -> Option<ShellCommand> {
     match words[..] {
         ["exit" | "quit"] => Some(ShellCommand::Exit),
         ["set", ref rest @ ..] => Some(ShellCommand::Set(rest.iter().map(|word| (*word).to_owned()).collect())),
+        ["use", ref rest @ ..] => Some(ShellCommand::Use(rest.iter().map(|word| (*word).to_owned()).collect())),
         ["unset", name] => Some(ShellCommand::Unset(name.to_owned())),
         _ => None,
     }

@@ -10,6 +10,7 @@ use hyper::StatusCode;
 use prometheus::core::Collector as _;
 use prometheus::proto::MetricFamily;
 use prometheus::{CounterVec, GaugeVec, Opts, TEXT_FORMAT, TextEncoder};
+use starling_core::estimate::Size;
 use starling_core::ring::Phase;
 use starling_proto::build_id;
 use starling_proto::conditions::Protection;
@@ -49,6 +50,7 @@ pub async fn scrape(State(api): State<Arc<Api>>) -> Response {
     scrape.hints(node);
     scrape.repairs(node);
     scrape.store(node);
+    scrape.buckets(node);
     scrape.indexes(node);
     scrape.transactions(node);
     scrape.feed(node);
@@ -231,6 +233,17 @@ impl Scrape {
     fn change_log(&mut self, node: &Node) {
         let read = node.cluster.store.metrics().log_items_read.load(std::sync::atomic::Ordering::Relaxed);
         self.counter("starling_feed_log_items_read_total", "Items of the change log that were decoded", read as f64);
+    }
+
+    fn buckets(&mut self, node: &Node) {
+        let largest = node.sizes.largest();
+        let mut gauge = |name: &str, help: &str, value: fn(&Size) -> u64| {
+            let series =
+                largest.iter().map(|(of, size)| ([of.as_str(), of.bucket_type().as_str()], value(size) as f64));
+            self.gauges(name, help, ["bucket", "type"], series);
+        };
+        gauge("starling_bucket_keys", "Estimated keys of the cluster's largest buckets", |size| size.keys);
+        gauge("starling_bucket_size_bytes", "Estimated size of one copy of the largest buckets", |size| size.bytes);
     }
 
     fn indexes(&mut self, node: &Node) {

@@ -90,7 +90,7 @@ fn operation(declaration: &Declaration, schema: &Schema) -> Value {
     let parameters = match declaration.parameters {
         Parameters::None => vec![],
         Parameters::Bucket => vec![component("parameters/bucket"), component("parameters/typeInQuery")],
-        Parameters::Sizes => vec![component("parameters/sizes")],
+        Parameters::Overview => vec![component("parameters/overview")],
         Parameters::Key => {
             ["parameters/bucketInQuery", "parameters/typeInQuery", "parameters/keyInQuery"].map(component).into()
         }

@@ -9,14 +9,13 @@ use axum::Extension;
 use axum::extract::State;
 use hyper::Uri;
 use starling_admin::bucket::{BucketReport, BucketsReport};
-use starling_admin::bucket_sizes::SizesReport;
+use starling_admin::bucket_overview::Overview;
 use starling_admin::declaration::Viewer;
 use starling_admin::names::Names;
 use starling_admin::ring::{RingReport, RingsReport};
 use starling_admin::shared::{SharedReport, Unavailable};
 use starling_admin::survey::Survey;
 use starling_client::ClientError;
-use starling_core::access::Need;
 use starling_core::ring::Ring;
 
 use crate::http::error::HttpError;
@@ -42,14 +41,16 @@ pub async fn ring(State(api): State<Arc<Api>>) -> Answer {
 }
 
 pub async fn buckets(State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>, uri: Uri) -> Answer {
-    let wants_sizes = Query::of(&uri).switch("sizes")?.unwrap_or(false);
+    let wants_overview = Query::of(&uri).switch("overview")?.unwrap_or(false);
     let (ring, rights) = (known_ring(&api)?, api.node.security.rights(&who.caller));
     let layout = ring.read().with_rules_of(|bucket| rights.sees(bucket));
     let settings = api.node.cluster.store.settings().only_of(|bucket| rights.sees(bucket));
-    let sizes =
-        if wants_sizes { Some(api.node.sizes.of_cluster().await.map_err(HttpError::unavailable)?) } else { None };
-    let sizes = sizes.map(|sizes| SizesReport::new(&sizes, |bucket| rights.allows(&Need::List(bucket.clone()))));
-    Ok(json(&BucketsReport { sizes, ..BucketsReport::new(&layout, &settings, &Names::of_layout(&layout)) }))
+    let mut report = BucketsReport::new(&layout, &settings, &Names::of_layout(&layout));
+    if wants_overview {
+        let found = api.node.sizes.overview(&rights).await.map_err(HttpError::unavailable)?;
+        report.overview = Some(Overview::new(found, &layout, &settings));
+    }
+    Ok(json(&report))
 }
 
 pub async fn bucket(State(api): State<Arc<Api>>, uri: Uri) -> Answer {

@@ -30,12 +30,12 @@ use starling_proto::calls::refusal;
 use starling_proto::compat::control::audit_name;
 use starling_proto::control::call::ControlService;
 use starling_proto::control::{
-    Accepted, BucketRefusals, BucketSizes, BusiestKeys, ClusterView, Committed, ControlError, ControlRequest,
-    ControlResponse, DrainStatus, ForceRemove, ForceRemoved, Init, InjectedFaults, NodeMetrics, NodeStatus,
-    OverwriteError, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress, RefusedWrites, Registration,
-    RegistrationError, RepairProgress, RepairScope, Requirement, RestoreCopies, RestoredCopies, SampleScope,
-    SettingsChange, SilencedConnections, Tombstones, Transfers, Transition, UnfinishedTransactions, VerifiedIndexes,
-    VerifiedPage,
+    Accepted, BucketOverview, BucketRefusals, BucketSizes, BusiestKeys, ClusterView, Committed, ControlError,
+    ControlRequest, ControlResponse, DrainStatus, ForceRemove, ForceRemoved, Init, InjectedFaults, NodeMetrics,
+    NodeStatus, OverwriteError, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress, RefusedWrites,
+    Registration, RegistrationError, RepairProgress, RepairScope, Requirement, RestoreCopies, RestoredCopies,
+    SampleScope, SettingsChange, SilencedConnections, Tombstones, Transfers, Transition, UnfinishedTransactions,
+    VerifiedIndexes, VerifiedPage,
 };
 use starling_proto::cut::Opening;
 use starling_proto::data::RequestError;
@@ -264,11 +264,10 @@ impl ControlService for Control {
         Ok(all.into_iter().filter(|(bucket, _)| rights.sees(bucket)).collect())
     }
 
-    async fn bucket_sizes(self) -> Result<BucketSizes, ControlError> {
-        let mut sizes = self.node.sizes.of_cluster().await?;
-        let rights = self.rights();
-        sizes.buckets.retain(|bucket, _| self.types.include(bucket) && rights.allows(&Need::List(bucket.clone())));
-        Ok(sizes)
+    async fn bucket_overview(self) -> Result<BucketOverview, ControlError> {
+        let mut overview = self.node.sizes.overview(&self.rights()).await?;
+        overview.buckets.retain(|bucket, _| self.types.include(bucket));
+        Ok(overview)
     }
 
     async fn has_run_transactions(self, buckets: Vec<BucketName>) -> Result<Option<bool>, ControlError> {

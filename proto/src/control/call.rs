@@ -141,9 +141,9 @@ calls! {
     50 => fn ensure_overwriting(bucket: BucketName, ttl: Option<Duration>) -> Result<bool, OverwriteError> { needs: Login }
     /// The secondary indexes of all buckets that the caller may see. The node first catches up with its peers.
     88 => fn index_definitions() -> Result<Vec<(BucketName, Definition)>, ControlError> { needs: Login }
-    /// The estimated sizes of the buckets that the caller may list.
-    92 => fn bucket_sizes() -> Result<BucketSizes, ControlError> { needs: Login }
-    /// This node's part of [`bucket_sizes`]. None until its first sample of this scope has ended.
+    /// The buckets that the caller may see.
+    92 => fn bucket_overview() -> Result<BucketOverview, ControlError> { needs: Login }
+    /// This node's part of the sizes in [`bucket_overview`]. None until its first sample of this scope has ended.
     93 => fn sample_sizes(scope: SampleScope) -> Option<BucketSizes> { needs: Peer }
 
     // Cuts. `buckets` are the strict buckets and tables of a backup, or any one of its buckets if it has none.

@@ -17,9 +17,9 @@ use starling_core::wall::WallTime;
 use starling_proto::access::AccessReply;
 use starling_proto::compat::control::{ControlServiceRequest, ControlServiceResponse, audit_name};
 use starling_proto::control::{
-    BucketRefusals, BucketSizes, Call, ControlRequest, ControlResponse, FlawedIndex, ForceRemove, KeyLimit,
-    OverwriteError, RepairScope, RestoreCopies, SampleScope, SettingsChange, TransactionPart, UnfinishedTransactions,
-    VerifiedIndexes, call,
+    BucketFacts, BucketOverview, BucketRefusals, BucketSizes, Call, ControlRequest, ControlResponse, FlawedIndex,
+    ForceRemove, KeyLimit, OverwriteError, RepairScope, RestoreCopies, SampleScope, SettingsChange, TransactionPart,
+    UnfinishedTransactions, VerifiedIndexes, call,
 };
 use starling_proto::login::{Denied, DeniedKind};
 use starling_proto::problems::{Impact, NodeProblem};
@@ -92,7 +92,10 @@ fn size_calls(calls: &mut Examples) {
     tally.add(40, [(None, 30), (Some(IndexId(7)), 20)]);
     let buckets = [(bucket(), Estimate::exact(tally))].into();
     let sizes = BucketSizes { buckets, age: Duration::from_secs(5), missing: [Partition(3)].into() };
-    calls.add(&call::bucket_sizes(), &Ok(sizes.clone()));
+    let size = sizes.buckets.values().next().cloned();
+    let facts = BucketFacts { size, indexes: vec!["by-city".to_owned()], linked_to: vec!["eu".parse().unwrap()] };
+    let overview = BucketOverview { buckets: [(bucket(), facts)].into(), age: sizes.age, missing_partitions: 1 };
+    calls.add(&call::bucket_overview(), &Ok(overview));
     let scope = SampleScope { partitions: [Partition(3), Partition(4)].into(), only: Some(BucketType::Tables) };
     calls.add(&call::sample_sizes(scope), &Some(sizes));
     let cut = crate::backup::CUT;

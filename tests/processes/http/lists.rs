@@ -109,9 +109,9 @@ async fn the_reports_are_those_of_the_command_line() {
     let both =
         async |path: &str, command: &[&str]| (http.get(path).await.expect(200).json(), starling.json(0, command));
     let fields = |report: &Value| report.as_object().unwrap().keys().cloned().collect::<Vec<_>>();
-    let (served, printed) = both("/v1/buckets?sizes=true", &["bucket", "list"]).await;
+    let (served, printed) = both("/v1/buckets?overview=true", &["bucket", "list"]).await;
     assert_eq!((&served["buckets"], &served["others"]), (&printed["buckets"], &printed["others"]));
-    assert_eq!((fields(&served), fields(&served["sizes"])), (fields(&printed), fields(&printed["sizes"])));
+    assert_eq!((fields(&served), fields(&served["overview"])), (fields(&printed), fields(&printed["overview"])));
     for (path, command) in
         [("/v1/buckets/carts", &["bucket", "show", "carts"][..]), ("/v1/tombstones", &["tombstones"])]
     {

@@ -103,13 +103,13 @@ async fn a_user_sees_only_the_sizes_of_buckets_that_the_user_may_list() {
     }
     let control = control_of(&cluster, "alice").await;
     let sizes = starling_tests::eventually("both nodes have sampled their partitions", || async {
-        let sizes = control.try_ask(starling_proto::control::call::bucket_sizes(), WITHIN).await.unwrap();
-        if sizes.missing.is_empty() { Ok(sizes) } else { Err(format!("{sizes:?}")) }
+        let sizes = control.try_ask(starling_proto::control::call::bucket_overview(), WITHIN).await.unwrap();
+        if sizes.missing_partitions == 0 { Ok(sizes) } else { Err(format!("{sizes:?}")) }
     })
     .await;
     assert_eq!(names(sizes.buckets.keys()), ["carts"]);
-    let served = cluster.http(1).over(cluster.tls_of("alice")).get("/v1/buckets?sizes=true").await.json();
-    let served = starling_tests::list(&served["sizes"]["buckets"]);
+    let served = cluster.http(1).over(cluster.tls_of("alice")).get("/v1/buckets?overview=true").await.json();
+    let served = starling_tests::list(&served["overview"]["buckets"]);
     assert_eq!(Vec::from_iter(served.iter().map(|size| &size["bucket"])), ["carts"]);
 }
 

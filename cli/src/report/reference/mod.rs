@@ -125,6 +125,7 @@ fn administration() -> Vec<Section> {
         Section::of("region tail", &region_tail::tests::report()),
         Section::of("bucket list", &bucket::tests::all()),
         Section::of("bucket show", &bucket::tests::one("carts")),
+        Section::of("bucket drop", &bucket::tests::dropped()),
         Section::of("bucket overwrite", &bucket::tests::overwriting()),
         Section::of("node info", &node::tests::info()),
         Section::of("node hints", &node::tests::hints()),
@@ -164,6 +165,7 @@ fn tools() -> Vec<Section> {
         Section::of("local status", &local::tests::status()),
         Section::of("local up, status with regions", &local::tests::regions()),
         Section::of("local down, kill, pause, resume, stop, start, wipe", &local::tests::killed()),
+        Section::of("local partition, heal", &local::tests::partition()),
         Section::of("local logs", &local::tests::log()),
     ]
 }

@@ -202,7 +202,7 @@ impl Coordinator {
         self.cluster.all_members_have(Features::TABLE_FENCE) || self.cluster.store.catalog().table(name).is_some()
     }
 
-    fn cached_table(&self, name: &BucketName) -> Option<Arc<Table>> {
+    pub(crate) fn cached_table(&self, name: &BucketName) -> Option<Arc<Table>> {
         match self.cluster.store.catalog().table(name).filter(|copy| !copy.is_empty()) {
             Some(copy) => lock(&self.decoded_tables).get(name, copy),
             None => lock(&self.table_leases).get(name, Instant::now()),

@@ -3,10 +3,11 @@
 //! The node that is asked gives each partition to exactly one primary, so that no key counts twice. Each primary samples its
 //! partitions (`sampler.rs`), and the asked node adds up the results.
 
+mod overview;
 mod sampler;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -19,6 +20,7 @@ use starling_proto::calls::not_understood;
 use starling_proto::control::{BucketSizes, ControlError, SIZES_TIMEOUT, SampleScope, call};
 use tokio::time::{Instant, timeout_at};
 
+use self::overview::Largest;
 pub use self::sampler::Sampler;
 use crate::cluster::Cluster;
 use crate::local_store::listing::MAX_BUCKETS;
@@ -31,6 +33,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Sizes {
     cluster: Arc<Cluster>,
     pub sampler: Arc<Sampler>,
+    largest: Mutex<Largest>,
 }
 
 struct Gathered {
@@ -47,21 +50,13 @@ enum NoSample {
 
 impl Sizes {
     pub fn new(cluster: Arc<Cluster>, coordinator: Arc<Coordinator>) -> Arc<Sizes> {
-        Arc::new(Sizes { sampler: Sampler::new(Arc::clone(&cluster), coordinator), cluster })
-    }
-
-    /// The sizes of all buckets, from the primaries' last samples.
-    ///
-    /// # Errors
-    /// [`ControlError::Invalid`] if this node does not serve, or there are too many buckets.
-    pub async fn of_cluster(&self) -> Result<BucketSizes, ControlError> {
-        Ok(self.gather(None).await?.sizes)
+        Arc::new(Sizes { sampler: Sampler::new(Arc::clone(&cluster), coordinator), cluster, largest: Mutex::default() })
     }
 
     /// The sizes of all tables. None if partitions are missing, and some primary runs a release that cannot sample.
     ///
     /// # Errors
-    /// As for [`Sizes::of_cluster`].
+    /// As for [`Sizes::overview`].
     pub async fn of_tables(&self) -> Result<Option<BucketSizes>, ControlError> {
         let Gathered { sizes, has_older_primary } = self.gather(Some(BucketType::Tables)).await?;
         Ok((sizes.missing.is_empty() || !has_older_primary).then_some(sizes))

@@ -1,6 +1,6 @@
-//! Samples the buckets in this node's partitions, on demand and at most once a minute.
+//! Samples the buckets in this node's partitions, on demand. A sample is kept for a minute, unless a new bucket appears.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -37,7 +37,7 @@ const MAX_SAMPLES: usize = 16;
 
 pub struct Sampler {
     cluster: Arc<Cluster>,
-    coordinator: Arc<Coordinator>,
+    pub(super) coordinator: Arc<Coordinator>,
     /// The oldest sample is first.
     samples: Mutex<VecDeque<Sample>>,
     /// Held while a sample is taken.
@@ -49,6 +49,8 @@ struct Sample {
     began: Instant,
     ended: Instant,
     sizes: BucketSizes,
+    /// Every bucket that has had a record, even if its size is left out.
+    buckets: Arc<BTreeSet<BucketName>>,
 }
 
 /// How the keys of one bucket are measured.
@@ -91,8 +93,7 @@ impl Sampler {
     /// The sample continues if the caller stops waiting.
     async fn refresh(self: &Arc<Self>, scope: &SampleScope) {
         let turn = Arc::clone(&self.sampling).lock_owned().await;
-        let is_fresh = |sample: &Sample| sample.scope == *scope && sample.is_fresh();
-        if lock(&self.samples).iter().any(is_fresh) {
+        if self.has_fresh_sample(scope).await {
             return;
         }
         let (this, scope) = (Arc::clone(self), scope.clone());
@@ -101,6 +102,32 @@ impl Sampler {
             drop(turn);
         });
         drop(self.sampling.lock().await);
+    }
+
+    async fn has_fresh_sample(&self, scope: &SampleScope) -> bool {
+        let known = {
+            let samples = lock(&self.samples);
+            let Some(sample) = samples.iter().find(|sample| sample.scope == *scope) else { return false };
+            let age = sample.ended.elapsed();
+            if age < AGE_PER_DURATION * (sample.ended - sample.began) {
+                return true;
+            }
+            if age >= MAX_AGE {
+                return false;
+            }
+            Arc::clone(&sample.buckets)
+        };
+        // The overview would otherwise lack a new bucket for a minute.
+        let SampleScope { partitions, only } = scope.clone();
+        let has_new_bucket = move |store: &Store| {
+            for partition in partitions {
+                if store.buckets_of(partition, only, MAX_BUCKETS)?.iter().any(|bucket| !known.contains(bucket)) {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
+        };
+        scope.only.is_some() || !self.step(has_new_bucket).await.unwrap_or(false)
     }
 
     async fn take_sample(&self, scope: SampleScope) {
@@ -123,7 +150,13 @@ impl Sampler {
         if samples.len() == MAX_SAMPLES {
             samples.pop_front();
         }
-        samples.push_back(Sample { scope, began, ended: Instant::now(), sizes });
+        samples.push_back(Sample {
+            scope,
+            began,
+            ended: Instant::now(),
+            sizes,
+            buckets: Arc::new(treatments.into_keys().collect()),
+        });
     }
 
     async fn estimate_partition(
@@ -216,12 +249,6 @@ impl Sampler {
     ) -> Result<T, StoreError> {
         let _step = self.cluster.store.pacer.begin_step(Urgency::Routine).await;
         self.cluster.store.read_objects(read).await
-    }
-}
-
-impl Sample {
-    fn is_fresh(&self) -> bool {
-        self.ended.elapsed() < MAX_AGE.max(AGE_PER_DURATION * (self.ended - self.began))
     }
 }
 

@@ -168,7 +168,7 @@ impl Right {
     fn of_control(request: &ControlRequest) -> Right {
         match request.name().strip_prefix("ControlService.").unwrap() {
             "whoami" | "oidc_login" | "layout" | "settings" | "time" | "former_cluster_ids" | "lacks_majority"
-            | "sync_bucket" | "index_definitions" | "bucket_sizes" | "last_cut" => Right::Login,
+            | "sync_bucket" | "index_definitions" | "bucket_overview" | "last_cut" => Right::Login,
             "has_run_transactions" => Right::List,
             // The reply has the refusals that depend on what changes. `overwriting.rs` tests them.
             "ensure_overwriting" => Right::Login,

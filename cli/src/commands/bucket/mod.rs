@@ -1,4 +1,6 @@
-//! `starling bucket`: show and change the rules and settings of buckets.
+//! `starling bucket`: list buckets, change their rules and settings, and drop them.
+
+mod drop;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -7,7 +9,7 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use clap::{Args, Subcommand, ValueEnum};
 use starling_admin::bucket::{BucketReport, BucketsReport};
-use starling_admin::bucket_sizes::SizesReport;
+use starling_admin::bucket_overview::Overview;
 use starling_admin::names::Names;
 use starling_admin::probe::STATUS_LIMIT;
 use starling_admin::units::millis;
@@ -43,6 +45,7 @@ Examples:
   starling bucket overwrite sessions --ttl 30m
   starling bucket set sessions --replicas 2 --siblings last-write-wins
   starling cluster commit --wait
+  starling bucket drop drafts
 
 The rules, --replicas and --siblings, are part of the layout: they are staged, `cluster plan` shows their effect, and `cluster \
 commit` applies them. The other options are settings: they take effect at once on all reachable nodes. \
@@ -59,7 +62,7 @@ Each put then replaces the value of its key. Of concurrent writes, and of siblin
 is kept. The command needs no commit, and can be repeated. `starling bucket set --siblings keep` stages the way back. The plain and the \
 ordered bucket of a name share their rules, so both become last-write-wins. Only the bucket of --type gets the TTL.";
 
-/// Show and change the rules and settings of buckets
+/// List buckets, change their rules and settings, and drop them
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct BucketArgs {
@@ -69,15 +72,16 @@ pub struct BucketArgs {
 
 #[derive(Debug, Subcommand)]
 enum BucketCommand {
-    /// Show the rules and settings of buckets, and their estimated keys and bytes
+    /// Show every bucket and table, with its size, rules, indexes, links and last backup
     #[command(after_help = "Examples:\n  starling bucket list\n  \
-                            starling bucket list -o json | jq '.buckets[] | {bucket, replicas}'")]
+                            starling bucket list -o json | jq '.overview.buckets[] | {bucket, size}'")]
     List,
     /// Show the rules and settings of one bucket
     #[command(after_help = "Examples:\n  starling bucket show carts")]
     Show(BucketArg),
     Set(SetArgs),
     Overwrite(OverwriteArgs),
+    Drop(drop::DropArgs),
 }
 
 /// Make a bucket last-write-wins at once, for sessions and caches
@@ -170,23 +174,43 @@ pub async fn run(args: BucketArgs, global: &Global, out: &Out) -> Result<ExitCod
     match args.command {
         BucketCommand::List => {
             let member = MemberConnection::open(global, STATUS_LIMIT).await?;
-            let sizes = member.control.try_ask(call::bucket_sizes(), SIZES_TIMEOUT + STATUS_LIMIT).await;
+            let found = member.control.try_ask(call::bucket_overview(), SIZES_TIMEOUT + STATUS_LIMIT).await;
             let (layout, settings, names) = current_settings(member).await?;
-            let sizes = sizes.inspect_err(|error| out.note(format!("the sizes of the buckets are unknown: {error}")));
-            let sizes = sizes.ok().map(|sizes| SizesReport::new(&sizes, |_| true));
-            out.print(&BucketsReport { sizes, ..BucketsReport::new(&layout, &settings, &names) })?;
+            let found =
+                found.inspect_err(|error| out.warn(format!("only buckets with rules or settings are listed: {error}")));
+            let overview = found.ok().map(|found| Overview::new(found, &layout, &settings));
+            out.print(&BucketsReport { overview, ..BucketsReport::new(&layout, &settings, &names) })?;
         }
         BucketCommand::Show(bucket) => {
             let bucket = bucket.name();
             let member = MemberConnection::open(global, STATUS_LIMIT).await?;
             check_visible(&member.control, &bucket).await?;
             let (layout, settings, names) = current_settings(member).await?;
-            out.print(&BucketReport::new(&layout, &bucket, settings.registers(&bucket), &names))?;
+            let report = BucketReport::new(&layout, &bucket, settings.registers(&bucket), &names);
+            out.print(&report)?;
+            if !report.own_rules && report.settings_in_force().is_empty() {
+                note_if_unused(&bucket, global, out).await;
+            }
         }
         BucketCommand::Set(args) => stage_or_set(args, global, out).await?,
         BucketCommand::Overwrite(args) => overwrite(args, global, out).await?,
+        BucketCommand::Drop(args) => drop::run(args, global, out).await?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// For a bucket without rules and settings. Every name has default rules, so a misspelt name looks like a bucket.
+async fn note_if_unused(bucket: &BucketName, global: &Global, out: &Out) {
+    if !out.is_json()
+        && let Ok(session) = Session::open(global, other_types::TIMEOUT).await
+        && other_types::is_in_use(bucket, &session).await == Some(false)
+    {
+        out.warn(format!(
+            "{} has neither keys nor rules: `starling bucket list` shows the buckets that do",
+            bucket.label()
+        ));
+        other_types::note_bucket(bucket, &session, out).await;
+    }
 }
 
 async fn stage_or_set(SetArgs { bucket, rules, settings }: SetArgs, global: &Global, out: &Out) -> Result<(), Failure> {

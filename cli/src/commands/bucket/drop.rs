@@ -1,0 +1,210 @@
+//! `starling bucket drop`.
+//!
+//! The keys go first. Indexes, settings and rules go only once no key is left, because remaining keys still depend on them.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::json;
+use starling_admin::bucket_names::NamedBucket;
+use starling_admin::probe::STATUS_LIMIT;
+use starling_core::bucket_type::RulesSource;
+use starling_core::layout::BucketRules;
+use starling_core::name::{BucketName, BucketType};
+use starling_core::settings::{AnySetting, Changes};
+use starling_proto::control::{SIZES_TIMEOUT, call};
+
+use crate::args::{BucketArg, Global, parse_duration};
+use crate::commands::delete_all::{self, is_undecided};
+use crate::commands::other_types;
+use crate::connect::member::MemberConnection;
+use crate::connect::session::Session;
+use crate::output::{Failure, Intent, Kind, Out};
+use crate::report::bucket::DropReport;
+
+const EXAMPLES: &str = "\
+Examples:
+  starling bucket drop drafts
+  starling bucket drop orders --type ordered-strict -y
+  starling bucket drop orders --type tables
+
+Buckets of other types with the same name stay. Stop the bucket's writers first. After an interruption, the same command \
+continues. The exit code is 4 if keys may be left; the indexes, settings and rules then stay too.";
+
+const REPEAT: &str = "the same command continues";
+
+/// Remove the keys, indexes, settings and rules of a bucket
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct DropArgs {
+    #[command(flatten)]
+    bucket: BucketArg,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+    /// The longest time for each request, with retries
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
+    timeout: Duration,
+}
+
+struct Removal<'a> {
+    bucket: BucketName,
+    session: Session,
+    member: MemberConnection,
+    timeout: Duration,
+    out: &'a Out,
+}
+
+pub async fn run(args: DropArgs, global: &Global, out: &Out) -> Result<(), Failure> {
+    if !args.yes && !out.can_ask() {
+        return Err(
+            Failure::usage("there is no terminal to ask for a confirmation").hint("use -y to drop without a question")
+        );
+    }
+    let session = Session::open(global, args.timeout).await?;
+    let member = MemberConnection::open(global, STATUS_LIMIT).await?;
+    let removal = Removal { bucket: args.bucket.name(), session, member, timeout: args.timeout, out };
+    if !args.yes {
+        out.confirm(&removal.question().await, "nothing was dropped")?;
+    }
+    let bucket = NamedBucket::of(&removal.bucket);
+    let mut report =
+        DropReport { bucket, deleted: 0, indexes: Vec::new(), settings: Vec::new(), rules: false, complete: false };
+    let result = removal.remove_all(&mut report, global).await;
+    report.complete = result.is_ok();
+    if report.complete || report.deleted > 0 || !report.indexes.is_empty() || !report.settings.is_empty() {
+        out.print(&report)?;
+    }
+    other_types::note_bucket(&removal.bucket, &removal.session, out).await;
+    result
+}
+
+impl Removal<'_> {
+    async fn question(&self) -> String {
+        let overview = self.member.control.try_ask(call::bucket_overview(), SIZES_TIMEOUT + STATUS_LIMIT).await;
+        let facts = overview.ok().and_then(|mut overview| overview.buckets.remove(&self.bucket));
+        let keys = facts
+            .as_ref()
+            .and_then(|facts| facts.size.as_ref())
+            .map(|size| size.shown().0.keys)
+            .filter(|keys| *keys > 0);
+        let keys = keys.map(|keys| format!(" (about {})", starling_admin::units::count(keys))).unwrap_or_default();
+        let regions = facts.iter().flat_map(|facts| &facts.linked_to);
+        let elsewhere: String =
+            regions.map(|region| format!(" The keys are also deleted in the region {region}.")).collect();
+        format!(
+            "This removes all keys{keys}, indexes, settings and rules of {}.{elsewhere} Drop it?",
+            self.bucket.label()
+        )
+    }
+
+    async fn remove_all(&self, report: &mut DropReport, global: &Global) -> Result<(), Failure> {
+        if self.bucket.properties().holds_items() {
+            self.delete_table().await?;
+        } else {
+            self.delete_keys(report).await?;
+            self.drop_indexes(report).await?;
+        }
+        self.clear_settings(report, global).await?;
+        self.reset_rules(report).await
+    }
+
+    async fn delete_table(&self) -> Result<(), Failure> {
+        match self.session.client().dynamodb("DeleteTable", &json!({ "TableName": self.bucket.as_str() })).await {
+            Err(error) if error.code() == Some("ResourceNotFoundException") => {
+                self.out.note(format!("there is no table {}", self.bucket.as_str()));
+                Ok(())
+            }
+            Err(error) if error.code() == Some("AccessDeniedException") => Err(Failure::denied(error.to_string())),
+            deleted => deleted.map(drop).map_err(|error| self.failure(error)),
+        }
+    }
+
+    async fn delete_keys(&self, report: &mut DropReport) -> Result<(), Failure> {
+        let deletion = delete_all::delete_every_key(&self.bucket, &self.session, self.timeout, self.out).await?;
+        report.deleted = deletion.deleted;
+        if let Some(failed) = deletion.failures.iter().find(|failed| is_undecided(failed)).or(deletion.failures.first())
+        {
+            let kind = if is_undecided(failed) || deletion.deleted == 0 { failed.kind } else { Kind::Failed };
+            return Err(
+                Failure::new(kind, format!("cannot delete {}: {}", failed.key.line(), failed.message)).hint(REPEAT)
+            );
+        }
+        if deletion.may_be_incomplete {
+            return Err(Failure::new(Kind::Incomplete, "keys may be left, because unreachable members may hold some")
+                .hint("repeat the command when `starling cluster status` shows that all members are up"));
+        }
+        match other_types::has_keys(&self.session.client(), &self.bucket).await {
+            Some(false) => Ok(()),
+            Some(true) => {
+                Err(Failure::new(Kind::Incomplete, "keys are left, because they were written during the drop")
+                    .hint("stop the bucket's writers, and repeat the command"))
+            }
+            None => Err(Failure::new(Kind::Incomplete, "cannot check whether keys are left").hint(REPEAT)),
+        }
+    }
+
+    async fn drop_indexes(&self, report: &mut DropReport) -> Result<(), Failure> {
+        if !self.bucket.properties().has_indexes() {
+            return Ok(());
+        }
+        let bucket = self.session.bucket(&self.bucket);
+        for index in bucket.indexes().await.map_err(|error| self.failure(error))? {
+            bucket.drop_index(index.name()).await.map_err(|error| self.failure(error))?;
+            report.indexes.push(index.name().to_owned());
+        }
+        Ok(())
+    }
+
+    /// The mark of a restore stays, because another region may still hold the restored keys.
+    async fn clear_settings(&self, report: &mut DropReport, global: &Global) -> Result<(), Failure> {
+        let settings = self.member.control.settings(STATUS_LIMIT).await;
+        let settings = settings.map_err(|error| self.member.failure(error, Intent::Read))?;
+        let registers = settings.registers(&self.bucket).into_iter().flatten();
+        let set = registers.filter(|(name, register)| register.text.is_some() && *name != AnySetting::RESTORED);
+        let changes: Changes = set.map(|(name, _)| (name.clone(), None)).collect();
+        if !changes.is_empty() {
+            let names = changes.keys().filter(|name| !AnySetting::is_hidden(name)).cloned().collect();
+            super::set(global, &self.bucket, Default::default(), changes, self.out).await?;
+            report.settings = names;
+        }
+        Ok(())
+    }
+
+    async fn reset_rules(&self, report: &mut DropReport) -> Result<(), Failure> {
+        let owner = self.bucket.rules_owner().into_owned();
+        if self.bucket.properties().rules == RulesSource::Cluster || !self.member.layout.buckets().contains_key(&owner)
+        {
+            return Ok(());
+        }
+        if let Some(reason) = self.why_rules_stay(&owner).await {
+            self.out.warn(format!("the rules of {owner} stay, because {reason}"));
+            return Ok(());
+        }
+        let changed =
+            self.member.control.try_ask(call::change_rules(owner, BucketRules::default()), self.timeout).await;
+        let changed = changed.map_err(|error| Failure::from_error(error, Intent::Write(None), &self.member.names))?;
+        changed.ok_or_else(|| Failure::failed("another change of the ring was chosen first").hint(REPEAT))?;
+        report.rules = true;
+        Ok(())
+    }
+
+    /// The plain and the ordered bucket of a name share their rules.
+    async fn why_rules_stay(&self, owner: &BucketName) -> Option<String> {
+        let users = BucketType::ALL.iter().map(|of| owner.clone().with_type(*of));
+        for other in users.filter(|other| *other != self.bucket && other.properties().rules != RulesSource::Cluster) {
+            if other_types::has_keys(&self.session.client(), &other).await != Some(false) {
+                return Some(format!("{} uses them too", other.label()));
+            }
+        }
+        let overview = self.member.control.try_ask(call::bucket_overview(), SIZES_TIMEOUT + STATUS_LIMIT).await.ok()?;
+        let region = overview.buckets.get(owner)?.linked_to.first()?;
+        Some(format!(
+            "the region {region} must have the same rules: change them in each region with `starling bucket set`"
+        ))
+    }
+
+    fn failure(&self, error: starling_client::Error) -> Failure {
+        Failure::from_error(error, Intent::Write(None), &self.session.names)
+    }
+}
