@@ -1,6 +1,6 @@
 """A program with a bug that only faults reveal: it repeats an increment that may have counted already.
 
-    starling chaos run --faults pause --seed 3 -- python examples/retried_increment.py
+    starling chaos run --faults partition --nodes 3 --seed 3 -- python examples/retried_increment.py
 
 With the argument `fixed`, it uses a strict key, whose adds the client can repeat safely.
 """
@@ -13,16 +13,17 @@ from starling import Client, IncrementUnknown
 
 VISITS = 400
 
-client = Client(os.environ.get("STARLING_URLS", "127.0.0.1:7480").split(","), timeout=30)
+client = Client(os.environ.get("STARLING_URLS", "127.0.0.1:7480").split(","))
 page = f"home-{time.time_ns()}"
 
 
 def count_visit() -> None:
-    try:
-        client.counters("visits").add(page)
-    except IncrementUnknown:
-        print("no answer: adding again")
-        client.counters("visits").add(page)  # The bug: the first increment may still count.
+    for _ in range(10):
+        try:
+            client.counters("visits").add(page)
+            return
+        except IncrementUnknown:
+            print("no answer: adding again")  # The bug: that increment may count too.
 
 
 def count_visit_once() -> None:
