@@ -1,29 +1,35 @@
-// The data browser: a bucket, its keys with a prefix or in a range, its indexes, and the selected object.
+// The data browser: the overview of all buckets, or one bucket with its rows, its indexes and the selected object.
 
 import { report, url } from "./api.js";
 import { TYPES } from "./bucket-types.js";
 import { BUCKET_TYPES, bucketId, bucketLabel, bucketOf, bucketOfId, isMergeable, propertiesOf } from "./buckets.js";
-import { fromJson, printable, toQuery, toText, utf8 } from "./bytes.js";
+import { printable, toText, utf8 } from "./bytes.js";
 import { byId, html, render } from "./dom.js";
 import { plural } from "./format.js";
 import * as indexes from "./indexes.js";
+import { isEncoded, keyFor } from "./key-parts.js";
+import { feedPrefix, loadPage } from "./listing.js";
 import { drawFeedNote, followFeed } from "./live.js";
 import { may, mayWriteAny, namedBuckets } from "./login.js";
 import * as objectView from "./object-view.js";
-import { asKeyPage, enteredRange, isRange, rangeUrl, showRangeForm } from "./range.js";
+import * as overview from "./overview.js";
+import { enteredRange, isRange, showRangeForm } from "./range.js";
 import { dataLink } from "./route.js";
+import { openRowsOnClick, rowTable } from "./rows.js";
 import * as tableDefinition from "./table-definition.js";
 import { empty, notice } from "./widgets.js";
 
-const PAGE_SIZE = 50;
 /** A listing asks many nodes, so it is repeated only in one of this many rounds. */
 const LISTING_ROUNDS = 3;
+/** A page with large values is loaded again less often. */
+const LARGE_PAGE_ROUNDS = 30;
 const TYPING_PAUSE_MS = 200;
 
 let route = {};
 let [buckets, rules, keys] = [{}, {}, {}];
 /** The names of the typed buckets, by type. */
 const typedBuckets = new Map();
+let drawnIds;
 let typing;
 /** The numbers of the last listing that was requested, and of the one that is shown. */
 let [requestedListing, shownListing] = [0, 0];
@@ -32,6 +38,7 @@ for (const { name, noun, values, hasRanges } of TYPES) {
   const label = hasRanges ? `ordered ${noun}` : noun;
   if (values !== "lock" && values !== "item") byId("new-key").querySelector("select").add(new Option(label, name));
 }
+openRowsOnClick(byId("keys"));
 byId("bucket").addEventListener("change", ({ target }) => (location.hash = dataLink(bucketOfId(target.value))));
 byId("prefix").addEventListener("input", ({ target }) => {
   clearTimeout(typing);
@@ -49,23 +56,27 @@ byId("range").addEventListener("submit", (event) => {
 });
 byId("new-key").addEventListener("submit", (event) => {
   event.preventDefault();
-  const { type, bucket, key } = Object.fromEntries(new FormData(event.target));
+  const { type, bucket, key, parts } = Object.fromEntries(new FormData(event.target));
   byId("new-key").open = false;
-  location.hash = dataLink({ type, bucket, key: utf8(key) });
+  location.hash = dataLink({ type, bucket, key: utf8(parts ? keyFor(key) : key) });
 });
 byId("new-key-title").addEventListener("click", () => {
-  const { type, bucket, key } = byId("new-key").querySelector("form").elements;
+  const { type, bucket, key, parts } = byId("new-key").querySelector("form").elements;
   [type.value, bucket.value, key.value] = [route.type ?? "default", route.bucket ?? "", ""];
+  parts.checked = Boolean(keys.value?.rows.some((row) => isEncoded(row.key)));
   // The form does not offer locks and items.
   type.value ||= "default";
 });
 
 export function show(next) {
   const previous = route;
-  route = next.bucket ? next : { ...next, ...knownBuckets()[0] };
+  route = next;
   if (listingOf(route) !== listingOf(previous)) keys = {};
   const prefix = route.prefix ? (toText(route.prefix) ?? printable(route.prefix)) : "";
   if (typing === undefined && byId("prefix").value !== prefix) byId("prefix").value = prefix;
+  byId("prefix-field").hidden = !route.bucket;
+  byId("selection").hidden = !(route.bucket && route.key);
+  byId("close").href = listingOf(route);
   showRangeForm(route);
   indexes.show(route);
   tableDefinition.show(route);
@@ -80,11 +91,13 @@ export async function refresh(round, signal, isPaused) {
   // Without an object, this request is the one that notices a node that has gone.
   rules = await report("v1/buckets", signal);
   const reload = () => Promise.all([loadKeys(signal), objectView.refresh(signal)]);
-  if (route.bucket && rules.value && !isPaused) followFeed(route, rules.value, reload, signal);
+  const followed = { ...route, prefix: feedPrefix(route) };
+  if (route.bucket && rules.value && !isPaused) followFeed(followed, rules.value, reload, signal);
   if (round % LISTING_ROUNDS !== 0) return;
-  if (route.bucket && may("list", route.bucket)) await loadKeys(signal);
+  const isDue = !keys.value?.isLarge || round % LARGE_PAGE_ROUNDS === 0;
+  if (!route.bucket) await overview.refresh(signal);
+  else if (may("list", route.bucket) && isDue) await loadKeys(signal);
   await loadBuckets(signal);
-  if (!route.bucket && knownBuckets().length > 0) location.replace(dataLink({ ...route, ...knownBuckets()[0] }));
   draw();
   await indexes.refresh(signal);
   await tableDefinition.refresh(signal);
@@ -101,23 +114,22 @@ async function loadBuckets(signal) {
   buckets = plain;
 }
 
-function knownBuckets() {
+function listedBuckets() {
   const lists = [[undefined, buckets.value?.buckets ?? []], ...typedBuckets];
-  const listed = lists.flatMap(([type, names]) => names.map((bucket) => ({ type, bucket })));
+  return lists.flatMap(([type, names]) => names.map((bucket) => ({ type, bucket })));
+}
+
+function knownBuckets() {
+  const listed = listedBuckets();
   const unlisted = namedBuckets().filter((name) => !listed.some(({ bucket }) => bucket === name));
   return [...listed, ...unlisted.map((bucket) => ({ type: undefined, bucket }))];
 }
 
-function listingOf(shown) {
-  if (isRange(shown)) return rangeUrl(shown, PAGE_SIZE);
-  const { type, bucket, prefix, after } = shown;
-  return url("v1/keys", { type, bucket, prefix, after, limit: PAGE_SIZE });
-}
+const listingOf = (shown) => dataLink({ ...shown, key: null });
 
 async function loadKeys(signal) {
   const number = ++requestedListing;
-  const answer = await report(listingOf(route), signal);
-  if (answer.value?.entries) answer.value = asKeyPage(answer.value);
+  const answer = await loadPage(route, signal);
   // The feed and the regular refresh both list the keys, and their answers can overtake each other.
   if (number > shownListing) [keys, shownListing] = [answer, number];
   draw();
@@ -125,15 +137,16 @@ async function loadKeys(signal) {
 
 function draw() {
   const selected = route.bucket ? bucketId(route) : "";
-  const ids = [...new Set([...knownBuckets().map(bucketId), selected].filter(Boolean))];
-  render(
-    byId("bucket"),
-    ids.map((id) => html("option", { "data-key": id, value: id }, bucketLabel(bucketOfId(id)))),
-  );
+  const ids = [...new Set(["", ...knownBuckets().map(bucketId), selected])];
+  const option = (id) => html("option", { "data-key": id, value: id }, bucketLabel(bucketOfId(id)) || "All buckets");
+  // There can be many thousands of buckets.
+  if (ids.join("\n") !== drawnIds) render(byId("bucket"), ids.map(option));
+  drawnIds = ids.join("\n");
   if (byId("bucket").value !== selected) byId("bucket").value = selected;
   byId("new-key").hidden = !mayWriteAny();
   render(byId("bucket-rules"), route.bucket && rules.value && describeRules(rules.value));
-  render(byId("keys"), route.bucket ? [keyList(), pages()] : withoutBucket());
+  render(byId("keys"), route.bucket ? [remarks(), keyList(), pages()] : listingProblem());
+  overview.show(route.bucket ? null : listedBuckets());
   drawFeedNote(route, rules.value);
 }
 
@@ -144,14 +157,21 @@ function describeRules({ buckets, others }) {
   return `${plural(replicas, "replica")}, ${siblings === "keep" ? "keeps siblings" : "last write wins"}`;
 }
 
-function withoutBucket() {
+function listingProblem() {
   if (buckets.error) return notice("warn", buckets.error);
-  if (buckets.value && !may("list")) {
+  if (buckets.value && !may("list") && listedBuckets().length === 0) {
     return empty("You may list no bucket that has keys. To open a key, end the URL with `#/data?bucket=B&key=K`.");
   }
-  if (!buckets.value) return empty("Loading…");
-  if (!buckets.value.buckets) return notice("warn", "The answer is not a list of buckets: check any proxy.");
-  return empty("There is no data yet. `starling put carts alice apples` writes a key.");
+  const isForeign = buckets.value && !buckets.value.buckets;
+  return isForeign && notice("warn", "The answer is not a list of buckets: check any proxy.");
+}
+
+function remarks() {
+  const { notes = [], mayBeIncomplete } = keys.value ?? {};
+  return [
+    notes.map((note) => html("p.reading.muted", note)),
+    mayBeIncomplete && notice("warn", "Some nodes are unreachable, so recent writes may be missing."),
+  ];
 }
 
 function keyList() {
@@ -163,22 +183,17 @@ function keyList() {
     return [notice("warn", error), !isRange(route) && direct];
   }
   if (!keys.value) return empty("Loading…");
-  if (keys.value.keys.length === 0) {
+  if (keys.value.rows.length === 0) {
     if (keys.value.next) return empty("This page has only deleted or expired keys.");
     if (isRange(route) && !route.after) return empty("This range has no keys.");
     return empty(route.after ? "No more keys." : route.prefix ? "No key has this prefix." : "This bucket has no keys.");
   }
-  const item = (key) => {
-    const href = dataLink({ ...route, key });
-    const link = html("a.key", { href, "aria-current": href === dataLink(route) && "true" }, printable(key));
-    return html("li", { "data-key": toQuery({ key }) }, link);
-  };
-  return html("ul", { "aria-label": "Keys" }, keys.value.keys.map(fromJson).map(item));
+  return rowTable("Keys", keys.value.rows, route);
 }
 
 function pages() {
   const link = (name, after) => html("a", { "data-key": name, href: dataLink({ ...route, after }) }, name);
   // While a page loads, the link that led to it keeps the focus.
-  const next = keys.value ? keys.value.next && fromJson(keys.value.next) : route.after;
+  const next = keys.value ? keys.value.next : route.after;
   return html("div.pages", route.after && link("First page", null), next && link("Next page", next));
 }

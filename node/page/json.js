@@ -43,5 +43,26 @@ export const compactJson = (json) => tokensOf(json).join("");
 export const parseExactly = (json) =>
   JSON.parse(json.replace(TOKEN, (token) => (/^[-\d]/.test(token) ? `"${token}"` : token)));
 
+/**
+ * The members of a JSON object, each as compact JSON with all its digits. Null for any other text.
+ * @param {string} text
+ * @returns {Map<string, string> | null}
+ */
+export function membersOf(text) {
+  if (!/^\s*\{/.test(text) || !isJson(text)) return null;
+  const tokens = tokensOf(text);
+  const members = new Map();
+  let depth = 0;
+  let start = 1;
+  tokens.forEach((token, index) => {
+    if (depth === 1 && (token === "," || token === "}") && index > start) {
+      members.set(JSON.parse(tokens[start]), tokens.slice(start + 2, index).join(""));
+      start = index + 1;
+    }
+    depth += Number(token === "{" || token === "[") - Number(token === "}" || token === "]");
+  });
+  return members;
+}
+
 /** @param {string} json */
 const tokensOf = (json) => Array.from(json.matchAll(TOKEN), ([token]) => token);

@@ -172,7 +172,7 @@ function draw() {
   const { target, draft } = shown ?? {};
   const name = target && [html("bdi.muted", `${bucketLabel(target)}/`), html("bdi", printable(target.key))];
   render(byId("object-title"), name ? html("span.key", { "data-key": objectUrl(target) }, name) : "Object");
-  render(byId("object"), shown ? body(shown) : empty("Select a key to see its value, its siblings and its replicas."));
+  render(byId("object"), shown && body(shown));
   for (const radio of byId("object").querySelectorAll("input")) radio.checked = radio.value === draft?.sibling?.tag;
   drawControls();
 }

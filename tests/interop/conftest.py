@@ -4,7 +4,7 @@ import shutil
 from collections.abc import Iterator
 
 import pytest
-from playwright.sync_api import Browser, expect, sync_playwright
+from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from cluster import WAIT_LIMIT
 
@@ -20,6 +20,17 @@ def browser() -> Iterator[Browser]:
     assert program, "these tests need Chromium: `apt-get install chromium`"
     with sync_playwright() as playwright:
         yield playwright.chromium.launch(executable_path=program)
+
+
+@pytest.fixture
+def page(browser: Browser) -> Iterator[Page]:
+    """A browser page. An exception in one of its scripts fails the test."""
+    with browser.new_context() as context:
+        context.set_default_timeout(WAIT_LIMIT * 1000)
+        page, errors = context.new_page(), []
+        page.on("pageerror", lambda error: errors.append(error))
+        yield page
+        assert errors == []
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

@@ -11,9 +11,9 @@ from urllib.parse import quote
 
 import httpx
 import pytest
-from playwright.sync_api import Browser, Locator, Page, expect
+from playwright.sync_api import Locator, Page, expect
 
-from cluster import ROOT, WAIT_LIMIT, Cluster, eventually
+from cluster import ROOT, Cluster, eventually
 
 MARKUP = '<img src=x onerror="window.ran=1"><script>window.ran=1</script>'
 CONTROLS = {"button", "link", "combobox", "searchbox", "textbox", "radio", "progressbar", "image", "table"}
@@ -29,17 +29,6 @@ window.EventSource = class extends EventSource {
 def cluster() -> Iterator[Cluster]:
     with Cluster(3) as cluster:
         yield cluster
-
-
-@pytest.fixture
-def page(browser: Browser) -> Iterator[Page]:
-    """A browser page. An exception in one of its scripts fails the test."""
-    with browser.new_context() as context:
-        context.set_default_timeout(WAIT_LIMIT * 1000)
-        page, errors = context.new_page(), []
-        page.on("pageerror", lambda error: errors.append(error))
-        yield page
-        assert errors == []
 
 
 class Key:
@@ -107,11 +96,14 @@ def visit_every_view(page: Page, cluster: Cluster, key: Key) -> Iterator[None]:
     page.goto(f"{cluster.urls[0]}/#/?node=n2")
     expect(page.locator("#node-details")).to_contain_text("Reads")
     yield
+    page.goto(f"{cluster.urls[0]}/#/data")
+    expect(page.get_by_role("table", name="Buckets")).to_be_visible()
+    yield
     page.goto(key.page)
     page.get_by_role("radio").first.check()
     page.get_by_text("Edit the value first").click()
     expect(page.get_by_role("table", name="Replicas")).to_be_visible()
-    expect(page.get_by_role("list", name="Keys")).to_be_visible()
+    expect(page.get_by_role("table", name="Keys")).to_be_visible()
     yield
     fields = {f"{'f' * 200}_register": {"assign": "r" * 500}, "tags_set": {"add_all": ["e" * 500]}}
     page.goto(Key(cluster, "views", "wide", "maps").update({"update": fields}).page)
@@ -190,7 +182,7 @@ def test_the_feed_updates_the_data_view_and_keeps_what_the_user_types(page: Page
     key.add("third")
     Key(cluster, "followed", "bob").add("new")
 
-    expect(page.get_by_role("list", name="Keys").get_by_role("link")).to_have_text(["alice", "bob"])
+    expect(page.get_by_role("table", name="Keys").get_by_role("link")).to_have_text(["alice", "bob"])
     expect(page.get_by_label("Merged value")).to_have_value("half a thought")
     expect(page.get_by_label("Merged value")).to_be_focused()
     page.get_by_role("link", name="Cluster").click()
@@ -288,7 +280,7 @@ def test_a_user_adds_and_deletes_a_key_without_replacing_unseen_values(page: Pag
     press(page, "Save", "refused")
     field(page, "TTL").fill("1h")
     press(page, "Save", "Saved")
-    expect(page.get_by_role("list", name="Keys")).to_have_text("..")
+    expect(page.get_by_role("table", name="Keys").get_by_role("link")).to_have_text("..")
     read = key.read()
     assert (read.text, read.headers["content-type"]) == ('{"a": 1}', "application/json")
     assert "x-starling-expires-at" in read.headers
@@ -400,7 +392,7 @@ def test_a_range_of_an_ordered_bucket_is_browsed_page_by_page(page: Page, cluste
         field(page, name).fill(text)
     page.get_by_role("checkbox", name="Reverse").check()
     press(page, "Show range")
-    shown = page.get_by_role("list", name="Keys").get_by_role("link")
+    shown = page.get_by_role("table", name="Keys").get_by_role("link")
     expect(shown).to_have_text(keys[54:4:-1])
     page.get_by_role("link", name="Next page").click()
     expect(shown).to_have_text([keys[4], keys[3]])
@@ -423,7 +415,7 @@ def test_an_index_shows_its_state_and_is_queried_page_by_page(page: Page, cluste
     eventually("it is built", lambda: httpx.put(index, json={"fields": ["city", "id"]}).json()["indexes"][0]["built"])
     page.goto(f"{node}/#/data?bucket=people")
     expect(page.get_by_role("table", name="Indexes").locator("td")).to_have_text(["by-city", "city, id", "Ready"])
-    for name, text in [("Equal to", MARKUP), ("At least", str(first + 1)), ("At most", str(first + 52))]:
+    for name, text in [("city", MARKUP), ("id at least", str(first + 1)), ("id at most", str(first + 52))]:
         field(page, name).fill(text)
     press(page, "Run query")
     shown = page.locator("#matches").get_by_role("link")
@@ -434,7 +426,7 @@ def test_an_index_shows_its_state_and_is_queried_page_by_page(page: Page, cluste
     expect(page.locator("#object")).to_contain_text(str(first + 52))
     expect(page.locator("#matches")).to_contain_text(f"{json.dumps(MARKUP)}, {first + 51}")
     assert page.evaluate("window.ran") is None
-    field(page, "At most").fill("0")
+    field(page, "id at most").fill("0")
     press(page, "Run query")
     expect(page.locator("#matches")).to_contain_text("swap them")
     page.goto(f"{node}/#/data?bucket=unindexed")
@@ -449,6 +441,7 @@ def test_a_lock_shows_its_holder_and_can_be_deleted_once_it_is_free(page: Page, 
     token = str(call("acquire", holder=MARKUP, duration="1h").json()["token"])
     page.goto(f"{cluster.urls[0]}/#/data")
     page.get_by_label("Bucket", exact=True).select_option(label="jobs (locks)")
+    expect(page.get_by_role("table", name="Keys")).to_contain_text(token)
     page.get_by_role("link", name="report").click()
     expect(page.locator("#object")).to_contain_text(MARKUP)
     expect(page.locator("#object")).to_contain_text(token)
@@ -523,7 +516,7 @@ def test_markup_from_users_stays_text(page: Page, cluster: Cluster) -> None:
     expect(page.locator(".sibling pre")).to_have_text([re.compile(re.escape(MARKUP))] * 2)
     expect(page.locator(".sibling dd").get_by_text(MARKUP)).to_have_count(2)
     expect(page.get_by_role("heading", name=f"{MARKUP}/")).to_contain_text(f"{MARKUP}/{MARKUP}")
-    expect(page.get_by_role("list", name="Keys")).to_have_text(MARKUP)
+    expect(page.get_by_role("table", name="Keys").get_by_role("link")).to_have_text(MARKUP)
     expect(page.get_by_label("Bucket", exact=True)).to_have_value(MARKUP)
     page.get_by_role("link", name="Cluster").click()
     busy = page.get_by_role("table", name="Busiest keys").get_by_role("link", name=MARKUP)

@@ -22,7 +22,8 @@ def cluster(tmp_path_factory) -> Iterator[Cluster]:
         for bucket in ("carts", "salaries"):
             cluster.run("sets", "add", bucket, "wishes", "figs")
         cluster.run("role", "set", "cart-reader", "read:carts", "list:carts")
-        for user, role in [("alice", "cart-reader"), ("olga", "operator"), ("leaver", "operator")]:
+        cluster.run("role", "set", "lister", "list:carts")
+        for user, role in [("alice", "cart-reader"), ("lena", "lister"), ("olga", "operator"), ("leaver", "operator")]:
             cluster.run("user", "add", user, "--role", role, "--new-password-file", str(password))
         yield cluster
 
@@ -45,9 +46,11 @@ def test_a_reader_sees_only_her_bucket_and_the_page_asks_for_nothing_else(cluste
     with page_of("alice", cluster, browser) as page:
         statuses = []
         page.on("response", lambda response: statuses.append(response.status))
+        expect(page.get_by_role("table", name="Buckets").get_by_role("link", name="carts")).to_have_count(2)
+        page.locator("#bucket").select_option(label="carts")
         page.get_by_role("link", name="bob").click()
         expect(page.locator(".sibling")).to_contain_text("three apples")
-        expect(page.locator("#bucket option")).to_have_text(["carts", "carts (sets)"])
+        expect(page.locator("#bucket option")).to_have_text(["All buckets", "carts", "carts (sets)"])
         expect(page.get_by_role("button")).to_have_text(["Pause"])
         page.locator("#bucket").select_option(label="carts (sets)")
         page.get_by_role("link", name="wishes").click()
@@ -57,6 +60,12 @@ def test_a_reader_sees_only_her_bucket_and_the_page_asks_for_nothing_else(cluste
         page.get_by_role("link", name="Cluster").click()
         expect(page.get_by_role("heading", name="You may not see the cluster")).to_be_visible()
         assert 200 in statuses and 403 not in statuses
+
+
+def test_a_user_who_may_only_list_sees_keys_without_values(cluster, browser):
+    with page_of("lena", cluster, browser) as page:
+        page.goto(f"{cluster.urls[0]}/#/data?bucket=carts")
+        expect(page.get_by_role("table", name="Keys").locator("th, td")).to_have_text(["Key", "bob"])
 
 
 def test_an_operator_sees_the_cluster_but_no_value(cluster, browser):
