@@ -293,6 +293,7 @@ fn the_state_of_the_node() {
     store.adopt(layout_of(1, 1)).unwrap();
     store.judge_run(&Run { directory: DirectoryId(0x102), counter: 3, nonce: 4 }).unwrap();
     assert_eq!(meta(&*engine, b"identity"), "020165");
+    assert_eq!(meta(&*engine, b"terms"), "010201", "the format, the version of the terms, and the run");
     assert_eq!(meta(&*engine, b"peer-run/\0\0\0\0\0\0\x01\x02"), "01fb02010304");
     store.judge_run(&Run { directory: DirectoryId(0x102), counter: 3, nonce: 5 }).unwrap();
     assert_eq!(meta(&*engine, b"forked/\0\0\0\0\0\0\x01\x02"), "01fb0201");
@@ -331,7 +332,7 @@ fn the_state_of_the_node() {
     let keys = engine.scan(Space::Meta, b"", None, 99).unwrap();
     assert_eq!(meta(&*engine, b"trees"), "01");
     assert!(meta(&*engine, b"requests/\0\0\0\0").starts_with("0101"), "the format and the run");
-    assert_eq!(keys.len(), 10, "there is nothing else, apart from the two entries of the directory's watermark");
+    assert_eq!(keys.len(), 11, "there is nothing else, apart from the two entries of the directory's watermark");
 }
 
 #[test]

@@ -26,7 +26,7 @@ async fn the_overview_has_every_type_with_its_indexes_settings_and_backup() {
     for line in [
         "put orders k v",
         "counters add orders k 1",
-        "index create orders by-n n --type ordered",
+        "index create orders by-n --field n --type ordered",
         "bucket set cache --ttl 30m",
     ] {
         cli.json(0, line);
@@ -56,12 +56,17 @@ async fn a_drop_removes_one_type_completely_and_can_be_repeated() {
         .await
         .into_iter()
         .for_each(|put| drop(put.unwrap()));
-    for line in ["index create orders by-n n", "put orders g/k v --type ordered", "put orders k v --type strict"] {
+    for line in
+        ["index create orders by-n --field n", "put orders g/k v --type ordered", "put orders k v --type strict"]
+    {
         cli.json(0, line);
     }
     create_table(&client, "orders", &[("id", "N")]).await;
     cli.refuses(2, "bucket drop orders", "-y");
-    let removed = |keys: u64, indexes: &[&str], settings: &[&str]| json!({ "bucket": "orders", "deleted": keys, "indexes": indexes, "settings": settings, "rules": false, "complete": true });
+    cli.json(0, "bucket overwrite unused");
+    assert_eq!(cli.text(0, "bucket drop unused --type ordered -y"), "nothing to drop in unused (ordered)\n");
+    assert_eq!(cli.json(0, "bucket show unused")["own_rules"], true);
+    let removed = |keys: u64, indexes: &[&str], settings: &[&str]| json!({ "bucket": "orders", "deleted": keys, "table": false, "indexes": indexes, "settings": settings, "rules": false, "complete": true });
     assert_eq!(cli.json(0, "bucket drop orders -y"), removed(keys, &["by-n"], &["ttl"]));
     assert_eq!(cli.json(0, "bucket drop orders -y"), removed(0, &[], &[]));
     assert_eq!(
@@ -75,8 +80,8 @@ async fn a_drop_removes_one_type_completely_and_can_be_repeated() {
         if shown["own_rules"] == false { Ok(()) } else { Err(shown.to_string()) }
     })
     .await;
-    for _ in 0..2 {
-        assert_eq!(cli.json(0, "bucket drop orders --type tables -y")["complete"], true);
+    for existed in [true, false] {
+        assert_eq!(cli.json(0, "bucket drop orders --type tables -y")["table"], existed);
     }
     assert_eq!(client.dynamodb("ListTables", &json!({})).await.unwrap()["TableNames"], json!([]));
     assert_eq!(cli.json(0, "get orders k --type strict")["found"], true);
@@ -98,7 +103,6 @@ async fn a_drop_that_may_have_missed_keys_says_so_and_keeps_the_settings() {
     assert!(output.text().starts_with("partly dropped"), "{}", output.text());
     for node in [1, 4] {
         cluster.restart(node).await;
-        cluster.wait_noticed_alive(node).await;
     }
     let settings = eventually("the drop completes", || async {
         let output = cli.0.run(&["bucket", "drop", "carts", "-y", "-o", "json"]);

@@ -13,7 +13,7 @@ fn run(starling: &Starling, options: &[&str], script: &str) -> CommandOutput {
 }
 
 /// Waits for the first kill.
-const UNTIL_A_FAULT: &str = r#"while "$0" doctor >/dev/null 2>&1; do sleep 0.1; done"#;
+const UNTIL_A_FAULT: &str = r#"until "$0" doctor 2>&1 | grep -q 'wrong: nodes'; do sleep 0.1; done"#;
 
 #[test]
 fn a_command_finds_the_cluster_and_its_output_is_reported_beside_the_faults() {
@@ -24,7 +24,8 @@ fn a_command_finds_the_cluster_and_its_output_is_reported_beside_the_faults() {
         r#"set -e; {UNTIL_A_FAULT}
         "$0" put carts alice '<b>figs' >/dev/null; "$0" get carts alice; echo
         for turn in 1 2 3; do
-            curl -s --noproxy '*' "$AWS_ENDPOINT_URL_DYNAMODB" -H 'X-Amz-Target: DynamoDB_20120810.DescribeLimits' -d '{{}}' -o /dev/null
+            curl -s --retry 5 --retry-all-errors --noproxy '*' "$AWS_ENDPOINT_URL_DYNAMODB" -d '{{}}' \
+                -H 'X-Amz-Target: DynamoDB_20120810.ListTables' | grep -q TableNames
         done
         echo "$STARLING_URLS" | tr , '\n' | grep -c '^http://127.0.0.1:' >&2; exit 7"#
     );
@@ -44,7 +45,9 @@ fn a_command_finds_the_cluster_and_its_output_is_reported_beside_the_faults() {
 async fn a_command_that_outlasts_its_limit_is_stopped_with_its_children() {
     let starling = Starling::without_cluster();
     let pid = starling.home().join("pid");
-    let output = run(&starling, &["--duration", "5s"], &format!("sleep 600 & echo $! >{}; wait", pid.display()));
+    let script = format!("trap 'echo cleaned up' INT; sleep 600 & echo $! >{}; wait", pid.display());
+    let output = run(&starling, &["--duration", "5s"], &script);
+    assert!(output.stderr.contains("| cleaned up"), "{}", output.stderr);
     assert_eq!((output.code, &output.json()["program"]["exit_code"]), (Some(4), &Value::Null));
     let child = Pid::from_raw(fs::read_to_string(pid).unwrap().trim().parse().unwrap()).unwrap();
     eventually("the child has ended", || async { test_kill_process(child).err().ok_or_else(String::new) }).await;
@@ -56,16 +59,16 @@ fn a_command_that_survives_the_faults_succeeds_and_a_missing_command_is_a_mistak
     let writes = r#"for n in $(seq 40); do "$0" put carts "$n" v >/dev/null; sleep 0.05; done"#;
     let output = run(&starling, &[], &format!("{UNTIL_A_FAULT}; {writes}"));
     assert_eq!((output.code, &output.json()["finding"]), (Some(0), &"kept".into()), "{}", output.stderr);
-    let missing = starling.error(2, &["chaos", "run", "--nodes", "3", "--", "no-such-program"]);
-    assert!(missing.to_string().contains("cannot run `no-such-program`"), "{missing}");
+    let missing = starling.run(&["chaos", "run", "--nodes", "3", "--", "no-such-program"]);
+    assert!(missing.code == Some(2) && missing.stderr.contains("cannot run `no-such-program`"), "{}", missing.stderr);
 }
 
 #[test]
 fn the_faults_of_a_seed_do_not_depend_on_the_time_limit() {
     let starling = Starling::without_cluster();
     let first_faults = |limit: &str| {
-        let plan = starling.json(0, &["chaos", "run", "--seed", "3", "--dry-run", "--duration", limit, "--", "true"]);
+        let plan = run(&starling, &["--dry-run", "--duration", limit], "true").json();
         starling_tests::list(&plan["steps"])[..10].to_vec()
     };
-    assert_eq!(first_faults("1m"), first_faults("1h"));
+    assert_eq!(first_faults("2m"), first_faults("1h"));
 }

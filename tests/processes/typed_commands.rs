@@ -127,7 +127,7 @@ async fn a_command_with_a_type_reaches_only_that_type_and_a_miss_names_the_other
     cli.hints("export views", "need their own export with `--type counters`").await;
     cli.hints("bucket set views --r quorum", "use `--type counters`").await;
     cli.hints("delete views home", "`starling counters get views home`").await;
-    cli.hints("buckets", "`starling buckets --type counters` lists 1 more bucket").await;
+    cli.hints("buckets", "other types have 1 bucket: views (counters)").await;
     assert_eq!(cli.text(0, "buckets --type counters"), "views\n");
     cli.json(0, "put views plain text");
     cli.hints("sets get views plain", "`starling get views plain`").await;

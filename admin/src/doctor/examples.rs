@@ -38,9 +38,17 @@ pub fn examination(probes: &[NodeProbe]) -> Examination {
         layout: Some(layout()),
         coming: None,
         names: Names::of_layout(&layout()),
-        settings: Some(Settings::default()),
+        settings: Some(backed_up()),
         now: NOW,
     }
+}
+
+fn backed_up() -> Settings {
+    let changes = [("feed", "on".to_owned()), ("last_backup", NOW.0.to_string())];
+    let changes = changes.into_iter().map(|(name, text)| (name.to_owned(), Some(text))).collect();
+    let mut settings = Settings::default();
+    settings.apply(&"carts".parse().unwrap(), &changes, NOW, starling_core::ids::DirectoryId(1)).unwrap();
+    settings
 }
 
 pub fn removal_of(dead: &[u64]) -> ComingLayout {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use starling_proto::conditions::ChaosMode;
 use starling_proto::control::PeerProbe;
 
 use crate::doctor::Problem;
@@ -23,7 +24,10 @@ pub fn broken_connections(probes: &[NodeProbe], names: &Names) -> Vec<Problem> {
             let (to, address) = (names.node(reached.node), &reached.address);
             let is_full =
                 |stats: &NodeStats| stats.status.node == reached.node && stats.status.conditions().is_disk_full;
-            let advice = if answers(probes).any(is_full) {
+            let has_faults = |stats: &NodeStats| stats.status.conditions().chaos == ChaosMode::HasFaults;
+            let advice = if answers(probes).any(has_faults) {
+                "faults are injected: wait for the end of the experiment, or run `starling local heal`".to_owned()
+            } else if answers(probes).any(is_full) {
                 format!(
                     "make room on the disk of {to}: it accepts a restarted member only after it has recorded the restart"
                 )

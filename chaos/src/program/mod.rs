@@ -150,7 +150,7 @@ impl<'a> Program<'a> {
     /// Ends the command and the processes that it has left, and shows their last output.
     pub async fn finish(mut self, mut show: impl FnMut(&Event)) -> ProgramRun {
         let exit_code = self.run.exit_code;
-        self.process.terminate();
+        self.process.interrupt();
         let _elapsed = timeout(GRACE, self.follow(&mut show)).await;
         let ended_ms = millis(self.log.elapsed());
         self.process.kill();

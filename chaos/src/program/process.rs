@@ -1,7 +1,7 @@
 //! The process group of the user's command, and the lines that it prints.
 
 use std::io::{self, BufRead as _, BufReader, Read};
-use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Child, Command, Stdio};
 use std::thread;
 
@@ -26,8 +26,8 @@ pub struct Process {
 impl Process {
     /// The command gets no input, because a background process group cannot read the terminal.
     pub fn start(mut command: Command, log: &InjectionLog) -> io::Result<Process> {
-        let child =
-            command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0).spawn()?;
+        starling_local::tie_to_this_thread(&mut command);
+        let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
         let (sender, lines) = mpsc::channel(WAITING_LINES);
         let mut process = Process { child, lines };
         let (stdout, stderr) = (process.child.stdout.take(), process.child.stderr.take());
@@ -42,8 +42,9 @@ impl Process {
         status.code().or(status.signal().map(|signal| 128 + signal))
     }
 
-    pub fn terminate(&self) {
-        self.signal(Signal::TERM);
+    /// Test runners clean up and print their summary after this signal.
+    pub fn interrupt(&self) {
+        self.signal(Signal::INT);
     }
 
     pub fn kill(&self) {

@@ -128,8 +128,11 @@ fn integer(text: &str) -> Result<String, &'static str> {
 }
 
 fn number(text: &str, separator: char) -> Result<String, &'static str> {
-    if cells::is_shortened(text) {
-        return Err("has a number that a spreadsheet has shortened: widen or format its column first");
+    // A spreadsheet shortens numbers from twelve digits on.
+    if cells::is_shortened(text)
+        && text.split_once("E+").is_some_and(|(_, exponent)| exponent.parse().unwrap_or(u16::MAX) >= 11)
+    {
+        return Err("has a number that a spreadsheet may have shortened: widen its column, or write `e` for `E`");
     }
     let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     let (sign, unsigned) =
@@ -223,6 +226,7 @@ mod tests {
             ("number", "-.50", "-0.50"),
             ("number", "1.5e-07", "1.5e-7"),
             ("number", "0.125", "0.125"),
+            ("number", "1.23425E+03", "1.23425e3"),
             ("number:.", "1.125", "1.125"),
             ("number:,", "1,125", "1.125"),
             ("boolean", "TRUE", "true"),

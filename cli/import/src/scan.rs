@@ -60,13 +60,8 @@ impl Scan {
                 Ok([]) => break,
                 Ok(part) => part,
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                    if text.is_truncated() {
-                        let message =
-                            format!("{} is not whole: it ends in the middle of a character", input.path.display());
-                        let hint = "nothing was imported. Get the whole file, or name its encoding with --encoding";
-                        return Err(ImportError::content(message, hint));
-                    }
-                    return Err(wrong_encoding::malformed(input, encoding, lines.counter.line));
+                    let malformed = wrong_encoding::malformed(input, encoding, lines.counter.line);
+                    return Err(if text.is_truncated() { wrong_encoding::or_truncated(&malformed) } else { malformed });
                 }
                 Err(error) => return Err(input.read_error(error)),
             };

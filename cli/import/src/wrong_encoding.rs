@@ -47,6 +47,14 @@ pub fn unassigned(text: &[u8], encoding: &'static Encoding) -> Option<usize> {
     if encoding.is_single_byte() { text.windows(2).position(is_control) } else { None }
 }
 
+/// A last byte that begins a character may also be a letter of another encoding.
+pub fn or_truncated(malformed: &ImportError) -> ImportError {
+    ImportError::content(
+        format!("{malformed}, or the file is not whole: it ends in the middle of a character"),
+        format!("if the file is truncated, get the whole file. Otherwise: {}", malformed.hint().unwrap_or_default()),
+    )
+}
+
 /// `line` is the first line that is not valid in this encoding.
 pub fn malformed(input: &Input, encoding: &'static Encoding, line: u64) -> ImportError {
     let path = input.path.display();

@@ -109,6 +109,11 @@ impl Start<'_> {
     }
 }
 
+/// The command gets its own process group, and is killed when the thread that starts it ends.
+pub fn tie_to_this_thread(command: &mut Command) {
+    detach(command, Lifetime::InThisSession);
+}
+
 /// Detaches the node from this process and usually puts it into its own session. A process group also protects it from
 /// ctrl-C, but the kernel sends SIGHUP to an orphaned process group that has a paused member.
 pub(crate) fn detach(command: &mut Command, lifetime: Lifetime) {

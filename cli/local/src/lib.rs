@@ -56,7 +56,7 @@ pub use cluster::LocalCluster;
 pub use control::Exit;
 pub use ephemeral::EphemeralCluster;
 pub use error::LocalError;
-pub use launch::Launch;
+pub use launch::{Launch, tie_to_this_thread};
 pub use node_ref::NodeRef;
 pub use port_holder::PortHolder;
 pub use ports::{HTTP_PORT_OFFSET, PortBusy, Protocol, http_address_for};

@@ -28,6 +28,8 @@ pub struct DropReport {
     pub bucket: NamedBucket,
     /// The number of deleted keys. The items of a table are not counted.
     pub deleted: u64,
+    /// A table was deleted.
+    pub table: bool,
     /// The names of the dropped indexes.
     pub indexes: Vec<String>,
     /// The names of the cleared settings.
@@ -38,8 +40,18 @@ pub struct DropReport {
     pub complete: bool,
 }
 
+impl DropReport {
+    pub fn is_empty(&self) -> bool {
+        self.deleted == 0 && !self.table && self.indexes.is_empty() && self.settings.is_empty() && !self.rules
+    }
+}
+
 impl Report for DropReport {
     fn show(&self, page: &mut Page) {
+        if self.is_empty() {
+            page.prose(format!("nothing to drop in {}", self.bucket));
+            return;
+        }
         let mut removed =
             Vec::from_iter((!self.bucket.properties().holds_items()).then(|| plural(self.deleted, "key")));
         removed.extend(self.indexes.iter().map(|index| format!("the index {index}")));
@@ -216,6 +228,7 @@ pub mod tests {
         DropReport {
             bucket: NamedBucket::plain("sessions"),
             deleted: 312,
+            table: false,
             indexes: vec!["by-user".to_owned()],
             settings: vec!["ttl".to_owned()],
             rules: true,

@@ -228,7 +228,8 @@ fn warnings(plan: &Plan, facts: &Facts, members: &[MemberImpact]) -> Vec<String>
     let waited_for = plan.before.members().iter().filter(|member| !plan.dead.contains(&member.node));
     for Member { name, .. } in waited_for.filter(|member| facts.silent.contains(&member.node)) {
         warnings.push(format!(
-            "{name} does not answer: once the change is chosen it waits for {name}, until it is back or removed"
+            "{name} does not answer: once the change is chosen it waits for {name}, until it is back or \
+             `starling cluster remove {name}` is committed"
         ));
     }
     let count = after.members().len();

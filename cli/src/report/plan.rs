@@ -224,7 +224,7 @@ n6    joins    z2     0.0%  →  16.7%      4      -    1.6 MiB  1
 
 5 of 24 partition replicas move (21%), about 2.0 MiB; this takes about 1s at the nodes' expected rate.
 warning: n5 is declared dead: what only its disk has is lost, and it can never come back under its id
-warning: n2 does not answer: once the change is chosen it waits for n2, until it is back or removed
+warning: n2 does not answer: once the change is chosen it waits for n2, until it is back or `starling cluster remove n2` is committed
 note: n3 is the only member in zone z3 and gets a copy of every key
 next: `starling cluster commit` applies the plan, `starling cluster unstage` discards it; it is staged on n1
 ";

@@ -61,16 +61,20 @@ impl CurrentBucket {
     pub fn add_to(&self, mut words: Vec<String>) -> Result<Vec<String>, Failure> {
         let Some(bucket) = &self.0 else { return Ok(words) };
         let all = Cli::command();
-        let Some(start) = words.iter().position(|word| all.find_subcommand(word).is_some()) else { return Ok(words) };
-        let (mut command, mut end) = (&all, start);
-        while let Some(found) = words.get(end).and_then(|word| command.find_subcommand(word)) {
-            command = found;
-            end += 1;
+        let (mut command, mut first, mut end) = (&all, None, 0);
+        while command.has_subcommands() {
+            // Options and their values can stand before each subcommand.
+            let mut later = words.iter().enumerate().skip(end);
+            let Some((at, found)) = later.find_map(|(at, word)| Some((at, command.find_subcommand(word)?))) else {
+                break;
+            };
+            (command, first, end) = (found, first.or(Some(found.get_name())), at + 1);
         }
+        let Some(first) = first else { return Ok(words) };
         let has_flag =
             |flag: &str| words.iter().take_while(|word| *word != "--").any(|word| word.split('=').next() == Some(flag));
         let takes = |flag: &str| command.get_arguments().any(|argument| argument.get_long() == Some(flag));
-        let own_type = all.find_subcommand(&words[start]).and_then(|first| type_of_command(first.get_name()));
+        let own_type = type_of_command(first);
         let mut added = Vec::new();
         if command.get_positionals().next().is_some_and(|first| first.get_id() == "bucket") {
             added.push(bucket.as_str().to_owned());
@@ -82,7 +86,7 @@ impl CurrentBucket {
         match (takes("type"), own_type) {
             (true, _) if !has_flag("--type") => added.insert(0, format!("--type={}", bucket.bucket_type())),
             (false, Some(own_type)) if own_type != bucket.bucket_type() => {
-                return Err(Failure::usage(format!("`{}` does not work on {}", words[start], bucket.label()))
+                return Err(Failure::usage(format!("`{first}` does not work on {}", bucket.label()))
                     .hint("`use` another bucket, or `use` alone to name buckets again"));
             }
             _ => {}
@@ -131,6 +135,7 @@ mod tests {
             (BucketType::Ordered, "query by-x 1", "query --type=ordered b by-x 1"),
             (BucketType::Ordered, "index list", "index list --type=ordered b"),
             (BucketType::Counters, "counters add k 1", "counters add b k 1"),
+            (BucketType::Counters, "counters -o json add k 1", "counters -o json add b k 1"),
             (BucketType::Locks, "lock show k", "lock show --bucket=b k"),
             (BucketType::Sets, "lock show k", "lock show k"),
             (BucketType::Sets, "bucket list", "bucket list"),

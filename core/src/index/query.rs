@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::term::{encode, tags_of, text_prefix};
 use super::{MAX_TERM_BYTES, Scalar, Source, Term};
 use crate::name::{BucketName, MAX_KEY_BYTES, ObjectKey};
-use crate::range::{Direction, GroupRange, Span, after_prefix};
+use crate::range::{Direction, Doubt, GroupRange, Mistake, Span, after_prefix};
 
 /// A query as a client states it. `prefix`, `from` and `to` apply to the field after the `equal` fields. They match only
 /// values of their own JSON type.
@@ -46,7 +46,10 @@ pub enum InvalidQuery {
     ForeignCursor,
     #[error("a query for the values that are left out takes no other condition")]
     LeftOutWithCondition,
-    #[error("the value of `$group` must be text without a `/`, and must be shorter than a key")]
+    #[error(
+        "the value of `$group` must be text without a `/`, and must be shorter than a key. For keys from make_key, query \
+         for make_key(group)"
+    )]
     Group,
 }
 
@@ -97,6 +100,14 @@ impl TermRange {
         let Scalar::Text(group) = first else { return Err(InvalidQuery::Group) };
         let range = GroupRange { group: group.clone().into(), ..GroupRange::default() };
         range.resolve(bucket).map(|(key, _)| Some(key)).map_err(|_| InvalidQuery::Group)
+    }
+
+    /// For a query that has found nothing: its `$group` may lack the encoding of `make_key`.
+    pub fn doubt(&self, source: &Source) -> Option<Doubt> {
+        let Scalar::Text(group) = self.equal.first().filter(|_| source.begins_with_group())? else { return None };
+        let doubts = GroupRange { group: group.clone().into(), ..GroupRange::default() }.doubts(None);
+        let doubt = doubts.into_iter().find(|doubt| doubt.mistake == Mistake::UnencodedGroup)?;
+        Some(Doubt { mistake: Mistake::UnencodedGroupTerm, ..doubt })
     }
 
     fn bounds(&self) -> Vec<Scalar> {

@@ -20,7 +20,7 @@ mod span;
 mod tombstone;
 
 pub use self::compare::{Copies, Detail, NamedCopy, RangeRecord, ReplicaPage, Reply, Step, StepEnd, compare};
-pub use self::doubt::{Doubt, Mistake};
+pub use self::doubt::{Doubt, Mistake, encoded_prefix};
 pub use self::omission::{Omit, SparsePage, Stretch};
 pub use self::progress::Progress;
 pub use self::span::{Direction, GroupRange, InvalidRange, Span, after_prefix, next_after};

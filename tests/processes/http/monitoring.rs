@@ -158,7 +158,10 @@ async fn metrics_count_the_requests_of_both_protocols_and_show_a_member_that_is_
     }
     assert_eq!(http.metric(r#"starling_replica_answers_total{call="store",outcome="ok"}"#).await, 3.0);
     assert_eq!(fallback.metric(&format!("starling_hints_pending_by_target{{target=\"n{down}\"}}")).await, 1.0);
-    assert!(!http.get("/metrics").await.text().contains("carts"), "no label names a bucket or a key");
+    let metrics = http.get("/metrics").await;
+    for line in metrics.text().lines().filter(|line| line.contains("carts")) {
+        assert!(line.starts_with("starling_bucket_") && line.contains(r#"{bucket="carts",type="default"}"#), "{line}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -50,8 +50,10 @@ async fn the_entries_of_the_previous_release_are_renewed_after_a_kill_and_after_
     }
     let restart = async |cluster: &mut Cluster, build, flags: &[&str]| {
         cluster.stop(1);
-        cluster.set_build(build);
-        cluster.set_flags(flags);
+        match build {
+            Some(build) => cluster.set_build(Some(build)),
+            None => cluster.set_flags(flags),
+        }
         cluster.restart(1).await;
     };
     // At this rate, the renewal cannot end before the kill.

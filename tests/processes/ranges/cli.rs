@@ -120,11 +120,11 @@ fn an_empty_range_names_the_type_that_has_the_group(cli: &Cli) {
     for (line, hint) in [
         ("range plain g", "its type has no ranges"),
         ("range readings device-7 --type ordered-strict", "use `--type ordered`"),
-        ("range readings device-7 --prefix device-7/2026", "leave out the group"),
     ] {
         let output = cli.run(0, line);
         assert!(output.stdout.is_empty() && output.stderr.contains(hint), "{line}: {}", output.stderr);
     }
+    assert!(cli.run(1, "range readings device-7 --prefix device-7/2026").stderr.contains("leave out the group"));
     assert_eq!(cli.json("range plain g")["entries"], json!([]));
 }
 

@@ -44,7 +44,16 @@ async fn parts_select_encoded_keys_and_their_plain_text_is_refused() {
     }
     assert_eq!(orders.keys().await.unwrap().keys.len(), 5);
 
-    cli.refuses(2, "range orders 7", "--parts");
+    orders.create_index("by-group", ["$group"]).await.unwrap();
+    let query = |group: &str| orders.query("by-group").equal(group).count();
+    assert!(query("Globex Inc").await.unwrap_err().to_string().contains("Query for make_key"));
+    assert_eq!(query(&make_key(("Globex Inc",)).unwrap()).await.unwrap().found, 3);
+    assert!(orders.keys().prefix("Globex Inc").await.unwrap_err().to_string().contains("Give the prefix as parts"));
+    assert_eq!(orders.keys().prefix("By Hand").await.unwrap().keys.len(), 1);
+    let refusal = cli.0.error(1, &["delete-all", "orders", "--type", "ordered", "--prefix", "Globex Inc/", "-y"]);
+    assert!(refusal.to_string().contains("Globex%20Inc/"), "{refusal}");
+
+    cli.refuses(1, "range orders 7", "--parts");
     assert_eq!(cli.json(0, "range orders 7 --parts --from 100")["count"], 1);
     let route = "/v1/range?type=ordered&bucket=orders&group=Globex%20Inc&from=%5B%22New%20York%22,10%5D";
     cluster.http(1).get(route).await.expect_saying(400, "parts=true");
@@ -101,6 +110,8 @@ async fn an_import_warns_of_a_surprising_order_and_types_repair_it() {
         (&newest["count"], text(&newest["entries"][0]["key"]["utf8"])),
         (&json!(2), "AC%2FDC/2026-12-15T00:00:00.000000Z")
     );
-    cli.json(0, "index create albums by-price price --type ordered");
+    cli.refuses(1, "delete-range albums AC/DC --parts --to 2026-12-15T00:00:00Z -y", "six decimals");
+    cli.refuses(1, "range albums AC/DC --parts --prefix 2026-12", "a day or a month");
+    cli.json(0, "index create albums by-price --field price --type ordered");
     assert_eq!(list(&cli.json(0, "query albums by-price --type ordered --from 3")["entries"]).len(), 2);
 }

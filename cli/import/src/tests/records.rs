@@ -57,7 +57,7 @@ fn an_error_never_contains_the_data() {
     let results = read(RecordFormat::Jsonl, "key", text);
     let reasons: Vec<String> = results.iter().filter_map(|(_, _, content)| content.clone().err()).collect();
     let expected = [
-        "not a JSON object (column 18)",
+        "not a JSON object: its end is missing, so the line or the file may be truncated",
         "not a JSON object",
         "no field `key`",
         "field `key` is neither text nor a number",

@@ -10,7 +10,7 @@ use starling_admin::bucket_names::NamedBucket;
 use starling_admin::probe::STATUS_LIMIT;
 use starling_core::bucket_type::RulesSource;
 use starling_core::layout::BucketRules;
-use starling_core::name::{BucketName, BucketType};
+use starling_core::name::BucketName;
 use starling_core::settings::{AnySetting, Changes};
 use starling_proto::control::{SIZES_TIMEOUT, call};
 
@@ -68,14 +68,23 @@ pub async fn run(args: DropArgs, global: &Global, out: &Out) -> Result<(), Failu
         out.confirm(&removal.question().await, "nothing was dropped")?;
     }
     let bucket = NamedBucket::of(&removal.bucket);
-    let mut report =
-        DropReport { bucket, deleted: 0, indexes: Vec::new(), settings: Vec::new(), rules: false, complete: false };
+    let mut report = DropReport {
+        bucket,
+        deleted: 0,
+        table: false,
+        indexes: Vec::new(),
+        settings: Vec::new(),
+        rules: false,
+        complete: false,
+    };
     let result = removal.remove_all(&mut report, global).await;
     report.complete = result.is_ok();
-    if report.complete || report.deleted > 0 || !report.indexes.is_empty() || !report.settings.is_empty() {
+    if report.complete || !report.is_empty() {
         out.print(&report)?;
     }
-    other_types::note_bucket(&removal.bucket, &removal.session, out).await;
+    if report.is_empty() {
+        other_types::note_bucket(&removal.bucket, &removal.session, out).await;
+    }
     result
 }
 
@@ -100,7 +109,7 @@ impl Removal<'_> {
 
     async fn remove_all(&self, report: &mut DropReport, global: &Global) -> Result<(), Failure> {
         if self.bucket.properties().holds_items() {
-            self.delete_table().await?;
+            report.table = self.delete_table().await?;
         } else {
             self.delete_keys(report).await?;
             self.drop_indexes(report).await?;
@@ -109,14 +118,12 @@ impl Removal<'_> {
         self.reset_rules(report).await
     }
 
-    async fn delete_table(&self) -> Result<(), Failure> {
+    /// False if there is no such table.
+    async fn delete_table(&self) -> Result<bool, Failure> {
         match self.session.client().dynamodb("DeleteTable", &json!({ "TableName": self.bucket.as_str() })).await {
-            Err(error) if error.code() == Some("ResourceNotFoundException") => {
-                self.out.note(format!("there is no table {}", self.bucket.as_str()));
-                Ok(())
-            }
+            Err(error) if error.code() == Some("ResourceNotFoundException") => Ok(false),
             Err(error) if error.code() == Some("AccessDeniedException") => Err(Failure::denied(error.to_string())),
-            deleted => deleted.map(drop).map_err(|error| self.failure(error)),
+            deleted => deleted.map(|_| true).map_err(|error| self.failure(error)),
         }
     }
 
@@ -177,7 +184,7 @@ impl Removal<'_> {
         {
             return Ok(());
         }
-        if let Some(reason) = self.why_rules_stay(&owner).await {
+        if let Some(reason) = self.why_rules_stay(&owner, report).await? {
             self.out.warn(format!("the rules of {owner} stay, because {reason}"));
             return Ok(());
         }
@@ -190,18 +197,26 @@ impl Removal<'_> {
     }
 
     /// The plain and the ordered bucket of a name share their rules.
-    async fn why_rules_stay(&self, owner: &BucketName) -> Option<String> {
-        let users = BucketType::ALL.iter().map(|of| owner.clone().with_type(*of));
-        for other in users.filter(|other| *other != self.bucket && other.properties().rules != RulesSource::Cluster) {
-            if other_types::has_keys(&self.session.client(), &other).await != Some(false) {
-                return Some(format!("{} uses them too", other.label()));
+    async fn why_rules_stay(&self, owner: &BucketName, report: &DropReport) -> Result<Option<String>, Failure> {
+        if *owner != self.bucket && report.is_empty() {
+            return Ok(Some(format!("they belong to the plain bucket: drop it with `--type {}`", owner.bucket_type())));
+        }
+        let settings = self.member.control.settings(STATUS_LIMIT).await;
+        let settings = settings.map_err(|error| self.member.failure(error, Intent::Read))?;
+        for other in owner.sharing_rules().iter().filter(|other| **other != self.bucket) {
+            if settings.configured_buckets().any(|configured| configured == other)
+                || other_types::is_in_use(other, &self.session).await != Some(false)
+            {
+                return Ok(Some(format!("{} uses them too", other.label())));
             }
         }
-        let overview = self.member.control.try_ask(call::bucket_overview(), SIZES_TIMEOUT + STATUS_LIMIT).await.ok()?;
-        let region = overview.buckets.get(owner)?.linked_to.first()?;
-        Some(format!(
-            "the region {region} must have the same rules: change them in each region with `starling bucket set`"
-        ))
+        let overview = self.member.control.try_ask(call::bucket_overview(), SIZES_TIMEOUT + STATUS_LIMIT).await;
+        let overview = overview.map_err(|error| Failure::from_error(error, Intent::Read, &self.member.names))?;
+        Ok(overview.buckets.get(owner).and_then(|facts| facts.linked_to.first()).map(|region| {
+            format!(
+                "the region {region} must have the same rules: change them in each region with `starling bucket set`"
+            )
+        }))
     }
 
     fn failure(&self, error: starling_client::Error) -> Failure {

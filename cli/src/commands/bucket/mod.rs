@@ -14,7 +14,7 @@ use starling_admin::names::Names;
 use starling_admin::probe::STATUS_LIMIT;
 use starling_admin::units::millis;
 use starling_client::ControlClient;
-use starling_core::access::Rights;
+use starling_core::access::{Need, Rights};
 use starling_core::bucket_type::{RulesSource, TypeProperties};
 use starling_core::change::Change;
 use starling_core::layout::{BucketRules, Layout};
@@ -201,7 +201,14 @@ pub async fn run(args: BucketArgs, global: &Global, out: &Out) -> Result<ExitCod
 
 /// For a bucket without rules and settings. Every name has default rules, so a misspelt name looks like a bucket.
 async fn note_if_unused(bucket: &BucketName, global: &Global, out: &Out) {
+    // A refused listing would stand in the audit log.
+    let may_list = async || {
+        let member = MemberConnection::open(global, other_types::TIMEOUT).await.ok()?;
+        let login = member.control.ask(call::whoami(), other_types::TIMEOUT).await.ok()?;
+        Some(login.user.is_none() || Rights::of_user(login.grants).allows(&Need::List(bucket.clone())))
+    };
     if !out.is_json()
+        && may_list().await == Some(true)
         && let Ok(session) = Session::open(global, other_types::TIMEOUT).await
         && other_types::is_in_use(bucket, &session).await == Some(false)
     {

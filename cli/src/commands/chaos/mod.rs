@@ -252,7 +252,20 @@ impl RunArgs {
     }
 }
 
+/// A plan numbers its nodes from 1, but a local cluster has gaps after a node has left.
+async fn note_numbers(target: &Target, out: &Out) {
+    let Target::Local(dir) = target else { return };
+    let Ok(view) = ClusterView::read(dir) else { return };
+    let members = (1..).map(|number| format!("n{number}")).zip(starling_chaos::local_members(&view).await);
+    let others = members.filter(|(planned, name)| planned != name.as_str());
+    let others: Vec<String> = others.map(|(planned, name)| format!("its {planned} is {name}")).collect();
+    if !others.is_empty() {
+        out.warn(format!("the experiment numbers the members from 1: {}", others.join(", ")));
+    }
+}
+
 async fn run_experiment(experiment: &Experiment, dir: Option<&Path>, out: &Out) -> Result<ExitCode, Failure> {
+    note_numbers(&experiment.target, out).await;
     if let Some(dir) = dir {
         // Checks before the run that the report can be written, and that it overwrites no earlier report.
         if let Some(existing) = [REPORT, PAGE].into_iter().find(|name| dir.join(name).exists()) {

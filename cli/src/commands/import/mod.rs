@@ -60,7 +60,7 @@ Examples:
   starling import carts carts.jsonl        from `starling export`
   starling import views views.jsonl --type counters
   starling import readings readings.csv.gz --key device --key at --dry-run
-  starling import readings readings.csv --type ordered --key device --key at --field at=time
+  starling import b log.csv --type ordered --key host --key at --field at=time
   starling import products products.csv --key sku --field price=number
   starling import names users.jsonl --key user.id --value user.name --ttl 30d
   starling import orders data/*.json.gz --key Item.pk --value Item
@@ -71,7 +71,7 @@ Each line of a jsonl file is a JSON object, and is stored as it is. The elements
 and line breaks between their parts. Each row of a CSV file becomes a JSON object of strings, named by the header; empty rows \
 and repeated headers are skipped. A value like =\"007\" is stored as 007.
 
---key names the field with the key, which is text or a number. Numbers are kept as written, so 7 and 7.0 are two keys. In a CSV \
+--key names the field with the key, which is text or a number. Without a type, numbers are kept as written, so 7 and 7.0 are two keys. In a CSV \
 file, spaces around the key do not belong to it, and upper and lower case may differ in the header. Several --key are joined with /. \
 In JSON, a.b names the field b in the field a. The report counts the records that repeat a key.
 

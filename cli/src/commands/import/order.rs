@@ -27,7 +27,10 @@ pub fn warn_about_order(surprises: &Surprises, args: &ImportArgs, out: &Out) {
         };
         let (problem, options) = match surprise {
             Surprise::SlashInGroup => ("has a `/`, at which the group ends", "--parts".to_owned()),
-            Surprise::Numbers => ("has numbers that sort as text, so 10 comes before 9", typed("integer")),
+            Surprise::Numbers => (
+                "has numbers that sort as text, so 10 comes before 9",
+                typed("integer") + ". Keys cannot sort fractions: use a smaller unit, or an index",
+            ),
             Surprise::Dates => {
                 ("has dates that sort as text, and not by time", typed("time:%d/%m/%Y") + " or your own format")
             }

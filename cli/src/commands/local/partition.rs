@@ -52,19 +52,28 @@ pub async fn partition(args: PartitionArgs, cluster: &mut LocalCluster, out: &Ou
     allow_faults(cluster, out).await?;
     let mut holder = Command::new(env::current_exe().map_err(|error| Failure::io("find this binary", &error))?);
     holder.args(["local", "hold-partition"]);
-    let mut cuts = Vec::new();
-    for side in &sides {
-        let addresses = side.iter().map(|name| address_of(cluster, name)).collect::<Result<Vec<_>, _>>()?;
-        holder.arg(addresses.join(","));
-        cuts.push(addresses);
+    for side in addresses_of(&sides, cluster)? {
+        holder.arg(side.join(","));
     }
     cluster.hold_partition(sides.clone(), holder)?;
-    // The partition must be in force when the command ends.
-    for NodeStatus { name, address, .. } in running(cluster).await? {
-        let cut_from = cuts.iter().filter(|side| !side.contains(&address)).flatten().cloned().collect();
-        inject(cluster, &name, InjectedFaults { cut_from, ..InjectedFaults::default() }).await?;
-    }
+    enforce(cluster).await?;
     Ok(PartitionReport::new(&sides))
+}
+
+/// Gives the partition to the running nodes now, because the holder repeats it only twice a second.
+pub async fn enforce(cluster: &LocalCluster) -> Result<(), Failure> {
+    let sides = addresses_of(&cluster.view().partition()?, cluster)?;
+    for NodeStatus { name, address, .. } in running(cluster).await? {
+        if sides.iter().any(|side| side.contains(&address)) {
+            let cut_from = sides.iter().filter(|side| !side.contains(&address)).flatten().cloned().collect();
+            inject(cluster, &name, InjectedFaults { cut_from, ..InjectedFaults::default() }).await?;
+        }
+    }
+    Ok(())
+}
+
+fn addresses_of(sides: &[Vec<NodeName>], cluster: &LocalCluster) -> Result<Vec<Vec<String>>, Failure> {
+    sides.iter().map(|side| side.iter().map(|name| address_of(cluster, name)).collect()).collect()
 }
 
 /// Returns when the running members are connected again.

@@ -8,6 +8,7 @@ use starling_local::{LocalCluster, LocalError, NodeRef};
 use starling_proto::control::{NodeStanding, NodeStatus};
 
 use crate::commands::local::nodes::{newest_layout, one_cluster, running};
+use crate::commands::local::partition;
 use crate::commands::local::wait::{wait_connected, wait_until};
 use crate::output::{Failure, Out};
 use crate::report::local::{ProcessChange, ProcessReport};
@@ -45,7 +46,9 @@ pub async fn start(cluster: &mut LocalCluster, which: &[NodeRef], out: &Out) -> 
     let serving = |status: &&NodeStatus| status.standing == NodeStanding::Serving;
     // A node that was removed may not know it yet.
     one_cluster(running.iter().chain(&statuses).filter(serving).filter(|status| is_named(&status.name)))?;
-    if layout.is_some() && cluster.view().partition()?.is_empty() {
+    if !cluster.view().partition()?.is_empty() {
+        partition::enforce(cluster).await?;
+    } else if layout.is_some() {
         // Waits for the connections between the members, so that the next request does not fail.
         let members = running.iter().filter(serving).map(|status| &status.name).chain(&names);
         let members: BTreeSet<NodeName> = members.filter(|name| is_named(name)).cloned().collect();

@@ -68,6 +68,9 @@ impl Coordinator {
         request: Request,
         mut keys: KeysRequest,
     ) -> Result<Listed<KeysPage>, RequestError> {
+        if keys.after.is_none() {
+            Box::pin(self.check_prefix(&request, &keys.bucket, &keys.prefix)).await?;
+        }
         let mapping = self.key_mapping(&request, &keys.bucket).await?;
         mapping.add_id(keys.after.iter_mut().chain([&mut keys.prefix]));
         let mut listed = Box::pin(Arc::clone(&self).list_keys(request.clone(), keys)).await?;
@@ -81,6 +84,9 @@ impl Coordinator {
         request: Request,
         mut scan: ScanRequest,
     ) -> Result<ScanPage, RequestError> {
+        if scan.from.partition.0 == 0 && scan.from.key.is_empty() {
+            Box::pin(self.check_prefix(&request, &scan.bucket, &scan.prefix)).await?;
+        }
         let mapping = self.key_mapping(&request, &scan.bucket).await?;
         mapping.add_id(scan.options.oversized_up_to.iter_mut().chain([&mut scan.prefix, &mut scan.from.key]));
         let mut page = Box::pin(Arc::clone(&self).scan(request.clone(), scan)).await?;
@@ -109,7 +115,7 @@ impl Coordinator {
         query: QueryRequest,
     ) -> Result<QueryPage, RequestError> {
         refuse_table(&query.bucket, "Query")?;
-        self.query(request, query).await
+        self.checked_query(&request, query).await
     }
 
     /// # Errors

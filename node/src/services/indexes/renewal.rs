@@ -23,7 +23,10 @@ enum Position {
 impl Indexes {
     pub(super) async fn renew_outdated(&self) {
         let store = &self.cluster.store;
-        let Ok(Some(outdated)) = store.read(|store| store.outdated_indexes()).await else { return };
+        let outdated = store.read(|store| store.outdated_indexes()).await;
+        let outdated =
+            outdated.inspect_err(|error| tracing::warn!(%error, "the indexes are renewed at the next start"));
+        let Ok(Some(outdated)) = outdated else { return };
         for (done, (bucket, index)) in outdated.iter().enumerate() {
             self.outdated_count.store(outdated.len() - done, Ordering::Relaxed);
             self.renew(bucket, index).await;

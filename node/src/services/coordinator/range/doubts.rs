@@ -1,11 +1,13 @@
-//! Refuses a range whose group or bounds have another form than the stored keys. See [`Doubt`].
+//! Refuses a range, a query or a listing whose group, bounds or prefix have another form than the stored keys. See [`Doubt`].
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use starling_core::range::{Doubt, GroupRange};
-use starling_proto::data::RequestError;
+use starling_core::name::BucketName;
+use starling_core::range::{Doubt, GroupRange, Mistake, encoded_prefix};
+use starling_proto::data::{KeysRequest, RequestError};
+use starling_proto::index::{QueryPage, QueryRequest};
 use starling_proto::range::{RangeContents, RangePage, RangeRequest};
 
 use crate::services::coordinator::{Coordinator, Request, invalid};
@@ -33,9 +35,51 @@ impl Coordinator {
         Ok(page)
     }
 
+    /// # Errors
+    /// [`RequestError::Invalid`] for a proven mistake, and the errors of [`Coordinator::query`].
+    pub(crate) async fn checked_query(
+        self: &Arc<Self>,
+        request: &Request,
+        query: QueryRequest,
+    ) -> Result<QueryPage, RequestError> {
+        let catalog = self.cluster.store.catalog();
+        let doubt = catalog.of(&query.bucket).named(&query.index).and_then(|index| query.range.doubt(&index.source));
+        let asked = RangeRequest::new(query.bucket.clone(), GroupRange::default());
+        let page = self.query(request.clone(), query).await?;
+        match doubt.filter(|_| page.found.entries.is_empty()) {
+            Some(doubt) if Box::pin(self.is_proven(request, &asked, &doubt)).await => Err(invalid(doubt.mistake)),
+            _ => Ok(page),
+        }
+    }
+
+    /// Call this before the first page of a listing or a scan.
+    ///
+    /// # Errors
+    /// [`RequestError::Invalid`] if an ordered bucket has the prefix only in its encoded form.
+    pub(crate) async fn check_prefix(
+        self: &Arc<Self>,
+        request: &Request,
+        bucket: &BucketName,
+        prefix: &Bytes,
+    ) -> Result<(), RequestError> {
+        let is_for_parts = bucket.properties().has_ranges() && !bucket.properties().holds_items();
+        let Some(encoded) = encoded_prefix(prefix).filter(|_| is_for_parts) else { return Ok(()) };
+        let request = for_probes(request);
+        let has_keys = |prefix: Bytes| {
+            let keys = KeysRequest { prefix, limit: 1, ..KeysRequest::new(bucket.clone()) };
+            let listing = Box::pin(Arc::clone(self).list_keys(request.clone(), keys));
+            async {
+                let page = listing.await.ok()?.body;
+                (!page.keys.is_empty() || page.next.is_none()).then_some(!page.keys.is_empty())
+            }
+        };
+        let is_proven = has_keys(encoded.into()).await == Some(true) && has_keys(prefix.clone()).await == Some(false);
+        if is_proven { Err(invalid(Mistake::UnencodedPrefix)) } else { Ok(()) }
+    }
+
     /// A read that fails proves nothing. The other group has other replicas, whose outage must not fail this range.
     async fn is_proven(self: &Arc<Self>, request: &Request, asked: &RangeRequest, doubt: &Doubt) -> bool {
-        let request = &Request { deadline: Instant::now() + request.time_left() / 4, ..request.clone() };
+        let request = &for_probes(request);
         let Some(Some(key)) = self.first_key(request, asked, &doubt.evidence).await else { return false };
         match &doubt.alibi {
             _ if !doubt.is_shown_by(&key) => false,
@@ -58,4 +102,9 @@ impl Coordinator {
         let first = page.entries.into_iter().next().map(|entry| entry.key);
         (first.is_some() || page.next.is_none()).then_some(first)
     }
+}
+
+/// Leaves most of the time to the request itself.
+fn for_probes(request: &Request) -> Request {
+    Request { deadline: Instant::now() + request.time_left() / 4, ..request.clone() }
 }

@@ -1,5 +1,7 @@
 //! Keys that are made of parts, as the clients' `make_key` writes them. `docs/guide/keys.md` describes the format.
 
+pub(crate) mod time;
+
 use std::fmt::Write as _;
 use std::str::FromStr;
 
