@@ -281,6 +281,11 @@ impl Layout {
         &self.buckets
     }
 
+    /// A layout keeps the entry of a bucket whose rules were set back to the default. This leaves out such buckets.
+    pub fn buckets_with_other_rules(&self) -> impl Iterator<Item = &BucketName> {
+        self.buckets.iter().filter(|(_, rules)| **rules != BucketRules::default()).map(|(bucket, _)| bucket)
+    }
+
     pub fn member(&self, node: NodeId) -> Option<&Member> {
         let index = self.members.binary_search_by_key(&node, |member| member.node).ok()?;
         self.members.get(index)

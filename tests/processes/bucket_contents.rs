@@ -75,11 +75,8 @@ async fn a_drop_removes_one_type_completely_and_can_be_repeated() {
         "the ordered bucket still needs the rules"
     );
     assert_eq!(cli.json(0, "bucket drop orders --type ordered -y")["rules"], true);
-    eventually("the rules are gone", || async {
-        let shown = cli.json(0, "bucket show orders");
-        if shown["own_rules"] == false { Ok(()) } else { Err(shown.to_string()) }
-    })
-    .await;
+    cli.hints("bucket show orders", "has neither keys nor rules").await;
+    assert_eq!(cli.json(0, "bucket drop orders -y"), removed(0, &[], &[]));
     for existed in [true, false] {
         assert_eq!(cli.json(0, "bucket drop orders --type tables -y")["table"], existed);
     }

@@ -139,7 +139,10 @@ async fn a_command_with_a_type_reaches_only_that_type_and_a_miss_names_the_other
     cli.refuses(2, "bucket set views --type maps --siblings keep", "do not apply to maps");
     assert_eq!(cli.json(0, "bucket set views --type counters --feed on")["feed"], true);
     assert_eq!(cli.json(0, "bucket show views")["feed"], false);
-    assert!(cli.text(0, "bucket list").contains("\nviews (counters) "));
+    let listed = cli.text(0, "bucket list");
+    assert!(
+        listed.lines().any(|row| row.split_whitespace().take(2).eq(["views", "counters"]) && row.ends_with("feed=on"))
+    );
     assert!(cli.text(0, "watch views --type counters --from start --until-caught-up").contains("changed\thome\t5\n"));
 
     assert_eq!(cli.json(0, "delete-all views --type counters -y")["deleted"], 1);

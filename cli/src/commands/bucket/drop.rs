@@ -180,8 +180,8 @@ impl Removal<'_> {
 
     async fn reset_rules(&self, report: &mut DropReport) -> Result<(), Failure> {
         let owner = self.bucket.rules_owner().into_owned();
-        if self.bucket.properties().rules == RulesSource::Cluster || !self.member.layout.buckets().contains_key(&owner)
-        {
+        let has_rules = self.member.layout.buckets_with_other_rules().any(|bucket| *bucket == owner);
+        if self.bucket.properties().rules == RulesSource::Cluster || !has_rules {
             return Ok(());
         }
         if let Some(reason) = self.why_rules_stay(&owner, report).await? {

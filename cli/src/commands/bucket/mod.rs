@@ -188,7 +188,8 @@ pub async fn run(args: BucketArgs, global: &Global, out: &Out) -> Result<ExitCod
             let (layout, settings, names) = current_settings(member).await?;
             let report = BucketReport::new(&layout, &bucket, settings.registers(&bucket), &names);
             out.print(&report)?;
-            if !report.own_rules && report.settings_in_force().is_empty() {
+            let has_rules = layout.buckets_with_other_rules().any(|owner| *owner == *bucket.rules_owner());
+            if !has_rules && report.settings_in_force().is_empty() {
                 note_if_unused(&bucket, global, out).await;
             }
         }

@@ -38,7 +38,7 @@ Examples:
   starling local up --secure               with TLS, users and roles
   starling local up -- --log debug         flags for the nodes
   starling local up --nodes 7              add nodes until there are seven
-  starling local up --spare                a node to practise `cluster replace` with
+  starling local up --spare                with a node for `cluster replace`
   starling local up --regions eu,us --round-trip 80ms
 
 After `down`, `up` starts the same nodes with their data. Nodes that have left the cluster are stopped again, unless \

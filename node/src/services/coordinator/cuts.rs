@@ -24,8 +24,9 @@ use crate::services::coordinator::{Coordinator, Request};
 
 /// The wait for all members. After this time, the answers of a majority of each partition are enough.
 const STRAGGLER_WAIT: Duration = Duration::from_millis(250);
-/// The barrier lets running transactions end by themselves for this long, and then aborts those that are undecided.
-const INTENT_WAIT: Duration = Duration::from_millis(300);
+/// The barrier lets running transactions end by themselves for this long, and then aborts those that are undecided. A
+/// transaction can hold a key for seconds while it waits for a busy key, and an abort costs it its place in the queue.
+const INTENT_WAIT: Duration = Duration::from_secs(2);
 const INTENT_POLLS: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(80));
 
 impl Coordinator {

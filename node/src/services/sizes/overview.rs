@@ -40,7 +40,7 @@ impl Sizes {
         let names: BTreeSet<&BucketName> = (with_keys.map(|(bucket, _)| bucket))
             .chain(tables.map(|(table, _)| table))
             .chain(with_indexes.map(|(bucket, _)| bucket))
-            .chain(ring.read().buckets().keys())
+            .chain(ring.read().buckets_with_other_rules())
             .chain(settings.configured_buckets())
             .filter(|bucket| rights.sees(bucket))
             .collect();

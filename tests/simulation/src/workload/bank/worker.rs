@@ -18,6 +18,7 @@ use starling_proto::feed::{FEED_OFF, FeedRequest, FeedStart, FeedsRequest};
 
 use super::{BUCKETS, Balances, Bank, bucket, number_in};
 use crate::kernel::rng::{SimRng, rng_for};
+use crate::kernel::time;
 
 const TIMEOUT: Duration = Duration::from_secs(6);
 /// A feed that has not reached its goal after this many pages is given up for now.
@@ -158,7 +159,9 @@ impl<'a> Worker<'a> {
     /// Reads until the feed has caught up, or has passed these ends. Returns whether it has got there.
     async fn follow(&mut self, until: Option<LogEnds>) -> Result<bool, Error> {
         let route = self.rng.random();
-        for _ in 0..MAX_PAGES {
+        // On slow links, all pages would take longer than a run waits for its clients.
+        let end = time::now() + LIFETIME;
+        for _ in (0..MAX_PAGES).take_while(|_| time::now() < end) {
             let Some(cursor) = self.cursor.clone() else { break };
             let limit = [1, 100][self.rng.random_range(0..2)];
             let feed = FeedRequest { from: FeedStart::After(cursor), limit, ..FeedRequest::new(bucket(self.number)) };
