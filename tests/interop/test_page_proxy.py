@@ -69,5 +69,4 @@ def test_a_page_of_the_proxy_does_not_confirm_a_write(browser, node, tmp_path):
     with dashboard(browser, node, tmp_path, "kept", 'if ($request_method = PUT) { return 200 "Log in"; }') as page:
         page.get_by_role("radio").first.check()
         page.get_by_role("button", name="Resolve").click()
-        expect(page.locator("#outcome")).not_to_be_empty()
-        assert "not confirmed" in page.locator("#outcome").inner_text()
+        expect(page.locator("#outcome")).to_contain_text("not confirmed")

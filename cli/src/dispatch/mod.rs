@@ -49,7 +49,7 @@ Each line is a command without the word `starling`:
   set w all                                the default for every write
   set                                      show the defaults
   unset w
-  use carts                                later commands leave out the bucket and its type
+  use carts                                later commands leave out the bucket
   get alice
   use                                      name buckets again
   exit

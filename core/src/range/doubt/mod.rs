@@ -58,8 +58,8 @@ pub enum Mistake {
     )]
     UnencodedInteger,
     #[error(
-        "a bound or the prefix is an integer part, but the sort keys of this group have times, or numbers that \
-         make_key has not written. Give it as a time. Give it as plain text if the keys are written by hand"
+        "a bound or the prefix is an integer part, but a key of this group has its number as text, or has a time. Give \
+         it as plain text or as a time, or write the keys with make_key or `starling import --parts`"
     )]
     EncodedInteger,
     #[error(

@@ -77,7 +77,8 @@ impl Sizes {
         buckets.sort_by_key(|(_, size)| Reverse(size.bytes));
         buckets.truncate(BUCKETS_WITH_METRICS);
         // A partial estimate has no metrics, because they would drop although no key was deleted.
-        *lock(&self.largest) = match sizes.missing.is_empty() {
+        // Without metrics, the next scrape tries again.
+        *lock(&self.largest) = match sizes.missing.is_empty() && !buckets.is_empty() {
             true => Largest { buckets, refreshed: Some(Instant::now()) },
             false => Largest::default(),
         };
