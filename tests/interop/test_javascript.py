@@ -63,9 +63,9 @@ def test_the_client_works_with_a_cluster_in_which_nodes_fail():
 def test_the_client_watches_scans_queries_reads_ranges_and_sends_bulk_requests():
     with Cluster(3) as cluster:
         env = cluster.env | {"TEST_CLUSTER_URLS": ",".join(cluster.urls), "TEST_CLUSTER_ADDRESS": cluster.addresses[0]}
-        # The later tests leave a node dead.
-        run("node", "--test", "--test-reporter=spec", "test/ranges.test.js", "test/indexes.test.js", env=env)
+        # The tests of ranges begin a ring change, which can reset a new watch. The bulk tests leave a node dead.
         run("node", "--test", "--test-reporter=spec", "test/feed.test.js", env=env)
+        run("node", "--test", "--test-reporter=spec", "test/ranges.test.js", "test/indexes.test.js", env=env)
         run("node", "--test", "--test-reporter=spec", "test/bulk.test.js", env=env)
 
 
