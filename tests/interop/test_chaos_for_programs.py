@@ -8,7 +8,8 @@ import sys
 from cluster import PROGRAMS, ROOT
 
 EXAMPLE = ROOT / "examples/retried_increment.py"
-# It counts until each node has been killed once, so that its connection has to move.
+# It counts until each node has been killed once, so that its connection has to move. It changes the item after 200
+# increments, because a busy item refuses retries once two of its primaries have crashed.
 COUNT_WITH_BOTO3 = """
 import os, socket, time, urllib.parse
 import boto3, botocore.config
@@ -27,12 +28,13 @@ while len(have_been_down) < len(nodes):
         with socket.socket() as probe:
             if probe.connect_ex((node.hostname, node.port)):
                 have_been_down.add(node)
+    page, before = divmod(count, 200)
     count += 1
     answer = dynamodb.update_item(
-        TableName="visits", Key={"id": {"S": "home"}}, UpdateExpression="ADD n :one",
+        TableName="visits", Key={"id": {"S": str(page)}}, UpdateExpression="ADD n :one",
         ExpressionAttributeValues={":one": {"N": "1"}}, ReturnValues="ALL_NEW",
     )
-    assert answer["Attributes"]["n"]["N"] == str(count)
+    assert answer["Attributes"]["n"]["N"] == str(before + 1)
     time.sleep(0.05)
 """
 
