@@ -161,6 +161,8 @@ doc: setup       ## Doc tests, and docs without warnings
 	RUSTC_WORKSPACE_WRAPPER= RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
 	@# `cargo doc` has checked all that the benchmark depends on, so checking the benchmark takes only seconds.
 	RUSTC_WORKSPACE_WRAPPER= cargo check --workspace --bin starling-baseline
+	@# `make simulate` builds the node without its default features.
+	RUSTC_WORKSPACE_WRAPPER= cargo check --package starling-simulation
 
 reference: setup-test ## Rewrite the generated pages of docs/reference from the code
 	STARLING_UPDATE_DOCS=1 cargo nextest run $(WORKSPACE) -E 'test(/reference_is_current$$/)'
@@ -189,7 +191,7 @@ soak-processes: setup-test test-binaries
 
 fuzz:            ## Random bytes for what reads bytes: SECONDS=60 each (a nightly compiler, and cargo-fuzz)
 	@cargo fuzz --version >/dev/null 2>&1 || cargo install --quiet --locked cargo-fuzz
-	for target in contexts expressions frames numbers records signatures; do \
+	for target in contexts expressions frames numbers records signatures statements; do \
 		cargo +nightly fuzz run --fuzz-dir tests/fuzz $$target -- -max_total_time=$(SECONDS) -max_len=65536 -rss_limit_mb=4096 || exit 1; done
 
 mutants: FILES = core/src node/src/services/coordinator storage/src/record_batch.rs storage/src/trees.rs storage/src/trees \

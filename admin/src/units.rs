@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use bytesize::ByteSize;
+pub use starling_core::plural::{count, plural};
 use starling_core::wall::WallTime;
 
 /// For fields in milliseconds.
@@ -31,25 +32,6 @@ pub fn age(duration: Duration) -> String {
         3600..86_400 => format!("{hours}h {}m", minutes % 60),
         _ => format!("{days}d {}h", hours % 24),
     }
-}
-
-/// `63440` as `63,440`.
-pub fn count<N: TryInto<u64>>(number: N) -> String {
-    let digits = number.try_into().unwrap_or(u64::MAX).to_string();
-    let mut text = String::new();
-    for (index, digit) in digits.chars().enumerate() {
-        if index > 0 && (digits.len() - index).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
-}
-
-/// `1 sibling`, `2 siblings`.
-pub fn plural<N: TryInto<u64>>(number: N, noun: &str) -> String {
-    let number = number.try_into().unwrap_or(u64::MAX);
-    format!("{} {noun}{}", count(number), if number == 1 { "" } else { "s" })
 }
 
 /// `1.2 MiB`.

@@ -67,6 +67,7 @@ pub mod pacing;
 pub mod paging;
 pub mod paxos;
 mod placement;
+pub mod plural;
 pub mod preference;
 pub mod progress;
 pub mod put;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use starling_admin::units::plural;
+use starling_core::plural::plural;
 use starling_core::progress::{BacklogHistory, HISTORY};
 use starling_proto::repairs::{RepairBacklog, RepairJob};
 use tokio::time::Instant;
@@ -20,6 +20,7 @@ pub enum Job {
     TransactionSweep,
     TableCleanup,
     TableExpiry,
+    TableRecovery,
     Census,
 }
 
@@ -41,7 +42,7 @@ impl Job {
     fn patience(self) -> Duration {
         match self {
             // These jobs report only obstacles that need an operator.
-            Job::IndexBuild | Job::TransactionSweep => Duration::ZERO,
+            Job::IndexBuild | Job::TransactionSweep | Job::TableRecovery => Duration::ZERO,
             Job::Repair(_) | Job::TombstoneGc | Job::TableCleanup | Job::TableExpiry | Job::Census => HISTORY,
         }
     }

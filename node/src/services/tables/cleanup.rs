@@ -46,6 +46,7 @@ impl Tables {
             loop {
                 tokio::time::sleep(pause).await;
                 let began = Instant::now();
+                self.check_recovery();
                 let mut failure = None;
                 let mut has_more = self.expire_all(&mut sweeps, &mut failure).boxed().await;
                 let backlog =
