@@ -112,3 +112,18 @@ fn the_witness_forgets_the_gc_promises_that_a_rollback_has_undone() {
 fn a_read_of_an_old_epoch_does_not_wait_for_a_silent_fallback() {
     assert!(passes(&["--seed=2200204"]));
 }
+
+#[test]
+fn a_coordinator_that_has_left_hands_its_snapshot_back() {
+    assert!(passes(&["--transactions", "--seed=3121"]));
+}
+
+#[test]
+fn a_cut_lets_a_waiting_transaction_keep_its_place() {
+    assert!(passes(&["--backups", "--seed=3982"]));
+}
+
+#[test]
+fn the_drain_of_a_backup_ends_with_its_cut() {
+    assert!(passes(&["--backups", "--seed=3296"]));
+}

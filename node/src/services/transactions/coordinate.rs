@@ -10,6 +10,7 @@ use starling_core::quorum::Tally;
 use starling_core::report::Refusal;
 use starling_core::strict::{Attempt, Register};
 use starling_core::transaction::{Answer, AttemptId, Coordination, Ending, Reply, Transaction};
+use starling_proto::control::NodeStanding;
 use starling_proto::data::RequestError;
 use starling_proto::transaction::{TransactOutcome, TransactRequest};
 use tokio::sync::oneshot;
@@ -130,6 +131,14 @@ impl Transactions {
         let mut running = self.coordinator.note_running(coordination.attempt());
         let (mut error, mut failures, mut is_out_of_time) = (RequestError::Refused(Refusal::DeadlinePassed), 0, false);
         while !request.time_left().is_zero() && (!is_out_of_time || coordination.is_in_doubt()) {
+            // The members cannot ask a node that has left whether its attempt is running, so they abort each attempt that
+            // is in their way. The client still has time to try a member.
+            if !coordination.is_in_doubt()
+                && self.cluster.standing() == NodeStanding::Left
+                && let Err(has_left) = self.cluster.serving_ring()
+            {
+                return (coordination.give_up_unsent(), has_left.into());
+            }
             let calls = coordination.calls();
             let may_wait = calls[0].may_wait;
             let results = self.coordinator.take_steps(request, calls).await;
