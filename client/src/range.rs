@@ -73,6 +73,7 @@ impl Bucket {
             bucket: self.clone(),
             request,
             needs_contexts: false,
+            has_parts: false,
             prefix_parts: None,
             invalid_parts: None,
             timeout: self.client.timeout,
@@ -95,6 +96,8 @@ pub struct Range {
     bucket: Bucket,
     request: RangeRequest,
     needs_contexts: bool,
+    /// Whether the group, a bound or the prefix was given as parts.
+    has_parts: bool,
     prefix_parts: Option<Parts>,
     /// Reported when the range is read.
     invalid_parts: Option<InvalidTuple>,
@@ -244,6 +247,7 @@ impl Range {
     }
 
     fn with_parts(mut self, parts: impl ToParts, set: impl FnOnce(&mut Range, Parts)) -> Range {
+        self.has_parts = true;
         match parts.to_parts() {
             Ok(parts) if parts.is_empty() => self.invalid_parts = Some(InvalidTuple::Length(0)),
             Ok(parts) => set(&mut self, Parts(parts)),
@@ -254,7 +258,10 @@ impl Range {
 
     fn replies(mut self) -> BoxStream<'static, Result<RangePage, Error>> {
         if let Some(parts) = &self.prefix_parts {
-            self.request.range = self.request.range.within_parts(parts);
+            match self.request.range.within_parts(parts) {
+                Ok(range) => self.request.range = range,
+                Err(error) => return stream::iter([Err(invalid(error).into())]).boxed(),
+            }
         }
         let replies = stream::try_unfold(Some(self), |rest| async move {
             let Some(mut range) = rest else { return Ok(None) };

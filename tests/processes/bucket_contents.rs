@@ -85,6 +85,27 @@ async fn a_drop_removes_one_type_completely_and_can_be_repeated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn drops_in_a_row_wait_until_their_rules_are_gone() {
+    let (_cluster, cli) = Cli::with_nodes(3).await;
+    let names = ["one", "two", "three"];
+    names.iter().for_each(|name| drop(cli.json(0, &format!("bucket overwrite {name}"))));
+    for name in names {
+        assert_eq!(cli.json(0, &format!("bucket drop {name} -y"))["rules"], true);
+    }
+    assert_eq!(cli.json(0, "bucket show three")["own_rules"], false);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drop_beside_an_unreachable_member_warns_of_weak_writes() {
+    let (mut cluster, cli) = Cli::with_nodes(3).await;
+    cli.json(0, "put carts k v --w all");
+    cluster.kill(3);
+    cluster.wait_noticed_dead(3).await;
+    let output = cli.0.run(&["bucket", "drop", "carts", "-y"]);
+    assert!(output.code == Some(0) && output.stderr.contains("written with `w=one`"), "{}", output.stderr);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_drop_that_may_have_missed_keys_says_so_and_keeps_the_settings() {
     // Of four nodes in three zones, n1 and n4 share a zone.
     let mut cluster = Cluster::start(4).await;

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use crate::export::ExportError;
 
+pub use starling_core::plural::plural;
+
 /// The number of field names that a hint lists.
 pub const SUGGESTED: usize = 12;
 
@@ -83,13 +85,6 @@ fn offer(option: &str, names: &[String]) -> String {
     let Some(listed) = named.chunks(SUGGESTED).next() else { return "it has no fields".to_owned() };
     let more = if named.len() > SUGGESTED { ", …" } else { "" };
     format!("name the field with {option}: there are {}{more}", listed.join(", "))
-}
-
-/// `1 column`, `2,000 columns`.
-pub fn plural(number: impl TryInto<u64>, noun: &str) -> String {
-    let mut digits = number.try_into().unwrap_or(u64::MAX).to_string();
-    (1..digits.len()).rev().skip(2).step_by(3).for_each(|at| digits.insert(at, ','));
-    format!("{digits} {noun}{}", if digits == "1" { "" } else { "s" })
 }
 
 #[cfg(test)]

@@ -179,7 +179,10 @@ fn iso_time(text: &str) -> Result<Timestamp, &'static str> {
 
 fn formatted_time(text: &str, format: &str) -> Result<Timestamp, &'static str> {
     const UNFIT: &str = "is not a time in the given format";
-    let parsed = BrokenDownTime::parse(format, text).map_err(|_| UNFIT)?;
+    let mut parsed = BrokenDownTime::parse(format, text).map_err(|_| UNFIT)?;
+    if parsed.month().is_some() && parsed.day().is_none() {
+        parsed.set_day(Some(1)).map_err(|_| UNFIT)?;
+    }
     let time = match parsed.timestamp() {
         Some(time) => time,
         None if parsed.offset().is_none() && parsed.iana_time_zone().is_some() => {
@@ -235,6 +238,7 @@ mod tests {
             ("time", "2026-11-30 10:00:05.000+0000", "2026-11-30T10:00:05.000000Z"),
             ("time:%d/%m/%Y", "1/2/2026", "2026-02-01T00:00:00.000000Z"),
             ("time:%m/%d/%y %I:%M %p", "1/2/26 1:05 PM", "2026-01-02T13:05:00.000000Z"),
+            ("time:%m/%Y", "12/2025", "2025-12-01T00:00:00.000000Z"),
             ("time:%s", "1798275600", "2026-12-26T09:00:00.000000Z"),
         ] {
             assert_eq!(read(of_type, cell).as_deref(), Ok(expected), "{of_type} {cell}");

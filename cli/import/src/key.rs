@@ -1,7 +1,7 @@
 //! Makes the key of a record from its fields.
 
 use bytes::Bytes;
-use starling_core::key_parts::{Parts, encode_integer, encode_text, plain_integer};
+use starling_core::key_parts::{Parts, encode_group, encode_integer, encode_text, plain_integer};
 
 use crate::field_type::Typed;
 use crate::record::checked_key;
@@ -17,7 +17,7 @@ pub enum KeyForm {
 
 pub struct Key {
     pub bytes: Bytes,
-    /// The text that decides the order of each field. Empty for the group of [`KeyForm::Parts`].
+    /// The text that decides the order of each field. With [`KeyForm::Parts`], it is encoded.
     pub fields: Vec<String>,
 }
 
@@ -40,7 +40,7 @@ impl KeyForm {
             KeyForm::Parts => {
                 let mut parts = Parts(fields);
                 let key = parts.key();
-                parts.0[0].clear();
+                parts.0[0] = encode_group(&parts.0[0]);
                 (key, parts.0)
             }
         };

@@ -2,11 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use starling_core::key_parts::decode_integer;
+use starling_core::key_parts::{decode_integer, plain_integer};
 
 use crate::record::Content;
 
-const MONTHS: [&str; 12] = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
+const MONTHS: [&str; 12] = [
+    "january",
+    "february",
+    "march",
+    "april",
+    "may",
+    "june",
+    "july",
+    "august",
+    "september",
+    "october",
+    "november",
+    "december",
+];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Surprise {
@@ -27,13 +40,24 @@ pub struct Surprises {
     pub without_group: u64,
     /// By the position of the field among the key's fields.
     pub of_fields: BTreeMap<usize, Surprise>,
-    /// The first value of each field. Later values are compared with it.
-    first: BTreeMap<usize, String>,
+    /// The first and the previous value of each field. A later value is compared with both.
+    earlier: BTreeMap<usize, [String; 2]>,
+    /// For each field, whether all its values are integers without the encoding of `make_key`.
+    is_plain_integer: Vec<bool>,
 }
 
 impl Surprises {
+    /// The positions of the fields whose values are all integers, and are written as text.
+    pub fn integers_as_text(&self) -> impl Iterator<Item = usize> {
+        self.is_plain_integer.iter().enumerate().filter(|(_, is_integer)| **is_integer).map(|(position, _)| position)
+    }
+
     pub(crate) fn add(&mut self, content: &Content) {
         self.without_group += u64::from(!content.key.contains(&b'/'));
+        self.is_plain_integer.resize(content.key_fields.len(), true);
+        for (is_integer, value) in self.is_plain_integer.iter_mut().zip(&content.key_fields) {
+            *is_integer &= plain_integer(value).is_some() && decode_integer(value).is_none();
+        }
         match content.key_fields.as_slice() {
             [] => {}
             [whole] => whole.split_once('/').into_iter().for_each(|(_, sort_key)| self.add_sorted(0, sort_key)),
@@ -48,8 +72,10 @@ impl Surprises {
 
     fn add_sorted(&mut self, position: usize, value: &str) {
         if !self.of_fields.contains_key(&position) {
-            let first = self.first.entry(position).or_insert_with(|| value.to_owned());
-            self.of_fields.extend(surprise(first, value).map(|surprise| (position, surprise)));
+            let [first, previous] = self.earlier.entry(position).or_insert_with(|| [value; 2].map(str::to_owned));
+            let found = surprise(first, value).or_else(|| surprise(previous, value));
+            value.clone_into(previous);
+            self.of_fields.extend(found.map(|surprise| (position, surprise)));
         }
     }
 }
@@ -58,11 +84,11 @@ fn surprise(first: &str, value: &str) -> Option<Surprise> {
     if decode_integer(first).is_some() && decode_integer(value).is_some() {
         return None;
     }
+    if is_unsorted_date(value) || (first != value && is_month_name(first) && is_month_name(value)) {
+        return Some(Surprise::Dates);
+    }
     if let (Some(first), Some(value)) = (time_form(first), time_form(value)) {
         return (first != value).then_some(Surprise::Times);
-    }
-    if is_unsorted_date(value) {
-        return Some(Surprise::Dates);
     }
     let is_negative = value.strip_prefix('-').and_then(whole_digits).is_some();
     let differs = match (whole_digits(first), whole_digits(value)) {
@@ -98,10 +124,17 @@ fn time_form(text: &str) -> Option<(usize, &str)> {
     Some((clock.len(), &clock[clock.find(['Z', '+', '-']).unwrap_or(clock.len())..]))
 }
 
+fn is_month_name(text: &str) -> bool {
+    MONTHS.iter().any(|month| text.eq_ignore_ascii_case(month) || text.eq_ignore_ascii_case(&month[..3]))
+}
+
 fn is_unsorted_date(text: &str) -> bool {
     let text = text.replace("%20", " ").to_ascii_lowercase();
-    let is_month = |word: &str| MONTHS.iter().any(|month| word.trim_start_matches([' ', '-', '.']).starts_with(month));
+    let is_month =
+        |word: &str| MONTHS.iter().any(|month| word.trim_start_matches([' ', '-', '.']).starts_with(&month[..3]));
     match runs(&text).take(3).collect::<Vec<_>>()[..] {
+        _ if text.contains(':') && (text.ends_with(" am") || text.ends_with(" pm")) => true,
+        [("", 1 | 2), ("/", 4)] => true,
         [("", 1 | 2), (one @ ("/" | "." | "-"), 1 | 2), (other, 2 | 4)] => one == other,
         [("", 1 | 2), (month, 2 | 4), ..] => is_month(month),
         [(month, 1 | 2), (_, 4), ..] | [(month, 4)] => is_month(month),
@@ -112,6 +145,8 @@ fn is_unsorted_date(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::field_type::Typed;
+    use crate::key::KeyForm;
 
     #[test]
     fn values_whose_text_sorts_in_another_order_are_found() {
@@ -124,12 +159,32 @@ mod tests {
             ("1.2.26 10:00", "1.3.26 10:00", Surprise::Dates),
             ("30-Nov-26", "15-Dec-26", Surprise::Dates),
             ("Nov%2030,%202026", "Dec%2015,%202026", Surprise::Dates),
+            ("November", "December", Surprise::Dates),
+            ("12/2025", "01/2026", Surprise::Dates),
+            ("2026-11-30 11:00 AM", "2026-11-30 01:00 PM", Surprise::Dates),
             ("2026-9-30", "2026-10-01", Surprise::Dates),
             ("2026-11-30T10:00:05Z", "2026-11-30T10:00:05.5Z", Surprise::Times),
             ("2026-10-25T02:30:00+02:00", "2026-10-25T02:10:00+01:00", Surprise::Times),
         ] {
             assert_eq!(surprise(first, value), Some(expected), "{first} {value}");
         }
+    }
+
+    #[test]
+    fn numbers_are_found_after_a_first_value_that_is_none() {
+        let mut surprises = Surprises::default();
+        ["x", "9", "10"].into_iter().for_each(|value| surprises.add_sorted(1, value));
+        assert_eq!(surprises.of_fields[&1], Surprise::Numbers);
+    }
+
+    #[test]
+    fn an_untyped_part_is_noted_only_if_all_its_values_are_integers() {
+        let mut surprises = Surprises::default();
+        for parts in [["7", "1", "2"], ["8", "x", "3"]] {
+            let key = KeyForm::Parts.key(parts.into_iter().map(|part| Ok(("f", Typed::Text(part.to_owned())))));
+            surprises.add(&Content::of_fields(key.unwrap(), bytes::Bytes::new()));
+        }
+        assert_eq!(Vec::from_iter(surprises.integers_as_text()), [0, 2]);
     }
 
     #[test]

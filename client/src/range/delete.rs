@@ -59,7 +59,9 @@ impl DeleteRange {
                 "a range with a limit cannot be deleted, because a retry would delete further keys: use bounds";
             return Err(invalid(message).into());
         }
-        range.request.range.check_deletable().map_err(invalid)?;
+        let bounds = &range.request.range;
+        let has_bare_parts = range.has_parts && range.prefix_parts.is_none();
+        (if has_bare_parts { bounds.check_deletable_parts() } else { bounds.check_deletable() }).map_err(invalid)?;
         let (bucket, timeout) = (range.bucket.clone(), range.timeout);
         let delete =
             |entry: Entry| bucket.delete(entry.key().clone()).context(entry.context()).w(w).pw(pw).timeout(timeout);

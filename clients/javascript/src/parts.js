@@ -66,6 +66,9 @@ export function boundsOf(given) {
   const present = Object.entries(given).filter(([, bound]) => bound !== undefined);
   const bounds = Object.fromEntries(present.map(([name, bound]) => [name, boundBytes(bound)]));
   if (given.prefix !== undefined && !isRaw(given.prefix)) {
+    if (!Object.values(bounds).every((bound) => overlap(bound, bounds.prefix))) {
+      throw new InvalidRequest('a bound must begin with the parts of the prefix: { prefix: ["open"], from: ["open", 9] }');
+    }
     // Select the sort key with exactly these parts, and those that continue with `#`. A longer last part sorts after
     // both, because its characters up to `%` are escaped. UTF-8 has no byte 0xFF.
     const end = Uint8Array.of(...bounds.prefix, "#".charCodeAt(0), 0xff);
@@ -94,6 +97,15 @@ export function checkIntegerBound(first, entries) {
   if (isInteger && entries.some(({ key }) => typeof key === "string" && /^[^/]*\/\d{1,19}($|[#/])/.test(key))) {
     throw new InvalidRequest("the bound is an integer, but a key has its number as text: use makeKey(group, 9)");
   }
+}
+
+/**
+ * Whether one text begins with the other.
+ * @param {Uint8Array} one
+ * @param {Uint8Array} other
+ */
+function overlap(one, other) {
+  return Buffer.compare(one.subarray(0, other.length), other.subarray(0, one.length)) === 0;
 }
 
 /** @param {Parts} bound */

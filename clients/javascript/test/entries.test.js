@@ -66,7 +66,7 @@ test("parts select whole parts of a range", async () => {
   assert.deepEqual(await found({ prefix: ["open"] }), all.slice(1, 5));
   assert.deepEqual(await found({ prefix: ["open", 9], reverse: true }), [["open", 9, "a"], ["open", 9]]);
   assert.deepEqual(await found({ prefix: ["open"], from: ["open", 9], to: ["open", 10] }), all.slice(2, 4));
-  assert.deepEqual(await found({ prefix: ["open"], to: ["z"] }), all.slice(1, 5));
+  await assert.rejects(async () => found({ prefix: ["open"], from: 9 }), /must begin with the parts of the prefix/);
   assert.deepEqual(await found({ prefix: "open" }), all.slice(1));
   const [last] = await collect(bucket.range([GROUP], { reverse: true }));
   assert.deepEqual(await found({ from: last.sortKey }), [["opened", 1]]);

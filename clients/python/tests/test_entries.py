@@ -85,7 +85,8 @@ def test_parts_select_whole_parts_of_a_range(client, name):
     assert found(prefix=("open",)) == SORT_KEYS[1:5]
     assert found(prefix=("open", 9), reverse=True) == [("open", 9, "a"), ("open", 9)]
     assert found(prefix=("open",), from_=("open", 9), to=("open", 10)) == SORT_KEYS[2:4]
-    assert found(prefix=("open",), to=("z",)) == SORT_KEYS[1:5]
+    with pytest.raises(InvalidRequest, match="must begin with the parts of the prefix"):
+        bucket.range((GROUP,), prefix=("open",), from_=9).delete()
     assert found(prefix="open") == SORT_KEYS[1:]
     last = next(iter(bucket.range((GROUP,), reverse=True)))
     assert found(from_=last.sort_key) == [("opened", 1)]

@@ -26,6 +26,7 @@ mod query;
 mod scalar;
 mod source;
 mod term;
+mod times;
 
 pub use self::attributes::{Attribute, Attributes, ScalarKind};
 pub use self::catalog::{
@@ -40,6 +41,7 @@ pub use self::query::{InvalidQuery, TermRange};
 pub use self::scalar::{InvalidScalar, Scalar};
 pub use self::source::{MAX_ENTRY_BYTES, MAX_FIELDS, MAX_TERMS, Source, TERMS_VERSION};
 pub use self::term::{MAX_TERM_BYTES, Term};
+pub use self::times::TimeDoubt;
 use crate::name::BucketType;
 
 /// Why an index cannot be created.

@@ -26,6 +26,8 @@ pub enum InvalidParts {
     Syntax,
     #[error("a group is the first part of a key: give the other parts as a prefix")]
     Group,
+    #[error(r#"a bound is a whole sort key, so it must begin with the parts of the prefix, as in ["open",9]"#)]
+    BoundOutsidePrefix,
 }
 
 impl Parts {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::END_OF_GROUP;
-use crate::key_parts::{InvalidParts, Parts};
+use crate::key_parts::{InvalidParts, LATER_SEPARATOR, Parts, encode_group};
 use crate::name::{BucketName, BucketType, MAX_KEY_BYTES, ObjectKey};
 
 /// A range as a client states it. `prefix`, `from` and `to` are sort keys, and a key must meet all of them.
@@ -55,7 +55,7 @@ pub enum InvalidRange {
     SwappedBounds,
     #[error("the cursor belongs to another group")]
     ForeignCursor,
-    #[error("the bounds of a delete must not begin with the group and its `/`: give only the sort key")]
+    #[error("the bounds of a delete must not begin with the group: give only the sort key")]
     WholeKeyAsBound,
 }
 
@@ -73,18 +73,25 @@ impl GroupRange {
             prefix: Bytes::new(),
             ..self
         };
-        Ok(if self.prefix.is_empty() { range } else { range.within_parts(&parse(&self.prefix)?) })
+        if self.prefix.is_empty() { Ok(range) } else { range.within_parts(&parse(&self.prefix)?) }
     }
 
     /// Narrows the range to the sort keys that are these parts, or begin with them. Call it after the bounds are set.
-    pub fn within_parts(self, parts: &Parts) -> GroupRange {
+    ///
+    /// # Errors
+    /// A bound would have no effect, or would exclude everything. It is probably meant for the part after the prefix.
+    pub fn within_parts(self, parts: &Parts) -> Result<GroupRange, InvalidParts> {
+        let prefix = Bytes::from(parts.sort_key());
+        if self.to.iter().chain([&self.from]).any(|bound| !bound.starts_with(&prefix) && !prefix.starts_with(bound)) {
+            return Err(InvalidParts::BoundOutsidePrefix);
+        }
         if self.to.as_ref().is_some_and(|to| *to < self.from) {
-            return self;
+            return Ok(self);
         }
         // No encoded part has a character that sorts before the separator, so only the exact sort key is below the longer keys.
         let end = Bytes::from(after_prefix(parts.sort_key_prefix().as_bytes()).unwrap_or_default());
         let to = self.to.map_or(end.clone(), |to| to.min(end));
-        GroupRange { prefix: parts.sort_key().into(), to: Some(to.max(self.from.clone())), ..self }
+        Ok(GroupRange { prefix, to: Some(to.max(self.from.clone())), ..self })
     }
 
     /// The [key that stands for the group](super::group_key), and the keys that are left to read.
@@ -125,6 +132,20 @@ impl GroupRange {
         let start = self.key_of(&[])?;
         let has_whole_key = self.to.iter().chain([&self.from]).any(|bound| bound.starts_with(&start));
         if has_whole_key { Err(InvalidRange::WholeKeyAsBound) } else { Ok(()) }
+    }
+
+    /// Like [`GroupRange::check_deletable`], for bounds that were given as parts.
+    ///
+    /// # Errors
+    /// [`InvalidRange`].
+    pub fn check_deletable_parts(&self) -> Result<(), InvalidRange> {
+        let begins_with_group = |bound: &Bytes| {
+            let parts = str::from_utf8(bound).ok().and_then(|bound| bound.split_once(LATER_SEPARATOR));
+            parts.is_some_and(|(first, _)| encode_group(first) == self.group)
+        };
+        // With a prefix, the bounds begin with that prefix.
+        let has_whole_key = self.prefix.is_empty() && self.to.iter().chain([&self.from]).any(begins_with_group);
+        if has_whole_key { Err(InvalidRange::WholeKeyAsBound) } else { self.check_deletable() }
     }
 
     fn key_of(&self, sort_key: &[u8]) -> Result<Bytes, InvalidRange> {

@@ -37,6 +37,11 @@ async fn parts_select_encoded_keys_and_their_plain_text_is_refused() {
         (orders.range_of(7).to("100"), "Give it as a number"),
         (orders.range("By Hand").from_parts((9,)), "Give it as plain text"),
         (globex().prefix(last.key().clone()), "whole key"),
+        (globex().to("Globex Inc/New York"), "whole key"),
+        (orders.range_of(7).to_parts((7, 5)), "the group"),
+        (globex().to_parts(("New York", "10")), "Give it as a number"),
+        (globex().to_parts(("New York,10",)), "joins them into one text"),
+        (globex().prefix_parts(("New York",)).from_parts((10,)), "must begin with the parts of the prefix"),
     ] {
         for error in [range.clone().count().await.unwrap_err(), range.delete().await.unwrap_err()] {
             assert!(error.kind() == ErrorKind::Invalid && error.to_string().contains(advice), "{error}");
@@ -54,10 +59,28 @@ async fn parts_select_encoded_keys_and_their_plain_text_is_refused() {
     assert!(refusal.to_string().contains("Globex%20Inc/"), "{refusal}");
 
     cli.refuses(1, "range orders 7", "--parts");
+    cli.refuses(1, "keys orders --type ordered --prefix 7/", "20 digits");
+    cli.refuses(2, "delete-range orders 7 --parts --to [7,5] -y", "must not begin with the group");
     assert_eq!(cli.json(0, "range orders 7 --parts --from 100")["count"], 1);
     let route = "/v1/range?type=ordered&bucket=orders&group=Globex%20Inc&from=%5B%22New%20York%22,10%5D";
     cluster.http(1).get(route).await.expect_saying(400, "parts=true");
     assert_eq!(cluster.http(1).get(&format!("{route}&parts=true")).await.expect(200).json()["count"], 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_query_for_a_time_in_another_form_than_the_indexed_times_is_refused() {
+    let (cluster, _cli) = Cli::with_nodes(1).await;
+    let events = cluster.patient_client().await.bucket("events").unwrap();
+    let stored = "2026-11-30T00:00:00.000000Z";
+    events.put("k", json!({ "at": stored }).to_string()).await.unwrap();
+    events.create_index("by-time", ["at"]).await.unwrap();
+    let (query, other) = (|| events.query("by-time"), "2026-11-30T00:00:00Z");
+    for mistaken in [query().equal(other), query().from(other), query().to(other)] {
+        assert!(mistaken.count().await.unwrap_err().to_string().contains("six decimals"));
+    }
+    for right in [query().equal(stored), query().from("2026-11-29T00:00:00Z"), query().through(other)] {
+        assert_eq!(right.count().await.unwrap().found, 1);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,12 +7,15 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 use starling_admin::bucket_names::NamedBucket;
+use starling_admin::network;
 use starling_admin::probe::STATUS_LIMIT;
+use starling_client::ring_change;
 use starling_core::bucket_type::RulesSource;
-use starling_core::layout::BucketRules;
+use starling_core::layout::{BucketRules, LayoutVersion};
 use starling_core::name::BucketName;
 use starling_core::settings::{AnySetting, Changes};
 use starling_proto::control::{SIZES_TIMEOUT, call};
+use starling_proto::deadline_in;
 
 use crate::args::{BucketArg, Global, parse_duration};
 use crate::commands::delete_all::{self, is_undecided};
@@ -142,12 +145,28 @@ impl Removal<'_> {
                 .hint("repeat the command when `starling cluster status` shows that all members are up"));
         }
         match other_types::has_keys(&self.session.client(), &self.bucket).await {
-            Some(false) => Ok(()),
+            Some(false) => {
+                self.warn_of_absent_members().await;
+                Ok(())
+            }
             Some(true) => {
                 Err(Failure::new(Kind::Incomplete, "keys are left, because they were written during the drop")
                     .hint("stop the bucket's writers, and repeat the command"))
             }
             None => Err(Failure::new(Kind::Incomplete, "cannot check whether keys are left").hint(REPEAT)),
+        }
+    }
+
+    /// A listing is complete for the bucket's write quorum, but a request can have asked for a smaller one.
+    async fn warn_of_absent_members(&self) {
+        let Ok(view) = self.member.control.cluster(STATUS_LIMIT).await else { return };
+        let is_up = |node| view.peers.iter().any(|peer| peer.node == node && peer.alive);
+        let is_absent = !self.member.layout.members().iter().all(|member| is_up(member.node));
+        if is_absent && !self.bucket.properties().uses_paxos() {
+            self.out.warn(
+                "a member is unreachable, and may hold keys that were written with `w=one`: repeat the command when \
+                 `starling cluster status` shows that all members are up",
+            );
         }
     }
 
@@ -188,12 +207,24 @@ impl Removal<'_> {
             self.out.warn(format!("the rules of {owner} stay, because {reason}"));
             return Ok(());
         }
+        let newest = self.member.control.transition(STATUS_LIMIT).await;
+        self.wait_for_layout(newest.map_err(|error| self.member.failure(error, Intent::Read))?.newest).await?;
         let changed =
             self.member.control.try_ask(call::change_rules(owner, BucketRules::default()), self.timeout).await;
         let changed = changed.map_err(|error| Failure::from_error(error, Intent::Write(None), &self.member.names))?;
-        changed.ok_or_else(|| Failure::failed("another change of the ring was chosen first").hint(REPEAT))?;
+        let layout =
+            changed.ok_or_else(|| Failure::failed("another change of the ring was chosen first").hint(REPEAT))?;
+        self.wait_for_layout(layout).await?;
         report.rules = true;
         Ok(())
+    }
+
+    /// Rules are part of the layout, and the ring takes one change at a time.
+    async fn wait_for_layout(&self, layout: LayoutVersion) -> Result<(), Failure> {
+        let address = self.member.control.address();
+        let settled =
+            ring_change::wait_settled(|| network::connect(address), layout, deadline_in(self.timeout), |_| {});
+        settled.await.map_err(|error| self.member.failure(error, Intent::Read).hint(REPEAT))
     }
 
     /// The plain and the ordered bucket of a name share their rules.

@@ -19,6 +19,18 @@ pub fn warn_about_order(surprises: &Surprises, args: &ImportArgs, out: &Out) {
             plural(surprises.without_group, "record")
         ));
     }
+    for position in surprises.integers_as_text().filter(|at| args.has_parts() && !surprises.of_fields.contains_key(at))
+    {
+        let name = &args.key[position];
+        if args.types.iter().all(|field| field.name.to_lowercase() != name.to_lowercase()) {
+            out.warn(format!(
+                "the key field `{}` has only integers, but is written as text, so `make_key` with a number does not find \
+                 these keys. If that matters, import into an empty bucket with `--field {}`",
+                Blob::of_text(name).line(),
+                Blob::of_text(&format!("{name}=integer")).shell_word()
+            ));
+        }
+    }
     for (position, surprise) in &surprises.of_fields {
         let name = Blob::of_text(&args.key[*position]).line();
         let typed = |of_type: &str| match args.key.len() {

@@ -26,8 +26,8 @@ Examples:
   starling local partition 3               n3 against all others
   starling local heal
 
-The nodes that are not named form one more side. Clients still reach every node, so name the nodes of one side to see what \
-that side can do. The partition lasts until `heal`, `up` or `down`, also if a node restarts. Nodes that run without --chaos \
+The nodes that are not named form one more side. Clients still reach every node. To see what one side can do, use \
+HTTP on a node of that side. The partition lasts until `heal`, `up` or `down`, also if a node restarts. Nodes that run without --chaos \
 are first restarted with that flag.";
 
 const CHAOS_FLAG: &str = "--chaos";

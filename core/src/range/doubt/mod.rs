@@ -4,12 +4,16 @@
 //! `make_key("Globex Inc", 1)`. The form of a range alone proves no mistake, because keys can also be written by hand. So a
 //! [`Doubt`] names the stored keys that decide it.
 
+mod parts;
+
 use bytes::Bytes;
 
+use self::parts::Shape;
 use super::{END_OF_GROUP, GroupRange, after_prefix};
 use crate::key_parts::time::{Reading, is_start_of_time, is_time, read_time};
 use crate::key_parts::{
-    LATER_SEPARATOR, decode_integer, decode_text, encode_group, encode_integer, encode_text, is_escaped, plain_integer,
+    FIRST_SEPARATOR, LATER_SEPARATOR, decode_integer, decode_text, encode_group, encode_integer, encode_text,
+    is_escaped, plain_integer,
 };
 
 /// The range is refused if `evidence` has a first key that [shows](Doubt::is_shown_by) the mistake, and `alibi` has no keys.
@@ -37,7 +41,7 @@ pub enum Mistake {
     #[error(
         "no key has this prefix, but make_key has written keys with its encoded form. Give the prefix as parts: \
          (\"Globex Inc\",) in Python, [\"Globex Inc\"] in JavaScript, or key_prefix((\"Globex Inc\",)) in Rust. The CLI \
-         and HTTP take the encoded form, Globex%20Inc/"
+         and HTTP take the encoded form: Globex%20Inc/, or an integer with 20 digits"
     )]
     UnencodedPrefix,
     #[error(
@@ -75,13 +79,27 @@ pub enum Mistake {
          sort key of an entry"
     )]
     WholeKey,
+    #[error("a bound or the prefix begins with the group, but a range takes only the later parts: leave out the first")]
+    WholeKeyAsParts(Shape),
+    #[error(
+        "the sort keys of this group have several parts, but a bound or the prefix joins them into one text. Give each \
+         part: from_=(\"open\", 9) in Python, from: [\"open\", 9] in JavaScript, or [\"open\",9] in the CLI and over HTTP"
+    )]
+    JoinedParts,
+    #[error(
+        "the indexed field has times in UTC with six decimals, but the query has another form, and would find other keys. \
+         Write the time as 2026-03-10T10:00:00.000000Z"
+    )]
+    UnencodedTimeTerm,
 }
 
 impl Doubt {
     pub fn is_shown_by(&self, key: &[u8]) -> bool {
         let sort_key = &key[self.evidence.group.len() + 1..];
         match self.mistake {
-            Mistake::UnencodedInteger => begins_with_integer(sort_key),
+            // The prefix of the evidence ends with the integer's first digit.
+            Mistake::UnencodedInteger => begins_with_integer(&sort_key[self.evidence.prefix.len() - 1..]),
+            Mistake::WholeKeyAsParts(of_bound) => !of_bound.fits(sort_key),
             Mistake::EncodedInteger => !begins_with_integer(sort_key),
             Mistake::UnencodedTime | Mistake::StartOfTime => has_time(sort_key),
             _ => true,
@@ -89,11 +107,17 @@ impl Doubt {
     }
 }
 
-/// How `make_key` would write the prefix of a listing. None if it needs no escapes, apart from those it may already have.
+/// How `make_key` would write the prefix of a listing. None if its group is no plain integer, and it needs no escapes
+/// apart from those it may already have.
 pub fn encoded_prefix(prefix: &[u8]) -> Option<String> {
-    let text = str::from_utf8(prefix).ok().filter(|text| text.contains(needs_escape))?;
+    let text = str::from_utf8(prefix).ok()?;
+    if let Some((group, rest)) = text.split_once(FIRST_SEPARATOR)
+        && let Some(integer) = plain_integer(group).filter(|_| decode_integer(group).is_none())
+    {
+        return Some(format!("{}{FIRST_SEPARATOR}{rest}", encode_integer(integer)));
+    }
     let parts: Vec<String> = text.split(LATER_SEPARATOR).map(encode_text).collect();
-    Some(parts.join(&LATER_SEPARATOR.to_string()))
+    text.contains(needs_escape).then(|| parts.join(&LATER_SEPARATOR.to_string()))
 }
 
 impl GroupRange {
@@ -101,7 +125,8 @@ impl GroupRange {
     pub fn doubts(&self, first_key: Option<&[u8]>) -> Vec<Doubt> {
         let first = first_key.and_then(|key| key.get(self.group.len() + 1..));
         let bounds = self.to.iter().chain([&self.from, &self.prefix]);
-        let of_bounds = bounds.filter_map(|bound| self.doubt_of_bound(bound, first));
+        let of_bounds =
+            bounds.flat_map(|bound| self.doubts_of_parts(bound, first).chain(self.doubt_of_bound(bound, first)));
         let if_empty = [self.doubt_of_group(), self.doubt_of_whole_parts()].into_iter().flatten();
         if_empty.filter(|_| first.is_none()).chain(of_bounds).collect()
     }
@@ -138,25 +163,12 @@ impl GroupRange {
 
     /// `first` is the sort key of the range's first key.
     fn doubt_of_bound(&self, bound: &[u8], first: Option<&[u8]>) -> Option<Doubt> {
-        let start = Bytes::from([&self.group[..], &[END_OF_GROUP]].concat());
-        if bound.starts_with(&start) {
-            let alibi = Some(self.with_prefix(start.clone()));
-            let doubt = Doubt { mistake: Mistake::WholeKey, evidence: self.with_prefix(""), alibi };
-            return first.is_none_or(|first| !first.starts_with(&start)).then_some(doubt);
-        }
         if begins_with_integer(bound) && bound.starts_with(b"0") {
-            let evidence = self.plain_numbers();
+            let evidence = self.plain_numbers("");
             let doubt = Doubt { mistake: Mistake::EncodedInteger, evidence, alibi: Some(self.with_prefix("0")) };
             return first.is_none_or(|first| !begins_with_integer(first)).then_some(doubt);
         }
         let bound = str::from_utf8(bound).ok()?;
-        // Zeros can be the start of an encoded integer.
-        if let Some(integer) = plain_integer(bound).filter(|integer| *integer != 0 && decode_integer(bound).is_none()) {
-            // Only the keys from the meant integer on are on the wrong side of the bound.
-            let evidence = GroupRange { from: encode_integer(integer).into(), ..self.with_prefix("0") };
-            let doubt = Doubt { mistake: Mistake::UnencodedInteger, evidence, alibi: Some(self.plain_numbers()) };
-            return first.is_none_or(begins_with_integer).then_some(doubt);
-        }
         if let Some(evidence) = self.keys_misplaced_by_time(bound) {
             return first.is_none_or(has_time).then_some(Doubt {
                 mistake: Mistake::UnencodedTime,
@@ -190,9 +202,10 @@ impl GroupRange {
         None
     }
 
-    /// Numbers without leading zeros sort above every encoded integer that begins with a zero.
-    fn plain_numbers(&self) -> GroupRange {
-        GroupRange { from: "1".into(), to: Some(":".into()), ..self.with_prefix("") }
+    /// The keys that have a plain number after these parts. Without leading zeros, it sorts above every encoded integer
+    /// that begins with a zero.
+    fn plain_numbers(&self, before: &str) -> GroupRange {
+        GroupRange { from: format!("{before}1").into(), to: Some(format!("{before}:").into()), ..self.with_prefix("") }
     }
 
     fn with_prefix(&self, prefix: impl Into<Bytes>) -> GroupRange {

@@ -75,9 +75,72 @@ fn a_time_in_another_form_is_refused_if_it_would_select_other_keys() {
     for bound in ["open#2026-03-10T10:00", "open#2026-03-10T10:00:01Z", "open#2026-03-10T10:00:00.000000Z"] {
         assert_eq!(mistake(&[made], to(bound)), None, "{bound}");
     }
-    let within = |parts: &str| keys_of("g", "").within_parts(&parts.parse().unwrap());
+    let within = |parts: &str| keys_of("g", "").within_parts(&parts.parse().unwrap()).unwrap();
     assert_eq!(mistake(&[made], within(r#"["open","2026-03"]"#)), Some(Mistake::StartOfTime));
     assert_eq!(mistake(&[made, "g/open#2026-03"], within(r#"["open","2026-03"]"#)), None);
+}
+
+fn typed(group: &'static str, to: &'static str) -> GroupRange {
+    GroupRange { to: Some(to.into()), ..keys_of(group, "") }.of_typed_parts().unwrap()
+}
+
+fn made(parts: &str) -> String {
+    parts.parse::<crate::key_parts::Parts>().unwrap().key()
+}
+
+#[test]
+fn a_whole_key_is_refused_in_each_of_its_spellings() {
+    for (key, range) in [
+        (r#"["Globex Inc",5]"#, GroupRange { to: Some("Globex Inc/5".into()), ..keys_of("Globex%20Inc", "") }),
+        (r#"["Globex Inc",5]"#, typed("Globex Inc", "Globex%20Inc/00000000000000000005")),
+        (r#"["Globex Inc",5]"#, typed("Globex Inc", "Globex Inc/5")),
+        (r#"["AC/DC",5]"#, typed("AC/DC", "AC/DC/5")),
+        ("[42,5]", typed("42", "42/5")),
+    ] {
+        assert_eq!(mistake(&[&made(key)], range), Some(Mistake::WholeKey), "{key}");
+    }
+    for (key, group, bound) in [
+        (r#"["acme",1]"#, "acme", r#"["acme",5]"#),
+        (r#"["acme",1]"#, "acme", "acme"),
+        (r#"["AC/DC","open",1]"#, "AC/DC", r#"["AC/DC","open"]"#),
+        ("[42,1]", "42", "[42,5]"),
+    ] {
+        assert!(matches!(mistake(&[&made(key)], typed(group, bound)), Some(Mistake::WholeKeyAsParts(_))), "{bound}");
+    }
+}
+
+#[test]
+fn a_bound_that_begins_with_the_value_of_its_group_by_chance_is_kept() {
+    assert_eq!(mistake(&[&made("[7,1]")], typed("7", "7")), None);
+    assert_eq!(mistake(&[&made(r#"["ann","bob",1]"#)], typed("ann", r#"["ann",5]"#)), None);
+    assert_eq!(mistake(&["ORG/META"], keys_of("ORG", "ORG#")), None);
+}
+
+#[test]
+fn a_number_as_text_is_refused_in_any_part_and_with_leading_zeros() {
+    let october = made(r#"["g",2026,10]"#);
+    assert_eq!(mistake(&[&october], typed("g", r#"[2026,"10"]"#)), Some(Mistake::UnencodedInteger));
+    assert_eq!(mistake(&[&october], typed("g", r#"[2026,"11"]"#)), None);
+    assert_eq!(mistake(&[&made(r#"["g",2026,"10"]"#)], typed("g", r#"[2026,"10"]"#)), None);
+    assert_eq!(mistake(&[&made(r#"["g",9]"#)], typed("g", "05")), Some(Mistake::UnencodedInteger));
+    assert_eq!(mistake(&["g/04", "g/09"], to("05")), None);
+    assert_eq!(encoded_prefix(b"42/").unwrap(), made("[42]") + "/");
+}
+
+#[test]
+fn parts_that_are_joined_into_one_text_are_refused() {
+    let key = made(r#"["g","open",9]"#);
+    for bound in ["open,9", "open, 9", "open/9"] {
+        assert_eq!(mistake(&[&key], typed("g", bound)), Some(Mistake::JoinedParts), "{bound}");
+    }
+    assert_eq!(mistake(&[&key, &made(r#"["g","open,shut",9]"#)], typed("g", "open,9")), None);
+}
+
+#[test]
+fn a_bound_beside_a_prefix_of_parts_must_repeat_that_prefix() {
+    let range = |from: &'static str| GroupRange { from: from.into(), ..keys_of("g", "open") }.of_typed_parts();
+    assert_eq!(range("9"), Err(crate::key_parts::InvalidParts::BoundOutsidePrefix));
+    assert!(range(r#"["open",9]"#).is_ok() && range("").is_ok());
 }
 
 #[test]

@@ -97,7 +97,9 @@ pub async fn delete_range(
     }
     query.allow_only(&[SHARED, &["w", "pw"]].concat())?;
     let range = request_of(&mut query, RangeContents::Entries { values: false, contexts: true })?;
-    range.range.check_deletable().map_err(HttpError::invalid)?;
+    let has_parts = flag(&mut Query::of(&head.uri), "parts")? == Some(true);
+    let checked = if has_parts { range.range.check_deletable_parts() } else { range.range.check_deletable() };
+    checked.map_err(HttpError::invalid)?;
     // An empty parameter often comes from an unset variable.
     for name in ["from", "prefix"] {
         if Query::of(&head.uri).bytes(name)?.is_some_and(|text| text.is_empty()) {

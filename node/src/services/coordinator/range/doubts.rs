@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use starling_core::index::TimeDoubt;
 use starling_core::name::BucketName;
 use starling_core::range::{Doubt, GroupRange, Mistake, encoded_prefix};
 use starling_proto::data::{KeysRequest, RequestError};
@@ -45,7 +46,14 @@ impl Coordinator {
         let catalog = self.cluster.store.catalog();
         let doubt = catalog.of(&query.bucket).named(&query.index).and_then(|index| query.range.doubt(&index.source));
         let asked = RangeRequest::new(query.bucket.clone(), GroupRange::default());
-        let page = self.query(request.clone(), query).await?;
+        let page = self.query(request.clone(), query.clone()).await?;
+        if query.range.after.is_none() {
+            for doubt in query.range.time_doubts(page.terms.first().map(Vec::as_slice)) {
+                if Box::pin(self.has_misplaced_time(request, &query, &doubt)).await {
+                    return Err(invalid(Mistake::UnencodedTimeTerm));
+                }
+            }
+        }
         match doubt.filter(|_| page.found.entries.is_empty()) {
             Some(doubt) if Box::pin(self.is_proven(request, &asked, &doubt)).await => Err(invalid(doubt.mistake)),
             _ => Ok(page),
@@ -86,6 +94,13 @@ impl Coordinator {
             Some(alibi) => self.first_key(request, asked, alibi).await == Some(None),
             None => true,
         }
+    }
+
+    async fn has_misplaced_time(self: &Arc<Self>, request: &Request, asked: &QueryRequest, doubt: &TimeDoubt) -> bool {
+        let contents = RangeContents::Entries { values: false, contexts: false };
+        let probe = QueryRequest { range: doubt.evidence.clone(), limit: 1, contents, ..asked.clone() };
+        let page = self.query(for_probes(request), probe).await;
+        page.is_ok_and(|page| page.terms.first().is_some_and(|term| doubt.is_shown_by(term)))
     }
 
     /// None if the read fails, or ends among deleted keys.
