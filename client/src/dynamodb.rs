@@ -13,6 +13,7 @@ use crate::{Client, ClientError, Error, MAX_PAYLOAD_BYTES, new_request_id};
 
 /// The names of the operations that change nothing begin with these words.
 const READS: [&str; 7] = ["BatchGet", "Describe", "Get", "List", "Query", "Scan", "TransactGet"];
+const SELECT: &str = "SELECT";
 
 impl Client {
     /// Sends one call of DynamoDB's API with this client's login, and returns the response. The call runs in the
@@ -40,7 +41,9 @@ impl Client {
             let asked = DynamodbRequest { operation, body, invocation, is_retry: !is_first, options: NoOptions {} };
             async move { node.dynamodb(context, asked).await }
         };
-        let is_read = READS.into_iter().any(|start| operation.starts_with(start));
+        let verb = request["Statement"].as_str().and_then(|statement| statement.trim_start().get(..SELECT.len()));
+        let is_read = READS.into_iter().any(|start| operation.starts_with(start))
+            || (operation == "ExecuteStatement" && verb.is_some_and(|verb| verb.eq_ignore_ascii_case(SELECT)));
         let request =
             self.request(Target::AnyNode, if is_read { Access::Read } else { Access::StrictWrite }, self.timeout);
         let Reply { answer, via, .. } = self.router.call_waiting(&request, bytes, call).await?;

@@ -3,7 +3,7 @@
 //! One [`Entry`] for each name decides which table has that name, and which indexes the table has. The entry's format
 //! selects the rules:
 //!
-//! - **Format 2** has a revision. Each node keeps a [copy](starling_core::table_fence), and the replicas refuse the items
+//! - **Format 2** has a revision, and the options for encryption and recovery. Each node keeps a [copy](starling_core::table_fence), and the replicas refuse the items
 //!   of deleted tables.
 //! - **Format 1** is in use until all members support format 2. A node may use a definition for one [`LEASE`], counted
 //!   from the start of its read, and checks the lease before each answer (R54). A deletion marks the entry, so that no
@@ -23,7 +23,7 @@ use starling_core::range::GroupRange;
 use starling_core::table_fence::{MAX_TABLE_NAMES, TableCopy};
 use starling_core::wall::WallTime;
 
-use crate::table::{Table, TableChange, TableId, bucket_of, not_found};
+use crate::table::{Safeguards, Table, TableChange, TableId, bucket_of, not_found};
 use crate::{Error, ErrorKind, Result};
 
 pub const LEASE: Duration = Duration::from_millis(200);
@@ -155,6 +155,11 @@ impl Entry {
     /// Gives a changed entry of format 2 a higher revision, so that it replaces every node's copy. A change of only the
     /// census keeps the revision, because copies have no census.
     pub fn revise(&mut self, name: &BucketName, before: &Entry, catalog: &Catalog, now: WallTime) -> Result<()> {
+        if !self.is_copied() && self.safeguards() != Safeguards::default() {
+            return Err(Error::validation(
+                "Encryption and point-in-time recovery need this release on all members, with `allow_downgrade` off",
+            ));
+        }
         if !self.is_copied() || self.without_census() == before.without_census() {
             return Ok(());
         }
@@ -241,7 +246,7 @@ impl Entry {
     /// The value of the strict key.
     pub fn encode(&self) -> Bytes {
         if self.is_copied() {
-            return codec::encode(&(COPIED_FORMAT, self.revision, self)).into();
+            return codec::encode(&(COPIED_FORMAT, self.revision, self, self.safeguards())).into();
         }
         codec::encode(&(LEASED_FORMAT, self)).into()
     }
@@ -253,11 +258,17 @@ impl Entry {
         match value.split_first() {
             Some((&LEASED_FORMAT, body)) => codec::decode(body, body.len(), WHAT),
             Some((&COPIED_FORMAT, body)) => {
-                let (revision, entry) = codec::decode::<(u64, Entry)>(body, body.len(), WHAT)?;
-                Ok(Entry { revision, ..entry })
+                let (revision, entry, safeguards) = codec::decode::<(u64, Entry, Safeguards)>(body, body.len(), WHAT)?;
+                let mut table = entry.table;
+                table.iter_mut().for_each(|table| table.safeguards = safeguards.clone());
+                Ok(Entry { table, revision, ..entry })
             }
             Some(_) | None => Err(DecodeError::invalid(WHAT, "its format is unknown")),
         }
+    }
+
+    fn safeguards(&self) -> Safeguards {
+        self.table.as_ref().map(|table| table.safeguards.clone()).unwrap_or_default()
     }
 
     fn without_census(&self) -> Entry {

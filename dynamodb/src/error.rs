@@ -21,6 +21,7 @@ pub struct Error {
 pub enum ErrorKind {
     AccessDenied,
     ConditionalCheckFailed,
+    DuplicateItem,
     IdempotentParameterMismatch,
     IncompleteSignature,
     /// A write may have been applied.
@@ -28,6 +29,7 @@ pub enum ErrorKind {
     InvalidSignature,
     LimitExceeded,
     MissingAuthenticationToken,
+    PolicyNotFound,
     ResourceInUse,
     ResourceNotFound,
     Serialization,
@@ -53,6 +55,24 @@ impl Error {
 
     pub(crate) fn with_detail(self, name: &'static str, json: Vec<u8>) -> Error {
         Error { detail: Some((name, json)), ..self }
+    }
+
+    pub(crate) fn detail(&self) -> Option<&[u8]> {
+        self.detail.as_ref().map(|(_, json)| json.as_slice())
+    }
+
+    /// Keeps the detail.
+    pub(crate) fn renamed(self, kind: ErrorKind, message: &str) -> Error {
+        Error { kind, message: message.to_owned(), ..self }
+    }
+
+    /// The error of one statement in the response to a batch.
+    pub(crate) fn to_json_with_code(&self, code: &str) -> Vec<u8> {
+        let mut body = ObjectWriter::default();
+        body.value("Code", &code);
+        body.value("Message", &self.message);
+        self.detail.iter().for_each(|(name, json)| body.raw(name, json));
+        body.finish()
     }
 
     /// The body of the response.

@@ -70,6 +70,11 @@ impl<'a> Parameters<'a> {
         })
     }
 
+    /// For a request whose response is the same for all parameters.
+    pub fn ignore_rest(&mut self) {
+        self.0.clear();
+    }
+
     pub fn finish(self) -> Result<()> {
         let Some((name, _)) = self.0.first() else { return Ok(()) };
         Err(Error::validation(format!("Starling does not support the parameter {} here", shortened(name))))
@@ -157,7 +162,7 @@ impl<'de> Visitor<'de> for FirstElements {
     }
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct ObjectWriter(Vec<u8>);
 
 impl ObjectWriter {

@@ -78,6 +78,23 @@ impl KeySchema {
         [partition].into_iter().chain(sort).collect()
     }
 
+    /// The item key as people read it, with a numeric sort key as a decimal number.
+    pub fn readable(&self, item_key: &Bytes) -> Bytes {
+        self.with_other_number(item_key, |sort| Some(Number::from_sort_key(sort)?.to_string().into_bytes()))
+    }
+
+    /// The inverse of [`KeySchema::readable`]. An item key stays as it is, because a number's sort key begins with a letter.
+    pub fn of_readable(&self, key: &Bytes) -> Bytes {
+        self.with_other_number(key, |sort| Some(str::from_utf8(sort).ok()?.parse::<Number>().ok()?.sort_key()))
+    }
+
+    fn with_other_number(&self, key: &Bytes, convert: impl Fn(&[u8]) -> Option<Vec<u8>>) -> Bytes {
+        let is_numeric = self.sort.first().is_some_and(|attribute| attribute.kind == ScalarKind::Number);
+        let start = key.iter().position(|byte| *byte == b'/').filter(|_| is_numeric).map(|slash| slash + 1);
+        let converted = start.and_then(|start| Some([&key[..start], &convert(&key[start..])?].concat()));
+        converted.map_or_else(|| key.clone(), Bytes::from)
+    }
+
     pub(crate) fn includes(&self, name: &str) -> bool {
         self.attributes().any(|attribute| attribute.name == name)
     }

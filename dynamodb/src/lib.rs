@@ -10,6 +10,7 @@
 //! | [`key`] | the strict key of an item |
 //! | [`edit`] | the change of one item, which the key's proposer evaluates |
 //! | [`request`] | the requests that read and write items |
+//! | [`partiql`] | statements, which become these requests |
 //! | [`signature`] | Signature Version 4 |
 //!
 //! `docs/internals/tables.md` gives the reasons for the design.
@@ -22,10 +23,13 @@ pub mod expression;
 mod json;
 pub mod key;
 mod operation;
+pub mod partiql;
 pub mod request;
 pub mod signature;
 pub mod table;
 pub mod value;
 
 pub use self::error::{Error, ErrorKind, Result};
-pub use self::operation::{ControlOperation, Operation, PageOperation, ReadOperation, WriteOperation};
+pub use self::operation::{
+    ControlOperation, Operation, PageOperation, ReadOperation, StatementOperation, WriteOperation,
+};

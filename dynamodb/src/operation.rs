@@ -39,39 +39,34 @@ operations! {
     Read(ReadOperation): GetItem, BatchGetItem, TransactGetItems;
     Write(WriteOperation): PutItem, UpdateItem, DeleteItem, BatchWriteItem, TransactWriteItems;
     Page(PageOperation): Query, Scan;
+    Statement(StatementOperation): ExecuteStatement, BatchExecuteStatement, ExecuteTransaction;
     Control(ControlOperation):
         CreateTable, DescribeTable, UpdateTable, DeleteTable, ListTables,
         TagResource, UntagResource, ListTagsOfResource, UpdateTimeToLive, DescribeTimeToLive,
-        DescribeLimits, DescribeEndpoints,
-        DescribeContinuousBackups, DescribeContributorInsights, DescribeKinesisStreamingDestination;
+        DescribeLimits, DescribeEndpoints, DescribeContinuousBackups, UpdateContinuousBackups,
+        DescribeContributorInsights, UpdateContributorInsights,
+        DescribeKinesisStreamingDestination, DisableKinesisStreamingDestination,
+        GetResourcePolicy, DeleteResourcePolicy,
+        ListBackups, ListBulkOperations, ListContributorInsights, ListExports, ListGlobalTables, ListImports, ListStreams;
 }
 
 /// The names of refused operations, and the advice for them.
-const REFUSED: [(&str, &str); 11] = [
+const REFUSED: [(&str, &str); 9] = [
     (
-        "DescribeStream GetRecords GetShardIterator ListStreams EnableKinesisStreamingDestination \
-         DisableKinesisStreamingDestination UpdateKinesisStreamingDestination",
+        "DescribeStream GetRecords GetShardIterator EnableKinesisStreamingDestination UpdateKinesisStreamingDestination",
         "follow a table's changes with `starling watch`",
     ),
     (
-        "ExecuteStatement BatchExecuteStatement ExecuteTransaction",
-        "use the item calls, Query and Scan instead of PartiQL",
-    ),
-    (
-        "CreateGlobalTable DescribeGlobalTable DescribeGlobalTableSettings ListGlobalTables UpdateGlobalTable \
-         UpdateGlobalTableSettings DescribeTableReplicaAutoScaling UpdateTableReplicaAutoScaling",
+        "CreateGlobalTable DescribeGlobalTable DescribeGlobalTableSettings UpdateGlobalTable UpdateGlobalTableSettings \
+         DescribeTableReplicaAutoScaling UpdateTableReplicaAutoScaling",
         "a table lives in one cluster, so spread that cluster's nodes over zones",
     ),
-    ("CreateBackup DeleteBackup DescribeBackup ListBackups UpdateContinuousBackups", "use `starling backup`"),
+    ("CreateBackup DeleteBackup DescribeBackup", "use `starling backup`"),
     ("RestoreTableFromBackup RestoreTableToPointInTime", "use `starling restore`"),
-    ("ExportTableToPointInTime DescribeExport ListExports", "use `starling export`"),
-    ("ImportTable DescribeImport ListImports", "use `starling import`"),
-    (
-        "StartBulkPutItems CancelBulkOperation DescribeBulkOperation ListBulkOperations",
-        "use BatchWriteItem or `starling import`",
-    ),
-    ("PutResourcePolicy GetResourcePolicy DeleteResourcePolicy", "grant permissions with `starling role`"),
-    ("UpdateContributorInsights ListContributorInsights", "use the metrics and the dashboard"),
+    ("ExportTableToPointInTime DescribeExport", "use `starling export`"),
+    ("ImportTable DescribeImport", "use `starling import`"),
+    ("StartBulkPutItems CancelBulkOperation DescribeBulkOperation", "use BatchWriteItem or `starling import`"),
+    ("PutResourcePolicy", "grant permissions with `starling role`"),
     ("SearchVectors", "feed a vector database from `starling watch`"),
 ];
 
@@ -79,7 +74,9 @@ impl Operation {
     /// The operation that the header `X-Amz-Target` names.
     pub fn of_target(target: &str) -> Result<Operation> {
         match target.split_once('.') {
-            Some(("DynamoDB_20120810", name)) => Operation::named(name),
+            Some(("DynamoDB_20120810", name) | ("DynamoDBStreams_20120810", name @ "ListStreams")) => {
+                Operation::named(name)
+            }
             Some(("DynamoDBStreams_20120810", name)) => Err(refusal(name)),
             _ => Err(Error::new(ErrorKind::UnknownOperation, "X-Amz-Target must be DynamoDB_20120810.OPERATION")),
         }
@@ -88,8 +85,11 @@ impl Operation {
     /// The limit for the JSON of a request, which can be several times as large as its items.
     pub fn max_body_bytes(self) -> usize {
         match self {
-            Operation::Write(WriteOperation::BatchWriteItem | WriteOperation::TransactWriteItems) => 16 << 20,
-            Operation::Read(_) | Operation::Write(_) | Operation::Page(_) => 4 << 20,
+            Operation::Write(WriteOperation::BatchWriteItem | WriteOperation::TransactWriteItems)
+            | Operation::Statement(
+                StatementOperation::BatchExecuteStatement | StatementOperation::ExecuteTransaction,
+            ) => 16 << 20,
+            Operation::Read(_) | Operation::Write(_) | Operation::Page(_) | Operation::Statement(_) => 4 << 20,
             Operation::Control(_) => 256 << 10,
         }
     }

@@ -83,22 +83,51 @@ impl<'a> Signature<'a> {
     pub fn verify(&self, secret: &Secret, body: &[u8]) -> Result<()> {
         let derive = |key: Hmac<Sha256>, part: &str| keyed(&key.chain_update(part).finalize().into_bytes());
         let key = self.scope.split('/').fold(keyed(format!("AWS4{}", secret.expose()).as_bytes()), derive);
-        let signed = [ALGORITHM, self.date, self.scope, &sha256_hex(&self.canonical_request(body))].join("\n");
-        key.chain_update(signed).verify_slice(&self.mac).map_err(|_| {
-            invalid(
-                "The request signature we calculated does not match the signature you provided. Check the secret \
-                 access key, and that no proxy changes the path, Host or another signed header.",
-            )
+        let matches = |headers: &[Header<'_>], payload: &str| {
+            let request = self.canonical_request(headers, payload);
+            let signed = [ALGORITHM, self.date, self.scope, &sha256_hex(&request)].join("\n");
+            key.clone().chain_update(signed).verify_slice(&self.mac).is_ok()
+        };
+        let payload = sha256_hex(body);
+        if matches(self.headers, &payload) {
+            return Ok(());
+        }
+        let cause = self.cause_of_mismatch(&payload, matches).unwrap_or(
+            "Check the secret access key, and that no proxy changes the path, Host or another signed header.",
+        );
+        Err(invalid(format!("The request signature we calculated does not match the signature you provided. {cause}")))
+    }
+
+    /// Tries the usual mistakes of signers and proxies. Only a holder of the secret can have made one that matches.
+    fn cause_of_mismatch(&self, payload: &str, matches: impl Fn(&[Header<'_>], &str) -> bool) -> Option<&'static str> {
+        let matches_with = |name: &str, value: &str| {
+            let others = self.headers.iter().copied().filter(|header| header.0 != name);
+            matches(&Vec::from_iter(others.chain([(name, value.as_bytes())])), payload)
+        };
+        let host = single(self.headers, "host").ok()?;
+        let without_port = host.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')).map(|(name, _)| name);
+        let forwarded = single(self.headers, "x-forwarded-host").ok();
+        Some(if without_port.is_some_and(|name| matches_with("host", name)) {
+            "The client has signed Host without its port, but the request has the port. Sign the port too, or serve the \
+             API on port 443."
+        } else if without_port.is_none() && matches_with("host", &format!("{host}:443")) {
+            "The client has signed Host with the port 443, but the request lacks the port. Leave it out of the endpoint."
+        } else if forwarded.is_some_and(|original| matches_with("host", original)) {
+            "A proxy has replaced Host. Configure the proxy to pass Host on unchanged."
+        } else if matches(self.headers, "UNSIGNED-PAYLOAD") || matches(self.headers, &sha256_hex(b"")) {
+            "The client has not signed the body. Turn on payload signing."
+        } else {
+            return None;
         })
     }
 
-    fn canonical_request(&self, body: &[u8]) -> Vec<u8> {
+    fn canonical_request(&self, headers: &[Header<'_>], payload: &str) -> Vec<u8> {
         let mut request = b"POST\n/\n\n".to_vec();
         for name in self.signed_headers.split(';') {
-            let joined = values(self.headers, name).map(with_single_spaces).collect::<Vec<_>>().join(&b',');
+            let joined = values(headers, name).map(with_single_spaces).collect::<Vec<_>>().join(&b',');
             request.extend(name.bytes().chain(*b":").chain(joined).chain(*b"\n"));
         }
-        request.extend(format!("\n{}\n{}", self.signed_headers, sha256_hex(body)).into_bytes());
+        request.extend(format!("\n{}\n{payload}", self.signed_headers).into_bytes());
         request
     }
 }

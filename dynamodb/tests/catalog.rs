@@ -38,7 +38,7 @@ fn the_bytes_of_an_entry_are_frozen() {
     assert_eq!(Entry::decode(&parts.concat()).unwrap(), entry);
 
     entry.start_copies();
-    let copied = [b"\x02\x01", &parts.concat()[1..]].concat();
+    let copied = [b"\x02\x01", &parts.concat()[1..], b"\0\0"].concat();
     assert_eq!(entry.encode(), copied);
     assert_eq!(Entry::decode(&copied).unwrap(), entry);
 

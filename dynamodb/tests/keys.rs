@@ -127,3 +127,13 @@ proptest! {
         prop_assert_eq!(*positions_of(total - 1, total).end(), u64::MAX);
     }
 }
+
+#[test]
+fn people_read_and_write_a_numeric_sort_key_as_a_decimal_number() {
+    let (stored, readable) = (Bytes::from("ann/P13111"), Bytes::from("ann/11"));
+    let numbers = table(&["S", "N"]).key;
+    assert_eq!(numbers.readable(&stored), readable);
+    assert_eq!([numbers.of_readable(&readable), numbers.of_readable(&stored)], [stored.clone(), stored.clone()]);
+    let texts = table(&["S", "S"]).key;
+    assert_eq!([texts.readable(&stored), texts.of_readable(&readable)], [stored, readable]);
+}

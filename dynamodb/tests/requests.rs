@@ -247,3 +247,22 @@ fn only_the_attempts_of_one_call_by_one_user_share_a_request_id() {
         assert_ne!(id_of(user, id, item, false), first);
     }
 }
+
+#[test]
+fn a_transaction_is_cancelled_for_a_key_of_another_type_and_is_invalid_for_other_faults() {
+    for (action, expected) in [
+        (json!({ "Put": { "TableName": "pets", "Item": { "p": { "N": "1" } } } }), ErrorKind::TransactionCanceled),
+        (json!({ "Delete": { "TableName": "pets", "Key": {} } }), ErrorKind::TransactionCanceled),
+        (json!({ "Put": { "TableName": "pets", "Item": key("") } }), ErrorKind::Validation),
+        (json!({ "Delete": { "TableName": "pets", "Key": key(&"k".repeat(2049)) } }), ErrorKind::Validation),
+        (
+            json!({ "Update": { "TableName": "pets", "Key": key("a"), "UpdateExpression": "REMOVE p" } }),
+            ErrorKind::Validation,
+        ),
+    ] {
+        let body = json!({ "TransactItems": [action] }).to_string();
+        let envelope = Envelope::of_writes(WriteOperation::TransactWriteItems, body.as_bytes()).unwrap();
+        let refused = Writes::new(WriteOperation::TransactWriteItems, envelope, &tables(), |_| true).err();
+        assert_eq!(refused.map(|error| error.kind), Some(expected), "{body}");
+    }
+}

@@ -24,6 +24,16 @@ authorization:AWS4-HMAC-SHA256 Credential=KEY/20270102/us-east-1/dynamodb/aws4_r
 SignedHeaders=host;x-amz-date;x-amz-target, \
 Signature=a70153cd8e98df12f8150296d05b0f274516e99d485b629e40409d004a324eab",
 };
+const HOST_WITHOUT_PORT: Vector = Vector {
+    seconds: 1_798_859_045,
+    head: "\
+host:localhost
+x-amz-target:DynamoDB_20120810.Scan
+x-amz-date:20270102T030405Z
+authorization:AWS4-HMAC-SHA256 Credential=KEY/20270102/us-east-1/dynamodb/aws4_request, \
+SignedHeaders=host;x-amz-date;x-amz-target, \
+Signature=a93167da35e767f47c879cd5b8c027e21b70b0a5f7e54a0dc7004f21452d270e",
+};
 const LEAP_DAY_WITH_ODD_HEADERS: Vector = Vector {
     seconds: 1_835_481_599,
     head: "\
@@ -60,9 +70,12 @@ SignedHeaders=host;x-amz-content-sha256;x-amz-date;x-amz-target, \
 Signature=092e20526c815015234a176c00c9f521dc10f826dc4e0e409c7049f388d3ea20",
 };
 
+fn headers_of(head: &str) -> Vec<Header<'_>> {
+    head.lines().filter_map(|line| line.split_once(':')).map(|(name, value)| (name, value.as_bytes())).collect()
+}
+
 fn check(head: &str, seconds: u64, secret: &str, body: &[u8]) -> Result<(), ErrorKind> {
-    let lines = head.lines().filter_map(|line| line.split_once(':'));
-    let headers: Vec<Header<'_>> = lines.map(|(name, value)| (name, value.as_bytes())).collect();
+    let headers = headers_of(head);
     let signature = Signature::parse(&headers, WallTime(seconds * 1000));
     signature.and_then(|signature| signature.verify(&Secret::new(secret), body)).map_err(|error| error.kind)
 }
@@ -125,5 +138,27 @@ proptest! {
         let mut head = PLAIN.head.to_owned();
         head.replace_range(place..=place, &text);
         prop_assert!(check(&head, PLAIN.seconds, "wrong", BODY).is_err());
+    }
+}
+
+#[test]
+fn a_refusal_names_the_mistake_that_explains_the_signature() {
+    for (vector, from, to, secret, cause) in [
+        (
+            PLAIN,
+            "host:localhost:7481",
+            "x-forwarded-host:localhost:7481\nhost:node",
+            SECRET,
+            "A proxy has replaced Host",
+        ),
+        (HOST_WITHOUT_PORT, "host:localhost", "host:localhost:7481", SECRET, "without its port"),
+        (HOST_WITHOUT_PORT, "host:localhost", "host:localhost:7481", "other", "Check the secret"),
+        (UNSIGNED_PAYLOAD, "", "", SECRET, "not signed the body"),
+    ] {
+        let head = vector.head.replace(from, to);
+        let headers = headers_of(&head);
+        let signature = Signature::parse(&headers, WallTime(vector.seconds * 1000)).unwrap();
+        let error = signature.verify(&Secret::new(secret), BODY).unwrap_err();
+        assert!(error.message.contains(cause), "{error}");
     }
 }

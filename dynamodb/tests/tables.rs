@@ -17,6 +17,7 @@ pub struct Server {
     pub catalog: Catalog,
     /// The id of the last call.
     pub calls: u64,
+    pub is_encrypted_and_backed_up: bool,
 }
 
 impl Server {
@@ -38,7 +39,13 @@ impl Server {
         }
         let Operation::Control(operation) = Operation::named(operation)? else { panic!("{operation} is for items") };
         self.calls += 1;
-        let context = Context { random: self.calls, now: WallTime(100), region: "eu", address: "localhost" };
+        let context = Context {
+            random: self.calls,
+            now: WallTime(100),
+            region: "eu",
+            address: "localhost",
+            is_encrypted_and_backed_up: self.is_encrypted_and_backed_up,
+        };
         let response = match ControlRequest::parse(operation, body.to_string().as_bytes(), &context)? {
             ControlRequest::Change(name, change) => {
                 let mut entry = self.entry.clone();
@@ -164,7 +171,7 @@ fn invalid_definitions_are_refused_with_the_reason() {
         (json!({ "BillingMode": null, "ProvisionedThroughput": throughput(0) }), "at least 1"),
         (json!({ "ProvisionedThroughput": throughput(1) }), "cannot have"),
         (json!({ "StreamSpecification": { "StreamEnabled": true } }), "starling watch"),
-        (json!({ "SSESpecification": { "Enabled": true } }), "KMS"),
+        (json!({ "SSESpecification": { "Enabled": true } }), "encrypted_and_backed_up"),
         (json!({ "VectorIndexes": [] }), "VectorIndexes"),
     ];
     for (changes, reason) in cases {

@@ -11,6 +11,7 @@ use crate::args::{Global, KeyArgs, TypeArg, WriteArgs};
 use crate::commands::other_types;
 use crate::commands::trace::traced;
 use crate::connect::session::Session;
+use crate::connect::table;
 use crate::output::{Failure, Intent, Kind, Out};
 use crate::report::trace::Traced;
 use crate::report::write::WriteReport;
@@ -51,6 +52,7 @@ pub struct DeleteArgs {
 pub async fn run(args: DeleteArgs, bucket_type: BucketType, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let key = args.place.object(bucket_type)?;
     let session = Session::open(global, args.write.timeout.timeout).await?;
+    let key = table::object(key, &session).await?;
     session.check_write(key.bucket(), args.write.quorum.w, args.write.quorum.pw)?;
     session.check_read(key.bucket(), args.r, Level::Default)?;
     let (stored, trace) =

@@ -13,6 +13,7 @@ use crate::args::{Global, KeyArgs, ReadQuorum, Timeout, TypeArg};
 use crate::commands::trace::traced;
 use crate::commands::{datatype, lock, other_types};
 use crate::connect::session::Session;
+use crate::connect::table;
 use crate::output::{Failure, Intent, NOT_FOUND, Out};
 use crate::report::datatype::TypedReport;
 use crate::report::get::GetReport;
@@ -68,6 +69,7 @@ pub async fn run(args: GetArgs, global: &Global, out: &Out) -> Result<ExitCode, 
     }
     let key = args.place.object(args.of.bucket_type)?;
     let session = Session::open(global, args.timeout.timeout).await?;
+    let key = table::object(key, &session).await?;
     let (fetched, trace) = traced(args.trace, &session, out, async |session| fetch(&args, &key, session).await).await?;
     let names = args.explain.then_some(&session.names);
     let report = GetReport::new(&key, &fetched, args.replica.clone(), names);

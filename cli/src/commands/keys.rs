@@ -8,12 +8,14 @@ use clap::Args;
 use starling_admin::blob::Blob;
 use starling_admin::bucket_names::NamedBucket;
 use starling_client::Listing;
+use starling_dynamodb::table::KeySchema;
 use starling_proto::data::{KeysPage, MAX_PAGE};
 
 use crate::args::{BucketArg, Global, bytes_parser, parse_duration, parse_limit};
 use crate::commands::other_types;
 use crate::connect::bucket_walk::BucketWalk;
 use crate::connect::session::Session;
+use crate::connect::table;
 use crate::output::{Failure, Intent, Out};
 use crate::report::listing::{KeysReport, warn_if_incomplete};
 
@@ -50,12 +52,16 @@ pub struct KeysArgs {
 
 pub async fn run(args: KeysArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let session = Session::open(global, args.timeout).await?;
+    let schema = table::key_for_people(&args.bucket.name(), &session, out).await;
     let mut all = KeysReport {
         bucket: NamedBucket::of(&args.bucket.name()),
         keys: Vec::new(),
-        next: args.after.clone().map(Blob),
+        next: None,
         may_be_incomplete: false,
     };
+    if let Some(after) = args.after.clone() {
+        all.next = Some(Blob(table::item_key(&args.bucket.name(), after, &session).await?));
+    }
     let (limit, mut found) = (args.limit.unwrap_or(usize::MAX), 0);
     loop {
         let after = all.next.take().map(|Blob(key)| key);
@@ -63,18 +69,20 @@ pub async fn run(args: KeysArgs, global: &Global, out: &Out) -> Result<ExitCode,
         all.may_be_incomplete |= may_be_incomplete;
         found += page.keys.len();
         all.next = page.next.map(Blob);
-        show(page.keys, &mut all, out)?;
+        show(page.keys, schema.as_ref(), &mut all, out)?;
         if all.next.is_none() || found >= limit {
             break;
         }
         if limit - found > MAX_LISTED {
-            found += scan_rest(&session, &args, limit - found, &mut all, out).await?;
+            found += scan_rest(&session, &args, schema.as_ref(), limit - found, &mut all, out).await?;
             break;
         }
     }
     match &all.next {
         _ if out.is_json() => out.print(&all)?,
-        Some(next) => out.note(how_to_continue(next)),
+        Some(Blob(next)) => {
+            out.note(how_to_continue(&Blob(schema.map_or_else(|| next.clone(), |schema| schema.readable(next)))));
+        }
         None if found == 0 && !all.may_be_incomplete => {
             out.note(no_keys(&args));
             other_types::note_bucket(&args.bucket.name(), &session, out).await;
@@ -89,6 +97,7 @@ pub async fn run(args: KeysArgs, global: &Global, out: &Out) -> Result<ExitCode,
 async fn scan_rest(
     session: &Session,
     args: &KeysArgs,
+    schema: Option<&KeySchema>,
     limit: usize,
     all: &mut KeysReport,
     out: &Out,
@@ -103,7 +112,7 @@ async fn scan_rest(
         keys.truncate(limit - found);
         found += keys.len();
         last = keys.last().cloned().or(last);
-        show(keys, all, out)?;
+        show(keys, schema, all, out)?;
         if has_more {
             all.next = last.map(Blob);
             break;
@@ -114,8 +123,8 @@ async fn scan_rest(
 }
 
 /// Text is printed page by page, so that `head` need not wait. JSON is printed at the end, as one value.
-fn show(keys: Vec<Bytes>, all: &mut KeysReport, out: &Out) -> Result<(), Failure> {
-    all.keys.extend(keys.into_iter().map(Blob));
+fn show(keys: Vec<Bytes>, schema: Option<&KeySchema>, all: &mut KeysReport, out: &Out) -> Result<(), Failure> {
+    all.keys.extend(keys.into_iter().map(|key| Blob(schema.map(|schema| schema.readable(&key)).unwrap_or(key))));
     if !out.is_json() {
         out.print(all)?;
         all.keys.clear();

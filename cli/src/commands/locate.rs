@@ -7,6 +7,7 @@ use starling_admin::locate::LocateReport;
 
 use crate::args::{Global, KeyArgs, Timeout, TypeArg};
 use crate::connect::session::Session;
+use crate::connect::table;
 use crate::output::{Failure, Intent, Out};
 
 const EXAMPLES: &str = "\
@@ -32,6 +33,7 @@ pub struct LocateArgs {
 pub async fn run(args: LocateArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let key = args.place.object(args.of.bucket_type)?;
     let session = Session::open(global, args.timeout.timeout).await?;
+    let key = table::object(key, &session).await?;
     let location = session.bucket(key.bucket()).locate(key.key().clone()).await;
     let location = location.map_err(|error| Failure::from_error(error, Intent::Read, &session.names))?;
     out.print(&LocateReport::new(&key, &location, &session.layout(), &session.names))?;

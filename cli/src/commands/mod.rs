@@ -30,6 +30,7 @@ mod refresh;
 pub mod region;
 pub mod repair;
 pub mod report;
+pub mod sql;
 pub mod strict;
 pub mod tombstones;
 mod top;

@@ -8,7 +8,10 @@ pub const MAX_WIDTH: usize = 100;
 
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Keys", &["get", "put", "delete", "counters", "sets", "maps", "strict", "transact", "snapshot", "lock"]),
-    ("Buckets", &["buckets", "bucket", "keys", "range", "index", "query", "watch", "delete-all", "delete-range"]),
+    (
+        "Buckets",
+        &["buckets", "bucket", "keys", "range", "index", "query", "sql", "watch", "delete-all", "delete-range"],
+    ),
     ("Import and backup", &["import", "export", "backup", "restore"]),
     ("Cluster", &["status", "doctor", "cluster", "node", "region", "locate", "repair", "tombstones", "report"]),
     ("Security", &["certs", "whoami", "user", "role", "token", "access-key"]),

@@ -17,7 +17,8 @@ use crate::args::Global;
 use crate::commands::datatype::{counters, maps, sets};
 use crate::commands::{
     access, backup, bench, bucket, buckets, certs, chaos, cluster, delete, delete_all, doctor, export, get, import,
-    index, keys, local, locate, lock, node, put, range, region, repair, report, strict, tombstones, transaction, watch,
+    index, keys, local, locate, lock, node, put, range, region, repair, report, sql, strict, tombstones, transaction,
+    watch,
 };
 use crate::output::{Failure, Out};
 
@@ -52,9 +53,10 @@ Each line is a command without the word `starling`:
   use carts                                later commands leave out the bucket
   get alice
   use                                      name buckets again
+  SELECT * FROM orders WHERE id = 'a1'     a statement for `sql`, without further quotes
   exit
 
-Tab completes commands, buckets, keys and nodes. The history, with all values in it, is in ~/.local/state/starling/history; it omits \
+Tab completes commands, buckets, keys, tables, indexes and nodes. The history, with all values in it, is in ~/.local/state/starling/history; it omits \
 lines that begin with a space.";
 
 /// Starling, a leaderless key-value database: read and write data, and manage clusters
@@ -86,6 +88,7 @@ pub enum Command {
     DeleteRange(range::delete::DeleteRangeArgs),
     Index(index::IndexArgs),
     Query(index::query::QueryArgs),
+    Sql(sql::SqlArgs),
     Watch(watch::WatchArgs),
     Buckets(buckets::BucketsArgs),
     Bucket(bucket::BucketArgs),
@@ -177,6 +180,7 @@ async fn run_command(cli: Cli, out: &Out) -> Result<ExitCode, Failure> {
         Command::DeleteRange(args) => range::delete::run(args, &global, out).await,
         Command::Index(args) => Box::pin(index::run(args, &global, out)).await,
         Command::Query(args) => Box::pin(index::query::run(args, &global, out)).await,
+        Command::Sql(args) => sql::run(args, &global, out).await.map(|()| ExitCode::SUCCESS),
         Command::Watch(args) => watch::run(args, &global, out).await,
         Command::Buckets(args) => buckets::run(args, &global, out).await,
         Command::Bucket(args) => bucket::run(args, &global, out).await,

@@ -85,6 +85,11 @@ impl Out {
         self.raw(texts.collect::<String>().as_bytes())
     }
 
+    /// Prints a part of a result that has no JSON of its own.
+    pub fn show(&self, report: &impl Report) -> Result<(), Failure> {
+        self.raw(report.human(Terminal::of(&io::stdout())).as_bytes())
+    }
+
     /// On a terminal: prints a report over the last one.
     pub fn redraw(&self, last: Option<&impl Report>, report: &impl Report) -> Result<(), Failure> {
         let terminal = Terminal::of(&io::stdout());

@@ -45,6 +45,7 @@ pub mod repair;
 pub mod restore;
 pub mod restored;
 pub mod ring;
+pub mod sql;
 pub mod state;
 pub mod strict;
 pub mod tombstones;

@@ -8,6 +8,7 @@ use starling_admin::blob::Blob;
 use starling_admin::bucket_names::NamedBucket;
 use starling_admin::units::{count, plural};
 use starling_client::range::Entry;
+use starling_dynamodb::table::KeySchema;
 
 use crate::output::{Out, Page, Report, json_line};
 use crate::report::delete_all::{NotDeleted, show_dry_run, show_failures};
@@ -90,6 +91,11 @@ impl RangeEntry {
     pub fn of(entry: &Entry) -> RangeEntry {
         let context = entry.context().map(|context| context.to_string());
         RangeEntry { key: Blob(entry.key().clone()), siblings: Sibling::all_of(entry), context }
+    }
+
+    /// Only a table has a `schema`.
+    pub fn with_readable_key(self, schema: Option<&KeySchema>) -> RangeEntry {
+        RangeEntry { key: schema.map(|schema| Blob(schema.readable(&self.key.0))).unwrap_or(self.key), ..self }
     }
 }
 

@@ -11,6 +11,7 @@ use rustyline::highlight::Highlighter;
 use rustyline::hint::Hinter;
 use rustyline::validate::Validator;
 use rustyline::{Context, Helper};
+use serde_json::json;
 use starling_admin::names::natural;
 use starling_core::name::{BucketName, BucketType};
 use starling_local::{ClusterView, LocalCluster};
@@ -25,6 +26,7 @@ use crate::dispatch::mistakes::{WITH_KEYS, has_key_subcommands, type_of_command}
 use crate::dispatch::{Cli, visible_subcommands};
 use crate::output::{Failure, Intent};
 use crate::shell::current_bucket::CurrentBucket;
+use crate::shell::statement::{self, Slot};
 
 /// A completion should not make the user wait.
 const LIMIT: Duration = Duration::from_secs(1);
@@ -65,6 +67,7 @@ impl Completer {
             Wanted::KeysOf(bucket) => stored(Handle::current().block_on(self.keys(&bucket, bucket_type, word))),
             Wanted::GroupsOf(bucket) => stored(Handle::current().block_on(self.groups(&bucket, bucket_type, word))),
             Wanted::IndexesOf(bucket) => stored(Handle::current().block_on(self.indexes(&bucket, bucket_type))),
+            Wanted::IndexesOfTable(table) => stored(Handle::current().block_on(self.indexes_of_table(&table))),
             Wanted::Nodes => stored(Handle::current().block_on(self.nodes())),
             Wanted::Users => stored(Handle::current().block_on(self.users())),
             Wanted::Roles => stored(Handle::current().block_on(self.roles())),
@@ -86,6 +89,19 @@ impl Completer {
         let session = Session::open(&self.global, LIMIT).await?;
         let indexes = session.bucket(&bucket.with_type(bucket_type)).indexes().await;
         Ok(indexes.iter().flatten().map(|index| index.name().to_owned()).collect())
+    }
+
+    async fn indexes_of_table(&self, table: &str) -> Result<Vec<String>, Failure> {
+        let session = Session::open(&self.global, LIMIT).await?;
+        let response = session.client().dynamodb("DescribeTable", &json!({ "TableName": table })).await;
+        let response = response.map_err(|error| Failure::from_error(error, Intent::Read, &session.names))?;
+        let lists = ["LocalSecondaryIndexes", "GlobalSecondaryIndexes"].map(|list| response["Table"][list].as_array());
+        Ok(lists
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter_map(|index| Some(index["IndexName"].as_str()?.to_owned()))
+            .collect())
     }
 
     /// Members and other nodes that run.
@@ -150,6 +166,11 @@ impl Complete for Completer {
     type Candidate = Pair;
 
     fn complete(&self, line: &str, pos: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<Pair>)> {
+        if let Some(Slot { table, word, start }) = statement::slot_at_end_of(&line[..pos]) {
+            let wanted = table.map_or(Wanted::Buckets, |table| Wanted::IndexesOfTable(table.to_owned()));
+            let pair = |display: String| Pair { replacement: statement::quoted(&display), display };
+            return Ok((start, self.offers(wanted, BucketType::Tables, word).into_iter().map(pair).collect()));
+        }
         let Cursor { before, word, start } = Cursor::at_end_of(&line[..pos]);
         let before = self.bucket.add_to(before).unwrap_or_default();
         let offers = self.offers(wanted(&before, &word), type_among(&before), &word);
@@ -221,6 +242,7 @@ enum Wanted {
     KeysOf(String),
     GroupsOf(String),
     IndexesOf(String),
+    IndexesOfTable(String),
     Nodes,
     LocalNodes,
     Users,

@@ -1,11 +1,12 @@
 //! `starling shell`: runs one command after another.
 //!
-//! Each line has the arguments of one `starling` command. The shell adds default options (`settings.rs`), a current
+//! Each line has the arguments of one `starling` command, or a PartiQL statement (`statement.rs`). The shell adds default options (`settings.rs`), a current
 //! bucket (`current_bucket.rs`), completion (`completion.rs`), and a history. Without a terminal it reads a script, and ends at the first line that fails.
 
 mod completion;
 mod current_bucket;
 mod settings;
+mod statement;
 
 use std::fs;
 use std::io::{self, IsTerminal as _};
@@ -127,6 +128,9 @@ impl Shell {
     async fn run_line(&mut self, line: &str) -> Option<ExitCode> {
         let out = Out::new(self.global.output);
         let fail = |failure: Failure| out.exit_with(&failure);
+        if let Some(statement) = statement::statement_in(line) {
+            return Some(self.command(vec!["sql".to_owned(), statement.trim_end().to_owned()]).await);
+        }
         let Some(words) = shlex::split(line) else {
             return Some(fail(Failure::usage("a quote is not closed")));
         };

@@ -29,6 +29,7 @@ const OPTIONS: [(&str, &[&str]); 5] = [
             "range",
             "index",
             "query",
+            "sql",
             "watch",
             "buckets",
             "locate",

@@ -48,7 +48,7 @@ pub(super) struct Test {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Operator {
+pub(crate) enum Operator {
     Equal,
     NotEqual,
     Less,
@@ -248,7 +248,7 @@ impl Operand {
 }
 
 /// The function `size`. DynamoDB measures a string in UTF-16 code units here.
-pub(super) fn length_of(value: &Value) -> Option<Value> {
+pub(crate) fn length_of(value: &Value) -> Option<Value> {
     let length = match value {
         Value::Text(text) => text.encode_utf16().count(),
         Value::Binary(bytes) => bytes.len(),

@@ -13,6 +13,7 @@ mod condition;
 mod formula;
 mod key_condition;
 mod legacy;
+mod numbered;
 mod parser;
 mod path;
 mod placeholders;
@@ -21,7 +22,9 @@ mod symbols;
 mod update;
 
 pub use self::condition::Condition;
+pub(crate) use self::condition::{Operator, length_of};
 pub use self::key_condition::KeyTest;
+pub(crate) use self::numbered::Numbered;
 use self::parser::Parser;
 use self::placeholders::Placeholders;
 pub use self::projection::Projection;
@@ -159,5 +162,7 @@ fn within<T>(parameter: &str, result: Result<T>) -> Result<T> {
 fn check_type(operator: &str, tag: Option<&str>, allowed: &[&str]) -> Result<()> {
     let Some(tag) = tag.filter(|tag| !allowed.contains(tag)) else { return Ok(()) };
     let allowed = allowed.join(", ");
-    Err(Error::validation(format!("Incorrect operand type for {operator}, which takes {allowed}; operand type: {tag}")))
+    Err(Error::validation(format!(
+        "Incorrect operand type for operator or function; operator or function: {operator}, operand type: {tag}; it takes {allowed}"
+    )))
 }

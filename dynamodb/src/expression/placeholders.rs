@@ -11,6 +11,8 @@ use crate::value::{Budget, Value, check_name};
 use crate::{Error, Result};
 
 const MAX_PLACEHOLDER_BYTES: usize = 255;
+const NAMES: &str = "ExpressionAttributeNames";
+const VALUES: &str = "ExpressionAttributeValues";
 
 pub(super) struct Placeholders {
     pub names: Substitutions<String>,
@@ -30,9 +32,16 @@ struct Substitution<T> {
 impl Placeholders {
     pub fn of(parameters: &mut Parameters<'_>, budget: &mut Budget) -> Result<Placeholders> {
         Ok(Placeholders {
-            names: Substitutions::of(parameters, "ExpressionAttributeNames", '#', budget, read_name)?,
-            values: Substitutions::of(parameters, "ExpressionAttributeValues", ':', budget, read_value)?,
+            names: Substitutions::of(parameters, NAMES, '#', budget, read_name)?,
+            values: Substitutions::of(parameters, VALUES, ':', budget, read_value)?,
         })
+    }
+
+    pub fn new(
+        names: impl Iterator<Item = (String, String)>,
+        values: impl Iterator<Item = (String, Value)>,
+    ) -> Placeholders {
+        Placeholders { names: Substitutions::new(NAMES, names), values: Substitutions::new(VALUES, values) }
     }
 
     pub fn finish(self) -> Result<()> {
@@ -42,6 +51,11 @@ impl Placeholders {
 }
 
 impl<T> Substitutions<T> {
+    fn new(parameter: &'static str, all: impl Iterator<Item = (String, T)>) -> Substitutions<T> {
+        let entries = all.map(|(placeholder, content)| (placeholder, Substitution { content, is_used: false }));
+        Substitutions { parameter, entries: entries.collect() }
+    }
+
     fn of(
         parameters: &mut Parameters<'_>,
         parameter: &'static str,

@@ -1,6 +1,7 @@
 //! Why a write was refused, as an error of its own or as one of a transaction's `CancellationReasons`.
 
 use bytes::Bytes;
+use serde_json::Value as Json;
 
 use crate::json::{self, ObjectWriter};
 use crate::{Error, ErrorKind};
@@ -28,11 +29,31 @@ pub(super) fn cancelled_by(position: usize, count: usize, reason: Reason) -> Err
     cancelled(&reasons)
 }
 
-/// Older SDKs show only the message, so applications read the codes from its brackets.
 pub(super) fn cancelled(reasons: &[Option<Reason>]) -> Error {
     let codes: Vec<_> = reasons.iter().map(|reason| code(reason.as_ref())).collect();
-    let message = format!("Transaction cancelled, with these reasons for its actions [{}]", codes.join(", "));
-    let list = json::array(reasons.iter().map(|reason| describe(reason.as_ref())));
+    cancellation(&codes, json::array(reasons.iter().map(|reason| describe(reason.as_ref()))))
+}
+
+/// Gives the failed conditions of some actions another code and message. Other errors stay as they are.
+pub(crate) fn with_other_reason(error: Error, applies: impl Fn(usize) -> bool, new_code: &str, message: &str) -> Error {
+    let detail = error.detail().filter(|_| error.kind == ErrorKind::TransactionCanceled);
+    let Some(mut reasons) = detail.and_then(|json| serde_json::from_slice::<Vec<Json>>(json).ok()) else {
+        return error;
+    };
+    for (position, reason) in reasons.iter_mut().enumerate() {
+        if applies(position) && reason["Code"] == code(Some(&Reason::Condition(None))) {
+            reason["Code"] = new_code.into();
+            reason["Message"] = message.into();
+        }
+    }
+    let codes: Vec<_> = reasons.iter().filter_map(|reason| reason["Code"].as_str()).collect();
+    cancellation(&codes, json::array(reasons.iter().map(Json::to_string)))
+}
+
+/// Older SDKs show only the message, so applications match its text, and read the codes from its brackets.
+fn cancellation(codes: &[&str], list: Vec<u8>) -> Error {
+    let message =
+        format!("Transaction cancelled, please refer cancellation reasons for specific reasons [{}]", codes.join(", "));
     Error::new(ErrorKind::TransactionCanceled, message).with_detail("CancellationReasons", list)
 }
 

@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use starling_core::name::{BucketName, ObjectKey};
 
+pub(crate) use self::cancellation::with_other_reason;
 pub use self::envelope::Envelope;
 pub use self::identity::{CallIdentity, Invocation};
 pub use self::page::{MAX_PAGE_BYTES, Page};
@@ -44,11 +45,12 @@ impl Definitions {
     }
 }
 
-fn check_distinct<'a>(keys: impl ExactSizeIterator<Item = &'a ObjectKey>) -> Result<()> {
+/// The message has the texts that applications match for a batch and for a transaction.
+pub(crate) fn check_distinct<'a>(keys: impl ExactSizeIterator<Item = &'a ObjectKey>) -> Result<()> {
     let count = keys.len();
     if count > 1 && BTreeSet::from_iter(keys).len() < count {
         return Err(Error::validation(
-            "The keys contain duplicates: a request cannot have multiple operations on one item",
+            "Provided list of item keys contains duplicates: a request cannot include multiple operations on one item",
         ));
     }
     Ok(())

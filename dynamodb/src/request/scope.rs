@@ -178,7 +178,7 @@ fn check_tests(tests: &[(String, KeyTest)], key: &KeySchema) -> Result<()> {
     for (position, attribute) in key.attributes().enumerate().take(known.max(key.partition.len())) {
         let (name, is_partition) = (&attribute.name, position < key.partition.len());
         let test = test_of(tests, attribute)
-            .ok_or_else(|| Error::validation(format!("The key condition has missed key schema element {name}")))?;
+            .ok_or_else(|| Error::validation(format!("Query condition missed key schema element: {name}")))?;
         if (is_partition || position + 1 < known) && !matches!(test, KeyTest::Equal(_)) {
             return Err(Error::validation(format!("The key condition on {name} must be an equality")));
         }

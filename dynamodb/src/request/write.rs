@@ -77,6 +77,17 @@ impl Parsed {
         parameters.finish().map(|()| parsed)
     }
 
+    /// DynamoDB cancels a transaction whose keys have other attributes or types than the table's. Any other fault of an
+    /// action, such as an empty key, makes the whole request invalid.
+    pub fn has_key_types_of(&self, table: &Table) -> bool {
+        let has_only_key = self.kind == Kind::Put || self.attributes.len() == table.key.attributes().count();
+        let mut written = self.attributes.iter().chain(self.update.iter().flat_map(Update::assigned_constants));
+        let indexed = || table.indexes.iter().flat_map(|index| index.key.attributes());
+        has_only_key
+            && table.key.has_types_in(&self.attributes)
+            && written.all(|(name, value)| indexed().all(|of| of.name != name || value.kind() == Some(of.kind)))
+    }
+
     pub fn bind(self, table: &Arc<Table>) -> Result<ItemWrite> {
         let Parsed { kind, attributes, condition, update, wanted } = self;
         let size = attributes.size() + update.as_ref().map_or(0, Update::value_bytes);

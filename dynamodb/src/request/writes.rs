@@ -49,8 +49,9 @@ impl<'a> Writes<'a> {
             if wants_collections && table.indexes.iter().any(|index| index.is_local) {
                 writes.collections.entry(table.name.clone()).or_default().insert(collection(table, &parsed.attributes));
             }
+            let cancels = is_transaction && !parsed.has_key_types_of(table);
             let blame = |error: Error| cancelled_by(position, count, Reason::Invalid(error.message));
-            let write = parsed.bind(table).map_err(|error| if is_transaction { blame(error) } else { error })?;
+            let write = parsed.bind(table).map_err(|error| if cancels { blame(error) } else { error })?;
             writes.items.push(ItemWrite { needs_cost_read: wants_cost && is_transaction, ..write });
             writes.originals.extend(original);
         }

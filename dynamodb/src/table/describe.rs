@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 use starling_core::name::BucketName;
 
 use super::census::Totals;
+use super::safeguards::Recovery;
 use super::settings::class_name;
 use super::update::Update;
 use super::{Index, IndexProjection, KeySchema, ListTables, Table, TableChange, not_found};
@@ -20,6 +21,9 @@ pub enum Report {
     ContinuousBackups,
     ContributorInsights { index: Option<String> },
     Kinesis,
+    DisabledKinesis { stream: String },
+    Policy,
+    DeletedPolicy,
 }
 
 impl Report {
@@ -32,12 +36,14 @@ impl Report {
                 let tags: Value = table.tags.iter().map(|(key, value)| json!({ "Key": key, "Value": value })).collect();
                 json!({ "Tags": tags })
             }
-            Report::ContinuousBackups => json!({ "ContinuousBackupsDescription": {
-                "ContinuousBackupsStatus": "DISABLED",
-                "PointInTimeRecoveryDescription": { "PointInTimeRecoveryStatus": "DISABLED" },
-            } }),
+            Report::ContinuousBackups => Recovery::describe(table.safeguards.recovery),
             Report::ContributorInsights { index } => describe_insights(table, index.as_deref())?,
             Report::Kinesis => json!({ "TableName": name.as_str(), "KinesisDataStreamDestinations": [] }),
+            Report::DisabledKinesis { stream } => {
+                json!({ "TableName": name.as_str(), "StreamArn": stream, "DestinationStatus": "DISABLED" })
+            }
+            Report::Policy => return Err(Error::new(ErrorKind::PolicyNotFound, "Starling has no resource policies")),
+            Report::DeletedPolicy => json!({}),
         }))
     }
 
@@ -62,6 +68,7 @@ impl TableChange {
                 Update::Ttl { ttl, is_enabled } => {
                     json!({ "TimeToLiveSpecification": { "AttributeName": ttl.attribute, "Enabled": is_enabled } })
                 }
+                Update::Recovery(recovery) => Recovery::describe(*recovery),
                 Update::Tag(_) | Update::Untag(_) => json!({}),
             },
         })
@@ -90,6 +97,10 @@ pub(super) fn limits() -> Vec<u8> {
     }))
 }
 
+pub(super) fn empty_list(name: &str) -> Vec<u8> {
+    body(json!({ name: [] }))
+}
+
 pub(super) fn endpoints(address: &str) -> Vec<u8> {
     body(json!({ "Endpoints": [{ "Address": address, "CachePeriodInMinutes": 24 * 60 }] }))
 }
@@ -113,6 +124,7 @@ fn describe_table(table: &Table, status: &str) -> Value {
         "TableSizeBytes": table.census.of(None).bytes,
     });
     table.capacity.describe(&mut description);
+    table.safeguards.encryption.iter().for_each(|encryption| description["SSEDescription"] = encryption.describe());
     for (list, is_local) in [("LocalSecondaryIndexes", true), ("GlobalSecondaryIndexes", false)] {
         let of_kind = table.indexes.iter().filter(|index| index.is_local == is_local);
         let indexes: Vec<_> = of_kind.map(|index| describe_index(index, &arn, table.census.of(Some(index)))).collect();

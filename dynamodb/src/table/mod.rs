@@ -5,6 +5,7 @@
 //! | `request.rs` | parses the control operations |
 //! | `schema.rs` | parses and checks keys and indexes |
 //! | `settings.rs` | capacity, billing and deletion protection |
+//! | `safeguards.rs` | encryption and point-in-time recovery |
 //! | `tags.rs` | parses and checks tags |
 //! | `update.rs` | changes an existing table |
 //! | `census.rs` | keeps the item counts |
@@ -13,6 +14,7 @@
 mod census;
 mod describe;
 mod request;
+mod safeguards;
 mod schema;
 mod settings;
 mod tags;
@@ -29,6 +31,7 @@ use starling_core::wall::WallTime;
 use self::census::Census;
 pub use self::describe::Report;
 pub use self::request::{Context, ControlRequest, ListTables, TableChange};
+pub(crate) use self::safeguards::Safeguards;
 use self::settings::Capacity;
 pub use self::update::TableUpdate;
 use crate::{Error, ErrorKind, Result};
@@ -48,7 +51,7 @@ pub struct Table {
     pub key: KeySchema,
     pub indexes: Vec<Index>,
     pub ttl: Option<Ttl>,
-    created: WallTime,
+    pub created: WallTime,
     /// The region in the ARN.
     region: String,
     capacity: Capacity,
@@ -56,6 +59,9 @@ pub struct Table {
     pub(crate) is_protected: bool,
     tags: BTreeMap<String, String>,
     census: Census,
+    /// Format 2 of the entry stores these after all other fields.
+    #[serde(skip)]
+    pub(crate) safeguards: Safeguards,
 }
 
 /// Only the keys of a global index can have several attributes.
@@ -121,6 +127,11 @@ impl TableId {
 }
 
 impl Table {
+    /// Whether point-in-time recovery is on, so that the table's owner relies on a continuous backup.
+    pub fn asks_for_recovery(&self) -> bool {
+        self.safeguards.recovery.is_some()
+    }
+
     /// What the nodes build for one of the table's indexes.
     pub fn definition_of(&self, index: &Index) -> Definition {
         self.definition(index.id, index.key.partition.clone(), index.key.sort.clone())

@@ -9,7 +9,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::schema::{AttributeTypes, MAX_GLOBAL_INDEXES, MAX_LOCAL_INDEXES};
 use super::settings::{Capacity, Settings};
 use super::{
-    Census, Index, KeySchema, Report, Table, TableId, TableUpdate, bucket_of, describe, ensure, name_in_arn, tags,
+    Census, Index, KeySchema, Report, Safeguards, Table, TableId, TableUpdate, bucket_of, describe, ensure,
+    name_in_arn, tags,
 };
 use crate::json::{self, Parameters};
 use crate::{ControlOperation, Result};
@@ -28,6 +29,8 @@ pub struct Context<'a> {
     pub region: &'a str,
     /// The host and port that the client has called.
     pub address: &'a str,
+    /// The node's setting `encrypted_and_backed_up`.
+    pub is_encrypted_and_backed_up: bool,
 }
 
 #[derive(Debug)]
@@ -78,6 +81,29 @@ impl ControlRequest {
             ControlOperation::DescribeContributorInsights => {
                 Describe(table_name(given)?, Report::ContributorInsights { index: given.optional("IndexName")? })
             }
+            ControlOperation::UpdateContinuousBackups => {
+                update(table_name(given)?, TableUpdate::of_recovery(given, context)?)
+            }
+            ControlOperation::UpdateContributorInsights => {
+                let enables =
+                    required_choice(given, "ContributorInsightsAction", &[("ENABLE", true), ("DISABLE", false)])?;
+                ensure(!enables, "Starling does not support Contributor Insights: use the metrics and the dashboard")?;
+                given.optional::<String>("ContributorInsightsMode")?;
+                Describe(table_name(given)?, Report::ContributorInsights { index: given.optional("IndexName")? })
+            }
+            ControlOperation::DisableKinesisStreamingDestination => {
+                given.raw("EnableKinesisStreamingConfiguration");
+                Describe(table_name(given)?, Report::DisabledKinesis { stream: given.required("StreamArn")? })
+            }
+            ControlOperation::GetResourcePolicy => Describe(resource(given)?, Report::Policy),
+            ControlOperation::DeleteResourcePolicy => Describe(resource(given)?, Report::DeletedPolicy),
+            ControlOperation::ListBackups => empty_list(given, "BackupSummaries"),
+            ControlOperation::ListBulkOperations => empty_list(given, "BulkOperationsSummaryList"),
+            ControlOperation::ListContributorInsights => empty_list(given, "ContributorInsightsSummaries"),
+            ControlOperation::ListExports => empty_list(given, "ExportSummaries"),
+            ControlOperation::ListGlobalTables => empty_list(given, "GlobalTables"),
+            ControlOperation::ListImports => empty_list(given, "ImportSummaryList"),
+            ControlOperation::ListStreams => empty_list(given, "Streams"),
             ControlOperation::ListTables => List(ListTables::read(given)?),
             ControlOperation::DescribeLimits => Answered(describe::limits()),
             ControlOperation::DescribeEndpoints => Answered(describe::endpoints(context.address)),
@@ -143,12 +169,19 @@ fn new_table(given: &mut Parameters<'_>, context: &Context<'_>) -> Result<Table>
         is_infrequent_access: false,
         is_protected: false,
         census: Census::default(),
+        safeguards: Safeguards::default(),
         tags: tags::read(given)?,
     };
-    Settings::read(given)?.apply_to_new(&mut table)?;
+    Settings::read(given, context)?.apply_to_new(&mut table)?;
     types.check_all_used(&table)?;
     table.check_definition()?;
     Ok(table)
+}
+
+/// Tools list these things in passing. Starling has none of them, so no filter can change the response.
+fn empty_list(given: &mut Parameters<'_>, name: &str) -> ControlRequest {
+    given.ignore_rest();
+    ControlRequest::Answered(describe::empty_list(name))
 }
 
 fn table_name(given: &mut Parameters<'_>) -> Result<BucketName> {

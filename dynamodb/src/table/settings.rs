@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::request::object;
-use super::{Table, ensure};
+use super::safeguards::Encryption;
+use super::{Context, Table, ensure};
 use crate::Result;
 use crate::json::Parameters;
 
@@ -40,10 +41,11 @@ pub(super) struct Settings {
     capacity: Capacity,
     is_infrequent_access: Option<bool>,
     is_protected: Option<bool>,
+    encryption: Option<Option<Encryption>>,
 }
 
 impl Settings {
-    pub fn read(given: &mut Parameters<'_>) -> Result<Settings> {
+    pub fn read(given: &mut Parameters<'_>, context: &Context<'_>) -> Result<Settings> {
         refuse_missing_features(given)?;
         let modes = [Billing::Provisioned, Billing::PayPerRequest].map(|mode| (mode.name(), mode));
         let classes = [false, true].map(|is_infrequent| (class_name(is_infrequent), is_infrequent));
@@ -52,6 +54,7 @@ impl Settings {
             capacity: Capacity::read(given)?,
             is_infrequent_access: given.choice("TableClass", &classes)?,
             is_protected: given.optional("DeletionProtectionEnabled")?,
+            encryption: Encryption::read(given, context)?,
         })
     }
 
@@ -72,6 +75,7 @@ impl Settings {
     fn store(&self, table: &mut Table, billing: Billing) -> Result<()> {
         table.is_infrequent_access = self.is_infrequent_access.unwrap_or(table.is_infrequent_access);
         table.is_protected = self.is_protected.unwrap_or(table.is_protected);
+        self.encryption.iter().for_each(|encryption| table.safeguards.encryption.clone_from(encryption));
         table.capacity.update(&self.capacity);
         table.capacity.check(table.name.as_str(), billing)
     }
@@ -143,10 +147,6 @@ fn refuse_missing_features(given: &mut Parameters<'_>) -> Result<()> {
         stream.optional::<String>("StreamViewType")?;
         let is_enabled: bool = stream.required("StreamEnabled")?;
         ensure(!is_enabled, "Starling does not support Streams: follow a table's changes with `starling watch`")
-    })?;
-    object(given, "SSESpecification", |encryption| {
-        let is_enabled = encryption.optional::<bool>("Enabled")? == Some(true);
-        ensure(!is_enabled, "Starling does not support encryption with KMS: encrypt the nodes' disks")
     })?;
     ensure(!given.has("ResourcePolicy"), "Starling does not support ResourcePolicy: use `starling role`")?;
     ensure(!given.has("ReplicaUpdates"), "Starling does not support global tables: spread one cluster over zones")

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::request::{object, objects};
+use super::safeguards::Recovery;
 use super::schema::{AttributeTypes, MAX_GLOBAL_INDEXES, attribute_name, check_distinct, index_name};
 use super::settings::{Capacity, Settings};
 use super::{Context, Index, Table, Ttl, ensure, tags};
 use crate::json::{self, Parameters};
 use crate::{Error, ErrorKind, Result};
 
-/// A request of UpdateTable, UpdateTimeToLive, TagResource or UntagResource.
+/// A request of UpdateTable, UpdateTimeToLive, UpdateContinuousBackups, TagResource or UntagResource.
 #[derive(Debug)]
 pub struct TableUpdate(pub(super) Update);
 
@@ -17,6 +18,7 @@ pub struct TableUpdate(pub(super) Update);
 pub(super) enum Update {
     Table(Settings, Vec<IndexUpdate>),
     Ttl { ttl: Ttl, is_enabled: bool },
+    Recovery(Option<Recovery>),
     Tag(BTreeMap<String, String>),
     Untag(Vec<String>),
 }
@@ -30,8 +32,8 @@ pub(super) enum IndexUpdate {
 
 impl TableUpdate {
     pub(super) fn of_table(given: &mut Parameters<'_>, context: &Context<'_>) -> Result<TableUpdate> {
-        let disables_feature = given.has("StreamSpecification") || given.has("SSESpecification");
-        let (settings, types) = (Settings::read(given)?, AttributeTypes::read(given)?);
+        let disables_feature = given.has("StreamSpecification");
+        let (settings, types) = (Settings::read(given, context)?, AttributeTypes::read(given)?);
         let indexes = objects(given, "GlobalSecondaryIndexUpdates", MAX_GLOBAL_INDEXES, |update| {
             IndexUpdate::read(update, &types, context)
         })?;
@@ -52,6 +54,10 @@ impl TableUpdate {
         update.map(TableUpdate).ok_or_else(|| json::missing("TimeToLiveSpecification"))
     }
 
+    pub(super) fn of_recovery(given: &mut Parameters<'_>, context: &Context<'_>) -> Result<TableUpdate> {
+        Recovery::read(given, context).map(Update::Recovery).map(TableUpdate)
+    }
+
     pub(super) fn of_new_tags(given: &mut Parameters<'_>) -> Result<TableUpdate> {
         let tags = tags::read(given)?;
         ensure(!tags.is_empty(), "Tags needs at least one tag")?;
@@ -68,7 +74,7 @@ impl TableUpdate {
         match &self.0 {
             Update::Table(_, indexes) => indexes.iter().any(IndexUpdate::creates_or_deletes),
             Update::Ttl { .. } => true,
-            Update::Tag(_) | Update::Untag(_) => false,
+            Update::Recovery(_) | Update::Tag(_) | Update::Untag(_) => false,
         }
     }
 
@@ -88,6 +94,7 @@ impl TableUpdate {
                     format_args!("TimeToLive uses the attribute {}", old.attribute),
                 )?;
             }
+            Update::Recovery(recovery) => table.safeguards.recovery = *recovery,
             Update::Tag(tags) => table.tags.extend(tags.clone()),
             Update::Untag(keys) => table.tags.retain(|key, _| !keys.contains(key)),
         }

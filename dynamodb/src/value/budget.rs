@@ -29,6 +29,10 @@ impl Budget {
         Budget::new(MAX_OPERAND_BYTES, "The names and values of the expressions exceed the limit of 2 MB")
     }
 
+    pub fn of_row() -> Budget {
+        Budget::new(MAX_LEVELS * MAX_ITEM_BYTES, "The row is too large")
+    }
+
     fn new(bytes: usize, refusal: &'static str) -> Budget {
         Budget { bytes, printed_digits: bytes * PRINTED_DIGITS_PER_BYTE, refusal }
     }

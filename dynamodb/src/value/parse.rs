@@ -19,7 +19,16 @@ use crate::{Error, ErrorKind, Result};
 impl Item {
     /// Parses JSON such as `{"age":{"N":"7"}}`, and checks its values, size and depth.
     pub fn parse(json: &[u8]) -> Result<Item> {
-        match read(json, Shape::Item, &mut Budget::of_item())? {
+        Item::parse_within(json, Budget::of_item())
+    }
+
+    /// For a row of a `SELECT`, whose columns can repeat parts of the item.
+    pub fn parse_row(json: &[u8]) -> Result<Item> {
+        Item::parse_within(json, Budget::of_row())
+    }
+
+    fn parse_within(json: &[u8], mut budget: Budget) -> Result<Item> {
+        match read(json, Shape::Item, &mut budget)? {
             Some(Value::Map(item)) => Ok(item),
             _ => Err(malformed("An item")),
         }

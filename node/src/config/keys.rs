@@ -159,6 +159,11 @@ pub const KEYS: &[Key] = &[
         "With `on`, the cluster stores no format that the last release cannot read: deleted tables keep their space, and backups can split transactions",
     ),
     key(
+        "encrypted_and_backed_up",
+        "off",
+        "With `on`, you state that the disks are encrypted and that a continuous backup runs, so tables may ask for encryption and point-in-time recovery",
+    ),
+    key(
         "max_clock_drift",
         "10s",
         "The largest clock skew to its peers at which the node still coordinates writes that depend on time",

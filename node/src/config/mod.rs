@@ -74,6 +74,7 @@ pub struct Config {
     pub replica_timeout: Duration,
     pub retry_receipts: bool,
     pub allow_downgrade: bool,
+    pub encrypted_and_backed_up: bool,
     pub max_clock_drift: Duration,
     /// The rate limit of background transfers, in bytes per second; `u64::MAX` for `auto`.
     pub handoff_rate: u64,
@@ -195,6 +196,7 @@ impl Config {
             replica_timeout: read.duration("replica_timeout"),
             retry_receipts: read.one_of("retry_receipts", &["on", "off"]) == Some(0),
             allow_downgrade: read.one_of("allow_downgrade", &["on", "off"]) == Some(0),
+            encrypted_and_backed_up: read.one_of("encrypted_and_backed_up", &["on", "off"]) == Some(0),
             max_clock_drift: read.duration("max_clock_drift"),
             handoff_rate: read.rate("handoff_rate"),
             background_latency: read.duration("background_latency"),

@@ -121,9 +121,14 @@ impl Api {
 fn timed_out(verb: Verb, timeout: Duration) -> HttpError {
     let message = format!("request timed out after {} ms", timeout.as_millis());
     match verb {
-        Verb::Put | Verb::Delete | Verb::Update | Verb::PutMany | Verb::Indexes | Verb::Tables | Verb::Transact => {
-            HttpError::new(StatusCode::SERVICE_UNAVAILABLE, Outcome::Unknown, message)
-        }
+        Verb::Put
+        | Verb::Delete
+        | Verb::Update
+        | Verb::PutMany
+        | Verb::Indexes
+        | Verb::Tables
+        | Verb::Statement
+        | Verb::Transact => HttpError::new(StatusCode::SERVICE_UNAVAILABLE, Outcome::Unknown, message),
         Verb::Get
         | Verb::GetMany
         | Verb::Scan

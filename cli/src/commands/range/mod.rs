@@ -10,10 +10,12 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use starling_admin::blob::Blob;
 use starling_admin::bucket_names::NamedBucket;
 use starling_client::range::Page;
+use starling_dynamodb::table::KeySchema;
 
 pub use self::selection::Selection;
 use crate::args::Global;
 use crate::commands::paging::{Paging, print_end, print_entries};
+use crate::connect::table;
 use crate::output::{Failure, Intent, Out};
 use crate::report::range::{RangeEntry, RangeReport, warn_if_incomplete};
 
@@ -68,10 +70,11 @@ pub async fn run(args: RangeArgs, global: &Global, out: &Out) -> Result<ExitCode
         out.print(&report)?;
     } else {
         let range = if args.paging.keys { selected.range.clone().keys_only() } else { selected.range.clone() };
+        let schema = table::key_for_people(&args.selection.bucket(), &selected.session, out).await;
         let mut pages = range.pages().map_err(|error| selected.failure(error, Intent::Read));
         while let Some(page) = pages.next().await {
             match page {
-                Ok(page) => print_page(page, &mut report, out)?,
+                Ok(page) => print_page(page, schema.as_ref(), &mut report, out)?,
                 Err(failure) if report.count == 0 => return Err(failure),
                 Err(failure) => {
                     print_end(&report, report.count, out)?;
@@ -89,8 +92,9 @@ pub async fn run(args: RangeArgs, global: &Global, out: &Out) -> Result<ExitCode
     Ok(ExitCode::SUCCESS)
 }
 
-fn print_page(page: Page, report: &mut RangeReport, out: &Out) -> Result<(), Failure> {
-    let entries: Vec<RangeEntry> = page.entries.iter().map(RangeEntry::of).collect();
+fn print_page(page: Page, schema: Option<&KeySchema>, report: &mut RangeReport, out: &Out) -> Result<(), Failure> {
+    let entries: Vec<RangeEntry> =
+        page.entries.iter().map(|entry| RangeEntry::of(entry).with_readable_key(schema)).collect();
     print_entries(&entries[..], &*report, report.count, out)?;
     report.count += entries.len() as u64;
     report.may_be_incomplete |= page.may_be_incomplete;

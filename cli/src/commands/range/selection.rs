@@ -90,7 +90,9 @@ impl Selection {
                 "an empty --from or --prefix excludes no key: give it a value, or leave it out",
             ));
         }
-        self.bounds(None)?.check_deletable().map_err(|error| Failure::usage(error.to_string()))
+        let range = self.bounds(None)?;
+        let checked = if self.parts { range.check_deletable_parts() } else { range.check_deletable() };
+        checked.map_err(|error| Failure::usage(error.to_string()))
     }
 
     /// Says how to continue, or why the range may be empty.

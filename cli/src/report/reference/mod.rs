@@ -85,6 +85,7 @@ fn data() -> Vec<Section> {
         Section::of("range", &range::tests::report()),
         Section::of("delete-range", &range::tests::deleted()),
         Section::of("query", &query::tests::report()),
+        Section::of("sql", &super::sql::tests::report()),
         Section::of("index create", &index::tests::created()),
         Section::of("index list", &index::tests::listed()),
         Section::of("index drop", &index::tests::dropped()),

@@ -108,9 +108,8 @@ impl<'a> Parser<'a> {
             )));
         }
         if RESERVED_WORDS.contains(word.to_ascii_uppercase().as_str()) {
-            return Err(Error::validation(format!(
-                "Use ExpressionAttributeNames for a name that is a reserved keyword: {word}"
-            )));
+            // awswrangler matches this text, and takes the rest of the message as the word.
+            return Err(Error::validation(format!("Attribute name is a reserved keyword; reserved keyword: {word}")));
         }
         self.advance();
         Ok(self.symbols.add_name(word))

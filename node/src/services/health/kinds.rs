@@ -54,6 +54,8 @@ kinds! {
         "start the members that are down, and fix full disks and closed partitions: the transactions then finish by themselves";
     TableCleanupStuck = "table_cleanup_stuck", Store, Warning,
         "start the members that are down, and fix closed partitions: the work then continues by itself";
+    RecoveryWithoutBackup = "recovery_without_backup", Backups, Critical,
+        "keep `starling backup create TARGET --follow` running, or turn point-in-time recovery off for the table";
     FallingBehind = "falling_behind", Background, Warning,
         "fix the member that the finding names; otherwise write less, add nodes, or raise `background_latency` or `handoff_rate`";
     ClockSkew = "clock_skew", Clocks, Critical, "synchronise it (chrony, or systemd-timesyncd)";
@@ -105,6 +107,7 @@ pub enum Area {
     Restart,
     Versions,
     Background,
+    Backups,
 }
 
 /// A problem that the node has now.
@@ -134,6 +137,7 @@ impl Area {
             Area::Restart => "restart",
             Area::Versions => "versions",
             Area::Background => "background",
+            Area::Backups => "backups",
         }
     }
 }

@@ -207,6 +207,7 @@ fn kind_of(job: Job) -> Kind {
         Job::Repair(_) | Job::TombstoneGc | Job::TableExpiry => Kind::FallingBehind,
         Job::IndexBuild => Kind::IndexBuildStuck,
         Job::TransactionSweep => Kind::TransactionsStuck,
+        Job::TableRecovery => Kind::RecoveryWithoutBackup,
         Job::TableCleanup | Job::Census => Kind::TableCleanupStuck,
     }
 }

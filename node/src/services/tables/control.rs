@@ -34,7 +34,13 @@ impl Tables {
     ) -> Result<Vec<u8>> {
         self.authorize(call, &Need::Login)?;
         let now = self.cluster.expiry_time().now;
-        let context = Context { random: rand::random(), now, region: call.region, address: call.address };
+        let context = Context {
+            random: rand::random(),
+            now,
+            region: call.region,
+            address: call.address,
+            is_encrypted_and_backed_up: self.cluster.config.encrypted_and_backed_up,
+        };
         match ControlRequest::parse(operation, call.body, &context)? {
             ControlRequest::Change(name, change) => {
                 self.authorize(call, &Need::Settings(name.clone()))?;

@@ -5,11 +5,13 @@
 //! | --- | --- |
 //! | `control.rs` | creates, describes, changes and deletes tables |
 //! | `reads.rs`, `writes.rs`, `pages.rs` | gets, writes and transactions, and queries and scans |
+//! | `statements.rs` | carries out the requests of PartiQL's statements |
 //! | `patience.rs` | waits out failovers, because SDKs give up quickly |
 //! | `cleanup.rs` | runs the background work, and finishes the changes of the catalog |
 //! | `purge.rs` | deletes this node's records of deleted tables |
 //! | `expiry.rs` | deletes expired items |
 //! | `census.rs` | stores the item counts of tables |
+//! | `recovery.rs` | reports the tables that ask for recovery, and have no continuous backup |
 
 mod census;
 mod cleanup;
@@ -19,6 +21,8 @@ mod pages;
 mod patience;
 mod purge;
 mod reads;
+mod recovery;
+mod statements;
 mod writes;
 
 use std::sync::Arc;
@@ -82,14 +86,21 @@ impl Tables {
         let labels = RequestLabels::new(Protocol::DynamoDb, verb_of(call.operation), Level::Default);
         let observation = self.telemetry.observe(labels, call.trace, None);
         let time = self.patience(observation.trace(), call.deadline);
-        let mut response = self.attempt(&call, &time).await;
-        if let Err(error) = &response
-            && self.may_be_stale(error, &time).boxed().await
-        {
-            response = self.attempt(&call, &time).await;
-        }
+        let response = self.with_current_definitions(&time, || self.attempt(&call, &time)).await;
         observation.end(response.as_ref().map_or_else(outcome_of, |_| Outcome::Ok), &[]);
         response
+    }
+
+    /// Repeats the work once, if an outdated definition may have caused its error.
+    async fn with_current_definitions<'a, T>(
+        &self,
+        time: &Patience,
+        work: impl Fn() -> BoxFuture<'a, Result<T>>,
+    ) -> Result<T> {
+        match work().await {
+            Err(error) if self.may_be_stale(&error, time).boxed().await => work().await,
+            result => result,
+        }
     }
 
     fn attempt<'a>(&'a self, call: &'a TableCall<'_>, time: &'a Patience) -> BoxFuture<'a, Result<Vec<u8>>> {
@@ -98,6 +109,7 @@ impl Tables {
             Operation::Read(operation) => self.read(call, operation, time).boxed(),
             Operation::Write(operation) => self.write(call, operation, time).boxed(),
             Operation::Page(operation) => self.page(call, operation, time).boxed(),
+            Operation::Statement(operation) => self.statements(call, operation, time).boxed(),
         }
     }
 
@@ -159,12 +171,15 @@ fn verb_of(operation: Operation) -> Verb {
         Operation::Write(WriteOperation::TransactWriteItems) => Verb::Transact,
         Operation::Page(PageOperation::Query) => Verb::Query,
         Operation::Page(PageOperation::Scan) => Verb::Scan,
+        Operation::Statement(_) => Verb::Statement,
     }
 }
 
 fn outcome_of(error: &Error) -> Outcome {
     match error.kind {
-        ErrorKind::ConditionalCheckFailed | ErrorKind::TransactionCanceled => Outcome::ConditionNotMet,
+        ErrorKind::ConditionalCheckFailed | ErrorKind::DuplicateItem | ErrorKind::TransactionCanceled => {
+            Outcome::ConditionNotMet
+        }
         ErrorKind::ResourceNotFound | ErrorKind::TableNotFound => Outcome::NotFound,
         ErrorKind::Throttling => Outcome::Overloaded,
         ErrorKind::ServiceUnavailable => Outcome::Unavailable,

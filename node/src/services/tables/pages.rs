@@ -75,7 +75,8 @@ impl Tables {
         let backfilling = page.index().filter(|index| index.is_backfilling);
         let refuse_backfill = |error: RequestError| match (&error, backfilling) {
             (RequestError::Other(other), Some(index)) if other.kind == INDEX_BUILDING => {
-                invalid(format!("The index {} is backfilling: wait until DescribeTable shows it as ACTIVE", index.name))
+                // Programs match this text, and wait for the index.
+                invalid(format!("Cannot read from backfilling global secondary index: {}", index.name))
             }
             _ => error,
         };

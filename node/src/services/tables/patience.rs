@@ -45,6 +45,11 @@ impl Patience {
         Ok(self.coordinator.request(self.trace, self.deadline)?)
     }
 
+    /// For a part of the call that opens its own tables.
+    pub fn fork(&self) -> Patience {
+        Patience { coordinator: Arc::clone(&self.coordinator), opened: Mutex::default(), ..*self }
+    }
+
     pub fn note_opened(&self, tables: &Definitions) {
         lock(&self.opened).clone_from(&tables.0);
     }

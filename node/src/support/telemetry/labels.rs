@@ -39,6 +39,7 @@ label! {
         Query => "query",
         Indexes => "indexes",
         Tables => "tables",
+        Statement => "statement",
         Transact => "transact",
         Snapshot => "snapshot",
         ListKeys => "list_keys",

@@ -1,0 +1,45 @@
+//! Reports the tables that ask for point-in-time recovery, and have no continuous backup.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use starling_core::name::BucketName;
+use starling_core::plural::plural;
+use starling_core::wall::WallTime;
+
+use super::Tables;
+use crate::runtime::jobs::Job;
+
+/// A continuous backup records its time once a minute.
+const MAX_BACKUP_AGE: Duration = Duration::from_secs(5 * 60);
+
+impl Tables {
+    /// Only one node reports, so that `starling doctor` has one finding. It uses its copies of the entries.
+    pub(super) fn check_recovery(&self) {
+        let cause = self.is_in_charge().then(|| self.tables_without_backup()).and_then(|tables| {
+            let others = match tables.len().checked_sub(1)? {
+                0 => String::new(),
+                count => format!(", as for {}", plural(count, "other table")),
+            };
+            Some(format!(
+                "the table {} asks for point-in-time recovery, but no backup of it is newer than {} minutes{others}",
+                tables[0],
+                MAX_BACKUP_AGE.as_secs() / 60
+            ))
+        });
+        self.cluster.jobs.report_obstacle(Job::TableRecovery, cause);
+    }
+
+    fn tables_without_backup(&self) -> Vec<BucketName> {
+        let settings = self.cluster.store.settings();
+        let backups: BTreeMap<&BucketName, WallTime> = settings.backup_times().collect();
+        let oldest = self.cluster.expiry_time().now.before(MAX_BACKUP_AGE);
+        let catalog = self.cluster.store.catalog();
+        let tables = catalog.tables_after(None).filter_map(|(name, _)| self.coordinator.cached_table(name));
+        let asking = tables.filter(|table| table.asks_for_recovery());
+        // A backup from before the table's creation has saved an earlier table of that name.
+        let lacking =
+            asking.filter(|table| backups.get(&table.name).is_none_or(|time| *time < oldest.max(table.created)));
+        lacking.map(|table| table.name.clone()).collect()
+    }
+}
