@@ -18,11 +18,11 @@ use crate::samples::{self, CPU, P99, RATE, Sample};
 use crate::systems::{Setup, StarlingCluster, System as _};
 
 const GROUP_SIZE: u64 = 100;
-/// Each request, with its labels in DynamoDB's API and in Starling's API.
-const PAIRS: [(Request, &str, &str); 3] = [
-    (Request::Get, "GetItem", "strict read"),
-    (Request::Range, "Query", "strict range"),
-    (Request::Put, "PutItem", "strict write"),
+/// Each request, with its label in each API that it is measured in. Each API is compared with the next one.
+const REQUESTS: [(Request, &[(Api, &str)]); 3] = [
+    (Request::Get, &[(Api::PartiQl, "SELECT by key"), (Api::DynamoDb, "GetItem"), (Api::Starling, "strict read")]),
+    (Request::Range, &[(Api::DynamoDb, "Query"), (Api::Starling, "strict range")]),
+    (Request::Put, &[(Api::DynamoDb, "PutItem"), (Api::Starling, "strict write")]),
 ];
 
 pub async fn measure(args: &LoadArgs, parts: &FailedParts) -> anyhow::Result<Section> {
@@ -38,10 +38,10 @@ pub async fn measure(args: &LoadArgs, parts: &FailedParts) -> anyhow::Result<Sec
     tally.failures.store(0, Relaxed);
 
     let mut samples = Vec::new();
-    for (request, name, reference) in PAIRS {
-        let mut turns = [(Api::DynamoDb, name), (Api::Starling, reference)];
+    for (request, apis) in REQUESTS {
+        let mut turns = apis.to_vec();
         for _ in 0..args.rounds {
-            for (api, label) in turns {
+            for &(api, label) in &turns {
                 samples.push(turn(&system(api, request), label, args).await?);
             }
             turns.reverse();
@@ -82,9 +82,12 @@ async fn check(mut client: Client, tally: &Tally) -> anyhow::Result<String> {
 }
 
 fn ratios(samples: &[Sample]) -> String {
-    let mut rows = vec![vec!["request".to_owned(), "ops/s ÷ the strict request's".to_owned()]];
-    for (_, name, reference) in PAIRS {
-        rows.push(vec![name.to_owned(), ratio(samples::median_ratio(samples, RATE, name, reference))]);
+    let mut rows = vec![vec!["requests".to_owned(), "ratio of ops/s".to_owned()]];
+    for (_, apis) in REQUESTS {
+        for ((_, name), (_, reference)) in apis.iter().zip(&apis[1..]) {
+            let median = samples::median_ratio(samples, RATE, name, reference);
+            rows.push(vec![format!("{name} ÷ {reference}"), ratio(median)]);
+        }
     }
     markdown(&rows)
 }

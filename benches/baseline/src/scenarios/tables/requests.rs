@@ -31,6 +31,8 @@ const ADD_ONE: &str =
 #[derive(Clone, Copy)]
 pub enum Api {
     DynamoDb,
+    /// Only gets become statements.
+    PartiQl,
     Starling,
 }
 
@@ -127,6 +129,7 @@ impl Client {
     async fn read(&mut self, number: u64) -> anyhow::Result<()> {
         let request = match self.api {
             Api::DynamoDb => to_table("GetItem", &format!(r#""Key":{{{}}}"#, self.key_attributes(number))),
+            Api::PartiQl => self.select(number),
             Api::Starling => (hyper::Request::get(self.path(number)), String::new()),
         };
         let body = self.call(request).await?;
@@ -136,7 +139,7 @@ impl Client {
     async fn write(&mut self, number: u64) -> anyhow::Result<()> {
         let value = value(&self.data, number);
         let request = match self.api {
-            Api::DynamoDb => {
+            Api::DynamoDb | Api::PartiQl => {
                 to_table("PutItem", &format!(r#""Item":{{{},"v":{{"S":"{value}"}}}}"#, self.key_attributes(number)))
             }
             Api::Starling => (hyper::Request::put(self.path(number)), value),
@@ -147,7 +150,7 @@ impl Client {
     async fn read_range(&mut self, number: u64) -> anyhow::Result<()> {
         let Span { group, from, expected, .. } = self.data.neighbours(number, RANGE_LENGTH, Direction::Ascending);
         let request = match self.api {
-            Api::DynamoDb => {
+            Api::DynamoDb | Api::PartiQl => {
                 let values = format!(r#""ExpressionAttributeValues":{{":p":{{"S":"{group}"}},":s":{{"S":"{from}"}}}}"#);
                 to_table("Query", &format!(r#"{KEY_CONDITION},{values},"Limit":{RANGE_LENGTH}"#))
             }
@@ -174,6 +177,13 @@ impl Client {
 
     async fn call(&mut self, (request, body): (Builder, String)) -> anyhow::Result<Bytes> {
         Ok(self.endpoint.call(request, body.into()).await?.into_body())
+    }
+
+    fn select(&self, number: u64) -> (Builder, String) {
+        let parameters = format!(r#"[{{"S":"{}"}},{{"S":"{number:012}"}}]"#, self.data.group(number));
+        let body =
+            format!(r#"{{"Statement":"SELECT * FROM {BUCKET} WHERE p = ? AND s = ?","Parameters":{parameters}}}"#);
+        (dynamodb_request("ExecuteStatement", rand::random(), 1), body)
     }
 
     fn key_attributes(&self, number: u64) -> String {
