@@ -3,8 +3,8 @@
 //! One [`Entry`] for each name decides which table has that name, and which indexes the table has. The entry's format
 //! selects the rules:
 //!
-//! - **Format 2** has a revision, and the options for encryption and recovery. Each node keeps a [copy](starling_core::table_fence), and the replicas refuse the items
-//!   of deleted tables.
+//! - **Format 2** has a revision, and the options for encryption and recovery. Each node keeps a
+//!   [copy](starling_core::table_fence), and the replicas refuse the items of deleted tables.
 //! - **Format 1** is in use until all members support format 2. A node may use a definition for one [`LEASE`], counted
 //!   from the start of its read, and checks the lease before each answer (R54). A deletion marks the entry, so that no
 //!   read grants a new lease. Any node that has seen the mark can wait for [`LEASE_WAIT`], and then free the name.

@@ -1,7 +1,8 @@
 //! `starling shell`: runs one command after another.
 //!
-//! Each line has the arguments of one `starling` command, or a PartiQL statement (`statement.rs`). The shell adds default options (`settings.rs`), a current
-//! bucket (`current_bucket.rs`), completion (`completion.rs`), and a history. Without a terminal it reads a script, and ends at the first line that fails.
+//! Each line has the arguments of one `starling` command, or a PartiQL statement (`statement.rs`). The shell adds default
+//! options (`settings.rs`), a current bucket (`current_bucket.rs`), completion (`completion.rs`), and a history. Without a
+//! terminal it reads a script, and ends at the first line that fails.
 
 mod completion;
 mod current_bucket;

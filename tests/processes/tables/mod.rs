@@ -7,7 +7,9 @@ mod expiry;
 mod files;
 mod native;
 mod outages;
+mod recovery;
 mod retries;
+mod sql;
 
 use serde_json::{Value, json};
 use starling_client::Client;

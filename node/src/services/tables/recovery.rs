@@ -10,8 +10,8 @@ use starling_core::wall::WallTime;
 use super::Tables;
 use crate::runtime::jobs::Job;
 
-/// A continuous backup records its time once a minute.
-const MAX_BACKUP_AGE: Duration = Duration::from_secs(5 * 60);
+/// A continuous backup records its time at least every 5 minutes, or every 10 minutes if it has several workers.
+const MAX_BACKUP_AGE: Duration = Duration::from_secs(15 * 60);
 
 impl Tables {
     /// Only one node reports, so that `starling doctor` has one finding. It uses its copies of the entries.
