@@ -72,7 +72,7 @@ pub async fn run(args: GetArgs, global: &Global, out: &Out) -> Result<ExitCode, 
     let key = table::object(key, &session).await?;
     let (fetched, trace) = traced(args.trace, &session, out, async |session| fetch(&args, &key, session).await).await?;
     let names = args.explain.then_some(&session.names);
-    let report = GetReport::new(&key, &fetched, args.replica.clone(), names);
+    let report = GetReport::new(&table::shown(&key, &session, out).await, &fetched, args.replica.clone(), names);
     let (is_found, is_raw) = (report.found, args.raw && !out.is_json());
     if let Some(data_type) = DataType::of(args.of.bucket_type).filter(|_| !is_raw) {
         let value = datatype::value_of(data_type, &fetched)?;

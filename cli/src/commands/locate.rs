@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use starling_admin::blob::Blob;
 use starling_admin::locate::LocateReport;
 
 use crate::args::{Global, KeyArgs, Timeout, TypeArg};
@@ -36,6 +37,8 @@ pub async fn run(args: LocateArgs, global: &Global, out: &Out) -> Result<ExitCod
     let key = table::object(key, &session).await?;
     let location = session.bucket(key.bucket()).locate(key.key().clone()).await;
     let location = location.map_err(|error| Failure::from_error(error, Intent::Read, &session.names))?;
-    out.print(&LocateReport::new(&key, &location, &session.layout(), &session.names))?;
+    let mut report = LocateReport::new(&key, &location, &session.layout(), &session.names);
+    report.key = Blob(table::shown(&key, &session, out).await.key().clone());
+    out.print(&report)?;
     Ok(ExitCode::SUCCESS)
 }

@@ -74,6 +74,9 @@ pub async fn run(args: SqlArgs, global: &Global, out: &Out) -> Result<(), Failur
     let mut page = fetch(&session, &statement, &request).await?;
     if page.plan.scans() {
         out.warn(page.plan.scan_warning());
+        if args.statement.replace(' ', "").contains("=\"") {
+            out.warn("a word in double quotes is an attribute; a string takes single quotes");
+        }
     }
     let mut printer = Printer { out, report: SqlReport::of(&page.plan), plan: page.plan.clone(), waiting: Vec::new() };
     loop {

@@ -37,6 +37,12 @@ pub async fn key_for_people(bucket: &BucketName, session: &Session, out: &Out) -
     describe(bucket, session, STATUS_LIMIT).await.ok().map(|table| table.key)
 }
 
+/// The key as people see it. It differs only for an item with a numeric sort key.
+pub async fn shown(key: &ObjectKey, session: &Session, out: &Out) -> ObjectKey {
+    let readable = key_for_people(key.bucket(), session, out).await.map(|schema| schema.readable(key.key()));
+    readable.and_then(|readable| ObjectKey::new(key.bucket().clone(), readable).ok()).unwrap_or_else(|| key.clone())
+}
+
 /// Accepts the [readable](KeySchema::readable) form of an item key. Other keys stay as they are.
 pub async fn item_key(bucket: &BucketName, key: Bytes, session: &Session) -> Result<Bytes, Failure> {
     let sort_key = str::from_utf8(key.rsplit(|byte| *byte == b'/').next().unwrap_or_default());

@@ -24,7 +24,7 @@ async fn the_commands_of_the_guide_print_what_it_shows() {
         let (line, shown) = step.split_once('\n').unwrap();
         let (statement, flags) = line.rsplit_once('"').unwrap();
         let output = starling.run(&Vec::from_iter(["sql", statement].into_iter().chain(flags.split_whitespace())));
-        let (warnings, notes): (Vec<_>, Vec<_>) = output.stderr.lines().partition(|line| line.starts_with("warning"));
+        let (warnings, notes): (Vec<_>, Vec<_>) = output.stderr.lines().partition(|line| line.starts_with("note:"));
         let rows = output.text();
         let printed = Vec::from_iter(warnings.into_iter().chain(rows.lines()).chain(notes));
         assert_eq!((output.code, printed.join("\n").as_str()), (Some(0), shown), "{line}");
@@ -60,6 +60,7 @@ async fn statements_read_all_pages_and_fail_with_the_exit_codes_of_other_command
         (6, "UPDATE orders SET total = 1 WHERE customer = 'bob' AND id = 1", "no item meets"),
         (2, "SELECT * FROM orders\nWHERE id ! 1", "(line 2, column 10)\n  WHERE id ! 1\n           ^"),
         (1, "DELETE FROM orders WHERE customer = 'ann'", "one item by customer and id"),
+        (0, "SELECT * FROM orders WHERE customer = \"ann\"", "a string takes single quotes"),
         (1, "SELECT * FROM nothing", "there is no table nothing"),
     ] {
         let output = starling.run(&["sql", statement]);
@@ -93,6 +94,14 @@ async fn the_shell_runs_and_completes_statements_and_keys_have_their_real_values
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && printed.starts_with("ann/11\n{") && printed.contains("it's open"), "{output:?}");
     assert_eq!(starling.json(0, &["keys", "orders", "--type", "tables"])["keys"], json!([{ "utf8": "ann/P13111" }]));
+    assert!(starling.run(&["get", "orders", "ann/12", "--type", "tables"]).stderr.contains("/ann/12: not found"));
+    assert!(starling.run(&["locate", "orders", "ann/11", "--type", "tables"]).text().contains("/ann/11\n"));
+    eventually("the item is among the busiest keys", || async {
+        starling.json(0, &["sql", "SELECT * FROM orders WHERE customer = 'ann' AND id = 11"]);
+        let report = starling.run(&["report", "busiest-keys"]).text();
+        if report.contains(" ann/11 ") { Ok(()) } else { Err(report) }
+    })
+    .await;
 
     let (mut keyboard, screen, mut shell) = run_in_terminal(starling.command(&["shell"]));
     for (typed, expected) in [("", "starling> "), ("SELECT * FROM or\t.b\t", "FROM orders.\"by-state\"")] {
