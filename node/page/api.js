@@ -67,12 +67,17 @@ export async function report(target, signal, timeout) {
   }
 }
 
-/** Calls DynamoDB's API with the browser's login. That API has its own format for errors. */
-export async function dynamodb(operation, parameters, cancel) {
-  const signal = AbortSignal.any([AbortSignal.timeout(TIMEOUT_MS), cancel]);
+/**
+ * Calls DynamoDB's API with the browser's login. That API has its own format for errors. A browser may resend a request
+ * whose connection breaks, so a write needs a `requestId`.
+ */
+export async function dynamodb(operation, parameters, cancel, requestId = "") {
+  const signal = AbortSignal.any([AbortSignal.timeout(TIMEOUT_MS), cancel].filter(Boolean));
   const headers = { "content-type": "application/x-amz-json-1.0", "x-amz-target": `DynamoDB_20120810.${operation}` };
+  if (requestId) headers["amz-sdk-invocation-id"] = requestId;
   const body = JSON.stringify(parameters);
   const response = await received(fetch("./", { method: "POST", headers, body, signal, redirect: "manual" }));
+  if (response.status === 401) throw new LoggedOut((await received(response.text())).trim());
   const answer = parse(new Uint8Array(await received(response.arrayBuffer())));
   if (response.ok) return answer;
   throw new Refused(answer.__type, answer.message ?? `status ${response.status}`);

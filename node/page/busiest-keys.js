@@ -1,10 +1,12 @@
 // The keys with the most requests, as links into the data browser.
 
 import { bucketLabel, bucketOf } from "./buckets.js";
-import { fromJson, printable } from "./bytes.js";
+import { fromJson } from "./bytes.js";
 import { html } from "./dom.js";
 import { number } from "./format.js";
+import { realKey } from "./item-keys.js";
 import { dataLink } from "./route.js";
+import { loadTable } from "./tables.js";
 import { empty, heading, notice, table } from "./widgets.js";
 
 const MAX_KEYS = 6;
@@ -24,8 +26,13 @@ export function busiestKeys({ value: report, error }, card) {
   return [heading("Busiest keys"), table("Busiest keys", ["Key", "Reads/s", "Writes/s"], shown.map(row))];
 }
 
+/** Loads the definitions of the tables whose items the card shows. */
+export async function loadBusiestTables({ value: report }, signal) {
+  for (const rates of report?.keys.slice(0, MAX_KEYS) ?? []) await loadTable(bucketOf(rates), signal);
+}
+
 function row({ target, link, reads_a_second, writes_a_second }) {
-  const name = [html("bdi.muted", `${bucketLabel(target)}/`), html("bdi", printable(target.key))];
+  const name = [html("bdi.muted", `${bucketLabel(target)}/`), html("bdi", realKey(target))];
   return html(
     "tr",
     { "data-key": link },

@@ -1,7 +1,7 @@
 // The view of the cluster: which reports it asks for, and where it draws them.
 
 import { report } from "./api.js";
-import { busiestKeys } from "./busiest-keys.js";
+import { busiestKeys, loadBusiestTables } from "./busiest-keys.js";
 import { drawDoctor, refreshDoctor } from "./doctor.js";
 import { announce, byId, html, render } from "./dom.js";
 import { plural } from "./format.js";
@@ -57,6 +57,7 @@ export async function refresh(round, signal) {
   if (round % 5 === 0 || reports.regions.value?.links.length > 0) await load("regions");
   if (status.kept.length > 0) await load("hints");
   await load("busiest-keys");
+  await loadBusiestTables(reports["busiest-keys"], signal);
   await load("top");
 }
 

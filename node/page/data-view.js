@@ -2,11 +2,22 @@
 
 import { report, url } from "./api.js";
 import { TYPES } from "./bucket-types.js";
-import { BUCKET_TYPES, bucketId, bucketLabel, bucketOf, bucketOfId, isMergeable, propertiesOf } from "./buckets.js";
+import {
+  BUCKET_TYPES,
+  bucketId,
+  bucketLabel,
+  bucketOf,
+  bucketOfId,
+  holdsItems,
+  isMergeable,
+  propertiesOf,
+} from "./buckets.js";
 import { printable, toText, utf8 } from "./bytes.js";
 import { byId, html, render } from "./dom.js";
 import { plural } from "./format.js";
 import * as indexes from "./indexes.js";
+import { itemKeyFor } from "./item-keys.js";
+import { itemRowOf, itemTable } from "./item-rows.js";
 import { isEncoded, keyFor } from "./key-parts.js";
 import { feedPrefix, loadPage } from "./listing.js";
 import { drawFeedNote, followFeed } from "./live.js";
@@ -17,6 +28,7 @@ import { enteredRange, isRange, showRangeForm } from "./range.js";
 import { dataLink } from "./route.js";
 import { openRowsOnClick, rowTable } from "./rows.js";
 import * as tableDefinition from "./table-definition.js";
+import { keySchemaOf, loadTable } from "./tables.js";
 import { empty, notice } from "./widgets.js";
 
 /** A listing asks many nodes, so it is repeated only in one of this many rounds. */
@@ -64,7 +76,7 @@ byId("new-key-title").addEventListener("click", () => {
   const { type, bucket, key, parts } = byId("new-key").querySelector("form").elements;
   [type.value, bucket.value, key.value] = [route.type ?? "default", route.bucket ?? "", ""];
   parts.checked = Boolean(keys.value?.rows.some((row) => isEncoded(row.key)));
-  // The form does not offer locks and items.
+  // The form does not offer locks.
   type.value ||= "default";
 });
 
@@ -87,6 +99,11 @@ export function show(next) {
 }
 
 export async function refresh(round, signal, isPaused) {
+  if (route.bucket) await loadTable(route, signal);
+  // The user may have typed the values of an item's key into the URL, or opened them as a prefix.
+  const schema = route.key && keySchemaOf(route);
+  const key = schema ? itemKeyFor(schema, route.key) : route.key;
+  if (key !== route.key) return location.replace(dataLink({ ...route, key }));
   await objectView.refresh(signal);
   // Without an object, this request is the one that notices a node that has gone.
   rules = await report("v1/buckets", signal);
@@ -143,7 +160,7 @@ function draw() {
   if (ids.join("\n") !== drawnIds) render(byId("bucket"), ids.map(option));
   drawnIds = ids.join("\n");
   if (byId("bucket").value !== selected) byId("bucket").value = selected;
-  byId("new-key").hidden = !mayWriteAny();
+  byId("new-key").hidden = !mayWriteAny() || holdsItems(route);
   render(byId("bucket-rules"), route.bucket && rules.value && describeRules(rules.value));
   render(byId("keys"), route.bucket ? [remarks(), keyList(), pages()] : listingProblem());
   overview.show(route.bucket ? null : listedBuckets());
@@ -188,7 +205,10 @@ function keyList() {
     if (isRange(route) && !route.after) return empty("This range has no keys.");
     return empty(route.after ? "No more keys." : route.prefix ? "No key has this prefix." : "This bucket has no keys.");
   }
-  return rowTable("Keys", keys.value.rows, route);
+  const schema = keySchemaOf(route);
+  if (!schema) return rowTable("Keys", keys.value.rows, route);
+  const rows = keys.value.rows.map((row) => itemRowOf(row, schema));
+  return itemTable("Items", rows, { key: schema.map(({ name }) => name) }, route);
 }
 
 function pages() {

@@ -4,6 +4,7 @@
 
 import { byId, html, render } from "./dom.js";
 import { plural } from "./format.js";
+import { parseItem } from "./item-text.js";
 import { isJson } from "./json.js";
 import { newRequestId } from "./objects.js";
 import { fromEditor, textOf, toEditor, whyNotEditable } from "./value-text.js";
@@ -63,7 +64,8 @@ export const deletes = ({ isDelete, sibling }) => Boolean(isDelete || (sibling &
 export function valueOf(draft) {
   const { sibling, requestId } = draft;
   const bytes = sibling && !usesText(draft) ? sibling.bytes : fromEditor(text.value, sibling);
-  const headers = sibling ? sibling.headers : new Headers({ "content-type": contentTypeOf(draft) });
+  const hasMetadata = sibling && !sibling.item;
+  const headers = hasMetadata ? sibling.headers : new Headers({ "content-type": contentTypeOf(draft) });
   return { bytes, headers, requestId, ttl: ttl.value.trim() };
 }
 
@@ -79,7 +81,8 @@ export function drawEditor(draft, siblings, isWriting) {
   reveal("editor", draft && hasText(draft));
   reveal("merge", isMerge);
   reveal("content-type-field", draft && !draft.sibling);
-  reveal("ttl-field", siblings.length === 0);
+  reveal("ttl-field", siblings.length === 0 && !draft?.sibling?.item);
+  reveal("item-syntax", draft?.sibling?.item);
   reveal("cancel", draft);
   if (draft && !isMerge) details.open = true;
   text.setAttribute("aria-label", isMerge ? "Merged value" : "Value");
@@ -115,10 +118,21 @@ function contentTypeOf({ sibling }) {
 /** @param {Draft} draft */
 function mistakeOf(draft) {
   if (!usesText(draft)) return null;
+  if (draft.sibling?.item) return mistakeInItem();
   const type = contentTypeOf(draft);
   if (!draft.sibling && /[^ -~]/.test(type)) return "A content type has only ASCII characters.";
   const needsJson = /^[^;]*[/+]json\s*(;|$)/i.test(type);
   return needsJson && !isJson(text.value) ? `The text is not valid JSON, but its content type is ${type}.` : null;
+}
+
+function mistakeInItem() {
+  try {
+    parseItem(text.value);
+    return null;
+  } catch (error) {
+    if (error instanceof SyntaxError) return error.message;
+    throw error;
+  }
 }
 
 /**
@@ -128,6 +142,7 @@ function mistakeOf(draft) {
 function consequenceOf(draft, siblings) {
   const { sibling } = draft;
   if (deletes(draft)) return "Deletes everything that is shown above, for good.";
+  if (sibling?.item) return siblings.length === 0 ? "Creates the item again." : "Replaces the item above.";
   if (siblings.length === 0) return `Creates the key, with the content type ${contentTypeOf(draft)}.`;
   const breaksJson = usesText(draft) && sibling && isJson(textOf(sibling) ?? "") && !isJson(text.value);
   const warning = breaksJson ? "The text is no longer valid JSON. " : "";

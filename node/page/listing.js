@@ -3,10 +3,12 @@
 import { Refused, bodyOf, parse, request, url } from "./api.js";
 import { holdsItems } from "./buckets.js";
 import { fromByteString, fromJson, toByteString, toText, utf8 } from "./bytes.js";
+import { searchesFor } from "./item-keys.js";
 import { prefixesFor } from "./key-parts.js";
 import { may } from "./login.js";
 import { isRange, keyOfCursor, rangeUrl, storedRange } from "./range.js";
 import { rowOf } from "./rows.js";
+import { keySchemaOf } from "./tables.js";
 
 /** @typedef {import("./range.js").Route & {bucket: string}} Route */
 /** @typedef {import("./rows.js").Entry} Entry */
@@ -35,7 +37,7 @@ export async function loadPage(route, signal) {
  * A prefix of all keys that the page can show.
  * @param {Route} route
  */
-export const feedPrefix = (route) => (isRange(route) || storedPrefixes(route).length > 1 ? undefined : route.prefix);
+export const feedPrefix = (route) => (isRange(route) || searchesOf(route).length > 1 ? undefined : route.prefix);
 
 /**
  * @param {Route} route
@@ -58,11 +60,14 @@ async function rangePage(route, signal) {
 async function keyPage(route, signal) {
   const { type, bucket, after } = route;
   const pages = [];
-  for (const prefix of storedPrefixes(route)) {
-    pages.push(await load(url("v1/keys", { type, bucket, prefix, after, limit: PAGE_SIZE }), { signal }));
-  }
   /** @param {object} key */
   const orderOf = (key) => toByteString(fromJson(key));
+  for (const { prefix, isWhole } of searchesOf(route)) {
+    const page = await load(url("v1/keys", { type, bucket, prefix, after, limit: PAGE_SIZE }), { signal });
+    /** @param {object} key */
+    const isAsked = (key) => orderOf(key) === toByteString(prefix);
+    pages.push(isWhole ? { ...page, keys: page.keys.filter(isAsked), next: null } : page);
+  }
   const keys = new Map(pages.flatMap((page) => page.keys).map((key) => [orderOf(key), key]));
   // The merged page ends where the first listing has stopped, because later keys of that listing are still unknown.
   const ends = pages.flatMap(({ next }) => (next ? [orderOf(next)] : []));
@@ -76,10 +81,15 @@ async function keyPage(route, signal) {
   };
 }
 
-/** @param {Route} route */
-function storedPrefixes(route) {
+/**
+ * @param {Route} route
+ * @returns {import("./item-keys.js").Search[]}
+ */
+function searchesOf(route) {
+  const schema = keySchemaOf(route);
+  if (route.prefix && schema) return searchesFor(schema, route.prefix);
   const typed = route.prefix && !holdsItems(route) && toText(route.prefix);
-  return typed ? prefixesFor(typed).map(utf8) : [route.prefix];
+  return (typed ? prefixesFor(typed).map(utf8) : [route.prefix]).map((prefix) => ({ prefix }));
 }
 
 /**

@@ -6,10 +6,10 @@
 
 import { LoggedOut, Refused, Unreachable, report, url } from "./api.js";
 import { bucketLabel, holdsItems, holdsLocks, isMergeable, propertiesOf } from "./buckets.js";
-import { printable } from "./bytes.js";
 import { byId, html, render } from "./dom.js";
 import { deletes, drawEditor, openDraft, rebaseDraft, valueOf } from "./editor.js";
 import { plural } from "./format.js";
+import { realKey } from "./item-keys.js";
 import { isHeld, lockValue } from "./lock.js";
 import { may } from "./login.js";
 import { deleteObject, newRequestId, objectUrl, putObject, readObject, updateObject } from "./objects.js";
@@ -169,8 +169,9 @@ function finish(state, tone, text) {
 }
 
 function draw() {
-  const { target, draft } = shown ?? {};
-  const name = target && [html("bdi.muted", `${bucketLabel(target)}/`), html("bdi", printable(target.key))];
+  const { target, object, draft } = shown ?? {};
+  const key = target && realKey(target, object?.siblings[0]?.item);
+  const name = target && [html("bdi.muted", `${bucketLabel(target)}/`), html("bdi", key)];
   render(byId("object-title"), name ? html("span.key", { "data-key": objectUrl(target) }, name) : "Object");
   render(byId("object"), shown && body(shown));
   for (const radio of byId("object").querySelectorAll("input")) radio.checked = radio.value === draft?.sibling?.tag;
@@ -196,12 +197,14 @@ function body({ target, object, error, draft }) {
 
 function drawControls() {
   const { target, object, draft, isWriting = false } = shown ?? {};
-  const isWritable = Boolean(object) && may("write", target.bucket) && !holdsItems(target);
+  const isWritable = Boolean(object) && may("write", target.bucket);
   const siblings = isWritable || draft ? object.siblings : [];
   const [isLock, hasUpdates] = [holdsLocks(target ?? {}), isMergeable(target ?? {})];
   const obstacle = siblings.length === 1 && !isLock && !hasUpdates && whyNotEditable(siblings[0]);
   byId("actions").hidden = !isWritable || Boolean(draft);
-  byId("edit").hidden = isLock || hasUpdates || Boolean(obstacle) || siblings.length > 1;
+  // A new item needs its key attributes, so it takes an INSERT.
+  const isMissingItem = holdsItems(target ?? {}) && siblings.length === 0;
+  byId("edit").hidden = isLock || hasUpdates || Boolean(obstacle) || siblings.length > 1 || isMissingItem;
   byId("delete").hidden = siblings.length === 0 || (isLock && isHeld(siblings[0]));
   render(byId("edit"), siblings.length === 0 ? "Add a value" : "Edit");
   render(byId("obstacle"), obstacle && `This value ${obstacle}, so it cannot be edited here.`);

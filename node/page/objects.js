@@ -3,12 +3,16 @@
 // A sibling is `{headers, bytes, size, tag, isDeleted}`. Header values stay as `fetch` has them, one character for each
 // byte, so that they are written back unchanged. A proxy may hide the size and the tag of a value without siblings.
 //
+// The sibling of an item also has `item`, which is its parsed DynamoDB JSON, and `text`, which has its plain values.
+//
 // A counter, a set or a map has one sibling, `{headers, value}`. Its context can be too large for a header.
 
 import { bodyOf, misunderstood, parse, received, request, url } from "./api.js";
-import { isMergeable } from "./buckets.js";
+import { holdsItems, isMergeable } from "./buckets.js";
 import { hex, toByteString, utf8 } from "./bytes.js";
+import { itemText } from "./item-text.js";
 import { parseExactly } from "./json.js";
+import { keySchemaOf } from "./tables.js";
 
 /** Of a plain value without siblings, the page loads no more than it can show. */
 export const PREVIEW_BYTES = 64 * 1024;
@@ -23,7 +27,7 @@ export async function readObject(target, signal) {
   const options = { signal, headers: { accept: "multipart/mixed" }, expected: [200, 300, 404] };
   const answer = await request(objectUrl(target), options);
   const { headers } = answer;
-  const siblings = await siblingsOf(answer);
+  const siblings = await siblingsOf(answer, target);
   signal?.throwIfAborted();
   return { context: headers.get("x-riak-vclock"), siblings, isDeleted: headers.has("x-riak-deleted") };
 }
@@ -75,15 +79,23 @@ async function readTyped(target, signal) {
   return { context, siblings: [{ headers: answer.headers, value }], isDeleted: false };
 }
 
-async function siblingsOf(answer) {
+async function siblingsOf(answer, target) {
   const { response, headers } = answer;
   if (response.status === 404) return [];
   if (!headers.has("x-riak-vclock")) throw misunderstood("the answer has no X-Riak-Vclock");
-  if (response.status === 200) return [await onlyValueOf(answer)];
+  if (response.status === 200) return [await (holdsItems(target) ? itemOf(answer, target) : onlyValueOf(answer))];
   const [, boundary] = headers.get("content-type")?.match(/boundary="?([^";\s]+)/) ?? [];
   const siblings = partsOf(await bodyOf(answer), boundary).map(parsePart);
   if (siblings.length < 2) throw misunderstood("an answer with siblings has fewer than two parts");
   return siblings;
+}
+
+/** A part of an item cannot be parsed, so an item is always loaded whole. */
+async function itemOf(answer, target) {
+  const bytes = await bodyOf(answer);
+  const item = parse(bytes);
+  const text = itemText(item, keySchemaOf(target)?.map(({ name }) => name) ?? []);
+  return { ...siblingOf(answer.headers, bytes, bytes.length), item, text };
 }
 
 /** Behind a proxy that compresses, only the whole value tells its size. */

@@ -1,9 +1,10 @@
 // Shows the keys of a listing, a range or a query as a table, with a column for each top-level JSON field.
 
 import { holdsItems } from "./buckets.js";
-import { fromJson, printable, toByteString, utf8 } from "./bytes.js";
+import { fromJson, printable, toByteString, toText, utf8 } from "./bytes.js";
 import { html } from "./dom.js";
 import { plural, size } from "./format.js";
+import { plainText } from "./item-text.js";
 import { compactJson, isJson, membersOf } from "./json.js";
 import { keyLabel } from "./key-parts.js";
 import { PREVIEW_BYTES } from "./objects.js";
@@ -16,7 +17,7 @@ import { badge, scroller, table } from "./widgets.js";
 /** @typedef {{key: Uint8Array, values: Value[], siblings: number, term?: string}} Row */
 
 /** A note counts the fields beyond this limit. */
-const MAX_COLUMNS = 12;
+export const MAX_COLUMNS = 12;
 /** Longer cells end with an ellipsis. */
 const MAX_CELL_CHARACTERS = 100;
 /** Each sibling has a line, up to this limit. The badge counts all siblings. */
@@ -39,7 +40,7 @@ export function rowOf({ key, siblings, term, error }, bucket) {
  * @param {any} route A row links to this route with its own key.
  */
 export function rowTable(label, rows, route) {
-  const fields = fieldsOf(rows);
+  const fields = namesByFrequency(rows.flatMap(({ values }) => values));
   const columns = fields.slice(0, MAX_COLUMNS);
   const hasValues = rows.some(({ values }) => values.length > 0);
   const titles = columns.length > 0 ? columns.map((name) => cell(name)) : hasValues ? ["Value"] : [];
@@ -81,40 +82,27 @@ export function openRowsOnClick(container) {
  * @returns {Value}
  */
 function valueOf(bytes, bucket) {
+  if (holdsItems(bucket)) return { fields: fieldsOfItem(JSON.parse(toText(bytes) ?? "")) };
   const text = textOf({ bytes, isDeleted: false, headers: new Headers() });
   if (text === null) return { remark: `binary, ${size(bytes.length)}` };
   if (text === "") return { remark: "empty" };
   if (bytes.length > PREVIEW_BYTES) return { text: `${size(bytes.length)}: ${text}` };
   const fields = membersOf(text);
   if (!fields?.size) return isJson(text) ? { json: compactJson(text) } : { text };
-  if (holdsItems(bucket)) fields.forEach((json, name) => fields.set(name, withoutTypes(JSON.parse(json))));
   return { fields };
 }
 
-/**
- * Turns an attribute in DynamoDB JSON into plain JSON. Its numbers are strings, so no digit is lost.
- * @param {Record<string, any>} attribute
- * @returns {string}
- */
-function withoutTypes(attribute) {
-  const [[type, value]] = Object.entries(attribute);
-  /** @param {[string, any]} member */
-  const member = ([name, inner]) => `${JSON.stringify(name)}:${withoutTypes(inner)}`;
-  if (type === "M") return `{${Object.entries(value).map(member).join()}}`;
-  if (type === "L") return `[${value.map(withoutTypes).join()}]`;
-  if (type === "NS") return `[${value.join()}]`;
-  if (type === "B") return `binary, ${size(atob(value).length)}`;
-  return type === "N" ? value : type === "NULL" ? "null" : JSON.stringify(value);
-}
+/** @param {import("./item-text.js").Item} item */
+export const fieldsOfItem = (item) => new Map(Object.entries(item).map(([name, value]) => [name, plainText(value)]));
 
 /**
  * The most frequent fields come first. Fields that are equally frequent keep their order.
- * @param {Row[]} rows
+ * @param {Value[]} values
  */
-function fieldsOf(rows) {
+export function namesByFrequency(values) {
   /** @type {Map<string, number>} */
   const counts = new Map();
-  for (const { fields } of rows.flatMap(({ values }) => values)) {
+  for (const { fields } of values) {
     for (const name of fields?.keys() ?? []) counts.set(name, (counts.get(name) ?? 0) + 1);
   }
   return [...counts].sort(([, one], [, other]) => other - one).map(([name]) => name);
@@ -152,20 +140,21 @@ function cellsOf({ fields, json, text, remark }, columns) {
 }
 
 /**
- * A string keeps its quotes if it would otherwise look like a number, another JSON value or a missing field.
+ * A string keeps its quotes if it would otherwise look like a number, another value or a missing field.
  * @param {string | undefined} json
  */
-function jsonCell(json) {
+export function jsonCell(json) {
   if (json === undefined) return null;
   const text = json.startsWith('"') ? JSON.parse(json) : "";
-  return text.trim() && !isJson(text) ? cell(text) : cell(json, "literal");
+  const isAmbiguous = !text.trim() || isJson(text) || /^(<<.*>>|base64\(".*"\))$/.test(text);
+  return isAmbiguous ? cell(json, "literal") : cell(text);
 }
 
 /**
  * @param {string} text
  * @param {string} [variant]
  */
-function cell(text, variant) {
+export function cell(text, variant) {
   const start = printable(utf8(text.slice(0, MAX_CELL_CHARACTERS).replace(/\p{Surrogate}$/u, "")));
   const shown = text.length > MAX_CELL_CHARACTERS ? `${start}…` : start;
   return html("bdi.cell", { class: variant, title: shown }, shown);

@@ -45,7 +45,7 @@ function markedContents(siblings) {
   return contents;
 }
 
-function content({ bytes, isDeleted }, marked, name) {
+function content({ bytes, isDeleted, item }, marked, name) {
   if (isDeleted) return empty("The key was deleted while the other values were written.");
   if (bytes === null) return empty("The value cannot be decoded with its Content-Encoding.");
   if (bytes.length === 0) return empty("The value is empty.");
@@ -56,7 +56,7 @@ function content({ bytes, isDeleted }, marked, name) {
   const attributes = { "data-key": key, tabindex: 0, role: "group", "aria-label": `Content of ${name}` };
   return [
     html(isDump ? "pre.dump" : "pre", attributes, parts),
-    bytes.length > limit && html("p.cut.muted", `Only the first ${size(limit)} are shown.`),
+    !item && bytes.length > limit && html("p.cut.muted", `Only the first ${size(limit)} are shown.`),
   ];
 }
 

@@ -3,12 +3,12 @@
 import { Refused, dynamodb } from "./api.js";
 import { holdsItems } from "./buckets.js";
 import { byId, html, render } from "./dom.js";
+import { describeTable } from "./tables.js";
 import { facts, heading, notice, scroller, table } from "./widgets.js";
 
-/** @typedef {{KeySchema: {AttributeName: string, KeyType: string}[]}} Keyed */
-/** @typedef {Keyed & {IndexName: string, IndexStatus?: string, Projection: {ProjectionType: string}}} Index */
-/** @typedef {{LocalSecondaryIndexes?: Index[], GlobalSecondaryIndexes?: Index[]}} Indexes */
-/** @typedef {Keyed & Indexes & {AttributeDefinitions: {AttributeName: string, AttributeType: string}[]}} Table */
+/** @typedef {import("./tables.js").Keyed} Keyed */
+/** @typedef {import("./tables.js").Index} Index */
+/** @typedef {import("./tables.js").Table} Table */
 
 const card = /** @type {HTMLElement} */ (byId("table-definition"));
 
@@ -29,9 +29,8 @@ export function show(route) {
 export async function refresh(signal) {
   const name = shown;
   if (!name) return;
-  /** @param {string} operation */
-  const call = (operation) => dynamodb(operation, { TableName: name }, signal);
-  const content = await Promise.all([call("DescribeTable"), call("DescribeTimeToLive")]).then(definition, (error) =>
+  const ttl = dynamodb("DescribeTimeToLive", { TableName: name }, signal);
+  const content = await Promise.all([describeTable(name, signal), ttl]).then(definition, (error) =>
     error instanceof Refused ? [notice("warn", error.message)] : Promise.reject(error),
   );
   if (name !== shown) return;
@@ -39,8 +38,8 @@ export async function refresh(signal) {
   card.hidden = false;
 }
 
-/** @param {[{Table: Table}, {TimeToLiveDescription: {AttributeName?: string}}]} responses */
-function definition([{ Table: described }, { TimeToLiveDescription: ttl }]) {
+/** @param {[Table, {TimeToLiveDescription: {AttributeName?: string}}]} responses */
+function definition([described, { TimeToLiveDescription: ttl }]) {
   const types = new Map(described.AttributeDefinitions.map((it) => [it.AttributeName, it.AttributeType]));
   /** @type {(of: Keyed, role: string) => string} */
   const keyOf = ({ KeySchema: schema }, role) =>

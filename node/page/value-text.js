@@ -1,16 +1,19 @@
-// Converts between the bytes of a plain value and the text that the user sees and edits.
+// Converts between the bytes of a plain value or an item, and the text that the user sees and edits.
 
 import { toText, utf8 } from "./bytes.js";
+import { parseItem } from "./item-text.js";
 import { compactJson, formatJson, isJson } from "./json.js";
 import { PREVIEW_BYTES } from "./objects.js";
 
-/** @typedef {{headers: Headers, bytes: Uint8Array | null, tag?: string, isDeleted: boolean}} Sibling */
+/** @typedef {{item?: import("./item-text.js").Item, text?: string}} OfItem */
+/** @typedef {OfItem & {headers: Headers, bytes: Uint8Array | null, tag?: string, isDeleted: boolean}} Sibling */
 
 /**
- * The start of the value as text. Null for a binary value.
+ * The start of the value as text, or the whole text of an item. Null for a binary value.
  * @param {Sibling} sibling
  */
-export function textOf({ bytes, isDeleted }) {
+export function textOf({ bytes, isDeleted, text: ofItem }) {
+  if (ofItem) return ofItem;
   if (isDeleted || bytes === null) return null;
   const text = toText(bytes.subarray(0, PREVIEW_BYTES), { isPrefix: bytes.length > PREVIEW_BYTES });
   return text === null || /[^\t-\r -\uffff]/.test(text) ? null : text;
@@ -21,7 +24,8 @@ export function textOf({ bytes, isDeleted }) {
  * @param {Sibling} sibling
  */
 export function whyNotEditable(sibling) {
-  const { headers, bytes } = sibling;
+  const { headers, bytes, item } = sibling;
+  if (item) return null;
   const text = textOf(sibling);
   if (headers.has("content-encoding")) return "has a Content-Encoding";
   if (text === null || bytes === null) return "is binary";
@@ -46,6 +50,7 @@ export function toEditor(sibling) {
  * @param {Sibling | undefined} original
  */
 export function fromEditor(text, original) {
+  if (original?.item) return utf8(JSON.stringify(parseItem(text)));
   const stored = (original && textOf(original)) ?? "";
   const wasFormatted = original && toEditor(original) !== stored;
   if (wasFormatted && isJson(text)) return utf8(compactJson(text) + stored.slice(stored.trimEnd().length));

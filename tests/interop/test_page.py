@@ -374,8 +374,7 @@ def test_a_table_shows_its_definition_and_its_items(page: Page, cluster: Cluster
     for text in ["id (S)", "expires", "shops", "shop (S)"]:
         expect(page.locator("#table-definition")).to_contain_text(text)
     page.locator("#keys").get_by_role("link", name="alice").click()
-    expect(sibling(page, "north")).to_be_visible()
-    expect(page.locator("#actions")).to_be_hidden()
+    expect(sibling(page, '"shop": "north"')).to_be_visible()
 
 
 def test_a_range_of_an_ordered_bucket_is_browsed_page_by_page(page: Page, cluster: Cluster) -> None:

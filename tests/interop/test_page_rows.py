@@ -168,8 +168,8 @@ def test_items_counters_sets_and_maps_are_shown_as_plain_values(page: Page, node
     item = {"id": {"S": "a b"}, "large": {"N": "9" * 30}, "nested": nested, "photo": {"B": "/wA="}}
     dynamodb(node, "PutItem", TableName="typed", Item=item)
     page.goto(f"{node}/#/data?type=tables&bucket=typed")
-    cells = ["a b/", "a b", "9" * 30, '{"list":[null,true,[1]]}', "binary, 2 B"]
-    expect_lines(page, [["Key", "id", "large", "nested", "photo"], cells])
+    cells = ["a b", "9" * 30, '{"list":[null,true,<<1>>]}', 'base64("/wA=")']
+    expect_lines(page, [["id", "large", "nested", "photo"], cells], "Items")
     for bucket_type, value, title, cell in [
         ("counters", 2**62 + 1, "Value", str(2**62 + 1)),
         ("sets", ["a", "b"], "Value", '["a","b"]'),
