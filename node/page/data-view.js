@@ -27,6 +27,7 @@ import * as overview from "./overview.js";
 import { enteredRange, isRange, showRangeForm } from "./range.js";
 import { dataLink } from "./route.js";
 import { openRowsOnClick, rowTable } from "./rows.js";
+import * as statement from "./statement.js";
 import * as tableDefinition from "./table-definition.js";
 import { keySchemaOf, loadTable } from "./tables.js";
 import { empty, notice } from "./widgets.js";
@@ -92,6 +93,7 @@ export function show(next) {
   showRangeForm(route);
   indexes.show(route);
   tableDefinition.show(route);
+  statement.show(route);
   render(byId("prefix-label"), isRange(route) ? "Sort key prefix" : "Key prefix");
   document.title = `${route.bucket ? bucketLabel(route) : "Data"} · Starling`;
   objectView.show(route.bucket && route.key ? { type: route.type, bucket: route.bucket, key: route.key } : null);
@@ -161,6 +163,7 @@ function draw() {
   drawnIds = ids.join("\n");
   if (byId("bucket").value !== selected) byId("bucket").value = selected;
   byId("new-key").hidden = !mayWriteAny() || holdsItems(route);
+  statement.offer(listedBuckets().flatMap((listed) => (holdsItems(listed) ? listed.bucket : [])));
   render(byId("bucket-rules"), route.bucket && rules.value && describeRules(rules.value));
   render(byId("keys"), route.bucket ? [remarks(), keyList(), pages()] : listingProblem());
   overview.show(route.bucket ? null : listedBuckets());

@@ -63,6 +63,8 @@ const FILES: &[(&str, &str)] = files![
     "route.js",
     "rows.js",
     "siblings.js",
+    "statement-names.js",
+    "statement.js",
     "table-definition.js",
     "tables.js",
     "totals.js",
