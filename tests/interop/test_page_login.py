@@ -1,8 +1,10 @@
 """The dashboard on a secure cluster, in Chromium."""
 
+import ssl
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+import httpx
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
@@ -12,10 +14,15 @@ PASSWORD = "correct horse battery"
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory) -> Iterator[Cluster]:
+def password_file(tmp_path_factory) -> str:
     password = tmp_path_factory.mktemp("secrets") / "password"
     password.touch(mode=0o600)
     password.write_text(PASSWORD)
+    return str(password)
+
+
+@pytest.fixture(scope="module")
+def cluster(password_file) -> Iterator[Cluster]:
     with Cluster(1, secure=True) as cluster:
         cluster.run("put", "carts", "bob", "three apples")
         cluster.run("put", "salaries", "bob", "a million")
@@ -24,7 +31,7 @@ def cluster(tmp_path_factory) -> Iterator[Cluster]:
         cluster.run("role", "set", "cart-reader", "read:carts", "list:carts")
         cluster.run("role", "set", "lister", "list:carts")
         for user, role in [("alice", "cart-reader"), ("lena", "lister"), ("olga", "operator"), ("leaver", "operator")]:
-            cluster.run("user", "add", user, "--role", role, "--new-password-file", str(password))
+            cluster.run("user", "add", user, "--role", role, "--new-password-file", password_file)
         yield cluster
 
 
@@ -66,6 +73,53 @@ def test_a_user_who_may_only_list_sees_keys_without_values(cluster, browser):
     with page_of("lena", cluster, browser) as page:
         page.goto(f"{cluster.urls[0]}/#/data?bucket=carts")
         expect(page.get_by_role("table", name="Keys").locator("th, td")).to_have_text(["Key", "bob"])
+
+
+def test_statements_and_edits_have_the_permissions_of_the_login(cluster, browser, password_file):
+    for user, grants in [("tom", "read list write settings"), ("rita", "read"), ("liam", "list")]:
+        cluster.run("role", "set", user, *[f"{grant}:orders" for grant in grants.split()])
+        cluster.run("user", "add", user, "--role", user, "--new-password-file", password_file)
+    table = {
+        "TableName": "orders",
+        "KeySchema": [{"AttributeName": "customer", "KeyType": "HASH"}, {"AttributeName": "id", "KeyType": "RANGE"}],
+        "AttributeDefinitions": [
+            {"AttributeName": "customer", "AttributeType": "S"},
+            {"AttributeName": "id", "AttributeType": "N"},
+        ],
+        "BillingMode": "PAY_PER_REQUEST",
+    }
+    headers = {"x-amz-target": "DynamoDB_20120810.CreateTable"}
+    trust = ssl.create_default_context(cafile=cluster.certs / "nodes-authority.crt")
+    httpx.post(cluster.urls[0], headers=headers, json=table, auth=("tom", PASSWORD), verify=trust).raise_for_status()
+    url = f"{cluster.urls[0]}/#/data?type=tables&bucket=orders"
+
+    def run(page: Page, statement: str, outcome: str) -> None:
+        page.get_by_role("textbox", name="PartiQL statement").fill(statement)
+        page.get_by_role("button", name="Run").click()
+        expect(page.locator("#statement-outcome")).to_contain_text(outcome)
+
+    with page_of("tom", cluster, browser) as page:
+        page.goto(url)
+        run(page, "INSERT INTO orders VALUE {'customer': 'ann', 'id': 11}", "Inserted.")
+        page.get_by_role("link", name="ann").click()
+        page.get_by_role("button", name="Edit").click()
+        page.get_by_role("textbox", name="Value").fill('{"customer": "ann", "id": 11, "state": "paid"}')
+        page.get_by_role("button", name="Save").click()
+        expect(page.locator("#outcome")).to_have_text("Saved.")
+    with page_of("rita", cluster, browser) as page:
+        page.goto(url)
+        run(page, "DELETE FROM orders WHERE customer = 'ann' AND id = 11", "may not write orders")
+        run(page, "SELECT * FROM orders WHERE customer = 'ann' AND id = 11", "1 row.")
+        page.get_by_role("link", name="ann").click()
+        expect(page.locator(".sibling")).to_contain_text('"state": "paid"')
+        expect(page.locator("#actions")).to_be_hidden()
+        cluster.run("user", "remove", "rita")
+        expect(page.get_by_role("button", name="Log in")).to_be_visible()
+        run(page, "SELECT * FROM orders", "password")
+    with page_of("liam", cluster, browser) as page:
+        page.goto(url)
+        expect(page.get_by_role("table", name="Items").locator("th, td")).to_have_text(["customer", "id", "ann", "11"])
+        expect(page.locator("#statement")).to_be_hidden()
 
 
 def test_an_operator_sees_the_cluster_but_no_value(cluster, browser):
