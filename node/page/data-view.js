@@ -2,11 +2,22 @@
 
 import { report, url } from "./api.js";
 import { TYPES } from "./bucket-types.js";
-import { BUCKET_TYPES, bucketId, bucketLabel, bucketOf, bucketOfId, isMergeable, propertiesOf } from "./buckets.js";
+import {
+  BUCKET_TYPES,
+  bucketId,
+  bucketLabel,
+  bucketOf,
+  bucketOfId,
+  holdsItems,
+  isMergeable,
+  propertiesOf,
+} from "./buckets.js";
 import { printable, toText, utf8 } from "./bytes.js";
 import { byId, html, render } from "./dom.js";
 import { plural } from "./format.js";
 import * as indexes from "./indexes.js";
+import { itemKeyFor } from "./item-keys.js";
+import { itemRowOf, itemTable } from "./item-rows.js";
 import { isEncoded, keyFor } from "./key-parts.js";
 import { feedPrefix, loadPage } from "./listing.js";
 import { drawFeedNote, followFeed } from "./live.js";
@@ -16,7 +27,9 @@ import * as overview from "./overview.js";
 import { enteredRange, isRange, showRangeForm } from "./range.js";
 import { dataLink } from "./route.js";
 import { openRowsOnClick, rowTable } from "./rows.js";
+import * as statement from "./statement.js";
 import * as tableDefinition from "./table-definition.js";
+import { keySchemaOf, loadTable } from "./tables.js";
 import { empty, notice } from "./widgets.js";
 
 /** A listing asks many nodes, so it is repeated only in one of this many rounds. */
@@ -64,7 +77,7 @@ byId("new-key-title").addEventListener("click", () => {
   const { type, bucket, key, parts } = byId("new-key").querySelector("form").elements;
   [type.value, bucket.value, key.value] = [route.type ?? "default", route.bucket ?? "", ""];
   parts.checked = Boolean(keys.value?.rows.some((row) => isEncoded(row.key)));
-  // The form does not offer locks and items.
+  // The form does not offer locks.
   type.value ||= "default";
 });
 
@@ -80,6 +93,7 @@ export function show(next) {
   showRangeForm(route);
   indexes.show(route);
   tableDefinition.show(route);
+  statement.show(route);
   render(byId("prefix-label"), isRange(route) ? "Sort key prefix" : "Key prefix");
   document.title = `${route.bucket ? bucketLabel(route) : "Data"} · Starling`;
   objectView.show(route.bucket && route.key ? { type: route.type, bucket: route.bucket, key: route.key } : null);
@@ -87,6 +101,11 @@ export function show(next) {
 }
 
 export async function refresh(round, signal, isPaused) {
+  if (route.bucket) await loadTable(route, signal);
+  // The user may have typed the values of an item's key into the URL, or opened them as a prefix.
+  const schema = route.key && keySchemaOf(route);
+  const key = schema ? itemKeyFor(schema, route.key) : route.key;
+  if (key !== route.key) return location.replace(dataLink({ ...route, key }));
   await objectView.refresh(signal);
   // Without an object, this request is the one that notices a node that has gone.
   rules = await report("v1/buckets", signal);
@@ -143,7 +162,8 @@ function draw() {
   if (ids.join("\n") !== drawnIds) render(byId("bucket"), ids.map(option));
   drawnIds = ids.join("\n");
   if (byId("bucket").value !== selected) byId("bucket").value = selected;
-  byId("new-key").hidden = !mayWriteAny();
+  byId("new-key").hidden = !mayWriteAny() || holdsItems(route);
+  statement.offer(listedBuckets().flatMap((listed) => (holdsItems(listed) ? listed.bucket : [])));
   render(byId("bucket-rules"), route.bucket && rules.value && describeRules(rules.value));
   render(byId("keys"), route.bucket ? [remarks(), keyList(), pages()] : listingProblem());
   overview.show(route.bucket ? null : listedBuckets());
@@ -188,7 +208,10 @@ function keyList() {
     if (isRange(route) && !route.after) return empty("This range has no keys.");
     return empty(route.after ? "No more keys." : route.prefix ? "No key has this prefix." : "This bucket has no keys.");
   }
-  return rowTable("Keys", keys.value.rows, route);
+  const schema = keySchemaOf(route);
+  if (!schema) return rowTable("Keys", keys.value.rows, route);
+  const rows = keys.value.rows.map((row) => itemRowOf(row, schema));
+  return itemTable("Items", rows, { key: schema.map(({ name }) => name) }, route);
 }
 
 function pages() {
