@@ -23,7 +23,7 @@ use starling_core::range::GroupRange;
 use starling_core::table_fence::{MAX_TABLE_NAMES, TableCopy};
 use starling_core::wall::WallTime;
 
-use crate::table::{Safeguards, Table, TableChange, TableId, bucket_of, not_found};
+use crate::table::{Safeguards, Table, TableChange, TableId, bucket_of, definition_not_found};
 use crate::{Error, ErrorKind, Result};
 
 pub const LEASE: Duration = Duration::from_millis(200);
@@ -190,7 +190,8 @@ impl Entry {
         }
         match (change, self.live_table()) {
             (TableChange::Create(table), _) => self.create(table)?,
-            (TableChange::Update(_) | TableChange::Delete, None) => return Err(not_found(name)),
+            (TableChange::Update(update), None) => return Err(definition_not_found(name, update.is_about_backups())),
+            (TableChange::Delete, None) => return Err(definition_not_found(name, false)),
             (TableChange::Update(update), Some(table)) => self.table = Some(update.apply(table.clone())?),
             (TableChange::Delete, Some(table)) if table.is_protected => {
                 return Err(Error::validation(format!("{name} has deletion protection: turn it off with UpdateTable")));

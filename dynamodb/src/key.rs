@@ -50,8 +50,7 @@ impl Table {
     /// The stored key for the parameter `Key`.
     pub(crate) fn locate(&self, key: &Item) -> Result<ObjectKey> {
         if key.len() != self.key.attributes().count() || !self.key.has_types_in(key) {
-            let expected: Vec<_> = self.key.attributes().map(|of| format!("{} ({})", of.name, of.kind.tag())).collect();
-            return Err(Error::validation(format!("{SCHEMA_MISMATCH}: the key is {}", expected.join(" and "))));
+            return Err(Error::validation(SCHEMA_MISMATCH));
         }
         self.stored_key(&self.key.item_key(key)?)
     }

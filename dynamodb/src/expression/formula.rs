@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use super::path::Path;
 use super::symbols::{Symbols, ValueId};
-use crate::json::shortened;
 use crate::value::{Budget, Item, Number, Value};
 use crate::{Error, Result};
 
@@ -62,7 +61,7 @@ impl Formula {
             let mut pop = || stack.pop().unwrap_or_else(|| Err(wrong_type()));
             let result = match instruction {
                 Instruction::Constant(id) => Ok(borrowed(symbols.value(*id))),
-                Instruction::Attribute(path) => find(path).ok_or_else(|| absent(symbols.name(path.attribute))),
+                Instruction::Attribute(path) => find(path).ok_or_else(absent),
                 Instruction::IfNotExists(path) => {
                     let fallback = pop();
                     find(path).map_or(fallback, Ok)
@@ -110,10 +109,7 @@ pub(super) fn wrong_type() -> Error {
     Error::validation("An operand in the update expression has an incorrect data type for its operator")
 }
 
-fn absent(attribute: &str) -> Error {
-    Error::validation(format!(
-        "The provided expression refers to an attribute that does not exist in the item: check the path into {}, or use \
-         if_not_exists",
-        shortened(attribute)
-    ))
+/// Programs compare the whole message, and then put the item.
+fn absent() -> Error {
+    Error::validation("The provided expression refers to an attribute that does not exist in the item")
 }

@@ -9,7 +9,6 @@ use super::formula::{Formula, Instruction, wrong_type};
 use super::path::{Path, Step};
 use super::projection::select;
 use super::symbols::{Symbols, ValueId};
-use crate::json::shortened;
 use crate::value::{Budget, Item, Value};
 use crate::{Error, Result};
 
@@ -111,7 +110,7 @@ impl Rewrite<'_> {
     fn map(&mut self, old: &Item, actions: &[Action], depth: usize) -> Result<Item> {
         let (mut new, mut changed) = (Vec::new(), BTreeSet::new());
         for group in by_step(actions, depth) {
-            let Some(Step::Name(name)) = group[0].path.step(depth) else { return Err(self.invalid_path(&group[0])) };
+            let Some(Step::Name(name)) = group[0].path.step(depth) else { return Err(invalid_path()) };
             let name = self.symbols.name(name);
             changed.insert(name);
             if let Some(value) = self.value(old.get(name), group, depth + 1)? {
@@ -127,7 +126,7 @@ impl Rewrite<'_> {
     fn list(&mut self, old: &[Value], actions: &[Action], depth: usize) -> Result<Vec<Value>> {
         let (mut new, mut next) = (Vec::with_capacity(old.len()), 0);
         for group in by_step(actions, depth) {
-            let Some(Step::Index(index)) = group[0].path.step(depth) else { return Err(self.invalid_path(&group[0])) };
+            let Some(Step::Index(index)) = group[0].path.step(depth) else { return Err(invalid_path()) };
             new.extend(old.iter().take(index).skip(next).cloned());
             new.extend(self.value(old.get(index), group, depth + 1)?);
             next = index.saturating_add(1);
@@ -141,7 +140,7 @@ impl Rewrite<'_> {
             _ if actions[0].path.step(depth).is_none() => self.change(old, &actions[0].change),
             Some(Value::Map(map)) => Ok(Some(Value::Map(self.map(map, actions, depth)?))),
             Some(Value::List(list)) => Ok(Some(Value::List(self.list(list, actions, depth)?))),
-            _ => Err(self.invalid_path(&actions[0])),
+            _ => Err(invalid_path()),
         }
     }
 
@@ -156,14 +155,11 @@ impl Rewrite<'_> {
             Change::Delete(id) => delete(old, self.symbols.value(*id)),
         }
     }
+}
 
-    fn invalid_path(&self, action: &Action) -> Error {
-        Error::validation(format!(
-            "The document path provided in the update expression is invalid for update: a map or list on the path into {} \
-             is missing",
-            shortened(self.symbols.name(action.path.attribute))
-        ))
-    }
+/// Programs compare the whole message, and then create the missing map.
+fn invalid_path() -> Error {
+    Error::validation("The document path provided in the update expression is invalid for update")
 }
 
 fn by_step(actions: &[Action], depth: usize) -> impl Iterator<Item = &[Action]> {

@@ -123,7 +123,7 @@ impl Read {
             }
         };
         let filter = selection.filter(|selection| !lookups.as_ref().is_some_and(|all| keys::are_exact(all, selection)));
-        let rows = Rows::new(columns, filter, target)?;
+        let rows = Rows::new(columns, filter, target, lookups.is_none())?;
         Ok(Read { index: index.map(|(_, name)| name), table, lookups, direction, is_consistent, rows })
     }
 
@@ -165,7 +165,7 @@ impl Read {
         if self.operation() == Operation::Read(ReadOperation::GetItem) && self.fetches() == 1 {
             return Ok(self.body(0));
         }
-        Err(Error::validation("A SELECT in a batch or a transaction must specify the primary key of one item"))
+        Err(Error::validation("Select statements in a batch or a transaction must specify the primary key of one item"))
     }
 
     /// The row for a fetched item. None if the item does not match.

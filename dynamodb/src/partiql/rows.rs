@@ -17,9 +17,10 @@ pub(super) struct Rows {
 }
 
 impl Rows {
-    pub fn new(columns: Option<Vec<Column>>, filter: Option<Where>, target: Target<'_>) -> Result<Rows> {
+    /// As in DynamoDB, the filter of a scan takes an attribute that its index lacks as missing.
+    pub fn new(columns: Option<Vec<Column>>, filter: Option<Where>, target: Target<'_>, scans: bool) -> Result<Rows> {
         let shown = columns.iter().flatten().flat_map(|column| column.term.paths());
-        let tested = filter.iter().flat_map(|filter| filter.predicate.paths());
+        let tested = filter.iter().filter(|_| !scans).flat_map(|filter| filter.predicate.paths());
         let unprojected = shown.chain(tested).find(|path| !target.projects(&path.attribute));
         if let Some(path) = unprojected.filter(|_| target.is_global_index()) {
             let problem = format_args!("The global secondary index does not project {}", shortened(&path.attribute));

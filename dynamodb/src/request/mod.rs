@@ -41,7 +41,7 @@ pub struct Definitions(pub Vec<Arc<Table>>);
 
 impl Definitions {
     fn of(&self, name: &BucketName) -> Result<&Arc<Table>> {
-        self.0.iter().find(|table| table.name == *name).ok_or_else(|| not_found(name))
+        self.0.iter().find(|table| table.name == *name).ok_or_else(not_found)
     }
 }
 

@@ -134,7 +134,12 @@ impl Scope {
                 hashes.contains(&hash_of(index.key.partition.iter().filter_map(|of| start.get(&of.name))))
             }
         };
-        let outside = || Error::validation(format!("{INVALID_START}: it is outside the key conditions or the Segment"));
+        let outside = || {
+            Error::validation(match self {
+                Scope::Segment(_) => "The provided starting key is invalid: it is outside the Segment",
+                _ => "The provided starting key is outside query boundaries based on provided conditions",
+            })
+        };
         is_within.then_some(key).ok_or_else(outside)
     }
 

@@ -7,7 +7,7 @@ use super::census::Totals;
 use super::safeguards::Recovery;
 use super::settings::class_name;
 use super::update::Update;
-use super::{Index, IndexProjection, KeySchema, ListTables, Table, TableChange, not_found};
+use super::{Index, IndexProjection, KeySchema, ListTables, Table, TableChange, definition_not_found};
 use crate::{Error, ErrorKind, Result};
 
 const ACCOUNT: &str = "000000000000";
@@ -28,7 +28,7 @@ pub enum Report {
 
 impl Report {
     pub fn response(&self, name: &BucketName, table: Option<&Table>) -> Result<Vec<u8>> {
-        let table = table.ok_or_else(|| self.missing_table(name))?;
+        let table = table.ok_or_else(|| definition_not_found(name, *self == Report::ContinuousBackups))?;
         Ok(body(match self {
             Report::Table => json!({ "Table": describe_table(table, "ACTIVE") }),
             Report::Ttl => json!({ "TimeToLiveDescription": describe_ttl(table) }),
@@ -45,11 +45,6 @@ impl Report {
             Report::Policy => return Err(Error::new(ErrorKind::PolicyNotFound, "Starling has no resource policies")),
             Report::DeletedPolicy => json!({}),
         }))
-    }
-
-    fn missing_table(&self, name: &BucketName) -> Error {
-        let error = not_found(name);
-        if *self == Report::ContinuousBackups { Error::new(ErrorKind::TableNotFound, error.message) } else { error }
     }
 }
 

@@ -104,8 +104,17 @@ pub fn bucket_of(name_or_arn: &str) -> Result<BucketName> {
     Ok(name.parse::<BucketName>().map_err(Error::validation)?.with_type(BucketType::Tables))
 }
 
-pub fn not_found(table: &BucketName) -> Error {
-    Error::new(ErrorKind::ResourceNotFound, format!("Requested resource not found: there is no table {table}"))
+/// For a request on items. Programs compare the whole message, so it does not name the table.
+pub fn not_found() -> Error {
+    Error::new(ErrorKind::ResourceNotFound, "Requested resource not found")
+}
+
+/// For a request on the table itself. Terraform's provider matches this message when it deletes a table.
+pub(crate) fn definition_not_found(table: &BucketName, is_about_backups: bool) -> Error {
+    if is_about_backups {
+        return Error::new(ErrorKind::TableNotFound, format!("Table not found: {table}"));
+    }
+    Error::new(ErrorKind::ResourceNotFound, format!("Requested resource not found: Table: {table} not found"))
 }
 
 impl Index {

@@ -58,6 +58,10 @@ impl TableUpdate {
         Recovery::read(given, context).map(Update::Recovery).map(TableUpdate)
     }
 
+    pub(crate) fn is_about_backups(&self) -> bool {
+        matches!(self.0, Update::Recovery(_))
+    }
+
     pub(super) fn of_new_tags(given: &mut Parameters<'_>) -> Result<TableUpdate> {
         let tags = tags::read(given)?;
         ensure(!tags.is_empty(), "Tags needs at least one tag")?;

@@ -16,12 +16,13 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
+    /// Programs compare the whole message, so it does not name the limit.
     pub fn of_item() -> Budget {
-        Budget::new(MAX_ITEM_BYTES, "Item size has exceeded the maximum allowed size of 400 KB")
+        Budget::new(MAX_ITEM_BYTES, "Item size has exceeded the maximum allowed size")
     }
 
     pub fn of_updated_item() -> Budget {
-        Budget::new(MAX_ITEM_BYTES, "Item size to update has exceeded the maximum allowed size of 400 KB")
+        Budget::new(MAX_ITEM_BYTES, "Item size to update has exceeded the maximum allowed size")
     }
 
     /// For all the names and values that the expressions of one request use.

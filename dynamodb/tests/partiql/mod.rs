@@ -58,6 +58,7 @@ fn a_select_reads_no_more_than_its_keys_allow() {
         (".wide WHERE a = 1 AND b = 2 AND d = 4 ORDER BY c, d", &["#0=:0 AND #1=:1"]),
         (".local WHERE p = 1 AND a = 2 AND x = 3", &["#0=:0 AND #1=:1"]),
         (".wide WHERE a = 1", &["Scan"]),
+        (".wide WHERE x = 1", &["Scan"]),
         (" WHERE p = 1 OR x = 2", &["Scan"]),
     ] {
         let mut server = with_indexes();

@@ -152,8 +152,8 @@ fn is_riak_field(name: &str) -> bool {
 /// Removes the link to the bucket. Every read adds that link, and clients send back the links that they have read, so
 /// it must not be stored.
 fn without_link_to_bucket(links: &str) -> String {
-    let is_added =
-        |link: &str| link.starts_with("</buckets/") && link.ends_with("rel=\"up\"") && !link.contains("/keys/");
+    let is_of_node = |link: &str| link.starts_with("</buckets/") || link.starts_with("</types/");
+    let is_added = |link: &str| is_of_node(link) && link.ends_with("rel=\"up\"") && !link.contains("/keys/");
     let others: Vec<&str> = links.split(',').filter(|link| !is_added(link.trim())).collect();
     others.join(",").trim().to_owned()
 }

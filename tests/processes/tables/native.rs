@@ -105,6 +105,8 @@ async fn http_writes_items_and_resumes_a_scan_after_any_entry(client: &Client, h
     filled(client, "web", &KEYS[1..]).await;
     let written = http.put(&format!("{key}?returnbody=true"), r#"{"p":{"S":"a"},"s":{"S":"1"}}"#).await;
     assert_eq!(written.expect(200).json(), item("a/1"));
+    let read = http.get(key).await;
+    http.send("PUT", key, &[("Link", read.header("Link"))], item("a/1").to_string()).await.expect(204);
     let page = http.get(scan).await.expect(200).json();
     let entries = list(&page["entries"]);
     assert_eq!(entries.len(), KEYS.len());

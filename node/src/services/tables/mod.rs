@@ -151,7 +151,7 @@ impl Tables {
     async fn confirm_tables(&self, tables: &Definitions, time: &Patience) -> Result<()> {
         for table in &tables.0 {
             if !time.retry(|request| async move { self.coordinator.is_current(&request, table).await }).await? {
-                return Err(not_found(&table.name));
+                return Err(not_found());
             }
         }
         Ok(())

@@ -68,7 +68,7 @@ impl Tables {
         self.authorize(call, &statement.need())?;
         let name = &statement.table;
         let table = time.retry(|request| async move { self.coordinator.table(&request, name).await }).await?;
-        let table = table.ok_or_else(|| not_found(name))?;
+        let table = table.ok_or_else(not_found)?;
         time.note_opened(&Definitions(vec![table.clone()]));
         Plan::new(statement, source, table)
     }
