@@ -87,7 +87,7 @@ fn key() -> impl Strategy<Value = (i32, &'static str)> {
 fn items() -> impl Strategy<Value = Vec<Value>> {
     let item = (key(), option::of(0..4), option::of(select(&TEXTS[..]))).prop_map(|((p, s), n, t)| {
         let mut item = key_json(p, s);
-        n.into_iter().for_each(|n| item["n"] = json!({ "N": n.to_string() }));
+        n.into_iter().for_each(|n: i32| item["n"] = json!({ "N": n.to_string() }));
         t.into_iter().for_each(|t| item["t"] = json!({ "S": t }));
         item
     });
