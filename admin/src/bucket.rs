@@ -117,7 +117,7 @@ impl BucketReport {
         };
         BucketReport {
             bucket: NamedBucket::of(bucket),
-            own_rules: layout.buckets().contains_key(&*bucket.rules_owner()),
+            own_rules: layout.buckets_with_other_rules().any(|other| *other == *bucket.rules_owner()),
             rules: Rules { replicas, siblings },
             feed: feed.is_some_and(|register| register.text.as_deref() == Some("on")),
             settings: settings.collect(),
