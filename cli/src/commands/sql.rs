@@ -17,12 +17,12 @@ use crate::report::range::json_around_entries;
 use crate::report::sql::{PlainItem, Plan, Rows, SqlReport};
 
 const EXAMPLES: &str = r#"Examples:
-  starling sql "SELECT id, total FROM orders WHERE customer = 'ann' ORDER BY id DESC"
-  starling sql 'SELECT * FROM orders."by-state" WHERE state = ?' --param open --limit 20
-  starling sql "INSERT INTO orders VALUE {'customer': 'ann', 'id': 11, 'total': 4.5}"
-  starling sql "UPDATE orders SET total = total + 1 WHERE customer = 'ann' AND id = 11 RETURNING ALL NEW *"
-  starling sql "DELETE FROM orders WHERE customer = 'ann' AND id = 11"
-  starling sql 'SELECT * FROM orders' -o json | jq '.items[].total'
+  starling sql "SELECT id FROM orders WHERE customer = 'ann' ORDER BY id DESC"
+  starling sql 'SELECT * FROM orders."by-state" WHERE state = ?' --param open
+  starling sql "INSERT INTO users VALUE {'id': 7, 'name': 'ann', 'visits': 0}"
+  starling sql 'UPDATE users SET visits = visits + 1 WHERE id = 7'
+  starling sql 'DELETE FROM users WHERE id = 7 RETURNING ALL OLD *'
+  starling sql 'SELECT * FROM orders' --limit 20 -o json | jq '.items[].total'
 
 Strings take single quotes, and names take double quotes if they need any. A SELECT scans the table unless it has = or IN on the partition key. A write names one item by its whole key. The exit code is 6 if the item of an INSERT exists, or if a WHERE clause of a write is not met."#;
 

@@ -17,6 +17,7 @@ use crate::output::{Page, Report, Table, json_line};
 /// A `SELECT` without rows exits with 0. If a read fails after some rows, the command prints those rows, and then the failure.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct SqlReport {
+    /// The table that the statement names.
     table: String,
     /// The request that the statement stands for: `GetItem`, `Query`, `Scan`, `PutItem`, `UpdateItem` or `DeleteItem`.
     operation: String,

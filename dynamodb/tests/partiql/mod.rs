@@ -83,7 +83,7 @@ fn literals_have_all_types_and_columns_have_the_last_name_of_their_path() {
         "l[0]": { "BOOL": true }, "l[1]": { "NULL": true }, "it's": { "SS": ["a", "b"] }, "size": { "S": "é" },
         "_5": { "N": "3" }, "_6": { "N": "-7" }, "b": { "B": "AQ==" },
     }]);
-    let condition = "p IN ? AND m.l[0] AND m.l[1] IS NULL AND b IS NOT STRING AND contains(m.\"it's\", 'a')";
+    let condition = "p IN ? AND m.l[0] AND m.l[1] IS NULL AND b IS NOT STRING AND b IS B AND contains(m.\"it's\", 'a')";
     let keys = json!([{ "L": [{ "N": "-5" }] }]);
     assert_eq!(run(&mut server, &format!("SELECT {columns} FROM pets WHERE {condition}"), keys), expected);
 }
@@ -119,7 +119,7 @@ fn an_error_names_its_cause_and_its_place() {
         ("SELECT * FROM pets.wide WHERE a = 1 AND b = 1 ORDER BY c, ^d DESC", "one direction"),
         ("INSERT INTO pets VALUE ^{'p': 1}", "Missing the key s"),
         ("INSERT INTO pets VALUE {^p: 1}", "single quotes"),
-        ("INSERT INTO pets VALUE ^{'p': 1, 'p': 2}", "twice"),
+        ("INSERT INTO pets VALUE {'p': 1, ^'p': 2}", "twice"),
         ("INSERT INTO pets VALUE {'p': ^1e999}", ""),
         ("UPDATE pets SET x = 1 ^WHERE p = 1", "mandatory equality"),
         ("UPDATE pets SET ^s = 1 WHERE p = 1 AND s = 2", "part of the key"),

@@ -26,13 +26,14 @@ const COMPARATORS: [(&str, Operator); 7] = [
 ];
 const FUNCTIONS: [Operator; 5] =
     [Operator::BeginsWith, Operator::Contains, Operator::HasType, Operator::Exists, Operator::NotExists];
-/// PartiQL's names of types, and DynamoDB's.
-const TYPES: [(&str, &str); 10] = [
-    ("NULL", "NULL"),
+/// DynamoDB's tags of types.
+const TAGS: [&str; 10] = ["NULL", "BOOL", "S", "N", "B", "L", "M", "SS", "NS", "BS"];
+/// PartiQL's other names of types, each with its tag.
+const TYPES: [(&str, &str); 9] = [
+    ("NUMBER", "N"),
     ("STRING", "S"),
     ("DECIMAL", "N"),
     ("NUMERIC", "N"),
-    ("BOOL", "BOOL"),
     ("BOOLEAN", "BOOL"),
     ("BLOB", "B"),
     ("LIST", "L"),
@@ -95,7 +96,7 @@ impl Parser<'_> {
         if self.accept("MISSING") {
             return test(place, subject, if is_negated { Operator::Exists } else { Operator::NotExists }, Vec::new());
         }
-        let found = TYPES.into_iter().find(|(name, _)| self.accept(name));
+        let found = TAGS.map(|tag| (tag, tag)).into_iter().chain(TYPES).find(|(name, _)| self.accept(name));
         let (_, tag) = found.ok_or_else(|| self.unexpected("MISSING, NULL or a type such as STRING"))?;
         let tag = Term::Value(Value::Text(tag.to_owned()));
         test(place, subject, Operator::HasType, vec![tag]).map(|test| negated(test, is_negated))

@@ -8,6 +8,8 @@
 //!         | "[" values "]" | "<<" values ">>" | "{" string ":" value { "," … } "}"
 //! ```
 
+use std::collections::BTreeSet;
+
 use super::{Parser, Result};
 use crate::json::shortened;
 use crate::partiql::lexer::Kind;
@@ -121,15 +123,17 @@ impl Parser<'_> {
     }
 
     fn map(&mut self) -> Result<Item> {
-        let place = self.place();
+        let mut names = BTreeSet::new();
         let entries = self.until("}", |parser| {
+            let place = parser.place();
             let name = parser.entry_name()?;
+            if !names.insert(name.clone()) {
+                return Err(place.mistake("This name appears twice in the map"));
+            }
             parser.require(":")?;
             Ok((name, parser.unchecked_value()?))
         })?;
-        let count = entries.len();
-        let map = Item::from_iter(entries);
-        if map.len() == count { Ok(map) } else { Err(place.mistake("A name appears twice in this map")) }
+        Ok(Item::from_iter(entries))
     }
 
     fn entry_name(&mut self) -> Result<String> {
