@@ -37,6 +37,21 @@ def open_table(url, name, **options):
     return connect(url, make=boto3.resource, **options).Table(name)
 
 
+def retrying(cluster, table, meanwhile=lambda: None):
+    """The table through a client that discards the first response to each call, and retries on another node."""
+
+    def discard_first(attempts, request_dict, **_):
+        if attempts > 1:
+            return None
+        meanwhile()
+        request_dict["url"] = f"{cluster.urls[1]}/"
+        return 0.001  # The pause in seconds.
+
+    lossy = open_table(cluster.urls[0], table.name)
+    lossy.meta.client.meta.events.register_first("needs-retry.dynamodb", discard_first)
+    return lossy
+
+
 def create_table(url, key="p", types=None, *, name=None, retries=False, client=None, **settings):
     """`types` has the types of all key attributes, unless they are just the strings in `key`.
 

@@ -118,6 +118,12 @@ def test_a_changed_body_is_refused(cluster, owner):
     assert "Item" not in dynamodb.get_item(TableName="carts", Key={"id": {"S": "b"}})
 
 
+def test_a_host_that_was_signed_without_its_port_is_named_as_the_cause(cluster, owner, monkeypatch):
+    monkeypatch.setattr("botocore.auth._host_from_url", lambda url: httpx.URL(url).host)
+    with pytest.raises(ClientError, match=f"{INVALID}.*signed Host without its port"):
+        client(cluster, owner).list_tables()
+
+
 def test_a_revoked_key_is_refused_and_its_secret_is_never_shown_again(cluster):
     key = add_user(cluster, "revoked", "read:carts")
     listed = json.dumps(cluster.json("access-key", "list"))
@@ -204,3 +210,30 @@ def test_a_user_who_may_only_write_learns_nothing_about_items(cluster, owner):
     assert error_of(sensor.update_item, TableName="carts", Key=KEY, UpdateExpression="REMOVE a") == DENIED
     for table in ["carts", "missing"]:
         assert error_of(sensor.get_item, TableName=table, Key=KEY) == DENIED
+
+
+def test_a_statement_needs_the_permissions_of_its_request(cluster, owner):
+    def errors(grants, *statements):
+        dynamodb = client(cluster, add_user(cluster, "-".join(grants), *(f"{grant}:carts" for grant in grants)))
+        return [error_of(dynamodb.execute_statement, Statement=text) for text in statements]
+
+    select, scan = "SELECT * FROM carts WHERE id = 'sql'", "SELECT * FROM carts"
+    insert, update = "INSERT INTO carts VALUE {'id': 'sql'}", "UPDATE carts SET n = 1 WHERE id = 'sql'"
+    delete = "DELETE FROM carts WHERE id = 'sql'"
+    elsewhere = ["SELECT * FROM orders WHERE id = 'sql'", "SELECT * FROM missing WHERE id = 'sql'"]
+    assert errors(["read"], select, scan, insert, update, delete, *elsewhere) == [None, *[DENIED] * 6]
+    assert errors(["read", "list"], scan) == [None]
+    assert errors(["read", "write"], insert, update, scan) == [None, None, DENIED]
+    # All but a plain delete would tell the writer something about the item.
+    revealing = [select, insert, update, f"{delete} AND n = 1", f"{delete} RETURNING ALL OLD *"]
+    assert errors(["write"], *revealing, delete) == [*[DENIED] * 5, None]
+
+
+def test_a_denied_statement_fails_alone_in_a_batch_and_fails_its_transaction(cluster, owner):
+    clerk = client(cluster, add_user(cluster, "clerk", "read:carts", "write:carts"))
+    inserts = [{"Statement": f"INSERT INTO {table} VALUE {{'id': 'denied'}}"} for table in ["carts", "orders"]]
+    assert error_of(clerk.execute_transaction, TransactStatements=inserts) == DENIED
+    responses = clerk.batch_execute_statement(Statements=inserts)["Responses"]
+    assert [response.get("Error", {}).get("Code") for response in responses] == [None, "AccessDenied"]
+    assert "Item" not in client(cluster, owner).get_item(TableName="orders", Key={"id": {"S": "denied"}})
+    wait_for_audit(cluster, "clerk may not write", "orders")

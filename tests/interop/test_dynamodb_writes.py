@@ -6,7 +6,19 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from cluster import Cluster
-from dynamodb import CONDITION_FAILED, VALIDATION, add, create_table, error_of, fill, get, new_key, open_table, refusal
+from dynamodb import (
+    CONDITION_FAILED,
+    VALIDATION,
+    add,
+    create_table,
+    error_of,
+    fill,
+    get,
+    new_key,
+    open_table,
+    refusal,
+    retrying,
+)
 
 CANCELLED = "TransactionCanceledException"
 EXISTS, IS_ABSENT = {"ConditionExpression": "attribute_exists(p)"}, {"ConditionExpression": "attribute_not_exists(p)"}
@@ -33,21 +45,6 @@ def clients(cluster, table):
 
 def action(kind, table, **parameters):
     return {kind: {"TableName": table.name, **parameters}}
-
-
-def retrying(cluster, table, meanwhile=lambda: None):
-    """The table through a client that discards the first response to each call, and retries on another node."""
-
-    def discard_first(attempts, request_dict, **_):
-        if attempts > 1:
-            return None
-        meanwhile()
-        request_dict["url"] = f"{cluster.urls[1]}/"
-        return 0.001  # The pause in seconds.
-
-    lossy = open_table(cluster.urls[0], table.name)
-    lossy.meta.client.meta.events.register_first("needs-retry.dynamodb", discard_first)
-    return lossy
 
 
 def test_a_transaction_across_tables_commits_or_gives_a_reason_for_each_action(cluster, table, clients):
