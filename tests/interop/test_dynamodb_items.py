@@ -252,8 +252,7 @@ def test_a_batch_takes_25_writes_or_100_reads_of_distinct_keys(table):
 @pytest.mark.parametrize(
     ("service", "operation", "advice"),
     [
-        ("DynamoDBStreams", "ListStreams", "starling watch"),
-        ("DynamoDB", "ExecuteStatement", "Query"),
+        ("DynamoDBStreams", "DescribeStream", "starling watch"),
         ("DynamoDB", "CreateGlobalTable", "zones"),
         ("DynamoDB", "CreateBackup", "starling backup"),
         ("DynamoDB", "Fly", "unknown"),
@@ -263,6 +262,16 @@ def test_an_unsupported_operation_is_refused_by_name(cluster, service, operation
     error, message = post(cluster, operation, "{}", service)
     assert error == "UnknownOperationException"
     assert operation in message and advice in message
+
+
+def test_the_lists_of_what_starling_lacks_are_empty(cluster, table):
+    client = connect(cluster.urls[0])
+    assert client.list_backups(TableName=table.name, BackupType="ALL", Limit=10)["BackupSummaries"] == []
+    assert client.list_contributor_insights(TableName=table.name)["ContributorInsightsSummaries"] == []
+    assert client.list_exports(TableArn=table.table_arn)["ExportSummaries"] == []
+    assert client.list_imports(PageSize=10)["ImportSummaryList"] == []
+    assert client.list_global_tables(Limit=10)["GlobalTables"] == []
+    assert post(cluster, "ListStreams", json.dumps({"TableName": table.name}), "DynamoDBStreams") == ("", None)
 
 
 def test_a_compressed_request_is_refused_with_advice(cluster):
