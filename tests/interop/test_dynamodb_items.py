@@ -274,6 +274,34 @@ def test_the_lists_of_what_starling_lacks_are_empty(cluster, table):
     assert post(cluster, "ListStreams", json.dumps({"TableName": table.name}), "DynamoDBStreams") == ("", None)
 
 
+def test_the_messages_that_programs_compare_are_those_of_dynamodb(cluster, table):
+    """Programs choose their fallback by the whole text, so these messages cannot have advice."""
+
+    def message(call, **request):
+        return refusal(call, **request)["Error"]["Message"]
+
+    def update(expression):
+        values = {"ExpressionAttributeValues": {":v": 1}}
+        return message(table.update_item, Key=new_key(), UpdateExpression=expression, **values)
+
+    client = connect(cluster.urls[0])
+    too_large = new_key() | {"v": "x" * MAX_ITEM}
+    assert update("SET a.b = :v") == "The document path provided in the update expression is invalid for update"
+    assert update("SET n = n + :v") == "The provided expression refers to an attribute that does not exist in the item"
+    assert message(table.put_item, Item=too_large) == "Item size has exceeded the maximum allowed size"
+    assert message(table.get_item, Key={"other": "a"}) == "The provided key element does not match the schema"
+    assert message(client.scan, TableName="absent") == "Requested resource not found"
+    for call in [client.describe_table, client.delete_table]:
+        assert message(call, TableName="absent") == "Requested resource not found: Table: absent not found"
+
+
+def test_the_calls_for_recovery_have_their_own_error_for_a_missing_table(cluster):
+    client = connect(cluster.urls[0])
+    off = {"PointInTimeRecoverySpecification": {"PointInTimeRecoveryEnabled": False}}
+    assert error_of(client.describe_continuous_backups, TableName="absent") == "TableNotFoundException"
+    assert error_of(client.update_continuous_backups, TableName="absent", **off) == "TableNotFoundException"
+
+
 def test_a_compressed_request_is_refused_with_advice(cluster):
     def compress(request, **_):
         request.data, request.headers["Content-Encoding"] = zlib.compress(request.data), "deflate"

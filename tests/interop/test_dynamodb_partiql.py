@@ -243,6 +243,12 @@ def test_an_index_returns_its_projection_and_only_a_local_index_reads_the_table(
     assert failure(orders, "SELECT * FROM @.\"global\" WHERE g = 'even'", ConsistentRead=True) == VALIDATION
 
 
+def test_a_scan_of_a_global_index_finds_an_attribute_missing_that_the_index_does_not_project(orders):
+    assert rows(orders, 'SELECT p FROM @."global" WHERE l = 9') == []
+    assert len(rows(orders, 'SELECT p FROM @."global" WHERE NOT l = 9')) == 6
+    assert failure(orders, "SELECT p FROM @.\"global\" WHERE g = 'even' AND l = 9") == VALIDATION
+
+
 def test_the_limit_counts_items_before_the_filter_and_a_token_belongs_to_its_statement(cluster, orders):
     text = "SELECT n FROM @ WHERE p = ? AND n = 3"
     first = execute(orders, text, "a", Limit=3)
