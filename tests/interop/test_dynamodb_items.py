@@ -252,8 +252,7 @@ def test_a_batch_takes_25_writes_or_100_reads_of_distinct_keys(table):
 @pytest.mark.parametrize(
     ("service", "operation", "advice"),
     [
-        ("DynamoDBStreams", "ListStreams", "starling watch"),
-        ("DynamoDB", "ExecuteStatement", "Query"),
+        ("DynamoDBStreams", "DescribeStream", "starling watch"),
         ("DynamoDB", "CreateGlobalTable", "zones"),
         ("DynamoDB", "CreateBackup", "starling backup"),
         ("DynamoDB", "Fly", "unknown"),
@@ -263,6 +262,44 @@ def test_an_unsupported_operation_is_refused_by_name(cluster, service, operation
     error, message = post(cluster, operation, "{}", service)
     assert error == "UnknownOperationException"
     assert operation in message and advice in message
+
+
+def test_the_lists_of_what_starling_lacks_are_empty(cluster, table):
+    client = connect(cluster.urls[0])
+    assert client.list_backups(TableName=table.name, BackupType="ALL", Limit=10)["BackupSummaries"] == []
+    assert client.list_contributor_insights(TableName=table.name)["ContributorInsightsSummaries"] == []
+    assert client.list_exports(TableArn=table.table_arn)["ExportSummaries"] == []
+    assert client.list_imports(PageSize=10)["ImportSummaryList"] == []
+    assert client.list_global_tables(Limit=10)["GlobalTables"] == []
+    assert post(cluster, "ListStreams", json.dumps({"TableName": table.name}), "DynamoDBStreams") == ("", None)
+
+
+def test_the_messages_that_programs_compare_are_those_of_dynamodb(cluster, table):
+    """Programs choose their fallback by the whole text, so these messages cannot have advice."""
+
+    def message(call, **request):
+        return refusal(call, **request)["Error"]["Message"]
+
+    def update(expression):
+        values = {"ExpressionAttributeValues": {":v": 1}}
+        return message(table.update_item, Key=new_key(), UpdateExpression=expression, **values)
+
+    client = connect(cluster.urls[0])
+    too_large = new_key() | {"v": "x" * MAX_ITEM}
+    assert update("SET a.b = :v") == "The document path provided in the update expression is invalid for update"
+    assert update("SET n = n + :v") == "The provided expression refers to an attribute that does not exist in the item"
+    assert message(table.put_item, Item=too_large) == "Item size has exceeded the maximum allowed size"
+    assert message(table.get_item, Key={"other": "a"}) == "The provided key element does not match the schema"
+    assert message(client.scan, TableName="absent") == "Requested resource not found"
+    for call in [client.describe_table, client.delete_table]:
+        assert message(call, TableName="absent") == "Requested resource not found: Table: absent not found"
+
+
+def test_the_calls_for_recovery_have_their_own_error_for_a_missing_table(cluster):
+    client = connect(cluster.urls[0])
+    off = {"PointInTimeRecoverySpecification": {"PointInTimeRecoveryEnabled": False}}
+    assert error_of(client.describe_continuous_backups, TableName="absent") == "TableNotFoundException"
+    assert error_of(client.update_continuous_backups, TableName="absent", **off) == "TableNotFoundException"
 
 
 def test_a_compressed_request_is_refused_with_advice(cluster):
