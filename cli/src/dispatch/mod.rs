@@ -53,7 +53,7 @@ Each line is a command without the word `starling`:
   use carts                                later commands leave out the bucket
   get alice
   use                                      name buckets again
-  SELECT * FROM orders WHERE id = 'a1'     a statement for `sql`, without further quotes
+  SELECT * FROM orders WHERE id = 'a1'     a statement for `sql`, as it is
   exit
 
 Tab completes commands, buckets, keys, tables, indexes and nodes. The history, with all values in it, is in ~/.local/state/starling/history; it omits \
