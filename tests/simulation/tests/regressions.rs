@@ -127,3 +127,13 @@ fn a_cut_lets_a_waiting_transaction_keep_its_place() {
 fn the_drain_of_a_backup_ends_with_its_cut() {
     assert!(passes(&["--backups", "--seed=3296"]));
 }
+
+#[test]
+fn reads_beside_a_dead_primary_need_no_rounds_during_a_ring_change() {
+    assert!(passes(&["--backups", "--seed=50811"]));
+}
+
+#[test]
+fn a_backup_need_not_have_a_write_that_was_lost_with_a_majority_of_its_disks() {
+    assert!(passes(&["--backups", "--seed=50956"]));
+}

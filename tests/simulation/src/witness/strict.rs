@@ -107,6 +107,14 @@ impl Witness {
         }
     }
 
+    /// Whether a lost disk had this ballot, and the primaries have only older states. The partition is then closed, and
+    /// the change log that had the write is gone too.
+    fn is_lost_with_disks(&self, key: &ObjectKey, ballot: Ballot) -> bool {
+        let held = self.primaries(key).into_iter().map(|primary| ballot_on(&self.disks[primary], key)).max();
+        let mut forgotten = self.strict.forgotten.values().filter_map(|ballots| ballots.get(key));
+        held.is_some_and(|held| held != Ballot::default() && held < ballot) && forgotten.any(|lost| *lost >= ballot)
+    }
+
     /// Repeats the node's last promised or removed ballot of each key as a prepare, unless a record forbids that ballot.
     /// Messages of a run are hardly ever delayed beyond a restart or tombstone GC, but an acceptor must not rely on that.
     pub fn check_late_prepares(&mut self, host: HostId, refuses: impl Fn(&ObjectKey, Ballot) -> bool) {

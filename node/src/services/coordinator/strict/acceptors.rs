@@ -86,12 +86,15 @@ impl<'a> Acceptors<'a> {
     }
 
     /// The chosen state. None if only a round can tell.
+    ///
+    /// During a ring change, the votes of the new primaries can complete the proof. Without them, each read beside a
+    /// dead primary would need a round, and those rounds would make each other's snapshots start again.
     pub async fn read(&mut self) -> Option<Object> {
         let mut survey = Survey::of_read(&self.primaries);
         if let Some(own) = self.own.take() {
             self.note_held(&mut survey, self.node.cluster.id(), own);
         }
-        self.survey(survey, self.primaries.read().to_vec(), &[], self.fence_check, Survey::chosen).await
+        self.survey(survey, self.primaries.all(), &[], self.fence_check, Survey::chosen).await
     }
 
     /// Collects promises for a new ballot. Returns the ballot and the state to build on, or none without a majority.
@@ -145,10 +148,16 @@ impl<'a> Acceptors<'a> {
         let read =
             StrictRead { epoch: request.ring.epoch(), key: self.key.clone(), prepare, known: Ballot::of(&self.known) };
         unasked.retain(|acceptor| survey.replies().iter().all(|(by, _)| by != acceptor));
-        // This node comes first, and then the next higher ids. So the calls for many keys go to the same peer and share their
+        // Among equals, this node comes first, and then the next higher ids. So the calls for many keys go to the same peer and share their
         // system calls, while all nodes still get the same load.
         unasked.sort_by_key(|acceptor| {
-            (!first.contains(acceptor), !node.is_responsive(*acceptor), acceptor.0.wrapping_sub(node.cluster.id().0))
+            let is_read = self.primaries.read().contains(acceptor);
+            (
+                !first.contains(acceptor),
+                !node.is_responsive(*acceptor),
+                !is_read,
+                acceptor.0.wrapping_sub(node.cluster.id().0),
+            )
         });
         let links = unasked.iter().filter_map(|acceptor| node.cluster.links.get(*acceptor, Class::Peer));
         let patience = links.map(|link| link.reads.latency.slow_after()).min().unwrap_or(Latency::LEAST);

@@ -22,6 +22,10 @@ const LOST_HOME: Excuse = Excuse(
     "value not checked: the home of one of its key's intents may have lost a decision",
     Ceiling { percent: 20, times: 500 },
 );
+const LOST: Excuse = Excuse(
+    "outdated value in a backup: the primaries have lost a write of its key, and hold an older state",
+    Ceiling { percent: 20, times: 50 },
+);
 const FORGOTTEN: Excuse = Excuse(
     "outdated value in a backup: an old copy has forgotten a write of its key",
     Ceiling { percent: 20, times: 50 },
@@ -70,6 +74,7 @@ impl Witness {
         let holds = (oldest.is_none() && shown.is_none())
             || states.into_iter().any(|state| self.views(key, state, sent).iter().any(is_shown))
             || self.excuses_by_home(key)
+            || LOST.count_if(oldest.is_some_and(|ballot| self.is_lost_with_disks(key, ballot)))
             || FORGOTTEN.count_if(self.may_return(key) && self.was_rolled_back(key, time::now()));
         self.require(Invariant::CommittedValuesShown, key, holds, || {
             let oldest = names::ballot(oldest.unwrap_or_default());
