@@ -118,7 +118,10 @@ mod tests {
             r#""capacity":{}}},"ttl":"until","tags":{"team":"shop"},"is_protected":true,"#,
             r#""capacity":{"BillingMode":"PAY_PER_REQUEST"}}}},"access":null}"#
         );
-        assert_eq!(serde_json::to_string(&serde_json::from_str::<Definitions>(json).unwrap()).unwrap(), json);
+        let safeguarded = json.replace(r#"REQUEST"}"#, r#"REQUEST"},"encryption":{"Enabled":true},"recovery_days":7"#);
+        for json in [json, &safeguarded] {
+            assert_eq!(serde_json::to_string(&serde_json::from_str::<Definitions>(json).unwrap()).unwrap(), json);
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use starling_client::{Client, ClientError, Error};
 use starling_core::name::BucketName;
 
-const NOT_FOUND: &str = "ResourceNotFoundException";
+const NOT_FOUND: [&str; 2] = ["ResourceNotFoundException", "TableNotFoundException"];
 const PROVISIONED: &str = "ProvisionedThroughput";
 const ON_DEMAND: &str = "OnDemandThroughput";
 
@@ -23,6 +23,12 @@ pub(crate) struct SavedTable {
     pub is_protected: bool,
     /// The billing mode, the throughput and the class, as parameters of `CreateTable`.
     pub capacity: Map<String, Value>,
+    /// The parameter `SSESpecification`, if encryption is on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<Value>,
+    /// `RecoveryPeriodInDays`, if point-in-time recovery is on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery_days: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -49,8 +55,11 @@ impl SavedTable {
         let (name, arn) = (json!({ "TableName": table.as_str() }), json!({ "ResourceArn": description["TableArn"] }));
         let Some(ttl) = if_found(client, "DescribeTimeToLive", &name).await? else { return Ok(None) };
         let Some(tags) = if_found(client, "ListTagsOfResource", &arn).await? else { return Ok(None) };
+        let Some(backups) = if_found(client, "DescribeContinuousBackups", &name).await? else { return Ok(None) };
         let unreadable = || format!("this build cannot read the definition of table {table}: use a newer `starling`");
-        SavedTable::of(&description, &ttl, &tags).map(Some).ok_or_else(|| ClientError::Invalid(unreadable()).into())
+        SavedTable::of(&description, &ttl, &tags, &backups)
+            .map(Some)
+            .ok_or_else(|| ClientError::Invalid(unreadable()).into())
     }
 
     /// Whether the name still belongs to this table. Ids are never reused, so the name has had no other table in between.
@@ -95,7 +104,7 @@ impl SavedTable {
         self.tags.iter().map(|(key, value)| json!({ "Key": key, "Value": value })).collect()
     }
 
-    fn of(table: &Value, ttl: &Value, tags: &Value) -> Option<SavedTable> {
+    fn of(table: &Value, ttl: &Value, tags: &Value, backups: &Value) -> Option<SavedTable> {
         let mut indexes = BTreeMap::new();
         for (member, is_local) in [("LocalSecondaryIndexes", true), ("GlobalSecondaryIndexes", false)] {
             for index in elements(&table[member]).filter(|index| index["IndexStatus"] != "DELETING") {
@@ -116,6 +125,8 @@ impl SavedTable {
         let ttl = &ttl["TimeToLiveDescription"];
         let has_ttl = matches!(ttl["TimeToLiveStatus"].as_str()?, "ENABLED" | "ENABLING");
         let tags = elements(&tags["Tags"]).map(|tag| text(&tag["Key"]).zip(text(&tag["Value"])));
+        let encryption = |of: &Value| json!({ "Enabled": true, "KMSMasterKeyId": of["KMSMasterKeyArn"] });
+        let recovery = &backups["ContinuousBackupsDescription"]["PointInTimeRecoveryDescription"];
         Some(SavedTable {
             id: text(&table["TableId"])?,
             key: key_of(table, table)?,
@@ -124,6 +135,8 @@ impl SavedTable {
             tags: tags.collect::<Option<_>>()?,
             is_protected: table["DeletionProtectionEnabled"].as_bool().unwrap_or(false),
             capacity,
+            encryption: table.get("SSEDescription").map(encryption),
+            recovery_days: recovery["RecoveryPeriodInDays"].as_u64(),
         })
     }
 }
@@ -152,7 +165,7 @@ pub(crate) fn elements(list: &Value) -> impl Iterator<Item = &Value> {
 
 async fn if_found(client: &Client, operation: &str, request: &Value) -> Result<Option<Value>, Error> {
     match client.dynamodb(operation, request).await {
-        Err(error) if error.code() == Some(NOT_FOUND) => Ok(None),
+        Err(error) if error.code().is_some_and(|code| NOT_FOUND.contains(&code)) => Ok(None),
         response => response.map(Some),
     }
 }

@@ -23,6 +23,8 @@ pub(super) struct Comparison<'a> {
 pub(super) enum Change {
     /// The parameters lack the table's name.
     Table(&'static str, Value),
+    /// Like [`Change::Table`], but a refusal is ignored. The items matter more than the options for encryption and recovery.
+    Safeguard(&'static str, Value),
     /// The parameters lack the table's ARN.
     Tags(&'static str, Value),
 }
@@ -78,6 +80,16 @@ impl Comparison<'_> {
                 vec!["missing before the restore".to_owned()],
             ),
         };
+        let safeguards = self.missing_safeguards();
+        if !safeguards.is_empty() && self.resets == Resets::Nothing {
+            notes.push("it lacks the encryption or the point-in-time recovery that the backup has".to_owned());
+        } else if !safeguards.is_empty() {
+            changes.extend(safeguards);
+            notes.push(
+                "its encryption and point-in-time recovery are restored only if the nodes have `encrypted_and_backed_up`"
+                    .to_owned(),
+            );
+        }
         if self.live_ttl() != self.ttl() {
             let update = |attribute: &str, is_on: bool| {
                 let specification = json!({ "AttributeName": attribute, "Enabled": is_on });
@@ -117,6 +129,24 @@ impl Comparison<'_> {
             kept.extend((live.tags != saved.tags).then_some("tags"));
         }
         (changes, kept.into_iter().map(|what| format!("it keeps its own {what}; the backup differs")).collect())
+    }
+
+    /// A restore never turns encryption or recovery off.
+    fn missing_safeguards(&self) -> Vec<Change> {
+        let mut changes = Vec::new();
+        if let Some(encryption) = &self.saved.encryption
+            && self.live.as_ref().is_none_or(|live| live.encryption.is_none())
+        {
+            changes.push(Change::Safeguard("UpdateTable", json!({ "SSESpecification": encryption })));
+        }
+        if let Some(days) = self.saved.recovery_days
+            && self.live.as_ref().is_none_or(|live| live.recovery_days.is_none())
+        {
+            let specification = json!({ "PointInTimeRecoveryEnabled": true, "RecoveryPeriodInDays": days });
+            let request = json!({ "PointInTimeRecoverySpecification": specification });
+            changes.push(Change::Safeguard("UpdateContinuousBackups", request));
+        }
+        changes
     }
 
     /// The TTL attribute after the restore. An empty table gets the saved TTL, because an interrupted run may have created

@@ -136,6 +136,10 @@ impl Restore {
         for change in changes {
             match change {
                 Change::Table(operation, request) => self.call_table(name, operation, request).await?,
+                Change::Safeguard(operation, request) => match self.call_table(name, operation, request).await {
+                    Err(error) if error.code() == Some("ValidationException") => continue,
+                    response => response?,
+                },
                 Change::Tags(operation, mut request) => {
                     let Some(table) = describe_table(&self.client, name).await? else { break };
                     request["ResourceArn"] = table["TableArn"].clone();
