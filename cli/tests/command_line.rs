@@ -184,7 +184,7 @@ fn what_does_not_apply_to_a_bucket_type_is_refused_before_a_request() {
         ("strict add b k --type ordered", "strict, ordered-strict"),
         ("bucket set b --type ordered --replicas 2", "leave out --type"),
         ("put b k v --type tables", "import TABLE FILE"),
-        ("range b g --type tables --from 7", "`aws dynamodb query`"),
+        ("range b g --type tables --from 7", "`starling sql`"),
         ("import b f --type tables --ttl 1h", "--ttl does not apply"),
         ("export b --type tables", "`--compress gzip`"),
         ("get b k --type lists", "default, counters"),

@@ -19,6 +19,7 @@ use crate::commands::import::progress::REDRAW_EVERY;
 use crate::commands::other_types;
 use crate::connect::bucket_walk::{Batch, BucketWalk};
 use crate::connect::session::Session;
+use crate::connect::table;
 use crate::output::{FAILED, Failure, Intent, Kind, Out, UNDECIDED};
 use crate::report::delete_all::{DeleteAllReport, NotDeleted};
 use crate::report::listing::warn_if_incomplete;
@@ -67,6 +68,7 @@ pub struct DeleteAllArgs {
 pub async fn run(args: DeleteAllArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let session = Session::open(global, args.timeout).await?;
     session.check_write(&args.bucket.name(), args.write.w, args.write.pw)?;
+    table::check_prefix(&args.bucket.name(), &args.prefix, &session).await?;
     if !args.dry_run && !args.yes {
         check_can_ask(out)?;
         let DeleteAllReport { found, may_be_incomplete, .. } = delete_pages(&args, &session, true, out).await?;
@@ -76,7 +78,12 @@ pub async fn run(args: DeleteAllArgs, global: &Global, out: &Out) -> Result<Exit
             out.confirm(&question, "nothing was deleted")?;
         }
     }
-    let report = delete_pages(&args, &session, args.dry_run, out).await?;
+    let mut report = delete_pages(&args, &session, args.dry_run, out).await?;
+    if let Some(schema) = table::key_for_people(&args.bucket.name(), &session, out).await {
+        for Blob(key) in report.keys.iter_mut().chain(report.failures.iter_mut().map(|failure| &mut failure.key)) {
+            *key = schema.readable(key);
+        }
+    }
     out.print(&report)?;
     warn_if_incomplete(report.may_be_incomplete, if args.dry_run { "the list" } else { "the deletion" }, out);
     if report.found == 0 && !report.may_be_incomplete {

@@ -52,6 +52,7 @@ pub struct KeysArgs {
 
 pub async fn run(args: KeysArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let session = Session::open(global, args.timeout).await?;
+    table::check_prefix(&args.bucket.name(), &args.prefix.clone().unwrap_or_default(), &session).await?;
     let schema = table::key_for_people(&args.bucket.name(), &session, out).await;
     let mut all = KeysReport {
         bucket: NamedBucket::of(&args.bucket.name()),

@@ -1,13 +1,15 @@
 //! `starling sql`.
 
+use std::collections::BTreeMap;
+use std::error::Error;
 use std::time::Duration;
 
 use clap::Args;
-use serde_json::{Value as Json, json};
+use serde_json::value::RawValue;
+use serde_json::{Value as Json, from_str, json};
 use starling_admin::blob::controls_display;
-use starling_client::index::Scalar;
 use starling_dynamodb::partiql::{Mistake, Statement};
-use starling_dynamodb::value::{Item, Value};
+use starling_dynamodb::value::{Item, MAX_LEVELS, Value};
 
 use crate::args::{Global, parse_duration, parse_limit};
 use crate::connect::session::Session;
@@ -37,7 +39,7 @@ const CONTEXT_CHARACTERS: usize = 60;
 pub struct SqlArgs {
     /// A SELECT, INSERT, UPDATE or DELETE
     statement: String,
-    /// The value for the next `?`. A JSON scalar such as 7, true or '"7"' is read as JSON, and anything else as text
+    /// The value for the next `?`. JSON such as 7, '"7"' or [1,2] is read as JSON, and anything else as text
     #[arg(long = "param", value_name = "VALUE", allow_hyphen_values = true)]
     parameters: Vec<String>,
     /// Read all parameters as text
@@ -74,10 +76,8 @@ pub async fn run(args: SqlArgs, global: &Global, out: &Out) -> Result<(), Failur
     let mut page = fetch(&session, &statement, &request).await?;
     if page.plan.scans() {
         out.warn(page.plan.scan_warning());
-        if args.statement.replace(' ', "").contains("=\"") {
-            out.warn("a word in double quotes is an attribute; a string takes single quotes");
-        }
     }
+    args.warn_of_traps(&page.plan, out);
     let mut printer = Printer { out, report: SqlReport::of(&page.plan), plan: page.plan.clone(), waiting: Vec::new() };
     loop {
         let room = args.limit.map_or(usize::MAX, |limit| limit - printer.report.count);
@@ -115,15 +115,26 @@ async fn fetch(session: &Session, statement: &Statement, request: &Json) -> Resu
 
 impl SqlArgs {
     fn value_of(&self, word: &str) -> Result<Value, Failure> {
-        Ok(match Scalar::from_json(word).ok().filter(|_| !self.text) {
-            None => Value::Text(word.to_owned()),
-            Some(Scalar::Text(text)) => Value::Text(text),
-            Some(Scalar::Null) => Value::Null,
-            Some(Scalar::Bool(flag)) => Value::Bool(flag),
-            Some(_) => Value::Number(word.trim().parse().map_err(|error| {
-                Failure::usage(format!("a parameter is invalid: {error}")).hint("--text reads it as text")
-            })?),
-        })
+        let Some(json) = from_str(word).ok().filter(|_| !self.text) else {
+            return Ok(Value::Text(word.to_owned()));
+        };
+        value_of_plain(json, MAX_LEVELS)
+            .map_err(|error| Failure::usage(format!("a parameter is invalid: {error}")).hint("--text reads it as text"))
+    }
+
+    /// Explains the forms of SQL that are valid in PartiQL, but mean something else there.
+    fn warn_of_traps(&self, plan: &Plan, out: &Out) {
+        let text = self.statement.replace(' ', "");
+        if plan.scans() && text.contains("=\"") {
+            out.warn("a word in double quotes is an attribute; a string takes single quotes");
+        }
+        let paths = text.replace('"', "").matches(&format!("{}.", plan.table_name)).count();
+        if paths > usize::from(plan.index_name.is_some()) {
+            out.warn(format!(
+                "`{}.` before a name means an attribute that is a map, and not the table",
+                plan.table_name
+            ));
+        }
     }
 
     /// Quotes the line of the mistake, and marks its place.
@@ -173,6 +184,23 @@ impl Printer<'_> {
         let items = std::mem::take(&mut self.waiting);
         self.out.show(&Rows { items: &items, plan: &self.plan })
     }
+}
+
+/// Takes raw JSON, because a float would round long numbers.
+fn value_of_plain(json: &RawValue, levels: usize) -> Result<Value, Box<dyn Error>> {
+    let text = json.get();
+    let inner = |json: &RawValue| value_of_plain(json, levels.checked_sub(1).ok_or("it is nested too deeply")?);
+    Ok(match text.chars().next() {
+        Some('[') => Value::List(from_str::<Vec<&RawValue>>(text)?.into_iter().map(inner).collect::<Result<_, _>>()?),
+        Some('{') => {
+            let entries = from_str::<BTreeMap<String, &RawValue>>(text)?.into_iter();
+            Value::Map(entries.map(|(name, json)| inner(json).map(|value| (name, value))).collect::<Result<_, _>>()?)
+        }
+        Some('"') => Value::Text(from_str(text)?),
+        Some('t' | 'f') => Value::Bool(from_str(text)?),
+        Some('n') => Value::Null,
+        _ => Value::Number(text.parse()?),
+    })
 }
 
 fn dynamodb_json(value: &Value) -> Json {

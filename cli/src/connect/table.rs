@@ -52,6 +52,15 @@ pub async fn item_key(bucket: &BucketName, key: Bytes, session: &Session) -> Res
     Ok(describe(bucket, session, STATUS_LIMIT).await?.key.of_readable(&key))
 }
 
+/// Refuses a prefix that ends in a readable number, because it would match no item key.
+pub async fn check_prefix(bucket: &BucketName, prefix: &Bytes, session: &Session) -> Result<(), Failure> {
+    if item_key(bucket, prefix.clone(), session).await? == prefix {
+        return Ok(());
+    }
+    Err(Failure::usage("a prefix cannot include a numeric sort key")
+        .hint("end the prefix with the `/`, or select the items with `starling sql`"))
+}
+
 /// Like [`item_key`], for a whole key.
 pub async fn object(key: ObjectKey, session: &Session) -> Result<ObjectKey, Failure> {
     let stored = item_key(key.bucket(), key.key().clone(), session).await?;

@@ -37,8 +37,8 @@ pub struct PlainItem(Box<RawValue>);
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Plan {
-    table_name: String,
-    index_name: Option<String>,
+    pub table_name: String,
+    pub index_name: Option<String>,
     operation: String,
     /// The attributes of the table's key.
     key: Vec<String>,

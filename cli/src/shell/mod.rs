@@ -129,10 +129,8 @@ impl Shell {
     async fn run_line(&mut self, line: &str) -> Option<ExitCode> {
         let out = Out::new(self.global.output);
         let fail = |failure: Failure| out.exit_with(&failure);
-        if let Some(statement) = statement::statement_in(line) {
-            return Some(self.command(vec!["sql".to_owned(), statement.trim_end().to_owned()]).await);
-        }
-        let Some(words) = shlex::split(line) else {
+        let words = statement::statement_in(line).map_or_else(|| shlex::split(line), statement::command_for);
+        let Some(words) = words else {
             return Some(fail(Failure::usage("a quote is not closed")));
         };
         match shell_command(&words) {

@@ -25,6 +25,22 @@ pub fn statement_in(line: &str) -> Option<&str> {
     (is_delete || has_verb).then_some(statement)
 }
 
+/// The words of the command `sql` for a statement with flags after it. PartiQL would take a flag for a comment. None if a
+/// quote in the flags is not closed.
+pub fn command_for(text: &str) -> Option<Vec<String>> {
+    let mut quote = None;
+    let flag = text.char_indices().find(|&(at, next)| {
+        match quote {
+            None if matches!(next, '"' | '\'') => quote = Some(next),
+            Some(open) if open == next => quote = None,
+            None | Some(_) => {}
+        }
+        quote.is_none() && next.is_whitespace() && begins_with_flag(text[at..].trim_start())
+    });
+    let (statement, flags) = text.split_at(flag.map_or(text.len(), |(at, _)| at));
+    Some([vec!["sql".to_owned(), statement.trim_end().to_owned()], shlex::split(flags)?].concat())
+}
+
 /// None unless the text before the cursor is a statement that ends in the name of a table or an index.
 pub fn slot_at_end_of(line: &str) -> Option<Slot<'_>> {
     let quoted = after_word(line, "sql").and_then(|rest| rest.strip_prefix(['"', '\'']));
@@ -42,6 +58,12 @@ pub fn quoted(name: &str) -> String {
     let is_word =
         name.starts_with(char::is_alphabetic) && name.chars().all(|next| next.is_alphanumeric() || next == '_');
     if is_word { name.to_owned() } else { format!("\"{name}\"") }
+}
+
+/// A comment has a space after its dashes.
+fn begins_with_flag(text: &str) -> bool {
+    let is_output = after_word(text, "-o").is_some_and(|form| form.starts_with("json") || form.starts_with("human"));
+    is_output || text.strip_prefix("--").is_some_and(|name| name.starts_with(char::is_alphabetic))
 }
 
 fn after_word<'a>(text: &'a str, word: &str) -> Option<&'a str> {
@@ -62,6 +84,14 @@ mod tests {
         for line in ["delete from key", "delete carts alice", "sql 'SELECT * FROM t' --limit 1", "sql --help"] {
             assert_eq!(statement_in(line), None, "{line}");
         }
+    }
+
+    #[test]
+    fn flags_after_a_statement_are_flags_of_sql() {
+        let statement = "SELECT a -o FROM t WHERE a = 'it''s --limit 2' AND b = ?";
+        let words = command_for(&format!("{statement} --param 'x y' -o json")).unwrap();
+        assert_eq!(words, ["sql", statement, "--param", "x y", "-o", "json"]);
+        assert_eq!(command_for("SELECT * FROM t -- all").unwrap(), ["sql", "SELECT * FROM t -- all"]);
     }
 
     #[test]

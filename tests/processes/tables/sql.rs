@@ -54,6 +54,9 @@ async fn statements_read_all_pages_and_fail_with_the_exit_codes_of_other_command
     assert_eq!((ids(&some), &some["truncated"], &some["operation"]), (vec![10, 11], &json!(true), &json!("Scan")));
     let by_parameter = "SELECT id FROM orders WHERE customer = ?";
     assert_eq!(starling.json(0, &["sql", by_parameter, "--param", "x' OR customer = 'ann"])["count"], 0);
+    let of_list =
+        starling.json(0, &["sql", "SELECT id FROM orders WHERE customer = 'ann' AND id IN ?", "--param", "[3,2]"]);
+    assert_eq!(ids(&of_list), [2, 3]);
 
     for (code, statement, message) in [
         (6, "INSERT INTO orders VALUE {'customer': 'ann', 'id': 1}", "an item with this key exists"),
@@ -61,6 +64,7 @@ async fn statements_read_all_pages_and_fail_with_the_exit_codes_of_other_command
         (2, "SELECT * FROM orders\nWHERE id ! 1", "(line 2, column 10)\n  WHERE id ! 1\n           ^"),
         (1, "DELETE FROM orders WHERE customer = 'ann'", "one item by customer and id"),
         (0, "SELECT * FROM orders WHERE customer = \"ann\"", "a string takes single quotes"),
+        (0, "SELECT orders.id FROM orders WHERE customer = 'bob'", "and not the table"),
         (1, "SELECT * FROM nothing", "there is no table nothing"),
     ] {
         let output = starling.run(&["sql", statement]);
@@ -96,6 +100,9 @@ async fn the_shell_runs_and_completes_statements_and_keys_have_their_real_values
     assert_eq!(starling.json(0, &["keys", "orders", "--type", "tables"])["keys"], json!([{ "utf8": "ann/P13111" }]));
     assert!(starling.run(&["get", "orders", "ann/12", "--type", "tables"]).stderr.contains("/ann/12: not found"));
     assert!(starling.run(&["locate", "orders", "ann/11", "--type", "tables"]).text().contains("/ann/11\n"));
+    let delete_all = ["delete-all", "orders", "--type", "tables", "--dry-run", "--prefix"];
+    assert!(starling.run(&[&delete_all[..], &["ann/"]].concat()).text().contains("ann/11\n"));
+    assert_eq!(starling.run(&[&delete_all[..], &["ann/11"]].concat()).code, Some(2));
     eventually("the item is among the busiest keys", || async {
         starling.json(0, &["sql", "SELECT * FROM orders WHERE customer = 'ann' AND id = 11"]);
         let report = starling.run(&["report", "busiest-keys"]).text();

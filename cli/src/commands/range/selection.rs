@@ -70,7 +70,7 @@ impl Selection {
                 ("prefix", self.prefix.is_some()),
                 ("parts", self.parts),
             ];
-            refuse(self.bucket_type, &flags, "the sort keys of a table are encoded: use `aws dynamodb query`")?;
+            refuse(self.bucket_type, &flags, "the sort keys of a table are encoded: use `starling sql`")?;
         }
         let (group_key, _) = bounds.resolve(&bucket).map_err(|error| Failure::usage(error.to_string()))?;
         let session = Session::open(global, self.timeout).await?;

@@ -25,7 +25,7 @@ use self::cursor_file::{CursorFile, parse_cursor};
 use crate::args::{BucketArg, Global, bytes_parser, parse_duration, parse_partitions};
 use crate::commands::other_types;
 use crate::connect::session::Session;
-use crate::connect::table::describe;
+use crate::connect::table::{check_prefix, describe};
 use crate::output::{Failure, Format, Intent, Kind, Out};
 use crate::report::watch::FeedLine;
 
@@ -95,6 +95,7 @@ pub async fn run(args: WatchArgs, global: &Global, out: &Out) -> Result<ExitCode
     let _lock = file.as_ref().filter(|_| args.exec.is_some()).map(CursorFile::lock).transpose()?;
     let saved = file.as_ref().map(CursorFile::read).transpose()?.flatten();
     let session = Session::open(global, args.timeout).await?;
+    check_prefix(&args.bucket.name(), &args.prefix.clone().unwrap_or_default(), &session).await?;
     let start = saved.map_or_else(|| args.from.clone(), Start::After);
     let mut watch = args.watch(&session.bucket(&args.bucket.name()), &start);
     // The first request does not wait for a change, so that the "watching" note appears immediately.
