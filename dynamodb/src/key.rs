@@ -49,7 +49,7 @@ impl Table {
 
     /// The stored key for the parameter `Key`.
     pub(crate) fn locate(&self, key: &Item) -> Result<ObjectKey> {
-        if key.len() != self.key.attributes().count() || !self.key.has_types_in(key) {
+        if !self.key.matches(key) {
             return Err(Error::validation(SCHEMA_MISMATCH));
         }
         self.stored_key(&self.key.item_key(key)?)
@@ -92,6 +92,11 @@ impl KeySchema {
         let start = key.iter().position(|byte| *byte == b'/').filter(|_| is_numeric).map(|slash| slash + 1);
         let converted = start.and_then(|start| Some([&key[..start], &convert(&key[start..])?].concat()));
         converted.map_or_else(|| key.clone(), Bytes::from)
+    }
+
+    /// Whether the parameter `Key` has exactly the key's attributes, with their types.
+    pub(crate) fn matches(&self, key: &Item) -> bool {
+        key.len() == self.attributes().count() && self.has_types_in(key)
     }
 
     pub(crate) fn includes(&self, name: &str) -> bool {

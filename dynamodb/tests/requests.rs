@@ -265,4 +265,10 @@ fn a_transaction_is_cancelled_for_a_key_of_another_type_and_is_invalid_for_other
         let refused = Writes::new(WriteOperation::TransactWriteItems, envelope, &tables(), |_| true).err();
         assert_eq!(refused.map(|error| error.kind), Some(expected), "{body}");
     }
+    for (key, expected) in [(json!({}), ErrorKind::TransactionCanceled), (key(""), ErrorKind::Validation)] {
+        let body = json!({ "TransactItems": [{ "Get": { "TableName": "pets", "Key": key } }] }).to_string();
+        let envelope = Envelope::of_reads(ReadOperation::TransactGetItems, body.as_bytes()).unwrap();
+        let refused = Reads::new(ReadOperation::TransactGetItems, envelope, &tables()).err();
+        assert_eq!(refused.map(|error| error.kind), Some(expected), "{body}");
+    }
 }

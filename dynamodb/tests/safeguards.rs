@@ -39,6 +39,8 @@ fn the_options_are_read_back_and_can_be_switched_off_without_the_setting() {
         json!({ "Status": "ENABLED", "SSEType": "KMS", "KMSMasterKeyArn": "k" }),
         json!({ "PointInTimeRecoveryStatus": "ENABLED", "RecoveryPeriodInDays": 7 }),
     ];
+    let only_key = json!({ "SSESpecification": { "KMSMasterKeyId": "other" } });
+    assert_eq!(server.refusal("UpdateTable", only_key), ErrorKind::Validation);
     assert_eq!(described(&mut server), expected);
     server.is_encrypted_and_backed_up = false;
     for (operation, request) in

@@ -25,7 +25,7 @@ export const isConflict = ({ kind }) => ["not_found", "condition_not_met", "lock
 /** @param {boolean} isEdited */
 export function describeConflict(isEdited) {
   const next = isEdited ? "Your text is kept: compare it with what the key holds now." : "Choose again.";
-  return `The key has changed or expired meanwhile, so nothing was written. ${next}`;
+  return `The value has changed or expired meanwhile, so nothing was written. ${next}`;
 }
 
 /**

@@ -17,7 +17,9 @@ pub(crate) struct Numbered<'a> {
 impl<'a> Numbered<'a> {
     pub fn name(&mut self, name: &'a str) -> String {
         let position = self.names.iter().position(|known| *known == name).unwrap_or(self.names.len());
-        self.names.extend((position == self.names.len()).then_some(name));
+        if position == self.names.len() {
+            self.names.push(name);
+        }
         format!("#{position}")
     }
 

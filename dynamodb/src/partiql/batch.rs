@@ -23,10 +23,11 @@ impl<'a> Batch<'a> {
         given.finish().map(|()| Batch { sources, consumed })
     }
 
-    /// Takes the plan of each statement, and returns its request.
+    /// Takes the plan of each statement, [for one item](Plan::for_one_item), and returns its request.
     ///
     /// # Errors
-    /// The statements do not fit into one batch. Two equal writes of one item would count as a write and its retry.
+    /// The batch has both reads and writes, or writes one item twice. The second of two equal writes would count as a
+    /// retry of the first.
     pub fn requests(&self, plans: &[Result<Plan>]) -> Result<Vec<Result<Request>>> {
         let written = plans.iter().flatten().filter_map(|plan| match plan {
             Plan::Read(_) => None,
@@ -45,12 +46,25 @@ impl<'a> Batch<'a> {
     /// # Errors
     /// As in `BatchWriteItem`, the whole call fails if an outcome is unknown, or if the node could serve no statement.
     /// The SDK then repeats the call, and the statements that were applied are not applied again.
-    pub fn respond(mut self, plans: &[Result<Plan>], results: Vec<Result<Vec<u8>>>) -> Result<Vec<u8>> {
+    ///
+    /// In a call that `may_be_retry`, the outcome of an unserved write is unknown, because an earlier attempt may have
+    /// applied that write.
+    pub fn respond(
+        mut self,
+        plans: &[Result<Plan>],
+        results: Vec<Result<Vec<u8>>>,
+        may_be_retry: bool,
+    ) -> Result<Vec<u8>> {
         let errors = || results.iter().filter_map(|result| result.as_ref().err());
         let unknown = errors().find(|error| error.kind == ErrorKind::InternalServerError);
-        let unserved = errors().filter(|error| code_of(error.kind) == THROTTLED).nth(results.len() - 1);
-        if let Some(error) = unknown.or(unserved) {
+        let unserved = Vec::from_iter(errors().filter(|error| code_of(error.kind) == THROTTLED));
+        if let Some(error) = unknown.or(unserved.get(results.len() - 1).copied()) {
             return Err(error.clone());
+        }
+        let only_reads = plans.iter().all(|plan| matches!(plan, Ok(Plan::Read(_))));
+        if let Some(error) = unserved.first().filter(|_| may_be_retry && !only_reads) {
+            let message = format_args!("An earlier attempt may have applied a statement that has now failed: {error}");
+            return Err(Error::new(ErrorKind::InternalServerError, message));
         }
         let responses = plans.iter().zip(results).map(|(plan, result)| self.response(plan.as_ref().ok(), result));
         let mut response = ObjectWriter::default();
@@ -61,7 +75,7 @@ impl<'a> Batch<'a> {
 
     fn request(&self, plan: &Plan) -> Result<Request> {
         Ok(match plan {
-            Plan::Read(read) => self.consumed.request(read.operation(), read.body_of_single_get()?),
+            Plan::Read(read) => self.consumed.request(read.operation(), read.body(0)),
             Plan::Write(write) => self.consumed.request(write.own_operation()?, write.body.clone()),
         })
     }

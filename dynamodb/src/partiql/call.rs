@@ -9,7 +9,7 @@ use crate::json::{self, ObjectWriter, Parameters};
 use crate::value::{Budget, Value};
 use crate::{Error, Operation, Result};
 
-/// A statement has no room for more, except in lists.
+/// The longest statement has room for this many `?`, with a comma between them.
 const MAX_PARAMETERS: usize = 4096;
 
 /// A request of the rest of the API.

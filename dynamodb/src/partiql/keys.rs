@@ -131,14 +131,18 @@ fn alternatives<'a>(predicate: &'a Predicate, key: &'a KeySchema) -> Option<Vec<
         Predicate::Or(parts) => {
             for part in parts {
                 all.extend(alternatives(part, key)?);
-                (all.len() <= MAX_ALTERNATIVES).then_some(())?;
+                if all.len() > MAX_ALTERNATIVES {
+                    return None;
+                }
             }
         }
         Predicate::And(parts) => {
             all.push(Vec::new());
             for part in parts {
                 let factor = alternatives(part, key)?;
-                (all.len() * factor.len() <= MAX_ALTERNATIVES).then_some(())?;
+                if all.len() * factor.len() > MAX_ALTERNATIVES {
+                    return None;
+                }
                 all = all.iter().flat_map(|left| factor.iter().map(|right| both(left, right))).collect();
             }
         }

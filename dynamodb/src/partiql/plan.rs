@@ -80,6 +80,22 @@ impl Plan {
         Ok(Plan::Write(write))
     }
 
+    /// Checks the plan for a batch or a transaction. Call this before the next statement is planned, because the keys of a
+    /// `SELECT` can take far more memory than its text.
+    ///
+    /// # Errors
+    /// The statement can read several items.
+    pub fn for_one_item(self) -> Result<Plan> {
+        match &self {
+            Plan::Read(read) if read.operation() != Operation::Read(ReadOperation::GetItem) || read.fetches() > 1 => {
+                Err(Error::validation(
+                    "Select statements in a batch or a transaction must specify the primary key of one item",
+                ))
+            }
+            Plan::Read(_) | Plan::Write(_) => Ok(self),
+        }
+    }
+
     pub(super) fn table(&self) -> &BucketName {
         match self {
             Plan::Read(Read { table, .. }) | Plan::Write(Write { table, .. }) => &table.name,
@@ -158,14 +174,6 @@ impl Read {
             None => self.write_query(lookup, &mut body),
         }
         body
-    }
-
-    /// The parameters of `GetItem`, for a batch or a transaction.
-    pub(super) fn body_of_single_get(&self) -> Result<ObjectWriter> {
-        if self.operation() == Operation::Read(ReadOperation::GetItem) && self.fetches() == 1 {
-            return Ok(self.body(0));
-        }
-        Err(Error::validation("Select statements in a batch or a transaction must specify the primary key of one item"))
     }
 
     /// The row for a fetched item. None if the item does not match.

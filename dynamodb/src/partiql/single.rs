@@ -11,7 +11,7 @@ use crate::json::{self, ObjectWriter, Parameters};
 use crate::request::{MAX_BATCH_BYTES, MAX_PAGE_BYTES};
 use crate::{Error, Operation, Result};
 
-/// A page ends after this many gets, which run one after the other.
+/// A page ends after this many gets or queries, which run one after the other.
 const MAX_REQUESTS: usize = 100;
 
 pub struct Single<'a> {

@@ -133,6 +133,13 @@ impl Change {
 }
 
 impl Term {
+    pub fn depth(&self) -> usize {
+        match self {
+            Term::Value(_) | Term::Path(_) | Term::Size(_) => 0,
+            Term::Binary(_, left, right) => 1 + left.depth().max(right.depth()),
+        }
+    }
+
     pub fn paths(&self) -> Vec<&Path> {
         match self {
             Term::Value(_) => Vec::new(),

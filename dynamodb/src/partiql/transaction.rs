@@ -35,7 +35,7 @@ impl<'a> Transaction<'a> {
         Error::validation(format!("Validation failed in TransactStatements[{position}]: {error}"))
     }
 
-    /// Takes the plan of each statement.
+    /// Takes the plan of each statement, [for one item](Plan::for_one_item).
     ///
     /// # Errors
     /// The statements do not fit into one transaction.
@@ -73,13 +73,21 @@ impl<'a> Transaction<'a> {
 
 fn action_of(plan: &Plan) -> Result<Vec<u8>> {
     let (name, body) = match plan {
-        Plan::Read(read) => ("Get", read.body_of_single_get()?),
+        Plan::Read(read) => ("Get", read.body(0)),
         Plan::Write(write) if write.returns_values => {
             return Err(Error::validation("RETURNING clause is not supported in ExecuteTransaction"));
         }
         Plan::Write(write) => {
-            let name = write.operation.map(|operation| Operation::Write(operation).name().trim_end_matches("Item"));
-            (name.unwrap_or("ConditionCheck"), write.body.clone())
+            let name = match write.operation {
+                None => "ConditionCheck",
+                Some(WriteOperation::PutItem) => "Put",
+                Some(WriteOperation::UpdateItem) => "Update",
+                Some(WriteOperation::DeleteItem) => "Delete",
+                Some(WriteOperation::BatchWriteItem | WriteOperation::TransactWriteItems) => {
+                    unreachable!("a statement writes one item")
+                }
+            };
+            (name, write.body.clone())
         }
     };
     let mut action = ObjectWriter::default();

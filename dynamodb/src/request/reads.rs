@@ -40,13 +40,13 @@ impl<'a> Reads<'a> {
         let (mut groups, mut keys, count) = (Vec::new(), Vec::new(), envelope.parts.len());
         for (position, part) in envelope.parts.into_iter().enumerate() {
             let (table, group) = (tables.of(&part.table), Group::parse(operation, part)?);
-            let blame = |error: Error| match operation {
-                ReadOperation::TransactGetItems => cancelled_by(position, count, Reason::Invalid(error.message)),
-                ReadOperation::GetItem | ReadOperation::BatchGetItem => error,
-            };
+            let blame = |error: Error| cancelled_by(position, count, Reason::Invalid(error.message));
             for json in &group.keys {
                 let key = Item::parse(json.get().as_bytes())?;
-                keys.push(table.clone()?.locate(&key).map_err(blame)?);
+                let table = table.clone()?;
+                // As for writes, only a key that does not match the schema cancels a transaction.
+                let cancels = operation == ReadOperation::TransactGetItems && !table.key.matches(&key);
+                keys.push(table.locate(&key).map_err(|error| if cancels { blame(error) } else { error })?);
             }
             keys = json::within_limit("RequestItems", keys, MAX_BATCH_READS)?;
             groups.push(group);

@@ -34,11 +34,14 @@ impl Encryption {
     /// The outer option is none without `SSESpecification`, and the inner one if encryption is switched off.
     pub fn read(given: &mut Parameters<'_>, context: &Context<'_>) -> Result<Option<Option<Encryption>>> {
         object(given, "SSESpecification", |specification| {
-            specification.choice("SSEType", &[("KMS", ()), ("AES256", ())])?;
+            let kind = specification.choice("SSEType", &[("KMS", ()), ("AES256", ())])?;
             let key = specification.optional::<String>("KMSMasterKeyId")?;
             let fits = key.as_ref().is_none_or(|key| key.len() <= MAX_KEY_BYTES);
             ensure(fits, format_args!("KMSMasterKeyId has at most {MAX_KEY_BYTES} bytes"))?;
-            if specification.optional("Enabled")? != Some(true) {
+            let is_enabled = specification.optional("Enabled")?;
+            let is_clear = is_enabled.is_some() || (kind.is_none() && key.is_none());
+            ensure(is_clear, "SSESpecification needs `Enabled` beside a type or a key")?;
+            if is_enabled != Some(true) {
                 return Ok(None);
             }
             check_vouched_for("SSESpecification", context).map(|()| Some(Encryption { key }))

@@ -3,10 +3,12 @@
 mod equivalence;
 mod server;
 
+use std::sync::Arc;
+
 use serde_json::{Value, json};
-use starling_dynamodb::ErrorKind;
-use starling_dynamodb::partiql::{Place, Statement};
+use starling_dynamodb::partiql::{Batch, Place, Plan, Source, Statement};
 use starling_dynamodb::table::{Table, TableId};
+use starling_dynamodb::{Error, ErrorKind};
 
 use self::server::Server;
 use crate::keys::table;
@@ -104,6 +106,8 @@ fn an_error_names_its_cause_and_its_place() {
         ("^SELEC * FROM pets", "well formed"),
         ("SELECT *\nFROM pets\n  WHERE é = ^'open", "no closing quote"),
         ("SELECT * FROM ^my-pets", "double quotes"),
+        ("SELECT * FROM pets.^by-age", "double quotes"),
+        ("SELECT ^DISTINCT a FROM pets", "DISTINCT"),
         ("SELECT ^count(*) FROM pets", "count is unknown"),
         ("SELECT a.x, ^b.x FROM pets", "Two columns"),
         ("SELECT * FROM pets ^LIMIT 1", "--limit"),
@@ -156,6 +160,8 @@ fn the_parser_stops_at_its_limits_of_size_and_nesting() {
         assert!(mistake.problem.contains("nested too deeply"), "{repeated}: {mistake}");
         assert!(mistake.place.column <= start.len() + 66 * repeated.len());
     }
+    let sums = format!("UPDATE pets SET a = {}1{} WHERE p = 1", "(".repeat(9), "+1+1+1+1+1+1+1+1+1)".repeat(9));
+    assert!(Statement::parse(&sums, Vec::new()).err().unwrap().problem.contains("nested too deeply"));
     let too_long = Statement::parse(&"(".repeat(4 << 20), Vec::new()).err().unwrap();
     assert_eq!(too_long.place, Place { line: 1, column: 8193 });
     let many = format!("SELECT * FROM pets WHERE p = 1{}", " AND (s < 1 OR s > 2)".repeat(300));
@@ -177,4 +183,19 @@ fn a_token_continues_only_its_own_statement() {
     assert_eq!(next("2.0", &token), Ok(json!([{ "p": { "N": "2" } }])));
     assert_eq!(next("3", &token), Err(ErrorKind::Validation));
     assert_eq!(next("2", &json!("AAAA")), Err(ErrorKind::Validation));
+}
+
+#[test]
+fn a_retried_batch_never_says_that_an_unserved_write_was_not_applied() {
+    let statements = [1, 2].map(|p| json!({ "Statement": format!("UPDATE pets SET n = n + 1 WHERE p = {p}") }));
+    let body = json!({ "Statements": statements }).to_string();
+    let respond = |may_be_retry| {
+        let batch = Batch::parse(body.as_bytes()).unwrap();
+        let plan = |source: &Source<'_>| Plan::new(source.parse()?, source, Arc::new(table(&["N"])));
+        let plans = Vec::from_iter(batch.sources.iter().map(plan));
+        let results = vec![Ok(b"{}".to_vec()), Err(Error::new(ErrorKind::ServiceUnavailable, "no majority"))];
+        batch.respond(&plans, results, may_be_retry)
+    };
+    assert!(String::from_utf8(respond(false).unwrap()).unwrap().contains("ThrottlingError"));
+    assert_eq!(respond(true).unwrap_err().kind, ErrorKind::InternalServerError);
 }

@@ -105,13 +105,16 @@ impl<'a> Parser<'a> {
 
     fn nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         if self.nesting == MAX_NESTING {
-            let problem = format_args!("The statement is nested too deeply: the limit is {MAX_NESTING} levels");
-            return Err(self.place().mistake(problem));
+            return Err(self.too_deep());
         }
         self.nesting += 1;
         let parsed = parse(self);
         self.nesting -= 1;
         parsed
+    }
+
+    fn too_deep(&self) -> Mistake {
+        self.place().mistake(format_args!("The statement is nested too deeply: the limit is {MAX_NESTING} levels"))
     }
 
     fn name(&mut self, expected: &str) -> Result<String> {

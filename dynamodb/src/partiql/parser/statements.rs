@@ -49,11 +49,16 @@ impl Parser<'_> {
     }
 
     fn select(&mut self) -> Result<(BucketName, Select)> {
+        if self.token().is("DISTINCT")
+            && !["FROM", ",", ".", "["].iter().any(|next| self.tokens[self.next + 1].is(next))
+        {
+            return Err(self.place().mistake("Unsupported clause: DISTINCT; remove the duplicates in your program"));
+        }
         let columns = if self.accept("*") { None } else { Some(self.columns()?) };
         self.refuse_unsupported()?;
         self.require("FROM")?;
         let table = self.table()?;
-        let index = if self.accept(".") { Some((self.place(), self.name("the name of an index")?)) } else { None };
+        let index = if self.accept(".") { Some((self.place(), self.name_without_dash("index")?)) } else { None };
         let selection = self.token().is("WHERE").then(|| self.selection()).transpose()?;
         let mut order = Vec::new();
         if self.accept("ORDER") {
@@ -117,11 +122,16 @@ impl Parser<'_> {
 
     fn table(&mut self) -> Result<BucketName> {
         let place = self.place();
-        let name = self.name("the name of a table")?;
+        bucket_of(&self.name_without_dash("table")?).map_err(|error| place.mistake(error))
+    }
+
+    fn name_without_dash(&mut self, of: &str) -> Result<String> {
+        let place = self.place();
+        let name = self.name(&format!("the name of the {of}"))?;
         if self.token().is("-") {
-            return Err(place.malformed("put the name of this table in double quotes"));
+            return Err(place.malformed(format_args!("put the name of this {of} in double quotes")));
         }
-        bucket_of(&name).map_err(|error| place.mistake(error))
+        Ok(name)
     }
 
     fn columns(&mut self) -> Result<Vec<Column>> {

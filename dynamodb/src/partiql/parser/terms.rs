@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Parser, Result};
+use super::{MAX_NESTING, Parser, Result};
 use crate::json::shortened;
 use crate::partiql::lexer::Kind;
 use crate::partiql::syntax::{Function, Path, Step, Term};
@@ -51,6 +51,10 @@ impl Parser<'_> {
         let Some(sign) = [Function::Plus, Function::Minus].into_iter().find(|sign| self.accept(sign.name())) else {
             return Ok(left);
         };
+        // Parentheses around the left operand have ended, but still count.
+        if left.depth() >= MAX_NESTING {
+            return Err(self.too_deep());
+        }
         self.nested(|parser| {
             let right = parser.primary()?;
             parser.continue_sum(Term::Binary(sign, Box::new(left), Box::new(right)))

@@ -259,7 +259,7 @@ impl KeyMapping {
         let item = Item::parse(json).map_err(|error| invalid(format!("the value is not a valid item: {error}")))?;
         table.check_item(&item).map_err(invalid)?;
         if table.key.item_key(&item).map_err(invalid)? != *put.key.key() {
-            return Err(invalid("the key does not match the key attributes of the item"));
+            return Err(invalid("the item's key does not match its key attributes, and a write cannot change the key"));
         }
         Ok(PutRequest { value: Value::live(item.to_json().into()), ttl: Ttl::Never, ..put })
     }

@@ -14,12 +14,12 @@ use crate::runtime::jobs::Job;
 const MAX_BACKUP_AGE: Duration = Duration::from_secs(15 * 60);
 
 impl Tables {
-    /// Only one node reports, so that `starling doctor` has one finding. It uses its copies of the entries.
+    /// Only one node reports, so that `starling doctor` has one finding. The check reads only this node's copy of the catalog.
     pub(super) fn check_recovery(&self) {
         let cause = self.is_in_charge().then(|| self.tables_without_backup()).and_then(|tables| {
             let others = match tables.len().checked_sub(1)? {
                 0 => String::new(),
-                count => format!(", as for {}", plural(count, "other table")),
+                count => format!("; the same is true of {}", plural(count, "other table")),
             };
             Some(format!(
                 "the table {} asks for point-in-time recovery, but no backup of it is newer than {} minutes{others}",

@@ -3,6 +3,7 @@
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
 use starling_core::access::Need;
+use starling_core::strict::Attempt;
 use starling_dynamodb::partiql::{Batch, Plan, Request, Single, Source, Transaction};
 use starling_dynamodb::request::Definitions;
 use starling_dynamodb::table::not_found;
@@ -41,7 +42,8 @@ impl Tables {
         let batch = Batch::parse(call.body)?;
         let mut plans = Vec::new();
         for source in &batch.sources {
-            plans.push(self.with_current_definitions(time, || self.plan(call, source, time).boxed()).await);
+            let plan = self.with_current_definitions(time, || self.plan(call, source, time).boxed()).await;
+            plans.push(plan.and_then(Plan::for_one_item));
         }
         let carry_out = |request: Result<Request>| async move {
             let request = request?;
@@ -50,14 +52,16 @@ impl Tables {
             self.with_current_definitions(&time, || self.carry_out(call, &request, &time)).await
         };
         let results = join_all(batch.requests(&plans)?.into_iter().map(carry_out)).await;
-        batch.respond(&plans, results)
+        let may_be_retry = call.invocation.is_some_and(|invocation| invocation.attempt != Attempt::First);
+        batch.respond(&plans, results, may_be_retry)
     }
 
     async fn transaction_of_statements(&self, call: &TableCall<'_>, time: &Patience) -> Result<Vec<u8>> {
         let transaction = Transaction::parse(call.body)?;
         let mut plans = Vec::new();
         for (position, source) in transaction.sources.iter().enumerate() {
-            plans.push(self.plan(call, source, time).await.map_err(|error| Transaction::blame(position, error))?);
+            let plan = self.plan(call, source, time).await.and_then(Plan::for_one_item);
+            plans.push(plan.map_err(|error| Transaction::blame(position, error))?);
         }
         let request = transaction.request(&plans)?;
         Transaction::respond(&plans, self.carry_out(call, &request, time).await)
