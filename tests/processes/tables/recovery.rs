@@ -1,15 +1,13 @@
-//! Tables that ask for encryption or point-in-time recovery.
+//! Tables that ask for encryption or point-in-time recovery. Like `starling local`, the harness allows both.
 
 use serde_json::json;
 use starling_tests::{Cluster, PATIENT_NODES, Starling, eventually};
 
 use super::{call, create_table, put_item};
 
-const SETTING: [&str; 2] = ["--encrypted-and-backed-up", "on"];
-
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_fails_while_a_table_asks_for_recovery_and_has_no_backup() {
-    let cluster = Cluster::start_with_flags(3, &[&PATIENT_NODES[..], &SETTING].concat()).await;
+    let cluster = Cluster::start_with_flags(3, &PATIENT_NODES).await;
     let (starling, client) = (Starling::of(&cluster), cluster.patient_client().await);
     let recover = async |table: &str, is_on: bool| {
         let specification = json!({ "PointInTimeRecoveryEnabled": is_on });
@@ -43,7 +41,7 @@ async fn doctor_fails_while_a_table_asks_for_recovery_and_has_no_backup() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_turns_on_encryption_and_recovery_where_the_nodes_allow_them() {
-    let allowing = Cluster::start_with_flags(1, &[&PATIENT_NODES[..], &SETTING].concat()).await;
+    let allowing = Cluster::start_with_flags(1, &PATIENT_NODES).await;
     let (starling, client) = (Starling::of(&allowing), allowing.patient_client().await);
     create_table(&client, "orders", &[("id", "S")]).await;
     put_item(&client, "orders", json!({ "id": { "S": "a" } })).await;
@@ -55,7 +53,8 @@ async fn a_restore_turns_on_encryption_and_recovery_where_the_nodes_allow_them()
     let target = starling.home().join("backups").display().to_string();
     starling.json(0, &["backup", "create", &target]);
 
-    let refusing = Cluster::start_with_flags(1, &PATIENT_NODES).await;
+    let refusing =
+        Cluster::start_with_flags(1, &[&PATIENT_NODES[..], &["--encrypted-and-backed-up", "off"]].concat()).await;
     for (cluster, expected) in [(&allowing, json!(["k", 7])), (&refusing, json!([null, null]))] {
         let report = Starling::of(cluster).json(0, &["restore", &target, "--bucket", "orders", "--into", "copy"]);
         assert!(report["created"] == 1 && report.to_string().contains("encrypted_and_backed_up"), "{report}");
