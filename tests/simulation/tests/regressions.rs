@@ -131,4 +131,5 @@ fn reads_beside_a_dead_primary_need_no_rounds_during_a_ring_change() {
 #[test]
 fn a_backup_need_not_have_a_write_that_was_lost_with_a_majority_of_its_disks() {
     assert!(passes(&["--backups", "--seed=50956"]));
+    assert!(passes(&["--backups", "--seed=60141"]));
 }

@@ -107,12 +107,12 @@ impl Witness {
         }
     }
 
-    /// Whether a lost disk had this ballot, and the primaries have only older states. The partition is then closed, and
-    /// the change log that had the write is gone too.
+    /// Whether several lost disks had this ballot, and no primary has it any more. The partition is then closed, and the
+    /// change logs that had the write are gone too.
     fn is_lost_with_disks(&self, key: &ObjectKey, ballot: Ballot) -> bool {
-        let held = self.primaries(key).into_iter().map(|primary| ballot_on(&self.disks[primary], key)).max();
-        let mut forgotten = self.strict.forgotten.values().filter_map(|ballots| ballots.get(key));
-        held.is_some_and(|held| held != Ballot::default() && held < ballot) && forgotten.any(|lost| *lost >= ballot)
+        let is_gone = self.primaries(key).into_iter().all(|primary| ballot_on(&self.disks[primary], key) < ballot);
+        let forgotten = self.strict.forgotten.values().filter_map(|ballots| ballots.get(key));
+        is_gone && forgotten.filter(|lost| **lost >= ballot).count() > 1
     }
 
     /// Repeats the node's last promised or removed ballot of each key as a prepare, unless a record forbids that ballot.

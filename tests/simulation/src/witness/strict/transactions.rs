@@ -23,7 +23,7 @@ const LOST_HOME: Excuse = Excuse(
     Ceiling { percent: 20, times: 500 },
 );
 const LOST: Excuse = Excuse(
-    "outdated value in a backup: the primaries have lost a write of its key, and hold an older state",
+    "outdated value in a backup: a write of its key was lost with the disks that had it",
     Ceiling { percent: 20, times: 50 },
 );
 const FORGOTTEN: Excuse = Excuse(
