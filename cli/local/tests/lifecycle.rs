@@ -81,7 +81,10 @@ fn a_node_inherits_no_starling_variables_or_descriptors_and_gets_the_launch_envi
         .output()
         .unwrap();
     let printed = String::from_utf8(inner.stdout).unwrap();
-    assert!(printed.contains("environment: STARLING_FAULT=torn TEST_MARK=1 \n"), "{printed}");
+    assert!(
+        printed.contains("environment: STARLING_ENCRYPTED_AND_BACKED_UP=on STARLING_FAULT=torn TEST_MARK=1 \n"),
+        "{printed}"
+    );
     assert!(!printed.contains("descriptor 9 leaked"), "{printed}");
 }
 
