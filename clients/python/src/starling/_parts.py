@@ -67,7 +67,8 @@ def bounds_of(from_: Parts | None, to: Parts | None, prefix: Parts | None) -> di
     given = {"from": from_, "to": to, "prefix": prefix}
     bounds = {name: _bound_bytes(bound) for name, bound in given.items() if bound is not None}
     if not isinstance(prefix, str | bytes | None):
-        if not all(bound.startswith(bounds["prefix"]) or bounds["prefix"].startswith(bound) for bound in bounds.values()):
+        start = bounds["prefix"]
+        if not all(bound.startswith(start) or start.startswith(bound) for bound in bounds.values()):
             raise InvalidRequest('a bound must begin with the parts of the prefix: prefix=("open",), from_=("open", 9)')
         # Select the sort key with exactly these parts, and those that continue with `#`. A longer last part sorts
         # after both, because its characters up to `%` are escaped. UTF-8 has no byte 0xFF.
