@@ -187,7 +187,17 @@ function failureOf(own, error) {
   const advice = isUnknown ? "\nThe write may have been applied. Read the item before you run it again." : "";
   const place = placeOf(own);
   const quotation = place && html("pre.quotation", place.before, html("mark", place.at), place.after);
-  return html("div", { "data-key": error.message }, notice("bad", error.message + advice), quotation);
+  return html("div", { "data-key": error.message }, notice("bad", messageOf(own, error) + advice), quotation);
+}
+
+/**
+ * DynamoDB's message for a missing table does not name the table.
+ * @param {Run} own
+ * @param {Error} error
+ */
+function messageOf({ text }, { message }) {
+  const table = text.match(/\b(?:from|into|update)\s+("[^"]+"|\w+)/i)?.[1];
+  return table && message === "Requested resource not found" ? `There is no table ${table}.` : message;
 }
 
 /**
