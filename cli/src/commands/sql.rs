@@ -39,7 +39,7 @@ const CONTEXT_CHARACTERS: usize = 60;
 pub struct SqlArgs {
     /// A SELECT, INSERT, UPDATE or DELETE
     statement: String,
-    /// The value for the next `?`. JSON such as 7, '"7"' or [1,2] is read as JSON, and anything else as text
+    /// The value for the next `?`. JSON such as 7, '"7"' or an array is read as JSON, and anything else as text
     #[arg(long = "param", value_name = "VALUE", allow_hyphen_values = true)]
     parameters: Vec<String>,
     /// Read all parameters as text
