@@ -109,8 +109,13 @@ impl Witness {
 
     /// Whether several lost disks had this ballot, and no primary has it any more. The partition is then closed, and the
     /// change logs that had the write are gone too.
-    fn is_lost_with_disks(&self, key: &ObjectKey, ballot: Ballot) -> bool {
-        let is_gone = self.primaries(key).into_iter().all(|primary| ballot_on(&self.disks[primary], key) < ballot);
+    ///
+    /// Tombstone GC also leaves the primaries without a record. So a backup that shows a value needs a primary with an
+    /// older state, or the excuse would hide a missed delete.
+    fn is_lost_with_disks(&self, key: &ObjectKey, ballot: Ballot, shows_value: bool) -> bool {
+        let held = self.primaries(key).into_iter().map(|primary| ballot_on(&self.disks[primary], key)).max();
+        let held = held.unwrap_or_default();
+        let is_gone = held < ballot && (!shows_value || held != Ballot::default());
         let forgotten = self.strict.forgotten.values().filter_map(|ballots| ballots.get(key));
         is_gone && forgotten.filter(|lost| **lost >= ballot).count() > 1
     }

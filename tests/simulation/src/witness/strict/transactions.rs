@@ -74,7 +74,7 @@ impl Witness {
         let holds = (oldest.is_none() && shown.is_none())
             || states.into_iter().any(|state| self.views(key, state, sent).iter().any(is_shown))
             || self.excuses_by_home(key)
-            || LOST.count_if(oldest.is_some_and(|ballot| self.is_lost_with_disks(key, ballot)))
+            || LOST.count_if(oldest.is_some_and(|ballot| self.is_lost_with_disks(key, ballot, shown.is_some())))
             || FORGOTTEN.count_if(self.may_return(key) && self.was_rolled_back(key, time::now()));
         self.require(Invariant::CommittedValuesShown, key, holds, || {
             let oldest = names::ballot(oldest.unwrap_or_default());
