@@ -61,7 +61,7 @@ impl Error {
         self.detail.as_ref().map(|(_, json)| json.as_slice())
     }
 
-    /// Keeps the detail.
+    /// Replaces the kind and the message, and keeps the detail.
     pub(crate) fn renamed(self, kind: ErrorKind, message: &str) -> Error {
         Error { kind, message: message.to_owned(), ..self }
     }

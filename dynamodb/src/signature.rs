@@ -98,7 +98,8 @@ impl<'a> Signature<'a> {
         Err(invalid(format!("The request signature we calculated does not match the signature you provided. {cause}")))
     }
 
-    /// Tries the usual mistakes of signers and proxies. Only a holder of the secret can have made one that matches.
+    /// Checks the signature against the usual mistakes of signers and proxies. Only a holder of the secret can have
+    /// made a signature that matches under one of these mistakes.
     fn cause_of_mismatch(&self, payload: &str, matches: impl Fn(&[Header<'_>], &str) -> bool) -> Option<&'static str> {
         let matches_with = |name: &str, value: &str| {
             let others = self.headers.iter().copied().filter(|header| header.0 != name);

@@ -18,7 +18,7 @@ const MAX_UNHASHED_BYTES = 1000;
 const HASHED = /^%#[\da-f]{64}\//;
 const MIN_MAGNITUDE = -130;
 const MAX_MAGNITUDE = 125;
-/** Each reading of a typed prefix costs a listing, so only this many slashes can end its partition key. */
+/** Each way to split a typed prefix costs a listing, so only this many slashes can end the partition key. */
 const MAX_SLASHES = 6;
 
 /**
@@ -104,7 +104,7 @@ export function searchesFor(schema, typed) {
 }
 
 /**
- * Both values can contain slashes, so each slash outside of a binary gives one reading.
+ * The partition key and the sort key can both contain slashes, so each slash outside of a binary gives one split.
  * @param {KeySchema} schema
  * @param {string} typed
  */

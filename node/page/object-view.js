@@ -202,7 +202,7 @@ function drawControls() {
   const [isLock, hasUpdates] = [holdsLocks(target ?? {}), isMergeable(target ?? {})];
   const obstacle = siblings.length === 1 && !isLock && !hasUpdates && whyNotEditable(siblings[0]);
   byId("actions").hidden = !isWritable || Boolean(draft);
-  // A new item needs its key attributes, so it takes an INSERT.
+  // A new item needs its key attributes, so the user must add it with an INSERT.
   const isMissingItem = holdsItems(target ?? {}) && siblings.length === 0;
   byId("edit").hidden = isLock || hasUpdates || Boolean(obstacle) || siblings.length > 1 || isMissingItem;
   byId("delete").hidden = siblings.length === 0 || (isLock && isHeld(siblings[0]));

@@ -1,4 +1,4 @@
-// Offers the names of tables and indexes below the statement box, while the cursor is where a statement takes one.
+// Offers the names of tables and indexes below the statement box, while the cursor is where such a name belongs.
 
 import { byId, html, render } from "./dom.js";
 import { bucketOfTable, indexNamesOf, loadTable } from "./tables.js";
@@ -28,7 +28,7 @@ export function setTables(names) {
 }
 
 /**
- * A name as a statement takes it. The name of a table or an index contains no quote.
+ * The name, in double quotes if a statement needs them. The name of a table or an index contains no quote.
  * @param {string} name
  */
 export const quoted = (name) => (/^[a-z]\w*$/i.test(name) ? name : `"${name}"`);

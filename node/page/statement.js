@@ -24,7 +24,7 @@ import { empty, notice } from "./widgets.js";
  */
 
 const PAGE_SIZE = 50;
-/** `Limit` counts the items before the filter. It grows up to this number while too few of them match. */
+/** `Limit` counts the items before the filter. The limit grows up to this number while too few items match. */
 const MAX_LIMIT = 1000;
 /** A page ends after this many requests, so that a rare match does not scan a whole table unasked. */
 const MAX_REQUESTS = 10;
@@ -201,7 +201,8 @@ function messageOf({ text }, { message }) {
 }
 
 /**
- * The text around the place that ends the error's message. The node counts code points, and a text area does not.
+ * The text around the line and column at the end of the error's message. The node counts code points, but a text area
+ * counts UTF-16 code units.
  * @param {Run} own
  */
 function placeOf({ text, error }) {

@@ -10,7 +10,10 @@ import { holdsItems } from "./buckets.js";
 /** @typedef {Keyed & Indexes & {AttributeDefinitions: {AttributeName: string, AttributeType: string}[]}} Table */
 /** @typedef {{name: string, type: string}[]} KeySchema The partition key, and then the sort key if there is one. */
 
-/** A table can be created again with another key. A shorter age would put the catalog among the busiest keys. */
+/**
+ * A definition expires, because a table can be created again with another key. A shorter age would put the catalog
+ * among the busiest keys.
+ */
 const MAX_AGE_MS = 60_000;
 
 /** @type {Map<string, {table?: Table, at: number}>} */

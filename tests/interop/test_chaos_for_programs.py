@@ -8,8 +8,8 @@ import sys
 from cluster import PROGRAMS, ROOT
 
 EXAMPLE = ROOT / "examples/retried_increment.py"
-# It counts until each node has been killed once, so that its connection has to move. It changes the item after 200
-# increments, because a busy item refuses retries once two of its primaries have crashed.
+# This script counts until each node has been killed once, so that its connection has to move. It moves to another item
+# after 200 increments, because a busy item refuses retries once two of its primaries have crashed.
 COUNT_WITH_BOTO3 = """
 import os, socket, time, urllib.parse
 import boto3, botocore.config

@@ -61,7 +61,7 @@ def people(url):
 
 @pytest.fixture(scope="module")
 def engine(url):
-    """The dialect takes the place of the host for the region."""
+    """The dialect reads the region from the host of the URL."""
     login = f"{ANY_ACCESS_KEY['id']}:{ANY_ACCESS_KEY['secret']}"
     engine = sqlalchemy.create_engine(f"dynamodb://{login}@{REGION}?endpoint_url={url}", pool_pre_ping=True)
     yield engine
@@ -132,7 +132,7 @@ def test_awswrangler_reads_a_partiql_query_across_pages(session, people):
     ids=["get", "batch", "query", "index", "filter", "reserved word in a filter", "scan"],
 )
 def test_awswrangler_reads_columns_whose_names_are_reserved_words(session, people, selection, expected):
-    """It finds each reserved word in the message of an error, and repeats the call with a placeholder."""
+    """awswrangler finds each reserved word in an error message, and repeats the call with a placeholder."""
     columns = ["name", "p", "status"]
     found = awswrangler.dynamodb.read_items("people", columns=columns, boto3_session=session, **selection)
     assert sorted(found.columns) == columns

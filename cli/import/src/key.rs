@@ -17,7 +17,7 @@ pub enum KeyForm {
 
 pub struct Key {
     pub bytes: Bytes,
-    /// The text that decides the order of each field. With [`KeyForm::Parts`], it is encoded.
+    /// The text that decides the order of each field. With [`KeyForm::Parts`], this text is encoded.
     pub fields: Vec<String>,
 }
 

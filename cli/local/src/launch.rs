@@ -104,7 +104,8 @@ impl Start<'_> {
                 command.env_remove(variable);
             }
         }
-        // Lets the table definitions for production apply. A node of an older release would refuse this setting as a flag.
+        // Lets a local cluster accept table definitions that ask for encryption or recovery, as in production. The
+        // setting is a variable, because a node of an older release would refuse the flag.
         command.env("STARLING_ENCRYPTED_AND_BACKED_UP", "on");
         command.envs(&launch.env).current_dir(self.folder);
         command

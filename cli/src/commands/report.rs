@@ -56,7 +56,7 @@ pub async fn run(ReportArgs { name }: ReportArgs, global: &Global, out: &Out) ->
     Ok(ExitCode::SUCCESS)
 }
 
-/// For a report that lists `keys`.
+/// Replaces each stored item key in the report's list `keys` with the item's real key.
 async fn make_item_keys_readable(report: &mut Value, global: &Global, out: &Out) -> Result<(), Failure> {
     let rows = report.get_mut("keys").and_then(Value::as_array_mut).into_iter().flatten();
     let items = Vec::from_iter(rows.filter_map(|row| Some((item_in(row)?, row))));

@@ -87,7 +87,7 @@ pub async fn run(args: SqlArgs, global: &Global, out: &Out) -> Result<(), Failur
         printer.add(page.items)?;
         let Some(token) = page.next.filter(|_| !is_enough) else { return printer.finish() };
         request["NextToken"] = token;
-        // `Limit` counts the items before the filter, so it grows while too few of them match.
+        // `Limit` counts the items before the filter, so the limit grows while too few items match.
         request["Limit"] = json!(request["Limit"].as_u64().map(|limit| page_limit(4 * limit as usize)));
         page = match fetch(&session, &statement, &request).await {
             Ok(page) => page,
@@ -172,7 +172,7 @@ impl Printer<'_> {
         Ok(())
     }
 
-    /// Prints what is left of the rows so far.
+    /// Prints the rows that are still waiting, or the end of the JSON.
     fn close(&mut self) -> Result<(), Failure> {
         if self.out.is_json() && self.report.count > 0 {
             return self.out.raw(json_around_entries(&self.report).1.as_bytes());

@@ -85,7 +85,7 @@ impl Out {
         self.raw(texts.collect::<String>().as_bytes())
     }
 
-    /// Prints a part of a result that has no JSON of its own.
+    /// Prints a part of a result for people. The part has no JSON form of its own.
     pub fn show(&self, report: &impl Report) -> Result<(), Failure> {
         self.raw(report.human(Terminal::of(&io::stdout())).as_bytes())
     }

@@ -150,7 +150,7 @@ fn is_ambiguous(text: &str) -> bool {
     text.is_empty() || text == "-" || text.trim() != text || serde_json::from_str::<&RawValue>(text).is_ok()
 }
 
-/// JSON escapes only the control characters of ASCII.
+/// Escapes a character that controls the display. JSON escapes only the control characters of ASCII.
 fn visible(character: char) -> Vec<char> {
     if starling_admin::blob::controls_display(character) {
         character.escape_unicode().collect()

@@ -1,6 +1,6 @@
 //! Lines that are PartiQL statements. The shell must not remove their quotes, or `'ann'` would become an attribute.
 
-/// What the cursor is at in a statement.
+/// The name of a table or an index that the user is typing in a statement.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Slot<'a> {
     /// The table whose index is wanted. None if a table is wanted.
@@ -25,8 +25,8 @@ pub fn statement_in(line: &str) -> Option<&str> {
     (is_delete || has_verb).then_some(statement)
 }
 
-/// The words of the command `sql` for a statement with flags after it. PartiQL would take a flag for a comment. None if a
-/// quote in the flags is not closed.
+/// The words of the command `sql` for a statement with flags after it. The flags are split off, because PartiQL would
+/// take a flag for a comment. None if a quote in the flags is not closed.
 pub fn command_for(text: &str) -> Option<Vec<String>> {
     let mut quote = None;
     let flag = text.char_indices().find(|&(at, next)| {
@@ -53,14 +53,14 @@ pub fn slot_at_end_of(line: &str) -> Option<Slot<'_>> {
     Some(Slot { table, word: last.trim_start_matches('"'), start: line.len() - last.len() })
 }
 
-/// A name as a statement takes it.
+/// The name, in double quotes if a statement needs them.
 pub fn quoted(name: &str) -> String {
     let is_word =
         name.starts_with(char::is_alphabetic) && name.chars().all(|next| next.is_alphanumeric() || next == '_');
     if is_word { name.to_owned() } else { format!("\"{name}\"") }
 }
 
-/// A comment has a space after its dashes.
+/// Two dashes before a letter begin a flag. A comment has a space after its dashes.
 fn begins_with_flag(text: &str) -> bool {
     let is_output = after_word(text, "-o").is_some_and(|form| form.starts_with("json") || form.starts_with("human"));
     is_output || text.strip_prefix("--").is_some_and(|name| name.starts_with(char::is_alphabetic))

@@ -20,7 +20,8 @@ impl TimeDoubt {
 }
 
 impl TermRange {
-    /// `first` is the first term that the query has found. A term with a time in another form removes the doubts.
+    /// `first` is the first term that the query has found. If that term has a time in another form than a typed import
+    /// writes, there are no doubts.
     pub fn time_doubts(&self, first: Option<&[Scalar]>) -> Vec<TimeDoubt> {
         let field = self.equal.len();
         let of_equal = (0..field).filter_map(|at| self.terms_with_meant_time(at).map(|evidence| (evidence, at)));

@@ -79,7 +79,8 @@ impl GroupRange {
     /// Narrows the range to the sort keys that are these parts, or begin with them. Call it after the bounds are set.
     ///
     /// # Errors
-    /// A bound would have no effect, or would exclude everything. It is probably meant for the part after the prefix.
+    /// A bound would have no effect, or would exclude everything. Such a bound is probably meant for the part after the
+    /// prefix.
     pub fn within_parts(self, parts: &Parts) -> Result<GroupRange, InvalidParts> {
         let prefix = Bytes::from(parts.sort_key());
         if self.to.iter().chain([&self.from]).any(|bound| !bound.starts_with(&prefix) && !prefix.starts_with(bound)) {

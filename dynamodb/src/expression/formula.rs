@@ -109,7 +109,7 @@ pub(super) fn wrong_type() -> Error {
     Error::validation("An operand in the update expression has an incorrect data type for its operator")
 }
 
-/// Programs compare the whole message, and then put the item.
+/// Programs compare the whole message, and put the item if the message matches.
 fn absent() -> Error {
     Error::validation("The provided expression refers to an attribute that does not exist in the item")
 }

@@ -157,7 +157,7 @@ impl Rewrite<'_> {
     }
 }
 
-/// Programs compare the whole message, and then create the missing map.
+/// Programs compare the whole message, and create the missing map if the message matches.
 fn invalid_path() -> Error {
     Error::validation("The document path provided in the update expression is invalid for update")
 }

@@ -12,7 +12,7 @@ use crate::{Error, Operation, Result};
 /// The longest statement has room for this many `?`, with a comma between them.
 const MAX_PARAMETERS: usize = 4096;
 
-/// A request of the rest of the API.
+/// A request that a statement becomes, such as `Query` or `UpdateItem`.
 pub struct Request {
     pub operation: Operation,
     pub body: Vec<u8>,
@@ -87,7 +87,7 @@ impl<'a> Consumed<'a> {
         Ok(Consumed { asked, tables: Vec::new() })
     }
 
-    /// Finishes the body of a request, which then asks for its capacity if the call does.
+    /// Finishes the body of a request. The request asks for its consumed capacity if the call does.
     pub fn request(&self, operation: Operation, mut body: ObjectWriter) -> Request {
         self.asked.iter().for_each(|asked| body.value("ReturnConsumedCapacity", asked));
         Request { operation, body: body.finish() }

@@ -122,7 +122,7 @@ impl Bound<'_> {
     }
 }
 
-/// None if there are too many.
+/// The ways in which the predicate can hold. None if there are more than `MAX_ALTERNATIVES`.
 fn alternatives<'a>(predicate: &'a Predicate, key: &'a KeySchema) -> Option<Vec<Alternative<'a>>> {
     let mut all = Vec::new();
     match predicate {
@@ -207,7 +207,7 @@ fn range_of(bounds: &[Bound<'_>], attribute: &Attribute) -> Result<Option<KeyTes
     Ok(Some(match (usable(&[Operator::Equal])?, usable(&[Operator::BeginsWith])?, low, high) {
         (Some((_, value)), ..) => KeyTest::Equal(value),
         (_, Some((_, prefix)), ..) => KeyTest::BeginsWith(prefix),
-        // No item matches, but a query refuses these bounds.
+        // No item matches, but a query refuses reversed bounds. So look up one value, which the clause then rejects.
         (_, _, Some((_, low)), Some((_, high))) if low.compare(&high) == Some(Ordering::Greater) => KeyTest::Equal(low),
         (_, _, Some((_, low)), Some((_, high))) => KeyTest::Between(low, high),
         (_, _, Some((Operator::Greater, low)), None) => KeyTest::Greater(low),

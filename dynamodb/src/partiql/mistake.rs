@@ -11,7 +11,7 @@ pub struct Place {
     pub column: usize,
 }
 
-/// The text of a statement can contain values, so the message never quotes it.
+/// The text of a statement can contain values, so the message never quotes the statement.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{problem} (line {}, column {})", place.line, place.column)]
 pub struct Mistake {

@@ -43,7 +43,7 @@ pub struct Write {
     pub(super) operation: Option<WriteOperation>,
     pub(super) key: ObjectKey,
     pub(super) returns_values: bool,
-    /// The parameters that a request of its own and an action of a transaction have in common.
+    /// The parameters that are the same whether the write is a request of its own or an action of a transaction.
     pub(super) body: ObjectWriter,
 }
 
@@ -208,8 +208,8 @@ impl Write {
         Ok(Write { table, operation: Some(WriteOperation::PutItem), key, returns_values: false, body })
     }
 
-    /// The condition includes the equalities on the key, so it fails if the item is missing. As in DynamoDB, only a
-    /// delete succeeds in that case.
+    /// The condition includes the equalities on the key, so the write fails if the item is missing. As in DynamoDB,
+    /// only a delete succeeds in that case.
     fn of_edit(&Edit { operation, selection, changes, returning }: &Edit<'_>, table: Arc<Table>) -> Result<Write> {
         let (key, has_only_key) = single_key(selection, &table)?;
         let mut body = body_for(&table);
@@ -259,7 +259,7 @@ fn body_for(table: &Table) -> ObjectWriter {
     body
 }
 
-/// Also returns whether the clause has nothing but the key.
+/// The key of the one item that the clause names, and whether the clause tests nothing but that key.
 fn single_key(selection: &Where, table: &Table) -> Result<(Item, bool), Mistake> {
     let lookups = keys::lookups(selection, &table.key)?.unwrap_or_default();
     let key = if let [lookup] = lookups.as_slice() { key_of(lookup, table) } else { None };

@@ -17,7 +17,7 @@ pub(super) struct Rows {
 }
 
 impl Rows {
-    /// As in DynamoDB, the filter of a scan takes an attribute that its index lacks as missing.
+    /// As in DynamoDB, the filter of a scan treats an attribute as missing if the index does not project it.
     pub fn new(columns: Option<Vec<Column>>, filter: Option<Where>, target: Target<'_>, scans: bool) -> Result<Rows> {
         let shown = columns.iter().flatten().flat_map(|column| column.term.paths());
         let tested = filter.iter().filter(|_| !scans).flat_map(|filter| filter.predicate.paths());

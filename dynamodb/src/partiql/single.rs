@@ -161,7 +161,7 @@ impl Position {
         URL_SAFE_NO_PAD.encode(serde_json::to_vec(&(digest, self.fetch, &self.after)).expect("a key is valid JSON"))
     }
 
-    /// The request checks the key, as it checks a client's `ExclusiveStartKey`.
+    /// The key in the token is not checked here. The request checks it like a client's `ExclusiveStartKey`.
     fn decode(token: &str, digest: u64) -> Option<Position> {
         let (of_token, fetch, after): (u64, _, _) =
             serde_json::from_slice(&URL_SAFE_NO_PAD.decode(token).ok()?).ok()?;

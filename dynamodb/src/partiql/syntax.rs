@@ -93,7 +93,8 @@ impl Statement {
         matches!(self.action, Action::Select(_))
     }
 
-    /// The permission without which the caller may not learn that the table exists. The requests check the others.
+    /// The permission that the caller needs before it may learn that the table exists. The statement's requests check
+    /// the other permissions.
     pub fn need(&self) -> Need {
         match self.action {
             Action::Select(_) | Action::Exists(_) => Need::Read(self.table.clone()),

@@ -45,7 +45,8 @@ impl Definitions {
     }
 }
 
-/// The message has the texts that applications match for a batch and for a transaction.
+/// Refuses duplicate keys. Applications match one text for a batch and another for a transaction, so the message has
+/// both.
 pub(crate) fn check_distinct<'a>(keys: impl ExactSizeIterator<Item = &'a ObjectKey>) -> Result<()> {
     let count = keys.len();
     if count > 1 && BTreeSet::from_iter(keys).len() < count {

@@ -59,7 +59,7 @@ pub struct Table {
     pub(crate) is_protected: bool,
     tags: BTreeMap<String, String>,
     census: Census,
-    /// Format 2 of the entry stores these after all other fields.
+    /// Format 2 of the entry stores the safeguards after all other fields.
     #[serde(skip)]
     pub(crate) safeguards: Safeguards,
 }

@@ -178,7 +178,8 @@ fn new_table(given: &mut Parameters<'_>, context: &Context<'_>) -> Result<Table>
     Ok(table)
 }
 
-/// Tools list these things in passing. Starling has none of them, so no filter can change the response.
+/// Answers a request that lists a feature which Starling lacks. Tools send such requests along with their real work.
+/// The list is always empty, so no filter can change the response.
 fn empty_list(given: &mut Parameters<'_>, name: &str) -> ControlRequest {
     given.ignore_rest();
     ControlRequest::Answered(describe::empty_list(name))

@@ -12,7 +12,7 @@ use crate::json::{self, Parameters};
 const MAX_RECOVERY_DAYS: i64 = 35;
 const MAX_KEY_BYTES: usize = 2048;
 
-/// Only an [`Entry`](crate::catalog::Entry) of format 2 stores these.
+/// Only an [`Entry`](crate::catalog::Entry) of format 2 stores these options.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Safeguards {
     pub(super) encryption: Option<Encryption>,
@@ -21,7 +21,7 @@ pub(crate) struct Safeguards {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Encryption {
-    /// `KMSMasterKeyId`, which is only read back.
+    /// `KMSMasterKeyId`. Starling only returns it in the table's description.
     key: Option<String>,
 }
 
@@ -31,7 +31,7 @@ pub(super) struct Recovery {
 }
 
 impl Encryption {
-    /// The outer option is none without `SSESpecification`, and the inner one if encryption is switched off.
+    /// Returns `None` without `SSESpecification`, and `Some(None)` if encryption is switched off.
     pub fn read(given: &mut Parameters<'_>, context: &Context<'_>) -> Result<Option<Option<Encryption>>> {
         object(given, "SSESpecification", |specification| {
             let kind = specification.choice("SSEType", &[("KMS", ()), ("AES256", ())])?;

@@ -157,7 +157,8 @@ impl Removal<'_> {
         }
     }
 
-    /// A listing is complete for the bucket's write quorum, but a request can have asked for a smaller one.
+    /// A listing finds every key that was written with the bucket's write quorum, but a write may have asked for a
+    /// smaller quorum.
     async fn warn_of_absent_members(&self) {
         let Ok(view) = self.member.control.cluster(STATUS_LIMIT).await else { return };
         let is_up = |node| view.peers.iter().any(|peer| peer.node == node && peer.alive);

@@ -107,8 +107,8 @@ impl Doubt {
     }
 }
 
-/// How `make_key` would write the prefix of a listing. None if its group is no plain integer, and it needs no escapes
-/// apart from those it may already have.
+/// How `make_key` would write the prefix of a listing. None if the prefix's group is not a plain integer, and the
+/// prefix needs no further escapes.
 pub fn encoded_prefix(prefix: &[u8]) -> Option<String> {
     let text = str::from_utf8(prefix).ok()?;
     if let Some((group, rest)) = text.split_once(FIRST_SEPARATOR)
@@ -202,8 +202,8 @@ impl GroupRange {
         None
     }
 
-    /// The keys that have a plain number after these parts. Without leading zeros, it sorts above every encoded integer
-    /// that begins with a zero.
+    /// The keys that have a plain number after the parts in `before`. A plain number without leading zeros sorts above
+    /// every encoded integer that begins with a zero.
     fn plain_numbers(&self, before: &str) -> GroupRange {
         GroupRange { from: format!("{before}1").into(), to: Some(format!("{before}:").into()), ..self.with_prefix("") }
     }

@@ -1,4 +1,4 @@
-//! The doubts about the parts of a bound: a group among them, a number as text, or several parts in one text.
+//! Doubts about the parts of a bound: the group as a part, a number as text, or several parts in one text.
 
 use super::{Doubt, GroupRange, Mistake, has_time};
 use crate::key_parts::{
@@ -42,7 +42,8 @@ impl GroupRange {
         self.whole_key(bound, first).into_iter().chain(of_text.into_iter().flatten().flatten())
     }
 
-    /// A whole key may be stored, decoded as the dashboard shows it, or either of these and encoded as a part.
+    /// Finds a whole key that is given as a bound. The key may be in its stored form, or decoded as the dashboard shows
+    /// it. Either form may also be encoded as a part.
     fn whole_key(&self, bound: &[u8], first: Option<&[u8]>) -> Option<Doubt> {
         bound.contains(&(FIRST_SEPARATOR as u8)).then_some(())?;
         let mut spellings = vec![self.group.to_vec()];
@@ -60,8 +61,8 @@ impl GroupRange {
         })
     }
 
-    /// A sort key may begin with the value of its group by chance, as message 7 of chat 7 does. So the bound must also
-    /// have another shape than the keys.
+    /// A sort key may begin with the value of its group by chance, as message 7 of chat 7 does. So such a bound is a
+    /// mistake only if its shape also differs from the shape of the keys.
     fn group_as_part(&self, bound: &str, first: Option<&[u8]>) -> Option<Doubt> {
         bound.split(LATER_SEPARATOR).next().filter(|part| !part.is_empty() && encode_group(part) == self.group)?;
         let shape = Shape::of(bound.as_bytes(), usize::MAX);
@@ -77,7 +78,7 @@ impl GroupRange {
         for part in bound.split(LATER_SEPARATOR) {
             let digits = if part.len() <= MAX_PADDED_DIGITS { part.trim_start_matches('0') } else { part };
             if let Some(integer) = plain_integer(digits).filter(|_| decode_integer(part).is_none()) {
-                // Only the keys from the meant integer on are on the wrong side of the bound.
+                // Only the keys at or above the intended integer are on the wrong side of the bound.
                 let from = format!("{before}{}", encode_integer(integer)).into();
                 let evidence = GroupRange { from, ..self.with_prefix(format!("{before}0")) };
                 let alibi = if digits == part { self.plain_numbers(&before) } else { self.with_prefix(before + part) };

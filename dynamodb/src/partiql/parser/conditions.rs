@@ -126,7 +126,7 @@ impl Parser<'_> {
 }
 
 fn test(place: Place, subject: Term, operator: Operator, arguments: Vec<Term>) -> Result<Predicate> {
-    // An equality with a value is always valid. Skipping its check speeds up the statements that only name a key.
+    // An equality with a value is always valid. Skipping the check speeds up the statements that only name a key.
     let needs_check = !matches!((operator, arguments.as_slice()), (Operator::Equal, [Term::Value(_)]));
     let test = Predicate::Test(Test { place, subject, operator, arguments });
     if needs_check {

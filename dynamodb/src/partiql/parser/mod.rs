@@ -57,7 +57,7 @@ impl<'a> Parser<'a> {
         self.token().place
     }
 
-    /// Stays at the last token.
+    /// Consumes one token, but never moves past the last token.
     fn advance(&mut self) -> Token<'a> {
         let token = self.token();
         self.next = (self.next + 1).min(self.tokens.len() - 1);

@@ -51,7 +51,7 @@ impl Parser<'_> {
         let Some(sign) = [Function::Plus, Function::Minus].into_iter().find(|sign| self.accept(sign.name())) else {
             return Ok(left);
         };
-        // Parentheses around the left operand have ended, but still count.
+        // The parser has left any parentheses in the left operand, but the operand's depth still counts.
         if left.depth() >= MAX_NESTING {
             return Err(self.too_deep());
         }

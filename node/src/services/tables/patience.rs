@@ -45,7 +45,7 @@ impl Patience {
         Ok(self.coordinator.request(self.trace, self.deadline)?)
     }
 
-    /// For a part of the call that opens its own tables.
+    /// A copy with the same deadline and no opened tables, for a part of the call that opens its own tables.
     pub fn fork(&self) -> Patience {
         Patience { coordinator: Arc::clone(&self.coordinator), opened: Mutex::default(), ..*self }
     }

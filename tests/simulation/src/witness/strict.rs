@@ -110,8 +110,8 @@ impl Witness {
     /// Whether several lost disks had this ballot, and no primary has it any more. The partition is then closed, and the
     /// change logs that had the write are gone too.
     ///
-    /// Tombstone GC also leaves the primaries without a record. So a backup that shows a value needs a primary with an
-    /// older state, or the excuse would hide a missed delete.
+    /// Tombstone GC also leaves the primaries without a record. So if the backup shows a value, a primary must still
+    /// have an older state. Otherwise this check would excuse a backup that has missed a delete.
     fn is_lost_with_disks(&self, key: &ObjectKey, ballot: Ballot, shows_value: bool) -> bool {
         let held = self.primaries(key).into_iter().map(|primary| ballot_on(&self.disks[primary], key)).max();
         let held = held.unwrap_or_default();

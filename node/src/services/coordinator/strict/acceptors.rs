@@ -87,8 +87,8 @@ impl<'a> Acceptors<'a> {
 
     /// The chosen state. None if only a round can tell.
     ///
-    /// During a ring change, the votes of the new primaries can complete the proof. Without them, each read beside a
-    /// dead primary would need a round, and those rounds would make each other's snapshots start again.
+    /// During a ring change, the votes of the new primaries can complete the proof. Without these votes, each read
+    /// would need a round while a primary is down, and those rounds would force concurrent snapshots to start again.
     pub async fn read(&mut self) -> Option<Object> {
         let mut survey = Survey::of_read(&self.primaries);
         if let Some(own) = self.own.take() {
@@ -148,8 +148,8 @@ impl<'a> Acceptors<'a> {
         let read =
             StrictRead { epoch: request.ring.epoch(), key: self.key.clone(), prepare, known: Ballot::of(&self.known) };
         unasked.retain(|acceptor| survey.replies().iter().all(|(by, _)| by != acceptor));
-        // Among equals, this node comes first, and then the next higher ids. So the calls for many keys go to the same peer and share their
-        // system calls, while all nodes still get the same load.
+        // Among acceptors that rank equally, this node comes first, and then the next higher ids. So the calls for many
+        // keys go to the same peer and share their system calls, while all nodes still get the same load.
         unasked.sort_by_key(|acceptor| {
             let is_read = self.primaries.read().contains(acceptor);
             (
