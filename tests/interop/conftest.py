@@ -1,4 +1,4 @@
-"""The browser for the tests of the dashboard, the order of the files, and a check that every test runs."""
+"""Shared fixtures (a cluster, a table and a browser), the order of the files, and a check that every test runs."""
 
 import shutil
 from collections.abc import Iterator
@@ -6,12 +6,25 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
-from cluster import WAIT_LIMIT
+from cluster import WAIT_LIMIT, Cluster
+from dynamodb import create_table
 
 expect.set_options(timeout=WAIT_LIMIT * 1000)
 
 # Each of these files takes a minute or more. They start first, so that the other workers are not idle at the end.
 SLOW_FILES = {"test_failover.py", "test_javascript.py", "test_openapi.py", "test_opentofu.py", "test_page.py"}
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    """Each file gets its own cluster. A file that needs other settings overrides this fixture."""
+    with Cluster(3) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def table(cluster):
+    return create_table(cluster.urls[0])
 
 
 @pytest.fixture(scope="module")

@@ -11,6 +11,7 @@ ANY_ACCESS_KEY = {"id": "test", "secret": "test"}
 REGION = "eu-west-1"
 VALIDATION = "ValidationException"
 CONDITION_FAILED = "ConditionalCheckFailedException"
+CANCELLED = "TransactionCanceledException"
 NOT_FOUND = "ResourceNotFoundException"
 
 

@@ -7,7 +7,7 @@ from itertools import product
 import pytest
 from boto3.dynamodb.conditions import Attr, Key
 
-from cluster import Cluster, eventually
+from cluster import eventually
 from dynamodb import VALIDATION, all_items, create_table, definitions, error_of, fill, index, open_table, pages
 
 # Ascending. UTF-16 would swap the last two strings, and signed bytes would put 0x80 first.
@@ -32,12 +32,6 @@ TARGETS = {
     "local": ({"IndexName": "local"}, "p", "t"),
     "global": ({"IndexName": "global"}, "g", "t"),
 }
-
-
-@pytest.fixture(scope="module")
-def cluster():
-    with Cluster(3) as cluster:
-        yield cluster
 
 
 @pytest.fixture(scope="module", params=SORT_KEYS)

@@ -8,8 +8,8 @@ import httpx
 import pytest
 from boto3.dynamodb.types import Binary
 
-from cluster import Cluster
 from dynamodb import (
+    CANCELLED,
     CONDITION_FAILED,
     NOT_FOUND,
     VALIDATION,
@@ -24,7 +24,7 @@ from dynamodb import (
     retrying,
 )
 
-DUPLICATE, CANCELLED = "DuplicateItemException", "TransactionCanceledException"
+DUPLICATE = "DuplicateItemException"
 # The partitions a, b and c have the sort keys 0 to 3. Only the items with an even sort key are in the global index.
 ORDERS = [
     {"p": p, "s": s, "n": 4 * at + s, "l": 9 - s} | ({} if s % 2 else {"g": "even"})
@@ -41,17 +41,6 @@ DOCUMENT = {
     "list": [1, "two", {"k": 3}],
     "map": {"city": "Oslo", "geo": {"lat": 59}},
 }
-
-
-@pytest.fixture(scope="module")
-def cluster():
-    with Cluster(3) as cluster:
-        yield cluster
-
-
-@pytest.fixture(scope="module")
-def table(cluster):
-    return create_table(cluster.urls[0])
 
 
 @pytest.fixture(scope="module")

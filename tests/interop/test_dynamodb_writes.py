@@ -5,8 +5,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from cluster import Cluster
 from dynamodb import (
+    CANCELLED,
     CONDITION_FAILED,
     VALIDATION,
     add,
@@ -20,21 +20,9 @@ from dynamodb import (
     retrying,
 )
 
-CANCELLED = "TransactionCanceledException"
 EXISTS, IS_ABSENT = {"ConditionExpression": "attribute_exists(p)"}, {"ConditionExpression": "attribute_not_exists(p)"}
 # An item keeps no return values of this size for retries.
 LARGE = {"v": "x" * 10_000}
-
-
-@pytest.fixture(scope="module")
-def cluster():
-    with Cluster(3) as cluster:
-        yield cluster
-
-
-@pytest.fixture(scope="module")
-def table(cluster):
-    return create_table(cluster.urls[0])
 
 
 @pytest.fixture(scope="module")
