@@ -1,5 +1,7 @@
 //! The operator empties the buckets after a restore or an import has failed, and runs the command again.
 
+use starling_tests::{Cluster, PATIENT_NODES, Starling};
+
 use super::{Target, contents, path_in, run, set, single_node};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -18,6 +20,48 @@ async fn a_repeated_restore_writes_the_keys_that_were_deleted_after_its_checkpoi
     run(&starling, "bucket set b --max-object-size default");
     assert_eq!(target.restore(&["--checkpoint", &file])["resumed"], true);
     assert_eq!([contents(&client, "a").await, contents(&client, "b").await], [["alice=apples"], ["bob=beans"]]);
+}
+
+/// A put of the first run that is still in transit is as invisible to the second run as a key that GC has removed.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resumed_restore_repeats_the_puts_of_its_first_run_and_adds_no_sibling() {
+    let cluster = Cluster::start_with_flags(1, &[&PATIENT_NODES[..], &["--reap-after", "1s"]].concat()).await;
+    let (starling, client) = (Starling::of(&cluster), cluster.patient_client().await);
+    let (target, file) = (Target::new(&starling, "backups"), path_in(&starling, "checkpoint"));
+    set(&client.bucket("carts").unwrap(), "alice", "figs").await;
+    set(&client.bucket("carts").unwrap(), "bob", "beans, beets and blueberries").await;
+    target.create(&[]);
+    let restore = ["--bucket", "carts", "--into", "copy", "--checkpoint", &file];
+    run(&starling, "bucket set copy --max-object-size 20B");
+    assert!(target.refusal(&restore).contains("has refused 1 of the values"));
+    let copy = client.bucket("copy").unwrap();
+    let first_put = copy.get("alice").await.unwrap().context();
+    copy.delete("alice").await.unwrap();
+    cluster.wait_collected(&[1], &copy, "alice").await;
+
+    run(&starling, "bucket set copy --max-object-size default");
+    assert_eq!(target.restore(&restore)["created"], 2);
+    copy.put("alice", "milk").context(first_put).await.unwrap();
+    assert_eq!(contents(&client, "copy").await[..1], ["alice=milk"], "replacing one put replaces the other too");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resumed_restore_with_replace_writes_a_sibling_that_a_client_has_dropped_since() {
+    let (_cluster, starling, client) = single_node().await;
+    let (target, file) = (Target::new(&starling, "backups"), path_in(&starling, "checkpoint"));
+    let carts = client.bucket("carts").unwrap();
+    for (key, value) in [("alice", "figs"), ("alice", "milk"), ("anton", "beans, beets and blueberries")] {
+        carts.put(key, value).await.unwrap();
+    }
+    target.create(&[]);
+    let restore = ["--bucket", "carts", "--into", "copy", "--replace", "--prefix", "a", "--checkpoint", &file];
+    run(&starling, "bucket set copy --max-object-size 20B");
+    assert!(target.refusal(&restore).contains("has refused 1 of the values"));
+
+    run(&starling, "bucket set copy --max-object-size default");
+    set(&client.bucket("copy").unwrap(), "alice", "figs").await;
+    assert_eq!(target.restore(&restore)["resumed"], true);
+    assert_eq!(contents(&client, "copy").await, contents(&client, "carts").await);
 }
 
 #[tokio::test(flavor = "multi_thread")]

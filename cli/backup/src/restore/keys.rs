@@ -37,8 +37,6 @@ pub(super) struct KeyWriter<'a> {
     /// Values that have expired since this time get the TTL that they had left then.
     pub revives_from: Option<WallTime>,
     pub clock: ClusterClock,
-    /// Random for each run. Request ids from the backup alone would make a second restore do nothing.
-    pub run: u64,
 }
 
 /// What the attempts for one key have to remember.
@@ -179,7 +177,12 @@ impl KeyWriter<'_> {
         let Writes { puts, deletes, tally } = writes;
         let (counts, puts_before) = (&mut tally.counts, puts.len());
         let live = siblings_of(found);
-        match self.policy.action(&record.siblings, &live, is_begun) {
+        let action = match self.policy.action(&record.siblings, &live, is_begun) {
+            // A client may have dropped a sibling of the earlier run, and the key would ignore the same request again.
+            Action::Complete(_) if self.policy.replaces && self.restore.is_resumed() => Action::Write,
+            action => action,
+        };
+        match action {
             Action::Nothing => counts.unchanged += u64::from(!live.is_empty()),
             Action::Keep | Action::Write if self.lacks_parts(&record.siblings, &live) => {
                 counts.changed += 1;
@@ -239,7 +242,7 @@ impl KeyWriter<'_> {
             saved.request_id(name.as_str(), context.as_ref())
         } else {
             let write: (&Bytes, usize, Option<&Bytes>) = (&record.key, at, context.as_ref().map(Context::as_bytes));
-            RequestId(xxh3_128_with_seed(&codec::encode(&write), self.run))
+            RequestId(xxh3_128_with_seed(&codec::encode(&write), self.restore.request_seed))
         };
         put.context(context).request(request)
     }

@@ -97,6 +97,9 @@ pub struct Restore {
     progress: Progress,
     /// The checkpoint of an interrupted run of the same restore.
     resumed: Option<Saved>,
+    /// The puts of a killed run can still arrive. So the next run uses the same request ids, or a key could get its value
+    /// twice. Any other restore gets a new seed, because a key ignores a request that it remembers.
+    request_seed: u64,
 }
 
 impl Restore {
@@ -127,7 +130,7 @@ impl Restore {
         };
         let plan = plan::choose(&catalog, &wanted).await?;
         let (resumed, seed) = (saved.filter(|saved| saved.has_points_of(&plan)), control.address().to_owned());
-        let (definitions, linked) = (Vec::new(), None);
+        let request_seed = resumed.as_ref().map_or_else(rand::random, |saved| saved.request_seed);
         let mut restore = Restore {
             client,
             seed,
@@ -135,12 +138,13 @@ impl Restore {
             began: clock.now(),
             catalog,
             plan,
-            definitions,
-            linked,
+            definitions: Vec::new(),
+            linked: None,
             live_tables: BTreeMap::new(),
             options,
             progress,
             resumed,
+            request_seed,
         };
         let own_buckets = restore.buckets().into_iter().map(|(bucket, _)| bucket);
         let names = BTreeSet::from_iter(own_buckets.chain(&restore.plan.elsewhere).map(ToString::to_string));

@@ -81,7 +81,6 @@ impl<'a> Pass<'a> {
             clock: restore.clock,
             restore,
             saved_name: slice.bucket.clone(),
-            run: rand::random(),
         }
     }
 

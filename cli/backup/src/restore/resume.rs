@@ -1,4 +1,5 @@
-//! The checkpoint of a restore. It holds the chosen time, and the files whose keys may have only some of their siblings.
+//! The checkpoint of a restore. It holds the chosen time, the seed of the request ids, and the files whose keys may have
+//! only some of their siblings.
 //!
 //! It never lets a restore skip a file, because the keys of that file may have been deleted since.
 
@@ -27,6 +28,9 @@ pub(super) struct Saved {
     files_done: usize,
     /// No key of a later file was written.
     files_begun: usize,
+    /// A checkpoint of release 4 has none.
+    #[serde(default = "rand::random")]
+    pub request_seed: u64,
 }
 
 impl Saved {
@@ -56,6 +60,7 @@ impl Restore {
             points: self.plan.sources.iter().map(|source| source.name.clone()).collect(),
             files_done,
             files_begun: self.interrupted_files().end.max(files_read + MAX_FILES_AT_ONCE),
+            request_seed: self.request_seed,
         })
     }
 }
