@@ -114,6 +114,16 @@ fn a_read_of_an_old_epoch_does_not_wait_for_a_silent_fallback() {
 }
 
 #[test]
+fn a_coordinator_that_has_left_hands_its_snapshot_back() {
+    assert!(passes(&["--transactions", "--seed=3121"]));
+}
+
+#[test]
+fn a_transaction_whose_client_has_left_gives_up_its_place() {
+    assert!(passes(&["--backups", "--seed=60578"]));
+}
+
+#[test]
 fn a_cut_lets_a_waiting_transaction_keep_its_place() {
     assert!(passes(&["--backups", "--seed=3982"]));
 }

@@ -103,8 +103,8 @@ impl Transactions {
         AttemptId { date: self.cluster.expiry_time().now, nonce: rand::random() }
     }
 
-    /// Returns the answer, and the error to report if the coordinator has given up. The work continues if the caller stops
-    /// waiting, because other requests would otherwise have to abort it.
+    /// Returns the answer, and the error to report if the coordinator has given up. If the caller stops waiting, the
+    /// work continues until it is blocked, and then releases its keys. Other requests would otherwise have to abort it.
     pub(super) async fn coordinate(
         self: &Arc<Self>,
         request: Request,
@@ -113,7 +113,8 @@ impl Transactions {
     ) -> (Answer, RequestError) {
         let (this, (reply, answered)) = (Arc::clone(self), oneshot::channel());
         let work = async move {
-            let (Ending { answer, cleanup }, error) = this.run_attempts(&request, coordination).await;
+            let (Ending { answer, cleanup }, error) =
+                this.run_attempts(&request, coordination, || reply.is_closed()).await;
             drop(reply.send((answer, error)));
             let request = Request { deadline: Instant::now() + this.cluster.config.request_timeout, ..request };
             if let Some(cleanup) = cleanup
@@ -127,7 +128,12 @@ impl Transactions {
         answer.unwrap_or((Answer::Unknown, RequestError::Refused(Refusal::Stopping)))
     }
 
-    async fn run_attempts(&self, request: &Request, mut coordination: Coordination) -> (Ending, RequestError) {
+    async fn run_attempts(
+        &self,
+        request: &Request,
+        mut coordination: Coordination,
+        has_caller_left: impl Fn() -> bool + Sync,
+    ) -> (Ending, RequestError) {
         let mut running = self.coordinator.note_running(coordination.attempt());
         let (mut error, mut failures, mut is_out_of_time) = (RequestError::Refused(Refusal::DeadlinePassed), 0, false);
         while !request.time_left().is_zero() && (!is_out_of_time || coordination.is_in_doubt()) {
@@ -141,7 +147,9 @@ impl Transactions {
             }
             let calls = coordination.calls();
             let may_wait = calls[0].may_wait;
-            let results = self.coordinator.take_steps(request, calls).await;
+            // The copy of a hedged request would keep its place in the key's queue, and delay all requests behind it.
+            let is_wanted = || coordination.is_in_doubt() || !has_caller_left();
+            let results = self.coordinator.take_steps(request, calls, &is_wanted).await;
             if let Some(failure) = results.iter().find_map(|result| result.as_ref().err()) {
                 (error, failures) = (failure.clone(), failures + 1);
                 let is_unknown = matches!(error, RequestError::WriteOutcomeUnknown { .. });

@@ -36,6 +36,9 @@ const BYTES_PER_ITEM_STEP: u64 = 2 << 20;
 /// A command stops waiting this long before its deadline, so that a transaction can still withdraw its commit.
 const RESERVE: Duration = MAX_PARKED.saturating_mul(2);
 
+/// Asked each time a command is blocked. With false, the command stops waiting, as at its deadline.
+type IsWanted<'a> = &'a (dyn Fn() -> bool + Sync);
+
 /// Keeps other requests from aborting an attempt of this node, until this guard is dropped.
 pub struct Running<'a> {
     node: &'a Coordinator,
@@ -60,7 +63,7 @@ impl Coordinator {
         command: Command,
     ) -> Result<Decided, RequestError> {
         let mut route = Route::new(key, command);
-        match self.route_and_wait(request, &mut route).await? {
+        match self.route_and_wait(request, &mut route, &|| true).await? {
             Decided { decision: Decision::Blocked { .. }, .. } if route.is_in_doubt => {
                 Err(outcome_unknown(majority(&request.ring, &route.propose.key)))
             }
@@ -83,22 +86,36 @@ impl Coordinator {
         }
     }
 
-    /// Sends steps in parallel. A step that may wait is answered as blocked only when the time is nearly up. A step that
-    /// fails with any error but [`RequestError::WriteOutcomeUnknown`] has done nothing.
+    /// Sends steps in parallel. A step that may wait is answered as blocked only when the time is nearly up, or it is
+    /// no longer wanted. A step that fails with any error but [`RequestError::WriteOutcomeUnknown`] has done nothing.
     pub(crate) async fn take_steps(
         self: &Arc<Self>,
         request: &Request,
         calls: Vec<Call>,
+        is_wanted: IsWanted<'_>,
     ) -> Vec<Result<Reply, RequestError>> {
         let at_once = self.steps_at_once(calls.iter().map(|call| &call.key));
-        stream::iter(calls).map(|call| self.take_step(request, call)).buffered(at_once).collect().await
+        stream::iter(calls)
+            .map(|call| self.take_wanted_step(request, call, is_wanted))
+            .buffered(at_once)
+            .collect()
+            .await
     }
 
-    /// Boxed, because a step may wait for a cleanup, which takes steps. Those steps never wait.
     pub(crate) fn take_step<'a>(
         self: &'a Arc<Self>,
         request: &'a Request,
+        call: Call,
+    ) -> BoxFuture<'a, Result<Reply, RequestError>> {
+        self.take_wanted_step(request, call, &|| true)
+    }
+
+    /// Boxed, because a step may wait for a cleanup, which takes steps. Those steps never wait.
+    fn take_wanted_step<'a>(
+        self: &'a Arc<Self>,
+        request: &'a Request,
         Call { key, step, may_wait }: Call,
+        is_wanted: IsWanted<'a>,
     ) -> BoxFuture<'a, Result<Reply, RequestError>> {
         async move {
             // The barrier has decided all attempts with an intent in a purged table. Only a read transaction has its
@@ -112,7 +129,7 @@ impl Coordinator {
                 _ => {}
             }
             let mut route = Route::new(key, Command::Step { step: Box::new(step), may_wait });
-            match self.route_and_wait(request, &mut route).await?.decision {
+            match self.route_and_wait(request, &mut route, is_wanted).await?.decision {
                 Decision::Step(reply) => Ok(reply),
                 Decision::Blocked { obstacle, .. } => Ok(Reply::Blocked(*obstacle)),
                 Decision::Read(_) | Decision::Write(_) | Decision::Output(..) => Err(unexpected_decision()),
@@ -129,7 +146,7 @@ impl Coordinator {
         mut cleanup: Cleanup,
     ) -> Result<(), RequestError> {
         loop {
-            let results = self.take_steps(request, cleanup.calls()).await;
+            let results = self.take_steps(request, cleanup.calls(), &|| true).await;
             let replies: Vec<_> = results.iter().map(|result| result.as_ref().ok().cloned()).collect();
             match cleanup.advance(&replies) {
                 Some(rest) => cleanup = rest,
@@ -181,7 +198,12 @@ impl Coordinator {
         }
     }
 
-    async fn route_and_wait(self: &Arc<Self>, request: &Request, route: &mut Route) -> Result<Decided, RequestError> {
+    async fn route_and_wait(
+        self: &Arc<Self>,
+        request: &Request,
+        route: &mut Route,
+        is_wanted: IsWanted<'_>,
+    ) -> Result<Decided, RequestError> {
         let mut last_blocker = None;
         loop {
             let decided = self.route_command(request, route).await?;
@@ -199,7 +221,7 @@ impl Coordinator {
                     Ok(()) | Err(_) => {}
                 }
             }
-            if !route.propose.command.may_wait() || request.time_left() < RESERVE {
+            if !route.propose.command.may_wait() || request.time_left() < RESERVE || !is_wanted() {
                 return Ok(decided);
             }
         }
