@@ -344,8 +344,17 @@ impl Settings {
     /// The buckets that are backed up, each with the time through which its last backup is complete. A backup needs the feed,
     /// so a bucket whose feed is off does not count.
     pub fn backup_times(&self) -> impl Iterator<Item = (&BucketName, WallTime)> {
-        self.buckets().filter_map(|(bucket, registers)| {
-            let register = registers.get(AnySetting::LAST_BACKUP)?;
+        self.times_in(AnySetting::LAST_BACKUP)
+    }
+
+    /// Like [`Settings::backup_times`], for the tables of continuous backups.
+    pub fn continuous_backup_times(&self) -> impl Iterator<Item = (&BucketName, WallTime)> {
+        self.times_in(AnySetting::LAST_CONTINUOUS_BACKUP)
+    }
+
+    fn times_in(&self, setting: &'static str) -> impl Iterator<Item = (&BucketName, WallTime)> {
+        self.buckets().filter_map(move |(bucket, registers)| {
+            let register = registers.get(setting)?;
             // A time after the change itself comes from a fast clock.
             let time = WallTime(register.text.as_deref()?.parse().ok()?).min(register.version.at);
             self.has_feed(bucket).then_some((bucket, time))

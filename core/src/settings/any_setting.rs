@@ -21,6 +21,8 @@ pub enum AnySetting {
     LastBackup,
     /// When a backup was last restored into the bucket, in milliseconds since 1970. Restores set it, and reports do not list it.
     Restored,
+    /// Like [`AnySetting::LastBackup`], but only continuous backups set it, and only for tables.
+    LastContinuousBackup,
 }
 
 /// Why a change of [`AnySetting`] was rejected.
@@ -44,10 +46,14 @@ impl AnySetting {
     pub const LAST_BACKUP: &str = "last_backup";
     /// The name of [`AnySetting::Restored`].
     pub const RESTORED: &str = "restored";
+    /// The name of [`AnySetting::LastContinuousBackup`].
+    pub const LAST_CONTINUOUS_BACKUP: &str = "last_continuous_backup";
+    /// The settings in which backups record their times.
+    pub const BACKUP_TIMES: [&str; 2] = [AnySetting::LAST_BACKUP, AnySetting::LAST_CONTINUOUS_BACKUP];
 
     /// Whether backups and restores keep this setting for themselves, so that reports leave it out.
     pub fn is_hidden(name: &str) -> bool {
-        name == AnySetting::LAST_BACKUP || name == AnySetting::RESTORED
+        AnySetting::BACKUP_TIMES.contains(&name) || name == AnySetting::RESTORED
     }
 
     /// # Errors
@@ -57,8 +63,8 @@ impl AnySetting {
             AnySetting::Basic(setting) => Ok(setting.check(text)?),
             AnySetting::Feed if matches!(text, "on" | "off") => Ok(()),
             AnySetting::Feed => Err(SettingError::Feed(text.to_owned())),
-            AnySetting::LastBackup if text.parse::<u64>().is_ok() => Ok(()),
-            AnySetting::LastBackup => Err(SettingError::LastBackup(text.to_owned())),
+            AnySetting::LastBackup | AnySetting::LastContinuousBackup if text.parse::<u64>().is_ok() => Ok(()),
+            AnySetting::LastBackup | AnySetting::LastContinuousBackup => Err(SettingError::LastBackup(text.to_owned())),
             AnySetting::Restored if text.parse::<u64>().is_ok() => Ok(()),
             AnySetting::Restored => Err(SettingError::Restored(text.to_owned())),
         }
@@ -72,6 +78,7 @@ impl FromStr for AnySetting {
         Ok(match name {
             AnySetting::FEED => AnySetting::Feed,
             AnySetting::LAST_BACKUP => AnySetting::LastBackup,
+            AnySetting::LAST_CONTINUOUS_BACKUP => AnySetting::LastContinuousBackup,
             AnySetting::RESTORED => AnySetting::Restored,
             _ => AnySetting::Basic(name.parse()?),
         })

@@ -69,10 +69,11 @@ impl SettingsSync {
         }
         let turns_feed_on = changes.get(AnySetting::FEED).is_some_and(|text| text.as_deref() == Some("on"));
         // A continuous backup records its time every minute, which would flood the log.
-        let names: Vec<String> = changes.keys().filter(|name| *name != AnySetting::LAST_BACKUP).cloned().collect();
+        let names: Vec<String> =
+            changes.keys().filter(|name| !AnySetting::BACKUP_TIMES.contains(&name.as_str())).cloned().collect();
         // Otherwise the old backup would count as overdue when the feed is turned on again.
         if changes.contains_key(AnySetting::FEED) && !turns_feed_on {
-            changes.insert(AnySetting::LAST_BACKUP.to_owned(), None);
+            changes.extend(AnySetting::BACKUP_TIMES.map(|name| (name.to_owned(), None)));
         }
         let (named, now) = (bucket.clone(), self.cluster.store.wall());
         let settings = self.cluster.store.change(move |store| store.set(&named, &changes, now)).await;

@@ -1,12 +1,12 @@
 //! Tables that ask for encryption or point-in-time recovery. Like `starling local`, the harness allows both.
 
 use serde_json::json;
-use starling_tests::{Cluster, PATIENT_NODES, Starling, eventually};
+use starling_tests::{Cluster, PATIENT_NODES, Process, Starling, eventually};
 
 use super::{call, create_table, put_item};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn doctor_fails_while_a_table_asks_for_recovery_and_has_no_backup() {
+async fn doctor_fails_while_a_table_asks_for_recovery_and_has_no_continuous_backup() {
     let cluster = Cluster::start_with_flags(3, &PATIENT_NODES).await;
     let (starling, client) = (Starling::of(&cluster), cluster.patient_client().await);
     let recover = async |table: &str, is_on: bool| {
@@ -29,10 +29,13 @@ async fn doctor_fails_while_a_table_asks_for_recovery_and_has_no_backup() {
     create_table(&client, "orders", &[("id", "S")]).await;
     recover("orders", true).await;
     until_doctor_names(Some("orders")).await;
-    starling.json(0, &["backup", "create", starling.home().join("backups").to_str().unwrap()]);
+    let target = starling.home().join("backups").display().to_string();
+    let follower = Process(starling.command(&["backup", "create", &target, "--follow"]).spawn().unwrap());
     until_doctor_names(None).await;
+    drop(follower);
 
     create_table(&client, "users", &[("id", "S")]).await;
+    starling.json(0, &["backup", "create", &target]);
     recover("users", true).await;
     until_doctor_names(Some("users")).await;
     recover("users", false).await;

@@ -316,7 +316,7 @@ impl<'a> Job<'a> {
     /// Tells the cluster about the last point. A failure does not harm the backup. Returns whether to try again soon.
     async fn record(&self) -> bool {
         let Some(control) = &self.control else { return true };
-        let Err(error) = self.backup.record(control).await else { return true };
+        let Err(error) = self.backup.record(control, self.follows).await else { return true };
         self.warn(&format!("the restore point is stored, but `starling doctor` does not know of it: {error}"));
         self.is_temporary(&error)
     }

@@ -22,7 +22,7 @@ impl Tables {
                 count => format!("; the same is true of {}", plural(count, "other table")),
             };
             Some(format!(
-                "the table {} asks for point-in-time recovery, but no backup of it is newer than {} minutes{others}",
+                "the table {} asks for point-in-time recovery, but no continuous backup has saved it in the last {} minutes{others}",
                 tables[0],
                 MAX_BACKUP_AGE.as_secs() / 60
             ))
@@ -32,7 +32,7 @@ impl Tables {
 
     fn tables_without_backup(&self) -> Vec<BucketName> {
         let settings = self.cluster.store.settings();
-        let backups: BTreeMap<&BucketName, WallTime> = settings.backup_times().collect();
+        let backups: BTreeMap<&BucketName, WallTime> = settings.continuous_backup_times().collect();
         let oldest = self.cluster.expiry_time().now.before(MAX_BACKUP_AGE);
         let catalog = self.cluster.store.catalog();
         let tables = catalog.tables_after(None).filter_map(|(name, _)| self.coordinator.cached_table(name));
