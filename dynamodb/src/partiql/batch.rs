@@ -61,8 +61,11 @@ impl<'a> Batch<'a> {
         if let Some(error) = unknown.or(unserved.get(results.len() - 1).copied()) {
             return Err(error.clone());
         }
-        let only_reads = plans.iter().all(|plan| matches!(plan, Ok(Plan::Read(_))));
-        if let Some(error) = unserved.first().filter(|_| may_be_retry && !only_reads) {
+        let may_write = |plan: &Result<Plan>| match plan {
+            Ok(plan) => matches!(plan, Plan::Write(_)),
+            Err(error) => code_of(error.kind) == THROTTLED,
+        };
+        if let Some(error) = unserved.first().filter(|_| may_be_retry && plans.iter().any(may_write)) {
             let message = format_args!("An earlier attempt may have applied a statement that has now failed: {error}");
             return Err(Error::new(ErrorKind::InternalServerError, message));
         }

@@ -186,6 +186,19 @@ fn a_token_continues_only_its_own_statement() {
 }
 
 #[test]
+fn a_retried_batch_of_reads_reports_an_invalid_and_an_unserved_statement() {
+    let statements = ["SELECT FROM", "SELECT * FROM pets WHERE p = 1"].map(|text| json!({ "Statement": text }));
+    let body = json!({ "Statements": statements }).to_string();
+    let batch = Batch::parse(body.as_bytes()).unwrap();
+    let plan = |source: &Source<'_>| Plan::new(source.parse()?, source, Arc::new(table(&["N"])));
+    let plans = Vec::from_iter(batch.sources.iter().map(plan));
+    let invalid = plans[0].as_ref().err().unwrap().clone();
+    let results = vec![Err(invalid), Err(Error::new(ErrorKind::ServiceUnavailable, "no majority"))];
+    let response = String::from_utf8(batch.respond(&plans, results, true).unwrap()).unwrap();
+    assert!(response.contains("ValidationError") && response.contains("ThrottlingError"), "{response}");
+}
+
+#[test]
 fn a_retried_batch_never_says_that_an_unserved_write_was_not_applied() {
     let statements = [1, 2].map(|p| json!({ "Statement": format!("UPDATE pets SET n = n + 1 WHERE p = {p}") }));
     let body = json!({ "Statements": statements }).to_string();
