@@ -77,23 +77,6 @@ impl KeySchema {
         [partition].into_iter().chain(sort).collect()
     }
 
-    /// The item key as people read it, with a numeric sort key as a decimal number.
-    pub fn readable(&self, item_key: &Bytes) -> Bytes {
-        self.with_other_number(item_key, |sort| Some(Number::from_sort_key(sort)?.to_string().into_bytes()))
-    }
-
-    /// The inverse of [`KeySchema::readable`]. An item key stays as it is, because a number's sort key begins with a letter.
-    pub fn of_readable(&self, key: &Bytes) -> Bytes {
-        self.with_other_number(key, |sort| Some(str::from_utf8(sort).ok()?.parse::<Number>().ok()?.sort_key()))
-    }
-
-    fn with_other_number(&self, key: &Bytes, convert: impl Fn(&[u8]) -> Option<Vec<u8>>) -> Bytes {
-        let is_numeric = self.sort.first().is_some_and(|attribute| attribute.kind == ScalarKind::Number);
-        let start = key.iter().position(|byte| *byte == b'/').filter(|_| is_numeric).map(|slash| slash + 1);
-        let converted = start.and_then(|start| Some([&key[..start], &convert(&key[start..])?].concat()));
-        converted.map_or_else(|| key.clone(), Bytes::from)
-    }
-
     /// Whether the parameter `Key` has exactly the key's attributes, with their types.
     pub(crate) fn matches(&self, key: &Item) -> bool {
         key.len() == self.attributes().count() && self.has_types_in(key)
@@ -122,7 +105,10 @@ impl KeySchema {
 }
 
 pub(crate) fn partition_bytes(value: &Value) -> Vec<u8> {
-    let plain = if let Value::Number(number) = value { number.to_string().into_bytes() } else { sort_bytes(value) };
+    escape(if let Value::Number(number) = value { number.to_string().into_bytes() } else { sort_bytes(value) })
+}
+
+pub(crate) fn escape(plain: Vec<u8>) -> Vec<u8> {
     let mut escaped = Vec::with_capacity(plain.len());
     for byte in plain {
         match byte {
@@ -170,7 +156,7 @@ fn check_part(attributes: &[Attribute], item: &Item, mut room: usize) -> Result<
     Ok(())
 }
 
-fn unescape(escaped: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn unescape(escaped: &[u8]) -> Option<Vec<u8>> {
     let mut pieces = escaped.split(|byte| *byte == b'%');
     let mut plain = pieces.next()?.to_vec();
     for piece in pieces {

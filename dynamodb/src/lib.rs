@@ -24,6 +24,7 @@ mod json;
 pub mod key;
 mod operation;
 pub mod partiql;
+pub mod readable_key;
 pub mod request;
 pub mod signature;
 pub mod table;

@@ -137,3 +137,24 @@ fn people_read_and_write_a_numeric_sort_key_as_a_decimal_number() {
     let texts = table(&["S", "S"]).key;
     assert_eq!([texts.readable(&stored), texts.of_readable(&readable)], [stored, readable]);
 }
+
+#[test]
+fn people_see_the_real_value_of_a_partition_key() {
+    let schema = table(&["S", "S"]).key;
+    let keys =
+        [("AC%2FDC/a/b", "'AC/DC'/a/b"), ("50%25/x", "50%/x"), ("'tis/x", "'''tis'/x"), ("a%252Fb/x", "a%252Fb/x")];
+    for (stored, readable) in keys.map(|(stored, readable)| (Bytes::from(stored), Bytes::from(readable))) {
+        assert_eq!(schema.readable(&stored), readable);
+        assert_eq!([schema.of_readable(&readable), schema.of_readable(&stored)], [stored.clone(), stored]);
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_readable_key_names_its_item(partition in "(['/%#a]|%2F|%25){1,6}", sort in "['/%a]{1,4}") {
+        let schema = table(&["S", "S"]).key;
+        let item = Item::from_iter([("p".to_owned(), Value::Text(partition)), ("s".to_owned(), Value::Text(sort))]);
+        let stored = schema.item_key(&item).unwrap();
+        prop_assert_eq!(schema.of_readable(&schema.readable(&stored)), stored);
+    }
+}

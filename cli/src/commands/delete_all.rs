@@ -65,10 +65,10 @@ pub struct DeleteAllArgs {
     timeout: Duration,
 }
 
-pub async fn run(args: DeleteAllArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
+pub async fn run(mut args: DeleteAllArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let session = Session::open(global, args.timeout).await?;
     session.check_write(&args.bucket.name(), args.write.w, args.write.pw)?;
-    table::check_prefix(&args.bucket.name(), &args.prefix, &session).await?;
+    args.prefix = table::prefix(&args.bucket.name(), args.prefix, &session).await?;
     if !args.dry_run && !args.yes {
         check_can_ask(out)?;
         let DeleteAllReport { found, may_be_incomplete, .. } = delete_pages(&args, &session, true, out).await?;

@@ -50,9 +50,11 @@ pub struct KeysArgs {
     timeout: Duration,
 }
 
-pub async fn run(args: KeysArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
+pub async fn run(mut args: KeysArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let session = Session::open(global, args.timeout).await?;
-    table::check_prefix(&args.bucket.name(), &args.prefix.clone().unwrap_or_default(), &session).await?;
+    if let Some(prefix) = args.prefix {
+        args.prefix = Some(table::prefix(&args.bucket.name(), prefix, &session).await?);
+    }
     let schema = table::key_for_people(&args.bucket.name(), &session, out).await;
     let mut all = KeysReport {
         bucket: NamedBucket::of(&args.bucket.name()),

@@ -8,6 +8,7 @@ use starling_admin::blob::Blob;
 use starling_admin::probe::STATUS_LIMIT;
 use starling_client::Error;
 use starling_core::name::{BucketName, ObjectKey};
+use starling_dynamodb::readable_key::with_stored_partition;
 use starling_dynamodb::table::KeySchema;
 use starling_dynamodb::value::Number;
 
@@ -37,7 +38,7 @@ pub async fn key_for_people(bucket: &BucketName, session: &Session, out: &Out) -
     describe(bucket, session, STATUS_LIMIT).await.ok().map(|table| table.key)
 }
 
-/// The key as people see it. It differs only for an item with a numeric sort key.
+/// The key as people see it. It differs only for an item.
 pub async fn shown(key: &ObjectKey, session: &Session, out: &Out) -> ObjectKey {
     let readable = key_for_people(key.bucket(), session, out).await.map(|schema| schema.readable(key.key()));
     readable.and_then(|readable| ObjectKey::new(key.bucket().clone(), readable).ok()).unwrap_or_else(|| key.clone())
@@ -45,17 +46,21 @@ pub async fn shown(key: &ObjectKey, session: &Session, out: &Out) -> ObjectKey {
 
 /// Accepts the [readable](KeySchema::readable) form of an item key. Other keys stay as they are.
 pub async fn item_key(bucket: &BucketName, key: Bytes, session: &Session) -> Result<Bytes, Failure> {
-    let sort_key = str::from_utf8(key.rsplit(|byte| *byte == b'/').next().unwrap_or_default());
-    if !bucket.properties().holds_items() || !sort_key.is_ok_and(|text| text.parse::<Number>().is_ok()) {
+    if !bucket.properties().holds_items() {
         return Ok(key);
+    }
+    let sort_key = str::from_utf8(key.rsplit(|byte| *byte == b'/').next().unwrap_or_default());
+    if !sort_key.is_ok_and(|text| text.parse::<Number>().is_ok()) {
+        return Ok(with_stored_partition(&key));
     }
     Ok(describe(bucket, session, STATUS_LIMIT).await?.key.of_readable(&key))
 }
 
-/// Refuses a prefix that ends in a readable number, because it would match no item key.
-pub async fn check_prefix(bucket: &BucketName, prefix: &Bytes, session: &Session) -> Result<(), Failure> {
-    if item_key(bucket, prefix.clone(), session).await? == prefix {
-        return Ok(());
+/// Like [`item_key`], for a prefix. Refuses a prefix that ends in a readable number, because it would match no item key.
+pub async fn prefix(bucket: &BucketName, prefix: Bytes, session: &Session) -> Result<Bytes, Failure> {
+    let stored = item_key(bucket, prefix.clone(), session).await?;
+    if stored == prefix || stored == with_stored_partition(&prefix) {
+        return Ok(stored);
     }
     Err(Failure::usage("a prefix cannot include a numeric sort key")
         .hint("end the prefix with the `/`, or select the items with `starling sql`"))

@@ -103,6 +103,10 @@ async fn the_shell_runs_and_completes_statements_and_keys_have_their_real_values
     let delete_all = ["delete-all", "orders", "--type", "tables", "--dry-run", "--prefix"];
     assert!(starling.run(&[&delete_all[..], &["ann/"]].concat()).text().contains("ann/11\n"));
     assert_eq!(starling.run(&[&delete_all[..], &["ann/11"]].concat()).code, Some(2));
+    starling.json(0, &["sql", "INSERT INTO orders VALUE {'customer': 'AC/DC', 'id': 7}"]);
+    let listed = starling.run(&["keys", "orders", "--type", "tables", "--prefix", "'AC/DC'/"]).text();
+    assert_eq!(listed, "'AC/DC'/7\n");
+    starling.json(0, &["get", "orders", listed.trim_end(), "--type", "tables"]);
     eventually("the item is among the busiest keys", || async {
         starling.json(0, &["sql", "SELECT * FROM orders WHERE customer = 'ann' AND id = 11"]);
         let report = starling.run(&["report", "busiest-keys"]).text();

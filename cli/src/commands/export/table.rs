@@ -19,7 +19,7 @@ use starling_import::write_item;
 use super::{ExportArgs, PartialFile, open_locked, partial_path, refuse_terminal, refuse_to_overwrite, warn_if_plain};
 use crate::args::Global;
 use crate::connect::session::Session;
-use crate::connect::table::{check_prefix, describe};
+use crate::connect::table::{describe, prefix};
 use crate::output::{Failure, Intent, Kind, Out};
 use crate::report::export::ExportReport;
 
@@ -93,8 +93,8 @@ async fn export(
 ) -> Result<u64, Failure> {
     let (table, session) = (args.bucket.name(), Session::open(global, args.timeout).await?);
     let id = describe(&table, &session, args.timeout).await?.id;
-    check_prefix(&table, &args.prefix, &session).await?;
-    let scan = session.bucket(&table).scan().prefix(args.prefix.clone()).timeout(args.timeout);
+    let prefix = prefix(&table, args.prefix.clone(), &session).await?;
+    let scan = session.bucket(&table).scan().prefix(prefix).timeout(args.timeout);
     let mut batches = scan.values_only().at_once(args.concurrency.into()).ordered_listing(None);
     let reading = |error| Failure::from_strict(error, Intent::Read, &session.names);
     let (mut lines, mut items) = (Vec::new(), 0);

@@ -25,7 +25,7 @@ use self::cursor_file::{CursorFile, parse_cursor};
 use crate::args::{BucketArg, Global, bytes_parser, parse_duration, parse_partitions};
 use crate::commands::other_types;
 use crate::connect::session::Session;
-use crate::connect::table::{check_prefix, describe};
+use crate::connect::table::{self, describe};
 use crate::output::{Failure, Format, Intent, Kind, Out};
 use crate::report::watch::FeedLine;
 
@@ -90,12 +90,14 @@ enum Start {
     After(Cursor),
 }
 
-pub async fn run(args: WatchArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
+pub async fn run(mut args: WatchArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let file = args.cursor_file.as_deref().map(CursorFile::open).transpose()?;
     let _lock = file.as_ref().filter(|_| args.exec.is_some()).map(CursorFile::lock).transpose()?;
     let saved = file.as_ref().map(CursorFile::read).transpose()?.flatten();
     let session = Session::open(global, args.timeout).await?;
-    check_prefix(&args.bucket.name(), &args.prefix.clone().unwrap_or_default(), &session).await?;
+    if let Some(prefix) = args.prefix {
+        args.prefix = Some(table::prefix(&args.bucket.name(), prefix, &session).await?);
+    }
     let start = saved.map_or_else(|| args.from.clone(), Start::After);
     let mut watch = args.watch(&session.bucket(&args.bucket.name()), &start);
     // The first request does not wait for a change, so that the "watching" note appears immediately.
