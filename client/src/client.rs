@@ -21,7 +21,7 @@ use crate::failover::Failover;
 use crate::get::Fetched;
 use crate::listing::Listing;
 use crate::retry::Access;
-use crate::router::{Reply, RequestContext, Router, Target, long_patience};
+use crate::router::{Hedging, Reply, RequestContext, Router, Target, long_patience};
 
 /// A client of one cluster. Cloning it is cheap, and the clones share connections.
 #[derive(Clone)]
@@ -190,7 +190,7 @@ impl Client {
             deadline: deadline_in(timeout),
             patience: self.patience,
             waits_for_regions: false,
-            movable_bytes: None,
+            hedging: Hedging::Never,
             trace: self.trace.unwrap_or_else(Trace::random),
         }
     }

@@ -8,7 +8,7 @@ use starling_proto::table::DynamodbRequest;
 use crate::connection::Connection;
 use crate::error::invalid;
 use crate::retry::Access;
-use crate::router::{Reply, Target};
+use crate::router::{AttemptKind, Hedging, Reply, Target};
 use crate::{Client, ClientError, Error, MAX_PAYLOAD_BYTES, new_request_id};
 
 /// The names of the operations that change nothing begin with these words.
@@ -36,17 +36,24 @@ impl Client {
         if bytes > MAX_PAYLOAD_BYTES {
             return Err(invalid(format!("the request has {bytes} bytes, over the limit of {MAX_PAYLOAD_BYTES}")).into());
         }
-        let call = |node: Connection, context, is_first: bool| {
+        let call = |node: Connection, context, kind: AttemptKind| {
             let (operation, body) = (operation.to_owned(), body.clone());
-            let asked = DynamodbRequest { operation, body, invocation, is_retry: !is_first, options: NoOptions {} };
+            let asked = DynamodbRequest {
+                operation,
+                body,
+                invocation,
+                is_retry: kind != AttemptKind::First,
+                options: NoOptions {},
+            };
             async move { node.dynamodb(context, asked).await }
         };
         let verb = request["Statement"].as_str().and_then(|statement| statement.trim_start().get(..SELECT.len()));
         let is_read = READS.into_iter().any(|start| operation.starts_with(start))
             || (operation == "ExecuteStatement" && verb.is_some_and(|verb| verb.eq_ignore_ascii_case(SELECT)));
-        let request =
+        let mut request =
             self.request(Target::AnyNode, if is_read { Access::Read } else { Access::StrictWrite }, self.timeout);
-        let Reply { answer, via, .. } = self.router.call_waiting(&request, bytes, call).await?;
+        request.hedging = Hedging::Waiting { bytes };
+        let Reply { answer, via, .. } = self.router.call_with_kind(&request, call).await?;
         serde_json::from_slice(&answer.body).map_err(|error| {
             ClientError::Internal { address: via, reason: format!("its response is not JSON: {error}") }.into()
         })

@@ -22,7 +22,7 @@ use crate::error::{ClientError, Error, invalid};
 use crate::failover::RequestKind;
 use crate::many::KeyedRequest;
 use crate::retry::Access;
-use crate::router::bulk::Batcher;
+use crate::router::{Hedging, bulk::Batcher};
 use crate::router::{Reply, Target};
 
 /// The result of a read.
@@ -169,16 +169,16 @@ impl Get {
         let timeout = self.timeout;
         let (client, get) = self.into_request()?;
         let mut context = client.request(Target::Key(get.key.clone()), Access::Read, timeout);
-        context.movable_bytes = (![get.r, get.pr].contains(&Level::All)).then_some(0);
-        let is_strict = get.key.bucket().properties().uses_paxos();
+        context.hedging = if get.key.bucket().properties().uses_paxos() {
+            Hedging::Strict { bytes: 0 }
+        } else {
+            Hedging::movable_if(![get.r, get.pr].contains(&Level::All), 0)
+        };
         let call = move |node: Connection, context| {
             let get = get.clone();
             async move { node.get(context, get).await }
         };
-        let Reply { answer, via, .. } = match is_strict {
-            true => client.router.call_hedged(&context, 0, move |node, context, _| call(node, context)).await?,
-            false => client.router.call(&context, call).await?,
-        };
+        let Reply { answer, via, .. } = client.router.call(&context, call).await?;
         Ok(Fetched::new(answer, via))
     }
 

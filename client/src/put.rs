@@ -28,8 +28,8 @@ use crate::failover::RequestKind;
 use crate::json::with_json_type_of;
 use crate::many::KeyedRequest;
 use crate::retry::Access;
-use crate::router::bulk::Batcher;
 use crate::router::{AttemptKind, Reply, Target};
+use crate::router::{Hedging, bulk::Batcher};
 
 /// The largest key and value together that fit into a message. Nodes have a lower limit by default.
 pub const MAX_PAYLOAD_BYTES: usize = payload_of(MAX_MESSAGE_BYTES);
@@ -163,7 +163,7 @@ impl PendingWrite {
             return Box::pin(send_strict(client, put, timeout)).await;
         }
         let (mut context, request) = (client.write_request(target_of(&put), &put, timeout), put.request_id);
-        context.movable_bytes = put.is_movable().then(|| put.value.size());
+        context.hedging = Hedging::movable_if(put.is_movable(), put.value.size());
         let call = move |node: Connection, context, kind: AttemptKind| {
             let mut put = put.clone();
             put.options.is_retry |= kind != AttemptKind::First;
@@ -215,20 +215,23 @@ pub fn new_request_id() -> RequestId {
 }
 
 async fn send_strict(client: Client, put: PutRequest, timeout: Duration) -> Result<Stored, Error> {
-    let request = client.request(Target::Key(put.key.clone()), Access::StrictWrite, timeout);
-    let (id, bytes) = (put.request_id, put.value.size());
-    let call = move |node: Connection, context, is_first: bool| {
+    let mut request = client.request(Target::Key(put.key.clone()), Access::StrictWrite, timeout);
+    request.hedging = Hedging::Strict { bytes: put.value.size() };
+    let id = put.request_id;
+    let call = move |node: Connection, context, kind: AttemptKind| {
         let mut put = put.clone();
-        put.options.first_attempt &= is_first;
+        put.options.first_attempt &= kind == AttemptKind::First;
         async move { node.put(context, put).await }
     };
-    Ok(Stored::new(client.router.call_hedged(&request, bytes, call).await?, id))
+    Ok(Stored::new(client.router.call_with_kind(&request, call).await?, id))
 }
 
 fn target_of(put: &PutRequest) -> Target {
     let reads_first = (put.is_delete() && put.context.is_none()) || put.condition.is_some() || put.ttl == Ttl::Keep;
-    // The wait for other regions must not make the coordinator count as slow.
-    if reads_first || put.options.regions.is_some() {
+    if reads_first {
+        Target::FirstPrimary(put.key.clone())
+    } else if put.options.regions.is_some() {
+        // The wait for other regions must not make the coordinator count as slow.
         Target::Key(put.key.clone())
     } else {
         Target::Coordinator(put.key.clone())

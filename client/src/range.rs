@@ -35,7 +35,7 @@ pub use self::delete::{DeleteRange, Deleted};
 use crate::connection::Connection;
 use crate::error::invalid;
 use crate::retry::Access;
-use crate::router::Target;
+use crate::router::{Hedging, Target};
 pub use crate::scan::Entry;
 use crate::tuple::{InvalidTuple, ToPart, ToParts};
 use crate::{Bucket, Client, ClientError, Error, Listing};
@@ -295,7 +295,7 @@ impl Range {
         }
         let asks_all = request.options.complete || [request.r, request.pr].contains(&Level::All);
         let is_movable = request.limit <= SHORT_RANGE && !asks_all;
-        context.movable_bytes = is_movable.then_some(0);
+        context.hedging = Hedging::movable_if(is_movable, 0);
         let call = |node: Connection, context| async move { node.range(context, request.clone()).await };
         let mut page: RangePage = client.router.call(&context, call).await?.answer;
         // An older node ignores the option. Its linearizable read of strict keys is complete anyway.

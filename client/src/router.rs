@@ -1,12 +1,10 @@
 //! Sends requests to nodes.
 //!
-//! A request for a key goes to the primaries of the key in the order of its preference list, then to its fallbacks.
-//! Other requests go to any member. Nodes that failed are tried last until they answer again (`avoided.rs`,
-//! `recovery.rs`), and writes pass over a node that is much slower than the others (`slow_nodes.rs`).
-//! Requests that are safe to repeat leave a silent node early (`silent_nodes.rs`).
-//! `retry.rs` decides when another node is tried and when the request fails; `refresh.rs` keeps the map
-//! of the cluster up to date. `bulk/` does the same for many requests in one call, and `hedge.rs` for strict keys.
-//! A transaction stays with its node while the node answers pings (`waiting.rs`).
+//! A request for a key goes to the primaries of the key, the nearest one first, and then to its fallbacks. Other requests
+//! go to any member. `health.rs` remembers which nodes are distant, slow or have failed, and `recovery.rs` finds out when
+//! a node is back. `retry.rs` decides when another node is tried and when the request fails. Requests that are safe to
+//! repeat also go to a second node if the first one is late (`hedge.rs`). `refresh.rs` keeps the map of the cluster up to
+//! date, and `bulk/` sends many requests in one call.
 //! While the members cannot be reached, requests go to the seeds (`seeds.rs`).
 //!
 //! An attempt has one timeout for both dialling and the answer; the transfer of long messages does not count. The call
@@ -16,14 +14,14 @@
 //!
 //! Rare steps are boxed, because the future of each request is as large as its largest step.
 
-mod avoided;
 pub(crate) mod bulk;
+mod distance;
+mod health;
 mod hedge;
+mod race;
 mod recovery;
 mod refresh;
 mod seeds;
-mod silent_nodes;
-mod slow_nodes;
 mod waiting;
 
 use std::pin::pin;
@@ -51,15 +49,17 @@ use crate::denial::{NoAnswer, denial_of, has_login_ended, no_secure_connection};
 use crate::error::{ClientError, Error, invalid};
 use crate::first_answer::first_answer;
 use crate::retry::{Access, Retry, RetryBudget, Step};
-use crate::router::avoided::AvoidedNodes;
-use crate::router::hedge::Latency;
-use crate::router::silent_nodes::SilentNodes;
-use crate::router::slow_nodes::SlowNodes;
+use crate::router::distance::measure_distance;
+use crate::router::health::Nodes;
+pub(crate) use crate::router::hedge::Hedging;
+use crate::router::hedge::{Ended, Plan};
 
 /// The nodes that can serve a request.
 pub(crate) enum Target {
-    /// Any node, preferably a replica of this key.
+    /// Any node, preferably the nearest replica of this key.
     Key(ObjectKey),
+    /// Any node, in the order of the ring. All conditional writes and updates of a key then meet at one node.
+    FirstPrimary(ObjectKey),
     /// Like [`Target::Key`], for a write that any primary coordinates itself, without a read.
     Coordinator(ObjectKey),
     AnyNode,
@@ -77,8 +77,7 @@ pub(crate) struct RequestContext {
     /// The node holds its answer back while other regions lack the write. Each call then ends with its attempt, so that the
     /// node reports the missing regions before it counts as silent.
     pub waits_for_regions: bool,
-    /// The size of the request's value, if the request may move away from a silent node before its patience ends.
-    pub movable_bytes: Option<usize>,
+    pub hedging: Hedging,
     /// All nodes log the request under this id.
     pub trace: Trace,
 }
@@ -116,11 +115,8 @@ pub(crate) struct Router {
     /// False while `map` is that of another region. Requests then go to the seeds, because any node serves any key.
     has_own_map: AtomicBool,
     pool: ConnectionPool,
-    avoided: Mutex<AvoidedNodes>,
-    slow_coordinators: Mutex<SlowNodes>,
-    silent: Mutex<SilentNodes>,
+    nodes: Mutex<Nodes>,
     lead_timer: LeadTimer,
-    strict_latency: Mutex<Latency>,
     budget: Mutex<RetryBudget>,
     /// When a node was last asked for a newer layout.
     layout_checked: Mutex<Instant>,
@@ -168,11 +164,8 @@ impl Router {
             map: ArcSwap::from_pointee(ClusterMap::new(layout)),
             has_own_map: AtomicBool::new(true),
             pool,
-            avoided: Mutex::default(),
-            slow_coordinators: Mutex::default(),
-            silent: Mutex::default(),
+            nodes: Mutex::default(),
             lead_timer: LeadTimer::default(),
-            strict_latency: Mutex::default(),
             budget: Mutex::new(RetryBudget::new()),
             layout_checked: Mutex::new(Instant::now()),
             addresses_checked: Mutex::default(),
@@ -238,38 +231,77 @@ impl Router {
     where
         F: Future<Output = Result<Result<T, RequestError>, RpcError>>,
     {
+        // An attempt of a strict request is its first copy only if nothing else was sent, not even over a second connection.
+        let (is_strict, has_sent) = (request.hedging.is_strict(), &AtomicBool::new(false));
+        let call = &|node, context, kind| {
+            let is_copy = is_strict && has_sent.swap(true, Ordering::Relaxed);
+            call(node, context, if is_copy { AttemptKind::Retry } else { kind })
+        };
         lock(&self.budget).deposit();
         let mut retry = Retry::new(request.access, request.deadline, request.patience);
         let mut candidates = self.candidates(&request.target);
-        if request.movable_bytes.is_some() {
-            lock(&self.silent).move_last(&mut candidates, request.access, Instant::now());
+        if let Hedging::Movable { .. } = request.hedging {
+            lock(&self.nodes).move_silent_last(&mut candidates, request.access, Instant::now());
         }
         retry.begin_round(candidates);
+        // A strict request gets one retry after an unanswered attempt, outside the retry budget.
+        let (mut free_retry, mut may_hedge) = (RetryBudget::ONE_RETRY, true);
         loop {
-            let step = retry.next(Instant::now(), rand::random_range(0.5..1.5), &mut lock(&self.budget));
-            match step {
-                Step::Try { address, live_since, until } => {
-                    let kind = if retry.uncertain() == 0 { AttemptKind::First } else { AttemptKind::Retry };
-                    let (address, result) = match request.movable_bytes.filter(|_| kind == AttemptKind::First) {
-                        Some(bytes) => self.attempt_or_move(request, bytes, address, until, &mut retry, &call).await,
-                        None => {
-                            let call = |node, context| call(node, context, kind);
-                            let result = self.attempt(request, &address, live_since, until, &call).await;
-                            (address, result)
-                        }
-                    };
-                    match result {
-                        Ok(answer) => return Ok(Reply { answer, via: address, uncertain: retry.uncertain() }),
-                        Err(error) => self.note_failure(&mut retry, &request.target, address, error),
-                    }
-                }
+            let (now, jitter) = (Instant::now(), rand::random_range(0.5..1.5));
+            let step = match is_strict && retry.uncertain() > 0 && free_retry.has_retry() {
+                true => retry.next(now, jitter, &mut free_retry),
+                false => retry.next(now, jitter, &mut lock(&self.budget)),
+            };
+            let (address, live_since, until) = match step {
+                Step::Try { address, live_since, until } => (address, live_since, until),
                 Step::Pause { until, refresh } => {
                     self.pause(request, until, refresh).await;
                     retry.begin_round(self.candidates(&request.target));
+                    continue;
                 }
                 Step::GiveUp(error) => return Err(error),
+            };
+            let is_first = retry.uncertain() == 0 && !(is_strict && has_sent.load(Ordering::Relaxed));
+            let plan = (address, until, if is_first { AttemptKind::First } else { AttemptKind::Retry });
+            let attempt = &|plan: Plan| {
+                // A first attempt that still dials must not arrive as the first copy after its hedge.
+                has_sent.fetch_or(plan.2 != AttemptKind::First, Ordering::Relaxed);
+                self.carry_out(request, plan, live_since, call)
+            };
+            let Ended { address, result } = match request.hedging {
+                Hedging::Movable { bytes } if is_first => {
+                    self.attempt_or_move(request, bytes, plan, &mut retry, attempt).await
+                }
+                Hedging::Never | Hedging::Movable { .. } => attempt(plan).await,
+                Hedging::Strict { .. } | Hedging::Waiting { .. } => {
+                    self.attempt_or_hedge(request, plan, &mut may_hedge, &mut retry, attempt).await
+                }
+            };
+            match result {
+                Ok(answer) => return Ok(Reply { answer, via: address, uncertain: retry.uncertain() }),
+                Err(error) => self.note_failure(&mut retry, &request.target, address, error),
             }
         }
+    }
+
+    async fn carry_out<T, F>(
+        self: &Arc<Self>,
+        request: &RequestContext,
+        (address, until, kind): Plan,
+        live_since: Option<Instant>,
+        call: &impl Fn(Connection, CallContext, AttemptKind) -> F,
+    ) -> Ended<T>
+    where
+        F: Future<Output = Result<Result<T, RequestError>, RpcError>>,
+    {
+        let call = &|node, context| call(node, context, kind);
+        let result = if let Hedging::Waiting { .. } = request.hedging {
+            let attempt = Box::pin(self.attempt(request, &address, live_since, request.deadline, call));
+            Box::pin(self.fail_on_silence(&address, until.saturating_duration_since(Instant::now()), attempt)).await
+        } else {
+            self.attempt(request, &address, live_since, until, call).await
+        };
+        Ended { address, result }
     }
 
     async fn pause(&self, request: &RequestContext, until: Instant, refresh: bool) {
@@ -291,7 +323,7 @@ impl Router {
         F: Future<Output = Result<Result<T, RequestError>, RpcError>>,
     {
         let began = Instant::now();
-        lock(&self.avoided).begin_trial(address, began);
+        lock(&self.nodes).begin_trial(address, began);
         let connection = match self.pool.established(address) {
             Some(connection) => connection,
             None => Box::pin(self.dial(address, until)).await?,
@@ -321,16 +353,25 @@ impl Router {
         let answer = connection.wait_for(pin!(answer), until.into(), request.deadline.into()).await;
         match answer {
             Ok(Ok(Ok(answer))) => {
-                lock(&self.avoided).answered(address);
-                if matches!(request.target, Target::Coordinator(_)) {
-                    lock(&self.slow_coordinators).note(address, began, Instant::now());
-                }
+                self.note_answer(request, address, began, &connection);
                 self.check_layout_in_background(address, &connection);
                 Ok(answer)
             }
             Ok(Ok(Err(error))) => Err(Box::pin(self.request_failed(error, address, request.deadline)).await),
             Ok(Err(error)) => Err(self.call_failed(error, address, &connection, || timed_out(until))),
             Err(ended) => Err(self.node_failed(address, timed_out(ended.into()))),
+        }
+    }
+
+    fn note_answer(self: &Arc<Self>, request: &RequestContext, address: &str, sent: Instant, connection: &Connection) {
+        let (mut nodes, now) = (lock(&self.nodes), Instant::now());
+        nodes.answered(address);
+        nodes.note_call(address, sent, now);
+        if matches!(request.target, Target::Coordinator(_)) {
+            nodes.note_write(address, sent, now);
+        }
+        if nodes.begin_pings(address) {
+            tokio::spawn(measure_distance(Arc::downgrade(self), address.to_owned(), Arc::downgrade(connection)));
         }
     }
 
@@ -432,50 +473,60 @@ impl Router {
             // The name was valid when the request began. A newer layout may not contain the member any more.
             Target::Node(node) => return self.address_of(node).into_iter().collect(),
             _ if !self.has_own_map() => self.seeds.clone(),
-            Target::Key(key) => self.map.load().preferred(key),
+            Target::Key(key) => self.nearest_first(key),
+            Target::FirstPrimary(key) => self.map.load().preferred(key),
             Target::Coordinator(key) => self.coordinators_of(key),
             Target::AnyNode => {
                 let mut all = self.map.load().addresses();
                 let start = rand::random_range(0..all.len().max(1));
                 all.rotate_left(start);
+                lock(&self.nodes).move_distant_last(&mut all);
                 all
             }
         };
-        let (avoided, now) = (lock(&self.avoided), Instant::now());
-        addresses.sort_by_key(|address| avoided.contains(address, now));
-        let first_avoided = addresses.partition_point(|address| !avoided.contains(address, now));
-        drop(avoided);
+        let (nodes, now) = (lock(&self.nodes), Instant::now());
+        addresses.sort_by_key(|address| nodes.avoids(address, now));
+        let first_avoided = addresses.partition_point(|address| !nodes.avoids(address, now));
+        drop(nodes);
         if first_avoided < addresses.len() {
             addresses.splice(first_avoided..first_avoided, self.fallback_seeds());
         }
         addresses
     }
 
-    /// The preference list of the key. A slow first primary changes places with the second.
-    fn coordinators_of(&self, key: &ObjectKey) -> Vec<String> {
+    /// The preference list of the key, with its primaries by distance.
+    fn nearest_first(&self, key: &ObjectKey) -> Vec<String> {
         let map = self.map.load();
         let mut addresses = map.preferred(key);
-        let has_second = map.layout().replicas_of(key.bucket()).get() > 1;
-        if has_second && lock(&self.slow_coordinators).passes_over(&addresses[0], Instant::now()) {
+        let primaries = map.layout().replicas_of(key.bucket()).get().min(addresses.len());
+        lock(&self.nodes).move_distant_last(&mut addresses[..primaries]);
+        addresses
+    }
+
+    /// Like [`Router::nearest_first`], but a slow first primary changes places with the second.
+    fn coordinators_of(&self, key: &ObjectKey) -> Vec<String> {
+        let mut addresses = self.nearest_first(key);
+        let has_second = self.map.load().layout().replicas_of(key.bucket()).get() > 1;
+        if has_second && lock(&self.nodes).passes_over(&addresses[0], Instant::now()) {
             addresses.swap(0, 1);
         }
         addresses
     }
 
     fn node_failed(&self, address: &str, error: AttemptError) -> AttemptError {
-        lock(&self.avoided).failed(address, Instant::now());
+        lock(&self.nodes).failed(address, Instant::now());
         error
     }
 
     fn note_refusal(&self, address: &str, avoid_for: Option<Duration>) {
         match avoid_for {
             Some(time) => self.avoid(address, time),
-            None => lock(&self.avoided).answered(address),
+            None => lock(&self.nodes).answered(address),
         }
     }
 
     pub fn avoid(&self, address: &str, time: Duration) {
-        lock(&self.avoided).refused(address, Instant::now() + time);
+        lock(&self.nodes).refused(address, Instant::now() + time);
     }
 }
 

@@ -45,7 +45,7 @@ pub use self::snapshot::Snapshot;
 use crate::connection::Connection;
 use crate::error::invalid;
 use crate::retry::Access;
-use crate::router::{Reply, Target};
+use crate::router::{AttemptKind, Hedging, Reply, Target};
 use crate::{Client, ClientError, Error, new_request_id};
 
 impl Client {
@@ -134,13 +134,14 @@ impl Transaction {
         let target = target_of(actions.iter().map(|action| &action.key))?;
         let bytes = checked_size(&actions, name.as_deref()).map_err(invalid)?;
         let asked = TransactRequest { actions, request_id, first_attempt, name, options: NoOptions {} };
-        let call = |node: Connection, context, is_first: bool| {
+        let call = |node: Connection, context, kind: AttemptKind| {
             let mut asked = asked.clone();
-            asked.first_attempt &= is_first;
+            asked.first_attempt &= kind == AttemptKind::First;
             async move { node.transact(context, asked).await }
         };
-        let request = client.request(target, Access::StrictWrite, client.timeout);
-        let Reply { answer, via, .. } = client.router.call_waiting(&request, bytes, call).await?;
+        let mut request = client.request(target, Access::StrictWrite, client.timeout);
+        request.hedging = Hedging::Waiting { bytes };
+        let Reply { answer, via, .. } = client.router.call_with_kind(&request, call).await?;
         match answer.body {
             TransactOutcome::Committed { repeated } => Ok(Committed { repeated, via }),
             TransactOutcome::Failed(failure) => Err(Error::of_action(failure, &asked.actions)),

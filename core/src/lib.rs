@@ -46,6 +46,7 @@ pub mod context;
 pub mod coordinate;
 pub mod cut;
 pub mod datatype;
+pub mod distance;
 pub mod dot_generator;
 pub mod estimate;
 pub mod expiry;

@@ -210,7 +210,8 @@ async fn send_in_region(
     has_increments: bool,
     timeout: Duration,
 ) -> Result<Stored, Error> {
-    let (id, mut request) = (put.request_id, client.write_request(Target::Key(put.key.clone()), &put, timeout));
+    let (id, mut request) =
+        (put.request_id, client.write_request(Target::FirstPrimary(put.key.clone()), &put, timeout));
     if has_increments {
         // Another node can only confirm the increment, so a slow node is worth waiting for.
         request.patience = long_patience(request.patience, timeout);

@@ -16,7 +16,7 @@ use crate::connection::Connection;
 use crate::error::invalid;
 use crate::range::{Cursor, Entry, SHORT_RANGE};
 use crate::retry::Access;
-use crate::router::Target;
+use crate::router::{Hedging, Target};
 use crate::{Bucket, Client, Error, Listing};
 
 impl Bucket {
@@ -197,7 +197,7 @@ impl Query {
         let request = &QueryRequest { limit: self.limit, contents: self.contents, ..first };
         let mut context = client.request(Target::AnyNode, Access::Read, timeout);
         context.patience = context.patience.max(PAGE_TIME * 3 / 2);
-        context.movable_bytes = (self.limit <= SHORT_RANGE).then_some(0);
+        context.hedging = Hedging::movable_if(self.limit <= SHORT_RANGE, 0);
         let call = |node: Connection, context| async move { node.query(context, request.clone()).await };
         Ok(client.router.call(&context, call).await?.answer)
     }

@@ -1,284 +1,301 @@
-//! Sends a request for a strict key, and hedges it if its node is late.
+//! Sends a second attempt, the *hedge*, beside an attempt whose node is late or silent. `race.rs` decides which one counts.
 //!
-//! Any node may propose, and a key recognises a repeated write. So after a short delay, the request also goes to the next
-//! node. The first attempt keeps running, so a hedge never makes a request to a slow cluster fail. A node is avoided only if
-//! the hedge overtakes it. Each request gets one hedge, and one retry after an unanswered attempt, outside the retry budget.
+//! - **Gets and unconditional writes of plain keys** move away from a [silent](starling_core::silence) node, to a
+//!   responsive one.
+//! - **Requests for strict keys** also go to the next node after a short delay. Any node may propose, and a key recognises
+//!   a repeated write.
+//! - **Transactions** stay with their node while it answers pings (`waiting.rs`).
+//!
+//! A request gets one hedge, outside the retry budget. A node is avoided only if the hedge overtakes it.
 
 use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use futures::future::{Either, select};
+use futures::FutureExt as _;
+use futures::future::{Either, FusedFuture as _, select};
 use starling_core::silence::time_to_replicate;
-use starling_proto::data::RequestError;
-use starling_proto::{CallContext, RpcError};
+use starling_proto::silence::confirmed;
 
-use super::{Reply, RequestContext, Router};
+use super::health::Nodes;
+use super::race::{Next, Outcome, Race};
+use super::{AttemptKind, RequestContext, Router};
 use crate::attempt::AttemptError;
-use crate::connection::{Connection, lock};
-use crate::error::Error;
-use crate::retry::{Retry, RetryBudget, Step};
+use crate::connection::lock;
+use crate::retry::{Access, Retry};
 
-/// An answer is late if it takes this many times as long as usual.
-const LATENCY_FACTOR: u32 = 3;
+/// The shortest silence is the patience divided by this number: 30 ms by default. A coordinator needs less time to get
+/// past a silent replica, so it is not mistaken for the silent node.
+const PATIENCE_DIVISOR: u32 = 25;
 
-/// A moving average of the latency of strict requests.
-#[derive(Debug, Default)]
-pub(super) struct Latency(Duration);
-
-impl Latency {
-    fn note(&mut self, took: Duration) {
-        self.0 = (self.0 * 15 + took) / 16;
-    }
-
-    /// With the default patience, the delay is at least 100 ms.
-    fn hedge_delay(&self, patience: Duration, bytes: usize) -> Duration {
-        (patience / 15 * 2).max(self.0 * LATENCY_FACTOR) + time_to_replicate(bytes)
-    }
-}
-
-/// What makes a request go to a second node.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Trigger {
-    LateAnswer,
-    /// See `waiting.rs`.
-    SilentNode,
+/// What makes a request go to a second node before its patience ends. `bytes` is the size of its values.
+#[derive(Clone, Copy)]
+pub(crate) enum Hedging {
+    Never,
+    /// A plain request whose node is silent.
+    Movable {
+        bytes: usize,
+    },
+    /// A strict request whose answer is late.
+    Strict {
+        bytes: usize,
+    },
+    /// A strict request that may wait for other transactions, and whose node answers no ping.
+    Waiting {
+        bytes: usize,
+    },
 }
 
 /// An attempt that has ended.
-struct Ended<T> {
-    address: String,
-    /// Whether the attempt may have been the first copy of its request.
-    may_be_first: bool,
-    result: Result<T, AttemptError>,
+pub(super) struct Ended<T> {
+    pub address: String,
+    pub result: Result<T, AttemptError>,
 }
 
-impl<T> Ended<T> {
-    fn is_verdict(&self) -> bool {
-        matches!(&self.result, Err(AttemptError::Final(error)) if error.is_verdict())
+/// The node of an attempt, the time until which the attempt waits, and the attempt's kind.
+pub(super) type Plan = (String, Instant, AttemptKind);
+
+impl Hedging {
+    pub fn movable_if(is_movable: bool, bytes: usize) -> Hedging {
+        if is_movable { Hedging::Movable { bytes } } else { Hedging::Never }
     }
 
-    /// A key keeps no receipt when it refuses a first attempt, so a hedge may still be applied after that verdict.
-    fn needs_confirmation(&self) -> bool {
-        self.is_verdict() && self.may_be_first
-    }
-
-    fn is_decided(&self) -> bool {
-        self.result.is_ok() || self.is_verdict()
-    }
-
-    fn is_uncertain(&self) -> bool {
-        self.result.as_ref().is_err_and(AttemptError::may_have_written)
-    }
-
-    /// The same node is asked to confirm its verdict, because it has just reached a majority.
-    fn unconfirmed(self, retry: &mut Retry) -> Ended<T> {
-        retry.ask_again(self.address.clone());
-        Ended {
-            result: Err(AttemptError::NotDone("refused the request while a copy was under way".to_owned())),
-            ..self
-        }
+    pub(super) fn is_strict(self) -> bool {
+        matches!(self, Hedging::Strict { .. } | Hedging::Waiting { .. })
     }
 }
 
 impl Router {
-    /// Like [`Router::call`], for a request with a value of this many bytes. `call` also learns whether it sends the first
-    /// copy of the request.
-    pub async fn call_hedged<T, F>(
-        self: &Arc<Self>,
+    /// Makes the first attempt of a plain request, and hedges it if its node is silent.
+    pub(super) async fn attempt_or_move<T, F: Future<Output = Ended<T>>>(
+        &self,
         request: &RequestContext,
         bytes: usize,
-        call: impl Fn(Connection, CallContext, bool) -> F,
-    ) -> Result<Reply<T>, Error>
-    where
-        F: Future<Output = Result<Result<T, RequestError>, RpcError>>,
-    {
-        self.call_with_trigger(request, bytes, Trigger::LateAnswer, call).await
-    }
-
-    /// Like [`Router::call_hedged`], for a request that may wait for other transactions.
-    pub async fn call_waiting<T, F>(
-        self: &Arc<Self>,
-        request: &RequestContext,
-        bytes: usize,
-        call: impl Fn(Connection, CallContext, bool) -> F,
-    ) -> Result<Reply<T>, Error>
-    where
-        F: Future<Output = Result<Result<T, RequestError>, RpcError>>,
-    {
-        self.call_with_trigger(request, bytes, Trigger::SilentNode, call).await
-    }
-
-    async fn call_with_trigger<T, F>(
-        self: &Arc<Self>,
-        request: &RequestContext,
-        bytes: usize,
-        trigger: Trigger,
-        call: impl Fn(Connection, CallContext, bool) -> F,
-    ) -> Result<Reply<T>, Error>
-    where
-        F: Future<Output = Result<Result<T, RequestError>, RpcError>>,
-    {
-        let is_first = &AtomicBool::new(true);
-        let call =
-            &|node: Connection, context: CallContext| call(node, context, is_first.swap(false, Ordering::Relaxed));
-        let attempt = |address: String, live_since: Option<Instant>, until: Instant| async move {
-            let (began, may_be_first) = (Instant::now(), is_first.load(Ordering::Relaxed));
-            let result = match trigger {
-                Trigger::LateAnswer => self.attempt(request, &address, live_since, until, call).await,
-                Trigger::SilentNode => {
-                    let attempt = Box::pin(self.attempt(request, &address, live_since, request.deadline, call));
-                    Box::pin(self.fail_on_silence(&address, until.saturating_duration_since(began), attempt)).await
-                }
-            };
-            let ended = Ended { address, may_be_first, result };
-            if ended.is_decided() && trigger == Trigger::LateAnswer {
-                lock(&self.strict_latency).note(began.elapsed());
+        (address, until, kind): Plan,
+        retry: &mut Retry,
+        attempt: &impl Fn(Plan) -> F,
+    ) -> Ended<T> {
+        let least = request.patience / PATIENCE_DIVISOR;
+        let attempt = |plan: Plan| async move {
+            let sent = Instant::now();
+            self.lead_timer.renew(sent, least.min(plan.1 - sent));
+            lock(&self.nodes).silence_mut(&plan.0, request.access, least).note_call(sent);
+            let ended = attempt(plan).await;
+            if !matches!(ended.result, Err(AttemptError::Unknown(_))) {
+                lock(&self.nodes).silence_mut(&ended.address, request.access, least).note_answer(sent, Instant::now());
             }
             ended
         };
-        lock(&self.budget).deposit();
-        let mut retry = Retry::new(request.access, request.deadline, request.patience);
-        retry.begin_round(self.candidates(&request.target));
-        let (mut free_retry, mut may_hedge) = (RetryBudget::ONE_RETRY, true);
-        loop {
-            let (now, jitter) = (Instant::now(), rand::random_range(0.5..1.5));
-            let step = match retry.uncertain() > 0 && free_retry.has_retry() {
-                true => retry.next(now, jitter, &mut free_retry),
-                false => retry.next(now, jitter, &mut lock(&self.budget)),
-            };
-            let (address, live_since, until) = match step {
-                Step::Try { address, live_since, until } => (address, live_since, until),
-                Step::Pause { until, refresh } => {
-                    self.pause(request, until, refresh).await;
-                    retry.begin_round(self.candidates(&request.target));
-                    continue;
-                }
-                Step::GiveUp(error) => return Err(error),
-            };
-            if live_since.is_some() {
-                // The attempt may be sent over two connections at once.
-                is_first.store(false, Ordering::Relaxed);
+        let limit = {
+            let mut nodes = lock(&self.nodes);
+            let limit = nodes.silence_mut(&address, request.access, least).limit();
+            nodes.debt.begin_request(limit) + time_to_replicate(bytes)
+        };
+        let mut first = pin!(attempt((address.clone(), until, kind)));
+        let other = tokio::select! {
+            biased;
+            ended = &mut first => return ended,
+            other = confirmed(limit, |now| self.substitute_for(&address, request.access, limit, retry, now)) => other,
+        };
+        lock(&self.nodes).debt.note_hedge();
+        retry.try_last(&other);
+        let end_of_patience = || request.deadline.min(Instant::now() + request.patience);
+        let hedge = Box::pin(attempt((other, end_of_patience(), AttemptKind::Retry)));
+        let receipt = Box::pin(async {
+            lock(&self.nodes).debt.note_hedge();
+            attempt((address.clone(), end_of_patience(), AttemptKind::ReceiptOnly)).await.result.is_ok()
+        });
+        // A node that has been silent for the whole patience has failed, although no request has waited that long. All
+        // requests then avoid the node, and probes look for its new address.
+        let has_failed = |nodes: &Nodes, now| {
+            nodes.silence(&address, request.access).is_some_and(|node| node.waited(now) >= request.patience)
+        };
+        let race = if request.access == Access::Read { Race::PlainRead } else { Race::PlainWrite };
+        let overtaken = || self.note_overtaken(&address, has_failed);
+        Box::pin(run_race(race, (first, hedge), limit, receipt, overtaken, retry)).await
+    }
+
+    /// Makes an attempt of a strict request, and hedges it unless the request has had its hedge.
+    pub(super) async fn attempt_or_hedge<T, F: Future<Output = Ended<T>>>(
+        &self,
+        request: &RequestContext,
+        (address, until, kind): Plan,
+        may_hedge: &mut bool,
+        retry: &mut Retry,
+        attempt: &impl Fn(Plan) -> F,
+    ) -> Ended<T> {
+        let (race, began) = (Race::Strict { is_first_copy: kind == AttemptKind::First }, Instant::now());
+        let may_wait = matches!(request.hedging, Hedging::Waiting { .. });
+        let attempt = |plan: Plan| async move {
+            let sent = Instant::now();
+            let ended = attempt(plan).await;
+            if !may_wait && race.is_decided_by(Outcome::of(&ended.result)) {
+                lock(&self.nodes).strict_latency.note(request.access, sent.elapsed(), request.patience);
             }
-            let delay = lock(&self.strict_latency).hedge_delay(request.patience, bytes);
-            let mut first = pin!(attempt(address.clone(), live_since, until));
-            let early = match trigger {
-                Trigger::LateAnswer => tokio::time::timeout(delay, &mut first).await.ok(),
-                Trigger::SilentNode => {
-                    Box::pin(self.answer_before_hedge(&address, delay, request.deadline, &mut first)).await
-                }
-            };
-            let other = if early.is_none() && may_hedge { retry.take_next_node() } else { None };
-            let Ended { address, result, .. } = match (early, other) {
-                (Some(ended), _) => ended,
-                (None, None) => first.await,
-                (None, Some(other)) => {
-                    may_hedge = false;
-                    is_first.store(false, Ordering::Relaxed);
-                    let waited = if trigger == Trigger::LateAnswer { delay } else { now.elapsed() };
-                    let hedge = Box::pin(attempt(other, live_since, request.deadline.min(until + waited)));
-                    Box::pin(self.race(&address, first, hedge, delay, &mut retry)).await
-                }
-            };
-            match result {
-                Ok(answer) => return Ok(Reply { answer, via: address, uncertain: retry.uncertain() }),
-                Err(error) => self.note_failure(&mut retry, &request.target, address, error),
+            ended
+        };
+        let delay = self.hedge_delay(request, &address);
+        let mut first = pin!(attempt((address.clone(), until, kind)));
+        let early = if may_wait {
+            Box::pin(self.answer_before_hedge(&address, delay, request.deadline, &mut first)).await
+        } else {
+            tokio::time::timeout(delay, &mut first).await.ok()
+        };
+        if let Some(ended) = early {
+            return ended;
+        }
+        let Some(other) = may_hedge.then(|| retry.take_next_node()).flatten() else { return first.await };
+        *may_hedge = false;
+        let hedge = Box::pin(attempt((other, request.deadline.min(until + began.elapsed()), AttemptKind::Retry)));
+        let overtaken = || self.note_overtaken(&address, |_, _| true);
+        Box::pin(run_race(race, (first, hedge), delay, std::future::ready(true), overtaken, retry)).await
+    }
+
+    fn hedge_delay(&self, request: &RequestContext, address: &str) -> Duration {
+        let nodes = lock(&self.nodes);
+        match request.hedging {
+            Hedging::Strict { bytes } => {
+                nodes.strict_latency.late_after(request.access, request.patience) + time_to_replicate(bytes)
             }
+            // A ping gets half of the delay.
+            Hedging::Waiting { bytes } => {
+                nodes.strict_latency.silent_after(request.patience)
+                    + 2 * nodes.round_trip(address)
+                    + time_to_replicate(bytes)
+            }
+            Hedging::Never | Hedging::Movable { .. } => request.patience,
         }
     }
 
-    /// Returns the attempt that counts, and records the other attempt in `retry`.
-    async fn race<T>(
+    /// The node for a hedge, if the node at `address` has been silent for `limit`.
+    fn substitute_for(
         &self,
-        late_node: &str,
-        first: impl Future<Output = Ended<T>> + Unpin,
-        hedge: impl Future<Output = Ended<T>> + Unpin,
-        delay: Duration,
-        retry: &mut Retry,
-    ) -> Ended<T> {
-        let (first, hedge) = match select(first, hedge).await {
-            Either::Left((first, _)) if first.is_decided() && !first.needs_confirmation() => {
-                retry.abandon_attempt();
-                return first;
-            }
-            Either::Right((hedge, _)) if hedge.is_decided() => {
-                lock(&self.avoided).failed(late_node, Instant::now());
-                retry.abandon_attempt();
-                return hedge;
-            }
-            // The node of the hedge may be silent, and a retry confirms the verdict too.
-            Either::Left((first, hedge)) if first.is_verdict() => match tokio::time::timeout(delay, hedge).await {
-                Ok(hedge) => (first, hedge),
-                Err(_elapsed) => {
-                    retry.abandon_attempt();
-                    return first.unconfirmed(retry);
-                }
-            },
-            Either::Left((first, hedge)) => (first, hedge.await),
-            Either::Right((hedge, first)) => (first.await, hedge),
-        };
-        settle(first, hedge, retry)
+        address: &str,
+        access: Access,
+        limit: Duration,
+        retry: &Retry,
+        now: Instant,
+    ) -> Option<String> {
+        if self.pool.established(address).is_some_and(|open| open.has_transferred_within(limit)) {
+            return None;
+        }
+        let nodes = lock(&self.nodes);
+        nodes.silence(address, access).filter(|node| node.has_lasted(limit, now))?;
+        let is_responsive =
+            |other: &str| nodes.silence(other, access).is_none_or(|node| node.is_responsive(limit, now));
+        retry.untried().find(|other| !nodes.avoids(other, now) && is_responsive(other)).cloned()
+    }
+
+    fn note_overtaken(&self, address: &str, has_failed: impl Fn(&Nodes, Instant) -> bool) {
+        let (mut nodes, now) = (lock(&self.nodes), Instant::now());
+        if has_failed(&nodes, now) {
+            nodes.failed(address, now);
+        }
     }
 }
 
-/// Of two attempts that have both ended, returns the one that counts, and records the other one in `retry`.
-fn settle<T>(first: Ended<T>, hedge: Ended<T>, retry: &mut Retry) -> Ended<T> {
-    let is_unconfirmed = first.needs_confirmation() && hedge.is_uncertain();
-    // An uncertain attempt is recorded first, because it changes the meaning of a later refusal.
-    let rank = |ended: &Ended<T>| (ended.result.is_ok(), ended.is_verdict(), !ended.is_uncertain());
-    let (winner, other) = if rank(&first) > rank(&hedge) { (first, hedge) } else { (hedge, first) };
-    if let Err(error) = other.result {
-        retry.failed(other.address, error);
+/// Returns the attempt that counts, and records the other attempt in `retry`.
+///
+/// An answer that needs confirmation waits `grace` for the hedge. Then `receipt` runs, and says whether the wait may end.
+/// `overtaken` is called if the hedge wins while the first attempt still runs.
+async fn run_race<T>(
+    race: Race,
+    (first, hedge): (impl Future<Output = Ended<T>> + Unpin, impl Future<Output = Ended<T>> + Unpin),
+    grace: Duration,
+    receipt: impl Future<Output = bool> + Unpin,
+    overtaken: impl FnOnce(),
+    retry: &mut Retry,
+) -> Ended<T> {
+    let mut receipt = receipt.fuse();
+    let (first, hedge) = match select(first, hedge).await {
+        Either::Right((hedge, _)) if race.is_decided_by(Outcome::of(&hedge.result)) => {
+            overtaken();
+            retry.abandon_attempt();
+            return hedge;
+        }
+        Either::Right((hedge, first)) => (first.await, hedge),
+        Either::Left((first, hedge)) => match race.after_first(Outcome::of(&first.result)) {
+            Next::Return => {
+                retry.abandon_attempt();
+                return first;
+            }
+            Next::WaitForHedge => (first, hedge.await),
+            Next::Confirm => tokio::select! {
+                biased;
+                hedge = hedge => (first, hedge),
+                true = tokio::time::sleep(grace).then(|()| &mut receipt) => {
+                    retry.abandon_attempt();
+                    return first.with_repeated_verdict(retry);
+                }
+            },
+        },
+    };
+    let finish = race.finish(Outcome::of(&first.result), Outcome::of(&hedge.result));
+    if finish.needs_confirmation && !receipt.is_terminated() {
+        // A plain write is acknowledged, even if it gets no receipt.
+        receipt.await;
     }
-    // A missed quorum clears the queue of nodes, so `ask_again` must come after `failed`.
-    if is_unconfirmed { winner.unconfirmed(retry) } else { winner }
+    let (winner, other) = if finish.hedge_counts { (hedge, first) } else { (first, hedge) };
+    match other.result {
+        Err(error) if race.is_strict() => retry.failed(other.address, error),
+        Err(error) if !error.may_have_written() => {}
+        Ok(_) | Err(_) => retry.abandon_attempt(),
+    }
+    // A missed quorum clears the queue of nodes, so this must come after `failed`.
+    if finish.needs_confirmation { winner.with_repeated_verdict(retry) } else { winner }
+}
+
+impl<T> Ended<T> {
+    /// Asks the same node to confirm its verdict, because it has just reached a majority. A success stays as it is.
+    fn with_repeated_verdict(self, retry: &mut Retry) -> Ended<T> {
+        if self.result.is_ok() {
+            return self;
+        }
+        retry.ask_again(self.address.clone());
+        let result = Err(AttemptError::NotDone("refused the request while a copy was under way".to_owned()));
+        Ended { result, ..self }
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::future::ready;
+
     use starling_core::condition::{Condition, ConditionNotMet};
     use starling_core::quorum::{Level, Quorum, ReplicaCount, Tally};
+    use starling_proto::data::RequestError;
 
     use super::*;
     use crate::attempt::classify;
     use crate::builder::DEFAULT_PATIENCE;
     use crate::error::ErrorKind;
-    use crate::retry::Access;
+    use crate::retry::{RetryBudget, Step};
 
     /// The next step after `a` has given a verdict, and the hedge at `b` has missed its majority.
-    fn after_verdict(may_be_first: bool) -> Step {
+    async fn after_verdict(is_first_copy: bool) -> Step {
         let quorum = Quorum::of_write(Level::Quorum, Level::Quorum, ReplicaCount::DEFAULT).unwrap();
         let missed = RequestError::WriteOutcomeUnknown { quorum, acknowledged: Tally::default(), replicas: Vec::new() };
         let verdict = RequestError::ConditionNotMet(ConditionNotMet { condition: Condition::Absent });
-        let ended = |address: &str, may_be_first, error| Ended::<()> {
-            address: address.to_owned(),
-            may_be_first,
-            result: Err(classify(error, address).0),
-        };
+        let ended =
+            |address: &str, error| Ended::<()> { address: address.to_owned(), result: Err(classify(error, address).0) };
         let now = Instant::now();
         let mut retry = Retry::new(Access::StrictWrite, now + Duration::from_secs(5), DEFAULT_PATIENCE);
         retry.begin_round(vec!["c".to_owned()]);
-        let winner = settle(ended("a", may_be_first, verdict), ended("b", false, missed), &mut retry);
+        let attempts = (ready(ended("a", verdict)), ready(ended("b", missed)));
+        let winner =
+            run_race(Race::Strict { is_first_copy }, attempts, Duration::ZERO, ready(true), || (), &mut retry).await;
         retry.failed(winner.address, winner.result.unwrap_err());
         retry.next(now, 1.0, &mut RetryBudget::new())
     }
 
-    #[test]
-    fn the_verdict_of_a_first_attempt_is_confirmed_by_the_same_node() {
-        assert!(matches!(after_verdict(true), Step::Try { address, .. } if address == "a"));
+    #[tokio::test]
+    async fn the_verdict_of_a_first_attempt_is_confirmed_by_the_same_node() {
+        assert!(matches!(after_verdict(true).await, Step::Try { address, .. } if address == "a"));
     }
 
-    #[test]
-    fn the_verdict_of_a_retry_needs_no_confirmation() {
-        assert!(matches!(after_verdict(false), Step::GiveUp(error) if error.kind() == ErrorKind::ConditionNotMet));
-    }
-
-    #[test]
-    fn the_delay_grows_with_the_latency_and_the_value() {
-        let mut latency = Latency::default();
-        assert_eq!([0, 1_000_000].map(|bytes| latency.hedge_delay(DEFAULT_PATIENCE, bytes).as_millis()), [100, 200]);
-        (0..20).for_each(|_| latency.note(Duration::from_millis(300)));
-        assert!(latency.hedge_delay(DEFAULT_PATIENCE, 0) > Duration::from_millis(600));
+    #[tokio::test]
+    async fn the_verdict_of_a_retry_needs_no_confirmation() {
+        assert!(
+            matches!(after_verdict(false).await, Step::GiveUp(error) if error.kind() == ErrorKind::ConditionNotMet)
+        );
     }
 }

@@ -15,12 +15,12 @@ const MAX_ADDRESS_CHECK: Duration = Duration::from_secs(60);
 impl Router {
     /// Probes the nodes in the list that have not answered for some time.
     pub(super) fn probe_in_background(self: &Arc<Self>, addresses: &[String]) {
-        let due = lock(&self.avoided).take_due_probes(addresses, Instant::now());
+        let due = lock(&self.nodes).take_due_probes(addresses, Instant::now());
         for address in due {
             let router = Arc::clone(self);
             tokio::spawn(async move {
                 if router.is_back(&address).await {
-                    lock(&router.avoided).probed(&address, Instant::now());
+                    lock(&router.nodes).probed(&address, Instant::now());
                 } else {
                     router.look_up_addresses().await;
                 }

@@ -125,8 +125,6 @@ impl Router {
     fn update_map(&self, newer: impl Fn(&ClusterMap) -> Option<ClusterMap>) {
         self.map.rcu(|map| newer(map).map_or_else(|| Arc::clone(map), Arc::new));
         let addresses = [self.map.load().addresses(), self.non_member_seeds()].concat();
-        lock(&self.avoided).keep_only(&addresses);
-        lock(&self.silent).keep_only(&addresses);
-        lock(&self.slow_coordinators).keep_only(&addresses);
+        lock(&self.nodes).keep_only(&addresses);
     }
 }

@@ -20,7 +20,7 @@ impl Router {
     /// for every stale address.
     pub(super) fn note_failure(&self, retry: &mut Retry, target: &Target, address: String, error: AttemptError) {
         // Only a failed dial suggests a stale name. After an unanswered call, the seed may lead to the same faulty node.
-        let is_unreachable = !matches!(error, AttemptError::Unknown(_)) && lock(&self.avoided).is_unreachable(&address);
+        let is_unreachable = !matches!(error, AttemptError::Unknown(_)) && lock(&self.nodes).is_unreachable(&address);
         let seeds =
             if is_unreachable && !matches!(target, Target::Node(_)) { self.fallback_seeds() } else { Vec::new() };
         let is_seed = seeds.contains(&address);
@@ -34,13 +34,13 @@ impl Router {
     /// that serves.
     pub(super) fn fallback_seeds(&self) -> Vec<String> {
         let (members, now) = (self.map.load().addresses(), Instant::now());
-        let avoided = lock(&self.avoided);
-        let serves = |member: &String| !avoided.contains(member, now) && self.pool.established(member).is_some();
-        if members.iter().any(serves) || !members.iter().any(|member| avoided.is_unreachable(member)) {
+        let nodes = lock(&self.nodes);
+        let serves = |member: &String| !nodes.avoids(member, now) && self.pool.established(member).is_some();
+        if members.iter().any(serves) || !members.iter().any(|member| nodes.is_unreachable(member)) {
             return Vec::new();
         }
         let mut seeds = self.non_member_seeds();
-        seeds.sort_by_key(|seed| avoided.contains(seed, now));
+        seeds.sort_by_key(|seed| nodes.avoids(seed, now));
         // The seeds were first dialled before the cluster was known, and one of them may belong to another cluster.
         seeds.iter().for_each(|seed| self.pool.remove_if(seed, |open| open.cluster.is_none()));
         seeds

@@ -14,7 +14,7 @@ use super::target_of;
 use crate::client::object_key;
 use crate::connection::Connection;
 use crate::retry::Access;
-use crate::router::Reply;
+use crate::router::{Hedging, Reply};
 use crate::{Bucket, Client, ClientError, Error, Fetched};
 
 impl Client {
@@ -61,12 +61,13 @@ impl Snapshot {
     /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) beyond the limits. Otherwise the errors of a strict get.
     pub async fn send(self) -> Result<Vec<Fetched>, Error> {
         let (client, keys) = (self.client, self.keys?);
-        let request = client.request(target_of(keys.iter())?, Access::Read, client.timeout);
-        let call = |node: Connection, context, _is_first: bool| {
+        let mut request = client.request(target_of(keys.iter())?, Access::Read, client.timeout);
+        request.hedging = Hedging::Waiting { bytes: 0 };
+        let call = |node: Connection, context| {
             let asked = SnapshotRequest { keys: keys.clone(), options: NoOptions {} };
             async move { node.snapshot(context, asked).await }
         };
-        let Reply { answer, via, .. } = client.router.call_waiting(&request, 0, call).await?;
+        let Reply { answer, via, .. } = client.router.call(&request, call).await?;
         if answer.body.len() != keys.len() {
             let reason = format!("sent {} results for {} keys", answer.body.len(), keys.len());
             return Err(ClientError::Internal { address: via, reason }.into());

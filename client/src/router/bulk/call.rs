@@ -17,7 +17,7 @@ use super::window::Signal;
 use crate::attempt::AttemptError;
 use crate::connection::Connection;
 use crate::retry::Access;
-use crate::router::{RequestContext, Target};
+use crate::router::{Hedging, RequestContext, Target};
 
 /// A bulk call waits this many times as long as a single call, because the node has more to do.
 const PATIENCE_FACTOR: u32 = 3;
@@ -158,7 +158,7 @@ impl<Q: BulkRequest> Batch<Q> {
             deadline,
             patience: first.patience,
             waits_for_regions,
-            movable_bytes: None,
+            hedging: Hedging::Never,
             trace,
         };
         let live_since = self.entries.iter().filter_map(|entry| entry.live_since).max();

@@ -62,7 +62,7 @@ impl<Q: BulkRequest> Entry<Q> {
 
     /// The nodes for a round, the best one first.
     pub fn candidates(&self) -> Vec<String> {
-        self.client.router.candidates(&Target::Key(self.request.key().clone()))
+        self.client.router.candidates(&Target::FirstPrimary(self.request.key().clone()))
     }
 
     /// Restarts the deadline, because a node had no room in its reply for this request. That is no attempt, just as the

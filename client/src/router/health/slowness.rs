@@ -4,8 +4,9 @@
 //! the writes that are sent to it. Each further coordinator adds an entry to the clock of a key, so the client switches
 //! only after a large difference has lasted for a while.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+
+use super::Nodes;
 
 /// An answer is late if it takes this many times as long as the answers of the fastest other node, plus [`MARGIN`].
 const FACTOR: u32 = 4;
@@ -16,11 +17,8 @@ const LATE_ANSWERS: u32 = 8;
 /// A slow node gets one request per interval, to test whether it has recovered.
 const TRIAL_INTERVAL: Duration = Duration::from_secs(1);
 
-#[derive(Debug, Default)]
-pub(super) struct SlowNodes(BTreeMap<String, Answers>);
-
 #[derive(Debug)]
-struct Answers {
+pub(super) struct Answers {
     /// A moving average of the latency.
     usual: Duration,
     /// The current streak of late answers: when it began, and its length.
@@ -29,13 +27,15 @@ struct Answers {
     next_trial: Option<Instant>,
 }
 
-impl SlowNodes {
-    /// Records the answer to a request.
-    pub fn note(&mut self, address: &str, sent: Instant, now: Instant) {
+impl Nodes {
+    /// Records the answer to a write that the node has coordinated.
+    pub fn note_write(&mut self, address: &str, sent: Instant, now: Instant) {
         let took = now.saturating_duration_since(sent);
-        let is_late = self.0.iter().any(|(other, answers)| took > answers.usual * FACTOR + MARGIN && other != address);
-        let Some(answers) = self.0.get_mut(address) else {
-            self.0.insert(address.to_owned(), Answers { usual: took, late: None, next_trial: None });
+        let mut known = self.records.iter().filter_map(|(other, node)| Some((other, node.answers.as_ref()?)));
+        let is_late = known.any(|(other, answers)| took > answers.usual * FACTOR + MARGIN && other != address);
+        let node = self.record(address);
+        let Some(answers) = &mut node.answers else {
+            node.answers = Some(Answers { usual: took, late: None, next_trial: None });
             return;
         };
         let (since, count) = answers.late.map_or((now, 1), |(since, count)| (since, count.saturating_add(1)));
@@ -49,7 +49,9 @@ impl SlowNodes {
 
     /// Whether a request that begins now should go to another node.
     pub fn passes_over(&mut self, address: &str, now: Instant) -> bool {
-        let Some(next_trial) = self.0.get_mut(address).and_then(|answers| answers.next_trial.as_mut()) else {
+        let Some(next_trial) =
+            self.records.get_mut(address).and_then(|node| node.answers.as_mut()?.next_trial.as_mut())
+        else {
             return false;
         };
         let is_trial = now >= *next_trial;
@@ -58,11 +60,6 @@ impl SlowNodes {
         }
         !is_trial
     }
-
-    /// Forgets all nodes but those at these addresses.
-    pub fn keep_only(&mut self, addresses: &[String]) {
-        self.0.retain(|address, _| addresses.contains(address));
-    }
 }
 
 #[cfg(test)]
@@ -70,18 +67,18 @@ mod tests {
     use super::*;
 
     /// Nodes `a` and `b` answer in turn, after these numbers of milliseconds. Returns the time at the end.
-    fn answer(nodes: &mut SlowNodes, mut now: Instant, rounds: usize, delays: [u64; 2]) -> Instant {
+    fn answer(nodes: &mut Nodes, mut now: Instant, rounds: usize, delays: [u64; 2]) -> Instant {
         for (address, delay) in ["a", "b"].into_iter().zip(delays).cycle().take(2 * rounds) {
             let sent = now;
             now += Duration::from_millis(delay);
-            nodes.note(address, sent, now);
+            nodes.note_write(address, sent, now);
         }
         now
     }
 
     #[test]
     fn a_slow_node_gets_one_request_a_second_until_it_answers_promptly() {
-        let mut nodes = SlowNodes::default();
+        let mut nodes = Nodes::default();
         let now = answer(&mut nodes, Instant::now(), 30, [1, 25]);
         assert!(nodes.passes_over("b", now) && !nodes.passes_over("a", now));
         let later = now + TRIAL_INTERVAL;
@@ -93,7 +90,7 @@ mod tests {
     #[test]
     fn a_small_difference_a_short_one_and_a_few_late_answers_change_nothing() {
         for (rounds, delays) in [(100, [25, 75]), (15, [1, 25]), (5, [1, 900])] {
-            let mut nodes = SlowNodes::default();
+            let mut nodes = Nodes::default();
             let now = answer(&mut nodes, Instant::now(), rounds, delays);
             assert!(!nodes.passes_over("b", now), "{delays:?}");
         }

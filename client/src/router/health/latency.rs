@@ -1,0 +1,70 @@
+//! When the answer to a strict request is late. That depends on how far the nodes are from each other.
+
+use std::time::Duration;
+
+use crate::retry::Access;
+
+/// An answer is late if it takes this many times as long as usual.
+const FACTOR: u32 = 3;
+
+/// Moving averages of the latency of strict requests. Each is none before its first answer.
+#[derive(Debug, Default)]
+pub struct StrictLatency {
+    reads: Option<Duration>,
+    writes: Option<Duration>,
+}
+
+impl StrictLatency {
+    pub fn note(&mut self, access: Access, took: Duration, patience: Duration) {
+        let usual = if access == Access::Read { &mut self.reads } else { &mut self.writes };
+        *usual = Some(usual.map_or(took.min(first_guess(patience)), |usual| (usual * 15 + took) / 16));
+    }
+
+    /// With the default patience, this is at least 100 ms.
+    pub fn late_after(&self, access: Access, patience: Duration) -> Duration {
+        let usual = match access {
+            Access::Read => self.reads.or(self.writes),
+            // A write takes two round trips, and a read one.
+            Access::Write | Access::StrictWrite => self.writes.or(self.reads.map(|read| read * 2)),
+        };
+        least(patience).max(usual.unwrap_or(first_guess(patience)) * FACTOR)
+    }
+
+    /// After this time, a node that has sent nothing at all is silent. Its distance comes on top.
+    pub fn silent_after(&self, patience: Duration) -> Duration {
+        least(patience).max(self.reads.or(self.writes).unwrap_or_default() * FACTOR)
+    }
+}
+
+fn least(patience: Duration) -> Duration {
+    patience / 15 * 2
+}
+
+/// With the default patience, this is enough for a write across regions.
+fn first_guess(patience: Duration) -> Duration {
+    patience / 5
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::builder::DEFAULT_PATIENCE;
+
+    fn late_after(answers: &[(Access, u64)]) -> [u128; 2] {
+        let mut latency = StrictLatency::default();
+        answers.iter().for_each(|(access, ms)| latency.note(*access, Duration::from_millis(*ms), DEFAULT_PATIENCE));
+        [Access::Read, Access::StrictWrite].map(|access| latency.late_after(access, DEFAULT_PATIENCE).as_millis())
+    }
+
+    #[test]
+    fn one_answer_tells_a_single_region_from_three() {
+        assert_eq!(late_after(&[]), [450, 450]);
+        assert_eq!(late_after(&[(Access::Read, 1)]), [100, 100]);
+        assert_eq!(late_after(&[(Access::Read, 80)]), [240, 480]);
+    }
+
+    #[test]
+    fn the_delay_grows_with_the_latency() {
+        assert!(late_after(&[(Access::StrictWrite, 300); 20])[1] > 600);
+    }
+}

@@ -1,0 +1,121 @@
+//! Tells a distant node from a slow one.
+//!
+//! Load and slow disks only ever add to the time of a call. So a node's *distance* is its lowest recent round trip. It is
+//! rounded down to a multiple of 5 ms, so that all nodes of one region are equally near, at a distance of zero.
+
+use std::time::{Duration, Instant};
+
+const STEP: Duration = Duration::from_millis(5);
+/// A round trip counts for one to two windows. An overload that lasts a few minutes must not look like distance.
+const WINDOW: Duration = Duration::from_secs(300);
+/// A node is distant only after this many pings, because one answer can be slow for any reason.
+const PINGS: u8 = 8;
+/// The pause before each ping that [`RoundTrips::needs_ping`] asks for, so that one stall cannot delay them all.
+pub const PING_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The recent round trips to one node.
+#[derive(Debug, Clone, Default)]
+pub struct RoundTrips {
+    /// None before the first answer.
+    current: Option<Window>,
+    /// The lowest round trip of the window before.
+    previous: Option<Duration>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Window {
+    began: Instant,
+    lowest: Duration,
+    pings: u8,
+}
+
+impl RoundTrips {
+    /// Records the time of any call. The node may have spent most of that time on work.
+    pub fn note_call(&mut self, took: Duration, now: Instant) {
+        let is_over = |window: &mut Window| window.is_settled() && now.saturating_duration_since(window.began) > WINDOW;
+        if let Some(window) = self.current.take_if(is_over) {
+            self.previous = Some(window.lowest);
+        }
+        let window = self.current.get_or_insert(Window { began: now, lowest: took, pings: 0 });
+        window.lowest = window.lowest.min(took);
+    }
+
+    /// Records the time of a call that the node answers at once.
+    pub fn note_ping(&mut self, took: Duration, now: Instant) {
+        self.note_call(took, now);
+        if let Some(window) = &mut self.current {
+            window.pings = window.pings.saturating_add(1);
+        }
+    }
+
+    /// Whether all recent calls were slow, and only pings can tell why.
+    pub fn needs_ping(&self) -> bool {
+        self.current.is_some_and(|window| !window.is_settled())
+    }
+
+    /// The round trip is at most this long. None before the first answer.
+    pub fn lowest(&self) -> Option<Duration> {
+        let current = self.current?.lowest;
+        Some(self.previous.map_or(current, |previous| previous.min(current)))
+    }
+
+    /// Zero until the node is known to be distant.
+    pub fn distance(&self) -> Duration {
+        let lowest = self.lowest().filter(|_| self.previous.is_some() || !self.needs_ping());
+        lowest.map_or(Duration::ZERO, rounded)
+    }
+}
+
+impl Window {
+    fn is_settled(&self) -> bool {
+        self.lowest < STEP || self.pings >= PINGS
+    }
+}
+
+/// The distance of a node with this round trip.
+pub fn rounded(round_trip: Duration) -> Duration {
+    STEP * u32::try_from(round_trip.as_millis() / STEP.as_millis()).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "an `Instant` has no other constructor")]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    fn ping(node: &mut RoundTrips, took: Duration, now: Instant) {
+        while node.needs_ping() {
+            node.note_ping(took, now);
+        }
+    }
+
+    #[test]
+    fn only_pings_make_a_node_distant() {
+        let (mut node, now) = (RoundTrips::default(), Instant::now());
+        (0..100).for_each(|_| node.note_call(MS * 160, now));
+        assert_eq!(node.distance(), Duration::ZERO);
+        ping(&mut node, MS * 83, now);
+        assert_eq!(node.distance(), MS * 80);
+    }
+
+    #[test]
+    fn one_fast_answer_shows_that_a_node_is_near_and_needs_no_ping() {
+        let (mut node, now) = (RoundTrips::default(), Instant::now());
+        [900, 4, 900].into_iter().for_each(|took| node.note_call(MS * took, now));
+        assert!(node.distance().is_zero() && !node.needs_ping());
+    }
+
+    #[test]
+    fn a_longer_route_counts_after_two_windows() {
+        let (mut node, start) = (RoundTrips::default(), Instant::now());
+        node.note_call(MS, start);
+        let distances = [1, 2].map(|windows| {
+            let now = start + (WINDOW + MS) * windows;
+            node.note_call(MS * 70, now);
+            ping(&mut node, MS * 70, now);
+            node.distance()
+        });
+        assert_eq!(distances, [Duration::ZERO, MS * 70]);
+    }
+}
