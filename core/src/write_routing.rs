@@ -32,7 +32,7 @@ pub struct Primary {
 /// What a node knows when it routes a write. The plan is valid for one ring.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RoutingPlan {
-    /// The other primaries, in order of preference.
+    /// The other primaries, in the order in which to ask them.
     pub primaries: Vec<Primary>,
     /// This node's position among the primaries, if it is a primary and has all data of the partition.
     pub own_place: Option<usize>,

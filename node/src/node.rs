@@ -117,6 +117,12 @@ impl Node {
         let counters: Arc<Counters> = Arc::default();
         let admission = Admission::new(config.max_requests, config.max_request_bytes, &counters);
         let cluster = Cluster::new(config, store, names, network, gossip);
+        if let (Some(chaos), Some(delays)) = (&chaos, cluster.config.chaos_round_trip) {
+            let cluster = Arc::downgrade(&cluster);
+            chaos.set_round_trips(Box::new(move |address| {
+                cluster.upgrade().and_then(|cluster| cluster.injected_round_trip(delays, address)).unwrap_or_default()
+            }));
+        }
         let security = Security::new(cluster.clone(), secured, below_tls);
         let telemetry = Telemetry::new(cluster.clone());
         let coordinator = Coordinator::new(

@@ -60,6 +60,7 @@ pub mod table;
 pub mod trace;
 pub mod transaction;
 mod transfer_clock;
+pub mod zone_delays;
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};

@@ -4,6 +4,7 @@
 //! has its own file.
 
 mod backups;
+mod distant_zones;
 #[cfg(test)]
 pub(crate) mod examples;
 mod gossip;

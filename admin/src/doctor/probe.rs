@@ -27,6 +27,8 @@ pub struct NodeProbe {
     pub reached: Result<Vec<PeerProbe>, String>,
     /// For each other member: whether gossip sees it, and how many requests it has answered.
     pub health: BTreeMap<NodeId, PeerHealth>,
+    /// The lowest recent round trip to each other member. Empty for a node of an earlier release.
+    pub round_trips: BTreeMap<NodeId, Duration>,
     pub refused_writes: Vec<BucketRefusals>,
     /// The problems that the node finds in itself.
     pub problems: Result<Vec<NodeProblem>, String>,
@@ -53,10 +55,11 @@ impl NodeProbe {
             Ok(control) => control,
             Err(error) => return NodeProbe::unanswered(peer, reason(error)),
         };
-        let (answer, reached, health, refused_writes, regions) = tokio::join!(
+        let (answer, reached, health, round_trips, refused_writes, regions) = tokio::join!(
             stats_of(&control),
             control.probe_peers(REACH_LIMIT),
             control.peer_health(STATUS_LIMIT),
+            control.ask(call::round_trips(), STATUS_LIMIT),
             control.ask(call::bucket_refusals(), STATUS_LIMIT),
             ask_regions(&control)
         );
@@ -72,6 +75,7 @@ impl NodeProbe {
             answer,
             reached: reached.map_err(reason),
             health: health.unwrap_or_default(),
+            round_trips: round_trips.unwrap_or_default(),
             refused_writes: refused_writes.unwrap_or_default(),
             problems: problems.map_err(reason),
             regions: regions.map_err(|error| reason(error.into_details())),
@@ -86,6 +90,7 @@ impl NodeProbe {
             answer: Err(reason.clone()),
             reached: Err(reason),
             health: BTreeMap::new(),
+            round_trips: BTreeMap::new(),
             refused_writes: Vec::new(),
             problems: Ok(Vec::new()),
             regions: Ok(RegionsStatus::default()),

@@ -3,6 +3,7 @@
 use starling_core::layout::Layout;
 
 use crate::doctor::Problem;
+use crate::doctor::distant_zones::distant_zones;
 use crate::doctor::probe::NodeProbe;
 use crate::findings::misplaced;
 use crate::names::natural;
@@ -10,7 +11,8 @@ use crate::names::natural;
 pub fn zones(probes: &[NodeProbe], layout: Option<&Layout>) -> Vec<Problem> {
     let Some(layout) = layout else { return Vec::new() };
     let misplaced = probes.iter().filter_map(|probe| misplaced(&probe.peer, layout));
-    misplaced.map(|(finding, advice)| Problem::warning(finding, advice)).chain(single_zone(layout)).collect()
+    let misplaced = misplaced.map(|(finding, advice)| Problem::warning(finding, advice));
+    misplaced.chain(single_zone(layout)).chain(distant_zones(probes, layout)).collect()
 }
 
 /// If all members are in one zone, the failure of that zone loses every replica.

@@ -4,7 +4,12 @@
 //! the coordinator releases these keys. Later attempts prepare one key after the other, in the order of the keys, and
 //! wait at each key. The home comes last in that order, so waiting attempts cannot form a cycle. A read, or a
 //! transaction with only one key to prepare, already waits in its first attempt.
+//!
+//! With distant primaries, one key after the other takes too long. So the next two attempts prepare in *stretches*. The
+//! keys of a stretch are prepared in parallel, and a stretch ends at a key that has blocked the transaction before. An
+//! attempt waits only at the end of a stretch, so it holds no later key while it waits.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::request::Part;
@@ -35,6 +40,10 @@ pub struct Coordination {
     /// Whether an earlier call may have committed this attempt, or may still commit it.
     is_in_doubt: bool,
     is_in_order: bool,
+    /// How many more attempts in order, including this one, prepare in stretches.
+    attempts_in_stretches: u8,
+    /// The places of the keys that have blocked an attempt, in the order of the keys.
+    stretch_ends: BTreeSet<usize>,
     /// The replies to this attempt's prepares, in the order of the keys.
     prepares: Vec<Option<Reply>>,
     phase: Phase,
@@ -115,6 +124,16 @@ impl Coordination {
         Ok(Coordination::new(transaction, None, node, first))
     }
 
+    /// Prepares in stretches after a conflict. Use this if the primaries are distant.
+    #[must_use]
+    pub fn in_stretches(self) -> Coordination {
+        Coordination { attempts_in_stretches: 2, ..self }
+    }
+
+    pub fn home(&self) -> &ObjectKey {
+        self.transaction.home()
+    }
+
     pub fn attempt(&self) -> AttemptId {
         self.attempt
     }
@@ -124,14 +143,18 @@ impl Coordination {
         self.is_in_doubt && self.proposes_commit()
     }
 
-    /// The calls to send next. The list is never empty.
+    /// The calls to send next. The list is never empty, and only its last call may wait.
     pub fn calls(&self) -> Vec<Call> {
         let at_home = |step| vec![Call { key: self.transaction.home().clone(), step, may_wait: true }];
         match &self.phase {
             Phase::Preparing => {
-                let unprepared = &self.transaction.other_parts()[self.prepares.len()..];
-                let next = if self.is_in_order { &unprepared[..1] } else { unprepared };
-                next.iter().map(|part| self.prepare(part)).collect()
+                let (parts, first) = (self.transaction.other_parts(), self.prepares.len());
+                let last = match (self.is_in_order, self.attempts_in_stretches) {
+                    (false, _) => parts.len() - 1,
+                    (true, 0) => first,
+                    (true, _) => self.stretch_ends.range(first..).next().map_or(parts.len() - 1, |end| *end),
+                };
+                (first..=last).map(|at| self.prepare(&parts[at], self.is_in_order && at == last)).collect()
             }
             Phase::Deciding(decide) => at_home(Step::Decide(decide.clone())),
             Phase::Confirming => at_home(Step::Confirm(self.attempt)),
@@ -235,6 +258,8 @@ impl Coordination {
             attempt,
             is_in_doubt: false,
             is_in_order,
+            attempts_in_stretches: 0,
+            stretch_ends: BTreeSet::new(),
             prepares: Vec::new(),
             phase: Phase::Preparing,
         };
@@ -242,12 +267,12 @@ impl Coordination {
         new
     }
 
-    fn prepare(&self, Part { key, action, .. }: &Part) -> Call {
+    fn prepare(&self, Part { key, action, .. }: &Part, may_wait: bool) -> Call {
         let step = match self.claim {
             Some(claim) => Step::Prepare { owner: self.owner(), request: claim.request, action: action.clone() },
             None => Step::Hold(self.owner()),
         };
-        Call { key: key.clone(), step, may_wait: self.is_in_order }
+        Call { key: key.clone(), step, may_wait }
     }
 
     fn continue_after_prepares(&mut self, now: WallTime) {
@@ -286,6 +311,11 @@ impl Coordination {
     fn begin_attempt(&mut self, above: AttemptId, now: WallTime) {
         self.attempt.date = now.max(WallTime(above.date.0 + 1));
         self.is_in_doubt = false;
+        if self.attempts_in_stretches > 0 {
+            let blocked = self.prepares.iter().enumerate().filter(|(_, reply)| !holds_intent(reply));
+            self.stretch_ends.extend(blocked.map(|(at, _)| at));
+            self.attempts_in_stretches -= u8::from(self.is_in_order);
+        }
         (self.is_in_order, self.prepares, self.phase) = (true, Vec::new(), Phase::Preparing);
         self.continue_after_prepares(now);
     }

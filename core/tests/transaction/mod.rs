@@ -8,6 +8,7 @@ mod limits;
 mod model;
 mod retries;
 mod steps;
+mod stretches;
 mod tables;
 
 use starling_core::ids::{NodeId, RequestId};

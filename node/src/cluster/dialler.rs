@@ -232,6 +232,7 @@ impl Cluster {
                 () = self.connection_outdated(link, *run, *cluster) => None,
                 () = self.peer_gone(link.node, run.nonce, liveness, ping) => None,
                 () = self.compare_clocks(link) => None,
+                () = link.measure_distance(), if link.class == Class::Peer => None,
                 () = self.report_commits(client, (link.node, run.directory)), if is_witness => None,
                 replacement = liveness.replacement(ping, dial) => Some(replacement),
             };

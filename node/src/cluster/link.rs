@@ -6,17 +6,19 @@
 
 mod bulk_calls;
 mod call_times;
+mod distance;
 mod feed_calls;
 mod index_calls;
 mod strict_calls;
 mod table_calls;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 use futures::FutureExt as _;
+use starling_core::distance::RoundTrips;
 use starling_core::get::ReplicaState;
 use starling_core::ids::NodeId;
 use starling_core::name::{NodeName, ObjectKey};
@@ -61,6 +63,7 @@ pub struct Link {
     pub reads: CallTimes,
     pub writes: CallTimes,
     pub ranges: CallTimes,
+    round_trips: Mutex<RoundTrips>,
     /// See [`Link::clock_at_start`]; [`UNKNOWN_CLOCK`] before the first measurement.
     clock_at_start: AtomicI64,
     /// Held while this node fetches the layout log from the peer.
@@ -95,6 +98,7 @@ impl Link {
             reads: CallTimes::of_reads(),
             writes: CallTimes::of_writes(),
             ranges: CallTimes::of_reads(),
+            round_trips: Mutex::default(),
             clock_at_start: AtomicI64::new(UNKNOWN_CLOCK),
             layout_fetch_lock: AsyncMutex::new(()),
             redial: Notify::new(),
@@ -209,13 +213,12 @@ impl Link {
     /// After this long, an answer of any kind is late.
     pub fn slow_after(&self) -> Duration {
         let measured = [self.reads.latency.measured(), self.writes.latency.measured()];
-        measured.into_iter().flatten().max().unwrap_or(Latency::LEAST)
+        measured.into_iter().flatten().max().unwrap_or_else(|| Latency::LEAST + self.distance())
     }
 
     pub(super) async fn read_clock(&self, uptime: impl Fn() -> Duration, timeout: Duration) {
         let before = uptime();
-        let call = |client: Arc<PeerClient>, context| async move { client.clock(context, ().into()).await };
-        if let Ok(theirs) = self.call(Trace::random(), timeout, call).await {
+        if let Ok(theirs) = self.ping(timeout).await {
             let midway = before + uptime().saturating_sub(before) / 2;
             self.clock_at_start.store(wall_at_start(WallTime(theirs), midway), Ordering::Relaxed);
         }
@@ -313,7 +316,9 @@ impl Link {
             call(client, context)
         };
         let reply = self.counted_call(trace, timeout, call, is_served).await?;
-        times.note_answer(begun);
+        let now = Instant::now();
+        times.note_answer(begun, now);
+        self.update_round_trips(|round_trips| round_trips.note_call(now - begun, now));
         Ok(reply)
     }
 }

@@ -17,6 +17,7 @@ pub mod link;
 mod links;
 pub(crate) mod own_address;
 mod peer_health;
+mod ranking;
 mod recent_calls;
 pub mod standing;
 mod tables;

@@ -267,6 +267,10 @@ pub const KEYS: &[Key] = &[
         "Anyone who can reach the node can then inject faults. The setting is refused with TLS. `--chaos` alone \
          turns it on",
     ),
+    key("chaos_round_trip", "off", "Delay the messages between the zones z1, z2 and z3, as if they were regions").with_details(
+        "One round trip such as `80ms`, or one each for z1 to z2, z1 to z3 and z2 to z3, such as `10ms,70ms,80ms`. The \
+         limit is 200ms. It needs `chaos`. `starling local up --round-trip` sets both",
+    ),
     key("block_cache", "auto", "Memory for recently used records and blocks; `auto` is 1/16 of `memory_limit`"),
     key("threads", "auto", "Threads that serve requests, up to 1024; `auto` leaves one CPU to the store").with_details(
         "`auto` is one less than the CPUs of the machine or container, but at least one, and at most one for each \

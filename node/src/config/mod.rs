@@ -28,6 +28,7 @@ use starling_core::coordinate::{MAX_OBJECT_BYTES, ObjectLimits};
 use starling_core::metadata::MAX_METADATA_BYTES;
 use starling_core::name::{MAX_KEY_BYTES, NodeName, Zone};
 use starling_proto::connection::MAX_REQUESTS;
+use starling_proto::zone_delays::ZoneDelays;
 #[cfg(feature = "rocksdb")]
 use starling_storage::RocksOptions;
 use starling_storage::StoreLimits;
@@ -111,6 +112,7 @@ pub struct Config {
     pub has_automatic_reserve: bool,
     /// Whether faults can be injected.
     pub chaos: bool,
+    pub chaos_round_trip: Option<ZoneDelays>,
     /// The number of threads that serve requests. None if the node derives it from the number of CPUs.
     pub threads: Option<usize>,
     /// Whether the memory limit is tight. Background work then uses smaller batches.
@@ -240,6 +242,7 @@ impl Config {
             },
             has_automatic_reserve,
             chaos: read.one_of("chaos", &["false", "true"]) == Some(1),
+            chaos_round_trip: read.unless_off("chaos_round_trip", "one or three round trips of up to 200ms"),
             threads: read.bounded_or_auto("threads", MAX_THREADS),
             has_little_memory: memory.is_tight,
             #[cfg(feature = "rocksdb")]

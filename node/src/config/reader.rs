@@ -211,6 +211,9 @@ impl Reader<'_> {
         if config.chaos && config.security.mode != TlsMode::Off {
             self.note("chaos", "is refused where TLS is on: run experiments on an open cluster".to_owned());
         }
+        if config.chaos_round_trip.is_some() && !config.chaos {
+            self.note("chaos_round_trip", "needs `chaos`".to_owned());
+        }
         let unspecified = config.listen.ip().is_unspecified();
         let derived = self.settings.get("advertise").is_none_or(|(_, source)| *source == Source::Default);
         if unspecified && derived {

@@ -7,12 +7,12 @@
 //!
 //! Network faults affect both directions of the connections that this node dials. Each node dials the other, so a fault
 //! between two nodes has to be set on both. Client connections are never affected, because the experiment observes the
-//! cluster through them.
+//! cluster through them. The setting `chaos_round_trip` adds a delay that never expires.
 
 mod connections;
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -41,7 +41,11 @@ pub struct Chaos {
     /// The most recent order to silence connections. Each connection sees only orders given after it was opened.
     silenced: watch::Sender<Option<SilencedConnections>>,
     confirmed: Notify,
+    round_trips: OnceLock<RoundTripTo>,
 }
+
+/// The lasting round trip to an address.
+type RoundTripTo = Box<dyn Fn(&str) -> Duration + Send + Sync>;
 
 impl Chaos {
     pub fn faults(&self) -> InjectedFaults {
@@ -52,6 +56,11 @@ impl Chaos {
     pub fn set(&self, faults: InjectedFaults) {
         self.confirmed.notify_one();
         self.change_to(faults);
+    }
+
+    /// Adds a lasting round trip to each new connection. Only the first call has an effect.
+    pub fn set_round_trips(&self, round_trip_to: RoundTripTo) {
+        drop(self.round_trips.set(round_trip_to));
     }
 
     /// Makes open connections die without a reset. They stay dead, and new connections work.

@@ -1,7 +1,7 @@
 //! The usual latency of calls, to recognise slow ones.
 //!
 //! Keeps a smoothed mean and mean deviation, as TCP does for its retransmission timer (RFC 6298). A call is slow when
-//! it takes longer than the mean plus four deviations.
+//! it takes longer than the mean plus four deviations. The bounds of that threshold grow with the peer's distance.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -14,7 +14,13 @@ const FIRST_GUESS: Duration = Duration::from_millis(250);
 const MAX: Duration = Duration::from_millis(750);
 
 #[derive(Debug, Default)]
-pub struct Latency(Mutex<Option<Smoothed>>);
+pub struct Latency(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    smoothed: Option<Smoothed>,
+    distance: Duration,
+}
 
 #[derive(Debug, Clone, Copy)]
 struct Smoothed {
@@ -28,7 +34,7 @@ impl Latency {
 
     pub fn note(&self, took: Duration) {
         let took = took.as_secs_f64();
-        let mut smoothed = lock(&self.0);
+        let smoothed = &mut lock(&self.0).smoothed;
         *smoothed = Some(match *smoothed {
             None => Smoothed { mean: took, deviation: took / 2.0 },
             Some(Smoothed { mean, deviation }) => Smoothed {
@@ -38,21 +44,26 @@ impl Latency {
         });
     }
 
+    pub fn set_distance(&self, distance: Duration) {
+        lock(&self.0).distance = distance;
+    }
+
     /// The usual time of a call; zero before the first measurement.
     pub fn mean(&self) -> Duration {
-        let smoothed = lock(&self.0);
-        smoothed.as_ref().map_or(Duration::ZERO, |smoothed| Duration::from_secs_f64(smoothed.mean.max(0.0)))
+        let smoothed = lock(&self.0).smoothed;
+        smoothed.map_or(Duration::ZERO, |smoothed| Duration::from_secs_f64(smoothed.mean.max(0.0)))
     }
 
     /// A call is slow after this time.
     pub fn slow_after(&self) -> Duration {
-        self.measured().unwrap_or(FIRST_GUESS)
+        self.measured().unwrap_or_else(|| FIRST_GUESS + lock(&self.0).distance)
     }
 
     /// Like [`Latency::slow_after`], but returns `None` before the first measurement.
     pub fn measured(&self) -> Option<Duration> {
-        let Smoothed { mean, deviation } = (*lock(&self.0))?;
-        Some(Duration::from_secs_f64(mean + 4.0 * deviation).clamp(Latency::LEAST, MAX))
+        let State { smoothed, distance } = *lock(&self.0);
+        let Smoothed { mean, deviation } = smoothed?;
+        Some(Duration::from_secs_f64(mean + 4.0 * deviation).clamp(Latency::LEAST + distance, MAX + distance))
     }
 }
 
@@ -73,5 +84,7 @@ mod tests {
         }
         assert!(latency.slow_after() > Duration::from_millis(100));
         assert!(latency.slow_after() <= MAX);
+        latency.set_distance(Duration::from_millis(100));
+        assert_eq!(latency.slow_after(), Duration::from_millis(150));
     }
 }

@@ -325,6 +325,10 @@ impl ControlService for Control {
         self.node.cluster.peer_health()
     }
 
+    async fn round_trips(self) -> BTreeMap<NodeId, Duration> {
+        self.node.cluster.round_trips()
+    }
+
     async fn refused_writes(self) -> Vec<RefusedWrites> {
         let (mut refused, may_see) = (self.node.coordinator.refused_writes.recent(Instant::now()), self.may_see_key());
         refused.retain(|writes| may_see(&writes.key));

@@ -460,6 +460,9 @@ impl Peer {
     async fn strict_accept(self, accept: StrictAccept) -> Result<Result<Option<CutId>, Declined>, PeerError> {
         let ring = self.ring(accept.epoch).await?;
         self.node.coordinator.proposer.note_ballot(accept.epoch, strict::Ballot::of(&accept.object));
+        if !self.node.cluster.distance_to(self.from).is_zero() {
+            self.node.coordinator.proposer.note_contended(&accept.key);
+        }
         Ok(self.node.replica.accept(&ring, accept).await)
     }
 

@@ -10,6 +10,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt as _;
 use futures::future::join;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
@@ -99,8 +100,10 @@ impl PartitionCopy {
             self.cluster.store.pacer.wait_for(page.bytes).await;
             let Some(last) = next else { return to.store(page).await.map_err(SyncError::Local) };
             let reads_ahead = page.bytes <= MAX_BYTES_TO_READ_AHEAD;
-            let (store, fetch) = (to.store(page), self.fetch_page(to, pull, Some(last.clone())));
-            let fetch = release_if_slow(&mut turn, fetch);
+            // Other partitions store their pages while the next page comes from a distant source.
+            let short_turn = turn.take_if(|_| !self.cluster.distance_to(pull.source).is_zero());
+            let store = to.store(page).inspect(|_| drop(short_turn));
+            let fetch = release_if_slow(&mut turn, self.fetch_page(to, pull, Some(last.clone())));
             let (stored, fetched) = if reads_ahead { join(store, fetch).await } else { (store.await, fetch.await) };
             stored.map_err(SyncError::Local)?;
             if fetched.is_err() || noted.elapsed() >= NOTE_INTERVAL {

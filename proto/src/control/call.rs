@@ -61,6 +61,8 @@ calls! {
     25 => fn probe_peers() -> Vec<PeerProbe> { needs: Metrics }
     /// How well this node reaches each other member.
     33 => fn peer_health() -> BTreeMap<NodeId, PeerHealth> { needs: Metrics }
+    /// The lowest recent round trip to each other member that has answered.
+    98 => fn round_trips() -> BTreeMap<NodeId, Duration> { needs: Metrics }
     /// The writes that this node has recently refused because their keys were at a limit. One entry for each bucket
     /// that the caller may list.
     34 => fn refused_writes() -> Vec<RefusedWrites> { needs: Metrics }

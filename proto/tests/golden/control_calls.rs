@@ -54,6 +54,7 @@ fn the_control_calls_have_not_changed() {
     calls.add(&call::time(), &WallTime(7));
     calls.add(&call::former_cluster_ids(), &vec![ClusterId(3)]);
     calls.add(&call::lacks_majority(), &true);
+    calls.add(&call::round_trips(), &[(starling_core::ids::NodeId(3), latest)].into());
     calls.add(&call::reopen_partitions(), &Ok(vec![Partition(3)]));
     region::add_operator_calls(&mut calls);
     region::add_link_calls(&mut calls);

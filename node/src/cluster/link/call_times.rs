@@ -32,8 +32,7 @@ impl CallTimes {
         lock(&self.silence)
     }
 
-    pub(super) fn note_answer(&self, sent: Instant) {
-        let now = Instant::now();
+    pub(super) fn note_answer(&self, sent: Instant, now: Instant) {
         self.latency.note(now - sent);
         self.silence().note_answer(sent, now);
     }

@@ -4,6 +4,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt as _;
@@ -18,9 +19,9 @@ use tokio_util::task::AbortOnDropHandle;
 use super::Chaos;
 
 /// The largest chunk that a connection carries, and how many chunks may be delayed at once in each direction. Together
-/// they allow 64 MiB/s at a delay of 100 ms.
+/// they allow 10,000 chunks a second at a delay of 100 ms.
 const BUFFER_BYTES: usize = 64 << 10;
-const MAX_DELAYED: usize = 100;
+const MAX_DELAYED: usize = 1000;
 
 pub(super) struct FaultyNetwork {
     pub network: Arc<dyn Network>,
@@ -96,6 +97,7 @@ async fn carry(
     chaos: &Chaos,
     address: &str,
 ) -> io::Result<()> {
+    let one_way = chaos.round_trips.get().map_or(Duration::ZERO, |round_trip_to| round_trip_to(address) / 2);
     let (sender, mut delayed) = mpsc::channel::<(Instant, Bytes)>(MAX_DELAYED);
     let send = async move {
         let mut buffer = BytesMut::new();
@@ -105,7 +107,7 @@ async fn carry(
                 buffer.reserve(BUFFER_BYTES);
             }
             let count = from.read_buf(&mut buffer).await?;
-            let due = Instant::now() + chaos.delay(address);
+            let due = Instant::now() + one_way + chaos.delay(address);
             if sender.send((due, buffer.split().freeze())).await.is_err() || count == 0 {
                 return Ok(());
             }
@@ -155,7 +157,6 @@ impl AsyncWrite for FaultyStream {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
-    use std::time::Duration;
 
     use starling_proto::control::{InjectedFaults, LinkFault};
     use starling_proto::network::Tcp;

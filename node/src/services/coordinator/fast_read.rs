@@ -102,8 +102,9 @@ impl Coordinator {
     pub(super) fn fastest_peers(&self, primaries: &[NodeId], needed: usize) -> Option<Vec<Arc<Link>>> {
         let own = self.cluster.id();
         let others = primaries.iter().filter(|node| **node != own && !self.cluster.has_pending_hints(**node));
-        let others = others.filter(|node| self.cluster.is_available(**node));
-        let links = others.filter_map(|node| self.cluster.links.get(*node, Class::Peer));
+        let mut others: Vec<NodeId> = others.copied().filter(|node| self.cluster.is_available(*node)).collect();
+        self.cluster.rank_replicas(&mut others, |_| ());
+        let links = others.iter().filter_map(|node| self.cluster.links.get(*node, Class::Peer));
         let links = links.filter(|link| link.is_connected() && !link.is_silent());
         let with_latency = |link: Arc<Link>| {
             let usual = link.reads.latency.mean();

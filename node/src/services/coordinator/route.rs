@@ -121,6 +121,10 @@ impl Coordinator {
             return plan;
         }
         let mut primaries = self.other_primaries(&primaries);
+        // By distance, each region would check conditions by itself.
+        if !plan.is_conditional {
+            primaries.sort_by_key(|primary| self.cluster.distance_to(primary.node));
+        }
         for primary in primaries.iter_mut().filter(|_| put.is_movable()) {
             primary.is_available &= !self.passes_over(primary.node);
         }

@@ -134,6 +134,9 @@ impl Transactions {
         mut coordination: Coordination,
         has_caller_left: impl Fn() -> bool + Sync,
     ) -> (Ending, RequestError) {
+        if !self.coordinator.trip_to_majority(request, coordination.home()).is_zero() {
+            coordination = coordination.in_stretches();
+        }
         let mut running = self.coordinator.note_running(coordination.attempt());
         let (mut error, mut failures, mut is_out_of_time) = (RequestError::Refused(Refusal::DeadlinePassed), 0, false);
         while !request.time_left().is_zero() && (!is_out_of_time || coordination.is_in_doubt()) {
@@ -146,7 +149,7 @@ impl Transactions {
                 return (coordination.give_up_unsent(), has_left.into());
             }
             let calls = coordination.calls();
-            let may_wait = calls[0].may_wait;
+            let may_wait = calls.last().is_some_and(|call| call.may_wait);
             // The copy of a hedged request would keep its place in the key's queue, and delay all requests behind it.
             let is_wanted = || coordination.is_in_doubt() || !has_caller_left();
             let results = self.coordinator.take_steps(request, calls, &is_wanted).await;
@@ -156,7 +159,7 @@ impl Transactions {
                 if let Some(ending) = coordination.after_failure(failures, is_unknown) {
                     return (ending, error);
                 }
-            } else if may_wait && matches!(results[..], [Ok(Reply::Blocked(_))]) {
+            } else if may_wait && matches!(results[..], [.., Ok(Reply::Blocked(_))]) {
                 (error, is_out_of_time) = (key_busy(), true);
             }
             let replies: Vec<_> = results.into_iter().map(Result::ok).collect();

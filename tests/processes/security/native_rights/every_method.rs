@@ -176,7 +176,7 @@ impl Right {
             "status" | "cluster" | "log" | "plan" | "transition" | "transfers" | "repair_progress"
             | "rebuild_progress" | "tombstones" | "metrics" | "probe_peers" | "peer_health" | "refused_writes"
             | "process_usage" | "displaced_nodes" | "http_address" | "busiest_keys" | "spans" | "problems"
-            | "keyrings" | "bucket_refusals" | "closed_partitions" | "regions" => Right::Metrics,
+            | "keyrings" | "bucket_refusals" | "closed_partitions" | "regions" | "round_trips" => Right::Metrics,
             "init"
             | "stage"
             | "unstage"

@@ -40,13 +40,11 @@ impl Peers for Cluster {
         announced.map(|(epoch, _)| epoch).or_else(|| self.down_since.last_epoch(node))
     }
 
-    /// Among equals, this node comes first, followed by the next higher ids. So the calls of a node share one connection,
-    /// while all nodes get the same load.
     fn rank(&self, nodes: &mut [NodeId]) {
         let now = Instant::now();
-        nodes.sort_by_cached_key(|node| {
-            let is_late = self.links.get(*node, Class::Peer).is_some_and(|link| link.ranges.silence().is_silent(now));
-            (!self.is_answering(*node), self.has_pending_hints(*node), is_late, node.0.wrapping_sub(self.id().0))
+        self.rank_replicas(nodes, |node| {
+            let is_late = self.links.get(node, Class::Peer).is_some_and(|link| link.ranges.silence().is_silent(now));
+            (!self.is_answering(node), self.has_pending_hints(node), is_late)
         });
     }
 }

@@ -23,7 +23,7 @@ use crate::services::coordinator::{Coordinator, Request};
 use crate::support::telemetry::labels::LegCall;
 
 /// A proposer that was overtaken skips this many ballots, because its rival has moved on in the meantime.
-const HEAD_START: u64 = 64;
+pub(super) const HEAD_START: u64 = 64;
 
 const NO_ANSWER: Declined = Declined::Failed(Failure::NoAnswer);
 
@@ -148,19 +148,13 @@ impl<'a> Acceptors<'a> {
         let read =
             StrictRead { epoch: request.ring.epoch(), key: self.key.clone(), prepare, known: Ballot::of(&self.known) };
         unasked.retain(|acceptor| survey.replies().iter().all(|(by, _)| by != acceptor));
-        // Among acceptors that rank equally, this node comes first, and then the next higher ids. So the calls for many
-        // keys go to the same peer and share their system calls, while all nodes still get the same load.
-        unasked.sort_by_key(|acceptor| {
-            let is_read = self.primaries.read().contains(acceptor);
-            (
-                !first.contains(acceptor),
-                !node.is_responsive(*acceptor),
-                !is_read,
-                acceptor.0.wrapping_sub(node.cluster.id().0),
-            )
+        node.cluster.rank_replicas(&mut unasked, |acceptor| {
+            (!first.contains(&acceptor), !node.is_responsive(acceptor), !self.primaries.read().contains(&acceptor))
         });
+        // Beyond its distance, an acceptor gets as much time as the fastest acceptor needs.
         let links = unasked.iter().filter_map(|acceptor| node.cluster.links.get(*acceptor, Class::Peer));
-        let patience = links.map(|link| link.reads.latency.slow_after()).min().unwrap_or(Latency::LEAST);
+        let margins = links.map(|link| link.reads.latency.slow_after().saturating_sub(link.distance()));
+        let margin = margins.min().unwrap_or(Latency::LEAST);
         let (mut calls, mut pending, mut is_late) = (FuturesUnordered::new(), Vec::new(), false);
         while result(&survey, &self.known).is_none() && !survey.is_lost() && !self.is_outdated() {
             while !unasked.is_empty() && (is_late || pending.is_empty() || !survey.would_be_won_with(&pending)) {
@@ -168,13 +162,14 @@ impl<'a> Acceptors<'a> {
                 pending.push(to);
                 calls.push(node.read_at(to, request, read.clone()).map(move |reply| (to, reply)));
             }
-            match timeout(patience, calls.next()).await {
+            let farthest = pending.iter().map(|acceptor| node.cluster.distance_to(*acceptor)).max();
+            match timeout(margin + farthest.unwrap_or_default(), calls.next()).await {
                 Ok(Some((by, reply))) => {
                     pending.retain(|acceptor| *acceptor != by);
                     self.note_held(&mut survey, by, reply);
                 }
                 Err(_elapsed) if !survey.is_won() => {
-                    pending.iter().for_each(|acceptor| node.proposer.note_late(*acceptor));
+                    pending.iter().for_each(|acceptor| node.note_late(*acceptor));
                     is_late = true;
                 }
                 Ok(None) | Err(_) => break,
@@ -224,6 +219,22 @@ impl<'a> Acceptors<'a> {
 impl Coordinator {
     pub(super) fn is_responsive(&self, node: NodeId) -> bool {
         self.cluster.is_available(node) && !self.proposer.was_late(node)
+    }
+
+    pub(super) fn note_late(&self, node: NodeId) {
+        self.counters.strict_peers_late.add(1);
+        self.proposer.note_late(node);
+    }
+
+    /// How long one message of a round needs to reach a majority of the key's primaries. Zero within a region.
+    pub(crate) fn trip_to_majority(&self, request: &Request, key: &ObjectKey) -> Duration {
+        let mut primaries = request.ring.read().primaries_of(key);
+        if primaries.iter().all(|node| self.cluster.distance_to(*node).is_zero()) {
+            return Duration::ZERO;
+        }
+        self.cluster.rank_replicas(&mut primaries, |node| !self.is_responsive(node));
+        let majority = &primaries[..=primaries.len() / 2];
+        majority.iter().map(|node| self.cluster.distance_to(*node)).max().unwrap_or_default()
     }
 
     /// Whether most primaries of a key are up, and have not been late recently.

@@ -36,7 +36,7 @@ const UNCOUNTED_OUTPUT_BYTES: usize = 16 << 10;
 
 /// After this time, a parked command is answered as blocked. Its sender would otherwise consider this node down, and
 /// the intent may have been resolved through another proposer.
-pub(super) const MAX_PARKED: Duration = Duration::from_millis(40);
+const MAX_PARKED: Duration = Duration::from_millis(40);
 
 /// A key has a queue as long as a [`Batch`] serves that key.
 pub(super) type Queues = Arc<Mutex<HashMap<ObjectKey, Queue>>>;
@@ -48,9 +48,17 @@ pub(super) struct Queue {
     idle_batch: Option<oneshot::Sender<()>>,
 }
 
+/// What a command does after another proposer has overtaken its round.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IfOvertaken {
+    Repeat,
+    Fail,
+}
+
 pub(super) struct Waiter {
     request: Request,
     pub command: Command,
+    if_overtaken: IfOvertaken,
     /// Whether this is a write that some acceptor may have accepted.
     was_proposed: bool,
     output: ProposedOutput,
@@ -87,11 +95,21 @@ impl Waiter {
     pub fn new(
         request: Request,
         command: Command,
+        if_overtaken: IfOvertaken,
         reply: oneshot::Sender<Result<Decided, RequestError>>,
         admitted: Option<Admitted>,
     ) -> Waiter {
         let output = ProposedOutput::new(command.as_write().map_or(Attempt::First, |write| write.attempt));
-        Waiter { request, command, was_proposed: false, output, parked_until: None, reply, _admitted: admitted }
+        Waiter {
+            request,
+            command,
+            if_overtaken,
+            was_proposed: false,
+            output,
+            parked_until: None,
+            reply,
+            _admitted: admitted,
+        }
     }
 }
 
@@ -194,7 +212,7 @@ impl Batch {
     }
 
     /// Returns how many commands are blocked for the first time.
-    pub fn answer(&mut self, Chosen { object, results, replicas }: Chosen) -> u64 {
+    pub fn answer(&mut self, Chosen { object, results, replicas }: Chosen, parked_for: impl Fn() -> Duration) -> u64 {
         let (mut newly_blocked, mut deferred) = (0, Vec::new());
         self.is_blocked = false;
         self.memory = RoundMemory::default();
@@ -213,7 +231,7 @@ impl Batch {
                     continue;
                 }
                 CommandResult::Blocked(obstacle) => {
-                    let wait = if waiter.command.may_wait() { MAX_PARKED } else { Duration::ZERO };
+                    let wait = if waiter.command.may_wait() { parked_for() } else { Duration::ZERO };
                     newly_blocked += u64::from(waiter.parked_until.is_none());
                     // The answer has to arrive before the sender gives up, after half of the remaining time.
                     waiter.parked_until.get_or_insert(Instant::now() + wait.min(waiter.request.time_left() / 4));
@@ -236,6 +254,11 @@ impl Batch {
             |replica: &&ReplicaReport| replica.outcome == Outcome::Failed(Failure::Refused(Refusal::DiskFull));
         self.full_disks = error.replicas().iter().filter(is_full).map(|replica| replica.node).collect();
         self.fail_if(error, |waiter| waiter.command.needs_room());
+    }
+
+    /// Fails the commands that do not compete with another proposer.
+    pub fn give_way(&mut self, error: &RequestError) {
+        self.fail_if(error, |waiter| waiter.if_overtaken == IfOvertaken::Fail);
     }
 
     pub fn fail_if(&mut self, error: &RequestError, fails: impl Fn(&Waiter) -> bool) {
@@ -297,6 +320,11 @@ impl Drop for Batch {
             lock(&self.queues).remove(&self.key);
         }
     }
+}
+
+/// How long a command stays parked, if a majority is this far away. The round that removes an intent takes two trips.
+pub(super) fn time_parked(trip: Duration) -> Duration {
+    MAX_PARKED + 2 * trip
 }
 
 pub(super) fn needs_output(command: &Command) -> bool {

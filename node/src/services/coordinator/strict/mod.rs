@@ -1,7 +1,7 @@
 //! The steps of a request for a strict key or a lock. [`starling_core::strict`] explains the protocol.
 //!
 //! 1. **Translate** (`put.rs`, `get.rs`) the request into a command. Most reads end here, after one round trip.
-//! 2. **Route** (`route.rs`) the command to the first primary that answers.
+//! 2. **Route** (`route.rs`) the command to the first primary that answers, or to a nearer one (`contention.rs`).
 //! 3. **Queue** (`queue.rs`, `batch.rs`) the command behind the key's current round. Repeat rounds that are overtaken.
 //! 4. **Decide** (`round.rs`) all waiting commands in one round, with the key's primaries (`acceptors.rs`).
 //!
@@ -12,6 +12,7 @@
 
 mod acceptors;
 mod batch;
+mod contention;
 mod get;
 mod intents;
 mod obstacles;
@@ -33,10 +34,12 @@ use starling_core::quorum::{Level, Quorum, Tally};
 use starling_core::report::{Outcome, ReplicaReport};
 use starling_core::ring::{Epoch, Ring};
 use starling_core::strict::{Ballot, LeaseWatch};
+use starling_core::token::Token;
 use starling_core::transaction::AttemptId;
 use starling_proto::data::RequestError;
 
 use self::batch::Queues;
+use self::contention::ContendedKeys;
 pub(crate) use self::get::Absence;
 pub(crate) use self::obstacles::key_busy;
 use crate::runtime::lock;
@@ -55,6 +58,7 @@ pub struct Proposer {
     running: Mutex<BTreeSet<AttemptId>>,
     /// When each node was last late.
     late: Mutex<BTreeMap<NodeId, Instant>>,
+    contended: Mutex<ContendedKeys>,
     /// Limits the chosen states that are still on their way to a slow acceptor. Anti-entropy delivers those beyond the limit.
     stragglers: ByteBudget,
     /// Limits the outputs of all current rounds. At the limit, each round applies fewer programs.
@@ -70,6 +74,7 @@ impl Proposer {
             leases: Mutex::default(),
             running: Mutex::default(),
             late: Mutex::default(),
+            contended: Mutex::default(),
             stragglers: ByteBudget::new(max_bytes / 4),
             output_budget: ByteBudget::new(max_bytes / 2),
         }
@@ -87,6 +92,19 @@ impl Proposer {
         let next = Ballot(self.highest.load(Ordering::Relaxed)).next_in(epoch)?;
         self.note_ballot(epoch, next);
         Some(next)
+    }
+
+    fn skip_ballots(&self, epoch: Epoch, count: u64) {
+        self.note_ballot(epoch, Ballot(self.highest.load(Ordering::Relaxed)).plus(count));
+    }
+
+    /// Sends the key's commands to its first primary for a while.
+    pub fn note_contended(&self, key: &ObjectKey) {
+        lock(&self.contended).note(Token::of(key), Instant::now());
+    }
+
+    fn is_contended(&self, key: &ObjectKey) -> bool {
+        lock(&self.contended).contains(Token::of(key), Instant::now())
     }
 
     fn note_late(&self, node: NodeId) {

@@ -5,7 +5,6 @@
 //! aborted, and a dead coordinator causes only a short wait.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -13,28 +12,25 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use starling_core::name::ObjectKey;
 use starling_core::strict::{Outcome, Write};
 use starling_core::table_fence::Fence;
-use starling_core::transaction::{AttemptId, Call, Cleanup, Fate, Obstacle, Owner, Reply, Step};
+use starling_core::transaction::{AttemptId, Call, Cleanup, Fate, MAX_KEYS, Obstacle, Owner, Reply, Step};
 use starling_proto::data::{Effect, RequestError};
 use starling_proto::hello::Class;
 use starling_proto::peer::PeerClient;
 use starling_proto::strict::{Command, Decided, Decision, PARTITION_CLOSED};
 use starling_proto::transaction::KEY_BUSY;
 
-use super::batch::MAX_PARKED;
+use super::batch::time_parked;
 use super::route::{MIN_PATIENCE, Route};
 use super::{majority, unexpected_decision};
 use crate::runtime::lock;
 use crate::services::coordinator::route::outcome_unknown;
 use crate::services::coordinator::{Coordinator, Request};
 
-/// The maximum number of concurrent steps of one transaction.
+/// The maximum number of concurrent steps of one transaction, within a region.
 const STEPS_AT_ONCE: usize = 32;
 /// A short step can rewrite an item of 400 KiB. So a transaction on items runs one concurrent step for each share of
 /// this size in `max_request_bytes`. Otherwise a single transaction could overload a small node.
 const BYTES_PER_ITEM_STEP: u64 = 2 << 20;
-
-/// A command stops waiting this long before its deadline, so that a transaction can still withdraw its commit.
-const RESERVE: Duration = MAX_PARKED.saturating_mul(2);
 
 /// Asked each time a command is blocked. With false, the command stops waiting, as at its deadline.
 type IsWanted<'a> = &'a (dyn Fn() -> bool + Sync);
@@ -94,7 +90,7 @@ impl Coordinator {
         calls: Vec<Call>,
         is_wanted: IsWanted<'_>,
     ) -> Vec<Result<Reply, RequestError>> {
-        let at_once = self.steps_at_once(calls.iter().map(|call| &call.key));
+        let at_once = self.steps_at_once(request, calls.iter().map(|call| &call.key));
         stream::iter(calls)
             .map(|call| self.take_wanted_step(request, call, is_wanted))
             .buffered(at_once)
@@ -186,15 +182,18 @@ impl Coordinator {
         let remove = |(key, obstacle): (ObjectKey, Obstacle)| {
             async move { drop(self.remove_if_abandoned(shorter, &key, obstacle).await) }.boxed()
         };
-        let at_once = self.steps_at_once(obstacles.iter().map(|(key, _)| key));
+        let at_once = self.steps_at_once(request, obstacles.iter().map(|(key, _)| key));
         stream::iter(obstacles).for_each_concurrent(at_once, remove).await;
     }
 
-    fn steps_at_once<'a>(&self, mut keys: impl Iterator<Item = &'a ObjectKey>) -> usize {
+    fn steps_at_once<'a>(&self, request: &Request, mut keys: impl Iterator<Item = &'a ObjectKey> + Clone) -> usize {
+        let is_distant =
+            keys.clone().nth(STEPS_AT_ONCE).is_some_and(|key| !self.trip_to_majority(request, key).is_zero());
+        let most = if is_distant { MAX_KEYS } else { STEPS_AT_ONCE };
         if keys.any(|key| key.bucket().properties().holds_items()) {
-            ((self.cluster.config.max_request_bytes / BYTES_PER_ITEM_STEP) as usize).clamp(1, STEPS_AT_ONCE)
+            ((self.cluster.config.max_request_bytes / BYTES_PER_ITEM_STEP) as usize).clamp(1, most)
         } else {
-            STEPS_AT_ONCE
+            most
         }
     }
 
@@ -209,10 +208,13 @@ impl Coordinator {
             let decided = self.route_command(request, route).await?;
             let Decision::Blocked { obstacle, was_proposed } = &decided.decision else { return Ok(decided) };
             route.note_blocked(*was_proposed);
+            self.proposer.note_contended(&route.propose.key);
+            // The command stops waiting this long before its deadline, so that a transaction can still withdraw its commit.
+            let reserve = 2 * time_parked(self.trip_to_majority(request, &route.propose.key));
             if route.propose.command.may_wait() && last_blocker.replace(obstacle.attempt()) == Some(obstacle.attempt())
             {
                 let shorter =
-                    Request { deadline: request.deadline - RESERVE.min(request.time_left()), ..request.clone() };
+                    Request { deadline: request.deadline - reserve.min(request.time_left()), ..request.clone() };
                 match Box::pin(self.remove_if_abandoned(&shorter, &route.propose.key, (**obstacle).clone())).await {
                     // Waiting would not help, because only an operator can reopen the partition of the intent's home.
                     Err(RequestError::Other(error)) if error.kind == PARTITION_CLOSED && !route.is_in_doubt => {
@@ -221,7 +223,7 @@ impl Coordinator {
                     Ok(()) | Err(_) => {}
                 }
             }
-            if !route.propose.command.may_wait() || request.time_left() < RESERVE || !is_wanted() {
+            if !route.propose.command.may_wait() || request.time_left() < reserve || !is_wanted() {
                 return Ok(decided);
             }
         }

@@ -12,7 +12,8 @@ use starling_proto::data::RequestError;
 use starling_proto::strict::{Command, Decided, Propose};
 use tokio::sync::oneshot;
 
-use super::batch::{Batch, Waiter};
+use super::acceptors::HEAD_START;
+use super::batch::{Batch, IfOvertaken, Waiter, time_parked};
 use super::majority;
 use super::round::NotChosen;
 use crate::services::coordinator::route::outcome_unknown;
@@ -23,22 +24,22 @@ use crate::support::admission::Admitted;
 const MAX_BACKOFF: Duration = Duration::from_millis(32);
 /// A longer pause is at most this many times as long as the overtaken round.
 const MAX_PAUSE_IN_ROUNDS: u32 = 8;
+/// A longer head start would make the acceptors sync their ceilings often.
+const MAX_HEAD_START: u64 = 1 << 16;
 
 impl Coordinator {
-    /// Decides a command, with this node as the proposer.
-    ///
-    /// # Errors
-    /// [`RequestError::WriteOutcomeUnknown`] if a write may have been accepted. After any other error, nothing was done.
-    pub(crate) async fn propose(
+    /// Like [`Coordinator::propose`], with this node as the proposer.
+    pub(super) async fn propose_here(
         self: &Arc<Self>,
         request: Request,
         Propose { key, command }: Propose,
+        if_overtaken: IfOvertaken,
     ) -> Result<Decided, RequestError> {
         self.check_table_of(&key)?;
         let admitted = self.admit_command(&command)?;
         self.counters.writes_coordinated.add(u64::from(command.as_write().is_some()));
         let (quorum, (reply, answer)) = (majority(&request.ring, &key), oneshot::channel());
-        let waiter = Waiter::new(request, command, reply, admitted);
+        let waiter = Waiter::new(request, command, if_overtaken, reply, admitted);
         let answer = match Batch::join(&self.proposer.queues, key, waiter) {
             Some(batch) => self.cluster.tasks.run_until_answered(Arc::clone(self).serve(batch).boxed(), answer).await,
             None => answer.await.ok(),
@@ -53,17 +54,27 @@ impl Coordinator {
     /// Runs rounds until the queue is empty. A round ends by the earliest deadline of its commands.
     async fn serve(self: Arc<Self>, mut batch: Batch) {
         let (key, mut backoff) = (batch.key.clone(), Duration::ZERO);
+        let mut head_start = 0;
         let mut last_error = RequestError::Refused(Refusal::DeadlinePassed);
         while let Some(request) = batch.most_urgent(&last_error).await {
             let (ring, began) = (self.cluster.store.ring().unwrap_or(request.ring), Instant::now());
             let request = Request { ring, fences: self.cluster.store.fences(), ..request };
             match self.decide(&request, &key, &mut batch).await {
                 Ok(chosen) => {
-                    self.counters.transaction_conflicts.add(batch.answer(chosen));
+                    let parked_for = || time_parked(self.trip_to_majority(&request, &key));
+                    self.counters.transaction_conflicts.add(batch.answer(chosen, parked_for));
                     backoff = Duration::ZERO;
+                    head_start = 0;
                 }
                 Err(NotChosen { error, was_overtaken }) if was_overtaken || self.is_overtaken(&request) => {
                     self.counters.strict_rounds_overtaken.add(1);
+                    if !self.is_overtaken(&request) {
+                        self.proposer.note_contended(&key);
+                        batch.give_way(&error);
+                    }
+                    // A busy rival uses hundreds of ballots in a long round trip, and would otherwise win every time.
+                    self.proposer.skip_ballots(request.ring.epoch(), head_start);
+                    head_start = (2 * head_start).clamp(HEAD_START, MAX_HEAD_START);
                     // The previous round may have been long only because it has waited for a silent acceptor.
                     let took = began.elapsed();
                     let pause = backoff.min(MAX_BACKOFF.max(MAX_PAUSE_IN_ROUNDS * took)).mul_f64(rand::random());

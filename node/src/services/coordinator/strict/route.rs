@@ -2,6 +2,8 @@
 //!
 //! A second proposer is safe, so a silent primary gets very little time. That is why a stopped node causes no long pause.
 //! If a program needs its output, this node waits for a busy primary until the deadline.
+//!
+//! If the first primary is distant, the nearest primary proposes, unless the key is contended (`contention.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +20,7 @@ use starling_proto::peer::PeerClient;
 use starling_proto::silence::confirmed;
 use starling_proto::strict::{Command, Decided, Propose};
 
-use super::batch::{MAX_PARKED, needs_output};
+use super::batch::{needs_output, time_parked};
 use super::majority;
 use crate::cluster::link::time_to_send;
 use crate::services::coordinator::route::{Forwarded, attempt_of, attempt_of_primary, outcome_unknown};
@@ -28,6 +30,9 @@ pub(super) const MIN_PATIENCE: Duration = Duration::from_millis(100);
 
 /// A forwarded command takes three round trips, and may wait for two more of an earlier round.
 const ROUND_TRIPS: u32 = 5;
+/// A distant proposer that answers pings gets this many trips to its majority. That allows for a round that is overtaken,
+/// and for the pause after that round.
+const DISTANT_TRIPS: u32 = 16;
 
 /// The answer of a primary, or the reason why there is none.
 type Answer = Result<Result<Decided, RequestError>, Failure>;
@@ -55,7 +60,7 @@ impl Route {
         }
     }
 
-    fn note_doubt(&mut self, attempt: Attempt) {
+    pub fn note_doubt(&mut self, attempt: Attempt) {
         self.propose.command.note_attempt(attempt);
         self.is_in_doubt = self.propose.command.may_write();
     }
@@ -91,7 +96,10 @@ impl Coordinator {
     }
 
     fn proposer_plan(&self, request: &Request, route: &Route) -> RoutingPlan {
-        let nodes = request.ring.read().primaries_of(&route.propose.key);
+        let mut nodes = request.ring.read().primaries_of(&route.propose.key);
+        if !self.cluster.distance_to(nodes[0]).is_zero() && !self.proposer.is_contended(&route.propose.key) {
+            nodes.sort_by_key(|node| self.cluster.distance_to(*node));
+        }
         let own_place = nodes.iter().position(|node| *node == self.cluster.id());
         if own_place.is_some_and(|place| place == 0 || route.skips_first_primary) {
             return RoutingPlan::forwarded_here();
@@ -101,7 +109,7 @@ impl Coordinator {
         RoutingPlan { primaries, own_place, is_conditional: true, replica_timeout: self.cluster.config.replica_timeout }
     }
 
-    async fn propose_at(
+    pub(super) async fn propose_at(
         &self,
         to: NodeId,
         longest: Duration,
@@ -112,15 +120,18 @@ impl Coordinator {
             Ok(admitted) => admitted,
             Err(overloaded) => return (Event::NothingDone, Err(overloaded)),
         };
+        let trip = self.trip_to_majority(request, &propose.key);
         let answer = if needs_output(&propose.command) {
             self.propose_while_alive(to, longest, request, propose).await
+        } else if !trip.is_zero() {
+            self.propose_across_regions(to, trip, longest, request, propose).await
         } else {
             self.propose_within(to, self.patience_for(to, &propose.command).min(longest), request, propose).await
         };
         match attempt_of_primary(to, answer) {
             // A primary that cannot reach a majority is of no more use than a silent primary.
             (Event::Silent | Event::Unknown, failed) => {
-                self.proposer.note_late(to);
+                self.note_late(to);
                 (Event::Silent, failed)
             }
             (_, failed @ Err(RequestError::ReadQuorumNotMet { .. })) => (Event::Refused, failed),
@@ -131,8 +142,26 @@ impl Coordinator {
     fn patience_for(&self, primary: NodeId, command: &Command) -> Duration {
         let link = self.cluster.links.get(primary, Class::Peer);
         let usual = link.map_or(Duration::ZERO, |link| link.slow_after() + ROUND_TRIPS * link.writes.latency.mean());
-        let parked = command.as_step().map_or(Duration::ZERO, |_| MAX_PARKED);
+        let parked = command.as_step().map_or(Duration::ZERO, |_| time_parked(Duration::ZERO));
         usual.max(MIN_PATIENCE) + parked + time_to_send(command.size())
+    }
+
+    /// Across regions, a healthy proposer needs from two trips to more than ten. So pings decide whether it is silent.
+    async fn propose_across_regions(
+        &self,
+        to: NodeId,
+        trip: Duration,
+        longest: Duration,
+        request: &Request,
+        propose: Propose,
+    ) -> Answer {
+        let link = self.cluster.links.get(to, Class::Peer).ok_or(Failure::Unreachable)?;
+        let patience = self.patience_for(to, &propose.command) + DISTANT_TRIPS * trip;
+        tokio::select! {
+            biased;
+            answer = self.propose_within(to, patience.min(longest), request, propose) => answer,
+            () = link.until_silent(MIN_PATIENCE + link.distance()) => Err(Failure::NoAnswer),
+        }
     }
 
     /// A large output exists only at the proposer that applied the write. So this node waits for a busy primary
@@ -147,7 +176,7 @@ impl Coordinator {
         };
         // A primary that cannot reach a majority is marked as late, so that the next commands avoid it.
         if matches!(answer, Ok(Err(RequestError::ReadQuorumNotMet { .. }))) {
-            self.proposer.note_late(to);
+            self.note_late(to);
         }
         answer
     }

@@ -1,0 +1,122 @@
+//! The check `zones` in a cluster that is stretched over regions: the round trips, and the cost of losing each zone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use starling_core::distance::rounded;
+use starling_core::ids::NodeId;
+use starling_core::layout::Layout;
+use starling_core::name::Zone;
+
+use crate::doctor::Problem;
+use crate::doctor::probe::{NodeProbe, serving};
+use crate::units::percent;
+
+/// Empty if all zones are in one region.
+pub fn distant_zones(probes: &[NodeProbe], layout: &Layout) -> Vec<Problem> {
+    let round_trips = round_trips(probes, layout);
+    if round_trips.values().all(|round_trip| rounded(*round_trip).is_zero()) {
+        return Vec::new();
+    }
+    let pairs = round_trips.iter().map(|((one, other), took)| format!("{one} to {other} {} ms", took.as_millis()));
+    let distances = Problem::remark(
+        format!(
+            "the round trips between the zones are {}. One zone alone can acknowledge a write to a plain bucket, so the \
+             loss of a zone can lose its latest plain writes",
+            pairs.collect::<Vec<_>>().join(", ")
+        ),
+        "for plain writes that must survive the loss of a zone, run `starling bucket set BUCKET --pw quorum`",
+    );
+    let zones = BTreeSet::from_iter(layout.members().iter().map(|member| &member.zone));
+    let losses: Vec<Problem> = zones.into_iter().filter_map(|zone| loss_of(zone, probes, layout)).collect();
+    let is_safe = losses.is_empty().then(|| {
+        Problem::remark(
+            "any one zone can be lost: strict keys, transactions and tables lose nothing, and stay available"
+                .to_owned(),
+            "send each client to the nodes of its own zone",
+        )
+    });
+    [distances].into_iter().chain(losses).chain(is_safe).collect()
+}
+
+/// The lowest round trip between the members of each two zones.
+fn round_trips<'a>(probes: &[NodeProbe], layout: &'a Layout) -> BTreeMap<(&'a Zone, &'a Zone), Duration> {
+    let zone_of = |node: NodeId| layout.member(node).map(|member| &member.zone);
+    let mut lowest = BTreeMap::new();
+    for probe in probes {
+        for (peer, took) in &probe.round_trips {
+            if let Some((one, other)) = zone_of(probe.peer.node).zip(zone_of(*peer)).filter(|(one, other)| one != other)
+            {
+                let known = lowest.entry((one.min(other), one.max(other))).or_insert(*took);
+                *known = (*known).min(*took);
+            }
+        }
+    }
+    lowest
+}
+
+/// None if the other zones could do without this zone now.
+fn loss_of(zone: &Zone, probes: &[NodeProbe], layout: &Layout) -> Option<Problem> {
+    let serving = serving(probes);
+    let is_elsewhere = |node: NodeId| layout.member(node).is_some_and(|member| member.zone != *zone);
+    if let Some(cost) = cost(layout, is_elsewhere) {
+        let advice =
+            "use three zones and at least three replicas, and keep fewer than half of the members in each zone";
+        return Some(Problem::warning(format!("the loss of zone {zone} would stop {cost}"), advice));
+    }
+    if let Some(cost) = cost(layout, |node| is_elsewhere(node) && serving.contains_key(&node)) {
+        let finding = format!("while other members are down, the loss of zone {zone} would stop {cost}");
+        return Some(Problem::warning(finding, "bring those members back first"));
+    }
+    let mut members = probes.iter().filter(|probe| probe.serves() && !is_elsewhere(probe.peer.node));
+    members.any(|probe| probe.peer.hints_for.iter().any(|node| is_elsewhere(*node))).then(|| {
+        let finding = format!("zone {zone} holds plain writes that members of other zones have missed");
+        Problem::warning(finding, "before you take the zone down, wait until `starling node hints` shows none")
+    })
+}
+
+/// What stops if only these members are left.
+fn cost(layout: &Layout, is_left: impl Fn(NodeId) -> bool) -> Option<String> {
+    let has_majority = |nodes: Vec<NodeId>| 2 * nodes.iter().filter(|node| is_left(**node)).count() > nodes.len();
+    let strict = layout.buckets().keys().filter(|bucket| bucket.properties().uses_paxos());
+    let rules = [("strict keys".to_owned(), layout.replicas())]
+        .into_iter()
+        .chain(strict.map(|bucket| (format!("the keys of {}", bucket.label()), layout.replicas_of(bucket))));
+    let mut stopped = rules.filter_map(|(keys, replicas)| {
+        let partitions = layout.partitions().all();
+        let count = partitions.filter(|at| !has_majority(layout.primaries(*at, replicas).collect())).count();
+        (count > 0).then(|| format!("{} of {keys}", percent(count as f64 / f64::from(layout.partitions().get()))))
+    });
+    let members = layout.members().iter().map(|member| member.node).collect();
+    stopped.next().or_else(|| (!has_majority(members)).then(|| "changes of the ring".to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::doctor::examples::{examine, healthy};
+
+    fn stretched(round_trip_ms: u64) -> Vec<NodeProbe> {
+        let mut probes = healthy();
+        probes[0].round_trips = [2, 3].map(|node| (NodeId(node), Duration::from_millis(round_trip_ms))).into();
+        probes
+    }
+
+    #[test]
+    fn only_distant_zones_are_reported() {
+        assert!(!examine(&stretched(2)).text().contains("round trips"));
+        let text = examine(&stretched(80)).text();
+        assert!(text.contains("are z1 to z2 80 ms, z1 to z3 80 ms.") && text.contains("any one zone can"), "{text}");
+    }
+
+    #[test]
+    fn another_zone_can_be_lost_only_after_the_first_is_back_and_has_its_hints() {
+        let mut probes = stretched(80);
+        probes[0].peer.hints_for = vec![NodeId(3)];
+        let text = examine(&probes).text();
+        assert!(text.contains("zone z1 holds plain writes") && !text.contains("any one zone can"), "{text}");
+        probes[2].answer = Err("connection refused".to_owned());
+        let text = examine(&probes).text();
+        assert!(text.contains("the loss of zone z2 would stop 100") && !text.contains("loss of zone z3"), "{text}");
+    }
+}
