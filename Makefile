@@ -142,6 +142,7 @@ simulation: test-binaries ## What CI simulates: the same seeds twice, broken bui
 	target/debug/starling-simulate campaign --transactions --seeds 2
 	target/debug/starling-simulate campaign --backups --seeds 2
 	target/debug/starling-simulate campaign --tables --seeds 2
+	target/debug/starling-simulate campaign --stretched --strict --seeds 2
 
 simulate:        ## Whole clusters in simulated time: SEEDS=1000 [FIRST=1 LOG=FILE], or SEED=1 [TRACE=1|all KEY=carts/k0 SMALLER=FLAGS]; [FAULT=NAME]
 ifdef SEED
@@ -182,6 +183,7 @@ soak-simulation: setup-test test-binaries
 	target/debug/starling-simulate campaign --backups --seeds 50 --first $(FIRST)
 	target/debug/starling-simulate twice --tables --seeds 3 --first $(FIRST)
 	target/debug/starling-simulate campaign --tables --seeds 50 --first $(FIRST)
+	target/debug/starling-simulate campaign --stretched --seeds 50 --first $(FIRST)
 	target/debug/starling-simulate scale --nodes 10,30,100
 	cargo nextest run $(WORKSPACE) --profile soak --run-ignored only -E 'test(/^transaction::model::/)' --no-capture
 

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use starling_core::name::BucketType;
 use starling_core::quorum::{Level, Quorum, ReplicaCount};
 use starling_core::region::MAX_REGIONS;
+use starling_proto::zone_delays::ZoneDelays;
 
 use crate::fault::Fault;
 use crate::plan::FaultSchedule;
@@ -30,6 +31,9 @@ pub struct Experiment {
     /// The number of linked clusters, each with `nodes` members. The faults then hit whole regions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub regions: Option<usize>,
+    /// A lasting delay between the three zones. Kills, pauses and partitions then hit whole zones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub round_trip: Option<ZoneDelays>,
     pub duration_ms: u64,
     pub faults: BTreeSet<Fault>,
     pub workload: Workload,
@@ -152,6 +156,8 @@ pub enum InvalidExperiment {
     TablesInContainers,
     #[error("a command needs one cluster on this machine: leave out --regions and --containers")]
     ProgramNeedsLocalNodes,
+    #[error("--round-trip needs one cluster whose members stay the same: leave out --regions, join, leave and replace")]
+    NotWithRoundTrip,
     #[error("cannot run `{0}`: {1}")]
     CannotRun(String, String),
 }
@@ -170,6 +176,10 @@ impl Experiment {
             return Err(InvalidExperiment::ProgramNeedsLocalNodes);
         }
         self.check_regions()?;
+        let moves_members = [Fault::Join, Fault::Leave, Fault::Replace].iter().any(|fault| self.faults.contains(fault));
+        if self.round_trip.is_some() && (moves_members || self.regions.is_some() || self.target != Target::Own) {
+            return Err(InvalidExperiment::NotWithRoundTrip);
+        }
         if let Some(fault) = self.faults.iter().find(|fault| !self.target.allows(**fault)) {
             return Err(if *fault == Fault::Wipe {
                 InvalidExperiment::CannotWipeContainers
@@ -235,6 +245,7 @@ impl Experiment {
             Target::Containers(names) => format!("--containers {}", names.join(",")),
         };
         let regions = self.regions.map(|regions| format!(" --regions {regions}")).unwrap_or_default();
+        let round_trip = self.round_trip.map(|delays| format!(" --round-trip {delays}")).unwrap_or_default();
         let strict = [("--pr", &self.pr), ("--pw", &self.pw)].map(|(flag, level)| match level.as_str() {
             "default" => String::new(),
             level => format!(" {flag} {level}"),
@@ -243,7 +254,7 @@ impl Experiment {
         let split_clients = if self.split_clients { " --split-clients" } else { "" };
         let program = if self.program.is_empty() { String::new() } else { format!(" -- {}", self.program_line()) };
         format!(
-            "starling chaos run --seed {} {nodes}{regions} --duration {} --faults {} --workload {} --r {} --w {}{}{last_write_wins}{split_clients} --rate {}{program}",
+            "starling chaos run --seed {} {nodes}{regions}{round_trip} --duration {} --faults {} --workload {} --r {} --w {}{}{last_write_wins}{split_clients} --rate {}{program}",
             self.seed,
             if self.duration_ms.is_multiple_of(1000) {
                 format!("{}s", self.duration_ms / 1000)
@@ -265,13 +276,14 @@ impl Experiment {
     }
 
     pub fn plan(&self) -> FaultSchedule {
-        match self.regions {
+        let plan = match self.regions {
             None if !self.program.is_empty() => {
                 FaultSchedule::of_program(self.seed, self.nodes, self.duration(), &self.faults)
             }
             None => FaultSchedule::new(self.seed, self.nodes, self.duration(), &self.faults),
             Some(regions) => FaultSchedule::of_regions(self.seed, regions, self.nodes, self.duration(), &self.faults),
-        }
+        };
+        if self.round_trip.is_some() { plan.for_whole_zones() } else { plan }
     }
 
     /// # Errors

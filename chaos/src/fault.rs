@@ -46,6 +46,9 @@ impl Fault {
     /// The faults that can hit a whole region.
     pub const OF_REGIONS: [Fault; 3] = [Fault::Kill, Fault::Wipe, Fault::Partition];
 
+    /// The faults that can hit a whole zone.
+    pub const OF_ZONES: [Fault; 3] = [Fault::Kill, Fault::Pause, Fault::Partition];
+
     pub fn name(self) -> &'static str {
         match self {
             Fault::Kill => "kill",

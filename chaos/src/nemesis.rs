@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use starling_core::change::Change;
 use starling_core::ids::NodeId;
 use starling_core::layout::Layout;
@@ -174,15 +175,15 @@ impl Injector {
     ) -> Result<(), ChaosError> {
         let cluster = Arc::clone(&self.cluster);
         match action {
-            Action::Kill { node } => {
-                cluster.kill(*node).await?;
+            Action::Kill { .. } | Action::KillZone { .. } => {
+                try_join_all(action.nodes().into_iter().map(|node| cluster.kill(node))).await?;
                 self.wait_until(until).await;
-                cluster.start(*node).await
+                try_join_all(action.nodes().into_iter().map(|node| cluster.start(node))).await.map(drop)
             }
-            Action::Pause { node } => {
-                cluster.pause(*node).await?;
+            Action::Pause { .. } | Action::PauseZone { .. } => {
+                try_join_all(action.nodes().into_iter().map(|node| cluster.pause(node))).await?;
                 self.wait_until(until).await;
-                cluster.resume(*node).await
+                try_join_all(action.nodes().into_iter().map(|node| cluster.resume(node))).await.map(drop)
             }
             Action::Wipe { node } => {
                 self.lose_disk(*node, permit, Recorder::replaced_disk).await?;

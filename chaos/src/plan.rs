@@ -13,6 +13,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{Fault, FaultKind};
+use crate::test_cluster::ZONES;
 
 /// The fault-free time at the start, which serves as a baseline. It is at most a tenth of the experiment.
 const CALM_START: Duration = Duration::from_secs(5);
@@ -114,6 +115,12 @@ pub enum Action {
     Repair {
         node: NodeNumber,
     },
+    KillZone {
+        nodes: BTreeSet<NodeNumber>,
+    },
+    PauseZone {
+        nodes: BTreeSet<NodeNumber>,
+    },
     CutRegion {
         region: RegionNumber,
     },
@@ -128,8 +135,8 @@ pub enum Action {
 impl Action {
     pub fn fault(&self) -> Fault {
         match self {
-            Action::Kill { .. } | Action::KillRegion { .. } => Fault::Kill,
-            Action::Pause { .. } => Fault::Pause,
+            Action::Kill { .. } | Action::KillZone { .. } | Action::KillRegion { .. } => Fault::Kill,
+            Action::Pause { .. } | Action::PauseZone { .. } => Fault::Pause,
             Action::Wipe { .. } | Action::DestroyRegion { .. } => Fault::Wipe,
             Action::Partition { .. } | Action::CutRegion { .. } => Fault::Partition,
             Action::Delay { .. } => Fault::Delay,
@@ -148,7 +155,9 @@ impl Action {
     /// The affected nodes. For a partition, those on one side. Empty for a fault of a whole region.
     pub fn nodes(&self) -> Vec<NodeNumber> {
         match self {
-            Action::Partition { side } => side.iter().copied().collect(),
+            Action::Partition { side: nodes } | Action::KillZone { nodes } | Action::PauseZone { nodes } => {
+                nodes.iter().copied().collect()
+            }
             Action::Kill { node }
             | Action::Pause { node }
             | Action::Wipe { node }
@@ -173,11 +182,9 @@ impl fmt::Display for Action {
             Action::Kill { node } => write!(f, "{node} is killed"),
             Action::Pause { node } => write!(f, "{node} is paused"),
             Action::Wipe { node } => write!(f, "{node} loses its disk"),
-            Action::Partition { side } => {
-                let are = if side.len() == 1 { "is" } else { "are" };
-                let side: Vec<String> = side.iter().map(ToString::to_string).collect();
-                write!(f, "{} {are} cut off from the others", side.join(", "))
-            }
+            Action::Partition { side } => write!(f, "{} cut off from the others", subject(side)),
+            Action::KillZone { nodes } => write!(f, "a whole zone is lost: {} killed", subject(nodes)),
+            Action::PauseZone { nodes } => write!(f, "a whole zone is frozen: {} paused", subject(nodes)),
             Action::Delay { node, ms } => write!(f, "{node} sends and receives messages {ms} ms late"),
             Action::Loss { node, of_thousand } => {
                 write!(f, "{node} loses {}.{} % of its messages", of_thousand / 10, of_thousand % 10)
@@ -202,6 +209,12 @@ impl fmt::Display for Action {
             Action::DestroyRegion { region } => write!(f, "region {region} is destroyed"),
         }
     }
+}
+
+/// `n1 is`, or `n1, n4 are`
+fn subject(nodes: &BTreeSet<NodeNumber>) -> String {
+    let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+    format!("{} {}", names.join(", "), if nodes.len() == 1 { "is" } else { "are" })
 }
 
 /// An action with its start and end, in milliseconds since the start of the experiment.
@@ -241,6 +254,21 @@ impl FaultSchedule {
     /// Plans the faults beside a program, which may end at any time before `limit`.
     pub(crate) fn of_program(seed: u64, nodes: usize, limit: Duration, faults: &BTreeSet<Fault>) -> FaultSchedule {
         FaultSchedule::at_pace(seed, nodes, limit, faults, PROGRAM_PACE)
+    }
+
+    /// Widens each kill, pause and partition to the zone of its first node. The members must stay the same.
+    pub(crate) fn for_whole_zones(mut self) -> FaultSchedule {
+        for Step { action, .. } in &mut self.steps {
+            let Some(first) = action.nodes().first().copied() else { continue };
+            let nodes = (1..=self.nodes).filter(|number| number % ZONES == first.0 % ZONES).map(NodeNumber).collect();
+            match action.fault() {
+                Fault::Kill => *action = Action::KillZone { nodes },
+                Fault::Pause => *action = Action::PauseZone { nodes },
+                Fault::Partition => *action = Action::Partition { side: nodes },
+                _ => {}
+            }
+        }
+        self
     }
 
     fn at_pace(seed: u64, nodes: usize, duration: Duration, faults: &BTreeSet<Fault>, pace: Pace) -> FaultSchedule {

@@ -24,7 +24,7 @@ use crate::{ChaosError, Experiment, preflight};
 /// Timeout of one request to one node.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
-const ZONES: usize = 3;
+pub(crate) const ZONES: usize = 3;
 /// The bucket that clients use in clusters started for the experiment.
 pub const BUCKET: &str = "chaos";
 
@@ -95,7 +95,8 @@ impl TestCluster {
     async fn start_own(experiment: &Experiment, plan: &FaultSchedule) -> Result<TestCluster, ChaosError> {
         // Injected clock skew reaches an hour. With a shorter `reap_after`, tombstone GC could run during the
         // experiment, and deleted values would seem to come back.
-        let args = ["--chaos", "--reap-after", "1day"].map(str::to_owned).into();
+        let mut args = Vec::from(["--chaos", "--reap-after", "1day"].map(str::to_owned));
+        args.extend(experiment.round_trip.map(|delays| format!("--chaos-round-trip={delays}")));
         let launch = Launch { args, ..Launch::default() };
         let shape = Shape { nodes: plan.all_nodes, zones: ZONES.min(plan.all_nodes), ports: Ports::Free, launch };
         // Do not use `spawn_blocking` here: if the caller gave up meanwhile, the directory would be left behind.

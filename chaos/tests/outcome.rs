@@ -16,6 +16,7 @@ fn experiment() -> Experiment {
         target: Target::Own,
         nodes: 5,
         regions: None,
+        round_trip: None,
         duration_ms: 5_000,
         faults: [Fault::Kill].into(),
         workload: Workload::Register,

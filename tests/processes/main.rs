@@ -69,6 +69,7 @@ mod size_limits;
 mod slow_links;
 mod smoke;
 mod streaming;
+mod stretched;
 mod strict;
 mod tables;
 mod tombstone_gc;

@@ -68,6 +68,9 @@ pub struct SingleRun {
     /// Use only tables, through DynamoDB's API [default: if the deliberate fault needs tables]
     #[arg(long, conflicts_with_all = ["regions", "ordered", "indexes", "transactions"])]
     pub tables: bool,
+    /// Put the zones in three regions, with round trips of 80 ms, or of 10, 70 and 80 ms
+    #[arg(long, conflicts_with = "regions")]
+    pub stretched: bool,
     /// Whether an operator rolls back, links, unlinks and changes sibling modes [default: if the deliberate fault needs that;
     /// without a fault, in one seed of five that has no strict keys]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -135,6 +138,9 @@ pub struct Campaign {
     /// Use only tables in every seed
     #[arg(long, conflicts_with_all = ["strict", "operator", "regions", "ordered", "indexes", "transactions"])]
     pub tables: bool,
+    /// Put the zones in three regions in every seed
+    #[arg(long, conflicts_with = "regions")]
+    pub stretched: bool,
     /// Let the operator roll back, link, unlink and change sibling modes in every seed
     #[arg(long, conflicts_with = "strict")]
     pub operator: bool,

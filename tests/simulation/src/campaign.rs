@@ -22,11 +22,6 @@ const TESTS_EVERYTHING: usize = 200;
 /// # Errors
 /// If runs cannot be started or the log cannot be written.
 pub fn run(arguments: &Campaign) -> anyhow::Result<bool> {
-    let mut log = Log::open(arguments)?;
-    let known: BTreeSet<u64> = log.done.iter().map(|summary| summary.seed).collect();
-    let seeds: Vec<u64> =
-        (arguments.first..arguments.first + arguments.seeds).filter(|seed| !known.contains(seed)).collect();
-    let began = Instant::now();
     let template = SingleRun {
         strict: arguments.strict.then_some(true),
         regions: arguments.regions,
@@ -35,9 +30,15 @@ pub fn run(arguments: &Campaign) -> anyhow::Result<bool> {
         transactions: arguments.transactions,
         backups: arguments.backups,
         tables: arguments.tables,
+        stretched: arguments.stretched,
         operator: arguments.operator.then_some(true),
         ..SingleRun::of(0, arguments.fault)
     };
+    let mut log = Log::open(arguments, &template)?;
+    let known: BTreeSet<u64> = log.done.iter().map(|summary| summary.seed).collect();
+    let seeds: Vec<u64> =
+        (arguments.first..arguments.first + arguments.seeds).filter(|seed| !known.contains(seed)).collect();
+    let began = Instant::now();
     let new = run_seeds(&seeds, &template, jobs(arguments.jobs), false, |summary| log.add(summary))?;
     print!("{}", Report { done: &log.done, new_runs: new.len(), took: began.elapsed() });
     let failed = log.done.iter().filter(|summary| !summary.passed).min_by_key(|summary| summary.seed);
@@ -128,6 +129,7 @@ fn show_failure(failed: &Summary, template: SingleRun) -> anyhow::Result<()> {
         transactions,
         backups,
         tables,
+        stretched,
         operator,
         ..
     } = &shrunk.single;
@@ -149,6 +151,7 @@ fn show_failure(failed: &Summary, template: SingleRun) -> anyhow::Result<()> {
         .chain(transactions.then_some("--transactions"))
         .chain(backups.then_some("--backups"))
         .chain(tables.then_some("--tables"))
+        .chain(stretched.then_some("--stretched"))
         .chain(operator.map(|_| "--operator"))
         .map(str::to_owned)
         .chain(reduction.flags())

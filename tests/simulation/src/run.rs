@@ -31,6 +31,7 @@ use starling_core::change::Change;
 use starling_core::name::BucketName;
 use starling_core::settings::Registers;
 use starling_proto::control::SettingsChange;
+use starling_proto::zone_delays::ZoneDelays;
 use starling_storage::MemoryDisk;
 
 use crate::kernel::host::Process;
@@ -192,6 +193,11 @@ impl Simulation {
         let mut simulation = clusters.next().expect("a run has a cluster");
         simulation.others = clusters.collect();
         simulation
+    }
+
+    /// Puts each host, also each client, into the region of its zone. No excuse for a failed request knows of this.
+    pub fn stretch(&self, delays: ZoneDelays) {
+        self.network.set_zone_delays(delays);
     }
 
     fn of_cluster(

@@ -130,6 +130,13 @@ pub fn run(arguments: &SingleRun) -> anyhow::Result<bool> {
         tracing::subscriber::set_global_default(Logs(transcript.clone())).expect("there is no other subscriber");
     }
     let mut simulation = Simulation::new(&scenarios, &transcript);
+    if arguments.stretched {
+        let delays = if rng_for(arguments.seed, "distances").random_bool(0.5) { "80ms" } else { "10ms,70ms,80ms" };
+        simulation.stretch(delays.parse()?);
+        if !arguments.json {
+            println!("  round trips between the zones: {delays}");
+        }
+    }
     if arguments.until_violation {
         let seed = arguments.seed;
         simulation.on_violation(move |invariant| {
@@ -227,6 +234,7 @@ impl SingleRun {
             transactions: false,
             backups: false,
             tables: false,
+            stretched: false,
             operator: None,
             reduction: Reduction::default(),
             json: false,
@@ -306,6 +314,7 @@ impl SingleRun {
         .chain(self.transactions.then(|| "--transactions".to_owned()))
         .chain(self.backups.then(|| "--backups".to_owned()))
         .chain(self.tables.then(|| "--tables".to_owned()))
+        .chain(self.stretched.then(|| "--stretched".to_owned()))
         .chain(fault);
         all.chain(self.reduction.flags()).collect()
     }

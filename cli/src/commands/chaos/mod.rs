@@ -17,6 +17,7 @@ use starling_chaos::outcome::FORMAT;
 use starling_chaos::{ChaosError, Experiment, Fault, Finding, Outcome, Stage, Target, Workload};
 use starling_core::quorum::Level;
 use starling_local::{ClusterView, LocalCluster, LocalError};
+use starling_proto::zone_delays::ZoneDelays;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::args::{Global, parse_duration};
@@ -31,6 +32,7 @@ Examples:
   starling chaos run --seed 7 --dry-run    show the plan
   starling chaos run --local               the nodes of `local up -- --chaos`
   starling chaos run --containers n1,n2,n3
+  starling chaos run --round-trip 80ms     one cluster in three regions
   starling chaos run --regions 2           cut, kill and destroy whole regions
   starling chaos run --faults kill,partition --seed 3 -- pytest tests/
   starling chaos list                      the faults and workloads
@@ -92,6 +94,10 @@ struct RunArgs {
     /// Start this many linked clusters of --nodes each. The faults partition, kill and wipe then hit whole regions
     #[arg(long, value_name = "N", conflicts_with_all = ["local", "containers"])]
     regions: Option<usize>,
+    /// Put the three zones this far apart, up to 200ms: 80ms, or 10ms,70ms,80ms. The faults kill, pause and partition
+    /// are then the default, and hit whole zones
+    #[arg(long, value_name = "DURATION", conflicts_with_all = ["local", "containers", "regions"])]
+    round_trip: Option<ZoneDelays>,
     /// Use the nodes of `starling local` instead of new nodes; DIR is the directory of that cluster, if it is not the
     /// default
     #[arg(long, value_name = "DIR", num_args = 0..=1, conflicts_with_all = ["nodes", "containers"])]
@@ -200,6 +206,7 @@ impl RunArgs {
         let (target, nodes) = self.target().await?;
         let has_program = !self.program.is_empty();
         let faults: BTreeSet<Fault> = match (self.faults.as_slice(), self.regions) {
+            ([], None) if self.round_trip.is_some() => Fault::OF_ZONES.into(),
             ([], None) => target.default_faults(has_program),
             ([], Some(_)) => Fault::OF_REGIONS.into(),
             (faults, _) => faults.iter().copied().collect(),
@@ -210,6 +217,7 @@ impl RunArgs {
             target,
             nodes,
             regions: self.regions,
+            round_trip: self.round_trip,
             duration_ms: millis(self.duration.unwrap_or(Duration::from_secs(if has_program { 3600 } else { 60 }))),
             faults,
             workload: self.workload,

@@ -141,7 +141,7 @@ pub async fn run(args: LocalArgs, global: &Global, out: &Out) -> Result<ExitCode
     let dir = region.map_or(dir, |region| region.dir);
     let nodes_of = |which: Which| which.or_all(is_one_region.then_some(dir.as_path()));
     match args.command {
-        LocalCommand::Up(up) if has_regions || !up.regions.is_empty() || up.round_trip.is_some() => {
+        LocalCommand::Up(up) if has_regions || !up.regions.is_empty() => {
             out.print(&regions::up(up, &all, args.region.as_ref(), global, out).await?)?;
         }
         LocalCommand::Status if is_all_regions => out.print(&regions::status(&all, global).await?)?,
@@ -158,7 +158,9 @@ pub async fn run(args: LocalArgs, global: &Global, out: &Out) -> Result<ExitCode
             return Err(Failure::usage("each region has its own nodes")
                 .hint(format!("add --region with one of {}", names.join(", "))));
         }
-        LocalCommand::Up(args) => out.print(&up::run(args, &dir, is_default_dir, global, out).await?)?,
+        LocalCommand::Up(args) => {
+            out.print(&up::run(args.with_zone_delays(&dir)?, &dir, is_default_dir, global, out).await?)?
+        }
         LocalCommand::Status => out.print(&status(&ClusterView::read(&dir)?, global).await?)?,
         LocalCommand::Down(limit) => {
             let mut cluster = LocalCluster::open(&dir)?;

@@ -144,12 +144,13 @@ fn planned(args: &UpArgs, before: &LocalRegions) -> Result<LocalRegions, Failure
     }
     let first_port = first.and_then(|view| view.addresses().first().map(|address| address.port()));
     regions.base_port = args.base_port.or(first_port).unwrap_or(before.base_port);
-    regions.round_trip = args.round_trip.unwrap_or(before.round_trip);
+    regions.round_trip = args.round_trip.first().copied().unwrap_or(before.round_trip);
     let (count, port) = (regions.names.len(), regions.base_port);
     let mistake = match () {
         () if !(2..=MAX_REGIONS).contains(&count) => {
             format!("choose 2 to {MAX_REGIONS} regions in all, as in --regions eu,us")
         }
+        () if args.round_trip.len() > 1 => "linked regions have one --round-trip for all links".to_owned(),
         () if regions.round_trip > MAX_ROUND_TRIP => format!("--round-trip can be at most {MAX_ROUND_TRIP:?}"),
         () if !before.names.is_empty() && port != before.base_port => {
             format!("the regions begin at port {}, which cannot change", before.base_port)

@@ -17,9 +17,10 @@ use starling_client::{ClientError, ring_change};
 use starling_core::change::Change;
 use starling_core::layout::Layout;
 use starling_core::name::{NodeName, RegionName};
-use starling_local::{Launch, LocalCluster, LocalError, NodeState, Ports, Shape};
+use starling_local::{ClusterView, Launch, LocalCluster, LocalError, NodeState, Ports, Shape};
 use starling_proto::control::{Committed, Init, NodeStanding, NodeStatus, Transfers};
 use starling_proto::is_debug_build;
+use starling_proto::zone_delays::ZoneDelays;
 
 use crate::args::{Global, parse_duration};
 use crate::commands::cluster::{Rules, init, wait_settled};
@@ -39,6 +40,7 @@ Examples:
   starling local up -- --log debug         flags for the nodes
   starling local up --nodes 7              add nodes until there are seven
   starling local up --spare                with a node for `cluster replace`
+  starling local up --round-trip 80ms      one cluster in three regions
   starling local up --regions eu,us --round-trip 80ms
 
 After `down`, `up` starts the same nodes with their data. Nodes that have left the cluster are stopped again, unless \
@@ -74,9 +76,10 @@ pub struct UpArgs {
     /// Run a cluster for each of these regions, and link all their buckets: names, separated by commas
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub regions: Vec<RegionName>,
-    /// The round trip between two regions, up to 400ms [default: unchanged, or 0ms for new regions]
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    pub round_trip: Option<Duration>,
+    /// The round trip between two regions, up to 400ms. Without regions, it is the round trip between the zones, up to
+    /// 200ms, or three of them such as 10ms,70ms,80ms [default: unchanged, or 0ms]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, value_delimiter = ',')]
+    pub round_trip: Vec<Duration>,
     #[command(flatten)]
     rules: Rules,
     /// The longest time for each step
@@ -88,6 +91,27 @@ pub struct UpArgs {
     /// Start the nodes without the flags of earlier starts
     #[arg(long, conflicts_with = "flags")]
     no_flags: bool,
+}
+
+impl UpArgs {
+    /// Turns `--round-trip` into flags for the nodes of the cluster in `dir`. Their other flags stay.
+    pub fn with_zone_delays(mut self, dir: &Path) -> Result<UpArgs, Failure> {
+        if self.round_trip.is_empty() {
+            return Ok(self);
+        }
+        let words: Vec<String> = self.round_trip.iter().map(|took| format!("{}ms", took.as_millis())).collect();
+        let delays =
+            words.join(",").parse::<ZoneDelays>().map_err(|error| Failure::usage(format!("--round-trip: {error}")))?;
+        if self.zones.is_some_and(|zones| zones != DEFAULT_ZONES) {
+            return Err(Failure::usage("--round-trip needs three zones").hint("leave out --zones"));
+        }
+        if self.flags.is_empty() && !self.no_flags {
+            self.flags = ClusterView::read(dir).map(|view| view.flags().to_vec()).unwrap_or_default();
+        }
+        self.flags.retain(|flag| flag != "--chaos" && !flag.starts_with("--chaos-round-trip="));
+        self.flags.extend(["--chaos".to_owned(), format!("--chaos-round-trip={delays}")]);
+        Ok(self)
+    }
 }
 
 pub async fn run(

@@ -7,13 +7,15 @@ use starling_admin::probe::{STATUS_LIMIT, ask_status};
 use starling_admin::state::State;
 use starling_core::name::NodeName;
 use starling_local::LocalCluster;
-use starling_proto::control::{NodeStanding, NodeStatus};
+use starling_proto::control::{NodeStanding, NodeStatus, call};
 use starling_proto::deadline_in;
 
 use crate::commands::local::nodes::{address_of, joined};
 use crate::output::Failure;
 
 const POLL: Duration = Duration::from_millis(50);
+/// A starting node waits at most a second for its peers.
+const INTRODUCTION_LIMIT: Duration = Duration::from_millis(1500);
 /// Lines of the log that an error shows.
 const LOG_LINES: usize = 5;
 
@@ -145,7 +147,21 @@ pub async fn wait_connected(
     limit: Duration,
 ) -> Result<(), Failure> {
     wait_until(cluster, names, limit, "connect to the others", |status| status.connected.len() >= others).await?;
+    // A connected node serves only after it has fetched the settings of its peers. A partition may lack its majority for
+    // good, so the end of this wait is no error.
+    let deadline = deadline_in(INTRODUCTION_LIMIT);
+    for name in names {
+        let address = address_of(cluster, name)?;
+        while lacks_majority(&address).await && Instant::now() < deadline {
+            tokio::time::sleep(POLL).await;
+        }
+    }
     Ok(())
+}
+
+async fn lacks_majority(address: &str) -> bool {
+    let Ok(control) = network::connect(address).await else { return false };
+    control.ask(call::lacks_majority(), STATUS_LIMIT).await.unwrap_or(false)
 }
 
 async fn unseen_by(address: &str, first: &NodeName, names: &[NodeName]) -> Vec<NodeName> {

@@ -7,7 +7,7 @@ use std::io::Write as _;
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 
-use crate::arguments::Campaign;
+use crate::arguments::{Campaign, SingleRun};
 use crate::summary::Summary;
 
 pub struct Log {
@@ -16,58 +16,30 @@ pub struct Log {
     file: Option<File>,
     seeds: u64,
     build: String,
-    fault: Option<String>,
-    strict: bool,
-    regions: bool,
-    ordered: bool,
-    indexes: bool,
-    transactions: bool,
-    tables: bool,
-    operator: bool,
+    /// The deliberate fault and the workload.
+    flags: Vec<String>,
 }
 
 /// One line of the file. Results of other builds, or with another deliberate fault or workload, do not count.
 #[derive(Serialize, Deserialize)]
 struct Entry {
     build: String,
-    fault: Option<String>,
-    strict: bool,
-    regions: bool,
-    ordered: bool,
-    indexes: bool,
-    transactions: bool,
-    tables: bool,
-    operator: bool,
+    /// The deliberate fault and the workload.
+    flags: Vec<String>,
     summary: Summary,
 }
 
 impl Log {
-    pub fn open(arguments: &Campaign) -> anyhow::Result<Log> {
-        let (build, fault) = (build_fingerprint()?, arguments.fault.map(|fault| fault.to_string()));
-        let mut log = Log {
-            done: Vec::new(),
-            file: None,
-            seeds: arguments.seeds,
-            build,
-            fault,
-            strict: arguments.strict,
-            regions: arguments.regions,
-            ordered: arguments.ordered,
-            indexes: arguments.indexes,
-            transactions: arguments.transactions,
-            tables: arguments.tables,
-            operator: arguments.operator,
-        };
+    /// Each run is `template` with another seed.
+    pub fn open(arguments: &Campaign, template: &SingleRun) -> anyhow::Result<Log> {
+        let build = build_fingerprint()?;
+        let mut log = Log { done: Vec::new(), file: None, seeds: arguments.seeds, build, flags: template.flags() };
+        // Without the option, `flags` has the choice of seed 0.
+        log.flags.push(format!("{:?}", (template.strict, template.operator)));
         let Some(path) = &arguments.log else { return Ok(log) };
         let text = std::fs::read_to_string(path).unwrap_or_default();
         let entries = text.lines().filter_map(|line| serde_json::from_str::<Entry>(line).ok());
-        let entries = entries.filter(|entry| {
-            entry.build == log.build
-                && entry.fault == log.fault
-                && entry.tables == log.tables
-                && (entry.ordered, entry.indexes, entry.transactions) == (log.ordered, log.indexes, log.transactions)
-                && (entry.strict, entry.regions, entry.operator) == (log.strict, log.regions, log.operator)
-        });
+        let entries = entries.filter(|entry| entry.build == log.build && entry.flags == log.flags);
         let seeds = arguments.first..arguments.first + arguments.seeds;
         // Run failed seeds again: the machine may have caused the failure, and if the failure is real, its report is
         // needed.
@@ -81,18 +53,7 @@ impl Log {
     /// Writes a result to the file, and prints failures and progress.
     pub fn add(&mut self, summary: &Summary) -> anyhow::Result<()> {
         if let Some(file) = &mut self.file {
-            let entry = Entry {
-                build: self.build.clone(),
-                fault: self.fault.clone(),
-                strict: self.strict,
-                regions: self.regions,
-                ordered: self.ordered,
-                indexes: self.indexes,
-                transactions: self.transactions,
-                tables: self.tables,
-                operator: self.operator,
-                summary: summary.clone(),
-            };
+            let entry = Entry { build: self.build.clone(), flags: self.flags.clone(), summary: summary.clone() };
             writeln!(file, "{}", serde_json::to_string(&entry)?)?;
         }
         self.done.push(summary.clone());

@@ -24,6 +24,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 pub use datagrams::GossipTransport;
+use starling_proto::zone_delays::ZoneDelays;
 use state::{Power, State};
 pub use stream::NetworkHandle;
 
@@ -49,6 +50,10 @@ impl HostId {
     /// None for a local id.
     pub fn region(self) -> Option<usize> {
         (self.0 / REGION_HOSTS).checked_sub(1)
+    }
+
+    pub fn zone(self) -> &'static str {
+        ["z1", "z2", "z3"][self.0 % 3]
     }
 
     pub fn local(self) -> HostId {
@@ -165,6 +170,11 @@ impl Network {
     /// The quality of all links that [`Network::set_link_qualities`] does not name.
     pub fn set_default_quality(&self, quality: LinkQuality) {
         self.lock().default_quality = quality;
+    }
+
+    /// Adds to the latency of all links between zones, also of faulty links.
+    pub fn set_zone_delays(&self, delays: ZoneDelays) {
+        self.lock().zone_delays = Some(delays);
     }
 
     /// Sets the links that deviate from the default quality, and replaces all earlier such settings of this region.

@@ -7,6 +7,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use rand::RngExt as _;
+use starling_proto::zone_delays::ZoneDelays;
 
 use super::connection::{Connection, Handshake, Segment, Side};
 use super::datagrams::Envelopes;
@@ -91,6 +92,7 @@ pub struct State {
     pub default_quality: LinkQuality,
     /// The default between regions.
     pub wan_quality: LinkQuality,
+    pub zone_delays: Option<ZoneDelays>,
     pub link_qualities: BTreeMap<Link, LinkQuality>,
     pub cuts: BTreeMap<Link, usize>,
     pub connections: BTreeMap<u64, Connection>,
@@ -124,6 +126,7 @@ impl State {
         State {
             default_quality: LinkQuality::HEALTHY,
             wan_quality: LinkQuality::HEALTHY,
+            zone_delays: None,
             link_qualities: BTreeMap::new(),
             cuts: BTreeMap::new(),
             connections: BTreeMap::new(),
@@ -464,7 +467,8 @@ impl State {
     fn latency(&mut self, link: Link) -> Duration {
         let quality = self.quality(link);
         let exponential = -self.rng.random_range(f64::EPSILON..1.0).ln();
-        quality.delay + quality.jitter.mul_f64(exponential)
+        let round_trip = self.zone_delays.map(|delays| delays.round_trip(link.0.zone(), link.1.zone()));
+        round_trip.unwrap_or_default() / 2 + quality.delay + quality.jitter.mul_f64(exponential)
     }
 
     fn schedule(&mut self, at: SimTime, link: Link, packet: Packet) {
