@@ -1,6 +1,7 @@
 //! The form in which people read and type an [item key](crate::key): `ann/11`, `50%/x` or `'AC/DC'/11`.
 //!
-//! Programs pass item keys to the same commands, so an item key keeps its meaning when it is read as this form.
+//! Programs pass item keys to the same commands, so an item key keeps its meaning when it is read as this form. The
+//! exception is an item key that looks quoted, such as `'a/b'/c`. The CLI first checks whether that item exists.
 
 use bytes::Bytes;
 use starling_core::index::ScalarKind;

@@ -49,6 +49,10 @@ pub async fn item_key(bucket: &BucketName, key: Bytes, session: &Session) -> Res
     if !bucket.properties().holds_items() {
         return Ok(key);
     }
+    // An item key such as `'a/b'/c` only looks quoted.
+    if key.starts_with(b"'") && session.bucket(bucket).get(key.clone()).await.is_ok_and(|item| item.is_found()) {
+        return Ok(key);
+    }
     let sort_key = str::from_utf8(key.rsplit(|byte| *byte == b'/').next().unwrap_or_default());
     if !sort_key.is_ok_and(|text| text.parse::<Number>().is_ok()) {
         return Ok(with_stored_partition(&key));

@@ -178,7 +178,8 @@ impl KeyWriter<'_> {
         let (counts, puts_before) = (&mut tally.counts, puts.len());
         let live = siblings_of(found);
         let action = match self.policy.action(&record.siblings, &live, is_begun) {
-            // A client may have dropped a sibling of the earlier run, and the key would ignore the same request again.
+            // A client may have deleted a sibling that the earlier run wrote. The key would ignore a put with the same
+            // request id, so all siblings are written again.
             Action::Complete(_) if self.policy.replaces && self.restore.is_resumed() => Action::Write,
             action => action,
         };
