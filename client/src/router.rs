@@ -231,7 +231,7 @@ impl Router {
     where
         F: Future<Output = Result<Result<T, RequestError>, RpcError>>,
     {
-        // An attempt of a strict request is its first copy only if nothing else was sent, not even over a second connection.
+        // Only the first message of a strict request is marked as its first attempt. All other copies are retries.
         let (is_strict, has_sent) = (request.hedging.is_strict(), &AtomicBool::new(false));
         let call = &|node, context, kind| {
             let is_copy = is_strict && has_sent.swap(true, Ordering::Relaxed);
@@ -480,7 +480,7 @@ impl Router {
                 let mut all = self.map.load().addresses();
                 let start = rand::random_range(0..all.len().max(1));
                 all.rotate_left(start);
-                lock(&self.nodes).move_distant_last(&mut all);
+                lock(&self.nodes).move_distant_last(&mut all, Instant::now());
                 all
             }
         };
@@ -499,7 +499,7 @@ impl Router {
         let map = self.map.load();
         let mut addresses = map.preferred(key);
         let primaries = map.layout().replicas_of(key.bucket()).get().min(addresses.len());
-        lock(&self.nodes).move_distant_last(&mut addresses[..primaries]);
+        lock(&self.nodes).move_distant_last(&mut addresses[..primaries], Instant::now());
         addresses
     }
 

@@ -32,8 +32,7 @@ struct Window {
 impl RoundTrips {
     /// Records the time of any call. The node may have spent most of that time on work.
     pub fn note_call(&mut self, took: Duration, now: Instant) {
-        let is_over = |window: &mut Window| window.is_settled() && now.saturating_duration_since(window.began) > WINDOW;
-        if let Some(window) = self.current.take_if(is_over) {
+        if let Some(window) = self.current.take_if(|window| window.is_over(now)) {
             self.previous = Some(window.lowest);
         }
         let window = self.current.get_or_insert(Window { began: now, lowest: took, pings: 0 });
@@ -53,6 +52,11 @@ impl RoundTrips {
         self.current.is_some_and(|window| !window.is_settled())
     }
 
+    /// Whether the node has had no call since its window has ended.
+    pub fn is_outdated(&self, now: Instant) -> bool {
+        self.current.is_some_and(|window| window.is_over(now))
+    }
+
     /// The round trip is at most this long. None before the first answer.
     pub fn lowest(&self) -> Option<Duration> {
         let current = self.current?.lowest;
@@ -67,6 +71,10 @@ impl RoundTrips {
 }
 
 impl Window {
+    fn is_over(&self, now: Instant) -> bool {
+        self.is_settled() && now.saturating_duration_since(self.began) > WINDOW
+    }
+
     fn is_settled(&self) -> bool {
         self.lowest < STEP || self.pings >= PINGS
     }

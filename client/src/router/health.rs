@@ -18,6 +18,9 @@ use self::latency::StrictLatency;
 use self::slowness::Answers;
 use crate::retry::Access;
 
+/// Distances are rounded, so two equally distant nodes can differ by this much.
+const SAME_DISTANCE: Duration = Duration::from_millis(5);
+
 #[derive(Debug, Default)]
 pub(super) struct Nodes {
     records: BTreeMap<String, NodeHealth>,
@@ -43,11 +46,16 @@ impl Nodes {
         self.records.retain(|address, _| addresses.contains(address));
     }
 
-    /// Keeps the order of equally distant nodes. A node that was never asked counts as near, so that a request finds out.
-    pub fn move_distant_last(&self, addresses: &mut [String]) {
-        addresses.sort_by_key(|address| {
-            self.records.get(address).map_or(Duration::ZERO, |node| node.round_trips.distance())
-        });
+    /// Keeps the order of the nodes that are about as near as the nearest one, so that they share the load. A node without
+    /// a recent answer counts as near, so that a request measures it.
+    pub fn move_distant_last(&self, addresses: &mut [String], now: Instant) {
+        let distance = |address: &String| {
+            let node = self.records.get(address).filter(|node| !node.round_trips.is_outdated(now));
+            node.map_or(Duration::ZERO, |node| node.round_trips.distance())
+        };
+        let nearest = addresses.iter().map(distance).min().unwrap_or_default();
+        let near_enough = nearest + SAME_DISTANCE.max(nearest / 4);
+        addresses.sort_by_key(|address| distance(address).max(near_enough));
     }
 
     pub fn move_silent_last(&self, addresses: &mut [String], access: Access, now: Instant) {
@@ -104,18 +112,19 @@ mod tests {
     #[test]
     fn distant_nodes_come_last_once_pings_have_shown_their_distance() {
         let (mut nodes, now) = (Nodes::default(), Instant::now());
-        let order = |nodes: &Nodes| {
+        let order = |nodes: &Nodes, now| {
             let mut addresses = ["far", "unknown", "near"].map(str::to_owned);
-            nodes.move_distant_last(&mut addresses);
+            nodes.move_distant_last(&mut addresses, now);
             addresses.join(" ")
         };
         for (address, ms) in [("far", 80), ("near", 1)] {
             nodes.note_call(address, now, now + Duration::from_millis(160));
             assert_eq!([nodes.begin_pings(address), nodes.begin_pings(address)], [true, false]);
             while nodes.note_ping(address, Some(Duration::from_millis(ms)), now) {
-                assert_eq!(order(&nodes), "far unknown near");
+                assert_eq!(order(&nodes, now), "far unknown near");
             }
         }
-        assert_eq!(order(&nodes), "unknown near far");
+        assert_eq!(order(&nodes, now), "unknown near far");
+        assert_eq!(order(&nodes, now + Duration::from_secs(600)), "far unknown near", "it is measured again");
     }
 }

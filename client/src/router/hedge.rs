@@ -151,10 +151,11 @@ impl Router {
     }
 
     fn hedge_delay(&self, request: &RequestContext, address: &str) -> Duration {
+        let time_left = request.deadline.saturating_duration_since(Instant::now());
         let nodes = lock(&self.nodes);
         match request.hedging {
             Hedging::Strict { bytes } => {
-                nodes.strict_latency.late_after(request.access, request.patience) + time_to_replicate(bytes)
+                nodes.strict_latency.late_after(request.access, request.patience, time_left) + time_to_replicate(bytes)
             }
             // A ping gets half of the delay.
             Hedging::Waiting { bytes } => {

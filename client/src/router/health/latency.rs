@@ -20,14 +20,14 @@ impl StrictLatency {
         *usual = Some(usual.map_or(took.min(first_guess(patience)), |usual| (usual * 15 + took) / 16));
     }
 
-    /// With the default patience, this is at least 100 ms.
-    pub fn late_after(&self, access: Access, patience: Duration) -> Duration {
+    /// With the default patience, this is at least 100 ms. Before the first answer, it leaves most of the time for a hedge.
+    pub fn late_after(&self, access: Access, patience: Duration, time_left: Duration) -> Duration {
         let usual = match access {
             Access::Read => self.reads.or(self.writes),
             // A write takes two round trips, and a read one.
             Access::Write | Access::StrictWrite => self.writes.or(self.reads.map(|read| read * 2)),
         };
-        least(patience).max(usual.unwrap_or(first_guess(patience)) * FACTOR)
+        least(patience).max(usual.unwrap_or(first_guess(patience).min(time_left / 4 / FACTOR)) * FACTOR)
     }
 
     /// After this time, a node that has sent nothing at all is silent. Its distance comes on top.
@@ -53,7 +53,8 @@ mod tests {
     fn late_after(answers: &[(Access, u64)]) -> [u128; 2] {
         let mut latency = StrictLatency::default();
         answers.iter().for_each(|(access, ms)| latency.note(*access, Duration::from_millis(*ms), DEFAULT_PATIENCE));
-        [Access::Read, Access::StrictWrite].map(|access| latency.late_after(access, DEFAULT_PATIENCE).as_millis())
+        [Access::Read, Access::StrictWrite]
+            .map(|access| latency.late_after(access, DEFAULT_PATIENCE, Duration::from_secs(5)).as_millis())
     }
 
     #[test]
@@ -61,6 +62,12 @@ mod tests {
         assert_eq!(late_after(&[]), [450, 450]);
         assert_eq!(late_after(&[(Access::Read, 1)]), [100, 100]);
         assert_eq!(late_after(&[(Access::Read, 80)]), [240, 480]);
+    }
+
+    #[test]
+    fn the_first_request_is_hedged_long_before_a_near_deadline() {
+        let delay = StrictLatency::default().late_after(Access::Read, DEFAULT_PATIENCE, Duration::from_millis(400));
+        assert_eq!(delay.as_millis(), 100);
     }
 
     #[test]

@@ -256,7 +256,7 @@ impl Batch {
         self.fail_if(error, |waiter| waiter.command.needs_room());
     }
 
-    /// Fails the commands that do not compete with another proposer.
+    /// Fails the commands that give way to another proposer ([`IfOvertaken::Fail`]).
     pub fn give_way(&mut self, error: &RequestError) {
         self.fail_if(error, |waiter| waiter.if_overtaken == IfOvertaken::Fail);
     }

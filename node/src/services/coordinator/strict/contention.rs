@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use starling_core::ids::NodeId;
+use starling_core::ring::Phase;
 use starling_core::strict::Attempt;
 use starling_core::token::Token;
 use starling_core::write_routing::Event;
@@ -22,7 +23,7 @@ use crate::services::coordinator::route::outcome_unknown;
 use crate::services::coordinator::{Coordinator, Request};
 
 const CONTENDED_FOR: Duration = Duration::from_secs(10);
-/// Keys share this many slots. A key that loses its slot only has one more conflict.
+/// Keys share this many slots. A key that loses its slot may cause one more conflict.
 const SLOTS: u64 = 4096;
 
 /// The last contended key of each slot, and the time of its conflict.
@@ -37,10 +38,15 @@ impl Coordinator {
     pub(crate) async fn propose(self: &Arc<Self>, request: Request, propose: Propose) -> Result<Decided, RequestError> {
         let first = request.ring.read().primaries_of(&propose.key)[0];
         // A large output exists only at the proposer that has applied the write.
-        if self.cluster.distance_to(first).is_zero() || !self.is_responsive(first) || needs_output(&propose.command) {
+        if !self.prefers_nearby(&request, first) || !self.is_responsive(first) || needs_output(&propose.command) {
             return self.propose_here(request, propose, IfOvertaken::Repeat).await;
         }
         Box::pin(self.propose_unless_contended(first, request, Route::new(propose.key, propose.command))).await
+    }
+
+    /// Never during a ring change, when two nodes could take each other for the first primary.
+    pub(super) fn prefers_nearby(&self, request: &Request, first: NodeId) -> bool {
+        request.ring.phase() == Phase::Settled && !self.cluster.distance_to(first).is_zero()
     }
 
     async fn propose_unless_contended(
@@ -51,13 +57,14 @@ impl Coordinator {
     ) -> Result<Decided, RequestError> {
         if !self.proposer.is_contended(&route.propose.key) {
             match self.propose_here(request.clone(), route.propose.clone(), IfOvertaken::Fail).await {
-                result if !self.proposer.is_contended(&route.propose.key) => return result,
+                result if request.time_left().is_zero() => return result,
                 Err(RequestError::WriteOutcomeUnknown { .. }) => route.note_doubt(Attempt::Proposed),
                 Err(RequestError::ReadQuorumNotMet { .. }) => {}
                 result => return result,
             }
         }
-        let (event, mut result) = self.propose_at(first, request.time_left(), &request, route.propose.clone()).await;
+        let (event, mut result) =
+            self.propose_at(first, request.time_left() / 2, &request, route.propose.clone()).await;
         if event == Event::Silent {
             route.note_doubt(Attempt::Retry);
         }
@@ -69,7 +76,7 @@ impl Coordinator {
             Ok(Decided { decision: Decision::Blocked { was_proposed, .. }, .. }) if event != Event::Silent => {
                 *was_proposed = true;
             }
-            // A blocked answer cannot say that a silent primary may still carry out the command.
+            // The command may still be carried out, and neither a blocked answer nor an error would say so.
             Ok(Decided { decision: Decision::Blocked { .. }, .. }) | Err(_) => {
                 return Err(outcome_unknown(majority(&request.ring, &route.propose.key)));
             }

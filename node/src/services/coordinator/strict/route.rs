@@ -97,7 +97,7 @@ impl Coordinator {
 
     fn proposer_plan(&self, request: &Request, route: &Route) -> RoutingPlan {
         let mut nodes = request.ring.read().primaries_of(&route.propose.key);
-        if !self.cluster.distance_to(nodes[0]).is_zero() && !self.proposer.is_contended(&route.propose.key) {
+        if self.prefers_nearby(request, nodes[0]) && !self.proposer.is_contended(&route.propose.key) {
             nodes.sort_by_key(|node| self.cluster.distance_to(*node));
         }
         let own_place = nodes.iter().position(|node| *node == self.cluster.id());
@@ -120,7 +120,7 @@ impl Coordinator {
             Ok(admitted) => admitted,
             Err(overloaded) => return (Event::NothingDone, Err(overloaded)),
         };
-        let trip = self.trip_to_majority(request, &propose.key);
+        let trip = self.trip_to_majority(request, &propose.key).max(self.cluster.distance_to(to));
         let answer = if needs_output(&propose.command) {
             self.propose_while_alive(to, longest, request, propose).await
         } else if !trip.is_zero() {
