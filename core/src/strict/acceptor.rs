@@ -14,7 +14,7 @@ use crate::report::Failure;
 use crate::token::Token;
 use crate::tombstone_gc::GcFence;
 
-/// Keys share this many promises. A promise for another key can only refuse a ballot needlessly, which is safe.
+/// Keys share this many slots. A promise for another key can only refuse a ballot needlessly, which is safe.
 const SLOTS: u64 = 1 << 15;
 
 /// The promises of an acceptor. They are only in memory, so a prepare needs no sync, and leaves no record behind.
@@ -24,8 +24,16 @@ const SLOTS: u64 = 1 << 15;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Promises {
     floor: Ballot,
-    /// The highest promise of each slot, and the key whose proposer has asked for it.
-    slots: BTreeMap<u64, (Ballot, Option<Token>)>,
+    slots: BTreeMap<u64, Slot>,
+}
+
+/// The last promise binds only its own key. So a round loses its promise only if two other keys use the slot before the
+/// round ends. One other key is common if a round crosses regions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct Slot {
+    last: Option<(Token, Ballot)>,
+    /// At least as high as every promise for the slot's other keys.
+    others: Ballot,
 }
 
 /// The first message of a round.
@@ -76,13 +84,12 @@ impl Promises {
 
     /// No lower ballot may be accepted for this key.
     pub fn promised(&self, key: Token) -> Ballot {
-        self.slots.get(&(key.0 % SLOTS)).map_or(self.floor, |(ballot, _)| *ballot)
+        self.slots.get(&(key.0 % SLOTS)).map_or(self.floor, |slot| slot.promised(key))
     }
 
     /// The last ballot that was prepared for this very key. It is forgotten at a restart, and when another key takes the slot.
     pub fn last_prepared(&self, key: Token) -> Ballot {
-        let own = self.slots.get(&(key.0 % SLOTS)).filter(|(_, owner)| *owner == Some(key));
-        own.map_or_else(Ballot::default, |(ballot, _)| *ballot)
+        self.slots.get(&(key.0 % SLOTS)).and_then(|slot| slot.last_of(key)).unwrap_or_default()
     }
 
     /// Promises a ballot. Read the key's record afterwards, and pass it to [`Prepare::check`].
@@ -94,7 +101,11 @@ impl Promises {
         if ballot <= promised {
             return Err(Declined::Overtaken(promised));
         }
-        self.slots.insert(key.0 % SLOTS, (ballot, Some(key)));
+        let slot = self.slot_of(key);
+        if slot.last_of(key).is_none() {
+            slot.others = slot.highest();
+        }
+        slot.last = Some((key, ballot));
         Ok(())
     }
 
@@ -103,9 +114,28 @@ impl Promises {
     pub fn retire(&mut self, key: Token, tombstone: &Object) -> Ballot {
         let above = Ballot::of(tombstone).plus(1);
         if above > self.promised(key) && !fault::is_on(Fault::ForgetCollectedBallot) {
-            self.slots.insert(key.0 % SLOTS, (above, None));
+            let slot = self.slot_of(key);
+            *slot = Slot { last: None, others: slot.highest().max(above) };
         }
         above
+    }
+
+    fn slot_of(&mut self, key: Token) -> &mut Slot {
+        self.slots.entry(key.0 % SLOTS).or_insert(Slot { last: None, others: self.floor })
+    }
+}
+
+impl Slot {
+    fn promised(self, key: Token) -> Ballot {
+        self.last_of(key).unwrap_or(self.others)
+    }
+
+    fn last_of(self, key: Token) -> Option<Ballot> {
+        self.last.filter(|(owner, _)| *owner == key).map(|(_, ballot)| ballot)
+    }
+
+    fn highest(self) -> Ballot {
+        self.last.map_or(self.others, |(_, ballot)| ballot.max(self.others))
     }
 }
 

@@ -5,6 +5,7 @@
 mod locks;
 mod model;
 mod programs;
+mod promises;
 mod register;
 mod request_memory;
 mod voting;
