@@ -5,9 +5,10 @@
 //! wait at each key. The home comes last in that order, so waiting attempts cannot form a cycle. A read, or a
 //! transaction with only one key to prepare, already waits in its first attempt.
 //!
-//! With distant primaries, one key after the other takes too long. So the next two attempts prepare in *stretches*. The
-//! keys of a stretch are prepared in parallel, and a stretch ends at a key that has blocked the transaction before. An
-//! attempt waits only at the end of a stretch, so it holds no later key while it waits.
+//! With distant primaries, one key after the other takes too long. So later attempts prepare in *stretches*. The keys
+//! of a stretch are prepared in parallel, and a stretch ends at a key that has blocked the transaction before. An attempt
+//! waits only at the end of a stretch, so it holds no later key while it waits. Each conflict adds an end, so a
+//! transaction has at most one conflict for each key.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,10 +41,8 @@ pub struct Coordination {
     /// Whether an earlier call may have committed this attempt, or may still commit it.
     is_in_doubt: bool,
     is_in_order: bool,
-    /// How many more attempts in order, including this one, prepare in stretches.
-    attempts_in_stretches: u8,
-    /// The places of the keys that have blocked an attempt, in the order of the keys.
-    stretch_ends: BTreeSet<usize>,
+    /// The places of the keys that have blocked an attempt. None unless the coordinator prepares in stretches.
+    stretch_ends: Option<BTreeSet<usize>>,
     /// The replies to this attempt's prepares, in the order of the keys.
     prepares: Vec<Option<Reply>>,
     phase: Phase,
@@ -125,9 +124,14 @@ impl Coordination {
     }
 
     /// Prepares in stretches after a conflict. Use this if the primaries are distant.
+    ///
+    /// A repeated request first waits at the first key. Its earlier copy may still be running, and would otherwise lose
+    /// all keys that it has not reached yet.
     #[must_use]
     pub fn in_stretches(self) -> Coordination {
-        Coordination { attempts_in_stretches: 2, ..self }
+        let is_repeated = self.claim.is_some_and(|claim| claim.attempt >= Attempt::Retry);
+        let stretch_ends = Some(is_repeated.then_some(0).into_iter().collect());
+        Coordination { stretch_ends, is_in_order: self.is_in_order || is_repeated, ..self }
     }
 
     pub fn home(&self) -> &ObjectKey {
@@ -149,10 +153,10 @@ impl Coordination {
         match &self.phase {
             Phase::Preparing => {
                 let (parts, first) = (self.transaction.other_parts(), self.prepares.len());
-                let last = match (self.is_in_order, self.attempts_in_stretches) {
+                let last = match (self.is_in_order, &self.stretch_ends) {
                     (false, _) => parts.len() - 1,
-                    (true, 0) => first,
-                    (true, _) => self.stretch_ends.range(first..).next().map_or(parts.len() - 1, |end| *end),
+                    (true, None) => first,
+                    (true, Some(ends)) => ends.range(first..).next().map_or(parts.len() - 1, |end| *end),
                 };
                 (first..=last).map(|at| self.prepare(&parts[at], self.is_in_order && at == last)).collect()
             }
@@ -258,8 +262,7 @@ impl Coordination {
             attempt,
             is_in_doubt: false,
             is_in_order,
-            attempts_in_stretches: 0,
-            stretch_ends: BTreeSet::new(),
+            stretch_ends: None,
             prepares: Vec::new(),
             phase: Phase::Preparing,
         };
@@ -311,10 +314,9 @@ impl Coordination {
     fn begin_attempt(&mut self, above: AttemptId, now: WallTime) {
         self.attempt.date = now.max(WallTime(above.date.0 + 1));
         self.is_in_doubt = false;
-        if self.attempts_in_stretches > 0 {
+        if let Some(ends) = &mut self.stretch_ends {
             let blocked = self.prepares.iter().enumerate().filter(|(_, reply)| !holds_intent(reply));
-            self.stretch_ends.extend(blocked.map(|(at, _)| at));
-            self.attempts_in_stretches -= u8::from(self.is_in_order);
+            ends.extend(blocked.map(|(at, _)| at));
         }
         (self.is_in_order, self.prepares, self.phase) = (true, Vec::new(), Phase::Preparing);
         self.continue_after_prepares(now);

@@ -1,7 +1,8 @@
 //! How a transaction with distant primaries prepares its keys after a conflict.
 
-use starling_core::strict::Ballot;
-use starling_core::transaction::{Coordination, Reply, Step, Transaction};
+use starling_core::ids::{NodeId, RequestId};
+use starling_core::strict::{Attempt, Ballot};
+use starling_core::transaction::{AttemptId, Coordination, Reply, Step, Transaction};
 
 use super::{advance, begin, increments};
 use crate::support::transaction_model::keys::{Keys, strict_key};
@@ -35,21 +36,28 @@ fn attempt(coordination: &mut Coordination, busy: &str) -> String {
     groups.join(" ").trim().to_owned()
 }
 
-fn six_keys_and_a_home() -> Coordination {
+fn six_keys_and_a_home(sent_as: Attempt) -> Coordination {
     let actions = ["a", "b", "c", "d", "e", "f", "z"].map(|name| (strict_key(name), Op::Add(1).action()));
-    begin(&Keys::new([None; 3], None), 1, Transaction::new(actions.into()).unwrap()).in_stretches()
+    let first = AttemptId { date: Keys::new([None; 3], None).now, nonce: 1 };
+    let id = RequestId::dated(first.date, 1);
+    Coordination::write(Transaction::new(actions.into()).unwrap(), id, sent_as, NodeId(1), first).in_stretches()
 }
 
 #[test]
 fn a_stretch_ends_at_a_key_that_has_blocked_and_waits_only_there() {
-    let transaction = &mut six_keys_and_a_home();
+    let transaction = &mut six_keys_and_a_home(Attempt::First);
     assert_eq!(attempt(transaction, "bd"), "abcdef");
     assert_eq!(attempt(transaction, "bd"), "ab! cd! ef!");
 }
 
 #[test]
-fn after_two_attempts_in_stretches_the_keys_are_prepared_one_by_one() {
-    let transaction = &mut six_keys_and_a_home();
-    let attempts = ["b", "d", "e", "abcdef"].map(|busy| attempt(transaction, busy));
-    assert_eq!(attempts, ["abcdef", "ab! cdef!", "ab! cd! ef!", "a! b! c! d! e! f!"]);
+fn each_conflict_adds_an_end_until_no_key_can_block_the_transaction() {
+    let transaction = &mut six_keys_and_a_home(Attempt::First);
+    let attempts = ["b", "d", "e", "abcdef", "abcdef", "abcdef"].map(|busy| attempt(transaction, busy));
+    assert_eq!(attempts, ["abcdef", "ab! cdef!", "ab! cd! ef!", "ab!", "a! b! cd!", "a! b! c! d! e! f!"]);
+}
+
+#[test]
+fn a_repeated_request_takes_no_key_before_it_has_the_first() {
+    assert_eq!(attempt(&mut six_keys_and_a_home(Attempt::Retry), "a"), "a! bcdef!");
 }

@@ -153,17 +153,18 @@ impl Transactions {
             // The copy of a hedged request would keep its place in the key's queue, and delay all requests behind it.
             let is_wanted = || coordination.is_in_doubt() || !has_caller_left();
             let results = self.coordinator.take_steps(request, calls, &is_wanted).await;
+            let blocked = results.iter().filter(|result| matches!(result, Ok(Reply::Blocked(_)))).count();
             if let Some(failure) = results.iter().find_map(|result| result.as_ref().err()) {
                 (error, failures) = (failure.clone(), failures + 1);
                 let is_unknown = matches!(error, RequestError::WriteOutcomeUnknown { .. });
                 if let Some(ending) = coordination.after_failure(failures, is_unknown) {
                     return (ending, error);
                 }
-            } else if may_wait && matches!(results[..], [.., Ok(Reply::Blocked(_))]) {
+            } else if may_wait && blocked == 1 && matches!(results[..], [.., Ok(Reply::Blocked(_))]) {
                 (error, is_out_of_time) = (key_busy(), true);
             }
             let replies: Vec<_> = results.into_iter().map(Result::ok).collect();
-            if replies.iter().filter(|reply| matches!(reply, Some(Reply::Blocked(_)))).count() > MAX_SERIAL_RECOVERIES {
+            if blocked > MAX_SERIAL_RECOVERIES {
                 self.coordinator.remove_all_abandoned(request, coordination.obstacles_in(&replies)).boxed().await;
             }
             if let Some(ending) = coordination.advance(replies, self.cluster.expiry_time().now) {

@@ -322,9 +322,15 @@ impl Drop for Batch {
     }
 }
 
-/// How long a command stays parked, if a majority is this far away. The round that removes an intent takes two trips.
+/// How long a command stays parked, if a majority is this far away. An intent lasts up to six trips, and a command that
+/// is not parked at its end loses its turn.
 pub(super) fn time_parked(trip: Duration) -> Duration {
-    MAX_PARKED + 2 * trip
+    MAX_PARKED + 6 * trip
+}
+
+/// A command stops waiting this long before its deadline, so that a transaction can still withdraw its commit.
+pub(super) fn time_to_withdraw(trip: Duration) -> Duration {
+    2 * MAX_PARKED + 4 * trip
 }
 
 pub(super) fn needs_output(command: &Command) -> bool {

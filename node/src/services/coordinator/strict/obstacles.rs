@@ -5,6 +5,7 @@
 //! aborted, and a dead coordinator causes only a short wait.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -19,7 +20,7 @@ use starling_proto::peer::PeerClient;
 use starling_proto::strict::{Command, Decided, Decision, PARTITION_CLOSED};
 use starling_proto::transaction::KEY_BUSY;
 
-use super::batch::time_parked;
+use super::batch::time_to_withdraw;
 use super::route::{MIN_PATIENCE, Route};
 use super::{majority, unexpected_decision};
 use crate::runtime::lock;
@@ -82,8 +83,9 @@ impl Coordinator {
         }
     }
 
-    /// Sends steps in parallel. A step that may wait is answered as blocked only when the time is nearly up, or it is
-    /// no longer wanted. A step that fails with any error but [`RequestError::WriteOutcomeUnknown`] has done nothing.
+    /// Sends steps in parallel. A step that may wait is answered as blocked only when the time is nearly up, it is no
+    /// longer wanted, or another step is blocked. A step that fails with any error but
+    /// [`RequestError::WriteOutcomeUnknown`] has done nothing.
     pub(crate) async fn take_steps(
         self: &Arc<Self>,
         request: &Request,
@@ -91,11 +93,13 @@ impl Coordinator {
         is_wanted: IsWanted<'_>,
     ) -> Vec<Result<Reply, RequestError>> {
         let at_once = self.steps_at_once(request, calls.iter().map(|call| &call.key));
-        stream::iter(calls)
-            .map(|call| self.take_wanted_step(request, call, is_wanted))
-            .buffered(at_once)
-            .collect()
-            .await
+        let is_any_blocked = AtomicBool::new(false);
+        let is_wanted = || !is_any_blocked.load(Ordering::Relaxed) && is_wanted();
+        let note = |result: &Result<Reply, RequestError>| {
+            is_any_blocked.fetch_or(matches!(result, Ok(Reply::Blocked(_))), Ordering::Relaxed);
+        };
+        let take = |call| self.take_wanted_step(request, call, &is_wanted).inspect(&note).boxed();
+        stream::iter(calls).map(take).buffered(at_once).collect().await
     }
 
     pub(crate) fn take_step<'a>(
@@ -209,10 +213,11 @@ impl Coordinator {
             let Decision::Blocked { obstacle, was_proposed } = &decided.decision else { return Ok(decided) };
             route.note_blocked(*was_proposed);
             self.proposer.note_contended(&route.propose.key);
-            // The command stops waiting this long before its deadline, so that a transaction can still withdraw its commit.
-            let reserve = 2 * time_parked(self.trip_to_majority(request, &route.propose.key));
-            if route.propose.command.may_wait() && last_blocker.replace(obstacle.attempt()) == Some(obstacle.attempt())
-            {
+            let trip = self.trip_to_majority(request, &route.propose.key);
+            let reserve = time_to_withdraw(trip);
+            // Across regions, a command has already outlasted a usual intent when it is first answered as blocked.
+            let is_lasting = last_blocker.replace(obstacle.attempt()) == Some(obstacle.attempt()) || !trip.is_zero();
+            if route.propose.command.may_wait() && is_lasting {
                 let shorter =
                     Request { deadline: request.deadline - reserve.min(request.time_left()), ..request.clone() };
                 match Box::pin(self.remove_if_abandoned(&shorter, &route.propose.key, (**obstacle).clone())).await {
