@@ -134,6 +134,8 @@ impl Router {
             ended
         };
         let delay = self.hedge_delay(request, &address);
+        let least_patience = if may_wait { Duration::ZERO } else { lock(&self.nodes).strict_latency.least_patience() };
+        let until = until.max(request.deadline.min(began + least_patience));
         let mut first = pin!(attempt((address.clone(), until, kind)));
         let early = if may_wait {
             Box::pin(self.answer_before_hedge(&address, delay, request.deadline, &mut first)).await
@@ -152,10 +154,13 @@ impl Router {
 
     fn hedge_delay(&self, request: &RequestContext, address: &str) -> Duration {
         let time_left = request.deadline.saturating_duration_since(Instant::now());
+        let must_dial = self.pool.established(address).is_none();
         let nodes = lock(&self.nodes);
         match request.hedging {
             Hedging::Strict { bytes } => {
-                nodes.strict_latency.late_after(request.access, request.patience, time_left) + time_to_replicate(bytes)
+                let dial = if must_dial { nodes.strict_latency.time_to_dial() } else { Duration::ZERO };
+                dial + nodes.strict_latency.late_after(request.access, request.patience, time_left)
+                    + time_to_replicate(bytes)
             }
             // A ping gets half of the delay.
             Hedging::Waiting { bytes } => {

@@ -157,9 +157,13 @@ impl TestNode {
         keys.filter(|key| ring.read().is_primary_of(key, OWN) == is_primary).take(count).collect()
     }
 
-    /// A key whose first primary is this node.
+    /// A key whose first primary is this node, and whose other primaries this node asks in the ring's order.
     pub fn own_key(&self) -> Placed {
-        self.key_at("carts", Some(0))
+        self.key_where("carts", |primaries| {
+            let mut ranked = primaries.to_vec();
+            self.node.cluster.rank_replicas(&mut ranked, |_| ());
+            primaries[0] == OWN && ranked == primaries
+        })
     }
 
     /// A key for which this node is not a primary.
@@ -170,8 +174,12 @@ impl TestNode {
     /// A key for which this node has the position `place` among the primaries. The key ends in an even byte, which
     /// makes reading it go to the disk.
     pub fn key_at(&self, bucket: &str, place: Option<usize>) -> Placed {
+        self.key_where(bucket, |primaries| primaries.iter().position(|node| *node == OWN) == place)
+    }
+
+    fn key_where(&self, bucket: &str, accepts_primaries: impl Fn(&[NodeId]) -> bool) -> Placed {
         let ring = self.ring();
-        let is_placed = |key: &ObjectKey| ring.read().primaries_of(key).iter().position(|node| *node == OWN) == place;
+        let is_placed = |key: &ObjectKey| accepts_primaries(&ring.read().primaries_of(key));
         self.placed((0..1000).map(|number| key(bucket, &format!("k{number}0"))).find(is_placed).unwrap())
     }
 

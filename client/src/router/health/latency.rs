@@ -22,17 +22,30 @@ impl StrictLatency {
 
     /// With the default patience, this is at least 100 ms. Before the first answer, it leaves most of the time for a hedge.
     pub fn late_after(&self, access: Access, patience: Duration, time_left: Duration) -> Duration {
-        let usual = match access {
-            Access::Read => self.reads.or(self.writes),
-            // A write takes two round trips, and a read one.
-            Access::Write | Access::StrictWrite => self.writes.or(self.reads.map(|read| read * 2)),
-        };
-        least(patience).max(usual.unwrap_or(first_guess(patience).min(time_left / 4 / FACTOR)) * FACTOR)
+        least(patience).max(self.usual(access).unwrap_or(first_guess(patience).min(time_left / 4 / FACTOR)) * FACTOR)
+    }
+
+    /// An attempt waits at least this long, whatever the patience is. Even a read may have to wait for several writes.
+    pub fn least_patience(&self) -> Duration {
+        self.usual(Access::StrictWrite).unwrap_or_default() * 2 * FACTOR
+    }
+
+    /// A dial takes up to four round trips, which is about as long as two writes.
+    pub fn time_to_dial(&self) -> Duration {
+        self.usual(Access::StrictWrite).unwrap_or_default() * 2
     }
 
     /// After this time, a node that has sent nothing at all is silent. Its distance comes on top.
     pub fn silent_after(&self, patience: Duration) -> Duration {
         least(patience).max(self.reads.or(self.writes).unwrap_or_default() * FACTOR)
+    }
+
+    fn usual(&self, access: Access) -> Option<Duration> {
+        match access {
+            Access::Read => self.reads.or(self.writes),
+            // A write takes two round trips, and a read one.
+            Access::Write | Access::StrictWrite => self.writes.or(self.reads.map(|read| read * 2)),
+        }
     }
 }
 
@@ -68,6 +81,16 @@ mod tests {
     fn the_first_request_is_hedged_long_before_a_near_deadline() {
         let delay = StrictLatency::default().late_after(Access::Read, DEFAULT_PATIENCE, Duration::from_millis(400));
         assert_eq!(delay.as_millis(), 100);
+    }
+
+    #[test]
+    fn only_slow_answers_outlast_the_patience() {
+        let least_patience = |ms| {
+            let mut latency = StrictLatency::default();
+            latency.note(Access::Read, Duration::from_millis(ms), DEFAULT_PATIENCE);
+            latency.least_patience()
+        };
+        assert!(least_patience(10) < DEFAULT_PATIENCE && least_patience(80) > DEFAULT_PATIENCE);
     }
 
     #[test]

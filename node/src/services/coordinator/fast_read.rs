@@ -103,7 +103,7 @@ impl Coordinator {
         let own = self.cluster.id();
         let others = primaries.iter().filter(|node| **node != own && !self.cluster.has_pending_hints(**node));
         let mut others: Vec<NodeId> = others.copied().filter(|node| self.cluster.is_available(*node)).collect();
-        others.sort_by_key(|node| self.cluster.distance_to(*node));
+        self.cluster.rank_replicas(&mut others, |_| ());
         let links = others.iter().filter_map(|node| self.cluster.links.get(*node, Class::Peer));
         let links = links.filter(|link| link.is_connected() && !link.is_silent());
         let with_latency = |link: Arc<Link>| {

@@ -157,19 +157,30 @@ impl<'a> Acceptors<'a> {
         let margin = margins.min().unwrap_or(Latency::LEAST);
         let (mut calls, mut pending, mut is_late) = (FuturesUnordered::new(), Vec::new(), false);
         while result(&survey, &self.known).is_none() && !survey.is_lost() && !self.is_outdated() {
-            while !unasked.is_empty() && (is_late || pending.is_empty() || !survey.would_be_won_with(&pending)) {
+            if survey.is_won() {
+                // A round takes less time than the wait for a distant acceptor that is probably down.
+                let may_help = |to: &NodeId| node.cluster.distance_to(*to).is_zero() || node.is_responsive(*to);
+                unasked.retain(may_help);
+                if unasked.is_empty() && !pending.iter().any(may_help) {
+                    break;
+                }
+            }
+            while !unasked.is_empty() && (is_late || survey.is_won() || !survey.would_be_won_with(&pending)) {
                 let to = unasked.remove(0);
                 pending.push(to);
                 calls.push(node.read_at(to, request, read.clone()).map(move |reply| (to, reply)));
             }
-            let farthest = pending.iter().map(|acceptor| node.cluster.distance_to(*acceptor)).max();
-            match timeout(margin + farthest.unwrap_or_default(), calls.next()).await {
+            let farthest = pending.iter().map(|acceptor| node.cluster.distance_to(*acceptor)).max().unwrap_or_default();
+            match timeout(margin + farthest, calls.next()).await {
                 Ok(Some((by, reply))) => {
                     pending.retain(|acceptor| *acceptor != by);
                     self.note_held(&mut survey, by, reply);
                 }
-                Err(_elapsed) if !survey.is_won() => {
+                Err(_elapsed) if !survey.is_won() || !farthest.is_zero() => {
                     pending.iter().for_each(|acceptor| node.note_late(*acceptor));
+                    if survey.is_won() {
+                        break;
+                    }
                     is_late = true;
                 }
                 Ok(None) | Err(_) => break,

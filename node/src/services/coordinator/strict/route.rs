@@ -33,6 +33,8 @@ const ROUND_TRIPS: u32 = 5;
 /// A distant proposer that answers pings gets this many trips to its majority. That allows for a round that is overtaken,
 /// and for the pause after that round.
 const DISTANT_TRIPS: u32 = 16;
+/// It gets this many trips even before a short deadline, because a second proposer would only overtake it.
+const LEAST_DISTANT_TRIPS: u32 = 10;
 
 /// The answer of a primary, or the reason why there is none.
 type Answer = Result<Result<Decided, RequestError>, Failure>;
@@ -157,6 +159,7 @@ impl Coordinator {
     ) -> Answer {
         let link = self.cluster.links.get(to, Class::Peer).ok_or(Failure::Unreachable)?;
         let patience = self.patience_for(to, &propose.command) + DISTANT_TRIPS * trip;
+        let longest = longest.max(LEAST_DISTANT_TRIPS * trip).min(request.time_left());
         tokio::select! {
             biased;
             answer = self.propose_within(to, patience.min(longest), request, propose) => answer,
