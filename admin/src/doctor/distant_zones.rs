@@ -9,7 +9,7 @@ use starling_core::layout::Layout;
 use starling_core::name::Zone;
 
 use crate::doctor::Problem;
-use crate::doctor::probe::{NodeProbe, serving};
+use crate::doctor::probe::NodeProbe;
 use crate::units::percent;
 
 /// Empty if all zones are in one region.
@@ -57,15 +57,16 @@ fn round_trips<'a>(probes: &[NodeProbe], layout: &'a Layout) -> BTreeMap<(&'a Zo
 
 /// None if the other zones could do without this zone now.
 fn loss_of(zone: &Zone, probes: &[NodeProbe], layout: &Layout) -> Option<Problem> {
-    let serving = serving(probes);
     let is_elsewhere = |node: NodeId| layout.member(node).is_some_and(|member| member.zone != *zone);
     if let Some(cost) = cost(layout, is_elsewhere) {
         let advice =
             "use three zones and at least three replicas, and keep fewer than half of the members in each zone";
         return Some(Problem::warning(format!("the loss of zone {zone} would stop {cost}"), advice));
     }
-    if let Some(cost) = cost(layout, |node| is_elsewhere(node) && serving.contains_key(&node)) {
-        let finding = format!("while other members are down, the loss of zone {zone} would stop {cost}");
+    let left: Vec<&NodeProbe> = probes.iter().filter(|probe| probe.serves() && is_elsewhere(probe.peer.node)).collect();
+    let is_usable = |node: NodeId| left.iter().any(|probe| probe.peer.node == node && reaches_all(probe, &left));
+    if let Some(cost) = cost(layout, is_usable) {
+        let finding = format!("while other members are down or cut off, the loss of zone {zone} would stop {cost}");
         return Some(Problem::warning(finding, "bring those members back first"));
     }
     let mut members = probes.iter().filter(|probe| probe.serves() && !is_elsewhere(probe.peer.node));
@@ -75,29 +76,31 @@ fn loss_of(zone: &Zone, probes: &[NodeProbe], layout: &Layout) -> Option<Problem
     })
 }
 
+fn reaches_all(probe: &NodeProbe, others: &[&NodeProbe]) -> bool {
+    let mut missed = probe.reached.iter().flatten().filter(|peer| peer.outcome.is_err());
+    !missed.any(|peer| others.iter().any(|other| other.peer.node == peer.node))
+}
+
 /// What stops if only these members are left.
 fn cost(layout: &Layout, is_left: impl Fn(NodeId) -> bool) -> Option<String> {
     let has_majority = |nodes: Vec<NodeId>| 2 * nodes.iter().filter(|node| is_left(**node)).count() > nodes.len();
-    let strict = layout.buckets().keys().filter(|bucket| bucket.properties().uses_paxos());
-    let rules = [("strict keys".to_owned(), layout.replicas())]
-        .into_iter()
-        .chain(strict.map(|bucket| (format!("the keys of {}", bucket.label()), layout.replicas_of(bucket))));
-    let mut stopped = rules.filter_map(|(keys, replicas)| {
-        let partitions = layout.partitions().all();
-        let count = partitions.filter(|at| !has_majority(layout.primaries(*at, replicas).collect())).count();
-        (count > 0).then(|| format!("{} of {keys}", percent(count as f64 / f64::from(layout.partitions().get()))))
-    });
+    let partitions = layout.partitions().all();
+    let stopped = partitions.filter(|at| !has_majority(layout.primaries(*at, layout.replicas()).collect())).count();
+    if stopped > 0 {
+        return Some(format!("{} of strict keys", percent(stopped as f64 / f64::from(layout.partitions().get()))));
+    }
     let members = layout.members().iter().map(|member| member.node).collect();
-    stopped.next().or_else(|| (!has_majority(members)).then(|| "changes of the ring".to_owned()))
+    (!has_majority(members)).then(|| "changes of the ring".to_owned())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::examples::{examine, healthy};
+    use crate::doctor::examples::{examine, probe};
+    use crate::examples::metrics;
 
     fn stretched(round_trip_ms: u64) -> Vec<NodeProbe> {
-        let mut probes = healthy();
+        let mut probes: Vec<NodeProbe> = (1..=5).map(|number| probe(number, metrics())).collect();
         probes[0].round_trips = [2, 3].map(|node| (NodeId(node), Duration::from_millis(round_trip_ms))).into();
         probes
     }
@@ -107,6 +110,14 @@ mod tests {
         assert!(!examine(&stretched(2)).text().contains("round trips"));
         let text = examine(&stretched(80)).text();
         assert!(text.contains("are z1 to z2 80 ms, z1 to z3 80 ms.") && text.contains("any one zone can"), "{text}");
+    }
+
+    #[test]
+    fn the_third_zone_is_needed_while_two_zones_cannot_reach_each_other() {
+        let mut probes = stretched(80);
+        probes[0].reached.as_mut().unwrap()[0].outcome = Err("timed out".to_owned());
+        let text = examine(&probes).text();
+        assert!(text.contains("the loss of zone z3 would stop") && !text.contains("loss of zone z2"), "{text}");
     }
 
     #[test]
