@@ -36,6 +36,7 @@ const PATIENT_CLIENT: ClientOptions =
     ClientOptions { timeout: Duration::from_secs(60), patience: Duration::from_secs(60) };
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const PARTITIONS: u32 = 64;
+const REPLICAS: u8 = 3;
 
 /// A cluster of node processes. Nodes are numbered from 1; node 1 has the name `n1`.
 pub struct Cluster {
@@ -55,6 +56,7 @@ pub struct Cluster {
     variables: BTreeMap<String, String>,
     /// The size of the ring that [`Cluster::init`] creates.
     partitions: u32,
+    replicas: u8,
 }
 
 impl Cluster {
@@ -149,6 +151,7 @@ impl Cluster {
             launch,
             variables: BTreeMap::new(),
             partitions: PARTITIONS,
+            replicas: REPLICAS,
         }
     }
 

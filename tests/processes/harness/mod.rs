@@ -15,6 +15,7 @@ mod cleanup;
 mod cluster;
 mod dialer;
 mod http;
+mod injected_faults;
 mod load;
 mod local;
 mod recorder;
@@ -25,12 +26,12 @@ mod starling;
 mod user_connection;
 mod wait;
 mod web_server;
-mod wrong_clock;
 
 use std::path::PathBuf;
 
 pub use cluster::{Builder, Cluster, PATIENT_NODES, copy_directory, password_login};
 pub use http::{Http, HttpConnection, Reply};
+pub use injected_faults::KeptFaults;
 pub use load::{Load, rate_limit};
 pub use local::Local;
 pub use recorder::{RecordedCluster, Recorder};
@@ -46,7 +47,6 @@ pub use starling_recorder::{Bucket, DirectClient, Get, Session, Write};
 pub use user_connection::{Admission, UserConnection};
 pub use wait::{eventually, miss_write_quorum, short_or_soak};
 pub use web_server::{PROXIED_HOST, Received, WebAuthority, WebServer, response};
-pub use wrong_clock::WrongClock;
 
 const BUILD_FIRST: &str = "run `cargo build --workspace --bins` first";
 

@@ -9,13 +9,14 @@ use starling_core::layout::BucketRules;
 use starling_core::name::BucketName;
 use starling_local::Launch;
 
-use super::{Cluster, PARTITIONS};
+use super::{Cluster, PARTITIONS, REPLICAS};
 
 #[must_use]
 pub struct Builder {
     nodes: usize,
     members: usize,
     partitions: u32,
+    replicas: u8,
     flags: Vec<String>,
     variables: BTreeMap<String, String>,
     buckets: BTreeMap<BucketName, BucketRules>,
@@ -29,6 +30,7 @@ impl Cluster {
             nodes,
             members: nodes,
             partitions: PARTITIONS,
+            replicas: REPLICAS,
             flags: Vec::new(),
             variables: BTreeMap::new(),
             buckets: BTreeMap::new(),
@@ -83,6 +85,10 @@ impl Builder {
         Builder { partitions, ..self }
     }
 
+    pub fn replicas(self, replicas: u8) -> Builder {
+        Builder { replicas, ..self }
+    }
+
     /// Returns when all members serve.
     pub async fn start(mut self) -> Cluster {
         let buckets = std::mem::take(&mut self.buckets);
@@ -117,6 +123,7 @@ impl Builder {
         cluster.up = (1..=self.members).collect();
         cluster.variables = self.variables;
         cluster.partitions = self.partitions;
+        cluster.replicas = self.replicas;
         cluster.set_launch(cluster.launch.clone());
         if self.is_secure {
             cluster.set_tls("require");

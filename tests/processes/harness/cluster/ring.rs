@@ -33,7 +33,7 @@ impl Cluster {
             members: self.up.iter().copied().map(Cluster::name).collect(),
             weights: BTreeMap::new(),
             partitions: PartitionCount::try_from(self.partitions).unwrap(),
-            replicas: ReplicaCount::DEFAULT,
+            replicas: ReplicaCount::try_from(self.replicas).unwrap(),
             buckets,
         };
         let control = self.control(index).await?;

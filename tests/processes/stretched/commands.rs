@@ -1,0 +1,42 @@
+//! The commands that put a delay between zones.
+
+use std::time::{Duration, Instant};
+
+use starling_tests::{Local, Starling};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn local_up_puts_a_lasting_delay_between_the_zones() {
+    let starling = Starling::without_cluster();
+    let local = Local::up_with(&starling, &["--nodes", "3", "--round-trip", "100ms"]);
+    assert_eq!(local.run(&["up", "--round-trip", "1ms,2ms"]).code, Some(2));
+    local.run(&["down"]);
+    let status = local.run(&["up", "-o", "json"]).json();
+    let began = Instant::now();
+    starling.json(
+        0,
+        &["put", "stock", "figs", "1", "--type", "strict", "--node", status["nodes"][0]["address"].as_str().unwrap()],
+    );
+    assert!(began.elapsed() >= Duration::from_millis(200), "a slow machine only adds to two round trips");
+}
+
+#[test]
+fn chaos_takes_whole_zones_away_and_no_promise_is_broken() {
+    let starling = Starling::without_cluster();
+    let run = [
+        "chaos",
+        "run",
+        "--seed",
+        "3",
+        "--round-trip",
+        "20ms",
+        "--duration",
+        "10s",
+        "--workload",
+        "strict",
+        "--rate",
+        "50",
+    ];
+    assert!(starling.run(&[&run[..], &["--dry-run"]].concat()).text().contains("a whole zone is"));
+    let outcome = starling.json(0, &run);
+    assert!(outcome["finding"] == "kept" && outcome["faults"].as_u64() > Some(0), "{outcome}");
+}
