@@ -107,7 +107,7 @@ impl Counts {
 }
 
 /// Adds up those series of a metric whose labels contain `label`.
-fn sum(metrics: &str, name: &str, label: &str) -> anyhow::Result<f64> {
+pub fn sum(metrics: &str, name: &str, label: &str) -> anyhow::Result<f64> {
     ensure!(metrics.contains(name), "the nodes lack the metric {name}");
     let series = metrics.lines().filter_map(|line| line.strip_prefix(name)?.rsplit_once(' '));
     series.filter(|(labels, _)| labels.contains(label)).map(|(_, count)| Ok(count.parse::<f64>()?)).sum()

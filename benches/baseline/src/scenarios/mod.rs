@@ -10,6 +10,7 @@ mod intervals;
 mod large;
 mod peers;
 mod steady;
+mod stretched;
 mod strict;
 mod tables;
 mod transfers;
@@ -67,6 +68,8 @@ pub enum Scenario {
     Rebuild,
     /// The delay and the traffic of a link, and catching up with --records after a cut
     Regions,
+    /// Strict requests in one cluster over three regions, and the pause after a region fails, beside etcd
+    Stretched,
     /// The delay of the change feed, and the cost of a consumer
     Feed,
     /// A full backup and a restore of --records
@@ -110,6 +113,7 @@ impl Scenario {
             Scenario::Bulk => "Bulk operations",
             Scenario::Rebuild => "Rebuild and join",
             Scenario::Regions => "Regions",
+            Scenario::Stretched => "A stretched cluster",
             Scenario::Feed => "The change feed",
             Scenario::Backup => "Backup and restore",
         }
@@ -149,6 +153,7 @@ impl Scenario {
             Scenario::Bulk => bulk::measure(args, data).await,
             Scenario::Rebuild => bulk::rebuild::measure(args, data).await,
             Scenario::Regions => bulk::regions::measure(args, data).await,
+            Scenario::Stretched => Box::pin(stretched::measure(load, data)).await,
             Scenario::Feed => feed::measure(load).await,
             Scenario::Backup => bulk::backup::measure(args, data).await,
         }

@@ -56,6 +56,13 @@ impl Channel {
         self.send(method, encode(fields.into_iter())).await
     }
 
+    /// Like [`Channel::call`], for a message whose only field is a number.
+    pub async fn call_with_number(&mut self, method: &str, value: u64) -> io::Result<Bytes> {
+        let mut frame = vec![0; PREFIX_BYTES];
+        put_number(&mut frame, 1, value);
+        self.send(method, with_length(frame)).await
+    }
+
     async fn send(&mut self, method: &str, frame: Bytes) -> io::Result<Bytes> {
         let request = Request::post(format!("http://{}/{method}", self.address))
             .header("content-type", "application/grpc")
@@ -122,6 +129,10 @@ fn encode(fields: impl Iterator<Item = (u64, impl AsRef<[u8]>)>) -> Bytes {
     for (number, field) in fields {
         put_bytes(&mut frame, number, field.as_ref());
     }
+    with_length(frame)
+}
+
+fn with_length(mut frame: Vec<u8>) -> Bytes {
     let length = (frame.len() - PREFIX_BYTES) as u32;
     frame[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
     frame.into()

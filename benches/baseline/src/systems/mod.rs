@@ -14,18 +14,20 @@ mod valkey;
 
 use std::fmt::Display;
 use std::path::Path;
+use std::time::Duration;
 
 use bytes::Bytes;
 use starling_load::{Store, StoreError, Values};
+use starling_proto::zone_delays::ZoneDelays;
 
 pub use bank::{Bank, OPENING_BALANCE, PAGE_ACCOUNTS, Teller};
 pub use documents::{DocumentClient, DocumentSystem, Outcome};
-pub use etcd::{Client as EtcdClient, Etcd};
+pub use etcd::{Client as EtcdClient, Etcd, StretchedEtcd};
 pub use mongodb::MongoDb;
 pub use preload::write_each;
 pub use starling::{
     BUCKET, CACHE_BYTES, Client as StarlingClient, Fault, HttpEndpoint, OverHttp, SLOW_SYNC, Setup, StarlingBank,
-    StarlingCluster, TransferMethod, found_in,
+    StarlingCluster, StretchedCluster, TransferMethod, found_in,
 };
 pub use valkey::Valkey;
 
@@ -93,6 +95,15 @@ pub trait Peer: System {
 
 pub fn key_name(key: u64) -> Bytes {
     format!("user{key:012}").into()
+}
+
+/// Regions are numbered from 0.
+pub fn round_trip(delays: ZoneDelays, one: usize, other: usize) -> Duration {
+    delays.round_trip(&zone_name(one), &zone_name(other))
+}
+
+pub fn zone_name(region: usize) -> String {
+    format!("z{}", region + 1)
 }
 
 pub fn failed(error: impl Display) -> StoreError<()> {

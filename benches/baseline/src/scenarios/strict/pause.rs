@@ -70,8 +70,17 @@ pub async fn longest_pause(
         sleep_until(fault_at).await;
         send_signal(pid, signal)
     };
-    let writers = try_join_all((0..).zip(clients).map(|(key, client)| slowest_write(client, key, patience, fault_at)));
-    let (pauses, ()) = tokio::try_join!(writers, fault)?;
+    Ok(tokio::try_join!(longest_pause_after(fault_at, clients, patience), fault)?.0)
+}
+
+/// Like [`longest_pause`], if the caller injects the fault.
+pub async fn longest_pause_after(
+    fault_at: Instant,
+    clients: Vec<impl Store>,
+    patience: Duration,
+) -> anyhow::Result<f64> {
+    let writers = (0..).zip(clients).map(|(key, client)| slowest_write(client, key, patience, fault_at));
+    let pauses = try_join_all(writers).await?;
     Ok(pauses.into_iter().max().unwrap_or_default().as_secs_f64() * 1e3)
 }
 

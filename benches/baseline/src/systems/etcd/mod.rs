@@ -1,6 +1,7 @@
 //! Three members of etcd. Raft answers a put when two members have synced it, and a get is linearizable.
 
 mod bank;
+mod stretched;
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,6 +12,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use starling_load::{Store, StoreError, Values};
 
+pub use self::stretched::StretchedEtcd;
 use crate::process::{Process, free_addresses};
 use crate::systems::grpc::{Channel, Field, field, put_bytes, put_number};
 use crate::systems::{NODES, Name, Peer, System, failed, found, key_name, preload};
@@ -19,6 +21,7 @@ use crate::systems::{NODES, Name, Peer, System, failed, found, key_name, preload
 const QUOTA_BYTES: u64 = 8 << 30;
 /// The default of etcd's `--max-txn-ops`.
 const MAX_BATCH_KEYS: usize = 128;
+const STATUS: &str = "etcdserverpb.Maintenance/Status";
 const TXN: &str = "etcdserverpb.KV/Txn";
 
 /// Numbers of fields in etcd's `rpc.proto`. A `PutRequest` starts with key and value, and a `RangeRequest` with the key.
@@ -59,8 +62,22 @@ impl Peer for Etcd {
     async fn start(dir: &Path, values: Values) -> anyhow::Result<Etcd> {
         let addresses = free_addresses(2 * NODES)?;
         let (for_clients, for_peers) = addresses.split_at(NODES);
-        let start = |member: usize| Process::start(&mut command(dir, member, for_clients[member], for_peers));
-        let mut processes: Vec<Process> = (0..NODES).map(start).collect::<anyhow::Result<_>>()?;
+        let commands = (0..NODES).map(|member| command(dir, member, for_clients[member], for_peers[member], for_peers));
+        Etcd::run(commands, for_clients, values).await
+    }
+}
+
+impl Etcd {
+    /// etcd never answers a write that a follower has forwarded to a failed leader, so clients retry after this time.
+    pub const PATIENCE: Duration = Duration::from_millis(100);
+
+    async fn run(
+        commands: impl Iterator<Item = Command>,
+        for_clients: &[SocketAddr],
+        values: Values,
+    ) -> anyhow::Result<Etcd> {
+        let mut processes: Vec<Process> =
+            commands.map(|mut command| Process::start(&mut command)).collect::<anyhow::Result<_>>()?;
         let mut leader = None;
         for (member, (process, address)) in processes.iter_mut().zip(for_clients).enumerate() {
             leader = leader.or(process.connect(|| connect_if_leader(*address)).await?.zip(Some(member)));
@@ -68,11 +85,6 @@ impl Peer for Etcd {
         let (channel, leader) = leader.context("etcd has no stable leader")?;
         Ok(Etcd { processes, addresses: for_clients.to_vec(), leader, client: Client { channel, values } })
     }
-}
-
-impl Etcd {
-    /// etcd never answers a write that a follower has forwarded to a failed leader, so clients retry after this time.
-    pub const PATIENCE: Duration = Duration::from_millis(100);
 
     pub fn leader_pid(&self) -> u32 {
         self.processes[self.leader].pid()
@@ -125,13 +137,21 @@ fn put_operation(key: &[u8], value: &[u8]) -> Vec<u8> {
     operation
 }
 
-fn command(dir: &Path, member: usize, for_clients: SocketAddr, for_peers: &[SocketAddr]) -> Command {
-    let (client_url, peer_url) = (format!("http://{for_clients}"), format!("http://{}", for_peers[member]));
-    let members: Vec<String> = (0..NODES).map(|member| format!("n{member}=http://{}", for_peers[member])).collect();
+/// The member listens on `for_peers`. The members reach each other at the `advertised` addresses.
+fn command(
+    dir: &Path,
+    member: usize,
+    for_clients: SocketAddr,
+    for_peers: SocketAddr,
+    advertised: &[SocketAddr],
+) -> Command {
+    let client_url = format!("http://{for_clients}");
+    let members: Vec<String> = (0..NODES).map(|member| format!("n{member}=http://{}", advertised[member])).collect();
     let mut command = Command::new(Etcd::PROGRAM);
     command.args(["--name", &format!("n{member}"), "--initial-cluster", &members.join(",")]);
     command.args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url]);
-    command.args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url]);
+    command.args(["--listen-peer-urls", &format!("http://{for_peers}")]);
+    command.args(["--initial-advertise-peer-urls", &format!("http://{}", advertised[member])]);
     command.args(["--quota-backend-bytes", &QUOTA_BYTES.to_string(), "--logger", "zap", "--log-level", "error"]);
     command.arg("--data-dir").arg(dir.join(format!("n{member}")));
     command
@@ -140,7 +160,7 @@ fn command(dir: &Path, member: usize, for_clients: SocketAddr, for_peers: &[Sock
 /// Returns `None` for a follower, and fails while the member knows no leader.
 async fn connect_if_leader(address: SocketAddr) -> io::Result<Option<Channel>> {
     let mut channel = Channel::open(address).await?;
-    let status = channel.call("etcdserverpb.Maintenance/Status", &[]).await?;
+    let status = channel.call(STATUS, &[]).await?;
     match (field(status.clone(), RESPONSE_HEADER), field(status, STATUS_LEADER)) {
         (Some(Field::Bytes(header)), leader @ Some(_)) => {
             Ok((field(header, HEADER_MEMBER_ID) == leader).then_some(channel))

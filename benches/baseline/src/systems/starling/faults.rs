@@ -65,23 +65,26 @@ impl StarlingCluster {
             Fault::Frozen => return Ok(self.nodes().pause(1)?),
             Fault::CutOff => {
                 self.network.is_cut.store(true, Ordering::Relaxed);
-                isolate_first(&self.addresses)
+                self.cut_first_from(&self.addresses[1..])
             }
             Fault::HangingDisk => disk(HANGING_SYNC),
             Fault::SlowDisk => disk(SLOW_SYNC),
         };
+        self.keep_injecting(by_node).await
+    }
+
+    /// The faults of each node. Both ends of a link need the fault, because each node dials the other.
+    pub(super) fn cut_first_from(&self, next: &[String]) -> Vec<InjectedFaults> {
+        let cut = |from: &[String]| InjectedFaults { cut_from: from.iter().cloned().collect(), ..Default::default() };
+        [cut(next)].into_iter().chain(next.iter().map(|_| cut(&self.addresses[..1]))).collect()
+    }
+
+    pub(super) async fn keep_injecting(&self, by_node: Vec<InjectedFaults>) -> anyhow::Result<()> {
         loop {
             try_join_all(self.addresses.iter().zip(&by_node).map(|(address, faults)| inject(address, faults))).await?;
             tokio::time::sleep(RENEWAL).await;
         }
     }
-}
-
-/// The faults of each node. Both ends of a link need the fault, because each node dials the other.
-fn isolate_first(addresses: &[String]) -> Vec<InjectedFaults> {
-    let (first, others) = addresses.split_at(1);
-    let cut = |from: &[String]| InjectedFaults { cut_from: from.iter().cloned().collect(), ..Default::default() };
-    [cut(others)].into_iter().chain(others.iter().map(|_| cut(first))).collect()
 }
 
 async fn inject(address: &str, faults: &InjectedFaults) -> anyhow::Result<()> {

@@ -5,6 +5,7 @@ mod contexts;
 mod documents;
 mod faults;
 mod http;
+mod stretched;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -24,6 +25,7 @@ use starling_core::token::{Partition, PartitionCount};
 use starling_load::{Store, StoreError, Values};
 use starling_local::{EphemeralCluster, Launch, Ports, Shape};
 use starling_proto::control::{Init, NodeStanding, SettingsChange};
+use starling_proto::zone_delays::ZoneDelays;
 use starling_recorder::retry_until;
 
 pub use self::bank::{StarlingBank, TransferMethod};
@@ -32,6 +34,7 @@ pub use self::documents::found_in;
 use self::faults::ClientNetwork;
 pub use self::faults::{Fault, SLOW_SYNC};
 pub use self::http::{HttpEndpoint, OverHttp};
+pub use self::stretched::StretchedCluster;
 use crate::systems::{NODES, Name, System, failed, found, key_name, preload};
 
 /// The bucket of all keys.
@@ -61,6 +64,8 @@ pub struct Setup<'a> {
     pub gc_delay: Option<Duration>,
     /// `transaction_name_ttl`, in whole seconds. `None` keeps the default.
     pub name_ttl: Option<Duration>,
+    /// The delays between the nodes of different zones. They need `takes_faults`.
+    pub round_trips: Option<ZoneDelays>,
 }
 
 impl Default for Setup<'_> {
@@ -73,6 +78,7 @@ impl Default for Setup<'_> {
             takes_faults: false,
             gc_delay: None,
             name_ttl: None,
+            round_trips: None,
         }
     }
 }
@@ -115,6 +121,7 @@ impl StarlingCluster {
             args.extend(["expiry-margin", "reap-after"].map(|flag| format!("--{flag}={}s", delay.as_secs())));
         }
         args.extend(setup.name_ttl.map(|ttl| format!("--transaction-name-ttl={}s", ttl.as_secs())));
+        args.extend(setup.round_trips.map(|delays| format!("--chaos-round-trip={delays}")));
         let shape = Shape {
             nodes: setup.nodes + setup.spares,
             zones: setup.nodes,
