@@ -63,17 +63,25 @@ fn loss_of(zone: &Zone, probes: &[NodeProbe], layout: &Layout) -> Option<Problem
             "use three zones and at least three replicas, and keep fewer than half of the members in each zone";
         return Some(Problem::warning(format!("the loss of zone {zone} would stop {cost}"), advice));
     }
-    let left: Vec<&NodeProbe> = probes.iter().filter(|probe| probe.serves() && is_elsewhere(probe.peer.node)).collect();
+    let left: Vec<&NodeProbe> =
+        probes.iter().filter(|probe| can_vote(probe) && is_elsewhere(probe.peer.node)).collect();
     let is_usable = |node: NodeId| left.iter().any(|probe| probe.peer.node == node && reaches_all(probe, &left));
     if let Some(cost) = cost(layout, is_usable) {
-        let finding = format!("while other members are down or cut off, the loss of zone {zone} would stop {cost}");
-        return Some(Problem::warning(finding, "bring those members back first"));
+        let finding = format!(
+            "while other members are down, cut off, full or rebuilding, the loss of zone {zone} would stop {cost}"
+        );
+        return Some(Problem::warning(finding, "wait until those members work again"));
     }
     let mut members = probes.iter().filter(|probe| probe.serves() && !is_elsewhere(probe.peer.node));
     members.any(|probe| probe.peer.hints_for.iter().any(|node| is_elsewhere(*node))).then(|| {
         let finding = format!("zone {zone} holds plain writes that members of other zones have missed");
         Problem::warning(finding, "before you take the zone down, wait until `starling node hints` shows none")
     })
+}
+
+fn can_vote(probe: &NodeProbe) -> bool {
+    let mut conditions = probe.answer.iter().map(|stats| stats.status.conditions());
+    probe.serves() && conditions.all(|node| !node.is_disk_full && node.rebuilding_partitions == 0)
 }
 
 fn reaches_all(probe: &NodeProbe, others: &[&NodeProbe]) -> bool {
@@ -84,10 +92,14 @@ fn reaches_all(probe: &NodeProbe, others: &[&NodeProbe]) -> bool {
 /// What stops if only these members are left.
 fn cost(layout: &Layout, is_left: impl Fn(NodeId) -> bool) -> Option<String> {
     let has_majority = |nodes: Vec<NodeId>| 2 * nodes.iter().filter(|node| is_left(**node)).count() > nodes.len();
-    let partitions = layout.partitions().all();
-    let stopped = partitions.filter(|at| !has_majority(layout.primaries(*at, layout.replicas()).collect())).count();
-    if stopped > 0 {
-        return Some(format!("{} of strict keys", percent(stopped as f64 / f64::from(layout.partitions().get()))));
+    let buckets = layout.buckets().keys();
+    let own_rules = buckets.map(|bucket| (format!("the keys of {}", bucket.label()), layout.replicas_of(bucket)));
+    for (keys, replicas) in [("strict keys".to_owned(), layout.replicas())].into_iter().chain(own_rules) {
+        let partitions = layout.partitions().all();
+        let stopped = partitions.filter(|at| !has_majority(layout.primaries(*at, replicas).collect())).count();
+        if stopped > 0 {
+            return Some(format!("{} of {keys}", percent(stopped as f64 / f64::from(layout.partitions().get()))));
+        }
     }
     let members = layout.members().iter().map(|member| member.node).collect();
     (!has_majority(members)).then(|| "changes of the ring".to_owned())
@@ -95,9 +107,12 @@ fn cost(layout: &Layout, is_left: impl Fn(NodeId) -> bool) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use starling_core::layout::{BucketRules, FirstLayout};
+
     use super::*;
-    use crate::doctor::examples::{examine, probe};
-    use crate::examples::metrics;
+    use crate::doctor::Examination;
+    use crate::doctor::examples::{diagnose, examination, examine, probe};
+    use crate::examples::{layout, metrics};
 
     fn stretched(round_trip_ms: u64) -> Vec<NodeProbe> {
         let mut probes: Vec<NodeProbe> = (1..=5).map(|number| probe(number, metrics())).collect();
@@ -118,6 +133,30 @@ mod tests {
         probes[0].reached.as_mut().unwrap()[0].outcome = Err("timed out".to_owned());
         let text = examine(&probes).text();
         assert!(text.contains("the loss of zone z3 would stop") && !text.contains("loss of zone z2"), "{text}");
+    }
+
+    #[test]
+    fn a_member_that_rebuilds_or_is_full_does_not_replace_a_zone() {
+        for counter in ["rebuilding_partitions", "disk_full"] {
+            let mut probes = stretched(80);
+            probes[2].answer.as_mut().unwrap().status.counters.insert(counter.to_owned(), 1);
+            let text = examine(&probes).text();
+            assert!(text.contains("the loss of zone z2 would stop") && !text.contains("any one zone can"), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_bucket_with_two_replicas_cannot_lose_a_zone() {
+        let rules = BucketRules { replicas: Some(2.try_into().unwrap()), ..BucketRules::default() };
+        let layout = Layout::first(FirstLayout {
+            cluster: layout().cluster(),
+            partitions: layout().partitions(),
+            replicas: layout().replicas(),
+            members: layout().members().to_vec(),
+            buckets: [("sessions".parse().unwrap(), rules)].into(),
+        });
+        let text = diagnose(Examination { layout: layout.ok(), ..examination(&stretched(80)) }).text();
+        assert!(text.contains("of the keys of sessions") && !text.contains("any one zone can"), "{text}");
     }
 
     #[test]

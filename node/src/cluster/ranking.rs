@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use starling_core::distance::rounded;
 use starling_core::ids::NodeId;
 use starling_proto::hello::Class;
 use starling_proto::zone_delays::ZoneDelays;
 
 use crate::cluster::Cluster;
+use crate::cluster::link::Link;
 
 impl Cluster {
     /// Zero for this node, and within a region.
@@ -29,7 +31,9 @@ impl Cluster {
         Some(delays.round_trip(self.config.zone.as_str(), member.zone.as_str()))
     }
 
+    /// Leaves out the peers whose first answers were slow, until pings have confirmed their distance.
     pub fn round_trips(&self) -> BTreeMap<NodeId, Duration> {
-        self.links.all(Class::Peer).iter().filter_map(|link| Some((link.node, link.round_trip()?))).collect()
+        let confirmed = |link: &Link| link.round_trip().filter(|took| rounded(*took) == link.distance());
+        self.links.all(Class::Peer).iter().filter_map(|link| Some((link.node, confirmed(link)?))).collect()
     }
 }
