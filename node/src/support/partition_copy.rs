@@ -75,7 +75,8 @@ pub struct PartitionCopy {
     cluster: Arc<Cluster>,
     sync: Arc<TreeSync>,
     /// Only one partition stores pages at a time. The store then receives records in key order, so RocksDB flushes SST
-    /// files that do not overlap, and can move them down the levels without rewriting them.
+    /// files that do not overlap, and can move them down the levels without rewriting them. Only the pages of
+    /// distant sources interleave.
     turn: Mutex<()>,
 }
 

@@ -31,17 +31,36 @@ const SLOTS: u64 = 4096;
 pub(super) struct ContendedKeys(BTreeMap<u64, (Token, Instant)>);
 
 impl Coordinator {
-    /// Decides a command that was routed to this node.
+    /// Decides a command that a peer has routed to this node.
     ///
     /// # Errors
     /// [`RequestError::WriteOutcomeUnknown`] if a write may have been accepted. After any other error, nothing was done.
     pub(crate) async fn propose(self: &Arc<Self>, request: Request, propose: Propose) -> Result<Decided, RequestError> {
-        let first = request.ring.read().primaries_of(&propose.key)[0];
-        // A large output exists only at the proposer that has applied the write.
-        if !self.prefers_nearby(&request, first) || !self.is_responsive(first) || needs_output(&propose.command) {
+        let Some(first) = self.distant_first_primary(&request, &propose) else {
             return self.propose_here(request, propose, IfOvertaken::Repeat).await;
+        };
+        let mut route = Route::new(propose.key, propose.command);
+        let mut decided = Box::pin(self.propose_unless_contended(first, &request, &mut route)).await?;
+        if let Decision::Blocked { was_proposed, .. } = &mut decided.decision {
+            // A blocked answer cannot tell the peer that the command may still be carried out.
+            if route.has_unanswered_copy {
+                return Err(outcome_unknown(majority(&request.ring, &route.propose.key)));
+            }
+            *was_proposed |= route.is_in_doubt;
         }
-        Box::pin(self.propose_unless_contended(first, request, Route::new(propose.key, propose.command))).await
+        Ok(decided)
+    }
+
+    /// Like [`Coordinator::propose`], for a command that this node routes itself. Notes all doubts in the route.
+    pub(super) async fn propose_own(
+        self: &Arc<Self>,
+        request: &Request,
+        route: &mut Route,
+    ) -> Result<Decided, RequestError> {
+        match self.distant_first_primary(request, &route.propose) {
+            Some(first) => Box::pin(self.propose_unless_contended(first, request, route)).await,
+            None => self.propose_here(request.clone(), route.propose.clone(), IfOvertaken::Repeat).await,
+        }
     }
 
     /// Never during a ring change, when two nodes could take each other for the first primary.
@@ -49,11 +68,19 @@ impl Coordinator {
         request.ring.phase() == Phase::Settled && !self.cluster.distance_to(first).is_zero()
     }
 
+    /// The node that gets the command if its key is contended. None if this node proposes the command in any case.
+    fn distant_first_primary(&self, request: &Request, propose: &Propose) -> Option<NodeId> {
+        let first = request.ring.read().primaries_of(&propose.key)[0];
+        // A large output exists only at the proposer that has applied the write.
+        (self.prefers_nearby(request, first) && self.is_responsive(first) && !needs_output(&propose.command))
+            .then_some(first)
+    }
+
     async fn propose_unless_contended(
         self: &Arc<Self>,
         first: NodeId,
-        request: Request,
-        mut route: Route,
+        request: &Request,
+        route: &mut Route,
     ) -> Result<Decided, RequestError> {
         if !self.proposer.is_contended(&route.propose.key) {
             match self.propose_here(request.clone(), route.propose.clone(), IfOvertaken::Fail).await {
@@ -63,24 +90,15 @@ impl Coordinator {
                 result => return result,
             }
         }
-        let (event, mut result) =
-            self.propose_at(first, request.time_left() / 2, &request, route.propose.clone()).await;
+        let (event, mut result) = self.propose_at(first, request.time_left() / 2, request, route.propose.clone()).await;
         if event == Event::Silent {
             route.note_doubt(Attempt::Retry);
         }
         if matches!(event, Event::Silent | Event::Refused) {
             result = self.propose_here(request.clone(), route.propose.clone(), IfOvertaken::Repeat).await;
         }
-        match &mut result {
-            _ if !route.is_in_doubt => {}
-            Ok(Decided { decision: Decision::Blocked { was_proposed, .. }, .. }) if event != Event::Silent => {
-                *was_proposed = true;
-            }
-            // The command may still be carried out, and neither a blocked answer nor an error would say so.
-            Ok(Decided { decision: Decision::Blocked { .. }, .. }) | Err(_) => {
-                return Err(outcome_unknown(majority(&request.ring, &route.propose.key)));
-            }
-            Ok(_) => {}
+        if route.is_in_doubt && result.is_err() {
+            return Err(outcome_unknown(majority(&request.ring, &route.propose.key)));
         }
         result
     }

@@ -1,8 +1,8 @@
 //! Waits for the [transactions](starling_core::transaction) that block a command, and finishes abandoned ones.
 //!
 //! A proposer answers a blocked command after a short time, and this node sends the command again. If the same intent
-//! still blocks it, this node asks the intent's coordinator whether the attempt is running. So a slow transaction is not
-//! aborted, and a dead coordinator causes only a short wait.
+//! still blocks it, this node asks the intent's coordinator whether the attempt is running. Across regions, it asks after
+//! the first answer. So a slow transaction is not aborted, and a dead coordinator causes only a short wait.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -241,7 +241,8 @@ impl Coordinator {
         }
         let Some(link) = self.cluster.links.get(coordinator, Class::Peer) else { return false };
         let patience = link.slow_after().max(MIN_PATIENCE);
-        if link.is_unanswered_for(patience) {
+        // A distant peer that works on a forwarded command sends nothing until its first ping has returned.
+        if link.is_unanswered_for(patience + 3 * link.distance()) {
             return false;
         }
         let ask =

@@ -33,7 +33,7 @@ const ROUND_TRIPS: u32 = 5;
 /// A distant proposer that answers pings gets this many trips to its majority. That allows for a round that is overtaken,
 /// and for the pause after that round.
 const DISTANT_TRIPS: u32 = 16;
-/// It gets this many trips even before a short deadline, because a second proposer would only overtake it.
+/// A distant proposer gets this many trips even before a short deadline, because a second proposer would only overtake it.
 const LEAST_DISTANT_TRIPS: u32 = 10;
 
 /// The answer of a primary, or the reason why there is none.
@@ -44,6 +44,8 @@ pub(super) struct Route {
     pub propose: Propose,
     /// Whether a copy that this node has sent may have taken effect, or may still take effect.
     pub is_in_doubt: bool,
+    /// Whether a copy that may write is still on its way, or at a silent primary.
+    pub has_unanswered_copy: bool,
     /// Set for a dated retry, because its client has already waited for another primary.
     skips_first_primary: bool,
 }
@@ -51,7 +53,7 @@ pub(super) struct Route {
 impl Route {
     pub fn new(key: ObjectKey, command: Command) -> Route {
         let skips_first_primary = command.as_write().is_some_and(|write| write.attempt == Attempt::Retry);
-        Route { propose: Propose { key, command }, is_in_doubt: false, skips_first_primary }
+        Route { propose: Propose { key, command }, is_in_doubt: false, has_unanswered_copy: false, skips_first_primary }
     }
 
     /// The next copy goes to the first primary, where the other commands wait for the key.
@@ -65,6 +67,7 @@ impl Route {
     pub fn note_doubt(&mut self, attempt: Attempt) {
         self.propose.command.note_attempt(attempt);
         self.is_in_doubt = self.propose.command.may_write();
+        self.has_unanswered_copy |= self.is_in_doubt && attempt == Attempt::Retry;
     }
 }
 
@@ -78,10 +81,11 @@ impl Coordinator {
         let mut routing = WriteRouting::default();
         let mut target = routing.begin(&self.proposer_plan(request, route), request.time_left());
         loop {
-            let propose = route.propose.clone();
             let (event, result) = match target {
-                Target::ThisNode => attempt_of(self.propose(request.clone(), propose).await),
-                Target::Primary { node, patience } => Box::pin(self.propose_at(node, patience, request, propose)).await,
+                Target::ThisNode => attempt_of(self.propose_own(request, route).await),
+                Target::Primary { node, patience } => {
+                    Box::pin(self.propose_at(node, patience, request, route.propose.clone())).await
+                }
             };
             let action = routing.step(event, request.time_left());
             if routing.may_be_done() {
