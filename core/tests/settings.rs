@@ -271,3 +271,12 @@ fn a_checksum_is_the_same_in_every_build() {
     change(&mut settings, "carts", "r", Some("one"), 5, 0);
     assert_eq!(settings.checksum().to_string(), "ee717242f1d4b2e3");
 }
+
+#[test]
+fn the_time_of_a_continuous_backup_keeps_its_stored_name_and_form() {
+    let stored = [("feed", "on"), ("last_continuous_backup", "1000")];
+    let changes = stored.into_iter().map(|(name, text)| (name.to_owned(), Some(text.to_owned()))).collect();
+    let (mut settings, orders) = (Settings::default(), bucket("orders"));
+    settings.apply(&orders, &changes, WallTime(2000), DirectoryId(1)).unwrap();
+    assert_eq!(Vec::from_iter(settings.continuous_backup_times()), [(&orders, WallTime(1000))]);
+}

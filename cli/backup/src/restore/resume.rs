@@ -75,3 +75,19 @@ fn fingerprint(options: &RestoreOptions, client: &Client, target: &Target) -> St
     bytes.extend(whole.then_some(1));
     checksum(&bytes)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RELEASE_4: &str = r#"{"restore":"ab","saved_at":2,"at":1,"points":["p"],"files_done":3,"files_begun":4}"#;
+    const CURRENT: &str =
+        r#"{"restore":"ab","saved_at":2,"at":1,"points":["p"],"files_done":3,"files_begun":4,"request_seed":5}"#;
+
+    #[test]
+    fn the_checkpoint_keeps_its_format_and_one_without_a_seed_opens() {
+        let [current, older] = [CURRENT, RELEASE_4].map(|json| serde_json::from_str::<Saved>(json).unwrap());
+        assert_eq!(serde_json::to_string(&current).unwrap(), CURRENT);
+        assert_eq!(serde_json::to_string(&Saved { request_seed: 5, ..older }).unwrap(), CURRENT);
+    }
+}
