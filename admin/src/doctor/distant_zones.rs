@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn a_member_that_rebuilds_or_is_full_does_not_replace_a_zone() {
-        for counter in ["rebuilding_partitions", "disk_full"] {
+        for counter in ["filling_partitions", "disk_full"] {
             let mut probes = stretched(80);
             probes[2].answer.as_mut().unwrap().status.counters.insert(counter.to_owned(), 1);
             let text = examine(&probes).text();
