@@ -28,7 +28,7 @@ pub struct Promises {
 }
 
 /// The last promise binds only its own key. So a round loses its promise only if two other keys use the slot before the
-/// round ends. One other key is common if a round crosses regions.
+/// round ends. Across regions, one other key often uses the slot during a round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Slot {
     last: Option<(Token, Ballot)>,

@@ -101,7 +101,7 @@ counters! {
     strict_rounds,
     /// Paxos rounds that were repeated, because another proposer, a GC round or a new epoch came in between.
     strict_rounds_overtaken,
-    /// How often this node has taken an acceptor or a proposer of strict keys for late. One long call can count repeatedly.
+    /// How often this node has considered a call to a Paxos acceptor or proposer late. One long call can count repeatedly.
     strict_peers_late,
     /// Paxos rounds that changed nothing, and only made sure that a state is chosen.
     strict_write_backs,

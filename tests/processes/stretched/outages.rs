@@ -47,6 +47,7 @@ async fn lose_two_regions_in_turn(loss: Loss, round_trips: &str) {
             Loss::CutOff => cut = cluster.cut_pairs(&[[1, 2], [1, 3]]).await,
         }
         shop.progress().await;
+        // In a soak test, the region misses five minutes of writes. No assertion depends on this time.
         tokio::time::sleep(short_or_soak(Duration::ZERO, Duration::from_mins(5))).await;
         until_doctor_says(&cluster, 3, "the loss of zone z2 would stop 100").await;
         let missed = shop.orders.get() - 1;

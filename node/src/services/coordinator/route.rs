@@ -121,7 +121,7 @@ impl Coordinator {
             return plan;
         }
         let mut primaries = self.other_primaries(&primaries);
-        // Conditional writes keep the ring's order. By distance, each region would check conditions by itself.
+        // Conditional writes keep the ring's order. Otherwise each region would check its own replica.
         if !plan.is_conditional {
             primaries.sort_by_key(|primary| self.cluster.distance_to(primary.node));
         }

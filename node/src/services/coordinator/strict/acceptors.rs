@@ -158,7 +158,7 @@ impl<'a> Acceptors<'a> {
         let (mut calls, mut pending, mut is_late) = (FuturesUnordered::new(), Vec::new(), false);
         while result(&survey, &self.known).is_none() && !survey.is_lost() && !self.is_outdated() {
             if survey.is_won() {
-                // A round takes less time than the wait for a distant acceptor that is probably down.
+                // Skip distant acceptors that are probably down. A round is faster than waiting for them.
                 let may_help = |to: &NodeId| node.cluster.distance_to(*to).is_zero() || node.is_responsive(*to);
                 unasked.retain(may_help);
                 if unasked.is_empty() && !pending.iter().any(may_help) {

@@ -322,8 +322,8 @@ impl Drop for Batch {
     }
 }
 
-/// How long a command stays parked, if a majority is this far away. An intent lasts up to six trips, and a command that
-/// is not parked at its end loses its turn.
+/// How long a command stays parked, if a majority is this far away. An intent lasts up to six trips. A command loses
+/// its turn unless it is still parked when the intent ends.
 pub(super) fn time_parked(trip: Duration) -> Duration {
     MAX_PARKED + 6 * trip
 }

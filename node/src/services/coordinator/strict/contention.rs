@@ -51,7 +51,8 @@ impl Coordinator {
         Ok(decided)
     }
 
-    /// Like [`Coordinator::propose`], for a command that this node routes itself. Notes all doubts in the route.
+    /// Like [`Coordinator::propose`], for a command that this node routes itself. Records in `route` whether the
+    /// command may still take effect.
     pub(super) async fn propose_own(
         self: &Arc<Self>,
         request: &Request,
