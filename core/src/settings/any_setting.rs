@@ -37,6 +37,8 @@ pub enum SettingError {
     LastBackup(String),
     #[error("restored={0} is not a number of milliseconds")]
     Restored(String),
+    #[error("last_continuous_backup={0} is not a number of milliseconds")]
+    LastContinuousBackup(String),
 }
 
 impl AnySetting {
@@ -63,9 +65,9 @@ impl AnySetting {
             AnySetting::Basic(setting) => Ok(setting.check(text)?),
             AnySetting::Feed if matches!(text, "on" | "off") => Ok(()),
             AnySetting::Feed => Err(SettingError::Feed(text.to_owned())),
-            AnySetting::LastBackup | AnySetting::LastContinuousBackup if text.parse::<u64>().is_ok() => Ok(()),
-            AnySetting::LastBackup | AnySetting::LastContinuousBackup => Err(SettingError::LastBackup(text.to_owned())),
-            AnySetting::Restored if text.parse::<u64>().is_ok() => Ok(()),
+            _ if text.parse::<u64>().is_ok() => Ok(()),
+            AnySetting::LastBackup => Err(SettingError::LastBackup(text.to_owned())),
+            AnySetting::LastContinuousBackup => Err(SettingError::LastContinuousBackup(text.to_owned())),
             AnySetting::Restored => Err(SettingError::Restored(text.to_owned())),
         }
     }
@@ -82,5 +84,19 @@ impl FromStr for AnySetting {
             AnySetting::RESTORED => AnySetting::Restored,
             _ => AnySetting::Basic(name.parse()?),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_invalid_time_is_reported_under_the_name_of_its_setting() {
+        for name in [AnySetting::LAST_BACKUP, AnySetting::LAST_CONTINUOUS_BACKUP, AnySetting::RESTORED] {
+            let setting: AnySetting = name.parse().unwrap();
+            assert_eq!(setting.check("7"), Ok(()));
+            assert!(setting.check("noon").unwrap_err().to_string().starts_with(&format!("{name}=noon")));
+        }
     }
 }
