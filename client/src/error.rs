@@ -246,7 +246,7 @@ pub enum ClientError {
     WriteQuorumNotMet { quorum: Quorum, acknowledged: Tally, replicas: Vec<ReplicaReport> },
     /// The deadline passed before a node answered. Repeat a read. A write may have happened or not; repeating it with
     /// the same request id is safe.
-    #[error("no answer before the deadline: {}", list(.tried))]
+    #[error("no answer before the deadline{}", list_if_any(.tried))]
     DeadlinePassed { tried: Vec<Attempt> },
     /// A write failed before its deadline, but an earlier attempt may have written the value. Repeating the write with
     /// the same request id is safe.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use starling_checker::{Answer, Call, Expected, Session, StrictOperation};
-use starling_client::{Add, Client, ClientError, Context, Error, ErrorKind, Put};
+use starling_client::{Add, Client, Context, Error, ErrorKind, Put};
 use starling_core::name::ObjectKey;
 use starling_proto::strict::NOT_A_NUMBER;
 
@@ -149,7 +149,7 @@ impl StrictSession {
 
     async fn send(&mut self, client: &Client, key: &ObjectKey, call: Call, timeout: Duration) -> Result<Answer, Error> {
         let (bucket, name) = (client.bucket_named(key.bucket().clone()), key.key().clone());
-        let locks = client.locks(key.bucket().as_str())?;
+        let locks = client.with_timeout(timeout).locks(key.bucket().as_str())?;
         match call {
             Call::Get => {
                 let fetched = bucket.get(name).timeout(timeout).send().await?;
@@ -187,12 +187,12 @@ impl StrictSession {
             }
             Call::Acquire { duration } => {
                 let holder = format!("session {}", self.number.0);
-                let token = within(timeout, locks.send_acquire(name, holder, duration)).await?;
+                let token = locks.send_acquire(name, holder, duration).await?;
                 self.tokens.insert(key.clone(), token);
                 Ok(Answer::Token(token))
             }
-            Call::Renew { token } => within(timeout, locks.renew(name, token)).await.map(|()| Answer::Done),
-            Call::Release { token } => within(timeout, locks.release(name, token)).await.map(|()| Answer::Done),
+            Call::Renew { token } => locks.renew(name, token).await.map(|()| Answer::Done),
+            Call::Release { token } => locks.release(name, token).await.map(|()| Answer::Done),
         }
     }
 
@@ -217,10 +217,6 @@ fn draw_for_counter(rng: &mut impl RngExt) -> Call {
         1 => Call::Add { by: amount, min: None, max: Some(MAX_SUM) },
         _ => Call::Add { by: -amount, min: Some(0), max: None },
     }
-}
-
-async fn within<T>(timeout: Duration, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    tokio::time::timeout(timeout, call).await.map_err(|_| ClientError::DeadlinePassed { tried: Vec::new() })?
 }
 
 fn answer_of(call: Call, error: &Error) -> Answer {
