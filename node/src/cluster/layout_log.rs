@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use futures::future::OptionFuture;
+use futures::future::{OptionFuture, join};
 use futures::stream::FuturesUnordered;
 use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::layout::{Layout, size_factor};
@@ -38,7 +38,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Gossip starts no further fetch while this many peers are being asked. After a ring change all peers announce a longer
 /// log, and a large log can take longer than [`FETCH_PATIENCE`].
 const MAX_GOSSIP_FETCHES: usize = 3;
-/// Entries in one message. Even the largest layouts fit.
+/// Entries in one message. Even the largest layouts fit. A shorter page ends the log.
 const LOG_PAGE: usize = 6;
 
 impl Cluster {
@@ -92,10 +92,9 @@ impl Cluster {
     /// Fetches the log up to the epoch that the peer has `announced` in gossip. Without an epoch the peer is a
     /// [suspect](Cluster::suspect).
     async fn check_peer(self: &Arc<Self>, peer: NodeId, announced: Option<Epoch>) -> (NodeId, Result<(), AdoptError>) {
-        if announced.is_none() {
-            self.learn_gc_rounds_over(peer).await;
-        }
-        (peer, self.catch_up_to(announced.unwrap_or(Epoch(u64::MAX)), peer).await)
+        let gc_rounds = OptionFuture::from(announced.is_none().then(|| self.learn_gc_rounds_over(peer)));
+        let (_, adopted) = join(gc_rounds, self.catch_up_to(announced.unwrap_or(Epoch(u64::MAX)), peer)).await;
+        (peer, adopted)
     }
 
     /// The [`size_factor`] of the newest layout.
@@ -109,6 +108,13 @@ impl Cluster {
 
     pub fn has_ring_after(&self, epoch: Epoch) -> bool {
         self.store.ring().is_some_and(|ring| ring.epoch() > epoch)
+    }
+
+    /// Waits for a ring of a later epoch, for at most `limit`.
+    pub async fn wait_for_ring_after(&self, epoch: Epoch, limit: Duration) {
+        let mut rings = self.watch_ring();
+        let is_later = |ring: &Option<Arc<Ring>>| ring.as_ref().is_some_and(|ring| ring.epoch() > epoch);
+        drop(tokio::time::timeout(limit, rings.wait_for(is_later)).await);
     }
 
     /// If a peer refused because of its epoch or its GC rounds, one of the two nodes is behind, so this schedules a
@@ -308,9 +314,10 @@ async fn read_log(control: &ControlChannel, after: Epoch) -> anyhow::Result<Vec<
     loop {
         let known = log.last().map_or(after, |entry| entry.epoch);
         let page = control.ask(call_within(CALL_TIMEOUT), &call::log(known)).await??;
-        if page.is_empty() {
+        let is_last = page.len() < LOG_PAGE;
+        log.extend(page);
+        if is_last {
             return Ok(log);
         }
-        log.extend(page);
     }
 }
