@@ -143,6 +143,11 @@ impl ConnectionPool {
         }
     }
 
+    /// Waits for the dials of this address that have already begun.
+    pub async fn after_dial(&self, address: &str) {
+        drop(self.slot(address).dialling.lock().await);
+    }
+
     /// Opens a second connection to replace one that may be dead. Returns `None` if the old connection answers first,
     /// or if the node refuses a second connection.
     pub async fn another(

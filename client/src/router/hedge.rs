@@ -3,7 +3,7 @@
 //! - **Gets and unconditional writes of plain keys** move away from a [silent](starling_core::silence) node, to a
 //!   responsive one.
 //! - **Requests for strict keys** also go to the next node after a short delay. Any node may propose, and a key recognises
-//!   a repeated write.
+//!   a repeated write. Close to the deadline, they stay with a node that answers pings.
 //! - **Transactions** stay with their node while it answers pings (`waiting.rs`).
 //!
 //! A request gets one hedge, outside the retry budget. A node is avoided only if the hedge overtakes it.
@@ -17,7 +17,7 @@ use starling_core::silence::time_to_replicate;
 use starling_proto::silence::confirmed;
 
 use super::health::Nodes;
-use super::race::{Next, Outcome, Race};
+use super::race::{Next, Outcome, Race, is_worth_hedging};
 use super::{AttemptKind, RequestContext, Router};
 use crate::attempt::AttemptError;
 use crate::connection::lock;
@@ -125,22 +125,33 @@ impl Router {
     ) -> Ended<T> {
         let (race, began) = (Race::Strict { is_first_copy: kind == AttemptKind::First }, Instant::now());
         let may_wait = matches!(request.hedging, Hedging::Waiting { .. });
+        let patience = until.saturating_duration_since(began);
+        let least_patience = if may_wait { Duration::ZERO } else { lock(&self.nodes).strict_latency.least_patience() };
+        let until = until.max(request.deadline.min(began + least_patience));
         let attempt = |plan: Plan| async move {
             let sent = Instant::now();
-            let ended = attempt(plan).await;
+            let ended = if until > began + patience {
+                Box::pin(self.while_alive(plan.0.clone(), patience, attempt(plan))).await
+            } else {
+                attempt(plan).await
+            };
             if !may_wait && race.is_decided_by(Outcome::of(&ended.result)) {
                 lock(&self.nodes).strict_latency.note(request.access, sent.elapsed(), request.patience);
             }
             ended
         };
         let delay = self.hedge_delay(request, &address);
-        let least_patience = if may_wait { Duration::ZERO } else { lock(&self.nodes).strict_latency.least_patience() };
-        let until = until.max(request.deadline.min(began + least_patience));
-        let mut first = pin!(attempt((address.clone(), until, kind)));
+        // The first attempt waits as long as its hedge, because its answer is usually the earlier one.
+        let first_until = if *may_hedge && !may_wait { request.deadline.min(until + delay) } else { until };
+        let mut first = pin!(attempt((address.clone(), first_until, kind)));
         let early = if may_wait {
             Box::pin(self.answer_before_hedge(&address, delay, request.deadline, &mut first)).await
         } else {
-            tokio::time::timeout(delay, &mut first).await.ok()
+            tokio::select! {
+                biased;
+                ended = &mut first => Some(ended),
+                () = self.until_late(&address, delay, request.deadline) => None,
+            }
         };
         if let Some(ended) = early {
             return ended;
@@ -152,15 +163,37 @@ impl Router {
         Box::pin(run_race(race, (first, hedge), delay, std::future::ready(true), overtaken, retry)).await
     }
 
+    /// An attempt outlasts its patience only if its node answers pings.
+    async fn while_alive<T>(
+        &self,
+        address: String,
+        patience: Duration,
+        attempt: impl Future<Output = Ended<T>>,
+    ) -> Ended<T> {
+        let result = self.fail_on_silence(&address, patience, attempt.map(|ended| ended.result)).await;
+        Ended { address, result }
+    }
+
+    /// A dial takes several round trips, so the dial and the answer each get the whole delay.
+    async fn until_late(&self, address: &str, delay: Duration, deadline: Instant) {
+        if self.pool.established(address).is_none()
+            && Box::pin(tokio::time::timeout(delay, self.pool.after_dial(address))).await.is_err()
+        {
+            return;
+        }
+        if is_worth_hedging(delay, deadline.saturating_duration_since(Instant::now())) {
+            tokio::time::sleep(delay).await;
+        } else {
+            Box::pin(self.silence(address, delay)).await;
+        }
+    }
+
     fn hedge_delay(&self, request: &RequestContext, address: &str) -> Duration {
         let time_left = request.deadline.saturating_duration_since(Instant::now());
-        let must_dial = self.pool.established(address).is_none();
         let nodes = lock(&self.nodes);
         match request.hedging {
             Hedging::Strict { bytes } => {
-                let dial = if must_dial { nodes.strict_latency.time_to_dial() } else { Duration::ZERO };
-                dial + nodes.strict_latency.late_after(request.access, request.patience, time_left)
-                    + time_to_replicate(bytes)
+                nodes.strict_latency.late_after(request.access, request.patience, time_left) + time_to_replicate(bytes)
             }
             // A ping gets half of the delay.
             Hedging::Waiting { bytes } => {

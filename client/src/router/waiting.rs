@@ -55,7 +55,7 @@ impl Router {
     }
 
     /// Returns when the node has sent nothing for `limit`, although it was pinged after half of that time.
-    async fn silence(&self, address: &str, limit: Duration) {
+    pub(super) async fn silence(&self, address: &str, limit: Duration) {
         let half = SECOND_LOOK.max(limit / 2);
         loop {
             let since = tokio::time::Instant::now();

@@ -20,19 +20,14 @@ impl StrictLatency {
         *usual = Some(usual.map_or(took.min(first_guess(patience)), |usual| (usual * 15 + took) / 16));
     }
 
-    /// With the default patience, this is at least 100 ms. Before the first answer, it leaves most of the time for a hedge.
+    /// With the default patience, this is at least 100 ms. Before the first answer, it leaves half of the time for a hedge.
     pub fn late_after(&self, access: Access, patience: Duration, time_left: Duration) -> Duration {
-        least(patience).max(self.usual(access).unwrap_or(first_guess(patience).min(time_left / 4 / FACTOR)) * FACTOR)
+        least(patience).max(self.usual(access).unwrap_or(first_guess(patience).min(time_left / 2 / FACTOR)) * FACTOR)
     }
 
     /// An attempt waits at least this long, whatever the patience is. Even a read may have to wait for several writes.
     pub fn least_patience(&self) -> Duration {
         self.usual(Access::StrictWrite).unwrap_or_default() * 2 * FACTOR
-    }
-
-    /// A dial takes up to four round trips, which is about as long as two writes.
-    pub fn time_to_dial(&self) -> Duration {
-        self.usual(Access::StrictWrite).unwrap_or_default() * 2
     }
 
     /// After this time, a node that has sent nothing at all is silent. Its distance comes on top.
@@ -78,9 +73,9 @@ mod tests {
     }
 
     #[test]
-    fn the_first_request_is_hedged_long_before_a_near_deadline() {
-        let delay = StrictLatency::default().late_after(Access::Read, DEFAULT_PATIENCE, Duration::from_millis(400));
-        assert_eq!(delay.as_millis(), 100);
+    fn the_first_request_is_hedged_halfway_to_a_near_deadline() {
+        let delay = StrictLatency::default().late_after(Access::Read, DEFAULT_PATIENCE, Duration::from_millis(600));
+        assert_eq!(delay.as_millis(), 300);
     }
 
     #[test]
