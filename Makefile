@@ -142,7 +142,7 @@ simulation: test-binaries ## What CI simulates: the same seeds twice, broken bui
 	target/debug/starling-simulate campaign --transactions --seeds 2
 	target/debug/starling-simulate campaign --backups --seeds 2
 	target/debug/starling-simulate campaign --tables --seeds 2
-	target/debug/starling-simulate campaign --stretched --strict --seeds 2 --first 3
+	target/debug/starling-simulate campaign --stretched --strict --seeds 3
 
 simulate:        ## Whole clusters in simulated time: SEEDS=1000 [FIRST=1 LOG=FILE], or SEED=1 [TRACE=1|all KEY=carts/k0 SMALLER=FLAGS]; [FAULT=NAME]
 ifdef SEED

@@ -63,10 +63,14 @@ impl RoundTrips {
         Some(self.previous.map_or(current, |previous| previous.min(current)))
     }
 
+    /// The distance that the answers so far allow. Timeouts use it, because they must not wait for all pings.
+    pub fn distance_at_most(&self) -> Duration {
+        self.lowest().map_or(Duration::ZERO, rounded)
+    }
+
     /// Zero until the node is known to be distant.
     pub fn distance(&self) -> Duration {
-        let lowest = self.lowest().filter(|_| self.previous.is_some() || !self.needs_ping());
-        lowest.map_or(Duration::ZERO, rounded)
+        if self.previous.is_some() || !self.needs_ping() { self.distance_at_most() } else { Duration::ZERO }
     }
 }
 
@@ -102,7 +106,7 @@ mod tests {
     fn only_pings_make_a_node_distant() {
         let (mut node, now) = (RoundTrips::default(), Instant::now());
         (0..100).for_each(|_| node.note_call(MS * 160, now));
-        assert_eq!(node.distance(), Duration::ZERO);
+        assert_eq!([node.distance(), node.distance_at_most()], [Duration::ZERO, MS * 160]);
         ping(&mut node, MS * 83, now);
         assert_eq!(node.distance(), MS * 80);
     }

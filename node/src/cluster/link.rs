@@ -213,7 +213,7 @@ impl Link {
     /// After this long, an answer of any kind is late.
     pub fn slow_after(&self) -> Duration {
         let measured = [self.reads.latency.measured(), self.writes.latency.measured()];
-        measured.into_iter().flatten().max().unwrap_or_else(|| Latency::LEAST + self.distance())
+        measured.into_iter().flatten().max().unwrap_or_else(|| Latency::LEAST + self.distance_at_most())
     }
 
     pub(super) async fn read_clock(&self, uptime: impl Fn() -> Duration, timeout: Duration) {

@@ -17,6 +17,11 @@ impl Cluster {
         self.links.get(node, Class::Peer).map_or(Duration::ZERO, |link| link.distance())
     }
 
+    /// Like [`Cluster::distance_to`], but also before pings have confirmed the distance.
+    pub fn distance_at_most(&self, node: NodeId) -> Duration {
+        self.links.get(node, Class::Peer).map_or(Duration::ZERO, |link| link.distance_at_most())
+    }
+
     /// Sorts replicas by the caller's doubts about them, and then by distance. Among equals, this node comes first,
     /// followed by the next higher ids. So the calls for many keys go to the same peer and share their system calls,
     /// while all nodes still get the same load.

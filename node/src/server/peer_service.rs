@@ -453,6 +453,9 @@ impl Peer {
 
     async fn strict_read(self, read: StrictRead) -> Result<Result<Held, Declined>, PeerError> {
         let ring = self.ring(read.epoch).await?;
+        if read.prepare.and_then(strict::Prepare::promise).is_some() {
+            self.node.coordinator.note_proposer(self.from, &read.key);
+        }
         let held = self.node.cluster.store.strict_read(&ring, read).await;
         self.check_room(0, held.iter().flat_map(|held| &held.object).map(Object::weight).sum()).map(|()| held)
     }
@@ -460,9 +463,7 @@ impl Peer {
     async fn strict_accept(self, accept: StrictAccept) -> Result<Result<Option<CutId>, Declined>, PeerError> {
         let ring = self.ring(accept.epoch).await?;
         self.node.coordinator.proposer.note_ballot(accept.epoch, strict::Ballot::of(&accept.object));
-        if !self.node.cluster.distance_to(self.from).is_zero() {
-            self.node.coordinator.proposer.note_contended(&accept.key);
-        }
+        self.node.coordinator.note_proposer(self.from, &accept.key);
         Ok(self.node.replica.accept(&ring, accept).await)
     }
 

@@ -1,10 +1,11 @@
 //! Each region proposes its own writes, and regions share hot keys.
 
 use std::cell::Cell;
+use std::time::SystemTime;
 
 use futures::future::join_all;
 use serde_json::json;
-use starling_client::Action;
+use starling_client::{Action, Client};
 use starling_core::name::ObjectKey;
 use starling_tests::{Cluster, Http, PATIENT_NODES, eventually};
 
@@ -27,18 +28,36 @@ async fn each_zone_proposes_its_own_writes() {
     }
 }
 
+/// The first copy of the write may still be running, and a second proposer would overtake it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_goes_to_a_distant_first_primary() {
+    let cluster = stretched(Cluster::builder(3), "80ms", &PATIENT_NODES).await;
+    let key = key_with_first_primary(&cluster, &cluster.client().await, 2);
+    let (node, path) = (cluster.http(1), format!("/types/strict/buckets/stock/keys/{key}"));
+    eventually("n1 forwards the retry", || async {
+        let id = format!("57a1d0c5{:012x}000000000001", SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis());
+        assert!(node.send("PUT", &path, &[("Idempotency-Key", &id)], "1").await.status < 300);
+        (node.metric("starling_writes_forwarded_total").await > 0.0).then_some(()).ok_or_else(String::new)
+    })
+    .await;
+}
+
+/// A key of the strict bucket `stock`.
+fn key_with_first_primary(cluster: &Cluster, client: &Client, index: usize) -> String {
+    let has_first_primary = |key: &String| {
+        let key = ObjectKey::new(client.strict("stock").unwrap().name().clone(), key.clone()).unwrap();
+        cluster.index_of(client, client.layout().primaries_of(&key)[0]) == index
+    };
+    (0..1000).map(|key| key.to_string()).find(has_first_primary).unwrap()
+}
+
 /// Both n1 and n2 have a majority with n3, so they compete without hearing of each other.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hot_key_makes_progress_in_all_regions_while_two_cannot_reach_each_other() {
     let cluster = stretched(Cluster::builder(3), "80ms", &[]).await;
     let client = cluster.client().await;
     let stock = client.strict("stock").unwrap();
-    let has_first_primary = |key: &String, index| {
-        let key = ObjectKey::new(stock.name().clone(), key.clone()).unwrap();
-        cluster.index_of(&client, client.layout().primaries_of(&key)[0]) == index
-    };
-    let keys =
-        [1, 3].map(|index| (0..1000).map(|key| key.to_string()).find(|key| has_first_primary(key, index)).unwrap());
+    let keys = [1, 3].map(|index| key_with_first_primary(&cluster, &client, index));
     let _cut = cluster.cut_pairs(&[[1, 2]]).await;
 
     let contest = async |key: &String| {

@@ -22,20 +22,27 @@ impl Link {
         lock(&self.round_trips).distance()
     }
 
+    /// See [`RoundTrips::distance_at_most`].
+    pub fn distance_at_most(&self) -> Duration {
+        lock(&self.round_trips).distance_at_most()
+    }
+
     /// None before the first answer.
     pub fn round_trip(&self) -> Option<Duration> {
         lock(&self.round_trips).lowest()
     }
 
-    /// Returns when the peer has sent nothing for `interval`, and has then left a ping unanswered.
+    /// Returns when the peer has sent nothing for `interval`, and has then left a ping unanswered. The interval may have
+    /// begun before this call.
     pub async fn until_silent(&self, interval: Duration) {
         loop {
-            let since = tokio::time::Instant::now();
+            let now = tokio::time::Instant::now();
+            let since = now.checked_sub(interval).unwrap_or(now);
             let has_heard = || self.liveness.load().as_ref().is_some_and(|liveness| liveness.heard_since(since));
-            sleep(interval).await;
-            if !has_heard() && self.ping(self.slow_after()).await.is_err() && !has_heard() {
+            if !has_heard() && self.ping(self.slow_after() + interval / 2).await.is_err() && !has_heard() {
                 return;
             }
+            sleep(interval / 2).await;
         }
     }
 
@@ -61,9 +68,9 @@ impl Link {
 
     pub(super) fn update_round_trips(&self, update: impl FnOnce(&mut RoundTrips)) {
         let mut round_trips = lock(&self.round_trips);
-        let before = round_trips.distance();
+        let before = round_trips.distance_at_most();
         update(&mut round_trips);
-        let distance = round_trips.distance();
+        let distance = round_trips.distance_at_most();
         if distance != before {
             [&self.reads, &self.writes, &self.ranges].iter().for_each(|times| times.latency.set_distance(distance));
         }

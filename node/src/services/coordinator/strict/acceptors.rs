@@ -37,6 +37,8 @@ pub(super) struct Acceptors<'a> {
     fence_check: Option<Prepare>,
     /// This node's reply to a read, unless it is not a primary or its disk is slow.
     own: Option<Result<Held, Declined>>,
+    /// Whether reads and prepares go to all acceptors at once, which saves a round trip if their answers differ.
+    pub asks_all: bool,
     /// This node's copy. Acceptors with the same ballot do not send their copies.
     pub known: Object,
     /// The replies to the last message.
@@ -77,6 +79,7 @@ impl<'a> Acceptors<'a> {
             began,
             fence_check,
             own,
+            asks_all: false,
             known,
             replicas: Vec::new(),
             declined: Vec::new(),
@@ -153,9 +156,11 @@ impl<'a> Acceptors<'a> {
         });
         // Beyond its distance, an acceptor gets as much time as the fastest acceptor needs.
         let links = unasked.iter().filter_map(|acceptor| node.cluster.links.get(*acceptor, Class::Peer));
-        let margins = links.map(|link| link.reads.latency.slow_after().saturating_sub(link.distance()));
+        let margins = links.map(|link| link.reads.latency.slow_after().saturating_sub(link.distance_at_most()));
         let margin = margins.min().unwrap_or(Latency::LEAST);
-        let (mut calls, mut pending, mut is_late) = (FuturesUnordered::new(), Vec::new(), false);
+        let mut calls = FuturesUnordered::new();
+        let mut pending = Vec::new();
+        let mut asks_all = self.asks_all;
         while result(&survey, &self.known).is_none() && !survey.is_lost() && !self.is_outdated() {
             if survey.is_won() {
                 // Skip distant acceptors that are probably down. A round is faster than waiting for them.
@@ -165,12 +170,13 @@ impl<'a> Acceptors<'a> {
                     break;
                 }
             }
-            while !unasked.is_empty() && (is_late || survey.is_won() || !survey.would_be_won_with(&pending)) {
+            while !unasked.is_empty() && (asks_all || survey.is_won() || !survey.would_be_won_with(&pending)) {
                 let to = unasked.remove(0);
                 pending.push(to);
                 calls.push(node.read_at(to, request, read.clone()).map(move |reply| (to, reply)));
             }
-            let farthest = pending.iter().map(|acceptor| node.cluster.distance_to(*acceptor)).max().unwrap_or_default();
+            let distances = pending.iter().map(|acceptor| node.cluster.distance_at_most(*acceptor));
+            let farthest = distances.max().unwrap_or_default();
             match timeout(margin + farthest, calls.next()).await {
                 Ok(Some((by, reply))) => {
                     pending.retain(|acceptor| *acceptor != by);
@@ -181,7 +187,7 @@ impl<'a> Acceptors<'a> {
                     if survey.is_won() {
                         break;
                     }
-                    is_late = true;
+                    asks_all = true;
                 }
                 Ok(None) | Err(_) => break,
             }

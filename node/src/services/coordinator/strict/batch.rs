@@ -256,8 +256,9 @@ impl Batch {
         self.fail_if(error, |waiter| waiter.command.needs_room());
     }
 
-    /// Fails the commands that give way to another proposer ([`IfOvertaken::Fail`]).
+    /// Fails the commands that give way to another proposer ([`IfOvertaken::Fail`]), also those that are still queued.
     pub fn give_way(&mut self, error: &RequestError) {
+        self.fill();
         self.fail_if(error, |waiter| waiter.if_overtaken == IfOvertaken::Fail);
     }
 

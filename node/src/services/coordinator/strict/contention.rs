@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use starling_core::ids::NodeId;
+use starling_core::name::ObjectKey;
 use starling_core::ring::Phase;
 use starling_core::strict::Attempt;
 use starling_core::token::Token;
@@ -18,7 +19,7 @@ use starling_proto::strict::{Decided, Decision, Propose};
 
 use super::batch::{IfOvertaken, needs_output};
 use super::majority;
-use super::route::Route;
+use super::route::{Route, is_retry};
 use crate::services::coordinator::route::outcome_unknown;
 use crate::services::coordinator::{Coordinator, Request};
 
@@ -64,6 +65,19 @@ impl Coordinator {
         }
     }
 
+    /// Notes that a peer runs a round for the key.
+    pub(crate) fn note_proposer(&self, peer: NodeId, key: &ObjectKey) {
+        if !self.cluster.distance_to(peer).is_zero() {
+            self.proposer.note_contended(key);
+        }
+    }
+
+    /// Whether the key's acceptors are distant, and likely to disagree.
+    pub(super) fn needs_all_acceptors(&self, request: &Request, key: &ObjectKey) -> bool {
+        (self.proposer.is_contended(key) || request.ring.phase() != Phase::Settled)
+            && !self.trip_to_majority(request, key).is_zero()
+    }
+
     /// Never during a ring change, when two nodes could take each other for the first primary.
     pub(super) fn prefers_nearby(&self, request: &Request, first: NodeId) -> bool {
         request.ring.phase() == Phase::Settled && !self.cluster.distance_to(first).is_zero()
@@ -72,9 +86,10 @@ impl Coordinator {
     /// The node that gets the command if its key is contended. None if this node proposes the command in any case.
     fn distant_first_primary(&self, request: &Request, propose: &Propose) -> Option<NodeId> {
         let first = request.ring.read().primaries_of(&propose.key)[0];
-        // A large output exists only at the proposer that has applied the write.
-        (self.prefers_nearby(request, first) && self.is_responsive(first) && !needs_output(&propose.command))
-            .then_some(first)
+        // A large output exists only at the proposer that has applied the write. The route of a retry has already passed
+        // the first primary.
+        let may_move = !needs_output(&propose.command) && !is_retry(&propose.command);
+        (may_move && self.prefers_nearby(request, first) && self.is_responsive(first)).then_some(first)
     }
 
     async fn propose_unless_contended(
@@ -91,7 +106,7 @@ impl Coordinator {
                 result => return result,
             }
         }
-        let (event, mut result) = self.propose_at(first, request.time_left() / 2, request, route.propose.clone()).await;
+        let (event, mut result) = self.propose_at(first, request.time_left() / 2, request, route).await;
         if event == Event::Silent {
             route.note_doubt(Attempt::Retry);
         }

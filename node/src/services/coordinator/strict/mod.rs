@@ -99,7 +99,7 @@ impl Proposer {
     }
 
     /// Sends the key's commands to its first primary for a while.
-    pub fn note_contended(&self, key: &ObjectKey) {
+    fn note_contended(&self, key: &ObjectKey) {
         lock(&self.contended).note(Token::of(key), Instant::now());
     }
 

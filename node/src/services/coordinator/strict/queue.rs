@@ -73,14 +73,15 @@ impl Coordinator {
                         batch.give_way(&error);
                     }
                     // A busy rival uses hundreds of ballots in a long round trip, and would otherwise win every time.
-                    self.proposer.skip_ballots(request.ring.epoch(), head_start);
+                    // The random part keeps two rivals from choosing the same ballot, with which both would lose.
+                    self.proposer.skip_ballots(request.ring.epoch(), head_start + rand::random_range(0..HEAD_START));
                     head_start = (2 * head_start).clamp(HEAD_START, MAX_HEAD_START);
                     // The previous round may have been long only because it has waited for a silent acceptor.
                     let took = began.elapsed();
                     let pause = backoff.min(MAX_BACKOFF.max(MAX_PAUSE_IN_ROUNDS * took)).mul_f64(rand::random());
                     // The pause lets a competing proposer finish. After a new epoch, the round is repeated at once.
                     if !self.is_overtaken(&request) {
-                        tokio::time::sleep(pause.min(request.time_left())).await;
+                        self.cluster.wait_for_ring_after(request.ring.epoch(), pause.min(request.time_left())).await;
                     }
                     (backoff, last_error) =
                         ((2 * backoff + Duration::from_millis(1)).min(MAX_BACKOFF).max(2 * took), error);

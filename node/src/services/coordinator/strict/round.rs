@@ -78,6 +78,7 @@ impl Coordinator {
         batch: &mut Batch,
     ) -> Result<Chosen, NotChosen> {
         let mut acceptors = Acceptors::of(self, request, key, Absence::Unfenced).await;
+        acceptors.asks_all = self.needs_all_acceptors(request, key);
         self.admit_large_item(key, &acceptors.known, batch)?;
         // This node's copy predicts whether the commands change anything. If they do not, a read can decide them.
         if self.apply_if_unchanged(key, &acceptors.known, batch).is_some()

@@ -36,6 +36,9 @@ const DISTANT_TRIPS: u32 = 16;
 /// A distant proposer gets this many trips even before a short deadline, because a second proposer would only overtake it.
 const LEAST_DISTANT_TRIPS: u32 = 10;
 
+/// A retry gets only this many trips, because the proposer may be the reason for the retry.
+const RETRY_TRIPS: u32 = 6;
+
 /// The answer of a primary, or the reason why there is none.
 type Answer = Result<Result<Decided, RequestError>, Failure>;
 
@@ -46,19 +49,20 @@ pub(super) struct Route {
     pub is_in_doubt: bool,
     /// Whether a copy that may write is still on its way, or at a silent primary.
     pub has_unanswered_copy: bool,
-    /// Set for a dated retry, because its client has already waited for another primary.
-    skips_first_primary: bool,
+    /// Set for a dated retry. Its client has already waited for another primary, so it does not wait for a nearby first
+    /// primary again. A distant first primary gets the retry, because the first copy is probably still running.
+    is_retry: bool,
 }
 
 impl Route {
     pub fn new(key: ObjectKey, command: Command) -> Route {
-        let skips_first_primary = command.as_write().is_some_and(|write| write.attempt == Attempt::Retry);
-        Route { propose: Propose { key, command }, is_in_doubt: false, has_unanswered_copy: false, skips_first_primary }
+        let is_retry = is_retry(&command);
+        Route { propose: Propose { key, command }, is_in_doubt: false, has_unanswered_copy: false, is_retry }
     }
 
     /// The next copy goes to the first primary, where the other commands wait for the key.
     pub fn note_blocked(&mut self, was_proposed: bool) {
-        self.skips_first_primary = false;
+        self.is_retry = false;
         if was_proposed {
             self.note_doubt(Attempt::Proposed);
         }
@@ -83,9 +87,7 @@ impl Coordinator {
         loop {
             let (event, result) = match target {
                 Target::ThisNode => attempt_of(self.propose_own(request, route).await),
-                Target::Primary { node, patience } => {
-                    Box::pin(self.propose_at(node, patience, request, route.propose.clone())).await
-                }
+                Target::Primary { node, patience } => Box::pin(self.propose_at(node, patience, request, route)).await,
             };
             let action = routing.step(event, request.time_left());
             if routing.may_be_done() {
@@ -103,11 +105,13 @@ impl Coordinator {
 
     fn proposer_plan(&self, request: &Request, route: &Route) -> RoutingPlan {
         let mut nodes = request.ring.read().primaries_of(&route.propose.key);
-        if self.prefers_nearby(request, nodes[0]) && !self.proposer.is_contended(&route.propose.key) {
+        let skips_first_primary = route.is_retry && self.cluster.distance_at_most(nodes[0]).is_zero();
+        if self.prefers_nearby(request, nodes[0]) && !route.is_retry && !self.proposer.is_contended(&route.propose.key)
+        {
             nodes.sort_by_key(|node| self.cluster.distance_to(*node));
         }
         let own_place = nodes.iter().position(|node| *node == self.cluster.id());
-        if own_place.is_some_and(|place| place == 0 || route.skips_first_primary) {
+        if own_place.is_some_and(|place| place == 0 || skips_first_primary) {
             return RoutingPlan::forwarded_here();
         }
         let mut primaries = self.other_primaries(&nodes);
@@ -120,17 +124,19 @@ impl Coordinator {
         to: NodeId,
         longest: Duration,
         request: &Request,
-        propose: Propose,
+        route: &Route,
     ) -> (Event, Result<Decided, RequestError>) {
+        let propose = route.propose.clone();
         let _admitted = match self.admit_command(&propose.command) {
             Ok(admitted) => admitted,
             Err(overloaded) => return (Event::NothingDone, Err(overloaded)),
         };
-        let trip = self.trip_to_majority(request, &propose.key).max(self.cluster.distance_to(to));
+        let trip = self.trip_of_proposer(to, request, &propose.key);
         let answer = if needs_output(&propose.command) {
             self.propose_while_alive(to, longest, request, propose).await
         } else if !trip.is_zero() {
-            self.propose_across_regions(to, trip, longest, request, propose).await
+            let patience = self.distant_patience_for(to, route, trip).min(longest.max(LEAST_DISTANT_TRIPS * trip));
+            self.propose_across_regions(to, patience.min(request.time_left()), request, propose).await
         } else {
             self.propose_within(to, self.patience_for(to, &propose.command).min(longest), request, propose).await
         };
@@ -145,6 +151,19 @@ impl Coordinator {
         }
     }
 
+    /// How long this node expects a trip of the proposer to be. A node that has just started has confirmed no distance yet.
+    fn trip_of_proposer(&self, proposer: NodeId, request: &Request, key: &ObjectKey) -> Duration {
+        let mut trip = self.trip_to_majority(request, key);
+        if trip.is_zero() {
+            let primaries = request.ring.read().primaries_of(key);
+            let mut distances: Vec<Duration> =
+                primaries.iter().map(|node| self.cluster.distance_at_most(*node)).collect();
+            distances.sort_unstable();
+            trip = distances[distances.len() / 2];
+        }
+        trip.max(self.cluster.distance_at_most(proposer))
+    }
+
     fn patience_for(&self, primary: NodeId, command: &Command) -> Duration {
         let link = self.cluster.links.get(primary, Class::Peer);
         let usual = link.map_or(Duration::ZERO, |link| link.slow_after() + ROUND_TRIPS * link.writes.latency.mean());
@@ -152,22 +171,27 @@ impl Coordinator {
         usual.max(MIN_PATIENCE) + parked + time_to_send(command.size())
     }
 
+    fn distant_patience_for(&self, primary: NodeId, route: &Route, trip: Duration) -> Duration {
+        let command = &route.propose.command;
+        if route.is_retry {
+            return MIN_PATIENCE + RETRY_TRIPS * trip + time_to_send(command.size());
+        }
+        self.patience_for(primary, command) + DISTANT_TRIPS * trip
+    }
+
     /// Across regions, a healthy proposer needs from two trips to more than ten. So pings decide whether it is silent.
     async fn propose_across_regions(
         &self,
         to: NodeId,
-        trip: Duration,
-        longest: Duration,
+        patience: Duration,
         request: &Request,
         propose: Propose,
     ) -> Answer {
         let link = self.cluster.links.get(to, Class::Peer).ok_or(Failure::Unreachable)?;
-        let patience = self.patience_for(to, &propose.command) + DISTANT_TRIPS * trip;
-        let longest = longest.max(LEAST_DISTANT_TRIPS * trip).min(request.time_left());
         tokio::select! {
             biased;
-            answer = self.propose_within(to, patience.min(longest), request, propose) => answer,
-            () = link.until_silent(MIN_PATIENCE + link.distance()) => Err(Failure::NoAnswer),
+            answer = self.propose_within(to, patience, request, propose) => answer,
+            () = link.until_silent(MIN_PATIENCE + link.distance_at_most()) => Err(Failure::NoAnswer),
         }
     }
 
@@ -193,4 +217,9 @@ impl Coordinator {
             |client: Arc<PeerClient>, context| async move { client.strict_propose(context, propose.into()).await };
         self.call_primary(to, patience, request, Forwarded::One, call).await
     }
+}
+
+/// Whether an earlier copy of the command has been left without an answer.
+pub(super) fn is_retry(command: &Command) -> bool {
+    command.as_write().is_some_and(|write| write.attempt == Attempt::Retry)
 }
