@@ -3,7 +3,7 @@
 //! - **Gets and unconditional writes of plain keys** move away from a [silent](starling_core::silence) node, to a
 //!   responsive one.
 //! - **Requests for strict keys** also go to the next node after a short delay. Any node may propose, and a key recognises
-//!   a repeated write. Close to the deadline, they stay with a node that answers pings.
+//!   a repeated write. Close to its deadline, a write stays with a node that answers pings.
 //! - **Transactions** stay with their node while it answers pings (`waiting.rs`).
 //!
 //! A request gets one hedge, outside the retry budget. A node is avoided only if the hedge overtakes it.
@@ -17,7 +17,7 @@ use starling_core::silence::time_to_replicate;
 use starling_proto::silence::confirmed;
 
 use super::health::Nodes;
-use super::race::{Next, Outcome, Race, is_worth_hedging};
+use super::race::{Next, Outcome, Race};
 use super::{AttemptKind, RequestContext, Router};
 use crate::attempt::AttemptError;
 use crate::connection::lock;
@@ -126,7 +126,8 @@ impl Router {
         let (race, began) = (Race::Strict { is_first_copy: kind == AttemptKind::First }, Instant::now());
         let may_wait = matches!(request.hedging, Hedging::Waiting { .. });
         let patience = until.saturating_duration_since(began);
-        let least_patience = if may_wait { Duration::ZERO } else { lock(&self.nodes).strict_latency.least_patience() };
+        let least_patience =
+            if may_wait { Duration::ZERO } else { lock(&self.nodes).strict_latency.least_patience(request.patience) };
         let until = until.max(request.deadline.min(began + least_patience));
         let attempt = |plan: Plan| async move {
             let sent = Instant::now();
@@ -141,16 +142,14 @@ impl Router {
             ended
         };
         let delay = self.hedge_delay(request, &address);
-        // The first attempt waits as long as its hedge, because its answer is usually the earlier one.
-        let first_until = if *may_hedge && !may_wait { request.deadline.min(until + delay) } else { until };
-        let mut first = pin!(attempt((address.clone(), first_until, kind)));
+        let mut first = pin!(attempt((address.clone(), until, kind)));
         let early = if may_wait {
             Box::pin(self.answer_before_hedge(&address, delay, request.deadline, &mut first)).await
         } else {
             tokio::select! {
                 biased;
                 ended = &mut first => Some(ended),
-                () = self.until_late(&address, delay, request.deadline) => None,
+                () = self.until_late(request, &address, delay) => None,
             }
         };
         if let Some(ended) = early {
@@ -170,18 +169,20 @@ impl Router {
         patience: Duration,
         attempt: impl Future<Output = Ended<T>>,
     ) -> Ended<T> {
-        let result = self.fail_on_silence(&address, patience, attempt.map(|ended| ended.result)).await;
+        let limit = patience + 2 * lock(&self.nodes).round_trip(&address);
+        let result = self.fail_on_silence(&address, limit, attempt.map(|ended| ended.result)).await;
         Ended { address, result }
     }
 
     /// A dial takes several round trips, so the dial and the answer each get the whole delay.
-    async fn until_late(&self, address: &str, delay: Duration, deadline: Instant) {
+    async fn until_late(&self, request: &RequestContext, address: &str, delay: Duration) {
         if self.pool.established(address).is_none()
             && Box::pin(tokio::time::timeout(delay, self.pool.after_dial(address))).await.is_err()
         {
             return;
         }
-        if is_worth_hedging(delay, deadline.saturating_duration_since(Instant::now())) {
+        let time = request.deadline.saturating_duration_since(Instant::now() + delay);
+        if lock(&self.nodes).strict_latency.is_worth_hedging(request.access, request.patience, time) {
             tokio::time::sleep(delay).await;
         } else {
             Box::pin(self.silence(address, delay)).await;

@@ -8,8 +8,6 @@
 //! - **A strict key has refused the first copy of a write.** The hedge could still succeed. So the client repeats the
 //!   write, and the key records the refusal of that retry.
 
-use std::time::Duration;
-
 use crate::attempt::AttemptError;
 
 /// The kind of request in a race.
@@ -89,12 +87,6 @@ impl Race {
             needs_confirmation: self.after_first(first) == Next::Confirm && hedge == Outcome::Unknown,
         }
     }
-}
-
-/// Whether a strict request with this much time left gets a hedge after `delay`, even if its node answers pings. A hedge
-/// that cannot finish in time only does harm, because a verdict of the first attempt then lacks its confirmation.
-pub(super) fn is_worth_hedging(delay: Duration, time_left: Duration) -> bool {
-    time_left >= delay * 5 / 2
 }
 
 #[cfg(test)]

@@ -6,6 +6,9 @@ use crate::retry::Access;
 
 /// An answer is late if it takes this many times as long as usual.
 const FACTOR: u32 = 3;
+/// A hedge may need a dial, a forward, and a wait for the first attempt's round. That takes as long as this many writes.
+const WRITES_FOR_HEDGE: u32 = 4;
+const WRITES_FOR_ATTEMPT: u32 = 8;
 
 /// Moving averages of the latency of strict requests. Each is none before its first answer.
 #[derive(Debug, Default)]
@@ -25,14 +28,25 @@ impl StrictLatency {
         least(patience).max(self.usual(access).unwrap_or(first_guess(patience).min(time_left / 2 / FACTOR)) * FACTOR)
     }
 
-    /// An attempt waits at least this long, whatever the patience is. Even a read may have to wait for several writes.
-    pub fn least_patience(&self) -> Duration {
-        self.usual(Access::StrictWrite).unwrap_or_default() * 2 * FACTOR
+    /// Whether a hedge that has this much time is worth sending while the first node answers pings. The hedge of a write
+    /// does harm unless it finishes, because a verdict of the first attempt then lacks its confirmation.
+    pub fn is_worth_hedging(&self, access: Access, patience: Duration, time: Duration) -> bool {
+        access == Access::Read || time >= self.usual_write(patience) * WRITES_FOR_HEDGE
+    }
+
+    /// An attempt waits at least this long for a node that answers pings, whatever the patience is. Even a read may have to
+    /// wait for several writes.
+    pub fn least_patience(&self, patience: Duration) -> Duration {
+        self.usual_write(patience) * WRITES_FOR_ATTEMPT
     }
 
     /// After this time, a node that has sent nothing at all is silent. Its distance comes on top.
     pub fn silent_after(&self, patience: Duration) -> Duration {
         least(patience).max(self.reads.or(self.writes).unwrap_or_default() * FACTOR)
+    }
+
+    fn usual_write(&self, patience: Duration) -> Duration {
+        self.usual(Access::StrictWrite).unwrap_or(first_guess(patience))
     }
 
     fn usual(&self, access: Access) -> Option<Duration> {
@@ -79,11 +93,22 @@ mod tests {
     }
 
     #[test]
+    fn a_write_is_hedged_only_if_the_hedge_can_finish() {
+        let hedges = |access, usual_ms, time_ms| {
+            let mut latency = StrictLatency::default();
+            latency.note(Access::StrictWrite, Duration::from_millis(usual_ms), DEFAULT_PATIENCE);
+            latency.is_worth_hedging(access, DEFAULT_PATIENCE, Duration::from_millis(time_ms))
+        };
+        assert!(hedges(Access::StrictWrite, 2, 50) && hedges(Access::StrictWrite, 150, 2000));
+        assert!(!hedges(Access::StrictWrite, 150, 500) && hedges(Access::Read, 150, 500));
+    }
+
+    #[test]
     fn only_slow_answers_outlast_the_patience() {
         let least_patience = |ms| {
             let mut latency = StrictLatency::default();
             latency.note(Access::Read, Duration::from_millis(ms), DEFAULT_PATIENCE);
-            latency.least_patience()
+            latency.least_patience(DEFAULT_PATIENCE)
         };
         assert!(least_patience(10) < DEFAULT_PATIENCE && least_patience(80) > DEFAULT_PATIENCE);
     }
