@@ -63,7 +63,7 @@ impl RoundTrips {
         Some(self.previous.map_or(current, |previous| previous.min(current)))
     }
 
-    /// The distance that the answers so far allow. Timeouts use it, because they must not wait for all pings.
+    /// An upper bound on the distance. Timeouts use it, because it is known before pings have confirmed the distance.
     pub fn distance_at_most(&self) -> Duration {
         self.lowest().map_or(Duration::ZERO, rounded)
     }

@@ -65,7 +65,11 @@ impl AnySetting {
             AnySetting::Basic(setting) => Ok(setting.check(text)?),
             AnySetting::Feed if matches!(text, "on" | "off") => Ok(()),
             AnySetting::Feed => Err(SettingError::Feed(text.to_owned())),
-            _ if text.parse::<u64>().is_ok() => Ok(()),
+            AnySetting::LastBackup | AnySetting::LastContinuousBackup | AnySetting::Restored
+                if text.parse::<u64>().is_ok() =>
+            {
+                Ok(())
+            }
             AnySetting::LastBackup => Err(SettingError::LastBackup(text.to_owned())),
             AnySetting::LastContinuousBackup => Err(SettingError::LastContinuousBackup(text.to_owned())),
             AnySetting::Restored => Err(SettingError::Restored(text.to_owned())),

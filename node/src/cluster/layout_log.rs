@@ -38,7 +38,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Gossip starts no further fetch while this many peers are being asked. After a ring change all peers announce a longer
 /// log, and a large log can take longer than [`FETCH_PATIENCE`].
 const MAX_GOSSIP_FETCHES: usize = 3;
-/// Entries in one message. Even the largest layouts fit. A shorter page ends the log.
+/// Entries in one message. Even the largest layouts fit. A shorter page ends the log, so all releases
+/// must agree on this number.
 const LOG_PAGE: usize = 6;
 
 impl Cluster {

@@ -256,7 +256,7 @@ impl Batch {
         self.fail_if(error, |waiter| waiter.command.needs_room());
     }
 
-    /// Fails the commands that give way to another proposer ([`IfOvertaken::Fail`]), also those that are still queued.
+    /// Fails the commands that give way to another proposer ([`IfOvertaken::Fail`]), after it has filled the batch.
     pub fn give_way(&mut self, error: &RequestError) {
         self.fill();
         self.fail_if(error, |waiter| waiter.if_overtaken == IfOvertaken::Fail);

@@ -1,8 +1,8 @@
 //! Keeps the proposers of different regions from competing.
 //!
 //! A proposer near the client saves one round trip of three. But a contest between distant proposers takes seconds. So a
-//! key is *contended* for a while after another region has written it, or after a conflict. The commands for such a key
-//! go to its first primary, where all regions share one queue.
+//! key is *contended* for a while after another region has begun a round for it, or after a conflict. The commands for
+//! such a key go to its first primary, where all regions share one queue.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -49,20 +49,18 @@ pub(super) struct Route {
     pub is_in_doubt: bool,
     /// Whether a copy that may write is still on its way, or at a silent primary.
     pub has_unanswered_copy: bool,
-    /// Set for a dated retry. Its client has already waited for another primary, so it does not wait for a nearby first
-    /// primary again. A distant first primary gets the retry, because the first copy is probably still running.
-    is_retry: bool,
+    /// Set until a client's dated retry has been sent, because that client has already waited for a primary. The retry skips
+    /// a nearby first primary. A distant first primary gets a short time, because the first copy is probably still running.
+    has_waited: bool,
 }
 
 impl Route {
     pub fn new(key: ObjectKey, command: Command) -> Route {
-        let is_retry = is_retry(&command);
-        Route { propose: Propose { key, command }, is_in_doubt: false, has_unanswered_copy: false, is_retry }
+        let has_waited = is_retry(&command);
+        Route { propose: Propose { key, command }, is_in_doubt: false, has_unanswered_copy: false, has_waited }
     }
 
-    /// The next copy goes to the first primary, where the other commands wait for the key.
     pub fn note_blocked(&mut self, was_proposed: bool) {
-        self.is_retry = false;
         if was_proposed {
             self.note_doubt(Attempt::Proposed);
         }
@@ -89,6 +87,7 @@ impl Coordinator {
                 Target::ThisNode => attempt_of(self.propose_own(request, route).await),
                 Target::Primary { node, patience } => Box::pin(self.propose_at(node, patience, request, route)).await,
             };
+            route.has_waited = false;
             let action = routing.step(event, request.time_left());
             if routing.may_be_done() {
                 route.note_doubt(Attempt::Retry);
@@ -105,10 +104,15 @@ impl Coordinator {
 
     fn proposer_plan(&self, request: &Request, route: &Route) -> RoutingPlan {
         let mut nodes = request.ring.read().primaries_of(&route.propose.key);
-        let skips_first_primary = route.is_retry && self.cluster.distance_at_most(nodes[0]).is_zero();
-        if self.prefers_nearby(request, nodes[0]) && !route.is_retry && !self.proposer.is_contended(&route.propose.key)
+        let skips_first_primary = route.has_waited && self.cluster.distance_at_most(nodes[0]).is_zero();
+        if self.prefers_nearby(request, nodes[0])
+            && !route.has_waited
+            && !self.proposer.is_contended(&route.propose.key)
         {
-            nodes.sort_by_key(|node| self.cluster.distance_to(*node));
+            // The other primaries keep their order, so that the first primary is next if the nearest one fails.
+            let cost = |place: &usize| (!self.is_responsive(nodes[*place]), self.cluster.distance_to(nodes[*place]));
+            let nearest = (0..nodes.len()).min_by_key(cost).unwrap_or_default();
+            nodes[..=nearest].rotate_right(1);
         }
         let own_place = nodes.iter().position(|node| *node == self.cluster.id());
         if own_place.is_some_and(|place| place == 0 || skips_first_primary) {
@@ -143,7 +147,10 @@ impl Coordinator {
         match attempt_of_primary(to, answer) {
             // A primary that cannot reach a majority is of no more use than a silent primary.
             (Event::Silent | Event::Unknown, failed) => {
-                self.note_late(to);
+                // A retry has had too little time to judge a distant primary.
+                if !route.has_waited || trip.is_zero() {
+                    self.note_late(to);
+                }
                 (Event::Silent, failed)
             }
             (_, failed @ Err(RequestError::ReadQuorumNotMet { .. })) => (Event::Refused, failed),
@@ -151,17 +158,16 @@ impl Coordinator {
         }
     }
 
-    /// How long this node expects a trip of the proposer to be. A node that has just started has confirmed no distance yet.
+    /// How long a trip of the proposer may take. A node that has just started has confirmed no distance yet.
     fn trip_of_proposer(&self, proposer: NodeId, request: &Request, key: &ObjectKey) -> Duration {
-        let mut trip = self.trip_to_majority(request, key);
-        if trip.is_zero() {
-            let primaries = request.ring.read().primaries_of(key);
-            let mut distances: Vec<Duration> =
-                primaries.iter().map(|node| self.cluster.distance_at_most(*node)).collect();
-            distances.sort_unstable();
-            trip = distances[distances.len() / 2];
+        let primaries = request.ring.read().primaries_of(key);
+        let distances = primaries.iter().map(|node| self.cluster.distance_at_most(*node));
+        let farthest = distances.max().unwrap_or_default();
+        if farthest.is_zero() {
+            return Duration::ZERO;
         }
-        trip.max(self.cluster.distance_at_most(proposer))
+        let confirmed = self.trip_to_majority(request, key);
+        if confirmed.is_zero() { farthest } else { confirmed.max(self.cluster.distance_at_most(proposer)) }
     }
 
     fn patience_for(&self, primary: NodeId, command: &Command) -> Duration {
@@ -173,7 +179,7 @@ impl Coordinator {
 
     fn distant_patience_for(&self, primary: NodeId, route: &Route, trip: Duration) -> Duration {
         let command = &route.propose.command;
-        if route.is_retry {
+        if route.has_waited {
             return MIN_PATIENCE + RETRY_TRIPS * trip + time_to_send(command.size());
         }
         self.patience_for(primary, command) + DISTANT_TRIPS * trip
