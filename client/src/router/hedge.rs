@@ -176,13 +176,19 @@ impl Router {
 
     /// A dial takes several round trips, so the dial and the answer each get the whole delay.
     async fn until_late(&self, request: &RequestContext, address: &str, delay: Duration) {
+        let began = Instant::now();
         if self.pool.established(address).is_none()
             && Box::pin(tokio::time::timeout(delay, self.pool.after_dial(address))).await.is_err()
         {
             return;
         }
         let time = request.deadline.saturating_duration_since(Instant::now() + delay);
-        if lock(&self.nodes).strict_latency.is_worth_hedging(request.access, request.patience, time) {
+        let is_worth_hedging = {
+            let nodes = lock(&self.nodes);
+            let two_trips = began.elapsed().max(2 * nodes.round_trip(address));
+            nodes.strict_latency.is_worth_hedging(request.access, two_trips, time)
+        };
+        if is_worth_hedging {
             tokio::time::sleep(delay).await;
         } else {
             Box::pin(self.silence(address, delay)).await;

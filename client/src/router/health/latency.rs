@@ -30,23 +30,21 @@ impl StrictLatency {
 
     /// Whether a hedge that has this much time is worth sending while the first node answers pings. The hedge of a write
     /// does harm unless it finishes, because a verdict of the first attempt then lacks its confirmation.
-    pub fn is_worth_hedging(&self, access: Access, patience: Duration, time: Duration) -> bool {
-        access == Access::Read || time >= self.usual_write(patience) * WRITES_FOR_HEDGE
+    ///
+    /// Before the first answer, a write is assumed to take `two_trips` to the node.
+    pub fn is_worth_hedging(&self, access: Access, two_trips: Duration, time: Duration) -> bool {
+        access == Access::Read || time >= self.usual(Access::StrictWrite).unwrap_or(two_trips) * WRITES_FOR_HEDGE
     }
 
     /// An attempt waits at least this long for a node that answers pings, whatever the patience is. Even a read may have to
     /// wait for several writes.
     pub fn least_patience(&self, patience: Duration) -> Duration {
-        self.usual_write(patience) * WRITES_FOR_ATTEMPT
+        self.usual(Access::StrictWrite).unwrap_or(first_guess(patience)) * WRITES_FOR_ATTEMPT
     }
 
     /// After this time, a node that has sent nothing at all is silent. Its distance comes on top.
     pub fn silent_after(&self, patience: Duration) -> Duration {
         least(patience).max(self.reads.or(self.writes).unwrap_or_default() * FACTOR)
-    }
-
-    fn usual_write(&self, patience: Duration) -> Duration {
-        self.usual(Access::StrictWrite).unwrap_or(first_guess(patience))
     }
 
     fn usual(&self, access: Access) -> Option<Duration> {
@@ -97,7 +95,7 @@ mod tests {
         let hedges = |access, usual_ms, time_ms| {
             let mut latency = StrictLatency::default();
             latency.note(Access::StrictWrite, Duration::from_millis(usual_ms), DEFAULT_PATIENCE);
-            latency.is_worth_hedging(access, DEFAULT_PATIENCE, Duration::from_millis(time_ms))
+            latency.is_worth_hedging(access, Duration::ZERO, Duration::from_millis(time_ms))
         };
         assert!(hedges(Access::StrictWrite, 2, 50) && hedges(Access::StrictWrite, 150, 2000));
         assert!(!hedges(Access::StrictWrite, 150, 500) && hedges(Access::Read, 150, 500));
