@@ -13,6 +13,7 @@ use starling_core::cut::Cut;
 use starling_core::fault::{self, Fault};
 use starling_core::feed::{LogGap, LogPage};
 use starling_core::get::ReplicaState;
+use starling_core::ids::DirectoryId;
 use starling_core::index::{BucketIndexes, IndexId};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
@@ -21,7 +22,7 @@ use starling_core::paxos::Ballot;
 use starling_core::range::ReplicaPage;
 use starling_core::region::Holding;
 use starling_core::report::{Refusal, Role};
-use starling_core::ring::{Epoch, LogDecree};
+use starling_core::ring::{Epoch, LogDecree, LogEntry};
 use starling_core::rollback::{Watermark, WatermarkCheck};
 use starling_core::strict::{Declined, Held, Recollection};
 use starling_core::table_fence::TableCopy;
@@ -147,6 +148,8 @@ pub trait PeerService {
     /// Stores a chosen cut. If the cut is open, the node then does its part of the barrier.
     async fn learn_cut(request: WithOptions<(Epoch, Cut)>) -> Reply<CutStatus>;
     async fn cut_status(request: WithOptions<Epoch>) -> Reply<CutStatus>;
+    /// The node's directory, and a page of its layout log after this epoch.
+    async fn layout_log(request: WithOptions<Epoch>) -> Reply<(DirectoryId, Vec<LogEntry>)>;
 }
 
 /// The result of a call, followed by the options of the reply.

@@ -1,6 +1,6 @@
 //! The layout log: learning entries from other members, and adopting them (R15).
 //!
-//! Gossip says how long each node's log is; the entries are fetched over a control connection. Requests carry the
+//! Gossip says how long each node's log is; the entries are fetched from a member that has them. Requests carry the
 //! epoch, so a difference is noticed at once: a replica that is behind fetches the missing entries before it answers,
 //! and a coordinator that is refused by a newer replica fetches them and tries again.
 
@@ -24,7 +24,7 @@ use starling_proto::peer::PeerClient;
 use starling_proto::trace::Trace;
 use starling_storage::{AdoptError, Health, Store, StoreError};
 
-use crate::cluster::link::peer_failure;
+use crate::cluster::link::{Link, peer_failure};
 use crate::cluster::{Cluster, is_too_old};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -161,23 +161,30 @@ impl Cluster {
         let _guard_unless_timed_out =
             tokio::time::timeout(FETCH_PATIENCE * self.size_factor(), self.catching_up.lock()).await;
         let Some(ring) = ring_if_outdated() else { return Ok(()) };
-        // The missing entries may have renamed the peer, and every other member too.
-        let Some((control, welcome)) = self.control_under_any_name(peer).await else { return Ok(()) };
-        let is_impostor_after = |log: &[LogEntry]| {
-            let newest = log.iter().try_fold(Ring::clone(&ring), |ring, entry| ring.after(entry));
-            self.is_impostor_in(newest.as_ref().unwrap_or(&ring), &welcome.node)
+        let over_link = OptionFuture::from(link.as_deref().map(|link| fetch_from_distant(link, ring.epoch())));
+        let fetched = match over_link.await.flatten() {
+            Some(fetched) => Some(fetched),
+            None => self.fetch_over_control(peer, &ring).await,
         };
-        match read_log(&control, ring.epoch()).await {
-            Ok(log) if is_impostor_after(&log) => tracing::debug!(%peer, "another node answers under a peer's id"),
-            Ok(log) => {
-                let source = (peer, welcome.node.run.directory);
-                for entry in log {
-                    self.append(entry, Some(source)).await?;
-                }
-            }
-            Err(error) => tracing::debug!(%peer, %error, "cannot fetch the layout log"),
+        let Some((directory, log)) = fetched else { return Ok(()) };
+        for entry in log {
+            self.append(entry, Some((peer, directory))).await?;
         }
         Ok(())
+    }
+
+    /// The peer's directory, and its entries after this ring.
+    async fn fetch_over_control(&self, peer: NodeId, ring: &Ring) -> Option<(DirectoryId, Vec<LogEntry>)> {
+        // The missing entries may have renamed the peer, and every other member too.
+        let (control, welcome) = self.control_under_any_name(peer).await?;
+        let log = read_log(&control, ring.epoch()).await;
+        let log = log.inspect_err(|error| tracing::debug!(%peer, %error, "cannot fetch the layout log")).ok()?;
+        let newest = log.iter().try_fold(ring.clone(), |ring, entry| ring.after(entry));
+        if self.is_impostor_in(newest.as_ref().unwrap_or(ring), &welcome.node) {
+            tracing::debug!(%peer, "another node answers under a peer's id");
+            return None;
+        }
+        Some((welcome.node.run.directory, log))
     }
 
     /// Adopts the next entry of the log. `source`: the member that it was fetched from, with its directory.
@@ -308,6 +315,17 @@ impl Cluster {
             Err(failure) => tracing::debug!(%peer, %failure, "cannot learn which GC rounds have ended"),
         }
     }
+}
+
+/// Saves the dial of a control connection, for which requests would wait several round trips. None unless the peer is
+/// distant, knows this call, and has less than a page of further entries.
+async fn fetch_from_distant(link: &Link, after: Epoch) -> Option<(DirectoryId, Vec<LogEntry>)> {
+    if link.distance_at_most().is_zero() || link.problem().is_some() {
+        return None;
+    }
+    let call = |client: Arc<PeerClient>, context| async move { client.layout_log(context, after.into()).await };
+    let (directory, page) = link.call(Trace::random(), 2 * link.slow_after(), call).await.ok()?.ok()?;
+    (page.len() < LOG_PAGE).then_some((directory, page))
 }
 
 async fn read_log(control: &ControlChannel, after: Epoch) -> anyhow::Result<Vec<LogEntry>> {

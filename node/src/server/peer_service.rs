@@ -12,7 +12,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use starling_core::cut::{Cut, CutId};
 use starling_core::feed::{LogGap, LogPage};
-use starling_core::ids::{ClusterId, NodeId};
+use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::index::{BucketIndexes, IndexId};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
@@ -20,7 +20,7 @@ use starling_core::paxos::Ballot;
 use starling_core::range::{Omit, ReplicaPage, SparsePage};
 use starling_core::region::Holding;
 use starling_core::report::{Failure, Refusal};
-use starling_core::ring::{Epoch, LogDecree, Ring};
+use starling_core::ring::{Epoch, LogDecree, LogEntry, Ring};
 use starling_core::strict::{self, Declined, Held};
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{GcFence, GcRole, RoundId};
@@ -154,6 +154,7 @@ impl Peer {
             Request::CutStatus { request } => {
                 respond(Response::CutStatus, self.cut_status(context, request.body, None))
             }
+            Request::LayoutLog { request } => respond(Response::LayoutLog, self.layout_log(request.body)),
             Request::StrictPropose { request } => {
                 respond(Response::StrictPropose, self.strict_propose(context, request.body))
             }
@@ -412,6 +413,12 @@ impl Peer {
         self.ring(request.epoch).await?;
         let span = self.span("fetch", &context);
         self.node.tree_sync.answer_fetch(request, self.capacity).instrument(span).await
+    }
+
+    async fn layout_log(self, after: Epoch) -> Result<(DirectoryId, Vec<LogEntry>), PeerError> {
+        let page = self.node.cluster.log_page(after).await.map_err(peer_error)?;
+        self.check_cluster().map_err(PeerError::Refused)?;
+        Ok((self.node.cluster.node_identity().run.directory, page))
     }
 
     async fn gc_fences(self, epoch: Epoch) -> Result<BTreeMap<Partition, GcFence>, PeerError> {

@@ -139,6 +139,8 @@ fn the_peer_service_has_not_changed() {
     let of_tables = crate::index::table_calls();
     let of_copies = [crate::index::retained_call()];
     let of_backups = crate::backup::peer_calls();
+    let log = Ok((DirectoryId(5), Vec::new()));
+    let of_layouts = [(Request::LayoutLog { request: Epoch(3).into() }, Response::LayoutLog(log.into()))];
     let methods: Vec<_> =
         [methods, &bulk, &feed, &of_strict_keys, &of_regions, &of_gc, &of_rollbacks, &of_ranges, &of_indexes]
             .into_iter()
@@ -147,6 +149,7 @@ fn the_peer_service_has_not_changed() {
             .chain(&of_copies)
             .chain(&of_tables)
             .chain(&of_backups)
+            .chain(&of_layouts)
             .collect();
     let variants: Vec<_> = variants.iter().collect();
     for (heading, calls) in [("peer", &methods), ("peer, with a digest or a condition", &variants)] {

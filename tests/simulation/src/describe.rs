@@ -133,6 +133,7 @@ impl MessageDescriber<'_> {
             | PeerServiceRequest::ScanVotes { .. }
             | PeerServiceRequest::LearnCut { .. }
             | PeerServiceRequest::CutStatus { .. }
+            | PeerServiceRequest::LayoutLog { .. }
             | PeerServiceRequest::AbandonRound { .. }
             | PeerServiceRequest::ExchangeWatermarks { .. }
             | PeerServiceRequest::CheckWatermark { .. }
@@ -233,6 +234,7 @@ impl MessageDescriber<'_> {
             | PeerServiceResponse::ScanVotes(_)
             | PeerServiceResponse::LearnCut(_)
             | PeerServiceResponse::CutStatus(_)
+            | PeerServiceResponse::LayoutLog(_)
             | PeerServiceResponse::AbandonRound(_)
             | PeerServiceResponse::ExchangeWatermarks(_)
             | PeerServiceResponse::CheckWatermark(_)
