@@ -25,7 +25,7 @@ use crate::services::coordinator::put::PresentExpiry;
 use crate::services::coordinator::replicate::Decided;
 use crate::services::coordinator::response::{context_of, seen_by_writer};
 use crate::services::coordinator::route::outcome_unknown;
-use crate::services::coordinator::typed::typed_write;
+use crate::services::coordinator::typed::{OwnCopy, typed_write};
 use crate::services::coordinator::{Coordinator, Request, Task, invalid};
 
 /// What the coordinator has settled about a write before it applies the write.
@@ -59,11 +59,12 @@ impl Coordinator {
         self: &Arc<Self>,
         request: Request,
         put: PutRequest,
+        own_copy: OwnCopy,
     ) -> Result<PutReply, RequestError> {
         let ring = Arc::clone(&request.ring);
         // However small a typed write is, it holds a copy of the whole key until the last replica has answered.
         let has_entries = put.key.bucket().properties().has_entries();
-        let held = if has_entries { Box::pin(self.prepare_own_copy(&request, &put)).await? } else { 0 };
+        let held = if has_entries { Box::pin(self.prepare_own_copy(&request, &put, own_copy)).await? } else { 0 };
         let (terms, write) = self.prepare_write(&request, put, self.cluster.expiry_time())?;
         let task = Task::begin(self, request, terms.key.clone(), |link| &link.writes)?;
         let plan = task.write_plan(&self.cluster, &terms, |node| task.candidate(&self.cluster, node))?;

@@ -15,6 +15,7 @@ use starling_proto::hello::Class;
 use starling_proto::peer::PeerClient;
 use starling_proto::{CallContext, RpcError};
 
+use crate::services::coordinator::typed::OwnCopy;
 use crate::services::coordinator::{Coordinator, Request};
 use crate::support::telemetry::labels::LegCall;
 
@@ -69,7 +70,9 @@ impl Coordinator {
             }
             let mut attempt = match (first.take(), *target) {
                 (Some(attempt), _) => attempt,
-                (None, Target::ThisNode) => attempt_of(self.coordinate(request.clone(), put.clone()).await),
+                (None, Target::ThisNode) => {
+                    attempt_of(self.coordinate(request.clone(), put.clone(), OwnCopy::Unchecked).await)
+                }
                 (None, Target::Primary { node, patience }) => {
                     Box::pin(self.forward(node, patience, routing.substitute(), request, put)).await
                 }

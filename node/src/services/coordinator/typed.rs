@@ -22,6 +22,13 @@ use crate::services::coordinator::{Coordinator, Request, invalid};
 /// The read before an update may take the time that the request has left, divided by this number.
 const READ_TIMEOUT_DIVISOR: u32 = 4;
 
+/// Whether a request has already brought this node's copy of its key up to date.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OwnCopy {
+    Unchecked,
+    CaughtUp,
+}
+
 /// Checks a put whose value already has its expiry time.
 pub(super) fn check_extension(put: &PutRequest) -> Result<(), RequestError> {
     if !put.options.extends_ttl {
@@ -45,10 +52,14 @@ impl Coordinator {
         self: &Arc<Self>,
         request: &Request,
         put: &PutRequest,
+        own_copy: OwnCopy,
     ) -> Result<usize, RequestError> {
         let own = self.own_copy(request, &put.key).await?;
         let (now, awaits_hints) = (self.cluster.expiry_time().now, self.cluster.has_pending_hints(self.cluster.id()));
-        if put.options.update != Some(UpdateAttempt::Apply) || !must_read_first(&own, now, awaits_hints) {
+        if own_copy == OwnCopy::CaughtUp
+            || put.options.update != Some(UpdateAttempt::Apply)
+            || !must_read_first(&own, now, awaits_hints)
+        {
             return Ok(own.weight());
         }
         let (own_clock, own_weight) = (own.clock().clone(), own.weight());
@@ -93,7 +104,7 @@ impl Coordinator {
             if !is_behind(&own) || !self.catch_up(request, get).await {
                 return own;
             }
-            own = attempt_of(self.coordinate(request.clone(), put.clone()).await);
+            own = attempt_of(self.coordinate(request.clone(), put.clone(), OwnCopy::CaughtUp).await);
         }
         let has_hints = |primary: &NodeId| self.cluster.has_pending_hints(*primary);
         if !is_behind(&own) || request.ring.read().primaries_of(&put.key).iter().any(has_hints) {
