@@ -243,15 +243,19 @@ impl Ledger {
         let Some(Request { supersedes, .. }) = self.requests.get(&sibling.request) else { return false };
         let may_overwrite = self.changed_modes.contains(key.bucket());
         let supersedes = if may_overwrite { &Supersedes::CoordinatorState } else { supersedes };
-        let key = self.keys.entry(key.clone()).or_default();
+        self.keys.entry(key.clone()).or_default();
+        let (name, key) = (key, &self.keys[key]);
         let is_superseded = |dot: &&Dot| match supersedes {
             Supersedes::Context(context) => context.covers(dot),
             Supersedes::CoordinatorState => clock.covers(dot),
             Supersedes::WhatIsGone { clock_error } => {
-                clock.covers(dot) && key.is_gone(dot, time::wall().after(*clock_error))
+                let now = time::wall().after(*clock_error);
+                clock.covers(dot)
+                    && (key.is_gone(dot, now) || self.has_expired_receipt(name, key.dots[dot].request, now))
             }
         };
         let superseded: BTreeSet<Dot> = key.current.iter().filter(is_superseded).copied().collect();
+        let key = self.keys.get_mut(name).expect("inserted above");
         key.unstored.insert(sibling.dot, superseded);
         key.current.insert(sibling.dot);
         let written = WrittenSibling {
@@ -377,20 +381,22 @@ impl Ledger {
         now: WallTime,
     ) -> Option<String> {
         let (name, key) = (key, self.keys.get(key)?);
-        // A write expires with an attempt that has a receipt (R38).
-        let has_expired_receipt = |request: RequestId| {
-            self.siblings_of(name, request).any(|(_, attempt)| {
-                let trace = RequestTrace { stamp: attempt.stamp, request, value_hash: attempt.value_hash };
-                !attempt.content.is_live(now) && self.retries.contains(name, &trace)
-            })
-        };
         let shown: BTreeSet<Dot> = shown.iter().map(|sibling| sibling.dot).collect();
         let is_hidden = |dot: &&Dot| seen.covers(dot) && !shown.contains(dot) && key.dots[dot].content.is_live(now);
         let is_excused = |dot: &Dot| {
-            key.has_other_dot(dot, &shown) || EXPIRED_ATTEMPT.count_if(has_expired_receipt(key.dots[dot].request))
+            key.has_other_dot(dot, &shown)
+                || EXPIRED_ATTEMPT.count_if(self.has_expired_receipt(name, key.dots[dot].request, now))
         };
         let hidden = key.current.iter().filter(is_hidden).find(|dot| !is_excused(dot))?;
         Some(format!("its context covers {}, which it does not show", self.names.dot(hidden)))
+    }
+
+    /// A write expires with an attempt that has a receipt (R38).
+    fn has_expired_receipt(&self, key: &ObjectKey, request: RequestId, now: WallTime) -> bool {
+        self.siblings_of(key, request).any(|(_, attempt)| {
+            let trace = RequestTrace { stamp: attempt.stamp, request, value_hash: attempt.value_hash };
+            !attempt.content.is_live(now) && self.retries.contains(key, &trace)
+        })
     }
 
     /// Finds a sibling that a write's returned context wrongly covers: it belongs to another write, and no write has
