@@ -59,6 +59,8 @@ use supervision::Supervision;
 
 /// Operations that are still running this long after the load count as hanging.
 const LAST_OPERATIONS: Duration = Duration::from_secs(30);
+/// A task of the operator counts as hanging after this time. The final checks send hundreds of requests one after another.
+const OPERATOR_TASK: Duration = Duration::from_secs(60);
 
 /// A cluster with its clients, its operator and the faults that are injected.
 pub struct Simulation {
@@ -411,7 +413,7 @@ impl Simulation {
             let result = task.await;
             lock(&shared).operator_result = Some(result);
         });
-        let limit = self.now + LAST_OPERATIONS;
+        let limit = self.now + OPERATOR_TASK;
         while self.now < limit {
             self.tick();
             if let Some(result) = lock(&self.shared).operator_result.take() {

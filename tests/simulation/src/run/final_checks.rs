@@ -11,7 +11,7 @@ use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
 use starling_storage::Flaw;
 
-use super::{LAST_OPERATIONS, Simulation, lock};
+use super::{OPERATOR_TASK, Simulation, lock};
 use crate::excuse::{Ceiling, Excuse};
 use crate::kernel::network::NetworkHandle;
 use crate::kernel::time;
@@ -68,7 +68,7 @@ impl Simulation {
         let witness = lock(&self.witness);
         let values = |key| ExpectedValues {
             at_most: witness.live_values(key, away, time::wall()),
-            at_least: witness.live_values(key, away, time::wall().after(LAST_OPERATIONS)),
+            at_least: witness.live_values(key, away, time::wall().after(OPERATOR_TASK)),
         };
         self.scenario.keys.iter().map(|key| (key.clone(), values(key))).collect()
     }

@@ -13,7 +13,7 @@ use starling_core::wall::WallTime;
 use starling_storage::MemoryEngine;
 use starling_storage::inspect::{self, IndexEntry};
 
-use super::{LAST_OPERATIONS, Simulation, lock};
+use super::{OPERATOR_TASK, Simulation, lock};
 use crate::kernel::network::{HostId, NetworkHandle};
 use crate::kernel::time;
 use crate::workload::tags::{self, Tag};
@@ -100,7 +100,7 @@ impl Simulation {
         let (seeds, mut expected) = (self.scenario.seed_addresses(), Vec::new());
         for name in self.scenario.indexed_buckets() {
             let at_most = self.matches_at(&name, time::wall());
-            let at_least = self.matches_at(&name, time::wall().after(LAST_OPERATIONS));
+            let at_least = self.matches_at(&name, time::wall().after(OPERATOR_TASK));
             expected.push((name, ExpectedMatches { at_most, at_least }));
         }
         self.run_operator("queries all indexes", |network| async move {
