@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use starling_tests::{Local, Starling};
+use starling_tests::{Cluster, Local, PATIENT_NODES, Starling};
+
+use super::{stretched, until_doctor_says};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn local_up_puts_a_lasting_delay_between_the_zones() {
@@ -17,6 +19,17 @@ async fn local_up_puts_a_lasting_delay_between_the_zones() {
         &["put", "stock", "figs", "1", "--type", "strict", "--node", status["nodes"][0]["address"].as_str().unwrap()],
     );
     assert!(began.elapsed() >= Duration::from_millis(200), "a slow machine only adds to two round trips");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_command_that_doctor_advises_makes_plain_writes_wait_for_two_zones() {
+    let cluster = stretched(Cluster::builder(3), "20ms", &PATIENT_NODES).await;
+    until_doctor_says(&cluster, 3, "`starling bucket set BUCKET --pw quorum`").await;
+    let starling = Starling::of(&cluster);
+    assert_eq!(starling.run(&["bucket", "set", "carts", "--pw", "4"]).code, Some(2));
+    starling.json(0, &["bucket", "set", "carts", "--pw", "quorum"]);
+    let stored = cluster.patient_client().await.bucket("carts").unwrap().put("alice", "figs").await.unwrap();
+    assert_eq!(stored.quorum().primaries(), 2);
 }
 
 #[test]

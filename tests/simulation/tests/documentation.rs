@@ -64,7 +64,7 @@ fn row_of(key: &Key) -> String {
 #[test]
 fn the_table_of_bucket_settings_is_complete() {
     let documented = names_in_table("Buckets");
-    let mut expected = [&Setting::ALL.map(Setting::name)[..], &[AnySetting::FEED]].concat();
+    let mut expected = [&Setting::ALL.map(Setting::name)[..], &[Setting::Pw.name(), AnySetting::FEED]].concat();
     expected.sort_unstable();
     assert_eq!(documented, expected);
 }

@@ -105,7 +105,7 @@ struct OverwriteArgs {
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 #[group(required = true, multiple = true, id = "what", args = [
-    "replicas", "siblings", "r", "w", "ttl", "max_siblings", "max_object_size", "feed",
+    "replicas", "siblings", "r", "w", "pw", "ttl", "max_siblings", "max_object_size", "feed",
 ])]
 struct SetArgs {
     #[command(flatten)]
@@ -138,6 +138,9 @@ struct SettingsArgs {
     /// The default write quorum: a number, one, quorum or all; at most the number of replicas
     #[arg(long, value_name = "LEVEL", conflicts_with_all = RULES)]
     w: Option<Level>,
+    /// The default number of primaries in a write quorum: a number, one, quorum or all
+    #[arg(long, value_name = "LEVEL", conflicts_with_all = RULES)]
+    pw: Option<Level>,
     /// The default TTL, such as 30m or 7days; `never` for none
     #[arg(long, value_name = "DURATION", value_parser = parse_ttl, conflicts_with_all = RULES)]
     ttl: Option<Text>,
@@ -287,14 +290,14 @@ async fn check_visible(control: &ControlClient, bucket: &BucketName) -> Result<(
 async fn set(
     global: &Global,
     bucket: &BucketName,
-    (r, w): (Level, Level),
+    [r, w, pw]: [Level; 3],
     changes: Changes,
     out: &Out,
 ) -> Result<(Arc<Layout>, Registers, Names), Failure> {
     let member = MemberConnection::open(global, STATUS_LIMIT).await?;
     let layout = Arc::clone(&member.layout);
     let copies = layout.replicas_of(bucket);
-    let possible = Quorum::of_read(r, Level::Default, copies).and(Quorum::of_write(w, Level::Default, copies));
+    let possible = Quorum::of_read(r, Level::Default, copies).and(Quorum::of_write(w, pw, copies));
     possible.map_err(impossible)?;
     let registers =
         member.control.change_settings(SettingsChange { bucket: bucket.clone(), changes }, STATUS_LIMIT).await;
@@ -332,8 +335,8 @@ impl RulesArgs {
 }
 
 impl SettingsArgs {
-    fn levels(&self) -> (Level, Level) {
-        (self.r.unwrap_or_default(), self.w.unwrap_or_default())
+    fn levels(&self) -> [Level; 3] {
+        [self.r, self.w, self.pw].map(Option::unwrap_or_default)
     }
 
     /// The settings that are given.
@@ -342,6 +345,7 @@ impl SettingsArgs {
         let given = [
             (Setting::R.name(), self.r.map(level)),
             (Setting::W.name(), self.w.map(level)),
+            (Setting::Pw.name(), self.pw.map(level)),
             (Setting::Ttl.name(), self.ttl),
             (Setting::MaxSiblings.name(), self.max_siblings),
             (Setting::MaxObjectSize.name(), self.max_object_size),
@@ -415,6 +419,7 @@ mod tests {
         let given = SettingsArgs {
             r: Some(Level::One),
             w: Some(Level::Default),
+            pw: None,
             ttl: parse_ttl("1s").ok(),
             max_siblings: None,
             max_object_size: parse_size("default").ok(),
