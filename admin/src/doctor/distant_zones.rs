@@ -28,6 +28,7 @@ pub fn distant_zones(probes: &[NodeProbe], layout: &Layout) -> Vec<Problem> {
         "for plain writes that must survive the loss of a zone, run `starling bucket set BUCKET --pw quorum`",
     );
     let zones = BTreeSet::from_iter(layout.members().iter().map(|member| &member.zone));
+    let outage = zones.iter().find_map(|zone| survived_outage(zone, probes, layout));
     let losses: Vec<Problem> = zones.into_iter().filter_map(|zone| loss_of(zone, probes, layout)).collect();
     let is_safe = losses.is_empty().then(|| {
         Problem::remark(
@@ -36,7 +37,7 @@ pub fn distant_zones(probes: &[NodeProbe], layout: &Layout) -> Vec<Problem> {
             "send each client to the nodes of its own zone",
         )
     });
-    [distances].into_iter().chain(losses).chain(is_safe).collect()
+    [distances].into_iter().chain(outage).chain(losses).chain(is_safe).collect()
 }
 
 /// The lowest round trip between the members of each two zones.
@@ -53,6 +54,16 @@ fn round_trips<'a>(probes: &[NodeProbe], layout: &'a Layout) -> BTreeMap<(&'a Zo
         }
     }
     lowest
+}
+
+/// None unless the whole zone is down, and the other zones do without it.
+fn survived_outage(zone: &Zone, probes: &[NodeProbe], layout: &Layout) -> Option<Problem> {
+    let is_inside = |probe: &NodeProbe| layout.member(probe.peer.node).is_some_and(|member| member.zone == *zone);
+    let is_down = !probes.iter().any(|probe| is_inside(probe) && probe.serves());
+    (is_down && loss_of(zone, probes, layout).is_none()).then(|| {
+        let finding = format!("zone {zone} is down, and strict keys, transactions and tables are still available");
+        Problem::remark(finding, "start its nodes again, or replace them if the zone will not return")
+    })
 }
 
 /// None if the other zones could do without this zone now.
@@ -168,5 +179,6 @@ mod tests {
         probes[2].answer = Err("connection refused".to_owned());
         let text = examine(&probes).text();
         assert!(text.contains("the loss of zone z2 would stop 100") && !text.contains("loss of zone z3"), "{text}");
+        assert!(text.contains("zone z3 is down, and strict keys"), "{text}");
     }
 }

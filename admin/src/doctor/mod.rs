@@ -192,7 +192,7 @@ fn diagnose(examination: &Examination, viewer: Viewer<'_>) -> Vec<Finding> {
         ("limits", hosts::limits(probes), "the limits for open files and connections are high enough".into()),
         ("restart", Vec::new(), "no node reports that it would not start again".into()),
         ("versions", hosts::versions(probes), "all nodes run the same build".into()),
-        ("zones", zones::zones(probes, layout), "the copies of an object are in different zones".into()),
+        ("zones", zones::zones(probes, layout), "the copies of each object are spread over the zones".into()),
         ("backups", backups::overdue_backups(settings, *now), backups::last_backup(settings, *now)),
         ("security", security::security_problems(probes, *now), security::protection(probes)),
     ];
